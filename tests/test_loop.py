@@ -24,7 +24,6 @@ from gossipgroups.transport.kernel_datagrams import KernelDatagrams
 from gossipgroups.transport.loop import (
     FRESH,
     MOST_QUEUED,
-    PART,
     Loop,
     SharedTurns,
     call_in,
@@ -36,6 +35,7 @@ from gossipgroups.transport.loop import (
 )
 
 SLACK = 0.0125
+SOCKETS = 48
 LIMIT = 10.0
 """Seconds after which a test that hangs fails."""
 
@@ -175,16 +175,82 @@ def test_a_socket_that_is_never_empty_takes_no_turn_from_a_node_that_is_due() ->
     assert abs(turns.count("flooded") - turns.count("other")) <= 3
 
 
-def test_a_call_need_not_wait_until_all_sockets_of_a_round_were_read() -> None:
+@pytest.fixture
+def long_rounds(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Each turn takes a whole slice."""
+    monkeypatch.setattr("gossipgroups.transport.loop.SLICE", 0.0)
+
+
+@pytest.mark.usefixtures("long_rounds")
+def test_nodes_that_are_always_due_take_one_turn_in_a_round_of_many_sockets() -> None:
     done: list[str] = []
 
     async def main(loop: Loop) -> None:
-        sockets = [bound() for _ in range(3 * PART)]
+        own, *sockets = [bound() for _ in range(SOCKETS + 1)]
+
+        def turn() -> float:
+            done.append("turn")
+            if done.count("read") == SOCKETS:
+                busy.end()
+            return 0.0
+
+        def read(each: KernelDatagrams) -> None:
+            done.append("read")
+            each.receive()
+
+        for each in sockets:
+            loop.watch(each._socket, EVENT_READ, partial(read, each))
+            each.send(b"a datagram", each.address)
+        busy = SharedTurns(loop, own, turn, SLACK)
+        await busy.run()
+        for each in (own, *sockets):
+            loop.forget(each._socket)
+            each.close()
+
+    hosted(main)
+    assert done[done.index("read") :] == ["read"] * SOCKETS + ["turn"]
+
+
+def test_a_node_that_is_due_and_has_datagrams_takes_one_turn_after_those_that_are_only_due() -> None:
+    done: list[str] = []
+
+    async def main(loop: Loop) -> None:
+        sockets = {"both": bound(), "due": bound()}
+
+        def turn(name: str) -> float:
+            done.append(name)
+            sockets[name].receive()
+            return inf
+
+        nodes = [turns_of(each, partial(turn, name), SLACK) for name, each in sockets.items()]
+        async with trio.open_nursery() as nursery:
+            for node in nodes:
+                nursery.start_soon(node.wait)
+            await trio.testing.wait_all_tasks_blocked()
+            sockets["both"].send(b"a datagram", sockets["both"].address)
+            for node in nodes:
+                node.ask(trio.current_time())
+            await trio.testing.wait_all_tasks_blocked()
+            nursery.cancel_scope.cancel()
+        for each in sockets.values():
+            each.close()
+
+    hosted(main)
+    assert done == ["due", "both"]
+
+
+@pytest.mark.usefixtures("long_rounds")
+def test_calls_and_events_need_not_wait_for_the_end_of_a_long_round() -> None:
+    done: list[str] = []
+
+    async def main(loop: Loop) -> None:
+        sockets = [bound() for _ in range(SOCKETS)]
         has_read = trio.Event()
 
         def read(each: KernelDatagrams) -> None:
             if not done:
                 loop.call(lambda: done.append("call"))
+                call_soon(lambda function: function(), lambda: done.append("event"))
             done.append("read")
             each.receive()
             if done.count("read") == len(sockets):
@@ -199,15 +265,15 @@ def test_a_call_need_not_wait_until_all_sockets_of_a_round_were_read() -> None:
             each.close()
 
     hosted(main)
-    assert done.index("call") == PART
-    assert done.count("read") == 3 * PART
+    assert done == ["read", "event", "call"] + ["read"] * (SOCKETS - 1)
 
 
+@pytest.mark.usefixtures("long_rounds")
 def test_a_socket_that_a_call_has_closed_is_not_read(caplog: pytest.LogCaptureFixture) -> None:
     read: list[KernelDatagrams] = []
 
     async def main(loop: Loop) -> None:
-        sockets = [bound() for _ in range(3 * PART)]
+        sockets = [bound() for _ in range(SOCKETS)]
 
         def close_all() -> None:
             for each in sockets:
@@ -228,7 +294,7 @@ def test_a_socket_that_a_call_has_closed_is_not_read(caplog: pytest.LogCaptureFi
         await closed.wait()
 
     hosted(main)
-    assert len(read) == PART
+    assert len(read) == 1
     assert not caplog.records
 
 

@@ -17,7 +17,7 @@ from functools import partial
 from heapq import heapify, heappop, heappush, heapreplace
 from itertools import count
 from math import inf
-from selectors import EVENT_READ, DefaultSelector
+from selectors import EVENT_READ, DefaultSelector, SelectorKey
 from typing import Any
 
 import trio
@@ -35,10 +35,9 @@ LONGEST_SLEEP = 5.0
 FRESH = 0.001
 """Seconds for which a socket counts as empty after the selector has found it so. To read it again would take
 a twentieth of the time of an idle node."""
-PART = 16
-"""After so many sockets, calls are made, and nodes that are due take their turns. With hundreds of busy
-nodes, a round takes a large part of a second. New nodes must not wait that long for each step of their
-start."""
+SLICE = 0.1
+"""Seconds of turns after which a round is interrupted for calls, results and events. With hundreds
+of busy nodes, a round may take seconds."""
 MOST_QUEUED = 64
 """How many entries the queue may have, besides two for each node, before outdated ones are removed."""
 
@@ -92,11 +91,16 @@ class Loop:
 
     def __init__(self) -> None:
         self._selector = DefaultSelector()
+        self._ready: set[int] = set()
+        """The descriptors that are ready in this round, without those that were unregistered since."""
         self._queue: list[tuple[float, int, SharedTurns]] = []
         """A heap of times and nodes. Entries of nodes that have ended, or are now due later, are outdated.
         They are removed when they come to the front."""
         self._number = count()
         self._nodes = 0
+        self._now: Callable[[], float] = trio.current_time
+        """The clock of the trio run. `run` takes the clock itself, which still works after the run's end."""
+        self._slice_ends = inf
         self.lag: float = 0.0
         """Seconds that the last round took."""
         self._calls: deque[Callable[[], object]] = deque()
@@ -172,7 +176,7 @@ class Loop:
             self._calls.append(function)
 
     def carry(self, enter: Enter, function: Callable[[], object]) -> None:
-        """Call a function in another event loop, at the end of this round, unless that loop has finished.
+        """Call a function in another event loop, after this round or slice, unless that loop has finished.
 
         All functions of one round wake that loop once. Each time costs two switches between threads, which
         for many nodes would take more time than their turns. Only for the thread of this loop.
@@ -197,7 +201,7 @@ class Loop:
     def forget(self, sock: socket.socket) -> None:
         """Watch a socket no more, if it is watched. It must still be open."""
         with suppress(KeyError):
-            self._selector.unregister(sock)
+            self._ready.discard(self._selector.unregister(sock).fd)
 
     def add(self, node: SharedTurns) -> None:
         """Let a node take turns."""
@@ -207,7 +211,7 @@ class Loop:
     def remove(self, node: SharedTurns) -> None:
         """Let a node take no more turns. Its socket must still be open."""
         # To close the socket would not be enough: a child process has it too, between its fork and its exec.
-        self._selector.unregister(node.datagrams.descriptor)
+        self._ready.discard(self._selector.unregister(node.datagrams.descriptor).fd)
         self._nodes -= 1
         node.due = node.queued = inf
 
@@ -236,31 +240,48 @@ class Loop:
 
     def _run_rounds(self, ended: Callable[[], bool]) -> None:
         select, calls = self._selector.select, self._calls
-        watched = self._selector.get_map()
-        current_time = trio.lowlevel.current_clock().current_time
+        self._now = trio.lowlevel.current_clock().current_time
         while not ended():
             self._sleeps = True  # before it looks at `calls`: one that is added later wakes it
-            timeout = 0 if calls else max(0.0, self._next_due() - current_time())
+            timeout = 0 if calls else max(0.0, self._next_due() - self._now())
             ready = select(min(timeout, LONGEST_SLEEP))
             self._sleeps = False
             if self._over:
                 raise OSError(EBADF, "the program has closed the file descriptors of the gossip thread")
-            round_at = current_time()
-            for at in range(0, max(1, len(ready)), PART):
-                for key, _events in ready[at : at + PART]:
-                    if not at or watched.get(key.fd) is key:  # a call may have closed the socket
-                        key.data()
-                for _ in range(len(calls)):
-                    calls.popleft()()
-                if ended():
-                    break
-                for node in self._due(current_time()):
-                    # Its socket may be ready, in one of the next parts. And in a long round, the ack for want
-                    # of which it is due may have come since.
-                    node.datagrams.is_empty = len(ready) <= PART and current_time() - round_at < FRESH
-                    node.take()
+            round_at = self._now()
+            self._run_round(ready, round_at, ended)
             self._send_outgoing()
-            self.lag = current_time() - round_at
+            self.lag = self._now() - round_at
+
+    def _run_round(
+        self, ready: list[tuple[SelectorKey, int]], begun: float, ended: Callable[[], bool]
+    ) -> None:
+        """Let each node that is due or has datagrams take one turn, and make the calls that wait."""
+        self._slice_ends = begun + SLICE
+        self._ready = {key.fd for key, _events in ready}
+        # Timers first. Otherwise some nodes would read answers of this very round, and be a step ahead of the
+        # others: nodes that start together would join in waves.
+        for node in self._due(begun):
+            if node.datagrams.descriptor not in self._ready:
+                # In a long round, the ack for want of which the node is due may have come since.
+                node.datagrams.is_empty = self._now() - begun < FRESH
+                node.take()
+                self._end_slice_if_due()
+        for key, _events in ready:
+            if key.fd in self._ready and not ended():
+                key.data()
+                self._end_slice_if_due()
+        self._make_calls()
+
+    def _end_slice_if_due(self) -> None:
+        if self._now() >= self._slice_ends:
+            self._send_outgoing()
+            self._make_calls()
+            self._slice_ends = self._now() + SLICE
+
+    def _make_calls(self) -> None:
+        for _ in range(len(self._calls)):
+            self._calls.popleft()()
 
     def _send_outgoing(self) -> None:
         while self._outgoing:
