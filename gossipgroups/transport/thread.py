@@ -20,6 +20,7 @@ from gossipgroups.green_threads import describe_patch
 from gossipgroups.logs import logger
 from gossipgroups.transport.futures import Future
 from gossipgroups.transport.loop import Loop, host, loop_here
+from gossipgroups.transport.start_gate import StartGate
 
 Abandon = Callable[[BaseException], None]
 
@@ -112,6 +113,7 @@ class GossipThread:
 
     async def _main(self) -> None:
         self._done = trio.Event()
+        self._gate = StartGate()
         self._loop = loop_here.get()
         async with trio.open_nursery() as nursery:
             self._ready.set_result((trio.lowlevel.current_trio_token(), nursery))
@@ -119,6 +121,7 @@ class GossipThread:
 
     async def _run(self, run: Callable[[], Awaitable[None]], abandon: Abandon) -> None:
         try:
+            await self._gate.wait()
             await run()
         finally:
             with self._lock:
