@@ -62,10 +62,12 @@ def hash_bytes(data: bytes) -> int:
 class _Register:
     packed: bytes = field(init=False, repr=False)
     hash: int = field(init=False, repr=False)
+    key: tuple[Any, ...] = field(init=False, repr=False)
 
-    def _seal(self, *fields: Any) -> None:
-        """Encode the fields, and compute the hash of the bytes."""
+    def _seal(self, key: tuple[Any, ...], *fields: Any) -> None:
+        """Set the key, encode the fields, and compute the hash of the bytes."""
         packed = pack(fields)
+        object.__setattr__(self, "key", key)
         object.__setattr__(self, "packed", packed)
         object.__setattr__(self, "hash", hash_bytes(packed))
 
@@ -95,6 +97,7 @@ class NodeRegister(_Register):
     def __post_init__(self) -> None:
         object.__setattr__(self, "peer", Peer(self.node_id, self.address))
         self._seal(
+            (self.KIND, self.node_id),
             self.KIND,
             self.node_id,
             self.incarnation,
@@ -104,10 +107,6 @@ class NodeRegister(_Register):
             self.protocols,
             *((self.key_ids,) if self.key_ids else ()),
         )
-
-    @property
-    def key(self) -> tuple[Any, ...]:
-        return (self.KIND, self.node_id)
 
     @property
     def rank(self) -> tuple[int, int, bytes]:
@@ -156,11 +155,7 @@ class GroupRegister(_Register):
     epoch: int
 
     def __post_init__(self) -> None:
-        self._seal(self.KIND, encode_name(self.group), self.epoch)
-
-    @property
-    def key(self) -> tuple[Any, ...]:
-        return (self.KIND, self.group)
+        self._seal((self.KIND, self.group), self.KIND, encode_name(self.group), self.epoch)
 
     @property
     def rank(self) -> tuple[int, bytes]:
@@ -181,6 +176,7 @@ class PresenceRegister(_Register):
 
     def __post_init__(self) -> None:
         self._seal(
+            (self.KIND, self.group, self.member),
             self.KIND,
             encode_name(self.group),
             encode_name(self.member),
@@ -189,10 +185,6 @@ class PresenceRegister(_Register):
             self.epoch,
             self.capabilities,
         )
-
-    @property
-    def key(self) -> tuple[Any, ...]:
-        return (self.KIND, self.group, self.member)
 
     @property
     def rank(self) -> tuple[int, int, bytes, bytes]:
