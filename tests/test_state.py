@@ -12,7 +12,7 @@ from hypothesis import strategies as st
 from gossipgroups.events import Event, NodeFailed, NodeJoined, NodeLeft, NodeSuspected
 from gossipgroups.protocol.groups.limits import Limits
 from gossipgroups.protocol.groups.view import view_of
-from gossipgroups.protocol.registers import GroupRegister, NodeRegister, Register
+from gossipgroups.protocol.registers import GroupRegister, Register
 from gossipgroups.protocol.state import State
 from gossipgroups.protocol.status import Status
 from tests.nodes import a_node, a_presence, an_id, registers
@@ -57,13 +57,18 @@ def test_what_is_derived_is_that_of_the_registers_held(taken: list[tuple[bool, R
     assert {an_id(ME), *(node_id for node_id, live in joined.items() if live)} == set(state.live.ids)
 
 
-@given(st.lists(registers, max_size=40), st.builds(Limits, st.integers(2, 6), *[st.just(9)] * 3))
-def test_to_add_a_node_does_what_a_merge_does(taken: list[Register], limits: Limits) -> None:
+@given(
+    st.lists(st.lists(registers | st.builds(a_node, st.integers(1, 9)), unique_by=lambda each: each.key)),
+    st.builds(Limits, st.integers(2, 9), *[st.just(9)] * 3),
+)
+def test_to_add_nodes_does_what_merges_do(datagrams: list[list[Register]], limits: Limits) -> None:
     quick, plain = State(an_id(ME), 100.0, limits), State(an_id(ME), 100.0, limits)
-    for register in (a_node(ME), *taken):
-        if not (isinstance(register, NodeRegister) and quick.add_node(register)):
+    datagrams = [[a_node(ME)], *datagrams]
+    for taken in datagrams:
+        for register in taken[len(quick.add_nodes(taken)) :]:
             quick.merge(register, 1.0)
-        plain.merge(register, 1.0)
+        for register in taken:
+            plain.merge(register, 1.0)
         assert _everything(quick) == _everything(plain)
 
 
@@ -71,7 +76,7 @@ def _everything(state: State) -> tuple[object, ...]:
     replica, live = state.replica, state.live
     return (
         *(replica.by_hash, replica.compared, replica.tree.root, replica.tree.buckets, replica.changes),
-        *(replica.nodes, replica.presences, replica.over_limit),
+        *(replica.nodes, replica.presences, replica.over_limit, state.sightings.changed_at),
         *(live.ids, live.suspects, live.digest, live.version),
         *(state.events, state.nodes_changed, state.views.digests, state.views.touched, len(state.tombstones)),
     )

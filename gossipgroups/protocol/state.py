@@ -6,7 +6,7 @@ tombstones and `epochs_digest` fit the registers that are held.
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from dataclasses import replace
 from functools import lru_cache
 
@@ -78,7 +78,7 @@ class State:
 
     def shown(self, group: str) -> dict[str, PresenceRegister]:
         """The view of a group as the application sees it, with the updates that wait for the next batch."""
-        view = dict(self.views[group])
+        view = self.views.copy(group)
         for member in self.memberships.updated.get(group, ()):
             if (capabilities := self.unwritten(group, member)) is not None:
                 view[member] = replace(view[member], capabilities=capabilities)
@@ -105,21 +105,28 @@ class State:
             self._follow(change, accuser)
         return change
 
-    def add_node(self, register: NodeRegister) -> bool:
-        """Merge the register of a live node if nothing is held of the node. Returns false otherwise.
+    def add_nodes(self, registers: Sequence[Register]) -> list[NodeRegister]:
+        """Merge these registers up to the first that is not of a new, live node. Returns the merged ones.
 
-        When many nodes start, each merges the registers of all others. So this leaves out all steps of
-        `merge` that find nothing to do then.
+        No two may have the same key. When many nodes start, each merges the registers of all others. So this
+        leaves out all steps of `merge` that find nothing to do then.
         """
-        if register.status is not Status.ALIVE or register.speaks_only_version_1:
-            return False
-        if not self.replica.add_node(register):
-            return False
-        self.live.add(register.node_id)
-        self.sightings.changed_at[register.node_id] = self.tombstones.now
-        self.nodes_changed = True
-        self._tell(NodeJoined, register)
-        return True
+        nodes, held_by, alive = self.replica.nodes, self.replica.held_by, Status.ALIVE
+        new: list[NodeRegister] = []
+        for each in registers[: max(0, self.replica.limits.nodes - len(nodes))]:
+            if not isinstance(each, NodeRegister) or each.status is not alive or each.speaks_only_version_1:
+                break
+            if each.node_id in nodes or each.node_id in held_by or each.node_id == self.me:
+                break
+            new.append(each)
+        if new:
+            node_ids = [each.node_id for each in new]
+            self.replica.add_nodes(new)
+            self.live.add(*node_ids)
+            self.sightings.changed_at.update(dict.fromkeys(node_ids, self.tombstones.now))
+            self.nodes_changed = True
+            self.events += [_event_of(NodeJoined, each) for each in new]
+        return new
 
     def crowded(self, register: Register) -> Crowded | None:
         """The limit that leaves no room for this register; `None` if it has room.

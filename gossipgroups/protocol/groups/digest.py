@@ -26,7 +26,7 @@ class DigestTree:
     def toggle(self, register_hash: int) -> None:
         """Add the hash of a register, or remove it if it was added before."""
         self.root ^= register_hash
-        self.buckets[bucket_of(register_hash)] ^= register_hash
+        self.buckets[register_hash >> BUCKET_SHIFT] ^= register_hash
 
     def summary(self) -> tuple[int, bytes]:
         """The non-empty buckets: a mask of 64 bits, and their 8-byte digests in order."""

@@ -81,10 +81,11 @@ class Crowd:
         self.limit: int = limit
         self._heap: list[tuple[int, Key]] | None = None
 
-    def add(self, register: Register) -> None:
-        """Add the key of a register."""
+    def add(self, *registers: Register) -> None:
+        """Add the keys of registers."""
         if self._heap is not None:
-            heapq.heappush(self._heap, (-place(register), register.key))
+            for register in registers:
+                heapq.heappush(self._heap, (-place(register), register.key))
             if len(self._heap) > _STALE * self.limit:
                 self._heap = None
 

@@ -14,11 +14,11 @@ can still be equal.
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 from itertools import chain
 from typing import NamedTuple
 
-from gossipgroups.protocol.groups.digest import BUCKETS, DigestTree, bucket_of
+from gossipgroups.protocol.groups.digest import BUCKET_SHIFT, BUCKETS, DigestTree, bucket_of
 from gossipgroups.protocol.groups.limits import LIMITS, Crowd, Key, Limits, place
 from gossipgroups.protocol.ids import ANYBODY, NodeId
 from gossipgroups.protocol.registers import GroupRegister, NodeRegister, PresenceRegister, Register
@@ -133,19 +133,15 @@ class Replica:
         self._replace(None, register)
         return Change(None, register)
 
-    def add_node(self, register: NodeRegister) -> bool:
-        """Keep the register of a live node if nothing is held of the node, and there is room.
-
-        Returns false otherwise: `merge` must decide then.
-        """
-        node_id, key = register.node_id, register.hash
-        if node_id in self.nodes or node_id in self.held_by or len(self.nodes) >= self.limits.nodes:
-            return False
-        self.changes += 1
-        self.nodes[node_id] = self.by_hash[key] = self.compared[bucket_of(key)][key] = register
-        self.tree.toggle(key)
-        self._crowds[0].add(register)
-        return True
+    def add_nodes(self, registers: Sequence[NodeRegister]) -> None:
+        """Keep the registers of live nodes. Nothing may be held of these nodes, and there must be room."""
+        nodes, by_hash, compared, toggle = self.nodes, self.by_hash, self.compared, self.tree.toggle
+        for register in registers:
+            key = register.hash
+            nodes[register.node_id] = by_hash[key] = compared[key >> BUCKET_SHIFT][key] = register
+            toggle(key)
+        self._crowds[0].add(*registers)
+        self.changes += len(registers)
 
     def drop(self, register: Register) -> Change | None:
         """Drop a register. Returns `None` if it is not held any more."""

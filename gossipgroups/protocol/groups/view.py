@@ -68,6 +68,10 @@ class Views:
     def __getitem__(self, group: str) -> Mapping[str, PresenceRegister]:
         return self._views.get(group, {})
 
+    def copy(self, group: str) -> dict[str, PresenceRegister]:
+        """Returns a copy of a view. Once a member has left, `dict(view)` would take several times as long."""
+        return self._views.get(group, {}).copy()
+
     def apply(self, change: Change) -> None:
         """Update the views after a change of the replica."""
         for register in (change.old, change.new):

@@ -15,14 +15,9 @@ from gossipgroups.protocol.ids import ANYBODY, Address, NodeId, Peer, pack_addre
 from gossipgroups.protocol.receiving.filter import FOR_ANOTHER
 from gossipgroups.protocol.receiving.host_limits import FLOOD, HostLimits
 from gossipgroups.protocol.receiving.other_clusters import OF_ANOTHER, QUESTION, OtherClusters
+from gossipgroups.protocol.receiving.payloads import Heard, decode_payload
 from gossipgroups.protocol.receiving.updater import StateUpdater
-from gossipgroups.protocol.registers import (
-    GroupRegister,
-    NodeRegister,
-    PresenceRegister,
-    Register,
-    decode_register,
-)
+from gossipgroups.protocol.registers import GroupRegister, NodeRegister, PresenceRegister, Register
 from gossipgroups.protocol.settling.settler import Settler
 from gossipgroups.protocol.status import Status
 from gossipgroups.protocol.swim.probe import Purpose
@@ -43,7 +38,6 @@ from gossipgroups.protocol.wire.messages import (
     NotMe,
     Ping,
     PingReq,
-    Repair,
     Rumours,
     Settling,
     Want,
@@ -59,11 +53,8 @@ INTRODUCED = 64
 """A joining node is told of up to this many dead nodes that may only be cut off, and of as many nodes that
 were lost last."""
 
-Heard = tuple[Register | None, float, bool]
-"""A register (`None` for a kind that only a later version knows), its age in seconds as a tombstone, and
-whether it came in a `Repair`."""
-News = dict[tuple[Any, ...], tuple[Register, float, bool]]
-"""New registers by their keys, as in `Heard`."""
+News = dict[tuple[Any, ...], Heard]
+"""New registers by their keys."""
 
 
 class Receiver:
@@ -118,11 +109,11 @@ class Receiver:
             if header.sender == ANYBODY:
                 raise BadPacket("sender")
             self._filter.check_replay(header)
-            message = Message(*header, unpack_payload(payload))
+            sections, registers = decode_payload(payload)
+            message = Message(*header, sections)
             if message.sender == self._me:
                 self._contacts.on_own(message.sections, source)
                 raise BadPacket("own datagram")
-            registers = _registers(message)
             news = self._news(registers) if registers else {}
             new_address = self._new_address(message.sender, news) if news else None
             self._filter.accept(message, source, size, now, new_address)
@@ -144,8 +135,8 @@ class Receiver:
             self._host_limits.charge(source, now)
             return None
         before = self._state.replica.nodes.get(message.sender) if news else None
-        for register, age, repaired in news.values():
-            self._updater.receive(register, message.sender, age, repaired, now)
+        if news:
+            self._updater.receive_all(news.values(), message.sender, now)
         peer = self._peer(message.sender, source, size)
         if news:
             self._answer_news(message, news, before, peer, now)
@@ -211,11 +202,12 @@ class Receiver:
         """
         known = self._state.replica.by_hash
         highest: News = {}
-        for register, age, repaired in registers:
-            if register is not None and register.hash not in known:
+        for heard in registers:
+            register = heard[0]
+            if register.hash not in known:
                 key = register.key
                 if key not in highest or register.rank > highest[key][0].rank:
-                    highest[key] = (register, age, repaired)
+                    highest[key] = heard
         return highest
 
     def _peer(self, sender: NodeId, source: Address, size: int) -> Peer:
@@ -335,23 +327,6 @@ def _is_from_writer(register: Register, sender: NodeId) -> bool:
     if isinstance(register, PresenceRegister):
         return register.node_id == sender
     return isinstance(register, GroupRegister)
-
-
-def _registers(message: Message) -> list[Heard]:
-    """Decode the registers of a message. Raises `BadPacket`."""
-    registers: list[Heard] = []
-    for section in message.sections:
-        if isinstance(section, Rumours):
-            registers += [(decode_register(packed), 0.0, False) for packed in section.registers]
-        elif isinstance(section, Repair):
-            ages = section.ages or [0] * len(section.registers)
-            if len(ages) != len(section.registers):
-                raise BadPacket("ages")
-            registers += [
-                (decode_register(packed), age, True)
-                for packed, age in zip(section.registers, ages, strict=True)
-            ]
-    return registers
 
 
 Handler = Callable[[Receiver, Message, Peer, Any, float], None]

@@ -7,7 +7,10 @@ is pinged. A node never merges what others say of itself: it refutes that.
 
 from __future__ import annotations
 
+from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
+from itertools import groupby
+from operator import itemgetter
 
 from gossipgroups.config import Config
 from gossipgroups.events import DeclaredDead, Isolated
@@ -17,6 +20,7 @@ from gossipgroups.protocol.contacts import Contacts
 from gossipgroups.protocol.gossip import Gossip
 from gossipgroups.protocol.ids import NodeId
 from gossipgroups.protocol.receiving.filter import DatagramFilter
+from gossipgroups.protocol.receiving.payloads import Heard
 from gossipgroups.protocol.registers import (
     MAX_COUNTER,
     GroupRegister,
@@ -62,19 +66,32 @@ class StateUpdater:
     died_at: int = -1
     """The last incarnation at which others have held this node dead."""
 
+    def receive_all(self, news: Iterable[Heard], sender: NodeId, now: float) -> None:
+        """Handle the new registers of a datagram, in their order. No two may have the same key."""
+        for (age, repaired), some in groupby(news, itemgetter(1, 2)):
+            registers = [each[0] for each in some]
+            at = 0
+            while at < len(registers):
+                if isinstance(registers[at], NodeRegister) and (new := self.state.add_nodes(registers[at:])):
+                    for register in new:
+                        self.detector.connections.node_changed(None, register)
+                    self._merged(new, now, tell=self._passes_on(repaired), repaired=repaired)
+                    self.gossip.heard_news(sender)
+                    at += len(new)
+                else:
+                    self.receive(registers[at], sender, age, repaired, now)
+                    at += 1
+
+    def _passes_on(self, repaired: bool) -> bool:
+        """Whether a received register is passed on. The others have what a joining node gets by repair."""
+        return not repaired or self.contacts.joined
+
     def receive(self, register: Register, sender: NodeId, age: float, repaired: bool, now: float) -> None:
         """Handle a received register: merge it, refute it, or first verify the death that it reports.
 
         `age`: for how many seconds it has been a tombstone. `repaired`: whether it came in a `Repair`.
         """
-        # The other nodes have what a joining node gets by repair.
-        tell = not repaired or self.contacts.joined
         if isinstance(register, NodeRegister):
-            if self.state.add_node(register):
-                self.detector.connections.node_changed(None, register)
-                self._merged(register, now, tell=tell, repaired=repaired)
-                self.gossip.heard_news(sender)
-                return
             if register.node_id == self.state.me:
                 if not register.status.live:
                     self._declared_dead(register, sender)
@@ -88,7 +105,9 @@ class StateUpdater:
                 return
             if register.node_id != sender:
                 self.detector.address_told(register)
-        if self.merge(register, now, age=age, tell=tell, repaired=repaired, sender=sender):
+        if self.merge(
+            register, now, age=age, tell=self._passes_on(repaired), repaired=repaired, sender=sender
+        ):
             self.gossip.heard_news(sender)
             if isinstance(register, PresenceRegister) and register.node_id == self.state.me:
                 self.operations.keeper.end_received(register, now)
@@ -139,15 +158,17 @@ class StateUpdater:
             return True
         if not tell:
             self.rumours.drop(register.key)
-        self._merged(register, now, tell=tell, repaired=repaired)
+        self._merged([register], now, tell=tell, repaired=repaired)
         return True
 
-    def _merged(self, register: Register, now: float, *, tell: bool, repaired: bool) -> None:
-        """Note that the nodes are about to pass on a register, this one too if `tell`."""
+    def _merged(self, registers: Sequence[Register], now: float, *, tell: bool, repaired: bool) -> None:
+        """Note that the nodes are about to pass on registers, this node too if `tell`."""
         self.reconciler.calm_at = max(self.reconciler.calm_at, now + self.config.gossip_interval)
         if tell:
             # Most other nodes know what a repair has brought. So it is told only `fanout` times.
-            self.rumours.add(register, max(0, self.gossip.limit - self.config.fanout) if repaired else 0)
+            told = max(0, self.gossip.limit - self.config.fanout) if repaired else 0
+            for register in registers:
+                self.rumours.add(register, told)
 
     def _is_in_batch(self, old: Register | None, new: Register, now: float) -> bool:
         """Whether a change is one of many capability updates that are on their way."""

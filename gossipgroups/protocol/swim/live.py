@@ -40,18 +40,17 @@ class LiveSet:
             return place
         return None
 
-    def add(self, node_id: NodeId) -> None:
-        """Add a node that is not in the set."""
-        insort(self.ids, node_id)
-        self._changed(node_id)
+    def add(self, *node_ids: NodeId) -> None:
+        """Add nodes that are not in the set."""
+        for node_id in node_ids:
+            insort(self.ids, node_id)
+            self.digest ^= _hash_of(node_id)
+        self.version += len(node_ids)
 
     def remove(self, node_id: NodeId) -> None:
         """Remove a node that is in the set."""
         del self.ids[bisect_left(self.ids, node_id)]
         self.suspects.discard(node_id)
-        self._changed(node_id)
-
-    def _changed(self, node_id: NodeId) -> None:
         self.digest ^= _hash_of(node_id)
         self.version += 1
 
