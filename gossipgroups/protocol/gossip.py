@@ -17,7 +17,7 @@ cannot keep the others busy.
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable, Iterator, Set
+from collections.abc import Collection, Iterable, Set
 from math import inf
 
 from gossipgroups.config import Config
@@ -94,7 +94,9 @@ class Gossip:
         if not self._has_news():
             return
         self._go_along_trees(told, now)
-        at_once = any(budget.spend(self._config.fanout, now) for budget in self._budgets())
+        at_once = False
+        for budget in self._budgets():
+            at_once = at_once or budget.spend(self._config.fanout, now)
         if at_once or self._next_round <= now:
             self._at = now + self._config.gossip_interval
             for peer in self.draw(self._config.fanout, told if at_once else ()):
@@ -104,8 +106,10 @@ class Gossip:
         """Returns when the next round is due. Infinity if there are no rumours."""
         if not self._has_news():
             return inf
-        ready = (budget.ready_at(self._config.fanout, now) for budget in self._budgets())
-        return min((self._next_round, *ready))
+        due = self._next_round
+        for budget in self._budgets():
+            due = min(due, budget.ready_at(self._config.fanout, now))
+        return due
 
     def fill(self, room: int) -> list[bytes]:
         """Returns sections with rumours that fit into `room` bytes."""
@@ -150,7 +154,7 @@ class Gossip:
             return
         trees = [tree_of(live, register.hash) for register in news]
         targets = {live.ids[each]: None for tree in trees for each in tree.neighbours(place)}
-        beside = self.draw(int(self._random.random() < BESIDE_TREES), {*targets, *told})
+        beside = self.draw(1, {*targets, *told}) if self._random.random() < BESIDE_TREES else []
         peers = [self._state.replica.nodes[each].peer for each in targets if each not in told]
         if not self._news.spend(len(peers) + len(beside), now):
             return
@@ -165,12 +169,10 @@ class Gossip:
         """When rumours are sent again. In a busy process, they are still on their way for longer."""
         return self._at + HOPS * self.lag
 
-    def _budgets(self) -> Iterator[Budget]:
+    def _budgets(self) -> list[Budget]:
         """The budgets for rumours that were never sent, as far as there are such rumours."""
-        if self._rumours.fresh_news:
-            yield self._news
-        if self._rumours.fresh_chatter:
-            yield self._chatter
+        budgets = [self._news] if self._rumours.fresh_news else []
+        return [*budgets, self._chatter] if self._rumours.fresh_chatter else budgets
 
     def _has_news(self) -> bool:
         return bool(self._rumours) and len(self._state.live) > self._state.own.status.live

@@ -11,6 +11,7 @@ from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass, field
 from functools import lru_cache
 from itertools import chain
+from operator import attrgetter
 from types import MappingProxyType
 from typing import Any
 
@@ -142,7 +143,7 @@ class Snapshot:
     def nodes(self) -> tuple[NodeInfo, ...]:
         """All nodes, sorted by name. Dead and departed nodes are included until they are forgotten."""
         infos = map(_info_of, self.registers.values())
-        return tuple(sorted(infos, key=lambda info: (info.name, info.node_id)))
+        return tuple(sorted(infos, key=attrgetter("name", "node_id")))
 
     def count_nodes(self) -> dict[str, int]:
         """How many nodes have each status."""
@@ -175,7 +176,7 @@ class Snapshot:
             )
             state.changed_groups.clear()
         if state.nodes_changed:
-            registers = dict(state.replica.nodes)
+            registers = state.replica.nodes.copy()
             state.nodes_changed = False
         return Snapshot(views, registers, sequence)
 

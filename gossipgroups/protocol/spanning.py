@@ -9,6 +9,7 @@ takes twice as many datagrams. Excused nodes are passed over, upwards and downwa
 from __future__ import annotations
 
 from collections.abc import Iterator
+from functools import lru_cache
 
 from gossipgroups.protocol.swim.live import LiveSet
 
@@ -22,7 +23,13 @@ through one tree, and the bits go up and down another."""
 
 def tree_of(live: LiveSet, digest: int) -> SpanningTree:
     """The tree over the live nodes whose root this digest picks. Suspects are excused."""
-    return SpanningTree(digest, len(live), live.suspect_mask())
+    return _tree(digest, len(live.ids), live.suspect_mask() if live.suspects else 0)
+
+
+@lru_cache(maxsize=64)
+def _tree(digest: int, size: int, excused: int) -> SpanningTree:
+    """A tree, made once for all nodes of a process and all steps of a change."""
+    return SpanningTree(digest, size, excused)
 
 
 class SpanningTree:
@@ -42,7 +49,10 @@ class SpanningTree:
 
     def parent(self, place: int) -> int | None:
         """The next place above that is not excused; `None` for the root."""
-        return next((above for above in self.next_above(place) if not self._excused >> above & 1), None)
+        for above in self.next_above(place):
+            if not self._excused >> above & 1:
+                return above
+        return None
 
     def children(self, place: int) -> Iterator[int]:
         """The next places below that are not excused."""
@@ -82,6 +92,8 @@ class SpanningTree:
     def below(self, place: int) -> int:
         """A bitmap of this place and all places below it, without the excused ones."""
         first = last = self._rank(place)
+        if first * BRANCHES + 1 >= self._size:
+            return 1 << place & ~self._excused  # a leaf, as most places are
         mask = 0
         while first < self._size:
             last = min(last, self._size - 1)

@@ -141,6 +141,8 @@ class Tombstones:
     def expired(self, now: float) -> list[Register]:
         """The tombstones to forget now."""
         nodes = self._by_limit.get(("nodes", ""), {})
+        if len(nodes) <= MAX_DEAD_NODES and now < self.deadline:
+            return []
         excess = 0 if self.are_compared else max(0, len(nodes) - MAX_DEAD_NODES)
         old = dict.fromkeys(islice(nodes, min(excess, FORGOTTEN_A_TURN)))
         while self.deadline <= now:

@@ -85,8 +85,8 @@ class Convergence:
         self._config = config
         self._random = random
         self._scopes: dict[Scope, Settlement] = {ROOT: Settlement(), WHOLE: Settlement()}
-        self._seen = (-1, -1)
-        """A version of the live set, and this node's own bit in it."""
+        self._seen: tuple[int, int | None] = (-1, None)
+        """A version of the live set, and this node's own place in it."""
         self._early = EarlyBits(config.settle_retry)
         self._dirty: dict[Scope, None] = {}
         """Scopes whose entries may have to be sent."""
@@ -213,8 +213,8 @@ class Convergence:
         """The entries that are due to go up or down the tree, by the node that gets them."""
         if not self._dirty:
             return ()
-        size = len(self._live)
-        place = self._live.place(self._me)
+        size = len(self._live.ids)
+        place = self._place()
         if place is None or size < 2:
             self._dirty.clear()
             return ()
@@ -233,8 +233,10 @@ class Convergence:
             if waits and not (settlement.told_up or settlement.told_down):
                 held_back[scope] = None
                 continue
-            for target in self._whom_to_tell(settlement, place):
-                targets.setdefault(self._live.ids[target], []).append(self.entry(scope))
+            if places := self._whom_to_tell(settlement, place):
+                entry = self.entry(scope)
+                for target in places:
+                    targets.setdefault(self._live.ids[target], []).append(entry)
         if targets and not (is_paced and held_back):
             self._paced_until = now + self._config.settle_pace + self.lag
         self._dirty = held_back
@@ -261,7 +263,7 @@ class Convergence:
         """What this node knows of a scope, as it is sent."""
         settlement = self._scopes[scope]
         settlement.is_used = True
-        width = (len(self._live) + 7) // 8
+        width = (len(self._live.ids) + 7) // 8
         return Entry(scope, settlement.stamp, settlement.digest, settlement.bits.to_bytes(width, "big"))
 
     @property
@@ -287,12 +289,13 @@ class Convergence:
 
     def _together(self, now: float) -> bool:
         """Whether many open scopes settle as one. If so, opens `WHOLE`."""
-        if self._crowded and WHOLE not in self.open:
+        is_crowded = self._crowded
+        if is_crowded and WHOLE not in self.open:
             self._press(WHOLE, now)
-        return self._crowded
+        return is_crowded
 
     def _asked_about(self) -> Iterable[Scope]:
-        return (WHOLE,) if self._crowded and WHOLE in self.open else self.open
+        return (WHOLE,) if WHOLE in self.open and self._crowded else self.open
 
     def _restart(self, scope: Scope, now: float, press: bool = True) -> None:
         """Begin anew with this node's own bit, if the bits are about another view or live set."""
@@ -335,17 +338,19 @@ class Convergence:
         self._unchecked.pop(scope, None)
         self._scopes[scope].is_used = True
 
+    def _place(self) -> int | None:
+        """This node's own place; `None` once it has left."""
+        if self._seen[0] != self._live.version:
+            self._seen = (self._live.version, self._live.place(self._me))
+        return self._seen[1]
+
     def _own(self) -> int:
         """This node's own bit; 0 once it has left."""
-        version, bit = self._seen
-        if version != self._live.version:
-            place = self._live.place(self._me)
-            bit = 0 if place is None else 1 << place
-            self._seen = (self._live.version, bit)
-        return bit
+        place = self._place()
+        return 0 if place is None else 1 << place
 
     def _all(self) -> int:
-        return (1 << len(self._live)) - 1
+        return (1 << len(self._live.ids)) - 1
 
     def _required(self) -> int:
         """The bits of all nodes that must hold a view. Suspects need not."""
@@ -378,13 +383,13 @@ class Convergence:
 
         A node that lacks bits from below asks first, because the nodes above wait for it.
         """
-        place = self._live.place(self._me)
+        place = self._place()
         lacks = place is not None and self._tree(settlement).below(place) & ~settlement.bits
         return IMPATIENCE if lacks else 1.0
 
     def _whom_to_ask(self, settlement: Settlement, first: bool) -> list[NodeId]:
         ids = self._live.ids
-        place = self._live.place(self._me)
+        place = self._place()
         asked: list[int] = []
         if place is not None and len(ids) > 1:
             tree = self._tree(settlement)

@@ -69,6 +69,11 @@ class MembershipKeeper:
 
     def run(self, now: float) -> None:
         """Correct what the views show of this node's members, as far as that can be decided now."""
+        if self._unchecked_groups or self._unchecked or self._views.touched:
+            self._correct(now)
+        self._holders.turn_ended()
+
+    def _correct(self, now: float) -> None:
         for group in list(self._unchecked_groups):
             if group not in self.being_created or exists(epoch_of(self._replica, group)):
                 del self._unchecked_groups[group]
@@ -76,7 +81,6 @@ class MembershipKeeper:
                 self._carry_out(Create(group), now)
         if self._correct_views(now):
             self._correct_views(now)  # a group that was made again has lost the other members of this node
-        self._holders.turn_ended()
 
     def group_changed(self, group: str) -> None:
         """Note that a group may have been deleted."""

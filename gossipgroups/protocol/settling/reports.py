@@ -108,6 +108,8 @@ class Reports:
 
     def overdue(self, now: float) -> list[Scope]:
         """The scopes whose deadline has passed, the root first."""
+        if now < self.deadline:
+            return []
         late: dict[Scope, tuple[float, int, Scope]] = {}
         while self.deadline <= now:
             entry = heappop(self._queue)

@@ -113,9 +113,14 @@ class Settler:
     def _send_due(
         self, shape: type[Settling | AskSettling], targets: Iterable[tuple[NodeId, list[Entry]]]
     ) -> None:
+        last: list[Entry] = []
+        sections: list[bytes] = []
         for target, entries in targets:
+            if entries != last:  # all children get the same
+                last, sections = entries, list(self._packed(shape, entries))
             peer = self._state.replica.nodes[target].peer
-            self._send_entries(shape, peer, entries)
+            for section in sections:
+                self._outbox.add(peer, section)
             self._outbox.open(peer)
 
     def say_farewell(self) -> None:
@@ -136,8 +141,9 @@ class Settler:
                 differs = True
             elif more and (asked or entry.stamp < self._convergence[entry.scope].stamp):
                 answers[entry.scope] = self._convergence.entry(entry.scope)
-        for some in self._packed(Settling, list(answers.values())):
-            self._outbox.answer(peer, some)
+        if answers:
+            for some in self._packed(Settling, list(answers.values())):
+                self._outbox.answer(peer, some)
         if asked and self._waits_for_farewell(peer):
             self._farewells[peer] = None
         return asked and differs

@@ -131,13 +131,13 @@ class RumourQueue:
         These are the changes of groups, and the ends of nodes.
         """
         fresh = self._tiers.get(0, {})
-        if len(fresh) > most:
+        if not fresh or len(fresh) > most:
             return []
         items = [rumour.item for rumour in fresh.values()]
         return [
             item
             for item in items
-            if isinstance(item, GroupRegister | PresenceRegister)
+            if isinstance(item, (GroupRegister, PresenceRegister))
             or (isinstance(item, NodeRegister) and not item.status.live)
         ]
 

@@ -33,4 +33,5 @@ class HolderChecks:
 
     def turn_ended(self) -> None:
         """Forget the answers: a node that was alive in this turn may be dead in the next."""
-        self._answers = {holder: None for holder, answer in self._answers.items() if answer is None}
+        if self._answers:
+            self._answers = {holder: None for holder, answer in self._answers.items() if answer is None}
