@@ -125,6 +125,9 @@ class Feeds:
     def __init__(self) -> None:
         self._feeds: dict[str | None, Feed] = {}
 
+    def __bool__(self) -> bool:
+        return bool(self._feeds)
+
     def feed(self, group: str | None) -> Feed:
         """The feed of a group, or that of all events."""
         return self._feeds.setdefault(group, Feed())

@@ -52,10 +52,13 @@ LINES: dict[type[Event], tuple[int, str]] = {
 
 def log_events(events: Sequence[Event], coordinator: str) -> None:
     """Log the events of the coordinator with this name."""
+    logged = {kind for kind in set(map(type, events)) if kind in LINES and logger.is_on(LINES[kind][0])}
+    if not logged:
+        return
     for event in events:
-        level, text = LINES.get(type(event), (logging.NOTSET, ""))
-        if not text or not logger.is_on(level):
+        if type(event) not in logged:
             continue
+        level, text = LINES[type(event)]
         if isinstance(event, MemberLeftGroup) and event.reason != "replaced":
             continue  # only its own member is replaced
         values = {each.name: getattr(event, each.name) for each in fields(event)}
