@@ -14,7 +14,7 @@ from sims.measures.settling import NAMES, RULES, SETTLED
 
 pytestmark = pytest.mark.usefixtures("untraced")
 
-BAD_CASE = Case(nodes=8, loss=0.0, one_bad=True, changes=10, seed=1)
+BAD_CASE = Case(nodes=8, loss=0.0, one_bad=True, changes=10, seed=4)
 CALM_CASE = Case(nodes=8, loss=0.0, one_bad=False, changes=2, seed=1)
 
 

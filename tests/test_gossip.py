@@ -10,7 +10,7 @@ from gossipgroups.config import Config
 from gossipgroups.events import GroupCreated
 from gossipgroups.protocol.gossip import BESIDE_TREES
 from gossipgroups.protocol.groups.rules import Create, Join
-from gossipgroups.protocol.node import Node
+from gossipgroups.protocol.node import LONGEST_LAG, Node
 from gossipgroups.protocol.spanning import BRANCHES
 from gossipgroups.protocol.status import Status
 from gossipgroups.protocol.wire.messages import AskSettling, Rumours
@@ -119,7 +119,7 @@ def test_a_rumour_is_told_again_after_the_interval_while_it_has_not_settled() ->
 @pytest.mark.parametrize("knows", [True, False])
 def test_who_knows_that_datagrams_wait_does_not_ask_for_them(knows: bool) -> None:
     wire = _at_rest()
-    wire.delay = 0.06
+    wire.delay = LONGEST_LAG
     wire.lag = wire.delay if knows else 0.0
     wire.submit(wire.nodes[0], Create("g"))
     assert wire.run_until(lambda: all(GroupCreated("g", True) in wire.events[node] for node in wire.nodes), 2)
