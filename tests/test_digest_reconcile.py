@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import random
+from itertools import cycle
 from math import inf
 
 import pytest
@@ -22,8 +23,9 @@ from gossipgroups.protocol.repair.reconcile import (
     REQUESTS,
     Reconciler,
 )
+from gossipgroups.protocol.wire.codec import pack_section
 from gossipgroups.protocol.wire.messages import Buckets, Hashes, Interval, Repair, Section, Want
-from gossipgroups.protocol.wire.outbox import Outbox
+from gossipgroups.protocol.wire.outbox import ROOM, Outbox
 from gossipgroups.protocol.wire.seal import TaggedSeal
 from tests.nodes import CLUSTER, a_node, a_peer, a_presence, an_id, opened, registers, replica_of
 
@@ -230,6 +232,35 @@ def test_the_longest_registers_fit_a_datagram() -> None:
     other.ages = dict.fromkeys(longest, 2**32 - 1)
     assert _repair(one, other) == 1
     assert one.heard == other.ages
+
+
+@given(
+    st.lists(st.tuples(st.integers(0, 300), st.sampled_from([0, 0, 1, 2**32 - 1])), min_size=1, max_size=4)
+)
+def test_repairs_are_full_and_fit_any_path(kinds: list[tuple[int, int]]) -> None:
+    ages: dict[Register, int] = {
+        a_presence("g", f"m{number}", 1, capabilities=bytes(size)): age
+        for number, (size, age) in zip(range(80), cycle(kinds))
+    }
+    side = Side(2, list(ages))
+    side.ages = ages
+    side.reconciler.push(a_peer(1), ages, 0.0)
+    sizes = [len(pack_section(section)) for sections in side.send() for section in sections]
+    assert max(sizes) <= ROOM
+    if not any(ages.values()):
+        assert min(sizes[:-1]) > 0.9 * ROOM - max(len(each.packed) for each in ages)
+
+
+def test_all_nodes_that_have_just_started_get_everything_in_one_turn(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(reconcile, "ANSWERS_A_TURN", 1)
+    seed = Side(0, [a_node(number) for number in range(1000)])
+    newcomers = {a_peer(number).address: Side(number, [a_node(number)]) for number in range(1, 4)}
+    for each in newcomers.values():
+        seed.receive(each.peer, [Buckets(*each.replica.tree.summary())])
+    seed.reconciler.flush(0.0)
+    for datagram, address in seed.outbox.drain(lambda room: [], lambda peer: b""):
+        newcomers[address].receive(seed.peer, opened(datagram).sections)
+    assert {each.replica.digest for each in newcomers.values()} == {seed.replica.digest}
 
 
 def test_a_repair_sends_a_bounded_number_of_datagrams() -> None:

@@ -71,6 +71,7 @@ from tests.nodes import (
     an_id,
     meet,
     opened,
+    replica_of,
     sealed,
     sealed_as,
 )
@@ -349,6 +350,34 @@ def test_a_storm_of_joiners_is_answered_over_several_turns(monkeypatch: pytest.M
         if node.next_deadline() > wire.now:
             break
     assert turns == 2
+
+
+def test_a_node_that_joins_asks_once_for_a_state_of_many_datagrams() -> None:
+    wire = _cluster(1)
+    for number in range(600):
+        wire.nodes[0].submit(Join("g", f"m{number}", NOTHING, create=True), wire.now)
+    wire.run(3)
+    node = wire.add(seeds=wire.nodes[:1])
+    assert wire.run_until(lambda: node.joined, 4.01 * wire.delay), "a cookie, and the answer"
+    assert wire.agree()
+    wire.run(1)
+    sections = [each for *_, datagram, _ in wire.sent for each in opened(datagram).sections]
+    assert sum(isinstance(each, Buckets) for each in sections) == 1
+
+
+def test_the_ack_of_a_probe_goes_before_the_answers_to_joiners() -> None:
+    wire = _cluster(1)
+    seed = wire.nodes[0]
+    for number in range(10, 20):
+        meet(seed, number, wire.now)
+        own = a_node(number)
+        greeting = Ping(1, own.hash, 0), Buckets(*replica_of([own]).tree.summary()), Rumours([own.packed])
+        seed.receive(sealed(number, seed.node_id, *greeting), own.address, wire.now)
+    meet(seed, 7, wire.now)
+    seed.receive(sealed(7, seed.node_id, Ping(1, seed.state.replica.digest, 0)), an_address(7), wire.now)
+    (_, first), *answers = seed.datagrams(wire.now)
+    assert first == an_address(7)
+    assert sum(isinstance(opened(each).sections[0], Repair) for each, _ in answers) == 10
 
 
 def test_of_many_registers_of_one_key_in_a_datagram_the_highest_is_learnt_at_once(

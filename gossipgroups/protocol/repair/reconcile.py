@@ -10,13 +10,14 @@ Two sets of 64-bit hashes are compared, interval by interval. Any message may be
 differs starts another repair, which also finds what an answer had no room for. To start and to answer repairs
 costs a budget, so no node repairs with all others at once.
 
-A node joins a cluster in the same way, from an empty replica.
+A node joins a cluster in the same way. It holds only its own register, so it gets registers at once.
 """
 
 from __future__ import annotations
 
 from bisect import bisect_right
 from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
+from itertools import chain, islice
 from math import inf
 
 from gossipgroups.config import Config
@@ -43,11 +44,15 @@ HASHES_EACH = 120
 _BOUNDS = 3
 """The room that the bounds of an interval take, in hashes."""
 REPAIR_ROOM = ROOM - 16
+_LONG_HEADS = 8
+"""The most bytes that the length and the age of a register take in a `Repair`."""
+_SHORT_HEADS = 3
+"""The bytes that they take if the length is below 256 and the age is 0."""
 REQUESTS = 1024
 """Requests that wait to be answered. Further ones are dropped, and their senders must ask again."""
 ANSWERS_A_TURN = 8192
 """Datagrams of answers in one turn, which takes a few tenths of a second. The other requests wait for the
-next turn, so that acks go out in between."""
+next turn, so that acks go out in between. This limit does not apply to nodes that have just started."""
 ANSWERS_A_SECOND, ANSWERS_AT_ONCE = 640.0, 65_536.0
 """Datagrams of answers to all peers together, in a second and at once. One second allows the full answers
 that four nodes may ask for. The burst is for two full answers to each of `REQUESTS` nodes, as when a large
@@ -132,6 +137,11 @@ class Reconciler:
         if room and mask.bit_count() * 8 == len(digests):
             self._requests[peer] = section_untrusted
 
+    @property
+    def askers(self) -> Collection[Peer]:
+        """The peers whose requests wait for an answer."""
+        return self._requests
+
     def on_hashes(self, peer: Peer, section_untrusted: Hashes) -> None:
         """Note which hashes a peer holds. `flush` compares them with all others of the turn."""
         if peer in self._listings or len(self._listings) < LISTINGS_A_TURN:
@@ -173,12 +183,31 @@ class Reconciler:
             return  # the requests wait for a later turn, and all are answered together
         for peer, intervals in listings.items():
             self._compare(peer, intervals, now)
+        self._answer_newcomers(now)
         while self._requests and self._sent_in_all < ANSWERS_A_TURN:
             if self._answers.ready_at(1, now) > now:
                 self._requests = {}
                 return
             peer = next(iter(self._requests))
             self._answer(peer, self._requests.pop(peer), now)
+
+    def _answer_newcomers(self, now: float) -> None:
+        """Send the nodes that have just started as many registers as fit an answer, packed once for all.
+
+        A node that waited for a later turn would meanwhile hear of the others, and ask each of them.
+        """
+        newcomers = [peer for peer, request in self._requests.items() if self._is_newcomer(peer, request)]
+        if newcomers:
+            registers = chain.from_iterable(bucket.values() for bucket in self._replica.compared)
+            messages = list(islice(self._pack(registers), self._config.repair_datagrams))
+            for peer in newcomers:
+                del self._requests[peer]
+                self._send(peer, messages, now)
+
+    def _is_newcomer(self, peer: Peer, request: Buckets) -> bool:
+        """Whether a peer holds only its own register. The hash of that is then its only digest."""
+        register = self._replica.nodes.get(peer.node_id)
+        return register is not None and request.digests == pack_hashes([register.hash])
 
     def deadline(self, now: float) -> float:
         """When the waiting requests can be answered; infinity without any."""
@@ -220,51 +249,46 @@ class Reconciler:
         theirs = read_summary(*request)
         digests = self._replica.tree.buckets
         differing = [bucket for bucket, digest in enumerate(digests) if digest != theirs[bucket]]
-        by_hash, mine = self._replica.by_hash, self._replica.compared
+        mine = self._replica.compared
         empty = [bucket for bucket in differing if not theirs[bucket]]
-        self.push(peer, (by_hash[key] for bucket in empty for key in mine[bucket]), now)
+        self.push(peer, (each for bucket in empty for each in mine[bucket].values()), now)
         listed = [bucket for bucket in differing if theirs[bucket]]
         room = HASHES_EACH * (self._config.repair_datagrams - self._sent.get(peer, 0))
         # If not all fit, begin at a random bucket. Otherwise the same ones would be cut off each time.
         cut = sum(len(mine[bucket]) + _BOUNDS for bucket in listed) > room
         first = self._random.randrange(len(listed)) if cut else 0
-        for some in (listed[first:], listed[:first]):
-            for message in _list(some, mine):
-                if not self._has_room(peer, now):
-                    return
-                self._outbox.answer(peer, message)
+        self._send(peer, chain(_list(listed[first:], mine), _list(listed[:first], mine)), now)
 
     def push(self, peer: Peer, registers: Iterable[Register], now: float) -> None:
         """Send registers to a peer, as many as the limits allow."""
-        batch: list[Register] = []
+        self._send(peer, self._pack(registers), now)
+
+    def _pack(self, registers: Iterable[Register]) -> Iterator[bytes]:
+        """Yields the messages with these registers. Each fills a datagram."""
+        packed: list[bytes] = []
+        ages: list[int] = []
         room = REPAIR_ROOM
         for register in registers:
-            size = len(register.packed) + 8
-            if batch and (size > room or len(batch) >= MAX_ENTRIES):
-                if not self._has_room(peer, now):
-                    return
-                self._send(peer, batch)
-                batch, room = [], REPAIR_ROOM
-            batch.append(register)
+            size, age = len(register.packed), self._age(register)
+            size += _LONG_HEADS if age or size > 0xFF else _SHORT_HEADS
+            if packed and (size > room or len(packed) >= MAX_ENTRIES):
+                yield pack_section(Repair(packed, ages if any(ages) else []))
+                packed, ages, room = [], [], REPAIR_ROOM
+            packed.append(register.packed)
+            ages.append(age)
             room -= size
-        if batch and self._has_room(peer, now):
-            self._send(peer, batch)
+        if packed:
+            yield pack_section(Repair(packed, ages if any(ages) else []))
 
-    def _has_room(self, peer: Peer, now: float) -> bool:
-        """Whether one more datagram may go to a peer in this turn. If so, counts it as sent."""
-        sent = self._sent.get(peer, 0)
-        if sent >= self._config.repair_datagrams or not self._answers.spend(1, now):
-            return False
-        self._sent[peer] = sent + 1
-        self._sent_in_all += 1
-        return True
-
-    def _send(self, peer: Peer, registers: list[Register]) -> None:
-        ages = [self._age(register) for register in registers]
-        self._outbox.answer(
-            peer,
-            pack_section(Repair([each.packed for each in registers], ages if any(ages) else [])),
-        )
+    def _send(self, peer: Peer, messages: Iterable[bytes], now: float) -> None:
+        """Send messages to a peer, as many as may go to it in this turn."""
+        for message in messages:
+            sent = self._sent.get(peer, 0)
+            if sent >= self._config.repair_datagrams or not self._answers.spend(1, now):
+                return
+            self._sent[peer] = sent + 1
+            self._sent_in_all += 1
+            self._outbox.answer(peer, message)
 
 
 def _list(buckets: Sequence[int], mine: Sequence[Collection[int]]) -> Iterator[bytes]:
