@@ -263,7 +263,9 @@ class Worker:
 
 
 def _live(coordinator: Coordinator) -> int:
-    return sum(node.status.live for node in coordinator.nodes())
+    # Not by `nodes()`: to sort a thousand nodes for each of them would add seconds to what is measured.
+    counts: dict[str, int] = coordinator.stats()["nodes"]
+    return counts["alive"] + counts["suspect"]
 
 
 def _kib(path: str, field_name: str) -> int | None:
