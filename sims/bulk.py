@@ -1,7 +1,7 @@
 """What much at once costs: `python -m sims.bulk`.
 
-Two coordinators share a simulated network, so that virtual time waits for the processor. The figures include
-all that both processes would do, but for the sockets. If one join costs more the more others there are,
+Coordinators share a simulated network, so that virtual time waits for the processor. The figures include
+all that their processes would do, but for the sockets. If one join costs more the more others there are,
 something looks at all of them for each.
 """
 
@@ -10,6 +10,7 @@ from __future__ import annotations
 import time
 from collections.abc import AsyncIterator
 from contextlib import AsyncExitStack, asynccontextmanager
+from math import inf
 from statistics import median
 
 import click
@@ -28,6 +29,8 @@ GROUPS = 4
 """The groups of many members."""
 SHARE = 4
 """The cost of a join among many is compared with that among so many times fewer."""
+UPDATERS, UPDATE_RATE, UPDATE_SECONDS = 8, 320, 3
+"""So many members of one group update their capabilities, together so often in a second, for so long."""
 NOTHING = encode_capabilities(None)
 Pair = tuple[Coordinator, Coordinator]
 
@@ -93,6 +96,28 @@ async def measure_one_more(groups: int, streams: int, joins: int) -> tuple[float
         return first, with_streams, await join_one_by_one(nodes, joins, "with-groups")
 
 
+async def measure_updates() -> list[float]:
+    """The seconds of virtual time until each of many updates has converged. Infinity if it has not."""
+    seconds: list[float] = []
+
+    async def update(member: Coordinator, load: int) -> None:
+        begun = trio.current_time()
+        converged = await member.update_capabilities("busy", load)
+        seconds.append(trio.current_time() - begun if converged else inf)
+
+    async with AsyncExitStack() as stack:
+        members: list[Coordinator] = []
+        for number in range(UPDATERS):
+            seeds = [str(each.node.address) for each in members[:1]]
+            members.append(await stack.enter_async_context(open_coordinator(f"member-{number}", seeds=seeds)))
+            await members[-1].join_group("busy", create=True)
+        async with trio.open_nursery() as nursery:
+            for number in range(UPDATE_RATE * UPDATE_SECONDS):
+                nursery.start_soon(update, members[number % UPDATERS], number)
+                await trio.sleep(1 / UPDATE_RATE)
+    return seconds
+
+
 async def measure(joins: int, groups: int, streams: int, each: int) -> Table:
     """Measure everything. Returns the table of it."""
     few = max(1, joins // SHARE)
@@ -109,10 +134,13 @@ async def measure(joins: int, groups: int, streams: int, each: int) -> Table:
     rows.append(("one join, ms of processor", 1e3 * first))
     rows.append((f"one with {streams:,} open event streams, times that", with_streams / first))
     rows.append((f"one where {groups:,} groups exist, times that", with_groups / first))
-    return Table("Much at once, at two coordinators together", ("what", "figure"), tuple(rows))
+    updates = await measure_updates()
+    rows.append((f"{UPDATE_RATE} updates a second by {UPDATERS} nodes, p50 in ms", 1e3 * median(updates)))
+    rows.append((f"not converged, of {len(updates):,}", updates.count(inf)))
+    return Table("Much at once", ("what", "figure"), tuple(rows))
 
 
-@click.command(help="Measure what joins cost two coordinators when there are many, of joins or of others.")
+@click.command(help="Measure what many joins cost two coordinators, and how soon many updates converge.")
 @click.option("--joins", type=click.IntRange(1, 65_536), default=10_000, show_default=True, help="At once.")
 @click.option(
     "--groups", type=click.IntRange(1, 60_000), default=8_000, show_default=True, help="That exist."

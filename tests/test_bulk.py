@@ -32,6 +32,8 @@ def test_it_prints_what_it_measured() -> None:
         "to 4 groups",
         "open event streams",
         "groups exist",
+        "320 updates a second",
+        "not converged, of 960 │ 0 │",
     ):
         assert what in " ".join(result.output.split())
 
