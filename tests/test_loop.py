@@ -177,8 +177,9 @@ def test_a_socket_that_is_never_empty_takes_no_turn_from_a_node_that_is_due() ->
 
 @pytest.fixture
 def long_rounds(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Each turn takes a whole slice."""
-    monkeypatch.setattr("gossipgroups.transport.loop.SLICE", 0.0)
+    """A round is interrupted after each turn."""
+    monkeypatch.setattr("gossipgroups.transport.loop.CALLS_INTERVAL", 0.0)
+    monkeypatch.setattr("gossipgroups.transport.loop.OUTGOING_INTERVAL", 0.0)
 
 
 @pytest.mark.usefixtures("long_rounds")
@@ -219,8 +220,9 @@ def test_a_node_that_is_due_and_has_datagrams_takes_one_turn_after_those_that_ar
 
         def turn(name: str) -> float:
             done.append(name)
-            sockets[name].receive()
-            return inf
+            if len(done) == 3:
+                nursery.cancel_scope.cancel()
+            return trio.current_time() if sockets[name].receive() else inf
 
         nodes = [turns_of(each, partial(turn, name), SLACK) for name, each in sockets.items()]
         async with trio.open_nursery() as nursery:
@@ -230,13 +232,11 @@ def test_a_node_that_is_due_and_has_datagrams_takes_one_turn_after_those_that_ar
             sockets["both"].send(b"a datagram", sockets["both"].address)
             for node in nodes:
                 node.ask(trio.current_time())
-            await trio.testing.wait_all_tasks_blocked()
-            nursery.cancel_scope.cancel()
         for each in sockets.values():
             each.close()
 
     hosted(main)
-    assert done == ["due", "both"]
+    assert done == ["due", "both", "both"], "the last turn is the one that it has asked for"
 
 
 @pytest.mark.usefixtures("long_rounds")
@@ -265,7 +265,7 @@ def test_calls_and_events_need_not_wait_for_the_end_of_a_long_round() -> None:
             each.close()
 
     hosted(main)
-    assert done == ["read", "event", "call"] + ["read"] * (SOCKETS - 1)
+    assert done == ["read", "call", "event"] + ["read"] * (SOCKETS - 1)
 
 
 @pytest.mark.usefixtures("long_rounds")

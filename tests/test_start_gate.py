@@ -2,10 +2,13 @@
 
 from __future__ import annotations
 
+import threading
+
 import pytest
 import trio
 from trio.testing import MockClock
 
+from gossipgroups.transport import thread
 from gossipgroups.transport.start_gate import LONGEST, LONGEST_QUIET, QUIET, StartGate
 
 
@@ -36,6 +39,23 @@ async def test_many_begin_together_even_if_the_program_pauses_between_them(autoj
     assert begun - max(arrived for arrived, _ in times) <= 2 * LONGEST_QUIET
 
 
-async def test_an_endless_row_holds_nobody_back_for_ever(autojump_clock: MockClock) -> None:
+async def test_an_endless_stream_holds_nobody_back_for_ever(autojump_clock: MockClock) -> None:
     times = await _pass([QUIET / 2] * round(5 * LONGEST / QUIET))
     assert max(begun - arrived for arrived, begun in times) == pytest.approx(LONGEST)
+
+
+def test_the_gossip_thread_begins_a_coordinator_only_behind_the_gate(monkeypatch: pytest.MonkeyPatch) -> None:
+    steps: list[object] = []
+    has_begun = threading.Event()
+
+    async def wait(gate: StartGate) -> None:
+        steps.append("gate")
+
+    async def run() -> None:
+        steps.append("run")
+        has_begun.set()
+
+    monkeypatch.setattr(StartGate, "wait", wait)
+    thread.spawn(run, steps.append)
+    assert has_begun.wait(60)
+    assert steps == ["gate", "run"]

@@ -35,9 +35,11 @@ LONGEST_SLEEP = 5.0
 FRESH = 0.001
 """Seconds for which a socket counts as empty after the selector has found it so. To read it again would take
 a twentieth of the time of an idle node."""
-SLICE = 0.1
-"""Seconds of turns after which a round is interrupted for calls, results and events. With hundreds
-of busy nodes, a round may take seconds."""
+CALLS_INTERVAL = 0.005
+"""Seconds of turns after which a round is interrupted for calls. With hundreds of busy nodes, a round may
+take seconds. A new node must not wait that long for each step of its start."""
+OUTGOING_INTERVAL = 0.1
+"""The same for results and events. It is longer, as each time wakes another thread."""
 MOST_QUEUED = 64
 """How many entries the queue may have, besides two for each node, before outdated ones are removed."""
 
@@ -100,7 +102,8 @@ class Loop:
         self._nodes = 0
         self._now: Callable[[], float] = trio.current_time
         """The clock of the trio run. `run` takes the clock itself, which still works after the run's end."""
-        self._slice_ends = inf
+        self._calls_at = self._outgoing_at = inf
+        """When this round is interrupted next."""
         self.lag: float = 0.0
         """Seconds that the last round took."""
         self._calls: deque[Callable[[], object]] = deque()
@@ -176,10 +179,10 @@ class Loop:
             self._calls.append(function)
 
     def carry(self, enter: Enter, function: Callable[[], object]) -> None:
-        """Call a function in another event loop, after this round or slice, unless that loop has finished.
+        """Call a function in another event loop, by the end of this round, unless that loop has finished.
 
-        All functions of one round wake that loop once. Each time costs two switches between threads, which
-        for many nodes would take more time than their turns. Only for the thread of this loop.
+        All functions of a short round wake that loop once. Each time costs two switches between threads,
+        which for many nodes would take more time than their turns. Only for the thread of this loop.
         """
         self._outgoing.setdefault(enter, []).append(function)
 
@@ -257,27 +260,30 @@ class Loop:
         self, ready: list[tuple[SelectorKey, int]], begun: float, ended: Callable[[], bool]
     ) -> None:
         """Let each node that is due or has datagrams take one turn, and make the calls that wait."""
-        self._slice_ends = begun + SLICE
+        self._calls_at, self._outgoing_at = begun + CALLS_INTERVAL, begun + OUTGOING_INTERVAL
         self._ready = {key.fd for key, _events in ready}
         # Timers first. Otherwise some nodes would read answers of this very round, and be a step ahead of the
         # others: nodes that start together would join in waves.
         for node in self._due(begun):
             if node.datagrams.descriptor not in self._ready:
-                # In a long round, the ack for want of which the node is due may have come since.
+                # In a long round, the ack that the node waits for may have come since.
                 node.datagrams.is_empty = self._now() - begun < FRESH
                 node.take()
-                self._end_slice_if_due()
+                self._interrupt_if_due()
         for key, _events in ready:
             if key.fd in self._ready and not ended():
                 key.data()
-                self._end_slice_if_due()
+                self._interrupt_if_due()
         self._make_calls()
 
-    def _end_slice_if_due(self) -> None:
-        if self._now() >= self._slice_ends:
-            self._send_outgoing()
+    def _interrupt_if_due(self) -> None:
+        if self._now() >= self._calls_at:
             self._make_calls()
-            self._slice_ends = self._now() + SLICE
+            now = self._now()
+            self._calls_at = now + CALLS_INTERVAL
+            if now >= self._outgoing_at:
+                self._send_outgoing()
+                self._outgoing_at = now + OUTGOING_INTERVAL
 
     def _make_calls(self) -> None:
         for _ in range(len(self._calls)):
@@ -381,7 +387,7 @@ def call_in(token: trio.lowlevel.TrioToken, function: Callable[[], object]) -> N
 def call_soon(enter: Enter, function: Callable[[], object]) -> None:
     """Call a function in another event loop soon, unless that has finished.
 
-    From the gossip loop, all functions of one round go there together.
+    From the gossip loop, all functions of a short round go there together.
     """
     loop: Loop | None = None
     with suppress(RuntimeError):  # called outside of any trio run

@@ -9,8 +9,8 @@ from __future__ import annotations
 import trio
 
 QUIET, LONGEST_QUIET = 0.002, 0.05
-"""Seconds without a further coordinator after which all begin: for each one that waits, and at most. A
-program that has opened many may only pause, as for its garbage collector."""
+"""All begin when none has arrived for `QUIET` seconds times the number that wait, at most `LONGEST_QUIET`. A
+program that has opened many may just be pausing, as for its garbage collector."""
 LONGEST = 1.0
 """Seconds after which they begin even if more keep coming."""
 
