@@ -228,6 +228,18 @@ def test_two_addresses_of_a_node_that_has_never_refuted_end_no_turn() -> None:
     assert first.running
 
 
+@pytest.mark.parametrize("change", Change)
+def test_a_node_that_takes_over_the_address_of_a_connected_process_stays_alive(change: Change) -> None:
+    simulation, _ = cluster(4, nodes=3)
+    mover = next(iter(simulation.processes.values()))
+    now, attempt = mover.clock.read(simulation.now), mover.node.connections[0]
+    mover.node.move(Address(attempt.listener.host, mover.node.state.own.address.port), now)
+    assert mover.node.state.own.listener == attempt.listener
+    mover.node.connection_changed(attempt, change, now)
+    mover.node.tick(now)
+    assert mover.node.state.own.status is Status.ALIVE
+
+
 def test_each_suspect_of_a_process_is_verified_until_its_own_suspicion_ends() -> None:
     nodes = [node(number, number, place=number) for number in range(1, 8)]
     one, twin = nodes[6], node(20, 7, place=7)

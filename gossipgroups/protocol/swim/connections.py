@@ -232,8 +232,11 @@ class Connections:
         return connection is not None and connection.is_gone
 
     def nodes_at(self, listener: Address) -> list[NodeId]:
-        """The live nodes of the process that listens there."""
-        return [node_id for node_id in self._live.ids if self._listener(node_id) == listener]
+        """The other live nodes of the process that listens there.
+
+        This node may have taken over the address of that process. It must not take the end of it for its own.
+        """
+        return [each for each in self._live.ids if each != self._me and self._listener(each) == listener]
 
     def _nodes_at_each(self, listeners: Iterable[Address]) -> list[NodeId]:
         """One live node of each process."""
