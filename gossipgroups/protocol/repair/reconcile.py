@@ -10,7 +10,7 @@ Two sets of 64-bit hashes are compared, interval by interval. Any message may be
 differs starts another repair, which also finds what an answer had no room for. To start and to answer repairs
 costs a budget, so no node repairs with all others at once.
 
-A node joins a cluster in the same way. It holds only its own register, so it gets registers at once.
+A node joins a cluster in the same way. As it holds only its own register, no hashes need to be compared.
 """
 
 from __future__ import annotations

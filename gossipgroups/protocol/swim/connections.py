@@ -234,7 +234,7 @@ class Connections:
     def nodes_at(self, listener: Address) -> list[NodeId]:
         """The other live nodes of the process that listens there.
 
-        This node may have taken over the address of that process. It must not take the end of it for its own.
+        This node is left out. If it has taken over that address, it would otherwise declare itself dead.
         """
         return [each for each in self._live.ids if each != self._me and self._listener(each) == listener]
 
