@@ -1,8 +1,8 @@
 """Programs written to the released Python API must keep working.
 
 griffe reads the source of the released commit and of this one, without importing either. It finds names
-that were removed, and arguments that were removed, renamed, moved or made required. New names, new optional
-arguments and other defaults are allowed.
+and base classes that were removed, and arguments that were removed, renamed, moved or made required. New
+names, new optional arguments, other defaults and other internal base classes are allowed.
 
 The released commit comes out of git. With GOSSIPGROUPS_RELEASED=required these tests fail, and are not
 skipped, where it is missing.
@@ -78,11 +78,33 @@ def find_breakages(old: griffe.ModulesCollection, new: griffe.ModulesCollection)
         before.members[path].public = True
         with suppress(KeyError):  # then griffe reports it as removed
             after.members[path] = griffe.Alias(path, new[path], parent=after)
+    # griffe's own check of base classes counts internal ones too, and looks only one level up.
+    ignored = (griffe.BreakageKind.PARAMETER_CHANGED_DEFAULT, griffe.BreakageKind.CLASS_REMOVED_BASE)
     return [
         breakage.explain(griffe.ExplanationStyle.MARKDOWN)
         for breakage in griffe.find_breaking_changes(before, after)
-        if breakage.kind is not griffe.BreakageKind.PARAMETER_CHANGED_DEFAULT
+        if breakage.kind not in ignored
+    ] + [
+        f"- `{path}`: *Base class was removed*: `{base}`"
+        for path in after.members
+        if old[path].is_class and new[path].is_class
+        for base in sorted(public_bases(old[path], before) - public_bases(new[path], after))
     ]
+
+
+def public_bases(cls: griffe.Class, public: griffe.Module) -> set[str]:
+    """Return the base classes that programs can name in `isinstance` or `except`, at any level.
+
+    These are the classes in `public`, and those of Python and of other libraries.
+    """
+    ancestors = {each.canonical_path for each in cls.mro()}
+    named = {
+        base if isinstance(base, str) else base.canonical_path
+        for each in (cls, *cls.mro())
+        for base in each.bases
+    }
+    foreign = {path for path in named if path.partition(".")[0] not in cls.modules_collection}
+    return foreign | {path for path, each in public.members.items() if each.canonical_path in ancestors}
 
 
 @pytest.fixture(scope="module")
@@ -107,9 +129,37 @@ def test_programs_written_to_the_released_api_keep_working(released: Path) -> No
     assert find_breakages(load(released), load(ROOT)) == []
 
 
+def edited(source: Path, copy: Path, *edits: tuple[str, str, str]) -> Path:
+    """Copy the source. Each edit names a file of the package, a text in it, and what replaces that."""
+    shutil.copytree(source, copy)
+    for file, old, new in edits:
+        path = copy / "gossipgroups" / file
+        text = path.read_text("utf-8")
+        assert old in text
+        path.write_text(text.replace(old, new), "utf-8")
+    return copy
+
+
+def test_only_a_base_class_that_programs_can_name_must_stay(released: Path, tmp_path: Path) -> None:
+    changed = edited(
+        released,
+        tmp_path / "changed",
+        ("doors/startable.py", "Startable", "Renamed"),
+        ("blocking.py", "Startable", "Renamed"),
+        ("errors.py", "class KeyNotHeld(GossipError)", "class KeyNotHeld(UnknownKey)"),
+        ("errors.py", "class KeyInUse(GossipError)", "class KeyInUse(Exception)"),
+        ("errors.py", "(GossipError, ValueError)", "(GossipError, TypeError)"),
+    )
+    assert sorted(find_breakages(load(released), load(changed))) == [
+        "- `gossipgroups.InvalidValue`: *Base class was removed*: `ValueError`",
+        "- `gossipgroups.KeyInUse`: *Base class was removed*: `gossipgroups.GossipError`",
+    ]
+
+
 def test_what_breaks_programs_is_found(released: Path, tmp_path: Path) -> None:
-    changed = shutil.copytree(released, tmp_path / "changed")
-    for file, old, new in (
+    changed = edited(
+        released,
+        tmp_path / "changed",
         ("__init__.py", '"KeyFile",', ""),
         ("__init__.py", "from gossipgroups.discovery.key_source import KeyFile", ""),
         ("config.py", "    fanout: int", "    fan_out: int"),
@@ -119,11 +169,7 @@ def test_what_breaks_programs_is_found(released: Path, tmp_path: Path) -> None:
         ("coordinator.py", "def add_key(self, key: Key)", "def add_key(self, key: Key, use: bool = False)"),
         ("doors/door.py", "def stats(self)", "def stats(self, since: float)"),
         ("protocol/node.py", "def tick(self, now: float)", "def tick(self, time: float)"),
-    ):
-        path = changed / "gossipgroups" / file
-        text = path.read_text("utf-8")
-        assert old in text
-        path.write_text(text.replace(old, new), "utf-8")
+    )
     assert sorted(find_breakages(load(released), load(changed))) == [
         "- `Config.__init__(fanout)`: *Parameter was removed*",
         "- `Config.fanout`: *Public object was removed*",
