@@ -333,7 +333,9 @@ def test_a_false_accusation_is_refuted() -> None:
     assert all(node.state.replica.nodes[victim.node_id].incarnation == 1 for node in wire.nodes)
 
 
-def test_a_storm_of_joiners_is_answered_over_several_turns(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_storm_of_requests_for_repair_is_answered_over_several_turns(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
     wire = _cluster(2)
     node = wire.nodes[0]
     monkeypatch.setattr(Reconciler, "_is_proved", lambda self, peer: True)
