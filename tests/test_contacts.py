@@ -159,6 +159,17 @@ def test_a_joiner_asks_again_at_once_until_it_has_what_the_other_has_and_not_for
     rig.contacts.turn_ended()
 
 
+def test_before_a_seed_has_answered_the_ack_of_any_node_counts() -> None:
+    """As when a seed restarts in a running cluster, and the other seed is down."""
+    rig = Rig(100)
+    rig.contacts.seek((an_address(ME), SEED), 0.0)
+    rig.due(0.0)
+    rig.contacts.on_cookie(an_id(99), Cookie(0, bytes(8)), 0.0)
+    rig.answer(0.0, rig.state.replica.digest)
+    rig.contacts.turn_ended()
+    assert rig.contacts.joined
+
+
 def test_once_answered_the_seeds_are_asked_at_their_interval() -> None:
     rig = Rig()
     rig.contacts.seek((SEED,), 0.0)

@@ -5,6 +5,7 @@ That node answers with a cookie, and is then pinged by its id.
 
 - **Seeds** are pinged often until this node has joined. After that it pings only seeds that are not live
   nodes, now and then. The waits vary at random.
+- **Live nodes** take the place of seeds that began to answer, but failed before this node has joined.
 - **Dead nodes.** All live nodes together ping each dead node about once per `reach_interval`, unless a live
   node has its address. A node whose port was closed is pinged a tenth as often: a firewall that rejects looks
   the same.
@@ -37,6 +38,9 @@ GREETINGS = 200.0
 """Cookies a second that are returned to live nodes which this node has not contacted."""
 JOIN_GROWTH = 4
 """The longest wait before a joining node asks its seeds again, as a multiple of the first wait."""
+SEED_TRIES = 8
+"""How often in a row a joining node contacts its seeds in vain, before they have failed. By default this
+takes longer than `join_timeout`, so that lost datagrams do not make a coordinator open early."""
 TELLINGS = 16
 """How often the same nodes are told of a new address, before others are chosen. They need the time to probe
 the old address."""
@@ -77,6 +81,10 @@ class Contacts:
         """The addresses at which this node seems to reach itself."""
         self._wait = config.join_retry
         self._seeds_at = inf
+        self._sources: set[Address] = set()
+        """The seeds that have answered before this node has joined. It takes the state from them."""
+        self._seed_tries = 0
+        """How often the seeds were contacted since one of them has answered."""
         self._reach_at = inf
         self._theirs: int | None = None
         """The digest in an ack of this turn, to compare with that of this node."""
@@ -101,7 +109,7 @@ class Contacts:
         self.answered: bool = False
         """Whether any node has answered."""
         self.joined: bool = False
-        """Whether the replica was equal to that of a node that answered, or the last answers changed
+        """Whether the replica was equal to that of a node whose ack counts, or the last answers changed
         little."""
 
     def seek(self, seeds: tuple[Address, ...], now: float) -> None:
@@ -133,11 +141,12 @@ class Contacts:
         if self._tell_at <= now:
             self._catch_up |= dict.fromkeys(self._due_tellings(now))
             self._seeds_at = min(self._seeds_at, now)  # the other nodes may have moved too
-        known = {**dict.fromkeys(self._catch_up, NO_COOKIE), **self._greet}
-        self._catch_up, self._greet = {}, {}
         addresses: list[Address] = []
         if self._seeds_at <= now:
             addresses += self._due_seeds()
+            self._seed_tries += 1
+            if not self.joined and self._have_seeds_failed:
+                self._catch_up |= {self._replica.nodes[each].peer: None for each in self._draw_others()}
             self._all_found_at = None if addresses else self._replica.digest
             longest = JOIN_GROWTH * self._config.join_retry
             wait = self._config.seed_interval if self.joined else self._wait
@@ -146,6 +155,8 @@ class Contacts:
         if self._reach_at <= now:
             self._reach_at = now + self._config.reach_interval * (0.75 + self._random.random() / 2)
             addresses += self._due_dead()
+        known = {**dict.fromkeys(self._catch_up, NO_COOKIE), **self._greet}
+        self._catch_up, self._greet = {}, {}
         peers = {**{Peer(ANYBODY, address): NO_COOKIE for address in addresses}, **known}
         return [Contact(peer, self._remember(peer.address), cookie) for peer, cookie in peers.items()]
 
@@ -161,7 +172,7 @@ class Contacts:
         """Return a cookie to a node that was contacted, or to any live node."""
         address = self._pending.pop(cookie.number, None)
         if address is not None:
-            self._not_ours(address)
+            self._answered_at(address)
             self._greet[Peer(sender, address)] = cookie.cookie
         elif sender in self._live and self._greetings.spend(1, now):
             self._greet[self._replica.nodes[sender].peer] = cookie.cookie
@@ -182,9 +193,9 @@ class Contacts:
             return
         self.answered = True
         self._tell_at = inf
-        self._refused.discard(address)
-        self._not_ours(address)
-        if not self.joined:
+        self._answered_at(address)
+        # Another node may be joining too, and lack the same part of a seed's answer.
+        if not self.joined and (not self._sources or address in self._sources or self._have_seeds_failed):
             self._theirs = ack.digest
             self._catch_up = {Peer(sender, address): None}
 
@@ -228,6 +239,11 @@ class Contacts:
         return all(seed in self._ours or seed in self._refused for seed in self.seeds)
 
     @property
+    def _have_seeds_failed(self) -> bool:
+        """Whether seeds began to answer, but are silent now or have closed their ports."""
+        return bool(self._sources) and (self._seed_tries > SEED_TRIES or self._sources <= self._refused)
+
+    @property
     def own_seed(self) -> bool:
         """Whether one of the seeds is this node itself."""
         return not self._ours.isdisjoint(self.seeds)
@@ -252,15 +268,24 @@ class Contacts:
         """The nodes to tell of this node's new address now."""
         nodes = self._replica.nodes
         if self._tellings % TELLINGS == 0:
-            others = [node_id for node_id in self._live.ids if nodes[node_id].address != self._own]
-            self._random.shuffle(others)
-            self._told = others[: self._config.fanout]
+            self._told = self._draw_others()
         self._tell_at = now + self._config.probe_timeout_min * 2 ** (self._tellings // TELLINGS)
         self._tellings += 1
         return [nodes[node_id].peer for node_id in self._told if node_id in self._live]
 
-    def _not_ours(self, address: Address) -> None:
+    def _draw_others(self) -> list[NodeId]:
+        """Up to `fanout` other live nodes, at random."""
+        nodes = self._replica.nodes
+        others = [node_id for node_id in self._live.ids if nodes[node_id].address != self._own]
+        self._random.shuffle(others)
+        return others[: self._config.fanout]
+
+    def _answered_at(self, address: Address) -> None:
         """Note that another node has answered at this address."""
+        self._refused.discard(address)
+        if not self.joined and address in self.seeds:
+            self._sources.add(address)
+            self._seed_tries = 0
         if address != self._own:
             self._ours.discard(address)
 
