@@ -1,4 +1,4 @@
-"""When a node counts as joined, if datagrams of its seed are lost, or the seed is late or dies."""
+"""When a node counts as joined, if datagrams of its seed are lost, or the seed is down or dies."""
 
 from __future__ import annotations
 
@@ -16,8 +16,8 @@ GROUPS = 600
 """So many take nine datagrams."""
 
 
-def cluster(nodes: int, seed: int) -> Wire:
-    wire = Wire(nodes, seed=seed)
+def cluster(nodes: int, random_seed: int) -> Wire:
+    wire = Wire(nodes, seed=random_seed)
     for number in range(GROUPS):
         wire.nodes[0].submit(Create(f"group-{number}"), wire.now)
     wire.turn(wire.nodes[0])
@@ -27,7 +27,7 @@ def cluster(nodes: int, seed: int) -> Wire:
 
 
 def add_joiners(wire: Wire, number: int, passing: int, seconds: float) -> list[Node]:
-    """Start nodes. For some seconds, each gets only the first datagrams of the seed, as of a full buffer."""
+    """Start nodes. For some seconds, each gets only the first `passing` datagrams of the seed."""
     seed, until = wire.nodes[0], wire.now + seconds
     sent = {wire.add(seeds=[seed]): count() for _ in range(number)}
     wire.cut = lambda source, target: (
@@ -44,13 +44,16 @@ def have_joined(nodes: list[Node]) -> bool:
 
 @settings(max_examples=15, deadline=None)
 @given(
-    seed=st.integers(0, 1000), joiners=st.integers(2, 12), passing=st.integers(1, 9), seconds=st.floats(0, 3)
+    random_seed=st.integers(0, 1000),
+    joiners=st.integers(2, 12),
+    passing=st.integers(1, 9),
+    seconds=st.floats(0, 3),
 )
-@example(seed=0, joiners=12, passing=4, seconds=3.0)
+@example(random_seed=0, joiners=12, passing=4, seconds=3.0)
 def test_nodes_that_lack_the_same_groups_do_not_make_each_other_joined(
-    seed: int, joiners: int, passing: int, seconds: float
+    random_seed: int, joiners: int, passing: int, seconds: float
 ) -> None:
-    wire = cluster(1, seed)
+    wire = cluster(1, random_seed)
     nodes = add_joiners(wire, joiners, passing, seconds)
     assert wire.run_until(lambda: have_joined(nodes), 30.0)
 
@@ -66,14 +69,14 @@ def test_a_node_whose_seed_never_answers_does_not_join_through_its_own_joiner(is
     assert wire.agree()
 
 
-@pytest.mark.parametrize("seed", range(5))
+@pytest.mark.parametrize("random_seed", range(5))
 @pytest.mark.parametrize(("is_port_closed", "within"), [(False, 10.0), (True, 1.0)])
 def test_a_node_whose_seed_dies_while_it_answers_joins_through_others(
-    seed: int, is_port_closed: bool, within: float
+    random_seed: int, is_port_closed: bool, within: float
 ) -> None:
-    wire = cluster(4, seed)
+    wire = cluster(4, random_seed)
     wire.closed_ports_answer = is_port_closed
     nodes = add_joiners(wire, 1, passing=6, seconds=within)
-    wire.run(3.5 * wire.delay)
+    wire.run(3.5 * wire.delay)  # the answer is on its way
     wire.crash(wire.nodes[0])
     assert wire.run_until(lambda: have_joined(nodes), within)

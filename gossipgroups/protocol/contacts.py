@@ -81,7 +81,7 @@ class Contacts:
         """The addresses at which this node seems to reach itself."""
         self._wait = config.join_retry
         self._seeds_at = inf
-        self._sources: set[Address] = set()
+        self._answered_seeds: set[Address] = set()
         """The seeds that have answered before this node has joined. It takes the state from them."""
         self._seed_tries = 0
         """How often the seeds were contacted since one of them has answered."""
@@ -194,8 +194,7 @@ class Contacts:
         self.answered = True
         self._tell_at = inf
         self._answered_at(address)
-        # Another node may be joining too, and lack the same part of a seed's answer.
-        if not self.joined and (not self._sources or address in self._sources or self._have_seeds_failed):
+        if not self.joined and self._ack_counts(address):
             self._theirs = ack.digest
             self._catch_up = {Peer(sender, address): None}
 
@@ -239,11 +238,6 @@ class Contacts:
         return all(seed in self._ours or seed in self._refused for seed in self.seeds)
 
     @property
-    def _have_seeds_failed(self) -> bool:
-        """Whether seeds began to answer, but are silent now or have closed their ports."""
-        return bool(self._sources) and (self._seed_tries > SEED_TRIES or self._sources <= self._refused)
-
-    @property
     def own_seed(self) -> bool:
         """Whether one of the seeds is this node itself."""
         return not self._ours.isdisjoint(self.seeds)
@@ -273,6 +267,19 @@ class Contacts:
         self._tellings += 1
         return [nodes[node_id].peer for node_id in self._told if node_id in self._live]
 
+    def _ack_counts(self, address: Address) -> bool:
+        """Whether a joining node compares its state with that of the node at this address.
+
+        Not with every node: another may be joining too, and lack the same part of a seed's answer.
+        """
+        return not self._answered_seeds or address in self._answered_seeds or self._have_seeds_failed
+
+    @property
+    def _have_seeds_failed(self) -> bool:
+        """Whether seeds began to answer, but are silent now or have closed their ports."""
+        seeds = self._answered_seeds
+        return bool(seeds) and (self._seed_tries > SEED_TRIES or seeds <= self._refused)
+
     def _draw_others(self) -> list[NodeId]:
         """Up to `fanout` other live nodes, at random."""
         nodes = self._replica.nodes
@@ -284,7 +291,7 @@ class Contacts:
         """Note that another node has answered at this address."""
         self._refused.discard(address)
         if not self.joined and address in self.seeds:
-            self._sources.add(address)
+            self._answered_seeds.add(address)
             self._seed_tries = 0
         if address != self._own:
             self._ours.discard(address)
