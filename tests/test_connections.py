@@ -262,3 +262,12 @@ def test_suspects_that_have_moved_or_are_forgotten_leave_nothing_behind() -> Non
         del connections._replica.nodes[suspect.node_id]
         connections.suspicion_ended(suspect.node_id, 2.1)
     assert len(connections.wanted) == before
+
+
+@pytest.mark.parametrize("change", [Change.REFUSED, Change.FAILED])
+def test_reconnect_delay_stays_bounded_for_a_month(change):
+    connection, now = Connection(), 0.0
+    while connection.retry_at < 30 * 86_400:
+        now = connection.retry_at
+        connection.note(change, now)
+    assert connection.retry_at - now == pytest.approx(LONGEST)

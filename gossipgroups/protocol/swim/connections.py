@@ -21,6 +21,7 @@ from itertools import chain
 from math import inf
 from typing import NamedTuple
 
+from gossipgroups.protocol.backoff import backoff
 from gossipgroups.protocol.groups.replica import Replica
 from gossipgroups.protocol.ids import Address, NodeId, pack_address
 from gossipgroups.protocol.registers import NodeRegister, hash_bytes
@@ -100,7 +101,9 @@ class Connection:
         self.opened_at = inf
         self.is_wanted = False
         self.is_refused = change is Change.REFUSED
-        self.retry_at = now + min(SOONEST * 4 ** (self.failures - 1), LONGEST) if self.failures else now
+        self.retry_at = now
+        if self.failures:
+            self.retry_at += backoff(self.failures - 1, initial=SOONEST, maximum=LONGEST, factor=4.0)
         self.failures += 1
 
 
