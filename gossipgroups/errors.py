@@ -25,6 +25,13 @@ def shortened(value: object) -> str:
     return _short.repr(value)
 
 
+def first_exception(error: BaseException) -> BaseException:
+    """Return the first leaf of an exception group, or `error` itself if it is not a group."""
+    while isinstance(error, BaseExceptionGroup):
+        error = error.exceptions[0]
+    return error
+
+
 class GossipError(Exception):
     """Base of every error that this library raises on purpose."""
 

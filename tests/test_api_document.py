@@ -61,6 +61,7 @@ OTHER_WORDS = {
     *("asyncio", "gossipgroups", "inf", "os", "random", "Random", "testing", "trio", "urandom", "web"),
     *("default", "env", "host", "lan", "local", "NAME", "no", "port", "wan", "yes"),  # in values
     *("get_", "unwatch_"),  # the beginning of several names
+    "__cause__",
     *("max_examples", "settings"),  # of hypothesis
     *("PATIENT", "schedules", "strategies"),
     *inspect.signature(schedules).parameters,

@@ -12,7 +12,7 @@ from collections.abc import Awaitable, Callable
 
 import click
 
-from gossipgroups.errors import GossipError, SeedsUnreachable
+from gossipgroups.errors import GossipError, SeedsUnreachable, first_exception
 
 INTERRUPTED = 130
 """Exit status after Ctrl-C: 128 and the number of SIGINT, as in shells."""
@@ -35,7 +35,7 @@ def run(main: Callable[[], int]) -> int:
     try:
         return main()
     except* (GossipError, OSError) as group:
-        failure = _first(group)
+        failure = first_exception(group)
     except* KeyboardInterrupt:
         return_code = INTERRUPTED
         failure = SystemExit(return_code)
@@ -65,10 +65,3 @@ def discard_output() -> int:
     """
     os.dup2(os.open(os.devnull, os.O_WRONLY), sys.stdout.fileno())
     return 1
-
-
-def _first(group: BaseExceptionGroup[BaseException]) -> BaseException:
-    first: BaseException = group
-    while isinstance(first, BaseExceptionGroup):
-        first = first.exceptions[0]
-    return first

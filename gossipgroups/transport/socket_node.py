@@ -25,7 +25,7 @@ from gossipgroups.transport.connections import Connections
 from gossipgroups.transport.datagrams import MAX_BATCH, Datagrams
 from gossipgroups.transport.drop_log import DropLog
 from gossipgroups.transport.event_log import are_findings_wanted
-from gossipgroups.transport.handle import NodeHandle
+from gossipgroups.transport.handle import NodeHandle, crash_error
 from gossipgroups.transport.lease import Lease
 from gossipgroups.transport.limit_log import LimitLog
 from gossipgroups.transport.loop import entry_here, turns_of
@@ -152,7 +152,7 @@ class SocketNode:
                         self._stop()
             except Exception as error:
                 # An error in this library. It must end this coordinator only, not the loop that all share.
-                call.fail(CoordinatorClosed(f"the coordinator has ended on an error of its own: {error!r}"))
+                call.fail(crash_error(self._settings.name, error))
                 self._turns.end(error)
 
     def _submit(self, operation: Operation) -> None:

@@ -15,7 +15,7 @@ from errno import EAGAIN, EBADF
 
 import trio
 
-from gossipgroups.errors import CoordinatorClosed, InvalidValue
+from gossipgroups.errors import InvalidValue
 from gossipgroups.green_threads import describe_patch
 from gossipgroups.logs import logger
 from gossipgroups.transport.futures import Future
@@ -109,7 +109,7 @@ class GossipThread:
                 exc_info=error,
             )
         for abandon in broken:
-            abandon(CoordinatorClosed(f"the gossip thread has ended ({error!r}): start a new one"))
+            abandon(error)
 
     async def _main(self) -> None:
         self._done = trio.Event()
