@@ -5,6 +5,7 @@ Law: a failure prints what repeats it, and nothing outside the test run is seen 
 
 from __future__ import annotations
 
+import logging
 import os
 import signal
 import sys
@@ -42,6 +43,31 @@ def runtime_directory(tmp_path_factory: pytest.TempPathFactory) -> Iterator[str]
     with pytest.MonkeyPatch.context() as patch:
         patch.setenv("XDG_RUNTIME_DIR", str(directory))
         yield str(directory)
+
+
+@pytest.fixture
+def internal_errors(_unexpected_errors):
+    """The log records of errors that an `ErrorBoundary` has suppressed, for tests that inject some."""
+    yield _unexpected_errors
+    _unexpected_errors.clear()
+
+
+@pytest.fixture(autouse=True)
+def _unexpected_errors():
+    """Fail every other test in which an `ErrorBoundary` suppresses an error."""
+    records = []
+
+    def collect(record):
+        if isinstance(record.args, dict) and "component" in record.args:
+            records.append(record)
+        return True
+
+    logger = logging.getLogger("gossipgroups")
+    logger.addFilter(collect)
+    yield records
+    logger.removeFilter(collect)
+    if records:
+        raise AssertionError(records[0].getMessage()) from records[0].exc_info[1]
 
 
 @pytest.fixture
