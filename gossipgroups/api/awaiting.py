@@ -39,7 +39,11 @@ async def result_of(future: Future[T], within: float | None = None) -> T:
     Cancelling the wait does not cancel the future.
     """
     call, arrived = caller_here(), asyncio.Event()
-    future.call_when_done(lambda: call(arrived.set))
-    async with asyncio.timeout(within):
-        await arrived.wait()
+    wake = partial(call, arrived.set)
+    future.call_when_done(wake)
+    try:
+        async with asyncio.timeout(within):
+            await arrived.wait()
+    finally:
+        future.remove_callback(wake)
     return future.result()

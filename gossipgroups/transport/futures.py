@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 import threading
-from collections import deque
+from collections import OrderedDict, deque
 from collections.abc import Callable
+from functools import partial
 from typing import Any, Generic, TypeVar
 
 import trio
@@ -28,7 +29,7 @@ class Future(Generic[T]):
     def __init__(self) -> None:
         self._outcomes: deque[tuple[Any, BaseException | None]] = deque()
         """The result or the error. Only the first one counts, whichever thread has added it."""
-        self._callbacks: deque[Callable[[], object]] = deque()
+        self._callbacks: OrderedDict[Callable[[], object], None] = OrderedDict()
 
     def set_result(self, value: T) -> None:
         """Set the result, unless the future is done."""
@@ -49,9 +50,13 @@ class Future(Generic[T]):
 
     def call_when_done(self, callback: Callable[[], object]) -> None:
         """Call a function when the future is done: in the thread that sets it, or here if it is done now."""
-        self._callbacks.append(callback)
+        self._callbacks[callback] = None
         if self._outcomes:
             self._call()
+
+    def remove_callback(self, callback: Callable[[], object]) -> None:
+        """Remove the callback of an abandoned wait, so that polling a long-lived future leaks nothing."""
+        self._callbacks.pop(callback, None)
 
     def result(self, timeout: float | None = None) -> T:
         """Wait for the result, at most `timeout` seconds. Raises its error, or `TimeoutError`."""
@@ -59,8 +64,12 @@ class Future(Generic[T]):
             arrived = threading.Lock()
             arrived.acquire()
             self.call_when_done(arrived.release)
-            if not arrived.acquire(timeout=-1 if timeout is None else max(0.0, timeout)):
-                raise TimeoutError
+            seconds = -1 if timeout is None or timeout >= threading.TIMEOUT_MAX else max(0.0, timeout)
+            try:
+                if not arrived.acquire(timeout=seconds):
+                    raise TimeoutError
+            finally:
+                self.remove_callback(arrived.release)
         value, error = self._outcomes[0]
         if error is not None:
             raise error
@@ -74,8 +83,8 @@ class Future(Generic[T]):
     def _call(self) -> None:
         while True:
             try:
-                callback = self._callbacks.popleft()  # another thread may do the same
-            except IndexError:
+                callback, _ = self._callbacks.popitem(last=False)  # another thread may do the same
+            except KeyError:
                 return
             try:
                 callback()
@@ -87,6 +96,10 @@ async def wait_for(future: Future[T]) -> T:
     """Wait for a future in a trio task. Cancelling the wait does not cancel the future."""
     token = trio.lowlevel.current_trio_token()
     done = trio.Event()
-    future.call_when_done(lambda: call_in(token, done.set))
-    await done.wait()
+    wake = partial(call_in, token, done.set)
+    future.call_when_done(wake)
+    try:
+        await done.wait()
+    finally:
+        future.remove_callback(wake)
     return future.result()
