@@ -14,7 +14,7 @@ from typing import Any, Literal
 import trio
 
 from gossipgroups.config import Config
-from gossipgroups.errors import InvalidValue
+from gossipgroups.errors import InvalidValue, first_exception
 from gossipgroups.plan.bounds import rest_seconds
 from gossipgroups.testing.cluster import CallbackErrors, Check, Cluster, Program
 from gossipgroups.testing.network import SimulatedNetwork
@@ -73,7 +73,7 @@ class Schedule:
             try:
                 trio.run(play, clock=MockClock(autojump_threshold=0))
             except BaseException as group:
-                error = _first(group)
+                error = first_exception(group)  # hypothesis distinguishes failures by their origin
                 if isinstance(error, RuntimeError) and "no running event loop" in str(error):
                     error.add_note('for an asyncio program, pass backend="asyncio"')
                 error.add_note(cluster.history)
@@ -118,10 +118,3 @@ def _order_tasks(seed: int) -> None:
     hypothesis makes this order the same in all runs, so some would never be tried.
     """
     trio._core._run._r.seed(seed)
-
-
-def _first(group: BaseException) -> BaseException:
-    """The first error by itself: hypothesis tells failures apart by where they were raised."""
-    while isinstance(group, BaseExceptionGroup):
-        group = group.exceptions[0]
-    return group
