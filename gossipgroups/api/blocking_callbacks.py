@@ -60,13 +60,16 @@ class BlockingCallbacks:
         since then. Events of that run that still wait are dropped: their sequence numbers would be taken for
         those of the new run.
         """
-        with self._lock:
+
+        def reset() -> None:
             self.stopping = False
             self._read = read
             self._waiting.clear()
             self._lost = False
             old = self.watches.all()
             self._behind = (old, read()) if old else None
+
+        self._lock.run(reset)
 
     def deliver(self, events: list[Event], sequence: int) -> None:
         """Queue events. `sequence` is the number of the first one. Called in the gossip loop."""
@@ -94,9 +97,8 @@ class BlockingCallbacks:
 
     def close(self) -> None:
         """End all watches, and end `serve`."""
-        with self._lock:
-            self._closed = True
-            self._lock.notify()
+        self._closed = True
+        self._lock.run(self._lock.notify)
         self.watches.clear()
         if self._call_soon is not None and self._tasks is not None:
             self._call_soon(self._tasks.cancel)

@@ -1,7 +1,7 @@
 """Starts and stops a coordinator of the blocking API, from a thread or from asyncio.
 
-It runs once at a time, and may be started again after a stop. If a start fails or is cancelled, its node
-leaves the cluster by itself.
+A coordinator has at most one run at a time, and can be restarted. A signal handler can raise at any line, so
+each start and stop is one `try` block whose handler calls the idempotent `_abort`.
 """
 
 from __future__ import annotations
@@ -15,7 +15,6 @@ from gossipgroups.api.base import CoordinatorBase
 from gossipgroups.api.blocking_callbacks import BlockingCallbacks
 from gossipgroups.api.blocking_streams import BlockingStreams
 from gossipgroups.api.waiting import may_wait
-from gossipgroups.api.watches import WatchTable
 from gossipgroups.errors import CoordinatorClosed, InvalidValue
 from gossipgroups.events import Event
 from gossipgroups.transport import thread
@@ -52,7 +51,7 @@ class Lifecycle(CoordinatorBase):
         """Done when the last run has ended. `None` before a run was told to end."""
         self._callbacks = BlockingCallbacks()
         self._streams = BlockingStreams()
-        super().__init__(*self._fresh())
+        super().__init__(NodeHandle(settings), self._callbacks.watches)
 
     def __reduce__(self) -> tuple[object, ...]:
         """Let a coordinator be passed to another process, to be started there."""
@@ -84,18 +83,25 @@ class Lifecycle(CoordinatorBase):
                 "start() waits in real time, and a simulated network has virtual time: enter the coordinator "
                 "with `async with` there, in asyncio, or use open_coordinator in trio"
             )
-        with self._turn:
-            if self._ending is not None and not self._handle.is_forked:
-                # A stop that did not wait may still be under way, and use the address.
-                with suppress(TimeoutError):
-                    _wait(self._ending, self._stop_within)
-            handle = self._begin()
-            try:
-                _wait(handle.ready, self._settings.join_timeout + START_MARGIN)
-                self._serve(handle, self._serve_in_thread)
-            except BaseException:
-                _wait(self._abandon(handle), self._stop_within)
-                raise
+        handle = NodeHandle(self._settings)
+        try:
+            with self._turn:
+                if self._ending is not None and not self._handle.is_forked:
+                    # A stop that did not wait may still be under way, and use the address.
+                    with suppress(TimeoutError):
+                        _wait(self._ending, self._stop_within)
+                try:
+                    self._begin(handle)
+                    _wait(handle.ready, self._settings.join_timeout + START_MARGIN)
+                    self._serve(handle, self._serve_in_thread)
+                except Exception:
+                    self._abort(handle)  # before another thread's `start` can see the failed run
+                    raise
+        except BaseException:
+            self._abort(handle)
+            with suppress(TimeoutError):  # it would hide the original exception
+                _wait(handle.stopped, self._stop_within)
+            raise
 
     def stop(self) -> None:
         """Leave all groups and the cluster, and end all watches.
@@ -108,23 +114,31 @@ class Lifecycle(CoordinatorBase):
 
         Raises `CoordinatorClosed` if it is not started.
         """
-        with self._turn:
-            stopped, close = self._end()
-            if not may_wait():
-                stopped.call_when_done(close)
-                return
-            try:
-                _wait(stopped, self._stop_within)
-            finally:
-                close()
+        try:
+            with self._turn:
+                handle = self._end()
+                if may_wait():
+                    _wait(handle.stopped, self._stop_within)
+                    self._close_callbacks(handle)
+                elif not self._polled:
+                    handle.stopped.call_when_done(self._callbacks.close)
+        except CoordinatorClosed:
+            raise
+        except BaseException:
+            self._abort(self._handle)
+            raise
 
     def __enter__(self) -> Self:
         self.start()
         return self
 
     def __exit__(self, *exc_info: object) -> None:
-        if self._started and not self._handle.is_forked:
-            self.stop()
+        try:
+            if self._started and not self._handle.is_forked:
+                self.stop()
+        except BaseException:
+            self._abort(self._handle)
+            raise
 
     async def __aenter__(self) -> Self:
         """Start the coordinator from asyncio. Its callbacks are then called in this loop."""
@@ -135,47 +149,47 @@ class Lifecycle(CoordinatorBase):
             # A stop that was cancelled has not waited for the end of its run.
             with suppress(TimeoutError):
                 await _wait_in_asyncio(self._ending, self._stop_within)
-        handle = self._begin()
+        handle = NodeHandle(self._settings)
         try:
+            self._begin(handle)
             await _wait_in_asyncio(handle.ready, self._settings.join_timeout + START_MARGIN)
             self._serve(handle, lambda: self._callbacks.serve_by(call_here))
+            return self
         except BaseException:
-            self._abandon(handle)
+            self._abort(handle)
             raise
-        return self
 
     async def __aexit__(self, *exc_info: object) -> None:
-        if self._started and not self._handle.is_forked:
-            try:
+        handle = self._handle
+        try:
+            if self._started and not handle.is_forked:
                 await self._callbacks.end_tasks()
-            except BaseException:  # a cancelled exit does not wait, but the coordinator still leaves
-                stopped, close = self._end()
-                stopped.call_when_done(close)
-                raise
-            stopped, close = self._end()
-            try:
-                await _wait_in_asyncio(stopped, self._stop_within)
-            finally:
-                close()
+                await _wait_in_asyncio(self._end().stopped, self._stop_within)
+                self._close_callbacks(handle)
+        except BaseException:  # a cancelled exit does not wait, but the node still leaves
+            self._abort(handle)
+            raise
 
     @property
     def _stop_within(self) -> float:
         return self._settings.config.leave_timeout + START_MARGIN
 
-    def _begin(self) -> NodeHandle:
-        """Begin a new run. It is ready when `ready` of the returned handle is done."""
+    def _begin(self, handle: NodeHandle) -> None:
+        """Begin a new run. It is ready when `handle.ready` is done."""
         network = current_network.get()
         with self._lock:
             if self._begun and not self._handle.is_closed:
                 self._handle.check_process()
                 raise CoordinatorClosed("the coordinator is started already: stop it first")
-            self._handle.on_events = ignore_events  # the last run may not have ended yet
-            handle, self._watches = self._fresh()
             runner = NodeRunner(handle, network)
-            self._handle = handle
+            self._handle.on_events = ignore_events  # the last run may not have ended yet
+            if not self._polled:
+                # Each run has its own callbacks, so that it does not wait for a callback of the last one.
+                self._close_callbacks(self._handle)  # still open if that run crashed
+                self._callbacks = BlockingCallbacks()
+            self._watches = self._callbacks.watches
+            self._handle, self._begun, self._started = handle, True, False
             network.spawn(runner.run, runner.abandon)
-            self._begun = True
-            return handle
 
     def _serve(self, handle: NodeHandle, serve: Callable[[], None]) -> None:
         """Begin to call callbacks, as the run is ready. `serve` lets a thread or loop call them."""
@@ -189,26 +203,35 @@ class Lifecycle(CoordinatorBase):
             self._callbacks.resume(lambda: handle.snapshot)
             if not self._polled:
                 serve()
-            self._started = True
+            self._started = self._begun  # false if a signal handler has just called `stop`
 
-    def _abandon(self, handle: NodeHandle) -> Future[bool]:
-        """End a run that did not get ready. Returns a future that is done when the run has ended."""
-        with self._lock:
-            if self._handle is handle:
-                self._begun = False
-                self._ending = handle.stopped
-        return handle.stop()
+    def _abort(self, handle: NodeHandle) -> None:
+        """End a run without waiting, however far its start or stop got."""
+        if not handle.is_forked:
+            self._request_stop(handle)
+            self._close_callbacks(handle)
 
-    def _end(self) -> tuple[Future[bool], Callable[[], None]]:
-        """End the run. Returns a future that is done when it has ended, and a function to call then."""
+    def _end(self) -> NodeHandle:
+        """Make the current run stop, and return its handle."""
         with self._lock:
             if not self._begun:
                 raise _not_started()
             self._handle.check_process()
-            self._callbacks.stopping = True
-            self._begun = self._started = False
-            self._ending = self._handle.stop()
-            return self._ending, _nothing if self._polled else self._callbacks.close
+            self._request_stop(self._handle)
+            return self._handle
+
+    def _request_stop(self, handle: NodeHandle) -> None:
+        with self._lock:
+            if self._handle is handle:
+                self._callbacks.stopping = True
+                self._begun, self._started, self._ending = False, False, handle.stopped
+            handle.stop()
+
+    def _close_callbacks(self, handle: NodeHandle) -> None:
+        """End the watches of a run. Those of a polled coordinator survive a restart."""
+        with self._lock:
+            if self._handle is handle and not (self._polled or handle.is_forked):
+                self._callbacks.close()
 
     def _serve_in_thread(self) -> None:
         serve = self._callbacks.serve
@@ -217,16 +240,6 @@ class Lifecycle(CoordinatorBase):
     def _check_started(self) -> None:
         if not self._started:
             raise _not_started()
-
-    def _fresh(self) -> tuple[NodeHandle, WatchTable]:
-        """Make a handle for a new run, and get its watches.
-
-        The watches of a polled coordinator go on. Otherwise each run has its own callbacks, so that it need
-        not wait for a callback of the last run.
-        """
-        if not self._polled:
-            self._callbacks = BlockingCallbacks()
-        return NodeHandle(self._settings), self._callbacks.watches
 
 
 def _wait(future: Future[T], seconds: float) -> None:
@@ -266,7 +279,3 @@ def _to_both(callbacks: BlockingCallbacks, streams: BlockingStreams) -> EventLis
 
 def _not_started() -> CoordinatorClosed:
     return CoordinatorClosed("the coordinator is not started: call start() first")
-
-
-def _nothing() -> None:
-    """Stands in for `BlockingCallbacks.close` in a polled coordinator, whose callbacks stay open."""

@@ -9,6 +9,7 @@ from __future__ import annotations
 import threading
 from collections import deque
 from collections.abc import Callable
+from contextlib import suppress
 
 
 class SharedLock:
@@ -28,6 +29,23 @@ class SharedLock:
         If a thread holds the lock, it calls the function when it leaves its `with` block.
         """
         self._calls.append(function)
+        self._call()
+
+    def run(self, function: Callable[[], None]) -> None:
+        """Wait for the lock and call a function under it.
+
+        Unlike a `with` block, whose entry and exit are Python code, this releases the lock even if a signal
+        handler raises.
+        """
+        with self._lock:
+            depth = self._depth
+            try:
+                self._depth = depth + 1
+                function()
+                self._depth = depth
+            except BaseException:
+                self._depth = depth
+                raise
         self._call()
 
     def wait(self) -> None:
@@ -52,9 +70,10 @@ class SharedLock:
 
     def notify(self) -> None:
         """Wake all threads in `wait`. Only for the holder of the lock."""
-        waiting, self._waiting = self._waiting, []
-        for woken in waiting:
-            woken.release()
+        for woken in self._waiting:
+            with suppress(RuntimeError):  # already released by a call that was interrupted
+                woken.release()
+        self._waiting.clear()
 
     def __enter__(self) -> None:
         self._lock.acquire()

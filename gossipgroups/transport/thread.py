@@ -10,8 +10,11 @@ from __future__ import annotations
 
 import os
 import threading
-from collections.abc import Awaitable, Callable
+from collections import deque
+from collections.abc import Awaitable, Callable, Iterator
+from contextlib import suppress
 from errno import EAGAIN, EBADF
+from typing import NamedTuple
 
 import trio
 
@@ -42,97 +45,122 @@ class _Here(threading.local):
 _here = _Here()
 
 
+class _Job(NamedTuple):
+    run: Callable[[], Awaitable[None]]
+    abandon: Abandon
+
+
 class GossipThread:
-    """A thread with a trio run, in which coordinators run. It ends with the last of them."""
+    """A thread with a trio run. It starts with one coordinator and exits after the last one.
 
-    def __init__(self) -> None:
-        self._running = 0
-        self._abandon: set[Abandon] = set()
-        """For each coordinator that runs here, what ends it if the loop breaks."""
-        self._lock = threading.RLock()
-        self._ready: Future[tuple[trio.lowlevel.TrioToken, trio.Nursery]] = Future()
-        self._done: trio.Event
+    A job is handed over by a single append, without a lock or a counter, because a signal handler may raise
+    or wait for this thread at any line of the caller.
+    """
+
+    def __init__(self, first: _Job) -> None:
+        self._pending = deque([first])
+        self._running: set[_Job] = set()
+        self._is_closed = False
+        self._token: Future[trio.lowlevel.TrioToken] = Future()
         self._loop: Loop | None = None
-        self._thread = threading.Thread(target=self._host, name="gossipgroups", daemon=True)
+        start(threading.Thread(target=self._host, name="gossipgroups", daemon=True))
+        self._token.result()
 
-    def take(self) -> bool:
-        """Reserve a place for one more coordinator. Returns false if the thread is ending or broken."""
+    def submit(self, job: _Job) -> bool:
+        """Run another coordinator. Returns false if the thread is exiting or broken."""
         if self._loop is not None and self._loop.has_lost_descriptors and not is_current():
             self._loop.abandon()
             self._break(OSError(EBADF, "the program has closed its file descriptors"))
-        with self._lock:
-            if self._running < 0:
-                return False
-            if self._running == 0 and not self._thread.is_alive():
-                start(self._thread)  # before the count: this may raise
-            self._running += 1
-            return True
-
-    def spawn(self, run: Callable[[], Awaitable[None]], abandon: Abandon) -> bool:
-        """Run an async function in the thread. Call `take` before. Returns false if the thread is broken."""
-        token, nursery = self._ready.result()
-        with self._lock:
-            self._abandon.add(abandon)
         try:
-            token.run_sync_soon(nursery.start_soon, self._run, run, abandon)
+            self._pending.append(job)
+            return self._wake(job)
+        except BaseException:
+            self._wake(job)  # interrupted: the job must not stay in the queue
+            raise
+
+    def _wake(self, job: _Job) -> bool:
+        """Make the thread start a queued job, or take the job back and return false."""
+        if self._is_closed:
+            return not self._withdraw(job)
+        try:
+            self._token.result().run_sync_soon(self._start_pending)
         except (OSError, trio.RunFinishedError) as error:
-            with self._lock:
-                self._abandon.discard(abandon)  # it goes on in another thread
+            is_withdrawn = self._withdraw(job)
             self._break(error)
+            return not is_withdrawn
+        return True
+
+    def _withdraw(self, job: _Job) -> bool:
+        try:
+            self._pending.remove(job)
+        except ValueError:
             return False
         return True
+
+    def _take_pending(self) -> Iterator[_Job]:
+        with suppress(IndexError):
+            while True:
+                yield self._pending.popleft()
 
     def _host(self) -> None:
         _here.is_gossip_thread = True
         try:
             host(self._main)
         except BaseException as error:
-            if self._ready.done():
+            if self._token.done():
                 self._break(error)
             else:
-                with self._lock:
-                    self._running = -1
-                self._ready.set_exception(error)  # the loop could not start: too many open files, for example
+                self._token.set_exception(error)  # the loop could not start: too many open files, for example
             if self._loop is not None and self._loop.has_lost_descriptors:
                 # If the thread ended, its sockets would close descriptors that others have now.
                 threading.Event().wait()
 
     def _break(self, error: BaseException) -> None:
         """End all coordinators that run here, such as when the program has closed all file descriptors."""
-        with self._lock:
-            self._running = -1
-            broken, self._abandon = self._abandon, set()
+        broken: list[_Job] = []
+        if not self._is_closed:  # otherwise the submitters withdraw their jobs and start another thread
+            self._is_closed = True
+            broken += self._take_pending()
+        running, self._running = self._running, set()
+        broken += running
         if broken:
             logger.error(
                 "the gossip thread has ended, and %(count)d coordinator(s) with it",
                 count=len(broken),
                 exc_info=error,
             )
-        for abandon in broken:
-            abandon(error)
+        for job in broken:
+            job.abandon(error)
 
     async def _main(self) -> None:
-        self._done = trio.Event()
         self._gate = StartGate()
         self._loop = loop_here.get()
-        async with trio.open_nursery() as nursery:
-            self._ready.set_result((trio.lowlevel.current_trio_token(), nursery))
-            await self._done.wait()
+        async with trio.open_nursery() as self._nursery:
+            self._start_pending()
+            self._token.set_result(trio.lowlevel.current_trio_token())
 
-    async def _run(self, run: Callable[[], Awaitable[None]], abandon: Abandon) -> None:
+    def _start_pending(self) -> None:
+        if not self._is_closed:
+            self._start(self._take_pending())
+
+    def _start(self, jobs: Iterator[_Job]) -> None:
+        for job in jobs:
+            self._running.add(job)
+            self._nursery.start_soon(self._run, job)
+
+    async def _run(self, job: _Job) -> None:
         try:
             await self._gate.wait()
-            await run()
+            await job.run()
         finally:
-            with self._lock:
-                self._abandon.discard(abandon)
-                self._running -= 1
-                if self._running == 0:
-                    self._running = -1
-                    self._done.set()
+            self._running.discard(job)
+            self._start_pending()
+            if not (self._running or self._is_closed):
+                self._is_closed = True
+                self._start(self._take_pending())  # submitted just before the flag was set
 
 
-_current = GossipThread()
+_current: GossipThread | None = None
 _current_lock = threading.RLock()
 
 
@@ -146,14 +174,10 @@ def spawn(run: Callable[[], Awaitable[None]], abandon: Abandon) -> None:
     if (patch := describe_patch()) is not None:
         raise InvalidValue(patch)
     global _current  # noqa: PLW0603  (one thread per process is the point)
-    is_running = False
-    while not is_running:
-        with _current_lock:
-            if not _current.take():
-                _current = GossipThread()
-                _current.take()
-            thread = _current
-        is_running = thread.spawn(run, abandon)
+    job = _Job(run, abandon)
+    with _current_lock:
+        if _current is None or not _current.submit(job):
+            _current = GossipThread(job)
 
 
 def is_current() -> bool:
@@ -164,7 +188,7 @@ def is_current() -> bool:
 def _after_fork() -> None:
     # Threads do not survive a fork, and another thread may have held the lock.
     global _current, _current_lock  # noqa: PLW0603
-    _current = GossipThread()
+    _current = None
     _current_lock = threading.RLock()
 
 
