@@ -4,6 +4,7 @@ import asyncio
 import linecache
 import re
 import signal
+import subprocess
 import sys
 import threading
 from contextlib import contextmanager, nullcontext, suppress
@@ -211,3 +212,23 @@ async def test_cancelled_start_does_not_wait_for_seeds(seeds, delay, autojump_cl
             pytest.fail("no seed can have replied")
     assert scope.cancelled_caught
     assert trio.current_time() < delay + 0.1
+
+
+SIGNAL_AT_IMPORT = """
+import os, sys
+module, number = sys.argv.pop(1), int(sys.argv.pop(1))
+sys.addaudithook(lambda event, args: event == "import" and args[0] == module and os.kill(1, number))
+assert os.getpid() == 1
+from gossipgroups.cli import main
+main()
+"""
+
+
+@pytest.mark.usefixtures("lab")  # skips where namespaces cannot be created
+@pytest.mark.parametrize("number", [signal.SIGTERM, signal.SIGINT])
+@pytest.mark.parametrize("module", ["click", "trio"])
+def test_pid_1_exits_on_a_signal_during_imports(module, number):
+    command = ["unshare", "--pid", "--kill-child", sys.executable, "-c", SIGNAL_AT_IMPORT]
+    command += [module, str(int(number)), "node", "--alone"]
+    result = subprocess.run(command, capture_output=True, text=True, timeout=LIMIT, check=False)
+    assert (result.returncode, result.stderr) == (128 + number, "")

@@ -5,6 +5,8 @@ This package can be imported without click and rich, so that `main` can say that
 
 from __future__ import annotations
 
+import os
+import signal
 import sys
 
 EXTRA = ("click", "rich")
@@ -13,10 +15,15 @@ EXTRA = ("click", "rich")
 
 def main() -> None:
     """Run the command line on `sys.argv`. Exits with status 2 when the extra `cli` is not installed."""
+    if os.getpid() == 1:
+        # The kernel discards signals that PID 1 of a container has no handler for, so emulate the default.
+        signal.signal(signal.SIGTERM, lambda number, _: os._exit(128 + number))
     try:
         from gossipgroups.cli.commands import gossipgroups  # noqa: PLC0415  (it needs the extra)
 
         gossipgroups(prog_name="gossipgroups")
+    except KeyboardInterrupt:
+        sys.exit(128 + signal.SIGINT)
     except ModuleNotFoundError as error:
         missing = (error.name or "").partition(".")[0]
         if missing not in EXTRA:

@@ -20,7 +20,7 @@ from gossipgroups.cli.connection import Connection, node_options, observer_optio
 from gossipgroups.cli.keys_commands import keygen, keys
 from gossipgroups.cli.options import as_json_option, ask_option
 from gossipgroups.cli.plan_command import plan
-from gossipgroups.cli.running import run, run_async
+from gossipgroups.cli.running import INTERRUPTED, run, run_async
 from gossipgroups.discovery.key_source import KEY_ITSELF
 from gossipgroups.errors import GossipError
 from gossipgroups.protocol.keys import looks_like_key
@@ -35,6 +35,8 @@ class KeyHidingGroup(click.Group):
         """Run the command. Replaces an error message that contains a key, such as one given for a file."""
         try:
             return super().invoke(ctx)
+        except KeyboardInterrupt:  # click would exit with status 1
+            sys.exit(INTERRUPTED)
         except click.ClickException as error:
             if looks_like_key(error.message):
                 kind = click.UsageError if isinstance(error, click.UsageError) else click.ClickException
