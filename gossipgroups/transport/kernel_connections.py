@@ -128,7 +128,8 @@ class KernelConnections:
 
     def close(self) -> None:  # noqa: D102
         self._changed = _nothing
-        self.hold([])
+        for attempt in list(self._sockets):
+            self._drop(attempt)
         listener = self._listeners[self._host]
         listener.users -= 1
         if not listener.users:
@@ -139,7 +140,7 @@ class KernelConnections:
         try:
             sock = socket.socket(family(attempt.listener), socket.SOCK_STREAM)
         except OSError:  # there is no descriptor left
-            self._loop.call(partial(self._report, attempt, Change.FAILED))
+            self._after_turn(partial(self._report, attempt, Change.FAILED))
             return
         close_in_child(sock)
         self._sockets[attempt] = sock
@@ -148,7 +149,14 @@ class KernelConnections:
         if error in (0, errno.EINPROGRESS, errno.EWOULDBLOCK):
             self._loop.watch(sock, EVENT_WRITE, partial(self._connected, attempt))
         else:
-            self._loop.call(partial(self._end, attempt, _change_of(error)))
+            self._after_turn(partial(self._end, attempt, _change_of(error)))
+
+    def _after_turn(self, function: Callable[[], None]) -> None:
+        def call() -> None:
+            with self._loop.tcp_errors:  # an error here would terminate the loop of all coordinators
+                function()
+
+        self._loop.call(call)
 
     def _connected(self, attempt: Attempt) -> None:
         sock = self._sockets.get(attempt)

@@ -24,6 +24,7 @@ from itertools import chain
 import trio
 
 from gossipgroups.discovery.key_source import KeyFile
+from gossipgroups.error_boundary import ErrorBoundary
 from gossipgroups.errors import GossipError, InvalidValue
 from gossipgroups.logs import logger
 from gossipgroups.protocol.ids import NodeId
@@ -44,6 +45,11 @@ WITHDRAW_SECONDS = 1.0
 """How long a coordinator that stops waits for the disk."""
 
 
+def local_socket_boundary() -> ErrorBoundary:
+    """Return an error boundary for code that serves the local socket."""
+    return ErrorBoundary("the local socket", "commands on this machine may be unable to query this process")
+
+
 class LocalServer:
     """What the coordinators of one trio run share."""
 
@@ -53,10 +59,11 @@ class LocalServer:
         self.place: trio.Lock = trio.Lock()
         """Held by the coordinator that serves."""
         self._socket = LocalSocket()
+        self._errors = local_socket_boundary()
         self._limiter = trio.CapacityLimiter(MOST_AT_ONCE)
 
     async def serve(self) -> None:
-        """Answer commands until cancelled. An error is logged, and never raised."""
+        """Answer commands until cancelled. Retries if the system cannot provide the socket."""
         said = ""
         async with trio.open_nursery() as nursery:
             while True:
@@ -65,7 +72,7 @@ class LocalServer:
                         await trio.to_thread.run_sync(self._socket.open, abandon_on_cancel=True)
                     if self._socket.listener is not None:
                         await self._accept(self._socket.listener, nursery)
-                except Exception as error:  # no open file left, for example: the gossip must go on
+                except (OSError, RuntimeError) as error:  # out of file descriptors or threads, for example
                     if str(error) != said:
                         said = str(error)
                         logger.info(
@@ -94,8 +101,8 @@ class LocalServer:
                 )
             except OSError:
                 pass  # the command has ended, or does not read
-            except Exception:  # an error in this library, or no thread: it must cost one answer, not the node
-                logger.exception("a command on this machine got no answer")
+            except Exception as error:
+                self._errors.report(error)
 
 
 _server: trio.lowlevel.RunVar[LocalServer | None] = trio.lowlevel.RunVar(

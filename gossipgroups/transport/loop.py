@@ -22,7 +22,7 @@ from typing import Any
 
 import trio
 
-from gossipgroups.logs import logger
+from gossipgroups.transport.connections import tcp_boundary
 from gossipgroups.transport.datagrams import Datagrams
 from gossipgroups.transport.kernel_datagrams import KernelDatagrams
 from gossipgroups.transport.turns import Turns
@@ -92,6 +92,7 @@ class Loop:
     """
 
     def __init__(self) -> None:
+        self.tcp_errors = tcp_boundary()
         self._selector = DefaultSelector()
         self._ready: set[int] = set()
         """The descriptors that are ready in this round, without those that were unregistered since."""
@@ -187,7 +188,7 @@ class Loop:
         self._outgoing.setdefault(enter, []).append(function)
 
     def watch(self, sock: socket.socket, events: int, function: Callable[[], object]) -> None:
-        """Call a function in each round in which a socket is ready. Only for the thread of this loop.
+        """Call a function in each round in which a TCP socket is ready. Only for the thread of this loop.
 
         If it raises, the socket is watched no more, and all others are.
         """
@@ -195,8 +196,8 @@ class Loop:
         def call() -> None:
             try:
                 function()
-            except Exception:
-                logger.exception("calling %(callback)s for a socket failed", callback=function)
+            except Exception as error:
+                self.tcp_errors.report(error)
                 self.forget(sock)
 
         self._selector.register(sock, events, call)

@@ -108,12 +108,12 @@ class SocketNode:
         """Contact other nodes at these addresses."""
         if not self._is_frozen:
             self._node.seek(addresses, trio.current_time())
-            self._turns.act()
+            self._turns.take()
 
     def use_keys(self, keys: KeyRing) -> None:
         """Replace the node's key ring."""
         self._node.use_keys(keys, trio.current_time())
-        self._turns.act()
+        self._turns.take()
         self._warn_of_plain()
 
     def _warn_of_plain(self) -> None:
@@ -218,10 +218,8 @@ class SocketNode:
                 break
         for address, quoted in datagrams.refused():
             node.refused(address, quoted, now)
-        connections = self._connections
-        if connections is not None:
-            for attempt, change in connections.changes():
-                node.connection_changed(attempt, change, now)
+        if self._connections is not None:
+            self._read_connections(self._connections, now)
         node.tick(now, self._turns.lag)
         if self._address_finder is not None and not self._is_stopping:
             self._check_own_address(self._address_finder, now)
@@ -230,8 +228,11 @@ class SocketNode:
         for datagram, address in node.datagrams(now):
             if not datagrams.send(datagram, address):
                 node.stats.unsent += 1
-        if connections is not None:
-            connections.hold(node.connections)
+        if self._connections is not None:
+            try:
+                self._connections.hold(node.connections)
+            except Exception as error:
+                node.tcp.disable(error)
         if node.stats.over_limit:
             self._limit_log.say(node.state.replica)
         self._publisher.publish(node)
@@ -240,6 +241,15 @@ class SocketNode:
         if self._is_stopping and (node.departed or datagrams.crashed or trio.current_time() >= self._stop_by):
             self._turns.end()
         return min(node.next_deadline(self._turns.slack), self._stop_by)
+
+    def _read_connections(self, connections: Connections, now: float) -> None:
+        try:
+            changes = connections.changes()
+        except Exception as error:
+            self._node.tcp.disable(error)
+            return
+        for attempt, change in changes:
+            self._node.connection_changed(attempt, change, now)
 
     def _receive(self, datagram_untrusted: bytes, source: Address, now: float) -> None:
         try:

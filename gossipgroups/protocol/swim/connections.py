@@ -13,7 +13,7 @@ one with the lowest id does this for all.
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 from dataclasses import dataclass
 from enum import Enum
 from functools import lru_cache
@@ -117,6 +117,8 @@ class Connections:
         """When `tick` has something to do."""
         self.is_any_gone: bool = False
         """Whether any process has ended a connection and refused the next."""
+        self.on_error: Callable[[Exception], None] | None = None
+        """Receives internal errors of this class. Without it they propagate, as simulations need."""
         self._me = me
         self._replica = replica
         self._live = live
@@ -138,54 +140,76 @@ class Connections:
         self._known: dict[Address, Connection] = {}
         self._attempts = 0
 
+    def disable(self, error: Exception) -> None:
+        """Fall back to UDP-only failure detection after an internal error.
+
+        Errors are caught in this class because they would otherwise leave the detector half updated.
+        """
+        if self.on_error is None:
+            raise error
+        self._count, self._is_passive = 0, True
+        self._next, self._suspects, self._known = [], {}, {}
+        self.wanted, self.deadline, self.is_any_gone = (), inf, False
+        self.on_error(error)
+
     def node_changed(self, old: NodeRegister | None, new: NodeRegister) -> None:
         """Handle a new register of a node."""
         is_live = new.status.live
         if self._is_passive and is_live and (old is None or old.address == new.address):
             return  # most registers, in a process with many nodes
-        own = self._listener(self._me)
-        if own is None or not self._count:  # a process that cannot accept connections makes none
-            return
-        before = old.listener if old is not None and old.status.live else None
-        after = new.listener if is_live else None
-        if before == after:
-            return
-        if new.node_id == self._me or before in self._next or (before == own and new.node_id < self._me):
-            self._is_outdated = True
-        elif after == own:
-            if new.node_id > self._me:
+        try:
+            own = self._listener(self._me)
+            if own is None or not self._count:  # a process that cannot accept connections makes none
                 return
-            self._is_passive, self._next = True, []
-        elif after is None or not self._insert(after, own):
-            return
-        self._has_changed = True
-        self.deadline = min(self.deadline, self._change_at)
+            before = old.listener if old is not None and old.status.live else None
+            after = new.listener if is_live else None
+            if before == after:
+                return
+            if new.node_id == self._me or before in self._next or (before == own and new.node_id < self._me):
+                self._is_outdated = True
+            elif after == own:
+                if new.node_id > self._me:
+                    return
+                self._is_passive, self._next = True, []
+            elif after is None or not self._insert(after, own):
+                return
+            self._has_changed = True
+            self.deadline = min(self.deadline, self._change_at)
+        except Exception as error:
+            self.disable(error)
 
     def tick(self, now: float) -> list[NodeId]:
         """Do what is due. Returns nodes to ping: only who answers is connected to."""
         if now < self.deadline:
             return []
-        if self._has_changed and now >= self._change_at:
-            self._has_changed, self._change_at = False, now + CHANGE_INTERVAL
-            if self._is_outdated:
-                self._look_through()
-        self._update_wanted(now)
-        return self._nodes_at_each(each for each in self._next if each not in self._reached)
+        try:
+            if self._has_changed and now >= self._change_at:
+                self._has_changed, self._change_at = False, now + CHANGE_INTERVAL
+                if self._is_outdated:
+                    self._look_through()
+            self._update_wanted(now)
+            return self._nodes_at_each(each for each in self._next if each not in self._reached)
+        except Exception as error:
+            self.disable(error)
+            return []
 
     def answered(self, node_id: NodeId, address: Address, now: float) -> None:
         """Note that a node has answered a ping that only this address has received."""
         register = self._replica.nodes.get(node_id) if self._count else None
         if register is None or register.address != address or (listener := register.listener) is None:
             return
-        if listener not in self._reached:
-            if len(self._reached) > 2 * len(self._live):
-                self._reached.intersection_update(map(self._listener, self._live.ids))
-            self._reached.add(listener)
-            if listener in self._next:
+        try:
+            if listener not in self._reached:
+                if len(self._reached) > 2 * len(self._live):
+                    self._reached.intersection_update(map(self._listener, self._live.ids))
+                self._reached.add(listener)
+                if listener in self._next:
+                    self._update_wanted(now)
+            elif self.is_any_gone and listener in self._known:
+                self._known[listener].was_open = False  # it lives: only its connections are refused
                 self._update_wanted(now)
-        elif self.is_any_gone and listener in self._known:
-            self._known[listener].was_open = False  # it lives: only its connections are refused
-            self._update_wanted(now)
+        except Exception as error:
+            self.disable(error)
 
     def suspect(self, node_id: NodeId, now: float) -> list[NodeId]:
         """Find out whether the process of a suspect lives, as its port was reported closed.
@@ -197,26 +221,36 @@ class Connections:
         listener = self._listener(node_id) if self._count else None
         if listener is None or node_id in self._suspects or len(self._suspects) >= MOST_SUSPECTS:
             return []
-        if listener not in self._reached:
-            return self._nodes_at_each(each for each in self._next if each in self._reached)
-        is_new = listener not in self._suspects.values()
-        self._suspects[node_id] = listener
-        if is_new and listener in self._known and self._known[listener].is_open:
-            self._attempt(self._known[listener])
-        self._update_wanted(now)
+        try:
+            if listener not in self._reached:
+                return self._nodes_at_each(each for each in self._next if each in self._reached)
+            is_new = listener not in self._suspects.values()
+            self._suspects[node_id] = listener
+            if is_new and listener in self._known and self._known[listener].is_open:
+                self._attempt(self._known[listener])
+            self._update_wanted(now)
+        except Exception as error:
+            self.disable(error)
         return []
 
     def suspicion_ended(self, node_id: NodeId, now: float) -> None:
         """End the connection that `suspect` has asked for, if nobody else needs it."""
-        if self._suspects.pop(node_id, None) is not None:
-            self._update_wanted(now)
+        try:
+            if self._suspects.pop(node_id, None) is not None:
+                self._update_wanted(now)
+        except Exception as error:
+            self.disable(error)
 
     def changed(self, attempt: Attempt, change: Change, now: float) -> bool:
         """Handle what the system reports of a connection. Returns false if it is not wanted any more."""
         if attempt not in self.wanted:
             return False
-        self._known[attempt.listener].note(change, now)
-        self._update_wanted(now)
+        try:
+            self._known[attempt.listener].note(change, now)
+            self._update_wanted(now)
+        except Exception as error:
+            self.disable(error)
+            return False
         return True
 
     def shows_alive(self, node_id: NodeId) -> bool:
