@@ -36,6 +36,8 @@ class BlockingCallbacks:
     def __init__(self, limit: int = EVENTS_WAITING) -> None:
         self.watches: WatchTable = WatchTable()
         self._read: Callable[[], Snapshot] = Snapshot
+        self._generation = 0
+        """Incremented at each start of the coordinator."""
         self._limit = limit
         self._waiting: deque[tuple[Change, int]] = deque()
         self._lost = False
@@ -63,6 +65,7 @@ class BlockingCallbacks:
 
         def reset() -> None:
             self.stopping = False
+            self._generation += 1
             self._read = read
             self._waiting.clear()
             self._lost = False
@@ -78,9 +81,12 @@ class BlockingCallbacks:
         changes = [
             (event, number) for number, event in enumerate(events, sequence) if isinstance(event, Change)
         ]
-        self._lock.call(lambda: self._add(changes))
+        generation = self._generation
+        self._lock.call(lambda: self._add(changes, generation))
 
-    def _add(self, changes: list[tuple[Change, int]]) -> None:
+    def _add(self, changes: list[tuple[Change, int]], generation: int) -> None:
+        if generation != self._generation:
+            return  # the lock deferred this call past `resume`, whose snapshot supersedes these changes
         if len(self._waiting) + len(changes) > self._limit:
             if not self._lost:
                 logger.warning(

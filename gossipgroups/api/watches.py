@@ -75,6 +75,8 @@ class WatchTable:
     def __init__(self) -> None:
         self._lock = threading.RLock()
         self._watches: dict[tuple[Kind, str], list[Watch]] = {}
+        self._beginning = 0
+        """Number of `begin` calls in progress. Events must already be queued for their watches."""
         self.due: deque[tuple[Watch, Change, int]] = deque()
         """Used by `BlockingCallbacks`: changes for which `Watch.wants` was not called yet."""
 
@@ -83,14 +85,19 @@ class WatchTable:
             return sum(map(len, self._watches.values()))
 
     def __bool__(self) -> bool:
-        return bool(self._watches)  # without the lock, as the gossip loop asks
+        # Lock-free for the gossip loop. The order matters: `begin` inserts its watch before it decrements.
+        return bool(self._beginning or self._watches)
 
     def begin(self, kind: Kind, group: str, callback: Callback, read: Callable[[], Snapshot]) -> Watch:
         """Add a watch. It starts from the snapshot that `read` returns."""
         with self._lock:
-            # Read under the lock: each event is either in this snapshot, or is matched with this watch later.
-            watch = Watch(kind, group, callback, read())
-            self._watches.setdefault((kind, group), []).append(watch)
+            self._beginning += 1
+            try:
+                # Read under the lock: each event is either in this snapshot or matched with this watch later.
+                watch = Watch(kind, group, callback, read())
+                self._watches.setdefault((kind, group), []).append(watch)
+            finally:
+                self._beginning -= 1
         return watch
 
     def clear(self) -> None:
