@@ -11,6 +11,20 @@ from gossipgroups.protocol.ids import Address
 CONVERGENCE_BOUNDS = (0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 5.0, 10.0)
 """Upper bounds in seconds of the classes in which times to converge are counted."""
 
+DROP_REASONS = (
+    *("size", "version", "cluster or checksum", "sealed", "not sealed", "unknown key", "forged"),
+    *("any cluster", "flood", "sender", "own datagram", "for another", "unproved", "elsewhere", "replayed"),
+    *("encoding", "not canonical", "shape", "section", "integer", "bytes", "length", "list", "fields"),
+    *("scope", "ages", "register address", "register capabilities", "register counter", "register encoding"),
+    *("register keys", "register name", "register node id", "register not canonical", "register protocols"),
+    *("register shape", "register status"),
+)
+"""All possible keys of `Stats.refused`."""
+DISBELIEF_REASONS = ("unquoted", "too many")
+"""All possible keys of `Stats.disbelieved`."""
+LIMIT_NAMES = ("nodes", "groups", "members", "presences")
+"""All possible keys of `Stats.over_limit`."""
+
 
 @dataclass(slots=True)
 class ConvergenceTimes:

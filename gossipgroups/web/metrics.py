@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterator, Mapping
+import re
+from collections.abc import Collection, Iterable, Iterator, Mapping
 from typing import Any
 
 from prometheus_client.core import (
@@ -14,7 +15,12 @@ from prometheus_client.core import (
 from prometheus_client.registry import Collector
 
 from gossipgroups.api.base import CoordinatorBase
+from gossipgroups.error_boundary import ErrorBoundary
 from gossipgroups.errors import InvalidValue
+from gossipgroups.protocol.ids import decode_name
+from gossipgroups.protocol.stats import DISBELIEF_REASONS, DROP_REASONS, LIMIT_NAMES
+
+Groups = Collection[str | bytes] | None
 
 MAX_GROUPS = 100
 """Groups that get a time series of their own, unless the program names them."""
@@ -32,11 +38,31 @@ COUNTERS = {
 """Name and description of each counter, by its key in `stats()`."""
 
 LABELLED = {
-    "refused": ("dropped_datagrams", "reason", "Datagrams that were dropped"),
-    "disbelieved": ("disbelieved_reports", "reason", "Reports of closed ports that were not believed"),
-    "over_limit": ("over_limit", "limit", "Groups, members and nodes refused or removed for a limit"),
+    "refused": ("dropped_datagrams", "reason", "Datagrams that were dropped", DROP_REASONS),
+    "disbelieved": (
+        "disbelieved_reports",
+        "reason",
+        "Reports of closed ports that were not believed",
+        DISBELIEF_REASONS,
+    ),
+    "over_limit": (
+        "over_limit",
+        "limit",
+        "Groups, members and nodes refused or removed for a limit",
+        LIMIT_NAMES,
+    ),
 }
-"""Name, label and description of each counter that `stats()` has by reason or limit."""
+"""Name, label, description and label values of each counter that `stats()` has by reason or limit."""
+
+ESCAPED = re.compile(r"[\x00-\x09\x0b-\x1f\x7f-\x9f\u2028\u2029\ud800-\udfff]|\\(?=u[0-9a-f]{4})")
+"""Characters to escape in a label: control characters (the exposition format only escapes line feeds),
+undecodable bytes, and a backslash that looks like such an escape, so that distinct ids stay distinct."""
+
+EMPTY_STATS: Mapping[str, Any] = {
+    **dict.fromkeys((*COUNTERS, "reachable"), 0),
+    **{key: {} for key in (*LABELLED, "nodes", "members")},
+    "convergence": {"within": {}, "count": 0, "seconds": 0, "late": 0},
+}
 
 
 class CoordinatorCollector(Collector):
@@ -44,51 +70,83 @@ class CoordinatorCollector(Collector):
 
     `groups`: the groups whose members are counted one by one. `None` takes the first 100 by name.
 
-    Gives nothing while the coordinator does not run.
+    Yields nothing while the coordinator is not running. A registry accepts only one such collector.
     """
 
-    def __init__(self, coordinator: CoordinatorBase, groups: Collection[str] | None = None) -> None:
-        if isinstance(groups, str | bytes):
-            raise InvalidValue(f"groups is {groups!r}: it must be a list of group ids")
+    def __init__(self, coordinator: CoordinatorBase, groups: Groups = None) -> None:
         self._coordinator = coordinator
-        self._groups = groups
+        self._groups = check_groups(groups)
+        self._boundary = ErrorBoundary("metrics", "the scrape lacks the gossipgroups metrics")
 
     def describe(self) -> Iterator[Metric]:
-        """Return no names, so that the coordinator need not run when this is registered."""
-        return iter(())
+        """Return the metric families, so that a registry can detect duplicates and filter by name."""
+        return _families(EMPTY_STATS, None)
 
     def collect(self) -> Iterator[Metric]:
-        """Return all metrics. Called at each scrape."""
-        if self._coordinator.phase not in ("running", "stopping"):
-            return
-        stats = self._coordinator.stats()
-        for key, (name, text) in COUNTERS.items():
-            yield CounterMetricFamily(f"gossipgroups_{name}", f"{text}.", value=stats[key])
-        for key, (name, label, text) in LABELLED.items():
-            yield _labelled(
-                CounterMetricFamily(f"gossipgroups_{name}", f"{text}.", labels=[label]), stats[key]
-            )
+        """Return all metrics, or none after an internal error: raising would fail the host's whole scrape."""
+        metrics: list[Metric] = []
+        with self._boundary:
+            if self._coordinator.phase in ("running", "stopping"):
+                metrics = list(_families(self._coordinator.stats(), self._groups))
+        return iter(metrics)
+
+
+class Scrape(Collector):
+    """The metrics for one request to `/metrics`. Errors propagate, so that Prometheus sees it fail."""
+
+    def __init__(self, stats: Mapping[str, Any], groups: Groups) -> None:
+        self._stats = stats
+        self._groups = groups
+
+    def collect(self) -> Iterator[Metric]:
+        """Return all metrics."""
+        return _families(self._stats, self._groups)
+
+
+def check_groups(groups: Iterable[str | bytes] | None) -> Groups:
+    """Validate `groups`. A collection is not copied, because the application may update it later."""
+    if groups is None:
+        return None
+    if isinstance(groups, Iterable) and not isinstance(groups, str | bytes):
+        groups = groups if isinstance(groups, Collection) else tuple(groups)
+        if all(isinstance(group, str | bytes) for group in groups):
+            return groups
+    raise InvalidValue(f"groups is {groups!r}: it must be a list of group ids")
+
+
+def _families(stats: Mapping[str, Any], groups: Groups) -> Iterator[Metric]:
+    for key, (name, text) in COUNTERS.items():
+        yield CounterMetricFamily(f"gossipgroups_{name}", f"{text}.", value=stats[key])
+    for key, (name, label, text, values) in LABELLED.items():
+        # Every series starts at 0, because increase() and rate() ignore the step with which a series appears.
         yield _labelled(
-            GaugeMetricFamily("gossipgroups_nodes", "Nodes by status, this one included.", labels=["status"]),
-            stats["nodes"],
+            CounterMetricFamily(f"gossipgroups_{name}", f"{text}.", labels=[label]),
+            dict.fromkeys(values, 0) | stats[key],
         )
-        yield from _members(stats["members"], self._groups)
-        yield GaugeMetricFamily(
-            "gossipgroups_reachable",
-            "Whether others reach this node at the address that it tells them.",
-            value=stats["reachable"],
-        )
-        yield from _convergence(stats["convergence"])
+    yield _labelled(
+        GaugeMetricFamily("gossipgroups_nodes", "Nodes by status, this one included.", labels=["status"]),
+        stats["nodes"],
+    )
+    yield from _members(stats["members"], groups)
+    yield GaugeMetricFamily(
+        "gossipgroups_reachable",
+        "Whether others reach this node at the address that it tells them.",
+        value=stats["reachable"],
+    )
+    yield from _convergence(stats["convergence"])
 
 
-def _members(members: Mapping[str, int], groups: Collection[str] | None) -> Iterator[Metric]:
+def _members(members: Mapping[str, int], groups: Groups) -> Iterator[Metric]:
     yield GaugeMetricFamily("gossipgroups_groups", "Groups.", value=len(members))
     yield GaugeMetricFamily(
         "gossipgroups_members",
         "Members of all groups. Counts one in each of its groups.",
         value=sum(members.values()),
     )
-    named = sorted(members)[:MAX_GROUPS] if groups is None else groups
+    if groups is None:
+        named = sorted(members)[:MAX_GROUPS]
+    else:
+        named = [decode_name(group) if isinstance(group, bytes) else group for group in groups]
     yield _labelled(
         GaugeMetricFamily("gossipgroups_group_members", "Members of a group.", labels=["group"]),
         {group: members.get(group, 0) for group in named},
@@ -112,6 +170,5 @@ def _convergence(times: Mapping[str, Any]) -> Iterator[Metric]:
 
 def _labelled(family: CounterMetricFamily | GaugeMetricFamily, values: Mapping[str, float]) -> Metric:
     for label, value in values.items():
-        # Names may hold bytes that are no UTF-8. The text format cannot.
-        family.add_metric([label.encode("utf-8", "backslashreplace").decode()], value)
+        family.add_metric([ESCAPED.sub(lambda match: f"\\u{ord(match[0]):04x}", label)], value)
     return family
