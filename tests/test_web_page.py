@@ -114,6 +114,21 @@ def test_it_says_when_the_connection_is_lost_and_finds_the_server_again(browser:
     assert all("ERR_" in each for each in complaints(browser)), "only of the server that was gone"
 
 
+def test_page_renews_its_stream_without_showing_an_outage(browser, monkeypatch):
+    monkeypatch.setattr("gossipgroups.web.app.PAGE_STREAM_SECONDS", 0.1)
+    with a_coordinator("host-1") as one, serving(one) as url:
+        browser.get(url)
+        shows(browser, "connection", "live")
+        browser.execute_script("""
+            const badge = document.getElementById("connection");
+            window.states = [];
+            new MutationObserver(() => states.push(badge.dataset.state)).observe(badge, {attributes: true});
+        """)
+        wait_until(lambda: browser.execute_script("return states.length") >= 3, "three renewals")
+        assert set(browser.execute_script("return states")) == {"live"}
+        browser.get("about:blank")
+
+
 def test_it_says_that_the_coordinator_has_stopped(browser: webdriver.Chrome) -> None:
     one = a_coordinator("host-1")
     with serving(one) as url:

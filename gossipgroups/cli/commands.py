@@ -142,6 +142,12 @@ def demo(nodes: int, preset: str, http: str | None, as_json: bool) -> None:
     "update GROUP JSON, leave GROUP); its end stops the node.",
 )
 @_http_option
+@click.option(
+    "--min-nodes",
+    type=click.IntRange(min=1),
+    metavar="N",
+    help="With --http: /ready fails while fewer than N nodes are live, this one included.",
+)
 @node_options
 @click.option("--json", "as_json", is_flag=True, help="Print one JSON object a line.")
 @click.pass_context
@@ -155,6 +161,7 @@ def node(  # noqa: PLR0913  (one argument an option)
     alone: bool,
     stdin: bool,
     http: str | None,
+    min_nodes: int | None,
     connection: Connection,
     as_json: bool,
 ) -> None:
@@ -173,6 +180,8 @@ def node(  # noqa: PLR0913  (one argument an option)
         connection = connection.starting_alone() if has_seeds else connection.without_seeds()
     if capabilities is not None and not groups:
         raise click.UsageError("--capabilities is for members of a group: name one with --group")
+    if min_nodes is not None and http is None:
+        raise click.UsageError("--min-nodes only affects /ready: serve it with --http")
     if stdin and sys.stdin is None:
         raise click.UsageError("--stdin: standard input is closed")
     from gossipgroups.cli.node import NodeSettings, run_node  # noqa: PLC0415
@@ -184,6 +193,7 @@ def node(  # noqa: PLR0913  (one argument an option)
         capabilities=_parse_json(capabilities),
         stdin=stdin,
         http=http,
+        min_nodes=min_nodes or 1,
     )
     sys.exit(run_async(lambda: run_node(settings, connection, as_json)))
 

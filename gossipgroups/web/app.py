@@ -4,7 +4,8 @@ from __future__ import annotations
 
 import json
 from base64 import b64encode
-from collections.abc import Collection
+from collections.abc import AsyncIterator
+from contextlib import aclosing
 from functools import partial
 from hashlib import sha256
 from importlib.resources import files
@@ -14,6 +15,7 @@ from prometheus_client import CollectorRegistry
 from prometheus_client.exposition import choose_encoder
 from sse_starlette import EventSourceResponse, ServerSentEvent
 from starlette.applications import Starlette
+from starlette.middleware import Middleware
 from starlette.requests import Request
 from starlette.responses import HTMLResponse, PlainTextResponse, Response
 from starlette.routing import Route
@@ -22,31 +24,38 @@ from gossipgroups.api.base import CoordinatorBase
 from gossipgroups.errors import InvalidValue
 from gossipgroups.transport.rows import member_rows, node_row
 from gossipgroups.web.live import LiveState
-from gossipgroups.web.metrics import CoordinatorCollector
+from gossipgroups.web.metrics import Groups, Scrape, check_groups
+from gossipgroups.web.middleware import ContainErrors
 from gossipgroups.web.source import REASONS, Source, handle_of
 
 HEARTBEAT = 5.0
 """Seconds between two signs of life for the page. It says so when they stay out."""
 SEND_TIMEOUT = 60.0
 """Seconds that a reader may take nothing. Then its connection is closed."""
+PAGE_STREAM_SECONDS = 5.0
+"""Lifetime of the live page's event stream. A server waits for open responses before it shuts down, and ASGI
+does not announce that to the application. sse-starlette only detects it for uvicorn in the main thread."""
 NO_STORE = {"Cache-Control": "no-store", "X-Content-Type-Options": "nosniff"}
 
 
-def make_app(coordinator: CoordinatorBase, *, groups: Collection[str] | None = None) -> Starlette:
+def make_app(coordinator: CoordinatorBase, *, groups: Groups = None, min_nodes: int = 1) -> Starlette:
     """Return an ASGI application that shows a coordinator. It may be mounted under any path.
 
     `groups`: the groups whose members `/metrics` counts one by one. `None` takes the first 100 by name.
+    `min_nodes`: `/ready` fails while fewer nodes are live (alive or suspect), this one included.
 
     Whoever can send requests to it can read the names, addresses and capabilities of all members.
     """
     if not isinstance(coordinator, CoordinatorBase):
         raise InvalidValue(f"coordinator is {coordinator!r}: it must be a Coordinator or BlockingCoordinator")
-    return app_of(Source(coordinator), groups)
+    if isinstance(min_nodes, bool) or not isinstance(min_nodes, int) or min_nodes < 1:
+        raise InvalidValue(f"min_nodes is {min_nodes!r}: it must be an integer, at least 1")
+    return app_of(Source(coordinator), check_groups(groups), min_nodes)
 
 
-def app_of(source: Source, groups: Collection[str] | None = None) -> Starlette:
+def app_of(source: Source, groups: Groups = None, min_nodes: int = 1) -> Starlette:
     """Return the application for a coordinator that may come later."""
-    pages = _Pages(source, groups)
+    pages = _Pages(source, groups, min_nodes)
     # Plain functions are called in threads: thousands of members must not hold up the program's loop.
     return Starlette(
         routes=[
@@ -56,16 +65,18 @@ def app_of(source: Source, groups: Collection[str] | None = None) -> Starlette:
             Route("/members", pages.members),
             Route("/metrics", pages.metrics),
             Route("/events", pages.events),
-        ]
+        ],
+        middleware=[Middleware(ContainErrors)],
     )
 
 
 class _Pages:
     """The answers to requests."""
 
-    def __init__(self, source: Source, groups: Collection[str] | None) -> None:
+    def __init__(self, source: Source, groups: Groups, min_nodes: int) -> None:
         self._source = source
         self._groups = groups
+        self._min_nodes = min_nodes
         self._state = LiveState(source)
 
     async def live(self, request: Request) -> Response:
@@ -73,7 +84,12 @@ class _Pages:
         return _reply(phase, is_good=phase != "stopped")
 
     async def ready(self, request: Request) -> Response:
-        phase = self._source.phase
+        phase, coordinator = self._source.phase, self._source.coordinator
+        if phase == "running" and coordinator is not None and self._min_nodes > 1:
+            live = sum(node.status.live for node in handle_of(coordinator).snapshot.registers.values())
+            if live < self._min_nodes:
+                reason = f"too few live nodes: {live} of the required {self._min_nodes}\n"
+                return PlainTextResponse(reason, 503, headers=NO_STORE)
         return _reply(phase, is_good=phase == "running")
 
     def members(self, request: Request) -> Response:
@@ -96,17 +112,24 @@ class _Pages:
         if coordinator is None:
             return _reply(self._source.phase, is_good=False)
         registry = CollectorRegistry()
-        registry.register(CoordinatorCollector(coordinator, self._groups))
+        registry.register(Scrape(coordinator.stats(), self._groups))
         encode, content_type = choose_encoder(request.headers.get("accept", ""))
         return Response(encode(registry), headers=NO_STORE | {"Content-Type": content_type})
 
     async def events(self, request: Request) -> Response:
         return EventSourceResponse(
-            self._state.texts(),
+            self._page_stream() if "renew" in request.query_params else self._state.texts(),
             ping=HEARTBEAT,
             ping_message_factory=partial(ServerSentEvent, "", event="heartbeat"),
             send_timeout=SEND_TIMEOUT,
         )
+
+    async def _page_stream(self) -> AsyncIterator[str | ServerSentEvent]:
+        async with aclosing(self._state.texts(PAGE_STREAM_SECONDS)) as texts:
+            async for text in texts:
+                yield text
+        if not self._source.is_over:
+            yield ServerSentEvent("", event="renew")
 
     async def page(self, request: Request) -> Response:
         return HTMLResponse(PAGE, headers=NO_STORE | {"Content-Security-Policy": POLICY})

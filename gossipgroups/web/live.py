@@ -10,7 +10,7 @@ from __future__ import annotations
 import json
 import threading
 import time
-from collections.abc import AsyncIterator
+from collections.abc import AsyncGenerator
 from dataclasses import fields
 from itertools import chain, islice
 from math import inf
@@ -49,10 +49,11 @@ class LiveState:
         self._made_at = -inf
         self._text = ""
 
-    async def texts(self) -> AsyncIterator[str]:
-        """Return the text now, and after each change. Ends when the server is about to stop."""
+    async def texts(self, seconds: float = inf) -> AsyncGenerator[str, None]:
+        """Yield the text now and after each change, until `seconds` have passed or the server stops."""
         text = ""
-        while not self._source.is_over:
+        deadline = anyio.current_time() + seconds
+        while not self._source.is_over and anyio.current_time() < deadline:
             if self._has_changed() and time.monotonic() >= self._made_at + INTERVAL:
                 await self._make()
             if text != self._text:

@@ -166,7 +166,9 @@
   const open = () => {
     close();
     heardAt = Date.now();
-    source = new EventSource("events");
+    // Short-lived streams, because a server waits for open responses before it shuts down.
+    source = new EventSource("events?renew");
+    source.addEventListener("renew", open);
     source.onerror = lose;
     source.addEventListener("heartbeat", () => (heardAt = Date.now()));
     source.onmessage = ({ data }) => {

@@ -12,18 +12,18 @@ from ipaddress import ip_address
 
 import uvicorn
 from starlette.applications import Starlette
-from starlette.middleware.trustedhost import TrustedHostMiddleware
 
 from gossipgroups.api.base import CoordinatorBase
 from gossipgroups.discovery.url import format_endpoint, parse_endpoint
+from gossipgroups.error_boundary import ErrorBoundary
 from gossipgroups.logs import logger
 from gossipgroups.web.app import app_of
+from gossipgroups.web.middleware import LocalHostsOnly
 from gossipgroups.web.source import Source
 
 DEFAULT_PORT = 8080
 STOP_SECONDS = 1
 """Time in which answers must be complete when the server stops."""
-LOCAL_NAMES = ["localhost", "127.0.0.1", "::1", "[::1]"]
 
 
 class Server:
@@ -32,13 +32,19 @@ class Server:
     Raises `InvalidValue` if the `address` is none, and `OSError` if it cannot be bound.
     """
 
-    def __init__(self, address: str) -> None:
+    def __init__(self, address: str, min_nodes: int = 1) -> None:
         self._source = Source()
-        self._socket = _bind(address)
+        name, port = _parse(address)
+        try:
+            self._socket = _listen(name, port)
+        except OSError as error:
+            reason = os.strerror(error.errno) if error.errno and error.errno > 0 else error.strerror
+            raise OSError(error.errno, f"--http {address}: {reason}") from None
         host, port = self._socket.getsockname()[:2]
-        self.url: str = f"http://{format_endpoint(host, port)}/"
-        app = app_of(self._source)
-        guard(app, host, self.url)
+        # Browsers refuse to connect to a wildcard address. Both wildcards accept IPv4.
+        self.url: str = _url("127.0.0.1" if ip_address(host).is_unspecified else host, port)
+        app = app_of(self._source, min_nodes=min_nodes)
+        guard(app, host, _url(host, port), name)
         config = uvicorn.Config(
             app,
             access_log=False,
@@ -63,17 +69,15 @@ class Server:
         self._thread.join(2 * STOP_SECONDS + 1)
 
     def _run(self) -> None:
-        try:
+        # Closing the socket makes probes fail immediately instead of hanging.
+        with self._socket, ErrorBoundary("the HTTP server", "health checks and metrics are no longer served"):
             self._server.run(sockets=[self._socket])
-        finally:
-            self._socket.close()
 
 
-def guard(app: Starlette, host: str, url: str) -> None:
+def guard(app: Starlette, host: str, url: str, name: str = "localhost") -> None:
     """Let only this machine read what is bound to loopback. Warn if others can read it."""
     if ip_address(host).is_loopback:
-        # The page of another site could have its own name lead here, and let the browser read for it.
-        app.add_middleware(TrustedHostMiddleware, allowed_hosts=LOCAL_NAMES, www_redirect=False)
+        app.add_middleware(LocalHostsOnly, name=name)
     else:
         logger.warning(
             "%(url)s shows the names, addresses and capabilities of all members to whoever can connect "
@@ -82,14 +86,22 @@ def guard(app: Starlette, host: str, url: str) -> None:
         )
 
 
-def _bind(address: str) -> socket.socket:
-    """Bind a TCP socket. Without a host, it is that of loopback."""
+def _url(host: str, port: int) -> str:
+    return f"http://{format_endpoint(host, port)}/"
+
+
+def _parse(address: str) -> tuple[str, int]:
+    """Parse `[HOST:]PORT`. The default host is loopback."""
     port_only = address.removeprefix(":")
     text = f"127.0.0.1:{port_only}" if port_only.isdecimal() else address
-    host, port = parse_endpoint(text, default_port=DEFAULT_PORT, what="--http")
-    try:
-        family, *_, where = socket.getaddrinfo(host, port, type=socket.SOCK_STREAM)[0]
+    return parse_endpoint(text, default_port=DEFAULT_PORT, what="--http")
+
+
+def _listen(host: str, port: int) -> socket.socket:
+    """Open a listening socket. `::` accepts both IP versions, or just IPv4 on a host without IPv6."""
+    family, *_, where = socket.getaddrinfo(host, port, type=socket.SOCK_STREAM)[0]
+    if where[0] != "::":
         return socket.create_server(where[:2], family=family)
-    except OSError as error:
-        reason = os.strerror(error.errno) if error.errno and error.errno > 0 else error.strerror
-        raise OSError(error.errno, f"--http {address}: {reason}") from None
+    if socket.has_dualstack_ipv6():
+        return socket.create_server(("::", port), family=family, dualstack_ipv6=True)
+    return socket.create_server(("", port))
