@@ -3,7 +3,7 @@
 import asyncio
 import sys
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import contextmanager
+from contextlib import AsyncExitStack, contextmanager
 from functools import partial
 from itertools import count
 
@@ -148,6 +148,16 @@ async def test_bridge_reports_losses_where_they_happened(monkeypatch):
         while scheduled:
             scheduled.pop()()
         assert seen == [joined("a"), gg.EventsLost(5)] * 2
+
+
+async def test_trio_stream_gets_final_events_when_the_node_stops_first(monkeypatch):
+    async with AsyncExitStack() as stack:
+        async with gg.open_coordinator("a", seeds=(), config=gg.Config.local()) as coordinator:
+            stream = await stack.enter_async_context(coordinator.events("g"))
+            # The stop overtakes the gossip thread's wake-up call.
+            monkeypatch.setattr(event_bridge, "call_in", lambda token, call: None)
+            await coordinator.create_group("g")
+        assert [event async for event in stream] == [gg.GroupCreated("g", True)]
 
 
 @contextmanager
