@@ -78,6 +78,19 @@ def test_bad_groups_are_refused_before_the_first_scrape(groups):
         make_app(gg.get_coordinator("gossip://", "a"), groups=groups)
 
 
+@pytest.fixture(autouse=True)
+def no_earlier_collectors(monkeypatch):
+    monkeypatch.setattr("gossipgroups.web.metrics._registered", set())
+
+
+def test_collector_of_a_stopped_coordinator_can_be_replaced():
+    registry = CollectorRegistry()
+    for name in "abc":
+        with gg.get_coordinator("gossip:///replaced", name) as coordinator:
+            registry.register(CoordinatorCollector(coordinator))
+            assert [family.name for family in registry.collect()].count("gossipgroups_nodes") == 1
+
+
 def test_second_collector_is_refused(registry):
     with pytest.raises(ValueError, match="Duplicated timeseries"):
         registry.register(CoordinatorCollector(gg.get_coordinator("gossip://", "b")))

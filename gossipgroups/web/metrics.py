@@ -5,6 +5,7 @@ from __future__ import annotations
 import re
 from collections.abc import Collection, Iterable, Iterator, Mapping
 from typing import Any
+from weakref import WeakSet
 
 from prometheus_client.core import (
     CounterMetricFamily,
@@ -70,7 +71,7 @@ class CoordinatorCollector(Collector):
 
     `groups`: the groups whose members are counted one by one. `None` takes the first 100 by name.
 
-    Yields nothing while the coordinator is not running. A registry accepts only one such collector.
+    Yields nothing while the coordinator is not running. A registry accepts one such collector at a time.
     """
 
     def __init__(self, coordinator: CoordinatorBase, groups: Groups = None) -> None:
@@ -80,6 +81,11 @@ class CoordinatorCollector(Collector):
 
     def describe(self) -> Iterator[Metric]:
         """Return the metric families, so that a registry can detect duplicates and filter by name."""
+        others = [other._coordinator for other in _registered.copy() if other is not self]
+        _registered.add(self)
+        if others and all(coordinator._handle.is_closed for coordinator in others):
+            # This replaces a stopped coordinator, whose collector may still be registered but yields nothing.
+            return iter(())
         return _families(EMPTY_STATS, None)
 
     def collect(self) -> Iterator[Metric]:
@@ -89,6 +95,9 @@ class CoordinatorCollector(Collector):
             if self._coordinator.phase in ("running", "stopping"):
                 metrics = list(_families(self._coordinator.stats(), self._groups))
         return iter(metrics)
+
+
+_registered: WeakSet[CoordinatorCollector] = WeakSet()
 
 
 class Scrape(Collector):
