@@ -13,6 +13,7 @@ import tempfile
 import threading
 import time
 from collections.abc import Iterator
+from contextlib import closing
 from pathlib import Path
 from typing import Any
 
@@ -505,3 +506,26 @@ def test_a_forked_child_does_not_keep_the_socket() -> None:
             (left,) = list_sockets()
             with socket.socket(socket.AF_UNIX) as command, pytest.raises(ConnectionRefusedError):
                 command.connect(str(left))
+
+
+@pytest.mark.parametrize("fault", ["belongs to user", "others can write", "symbolic link"])
+def test_commands_never_connect_to_sockets_in_an_unsafe_directory(home, fault):
+    with closing(LocalSocket()) as planted:
+        planted.open()
+        assert list_sockets()
+        if fault == "others can write":
+            home.chmod(0o770)
+        elif fault == "symbolic link":
+            home.symlink_to(home.rename(home.with_name("target")))
+        elif os.geteuid() == 0:
+            os.chown(home, 65534, -1)
+        else:
+            pytest.skip("changing the owner requires root")
+
+        for command in (["nodes"], ["groups"], ["members", "workers"], ["nodes", "--ask", "one"]):
+            result = invoke(*command)
+            assert result.exit_code == 1
+            assert fault in result.output
+        assert fault in invoke("check", "--json").stdout
+        with pytest.raises(BlockingIOError):
+            planted.listener.accept()

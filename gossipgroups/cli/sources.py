@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING, Protocol
 
 from gossipgroups.cli.connection import Connection
 from gossipgroups.cli.local_nodes import HANGS, LocalNode, find_nodes
+from gossipgroups.discovery.per_user import trusted_directory
 from gossipgroups.errors import GossipError, some_of
 
 if TYPE_CHECKING:
@@ -40,6 +41,7 @@ def open_source(connection: Connection, asked: str | None, *, with_dead: bool = 
     wanted too. Raises `GossipError` if there is nobody to ask.
     """
     if connection.seeds is None or asked is not None:
+        _require_safe_directory()
         running, silent = find_nodes()
         for pid in silent:
             _say(f"process {pid} {HANGS}")
@@ -51,6 +53,19 @@ def open_source(connection: Connection, asked: str | None, *, with_dead: bool = 
     from gossipgroups.cli.afar import Afar  # noqa: PLC0415  (a local node is asked without the library)
 
     yield Afar(connection, with_dead=with_dead)
+
+
+def _require_safe_directory() -> None:
+    """Raise `GossipError` for an unsafe per-user directory, which would otherwise just appear empty."""
+    try:
+        trusted_directory()
+    except FileNotFoundError:
+        pass  # no node has run yet
+    except OSError as error:
+        raise GossipError(
+            f"cannot search {error.filename} for local nodes: {error.strerror}; set XDG_RUNTIME_DIR to a "
+            "private directory for both nodes and commands, or query a node with --seeds"
+        ) from None
 
 
 def in_cluster_here(connection: Connection, running: list[LocalNode], asked: str | None) -> Connection:

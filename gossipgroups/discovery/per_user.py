@@ -56,6 +56,16 @@ def make_directory() -> Path:
     if not os.path.lexists(path):
         with contextlib.suppress(FileExistsError):
             path.mkdir(mode=0o700)
+    return trusted_directory()
+
+
+def trusted_directory() -> Path:
+    """Return the per-user directory after verifying that no other user can create files in it.
+
+    Every reader and writer must go through this check, because the path is predictable and another user may
+    have created it first. Raises `FileNotFoundError` if it is missing, and `PermissionError` if it is unsafe.
+    """
+    path = per_user_directory()
     fault = _fault(os.lstat(path))
     if fault is not None:
         raise OSError(EPERM, fault, str(path))

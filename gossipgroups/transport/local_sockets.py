@@ -25,7 +25,7 @@ from gossipgroups.discovery.per_user import (
     UNFINISHED,
     is_gone,
     make_directory,
-    per_user_directory,
+    trusted_directory,
 )
 from gossipgroups.transport.forks import close_in_child
 
@@ -94,8 +94,8 @@ def list_sockets() -> dict[Path, int]:
     """Returns the sockets of this user's processes with the process ids. Some may be gone."""
     found = {}
     if hasattr(socket, "AF_UNIX"):
-        # Without the directory there are none.
-        with contextlib.suppress(OSError), os.scandir(per_user_directory()) as files:
+        # Our own nodes never listen in a directory that is missing or unsafe.
+        with contextlib.suppress(OSError), os.scandir(trusted_directory()) as files:
             for file in islice(files, MAX_LISTED):
                 if (name := _NAME.fullmatch(file.name)) is not None:
                     found[Path(file.path)] = int(name[1])
