@@ -12,7 +12,7 @@ from __future__ import annotations
 from dataclasses import dataclass, fields, replace
 from typing import Any, Self
 
-from gossipgroups.errors import InvalidValue
+from gossipgroups.errors import InvalidValue, shortened
 
 MAY_BE_ZERO = (
     "connections",
@@ -121,10 +121,10 @@ class Config:
             if isinstance(value, bool) or not isinstance(value, int | float) or not least <= value < 1e9:
                 bound = "of 0 or more" if least == 0 else "over 0"
                 raise InvalidValue(
-                    f"Config.{field.name} is {value!r}: it must be a number {bound} and below 1e9"
+                    f"Config.{field.name} is {shortened(value)}: it must be a number {bound} and below 1e9"
                 )
             if field.type == "int" and not isinstance(value, int):
-                raise InvalidValue(f"Config.{field.name} is {value!r}: it must be a whole number")
+                raise InvalidValue(f"Config.{field.name} is {shortened(value)}: it must be a whole number")
         if self.listener_port > 65_535:
             raise InvalidValue(f"Config.listener_port is {self.listener_port}: it must be at most 65535")
         if self.probe_timeout >= self.probe_period:

@@ -7,11 +7,35 @@ Every error that a public call raises on purpose is a `GossipError`. A received 
 from __future__ import annotations
 
 from reprlib import Repr
+from typing import Any
 
 NAMES_SHOWN = 8
 """How many names one message has at most."""
-_short = Repr()
-_short.maxstring = _short.maxother = 80
+MAX_REPR_LENGTH = 200
+"""Maximum length of a value that is quoted in a message."""
+
+
+class _BoundedRepr(Repr):
+    """Extends `reprlib`'s limits to huge integers, binary data and subclasses of containers."""
+
+    def __init__(self) -> None:
+        super().__init__()
+        self.maxstring = self.maxother = 80
+        self.maxlevel = 3
+
+    def repr1(self, x: Any, level: int) -> str:
+        if isinstance(x, int) and x.bit_length() > 128:  # repr() raises ValueError beyond 4,300 digits
+            return f"<int of {x.bit_length()} bits>"
+        if isinstance(x, bytes | bytearray):
+            x = x[: self.maxother] + x[max(self.maxother, len(x) - self.maxother) :]
+        # reprlib dispatches on the type's name, so it would expand a defaultdict or a named tuple in full.
+        if isinstance(x, dict):
+            return self.repr_dict(x, level)
+        if isinstance(x, list):
+            return self.repr_list(x, level)
+        if isinstance(x, tuple):
+            return self.repr_tuple(x, level)
+        return super().repr1(x, level)
 
 
 def some_of(names: tuple[str, ...]) -> str:
@@ -22,7 +46,8 @@ def some_of(names: tuple[str, ...]) -> str:
 
 def shortened(value: object) -> str:
     """Returns a value for a message. What is long or deeply nested is cut."""
-    return _short.repr(value)
+    text = _BoundedRepr().repr(value)
+    return text if len(text) <= MAX_REPR_LENGTH else text[: MAX_REPR_LENGTH - 3] + "..."
 
 
 def first_exception(error: BaseException) -> BaseException:
@@ -103,7 +128,7 @@ class WatchCallbackNotFound(GossipError):
     """The callback to unwatch does not watch this group."""
 
     def __init__(self, group_id: str, callback: object) -> None:
-        name = getattr(callback, "__qualname__", repr(callback))
+        name = getattr(callback, "__qualname__", None) or shortened(callback)
         super().__init__(
             f"callback {name} does not watch group {group_id!r}: pass the object given to watch_*"
         )

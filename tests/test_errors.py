@@ -30,9 +30,7 @@ from gossipgroups.errors import (
 
 
 def test_every_error_but_the_internal_one_is_a_gossip_error_and_public() -> None:
-    classes = [
-        each for _, each in inspect.getmembers(errors, inspect.isclass) if each.__module__ == errors.__name__
-    ]
+    classes = [each for _, each in inspect.getmembers(errors, inspect.isclass) if issubclass(each, Exception)]
     assert len(classes) > 10
     for each in classes:
         assert issubclass(each, GossipError) == (each is not BadPacket)

@@ -10,7 +10,7 @@ import ipaddress
 from functools import lru_cache
 from typing import NamedTuple, NewType, Protocol
 
-from gossipgroups.errors import InvalidValue, LimitExceeded
+from gossipgroups.errors import InvalidValue, LimitExceeded, shortened
 
 NodeId = NewType("NodeId", bytes)
 """Eight random bytes, drawn when a coordinator starts. So a restarted process is a new node."""
@@ -59,9 +59,9 @@ def pack_address(address: Address) -> bytes:
     try:
         packed = ipaddress.ip_address(host).packed
     except ValueError:
-        raise InvalidValue(f"address {host!r} is not a numeric IP address") from None
+        raise InvalidValue(f"address {shortened(host)} is not a numeric IP address") from None
     if not 0 <= port <= 0xFFFF:
-        raise InvalidValue(f"port {port} is not in 0 … 65535")
+        raise InvalidValue(f"port {shortened(port)} is not in 0 … 65535")
     return packed + port.to_bytes(2, "big")
 
 
@@ -96,7 +96,7 @@ def check_name(what: str, value: str | bytes) -> str:
     try:
         encoded = encode_name(value)
     except UnicodeEncodeError:
-        raise InvalidValue(f"{what} {value!r} cannot be encoded as UTF-8") from None
+        raise InvalidValue(f"{what} {shortened(value)} cannot be encoded as UTF-8") from None
     if not encoded:
         raise InvalidValue(f"{what} is empty: use 1 to {MAX_NAME} bytes")
     if len(encoded) > MAX_NAME:

@@ -50,6 +50,8 @@ four."""
 REGISTER_CACHE = 16_384
 """Decoded registers that are cached by their bytes, so that all nodes of a process share one object."""
 
+_MAX_MEASURED_BYTES = 16_384
+"""Capabilities up to this size are encoded before they are refused, so that the error has the exact size."""
 _KEY_IDS_SIZES = range(KEY_ID_BYTES, KEY_ID_BYTES * MAX_KEYS + 1, KEY_ID_BYTES)
 
 
@@ -207,16 +209,57 @@ def encode_capabilities(capabilities: object) -> bytes:
     Raises `InvalidValue` if msgpack cannot encode them, and `LimitExceeded` over `MAX_CAPABILITIES` bytes.
     """
     try:
+        _check_expansion(capabilities)
         packed: bytes = msgpack.packb(capabilities)
         msgpack.unpackb(packed, strict_map_key=False)  # msgpack packs a tuple as a key, but cannot unpack it
-    except (TypeError, ValueError, OverflowError, RecursionError) as error:
+    except (TypeError, ValueError, OverflowError, RecursionError, BufferError) as error:
         raise InvalidValue(
-            f"capabilities {shortened(capabilities)} cannot be encoded ({str(error)[:80]}): use numbers, "
-            "strings, bytes, lists and dicts"
+            f"capabilities cannot be encoded ({str(error)[:160]}): use 64-bit numbers, strings, bytes, lists "
+            "and dicts"
         ) from None
     if len(packed) > MAX_CAPABILITIES:
         raise LimitExceeded("capabilities", len(packed), MAX_CAPABILITIES)
     return packed
+
+
+def _check_expansion(capabilities: object) -> None:
+    """Refuse, in bounded time, a value that could be expensive to encode.
+
+    msgpack has no output limit and holds the GIL, which stalls the gossip loop. A few lists that share their
+    elements can expand to gigabytes, so this computes a lower bound of the encoded size and stops early.
+    """
+    size = 1
+    ancestors: set[int] = set()
+    stack = [(capabilities, False)]
+    while stack:
+        value, is_finished = stack.pop()
+        if is_finished:
+            ancestors.remove(id(value))
+            continue
+        size += _minimum_content_size(value)
+        if size > _MAX_MEASURED_BYTES:
+            raise LimitExceeded("capabilities", size, MAX_CAPABILITIES, "bytes or more")
+        if isinstance(value, list | tuple | dict):
+            if id(value) in ancestors:
+                raise ValueError(f"a {type(value).__name__} contains itself")
+            ancestors.add(id(value))
+            stack.append((value, True))
+            children = (*value, *value.values()) if isinstance(value, dict) else value
+            stack.extend((child, False) for child in children)
+
+
+def _minimum_content_size(value: object) -> int:
+    """Return a lower bound of the bytes after a value's type byte, counting one for each element."""
+    if isinstance(value, str | bytes | bytearray | list | tuple | dict):
+        return len(value)
+    if isinstance(value, memoryview):
+        return value.nbytes
+    if isinstance(value, int) and not -(2**63) <= value < 2**64:
+        raise OverflowError(f"{shortened(value)} is out of range")
+    if value is None or isinstance(value, int | float | msgpack.Timestamp):
+        return 0
+    # Name only the type, because the repr() of an arbitrary object can be just as expensive.
+    raise TypeError(f"unsupported type {type(value).__name__}")
 
 
 def decode_capabilities(packed_untrusted: bytes) -> Any:

@@ -16,6 +16,7 @@ from tooz import utils
 
 from gossipgroups.blocking import BlockingCoordinator, make_coordinator
 from gossipgroups.discovery.url import GossipUrl, parse_url
+from gossipgroups.errors import shortened
 from gossipgroups.tooz.results import translated
 
 JOIN_SECONDS = 1.75
@@ -40,16 +41,23 @@ class Options:
 def read_options(parsed_url: Any, options: Mapping[str, Any]) -> Options:
     """Parse what `tooz.coordination.get_coordinator` passes to a driver. Raises `tooz.ToozError`."""
     passed = utils.collapse(dict(options))
-    given = {name: str(passed[name]).strip() for name in NAMES if passed.get(name) is not None}
+    given = {name: _text(name, passed[name]) for name in NAMES if passed.get(name) is not None}
     leader = given.get("leader") or "none"
     if leader not in ("none", "advisory"):
-        raise tooz.ToozError(f"leader {leader!r} is not 'none' or 'advisory'")
+        raise tooz.ToozError(f"leader {shortened(leader)} is not 'none' or 'advisory'")
     in_url = {"join_timeout": str(JOIN_SECONDS)} | {
         name: given[name] for name in IN_URLS if given.get(name) or name == "keys" in given
     }
     with translated():
         url = parse_url(f"gossip://{parsed_url.netloc}{parsed_url.path}", in_url)
     return Options(url, _seconds(given.get("timeout")), leader == "advisory")
+
+
+def _text(name: str, value: object) -> str:
+    try:
+        return str(value).strip()
+    except ValueError:  # an integer with too many digits
+        raise tooz.ToozError(f"{name} {shortened(value)} is out of range") from None
 
 
 def _seconds(text: str | None) -> float | None:
@@ -60,5 +68,5 @@ def _seconds(text: str | None) -> float | None:
     except ValueError:
         seconds = math.nan
     if not 0 < seconds < math.inf:
-        raise tooz.ToozError(f"timeout {text!r} is not a number of seconds above 0")
+        raise tooz.ToozError(f"timeout {shortened(text)} is not a number of seconds above 0")
     return seconds

@@ -188,3 +188,13 @@ def test_keys_of_the_url_seal(tmp_path: Path) -> None:
         stranger = coordination.get_coordinator(f"{url}&join_timeout=0.3", b"b")
         with pytest.raises(coordination.ToozConnectionError, match="keys"):
             stranger.start()
+
+
+def test_huge_values_raise_tooz_errors(site):
+    with pytest.raises(tooz.ToozError, match="timeout"):
+        site.made(b"a", timeout=10**5000)
+    member = site.started(b"a")
+    for call in (member.join_group, member.join_group_create, member.update_capabilities):
+        for value in (10**5000, [[[0] * 200] * 200] * 200):
+            with pytest.raises(tooz.ToozError, match="capabilities"):
+                call(GROUP, value)
