@@ -22,9 +22,13 @@ from pathlib import Path
 from typing import Any
 from zipfile import ZipFile
 
+import pytest
+
 import gossipgroups
 from tests.waiting import LIMIT, wait_until
 
+COMMITS = ("d0d57af", "1eb9aff")
+"""The released commits, oldest first."""
 PROGRAM = Path(__file__).with_name("release_process.py")
 GROUP = "workers"
 """The group that all processes watch and join."""
@@ -40,10 +44,6 @@ CONFIG = {
 killed process is found by its closed port, within about a `probe_period`, or too late for the test."""
 
 
-class NotInGit(Exception):
-    """A release cannot be taken from git. The message says why, and what to do."""
-
-
 @dataclass(frozen=True)
 class Release:
     """The code of one release."""
@@ -53,21 +53,25 @@ class Release:
     """Where its packages `gossipgroups` and `sims` are."""
 
     @classmethod
-    def from_git(cls, name: str, commit: str, folder: Path) -> Release:
-        """Put the packages of a commit into a folder. Raises `NotInGit`."""
+    def from_git(cls, commit: str, folder: Path) -> Release:
+        """Extract the packages of a commit into a folder.
+
+        Skips the test if the commit is unavailable, or fails it with GOSSIPGROUPS_RELEASED=required.
+        """
+        unavailable = pytest.fail if os.environ.get("GOSSIPGROUPS_RELEASED") == "required" else pytest.skip
         git = shutil.which("git")
         if git is None:
-            raise NotInGit("needs git, and a checkout")
+            unavailable("needs git, and a checkout")
         command = [git, "archive", "--format=zip", commit, "gossipgroups", "sims"]
         archive = subprocess.run(command, cwd=PROGRAM.parents[1], capture_output=True, check=False)
         if archive.returncode != 0:
-            raise NotInGit(
+            unavailable(
                 f"needs a git checkout with commit {commit}: in a shallow one, run `git fetch --unshallow` "
                 f"({archive.stderr.decode(errors='replace').strip()})"
             )
         with ZipFile(io.BytesIO(archive.stdout)) as files:
             files.extractall(folder)
-        return cls(name, folder)
+        return cls(commit, folder)
 
     @property
     def environment(self) -> dict[str, str]:

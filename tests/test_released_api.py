@@ -1,35 +1,40 @@
 """Programs written to the released Python API must keep working.
 
-griffe reads the source of the released commit and of this one, without importing either. It finds names
+griffe reads the source of each released commit and of this one, without importing either. It finds names
 and base classes that were removed, and arguments that were removed, renamed, moved or made required. New
 names, new optional arguments, other defaults and other internal base classes are allowed.
 
-The released commit comes out of git. With GOSSIPGROUPS_RELEASED=required these tests fail, and are not
-skipped, where it is missing.
+The released commits come out of git. With GOSSIPGROUPS_RELEASED=required these tests fail, and are not
+skipped, where one is missing.
 """
 
 from __future__ import annotations
 
-import io
-import os
 import shutil
-import subprocess
 from contextlib import suppress
 from functools import cache
 from pathlib import Path
-from zipfile import ZipFile
 
 import griffe
 import pytest
 
-ROOT = Path(__file__).parent.parent
-RELEASED = "d0d57afb71ceb08e69f2336e5e527462a4a22e19"
-"""The commit of the last release."""
+from tests.releases import COMMITS, Release
 
-PACKAGES = ("gossipgroups", "gossipgroups.plan", "gossipgroups.testing", "gossipgroups.tooz", "sims.engine")
+ROOT = Path(__file__).parent.parent
+
+PACKAGES = (
+    "gossipgroups",
+    "gossipgroups.plan",
+    "gossipgroups.testing",
+    "gossipgroups.tooz",
+    "gossipgroups.web",
+    "sims.engine",
+)
 """All names in the `__all__` of these are public."""
 NAMES = (
     "gossipgroups.protocol.node.Node",
+    "gossipgroups.testing.strategies.PATIENT",
+    "gossipgroups.testing.strategies.schedules",
     # What else docs/simulation.md shows for scenarios of one's own.
     *(
         f"gossipgroups.protocol.groups.rules.{name}"
@@ -65,15 +70,25 @@ def load(root: Path) -> griffe.ModulesCollection:
     return loader.modules_collection
 
 
+def existing(source, paths):
+    """Yield the paths that a release has, because earlier releases lack some."""
+    for path in paths:
+        try:
+            source[path]
+        except KeyError:
+            continue
+        yield path
+
+
 def find_breakages(old: griffe.ModulesCollection, new: griffe.ModulesCollection) -> list[str]:
     """Return what breaks programs that use the public names of `old`, a line for each."""
     for owner, methods in INTERNAL.items():
-        for method in methods:
+        for method in old[owner].all_members.keys() & methods:
             old[owner].all_members[method].final_target.public = False
     # One module with all public names, so that griffe looks at nothing else.
     before, after = griffe.Module("before"), griffe.Module("after")
-    exported = [f"{package}.{name}" for package in PACKAGES for name in old[package].exports]
-    for path in (*exported, *NAMES):
+    exported = [f"{package}.{name}" for package in existing(old, PACKAGES) for name in old[package].exports]
+    for path in (*exported, *existing(old, NAMES)):
         before.members[path] = griffe.Alias(path, old[path], parent=before)
         before.members[path].public = True
         with suppress(KeyError):  # then griffe reports it as removed
@@ -109,24 +124,18 @@ def public_bases(cls: griffe.Class, public: griffe.Module) -> set[str]:
 
 @pytest.fixture(scope="module")
 def released(tmp_path_factory: pytest.TempPathFactory) -> Path:
-    """A folder with the source of the released commit."""
-    git = shutil.which("git") or "false"
-    archive = [git, "archive", "--format=zip", RELEASED, "gossipgroups", "sims/engine", "sims/sweep.py"]
-    found = subprocess.run(archive, cwd=ROOT, capture_output=True, check=False)
-    if found.returncode != 0:
-        reason = (
-            f"needs a git checkout with commit {RELEASED[:7]}: git fetch --unshallow. {found.stderr.decode()}"
-        )
-        if os.environ.get("GOSSIPGROUPS_RELEASED") == "required":
-            pytest.fail(reason)
-        pytest.skip(reason)
-    folder = tmp_path_factory.mktemp("released")
-    ZipFile(io.BytesIO(found.stdout)).extractall(folder)
-    return folder
+    """The source of the first release, which the tests of `find_breakages` modify."""
+    return Release.from_git(COMMITS[0], tmp_path_factory.mktemp("released")).folder
 
 
-def test_programs_written_to_the_released_api_keep_working(released: Path) -> None:
-    assert find_breakages(load(released), load(ROOT)) == []
+@pytest.mark.parametrize("commit", COMMITS)
+def test_programs_written_to_the_released_api_keep_working(commit, released, tmp_path):
+    source = released if commit == COMMITS[0] else Release.from_git(commit, tmp_path).folder
+    assert find_breakages(load(source), load(ROOT)) == []
+
+
+def test_all_listed_public_names_exist():
+    assert tuple(existing(load(ROOT), PACKAGES + NAMES)) == PACKAGES + NAMES
 
 
 def edited(source: Path, copy: Path, *edits: tuple[str, str, str]) -> Path:

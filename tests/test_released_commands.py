@@ -1,10 +1,11 @@
-"""Command lines that worked with the released version must keep working.
+"""Command lines that worked with any release must keep working.
 
 `released_commands.txt` has them: each command with only what it requires, and then with all of its options.
-There is a line for each value of a choice, and for both ends of a range. At the released commit, this file
-has written them:
+There is a line for each value of a choice, and for both ends of a range. It is the union over all releases.
+After a release, run this at the released commit and append the new lines, with a valid value wherever an
+option rejects the placeholder "text":
 
-    python -m tests.test_released_commands > tests/released_commands.txt
+    python -m tests.test_released_commands
 """
 
 from __future__ import annotations

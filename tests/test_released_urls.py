@@ -1,4 +1,4 @@
-"""Options in `gossip://` URLs that worked with the released version must keep working.
+"""Options in `gossip://` URLs that worked with any release must keep working.
 
 Unknown options are ignored, so a removed one would go unnoticed. Each is therefore tried with a right value,
 and with a wrong one that must be refused.
@@ -21,6 +21,8 @@ OPTIONS = (
     "preset=wan",
     "join_timeout=0.5",
     "keys=env:CLUSTER_KEY",
+    # Since 1eb9aff.
+    *(f"start_alone={value}" for value in ("yes", "no", "true", "false", "on", "off", "1", "0")),
 )
 TOOZ_URL = "gossip://[::1]:7946,127.0.0.1:7946/blue"
 """tooz reads it by the standard library, which since Python 3.11.12 refuses brackets behind other hosts."""
@@ -47,3 +49,8 @@ def test_released_options_are_read_by_tooz(option: str) -> None:
     coordination.get_coordinator(f"{TOOZ_URL}?{option}", b"a")
     with pytest.raises(tooz.ToozError):
         coordination.get_coordinator(f"{TOOZ_URL}?{option.partition('=')[0]}=wrong!", b"a")
+
+
+@pytest.mark.parametrize("seed", ["seed.example.com", "_gossip._udp.example.com", "_gossip._udp.local"])
+def test_released_forms_of_seeds_are_accepted(seed):
+    gossipgroups.get_coordinator(f"gossip://{seed}/blue", "a")  # resolves nothing until it is started

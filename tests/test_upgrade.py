@@ -1,13 +1,12 @@
 """A running cluster takes in the next release one process at a time, and goes back.
 
 Otherwise an upgrade would have to stop all processes at once. With GOSSIPGROUPS_RELEASED=required these tests
-fail, and are not skipped, where git does not have the released commit.
+fail, and are not skipped, where git does not have a released commit.
 """
 
 from __future__ import annotations
 
 import json
-import os
 import sys
 from pathlib import Path
 from typing import Any
@@ -15,26 +14,29 @@ from typing import Any
 import pytest
 
 from sims.schedules import load
-from tests.releases import PRESENT, Cluster, NotInGit, Release, cluster
+from tests.releases import COMMITS, PRESENT, Cluster, Release, cluster
 from tests.test_cli import invoke
 
-COMMIT = "d0d57af"
-"""The last release."""
 linux_only = pytest.mark.skipif(sys.platform != "linux", reason="only Linux reports closed ports to nodes")
 
 
 @pytest.fixture(scope="module")
-def released(tmp_path_factory: pytest.TempPathFactory) -> Release:
-    try:
-        return Release.from_git("released", COMMIT, tmp_path_factory.mktemp("released"))
-    except NotInGit as error:
-        if os.environ.get("GOSSIPGROUPS_RELEASED") == "required":
-            pytest.fail(str(error))
-        pytest.skip(str(error))
+def releases(tmp_path_factory):
+    return {commit: Release.from_git(commit, tmp_path_factory.mktemp(commit)) for commit in COMMITS}
+
+
+@pytest.fixture(params=COMMITS)
+def released(request, releases):
+    return releases[request.param]
 
 
 @linux_only
-@pytest.mark.parametrize("has_keys", [False, True], ids=["without keys", "with keys"])
+@pytest.mark.parametrize(
+    ("released", "has_keys"),
+    # Other tests below run every release without keys.
+    [(COMMITS[0], False), *((commit, True) for commit in COMMITS)],
+    indirect=["released"],
+)
 def test_processes_change_over_one_by_one_and_back(released: Release, tmp_path: Path, has_keys: bool) -> None:
     settings = {}
     if has_keys:
@@ -89,8 +91,8 @@ def test_a_killed_process_is_found_on_the_word_of_both_releases(released: Releas
 
 
 @linux_only
-def test_a_check_of_the_last_release(released: Release, tmp_path: Path) -> None:
-    """It does not know the questions to any cluster. So a wrong name looks there like a wrong key."""
+def test_check_diagnoses_a_released_cluster(released: Release, tmp_path: Path) -> None:
+    """The first release ignores diagnostic requests, so a wrong cluster name looks like a wrong key."""
     with cluster(tmp_path.name) as group:
         group.start("a", released)
         group.start("b", released)
@@ -100,13 +102,18 @@ def test_a_check_of_the_last_release(released: Release, tmp_path: Path) -> None:
             answer = json.loads(invoke("check", "--json", *seeds, "--cluster", name).stdout)
             return [each for each in answer["findings"] if each["level"] != "ok"]
 
-        assert {"version", "keys"} >= {each["cause"] for each in check(tmp_path.name)} >= {"version"}
-        [wrong] = [each for each in check("other") if each["level"] == "wrong"]
-        assert {"keys", "cluster"} <= {wrong["cause"], *wrong["or_else"]}
+        causes = {finding["cause"] for finding in check(tmp_path.name)}
+        assert causes <= {"version", "keys"}
+        [wrong] = [finding for finding in check("other") if finding["level"] == "wrong"]
+        if released.name == COMMITS[0]:
+            assert "version" in causes
+            assert {"keys", "cluster"} <= {wrong["cause"], *wrong["or_else"]}
+        else:
+            assert wrong["cause"] == "cluster"
         group.check()
 
 
-def test_schedules_that_were_saved_by_the_last_release_can_be_loaded(released: Release) -> None:
+def test_schedules_that_were_saved_by_a_release_can_be_loaded(released: Release) -> None:
     program = "from sims.schedules import *; print(*(dump(draw(seed, 0)) for seed in range(100)), sep='---')"
     for schedule in released.run("-c", program).split("---"):
         assert load(schedule).steps
