@@ -10,11 +10,11 @@ import os
 import threading
 from contextlib import suppress
 from dataclasses import dataclass
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 import tooz
 from tooz import coordination, locking, partitioner
-from tooz.coordination import Characteristics, CoordAsyncResult, EventCallback
+from tooz.coordination import Characteristics, CoordAsyncResult
 
 from gossipgroups.blocking import BlockingCoordinator
 from gossipgroups.events import MemberJoinedGroup, MemberLeftGroup
@@ -32,6 +32,9 @@ from gossipgroups.tooz.results import (
     seconds_until,
     translated,
 )
+
+if TYPE_CHECKING:
+    from tooz.coordination import EventCallback  # missing from older versions of tooz
 
 HEARTBEAT_SECONDS = 10.0
 """The seconds that `heartbeat` returns if there is no lease to renew."""

@@ -14,15 +14,17 @@ from __future__ import annotations
 from collections import deque
 from collections.abc import Iterable, Iterator, Mapping
 from contextlib import suppress
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from tooz import coordination
-from tooz.coordination import EventCallback
 
 from gossipgroups.blocking import BlockingCoordinator, Request
 from gossipgroups.errors import GroupNotCreated, MemberAlreadyJoined, MemberNotJoined
 from gossipgroups.protocol.ids import decode_name, encode_name
 from gossipgroups.tooz.results import seconds_until
+
+if TYPE_CHECKING:
+    from tooz.coordination import EventCallback  # missing from older versions of tooz
 
 PREFIX = "tooz.leader/"
 """The prefix of groups of candidates. `get_groups` leaves these groups out."""

@@ -8,7 +8,7 @@ from __future__ import annotations
 import time
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
-from typing import Any, Generic, TypeVar
+from typing import TYPE_CHECKING, Any, Generic, TypeVar
 
 import tooz
 from tooz import coordination
@@ -32,6 +32,14 @@ others."""
 
 T = TypeVar("T")
 V = TypeVar("V")
+
+if TYPE_CHECKING:
+    _AsyncResult = coordination.CoordAsyncResult
+else:
+
+    class _AsyncResult(coordination.CoordAsyncResult, Generic[T]):
+        """Accepts a type argument, which the class in older versions of tooz does not."""
+
 
 ERRORS: dict[type[BaseException], Callable[[Any], tooz.ToozError]] = {
     GroupAlreadyExists: lambda error: coordination.GroupAlreadyExist(encode_name(error.group_id)),
@@ -76,7 +84,7 @@ def seconds_until(moment: float) -> float:
     return max(0.0, moment - time.monotonic())
 
 
-class Result(coordination.CoordAsyncResult[T], Generic[T]):
+class Result(_AsyncResult[T]):
     """The result of a request. `convert` turns its value into that of tooz."""
 
     def __init__(self, request: Request[V], convert: Callable[[V], T]) -> None:

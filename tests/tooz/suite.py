@@ -11,6 +11,7 @@ import subprocess
 import sys
 import tempfile
 import time
+from importlib.metadata import version
 from pathlib import Path
 from xml.etree import ElementTree
 
@@ -19,7 +20,8 @@ import click
 from sims.partitioner.seed import running_seed
 
 MODULES = ("tooz.tests.test_coordination", "tooz.tests.test_partitioner")
-TESTS = 98
+TESTS = {"6.3": 81, "9.1": 88}
+"""The number of tests in the versions of tooz that tox.ini pins."""
 TEST_SECONDS = 60
 """Five of the tests wait for an event without a limit."""
 
@@ -85,6 +87,8 @@ def _run(processes: int, query: str) -> list[tuple[str, str]]:
         report = Path(place) / "report.xml"
         command = [sys.executable, "-m", "pytest", "--quiet", "--pyargs", *MODULES]
         command += ["--timeout", str(TEST_SECONDS), "-p", "no:cacheprovider", "--junitxml", str(report)]
+        # These test classes hard-code the URL of another driver.
+        command += ["-k", "not (ZakeTest or IPCTest or FileTest)"]
         command += ["-n", str(processes)] if processes else []
         ran = subprocess.run(
             command,
@@ -117,8 +121,9 @@ def _faults(outcomes: list[tuple[str, str]], skips: set[str]) -> list[str]:
         for name, outcome in outcomes
         if outcome != ("skipped" if name in skips else "passed")
     ]
-    if len(outcomes) != TESTS:
-        faults.append(f"{len(outcomes)} tests ran, not {TESTS}: another version of tooz?")
+    expected = TESTS.get(version("tooz").rpartition(".")[0])
+    if len(outcomes) != expected:
+        faults.append(f"{len(outcomes)} tests ran, not {expected}: another version of tooz?")
     return faults
 
 

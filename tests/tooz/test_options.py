@@ -144,7 +144,7 @@ def test_every_error_has_its_tooz_error_with_ours_as_the_cause(
         raise raised
     assert type(caught.value) is expected
     assert caught.value.__cause__ is raised
-    assert getattr(caught.value, "group_id", "g") == "g"
+    assert getattr(caught.value, "group_id", "g") in ("g", b"g")  # depends on the version of tooz
 
 
 def test_no_error_of_ours_is_left_out() -> None:
