@@ -114,7 +114,10 @@ class GossipDriver(Leaders):
                 self._coordinator.stop()
 
     def heartbeat(self) -> float:
-        """Renew the lease (option `timeout`). Returns the seconds within which to call this again."""
+        """Renew the lease (option `timeout`), and rejoin the groups if it had expired.
+
+        Returns the seconds within which to call this again.
+        """
         if self._stopping:
             # tooz's heartbeat thread calls this again as long as it raises errors, and `stop` waits for it.
             return HEARTBEAT_SECONDS

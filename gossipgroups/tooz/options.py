@@ -17,6 +17,7 @@ from tooz import utils
 from gossipgroups.blocking import BlockingCoordinator, make_coordinator
 from gossipgroups.discovery.url import GossipUrl, parse_url
 from gossipgroups.errors import shortened
+from gossipgroups.tooz.election import PREFIX
 from gossipgroups.tooz.results import translated
 
 JOIN_SECONDS = 1.75
@@ -35,7 +36,14 @@ class Options:
 
     def coordinator(self, member_id: bytes) -> BlockingCoordinator:
         """Create a coordinator, and do not start it. Raises `InvalidValue`, `LimitExceeded`."""
-        return make_coordinator(self.url, member_id, polled=True, lease=self.lease)
+        return make_coordinator(
+            self.url, member_id, polled=True, lease=self.lease, should_rejoin=_should_rejoin
+        )
+
+
+def _should_rejoin(group: str) -> bool:
+    # With its old term, a former leader would displace its successor. `Election` rejoins with a new term.
+    return not group.startswith(PREFIX)
 
 
 def read_options(parsed_url: Any, options: Mapping[str, Any]) -> Options:

@@ -31,6 +31,7 @@ from gossipgroups.transport.limit_log import LimitLog
 from gossipgroups.transport.loop import entry_here, turns_of
 from gossipgroups.transport.own_address import AddressFinder
 from gossipgroups.transport.publisher import Publisher
+from gossipgroups.transport.rejoin import Rejoiner
 from gossipgroups.transport.turns import SLACK
 
 NODES_ASKED_FOR = 8
@@ -61,6 +62,7 @@ class SocketNode:
         self._node = node
         self.datagrams = datagrams
         self.lease: Lease = Lease(settings.lease, self._leave_all_groups)
+        self._rejoiner = Rejoiner(handle, self._flush_operations)
         self.turn_ended: trio.lowlevel.ParkingLot = trio.lowlevel.ParkingLot()
         """Tasks that wait for the end of a turn."""
         self._handle = handle
@@ -147,7 +149,7 @@ class SocketNode:
                     case ChangeKeys():
                         self._change_keys(call)
                     case RenewLease():
-                        self.lease.renew()
+                        self._renew_lease()
                     case Stop():
                         self._stop()
             except Exception as error:
@@ -160,7 +162,10 @@ class SocketNode:
             operation.fail(CoordinatorClosed("the coordinator is stopping: start a new one"))
             return
         if isinstance(operation.command, Join):
-            self.lease.renew()
+            self._renew_lease()
+        self._enqueue(self._rejoiner.intercept(operation))
+
+    def _enqueue(self, operation: Operation) -> None:
         now = trio.current_time()
         self._publisher.operations[self._node.submit(operation.command, now)] = operation
         self._turns.ask(now)
@@ -174,6 +179,18 @@ class SocketNode:
         except GossipError as error:
             call.fail(error)
 
+    def _flush_operations(self) -> list[Operation]:
+        self._publisher.publish(self._node)
+        return [
+            operation for operation in self._publisher.operations.values() if not operation.applied.done()
+        ]
+
+    def _renew_lease(self) -> None:
+        self.lease.renew()
+        if not self._is_stopping:
+            for operation in self._rejoiner.resume():
+                self._enqueue(operation)
+
     def _leave_all_groups(self) -> None:
         name = self._settings.name
         logger.warning(
@@ -181,6 +198,7 @@ class SocketNode:
             coordinator=name,
             seconds=self._settings.lease,
         )
+        self._rejoiner.suspend()
         self._submit(Operation(LeaveAll(name)))
 
     def _stop(self) -> None:

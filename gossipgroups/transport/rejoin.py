@@ -1,0 +1,108 @@
+"""Restores the memberships that an expired lease ended, once the application renews the lease.
+
+tooz applications join once and then only send heartbeats, so a single long pause would otherwise remove a
+worker permanently. This runs in the gossip loop, where expiry, renewal and operations have a defined order.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from dataclasses import replace
+from functools import partial
+from typing import NamedTuple
+
+from gossipgroups.errors import CoordinatorClosed
+from gossipgroups.logs import logger
+from gossipgroups.protocol.groups.rules import Join, Leave, LeaveAll, Update
+from gossipgroups.transport.calls import Operation
+from gossipgroups.transport.handle import NodeHandle
+
+
+class _Membership(NamedTuple):
+    join: Join
+    """The command that restores the membership."""
+    queued: Operation | None = None
+    """The application's join, if it was still queued and could be refused."""
+
+
+class Rejoiner:
+    """Tracks the groups to rejoin. Does nothing unless `Settings.should_rejoin` is set.
+
+    `flush` brings the handle's snapshot up to date and returns the operations that are not applied yet.
+    """
+
+    def __init__(self, handle: NodeHandle, flush: Callable[[], list[Operation]]) -> None:
+        self._handle = handle
+        self._member = handle.settings.name
+        self._flush = flush
+        self._suspended: dict[str, _Membership] = {}
+        self._restored: set[str] = set()
+        """Groups that were rejoined, and that the application has not joined or left since."""
+
+    def suspend(self) -> None:
+        """Record the current memberships. Call this before the expired lease ends them."""
+        if (should_rejoin := self._handle.settings.should_rejoin) is not None:
+            self._suspended = {
+                group: membership for group, membership in self._memberships().items() if should_rejoin(group)
+            }
+            self._restored.clear()
+
+    def resume(self) -> list[Operation]:
+        """Return the joins to submit after a renewal."""
+        suspended, self._suspended = self._suspended, {}
+        operations = []
+        for group, (join, queued) in suspended.items():
+            if queued is not None and queued.applied.error is not None:
+                continue
+            operation = Operation(join)
+            operation.converged.call_when_done(partial(self._log_failure, group, operation))
+            operations.append(operation)
+            self._restored.add(group)
+        return operations
+
+    def intercept(self, operation: Operation) -> Operation:
+        """Take an operation of the application into account, and return the operation to submit."""
+        match operation.command:
+            case Leave(group, self._member):
+                self._suspended.pop(group, None)
+                self._restored.discard(group)
+            case Join(group, member, capabilities) if group in self._restored:
+                self._restored.remove(group)
+                if group in self._memberships():
+                    # An application that rejoins by itself must not get MemberAlreadyJoined.
+                    return replace(operation, command=Update(group, member, capabilities))
+        return operation
+
+    def _memberships(self) -> dict[str, _Membership]:
+        """Predict the memberships after all queued operations, by group."""
+        queued = self._flush()
+        memberships: dict[str, _Membership] = {}
+        for group, view in self._handle.snapshot.views.items():
+            record = view.get(self._member)
+            if record is not None and record.node_id == self._handle.node_id and record.capabilities:
+                # The expiry may empty the group, which allows another process to delete it.
+                memberships[group] = _Membership(Join(group, self._member, record.capabilities, create=True))
+        for operation in queued:
+            match operation.command:
+                case Join(group) as join:
+                    memberships.setdefault(group, _Membership(join, operation))
+                case Update(group, _, capabilities) if group in memberships:
+                    previous, source = memberships[group]
+                    updated = Join(group, self._member, capabilities, previous.create)
+                    memberships[group] = _Membership(updated, source)
+                case Leave(group, self._member):
+                    memberships.pop(group, None)
+                case LeaveAll():
+                    memberships.clear()
+        return memberships
+
+    def _log_failure(self, group: str, operation: Operation) -> None:
+        error = operation.converged.error
+        if error is not None and not isinstance(error, CoordinatorClosed):
+            logger.warning(
+                "coordinator %(coordinator)r cannot rejoin group %(group_id)r after its lease expired: "
+                "%(error)s",
+                coordinator=self._member,
+                group_id=group,
+                error=str(error),
+            )

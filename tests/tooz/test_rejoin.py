@@ -1,0 +1,145 @@
+"""A member whose `timeout` expired rejoins its groups when heartbeats resume."""
+
+import pytest
+from tooz import coordination
+
+from gossipgroups import Config, GroupNotCreated
+from gossipgroups.protocol.groups.rules import Join, Leave, Update
+from gossipgroups.transport.calls import Operation, Query
+from gossipgroups.transport.handle import NodeHandle, Settings
+from gossipgroups.transport.lease import Lease
+from gossipgroups.transport.rejoin import Rejoiner
+from tests.tooz.site import GROUP, ignore
+from tests.waiting import LIMIT, wait_until
+
+
+@pytest.fixture
+def leases(monkeypatch):
+    created, initialise = [], Lease.__init__
+
+    def record(self, *arguments):
+        initialise(self, *arguments)
+        created.append(self)
+
+    monkeypatch.setattr(Lease, "__init__", record)
+    return created
+
+
+@pytest.fixture
+def worker(site, leases):
+    worker = site.started(b"worker", timeout=3600, leader="advisory")
+    worker.join_group_create(GROUP, {"weight": 1})
+    return worker
+
+
+@pytest.fixture
+def expire(worker, leases):
+    """A function that expires the worker's lease in the gossip loop, without depending on real time."""
+    lease = leases[0]
+
+    def move_deadline(snapshot):
+        lease._until = 0
+        lease._renewed.set()
+
+    def expire():
+        worker._coordinator._handle.send(Query(move_deadline))
+        wait_until(lambda: not members(worker), "the expiry")
+        worker._coordinator.settle().get(LIMIT)
+
+    return expire
+
+
+def members(coordinator):
+    coordinator._coordinator.settle().get(LIMIT)
+    return coordinator.get_members_with_capabilities(GROUP).get(LIMIT)
+
+
+def test_heartbeat_restores_latest_capabilities_after_every_expiry(site, worker, expire):
+    for weight in (2, 3):
+        for value in (*range(100, 300), weight):  # a burst, so that the last update is rate-limited
+            worker.update_capabilities(GROUP, {"weight": value})
+        expire()
+        worker.heartbeat()
+        assert members(worker) == {b"worker": {"weight": weight}}
+    wait_until(lambda: site.seed.get_members(GROUP).get(LIMIT) == {"worker"}, "the rejoin at the seed")
+
+
+def test_heartbeat_rejoins_if_it_is_the_first_to_notice_the_expiry(worker, leases, caplog):
+    leases[0]._until = 0  # as after SIGCONT, before the timer has fired
+    worker.heartbeat()
+    assert members(worker) == {b"worker": {"weight": 1}}
+    assert "leaves all groups" in caplog.text
+
+
+def test_group_left_while_expired_is_not_rejoined(worker, expire):
+    expire()
+    with pytest.raises(coordination.MemberNotJoined):
+        worker.leave_group(GROUP).get(LIMIT)
+    worker.heartbeat()
+    assert not members(worker)
+
+
+def test_removal_by_another_process_is_not_undone(site, worker, leases):
+    site.seed.leave_group(GROUP, "worker").get(LIMIT)
+    leases[0]._until = 0
+    worker.heartbeat()
+    assert not members(worker)
+
+
+def test_group_deleted_while_expired_is_recreated(site, worker, expire):
+    expire()
+    site.seed.delete_group(GROUP).get(LIMIT)
+    worker.heartbeat()
+    assert b"worker" in members(worker)
+
+
+@pytest.mark.parametrize("heartbeat_first", [False, True])
+def test_application_can_still_rejoin_by_itself(worker, expire, heartbeat_first):
+    expire()
+    if heartbeat_first:
+        worker.heartbeat()
+    worker.join_group(GROUP, "new").get(LIMIT)
+    assert members(worker) == {b"worker": "new"}
+    with pytest.raises(coordination.MemberAlreadyExist):
+        worker.join_group(GROUP).get(LIMIT)
+
+
+def test_replacement_keeps_the_member_id(site, worker, expire, caplog):
+    expire()
+    site.started(b"worker").join_group(GROUP, "replacement").get(LIMIT)
+    worker.heartbeat()
+    assert members(worker) == {b"worker": "replacement"}
+    assert "cannot rejoin group 'workers'" in caplog.text
+
+
+def test_former_leader_does_not_displace_its_successor(site, worker, expire):
+    successor = site.started(b"successor", leader="advisory")
+    for candidate in (worker, successor):
+        candidate.watch_elected_as_leader(GROUP, ignore)
+        candidate.run_watchers()
+        members(candidate)
+    assert worker.get_leader(GROUP).get(LIMIT) == b"worker"
+    expire()
+    worker.heartbeat()
+    assert b"worker" in members(worker)
+    assert worker.get_leader(GROUP).get(LIMIT) == b"successor"
+
+
+@pytest.mark.parametrize("is_refused_first", [False, True])
+def test_operations_queued_at_the_expiry_determine_what_is_rejoined(is_refused_first):
+    commands = [
+        Join("kept", "a", b"old"),
+        Update("kept", "a", b"new"),
+        Join("left", "a", b"old"),
+        Leave("left", "a"),
+        Join("missing", "a", b"old"),
+    ]
+    queued = [Operation(command) for command in commands]
+    settings = Settings("a", "", None, (), "test", Config(), 1, should_rejoin=lambda group: True)
+    rejoiner = Rejoiner(NodeHandle(settings), lambda: queued)
+    rejoiner.suspend()
+    if is_refused_first:
+        queued[-1].fail(GroupNotCreated("missing"))
+    expected = [Join("kept", "a", b"new"), *([] if is_refused_first else commands[-1:])]
+    assert [operation.command for operation in rejoiner.resume()] == expected
+    assert rejoiner.resume() == []
