@@ -12,7 +12,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from gossipgroups import Config, GossipError, InvalidValue, LimitExceeded
+from gossipgroups import Config, GossipError, InvalidValue, LimitExceeded, get_coordinator
 from gossipgroups.errors import MAX_REPR_LENGTH, shortened
 from gossipgroups.protocol.ids import check_name
 from gossipgroups.protocol.registers import MAX_CAPABILITIES, encode_capabilities
@@ -115,3 +115,9 @@ def test_node_command_continues_after_oversized_capabilities():
     events = [json.loads(line)["event"] for line in lines]
     assert (events.count("OperationFailed"), events.count("OperationDone")) == (4, 1)
     assert max(map(len, lines)) < 1000
+
+
+@pytest.mark.parametrize("argument", ["config", "lease"])
+def test_huge_coordinator_arguments_are_quoted_without_expansion(argument):
+    with pytest.raises(InvalidValue, match=argument):
+        get_coordinator("gossip://", "a", **{argument: 10**5000})

@@ -19,7 +19,7 @@ from gossipgroups.discovery.names import RESOLVE_SECONDS, addresses_of, ask_syst
 from gossipgroups.discovery.neighbours import Neighbours
 from gossipgroups.discovery.service_records import look_up_service
 from gossipgroups.discovery.url import DEFAULT_PORT, check_seed, is_local, is_service, parse_endpoint
-from gossipgroups.errors import GossipError, InvalidValue
+from gossipgroups.errors import GossipError, InvalidValue, shortened
 from gossipgroups.logs import discovery_logger as logger
 from gossipgroups.protocol.ids import Address
 
@@ -197,7 +197,9 @@ class NamedSeeds:
 def check_seeds(seeds: object) -> tuple[str, ...]:
     """Returns each seed once, in its canonical form. Raises `InvalidValue`."""
     if isinstance(seeds, str | bytes) or not isinstance(seeds, Iterable):
-        raise InvalidValue(f"seeds must be an iterable of 'host:port', not {seeds!r}: put it in a list")
+        raise InvalidValue(
+            f"seeds must be an iterable of 'host:port', not {shortened(seeds)}: put it in a list"
+        )
     checked = tuple(dict.fromkeys(map(check_seed, seeds)))
     for service in filter(is_service, checked):
         library = "zeroconf" if is_local(service) else "dns"  # its extra has the same name

@@ -16,7 +16,7 @@ from typing import Any
 from urllib.parse import parse_qsl, quote, unquote, urlencode, urlsplit
 
 from gossipgroups.config import PRESETS as CONFIGS
-from gossipgroups.errors import InvalidValue, LimitExceeded
+from gossipgroups.errors import InvalidValue, LimitExceeded, shortened
 from gossipgroups.protocol.ids import Address, check_name
 from gossipgroups.protocol.keys import looks_like_key
 
@@ -44,7 +44,7 @@ def parse_endpoint(text: str, *, default_port: int | None = None, what: str = "e
     message.
     """
     if not isinstance(text, str):
-        raise InvalidValue(f"{what} {text!r} must be str, such as '127.0.0.1:{DEFAULT_PORT}'")
+        raise InvalidValue(f"{what} {shortened(text)} must be str, such as '127.0.0.1:{DEFAULT_PORT}'")
     text = text.strip()
     try:
         host, port_text = _split_endpoint(text)
@@ -177,7 +177,7 @@ def parse_url(text: str, options: Mapping[str, str] = MappingProxyType({})) -> G
 
 def _parse_url(text: str, options: Mapping[str, str]) -> GossipUrl:
     if not isinstance(text, str):
-        raise InvalidValue(f"URL {text!r} must be str: {_FORM}")
+        raise InvalidValue(f"URL {shortened(text)} must be str: {_FORM}")
     text = text.strip()
     scheme, separator, rest = text.partition("://")
     if not separator or scheme.lower() != "gossip":
