@@ -41,6 +41,15 @@ def test_waiting_until_it_is_ready_is_enough(rate: float, burst: float, share: f
     assert budget.spend(burst * share, ready)
 
 
+@pytest.mark.parametrize("rate", [400, 400_000])
+@pytest.mark.parametrize("days", [1, 30, 400, 36_500])
+def test_tokens_are_available_at_ready_time_after_long_uptime(rate, days):
+    budget, now = Budget(rate, 100), days * 86_400.0
+    for amount in range(1, 100):
+        now = budget.ready_at(amount, now)
+        assert budget.spend(amount, now)
+
+
 def test_what_is_not_spent_is_saved_up_to_the_burst() -> None:
     budget = Budget(10, 20)
     assert budget.ready_at(20, 0.0) == 0.0

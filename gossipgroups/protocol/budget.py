@@ -5,6 +5,8 @@ Over any span of t seconds, at most `burst + rate · t` is spent.
 
 from __future__ import annotations
 
+from math import inf, nextafter
+
 _ROUNDING = 1e-6
 """Allows for rounding errors: at the time that `ready_at` returns, the amount must be there."""
 
@@ -37,7 +39,13 @@ class Budget:
     def ready_at(self, amount: float, now: float) -> float:
         """When the amount will be there."""
         self._refill(now)
-        return now if self._left >= amount - _ROUNDING else now + (amount - self._left) / self.rate
+        if self._left >= amount - _ROUNDING:
+            return now
+        ready = now + (amount - self._left) / self.rate
+        # Float times get coarser with uptime, until rounding down loses more tokens than `_ROUNDING`.
+        if self._left + (ready - now) * self.rate < amount - _ROUNDING:
+            return nextafter(ready, inf)
+        return ready
 
     def _refill(self, now: float) -> None:
         if now > self._at:
