@@ -94,6 +94,17 @@ def test_a_reason_is_said_again_when_its_number_has_grown_tenfold(caplog: pytest
     assert [line.split()[4] for line in rig.said()] == ["1", "10", "100", "1000", "10000"]
 
 
+@pytest.mark.parametrize("source", [an_address(1), _stranger(1)])
+def test_old_incident_does_not_silence_a_new_one(caplog, source):
+    rig = Rig(caplog)
+    for _ in range(1000):
+        rig.drop("unknown key", source)
+    rig.said()
+    for hour in range(48):
+        rig.drop("unknown key", source, after=30 * 86_400 + hour * 3601)
+    assert len(rig.said()) == 2
+
+
 def test_lines_are_bounded_whoever_sends(caplog: pytest.LogCaptureFixture) -> None:
     rig = Rig(caplog)
     for number in range(10_000):

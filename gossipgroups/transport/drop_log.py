@@ -2,7 +2,8 @@
 
 A flood of datagrams must neither fill the log nor hide other senders in it. So a reason is logged again when
 its count has grown tenfold, and also when it is new for a host: once for each host of a known node, and for
-other hosts at a limited rate. The content of a dropped datagram is never logged.
+other hosts at a limited rate. Hosts count as new again each day. The content of a dropped datagram is never
+logged.
 """
 
 from __future__ import annotations
@@ -37,9 +38,11 @@ has moved, or whose address is translated, sends only some before the others kno
 HOSTS = 64
 """How many pairs of reason and host are remembered as logged, for hosts without a known node."""
 MEMBERS = 1024
-"""How many pairs of reason and host are logged at most, for hosts of known nodes."""
+"""How many pairs of reason and host are logged at most in a day, for hosts of known nodes."""
 LINES, SECONDS_A_LINE = 10.0, 10.0
 """For hosts without a known node: how many lines are allowed at once, and seconds until there is one more."""
+REMINDER_INTERVAL = 86_400.0
+"""Seconds after which a problem is logged again, so that an old incident cannot silence a new one."""
 
 
 class DropLog:
@@ -51,6 +54,7 @@ class DropLog:
         "_hosts",
         "_members",
         "_name",
+        "_reset_at",
         "_state",
         "_stats",
         "_strangers",
@@ -68,6 +72,7 @@ class DropLog:
         self._members: set[tuple[str, str]] = set()
         self._hosts: set[str] = set()
         self._version = -1
+        self._reset_at = 0.0
 
     def say(self, reason: str, datagram_untrusted: bytes, source: Address, now: float) -> None:
         """Log that this datagram was dropped, unless that was logged often enough."""
@@ -106,7 +111,11 @@ class DropLog:
         return count + 1 >= LASTING
 
     def _is_new(self, reason: str, host: str, now: float) -> bool:
-        """Returns whether this reason is to be logged for a host for the first time. Notes it as logged."""
+        """Returns whether this reason is new for a host since the daily reset. Notes it as logged."""
+        if now >= self._reset_at:
+            self._reset_at = now + REMINDER_INTERVAL
+            self._strangers.clear()
+            self._members.clear()
         said = (reason, host)
         if said in self._strangers or said in self._members:
             return False
