@@ -102,6 +102,8 @@ class SimulatedConnections:
     def __init__(self, tcp: Tcp, address: Address, chance: Chance) -> None:
         self.address = address
         self.port: int = address.port
+        self.established: set[Attempt] = set()
+        """The outgoing connections that this process considers open."""
         self._tcp = tcp
         self._chance = chance
         self._changed: Callable[[], object] = _nothing
@@ -123,6 +125,7 @@ class SimulatedConnections:
         new = [each for each in wanted if each not in self._wanted]
         self._wanted = wanted
         self._held = self._held.intersection(wanted).union(new)
+        self.established &= self._held
         for attempt in new:
             self._connect(attempt)
 
@@ -152,21 +155,26 @@ class SimulatedConnections:
             process = None if is_refused else self._tcp.processes.get(attempt.listener)
             if process is not None:
                 process._accepted.append((self, attempt))
-            self._tell(attempt, Change.REFUSED if process is None else Change.OPENED)
+            self._tell(attempt, Change.REFUSED if process is None else Change.OPENED, lost)
 
         def lost() -> None:
             self._note(attempt, Change.FAILED)
 
         self._tcp.send(self.address, attempt.listener, self._chance, arrived, lost)
 
-    def _tell(self, attempt: Attempt, change: Change) -> None:
+    def _tell(self, attempt: Attempt, change: Change, lost: Action | None = None) -> None:
         """Let a listener, or the kernel of its host, tell this process of a change."""
-        self._tcp.send(attempt.listener, self.address, self._chance, lambda: self._note(attempt, change))
+        self._tcp.send(
+            attempt.listener, self.address, self._chance, lambda: self._note(attempt, change), lost
+        )
 
     def _note(self, attempt: Attempt, change: Change) -> None:
         if attempt in self._held:
-            if change is not Change.OPENED:
+            if change is Change.OPENED:
+                self.established.add(attempt)
+            else:
                 self._held.remove(attempt)
+                self.established.discard(attempt)
             self._changes.append((attempt, change))
             self._changed()
 
