@@ -45,14 +45,15 @@ def _walk(node: Node) -> Iterator[tuple[str, Any]]:
     while waiting:
         path, found = waiting.popleft()
         yield path, found
-        for name, part in _parts(found):
+        for name, part in parts_of(found):
             if id(part) not in seen and not isinstance(part, FOREIGN):
                 seen.add(id(part))
                 inner = f"{path}.{name}" if path and name != "[]" else path + name
                 waiting.append((inner, part))
 
 
-def _parts(found: Any) -> Iterator[tuple[str, Any]]:
+def parts_of(found: Any) -> Iterator[tuple[str, Any]]:
+    """The attributes of a library object by name, and the items of a collection under `[]`."""
     if isinstance(found, dict):
         for key, value in found.items():
             yield "[]", key

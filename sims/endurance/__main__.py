@@ -1,0 +1,77 @@
+"""Run coordinators under permanent faults for days of virtual time, then lift the faults.
+
+Runs the named conditions, or all. Exits with status 1 on an exception, on growth in memory, traffic or log
+rate, and on slow recovery.
+"""
+
+from __future__ import annotations
+
+import sys
+
+import click
+from rich.console import Console
+
+from gossipgroups.testing.sweep import Where, options, sweep
+from sims.endurance.conditions import CONDITIONS
+from sims.endurance.memory import BYTES
+from sims.endurance.run import Plan
+from sims.endurance.verdicts import Result, endure
+from sims.tables import Cell, Table
+
+COLUMNS = ("condition", "KiB", "datagrams", "log lines", "recovery, s", "CPU, s", "verdict")
+NOTE = "Cluster totals in the middle third / the last third. Recovery from the brief / the lasting fault."
+
+
+@click.command(help=__doc__, epilog=f"Conditions: {', '.join(CONDITIONS)}.")
+@click.argument("conditions", nargs=-1, type=click.Choice(list(CONDITIONS)), metavar="[CONDITION]...")
+@click.option("--hours", default=72.0, show_default=True, help="Virtual duration of each fault.")
+@click.option("--nodes", type=click.IntRange(3), default=3, show_default=True)
+@click.option(
+    "--slowdown",
+    type=click.FloatRange(1, 100),
+    default=20.0,
+    show_default=True,
+    help="Multiplies the timers of the lan preset, to save CPU time. 1 is the real preset.",
+)
+@click.option("--seed", type=click.IntRange(0), default=0, show_default=True)
+@options
+def main(
+    conditions: tuple[str, ...], hours: float, nodes: int, slowdown: float, seed: int, where: Where
+) -> None:
+    """Run the conditions and print their verdicts."""
+    try:
+        plans = [Plan(condition, hours, nodes, slowdown, seed) for condition in conditions or CONDITIONS]
+    except ValueError as error:
+        raise click.UsageError(str(error)) from None
+    rows, failed = [], 0
+    for result in sweep(endure, plans, where, label="conditions"):
+        failures = list(result.failures())
+        for verdict, explanation in failures:
+            click.echo(f"{result.plan.condition}: {verdict}: {explanation}", err=True)
+        failed += bool(failures)
+        rows.append((*_figures(result), f"FAILED: {', '.join(dict(failures))}" if failures else "passed"))
+    console = Console()
+    if not console.is_terminal:
+        console.width = 160
+    title = f"{nodes} nodes, {hours:g} virtual hours, lan preset with a slowdown of {slowdown:g}, seed {seed}"
+    console.print(Table(title, COLUMNS, tuple(rows), NOTE).rich())
+    click.echo(f"{len(plans) - failed} of {len(plans)} conditions passed")
+    sys.exit(1 if failed else 0)
+
+
+def _figures(result: Result) -> tuple[Cell, ...]:
+    kib = [
+        sum(size for name, size in sample.items() if name.endswith(f" {BYTES}")) / 1024
+        for sample in result.lasting.memory
+    ]
+    return (
+        result.plan.condition,
+        f"{kib[len(kib) * 2 // 3 - 1]:.0f} / {kib[-1]:.0f}" if kib else "",
+        *(f"{result.third(1)[name]:,} / {result.third(2)[name]:,}" for name in ("datagrams", "lines")),
+        f"{result.brief.recovery:.1f} / {result.lasting.recovery:.1f}",
+        result.cpu_seconds,
+    )
+
+
+if __name__ == "__main__":
+    main()

@@ -1,0 +1,82 @@
+"""Judges a lasting fault: against its own middle third, and against a brief fault of the same kind."""
+
+from __future__ import annotations
+
+import time
+from collections import Counter
+from collections.abc import Iterator
+from dataclasses import dataclass
+from math import ceil, inf
+
+from gossipgroups.protocol.groups.forgetting import SLACK
+from sims.endurance.memory import BYTES, CAPACITIES
+from sims.endurance.run import DAY, HOUR, SAMPLES, Plan, Recording, record
+from sims.soak.growth import Tolerance, judge, series_of
+from sims.soak.virtual import COUNTS
+
+MEMORY = {
+    BYTES: Tolerance(0.05, 8192, 0.15, 32_768),
+    "Tombstones._queue": Tolerance(0.5, SLACK, 0.5, SLACK),  # compacted only when it is long
+    **{name: Tolerance(0, 0, 0, 0, capacity) for name, capacity in CAPACITIES.items()},
+}
+RATES = {"datagrams": ("traffic", 50), "bytes": ("traffic", 5000), "lines": ("log", 10)}
+"""For each quantity, its verdict and the absolute increase that is tolerated on top of `RATE_GROWTH`."""
+RATE_GROWTH = 1.25
+"""A rate that is proportional to elapsed time grows by 5/3 between the middle and the last third."""
+DAILY_WARNINGS = 2
+"""Per node: a daily reminder, and a count that reaches the next power of ten."""
+LONGEST_RETRY = 60.0
+"""The longest retry interval outside `Config`. Not imported, so that raising it fails the simulation."""
+
+
+@dataclass(frozen=True, slots=True)
+class Result:
+    """The two runs of one condition."""
+
+    plan: Plan
+    brief: Recording
+    lasting: Recording
+    cpu_seconds: float
+
+    def third(self, index: int) -> Counter[str]:
+        """The activity in one third of the lasting fault, counted from 0."""
+        length = SAMPLES // 3
+        return sum(self.lasting.activity[index * length : (index + 1) * length], Counter())
+
+    def failures(self) -> Iterator[tuple[str, str]]:
+        """Yield the verdict and an explanation for each failure."""
+        if errors := self.brief.errors + self.lasting.errors:
+            yield "exception", errors[0]
+            return
+        if not (self.brief.had_effect and self.lasting.had_effect):
+            yield "effect", "the cluster was healthy during the fault, so the run proves nothing"
+        for name, sizes in series_of(self.lasting.memory).items():
+            verdict = judge(name, sizes, MEMORY.get(name.partition(" ")[2], COUNTS))
+            if verdict.grew:
+                yield "memory", verdict.complaint
+        yield from self._rate_failures()
+        yield from self._recovery_failures()
+
+    def _rate_failures(self) -> Iterator[tuple[str, str]]:
+        middle, last = self.third(1), self.third(2)
+        for name, (verdict, slack) in RATES.items():
+            if last[name] > RATE_GROWTH * middle[name] + slack:
+                yield verdict, f"{middle[name]:,} {name} in the middle third, {last[name]:,} in the last"
+        if last["warnings"] > DAILY_WARNINGS * self.plan.nodes * ceil(self.plan.hours * HOUR / 3 / DAY):
+            yield "log", f"{last['warnings']:,} warnings in the last third: {self.lasting.last_warning}"
+
+    def _recovery_failures(self) -> Iterator[tuple[str, str]]:
+        for kind, recording in (("brief", self.brief), ("lasting", self.lasting)):
+            if recording.recovery == inf:
+                yield "recovery", f"none after the {kind} fault: {recording.symptom or 'health flaps'}"
+        # The brief fault may end just before a retry, and the lasting one just after.
+        limit = self.brief.recovery + LONGEST_RETRY + 1.25 * self.plan.config.seed_interval
+        if limit < self.lasting.recovery < inf:
+            yield "recovery", f"took {self.lasting.recovery:.0f} s, but the limit is {limit:.0f} s"
+
+
+def endure(plan: Plan) -> Result:
+    """Run the brief and the lasting form of a condition."""
+    began = time.process_time()
+    brief, lasting = record(plan, brief=True), record(plan, brief=False)
+    return Result(plan, brief, lasting, time.process_time() - began)

@@ -1,0 +1,112 @@
+"""The short form of the endurance simulation, and injected bugs that each of its verdicts must catch."""
+
+from contextlib import asynccontextmanager
+
+import pytest
+import trio
+from click.testing import CliRunner
+
+from gossipgroups.logs import logger
+from gossipgroups.protocol.ids import Address
+from gossipgroups.protocol.swim import connections
+from gossipgroups.transport.lease import Lease
+from gossipgroups.transport.socket_node import SocketNode
+from sims.endurance.__main__ import main
+from sims.endurance.conditions import CONDITIONS
+from sims.endurance.run import UPTIME, Plan
+from sims.endurance.verdicts import endure
+from tests.conftest import no_trace
+
+pytestmark = pytest.mark.long
+
+
+def command(arguments):
+    with no_trace():
+        return CliRunner().invoke(main, [*arguments.split(), "--jobs=1"], catch_exceptions=False)
+
+
+def failures(condition="partition"):
+    with no_trace():
+        return dict(endure(Plan(condition, hours=0.1, slowdown=2)).failures())
+
+
+def elapsed():
+    return int(trio.current_time() - UPTIME)
+
+
+@pytest.mark.parametrize("condition", CONDITIONS)
+def test_cluster_endures(condition):
+    result = command(f"{condition} --hours=0.05 --slowdown=1")
+    assert result.exit_code == 0, result.output
+    assert "1 of 1 conditions passed" in result.output
+
+
+def test_backoff_overflow_fails_the_command(monkeypatch, internal_errors):
+    def overflowing(retries, *, initial, maximum, factor=2):
+        return min(initial * int(factor) ** retries, maximum)
+
+    monkeypatch.setattr(connections, "backoff", overflowing)
+    result = command("tcp-refused --hours=9 --slowdown=100")
+    assert result.exit_code == 1
+    assert "OverflowError" in result.output
+
+
+def test_leaks_and_noise_in_the_runtime_fail_the_memory_and_log_verdicts(monkeypatch):
+    renew = Lease.renew
+
+    def faulty(lease):
+        renew(lease)
+        vars(lease).setdefault("leaked", []).append(bytes(4000))
+        logger.warning("again")
+        for _ in range(elapsed() // 10):
+            logger.info("ever more often")
+
+    monkeypatch.setattr(Lease, "renew", faulty)
+    output = command("partition --hours=0.05 --slowdown=1").output
+    assert "FAILED: memory, log " in output
+    assert "Lease.leaked grew" in output
+    assert "bytes grew" in output
+    assert "lines in the middle third" in output
+    assert "warnings in the last third: again" in output
+
+
+def test_logged_error_fails_the_exception_verdict(monkeypatch):
+    monkeypatch.setattr(Lease, "renew", lambda lease: logger.error("suppressed"))
+    assert failures() == {"exception": "suppressed"}
+
+
+def test_accumulating_seeds_fail_the_traffic_verdict(monkeypatch):
+    seek = SocketNode.seek
+
+    def accumulate(node, addresses):
+        seek(node, (*addresses, *(Address("10.9.9.9", port) for port in range(1, elapsed() // 20))))
+
+    monkeypatch.setattr(SocketNode, "seek", accumulate)
+    assert "traffic" in failures()
+
+
+def test_uncapped_backoff_fails_the_recovery_verdict(monkeypatch):
+    monkeypatch.setattr(connections, "backoff", lambda retries, **limits: 0.15 * 2**retries)
+    assert "but the limit is" in failures("tcp-refused")["recovery"]
+
+
+def test_giving_up_on_a_name_fails_the_recovery_verdict(monkeypatch):
+    monkeypatch.setattr("sims.endurance.run.RECOVERY_TIMEOUT", 100.0)
+    seek = SocketNode.seek
+    monkeypatch.setattr(SocketNode, "seek", lambda node, seeds: seek(node, seeds if elapsed() < 300 else ()))
+    assert "after the lasting fault" in failures("unresolved-name")["recovery"]
+
+
+def test_fault_without_effect_fails(monkeypatch):
+    @asynccontextmanager
+    async def harmless(cluster):
+        await cluster.start()
+        yield
+
+    monkeypatch.setitem(CONDITIONS, "harmless", harmless)
+    assert failures("harmless").keys() == {"effect"}
+
+
+@pytest.mark.parametrize("arguments", ["--hours=0.01", "--hours=nan", "--hours=inf", "--slowdown=nan", "fog"])
+def test_bad_arguments_are_usage_errors(arguments):
+    assert command(arguments).exit_code == 2
