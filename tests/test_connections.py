@@ -88,6 +88,24 @@ def test_a_connection_that_has_ended_is_made_again_at_once_and_then_ever_later()
     assert connection.retry_at - now == LONGEST, "one that opens and ends all the time"
 
 
+def test_pings_of_an_unreached_listener_back_off():
+    me, peer = node(1, 1), node(2, 2)
+    replica, live = Replica(), LiveSet()
+    connections = Connections(me.node_id, replica, live, COUNT)
+    for register in (me, peer):
+        replica.merge(register)
+        live.add(register.node_id)
+    connections.node_changed(None, peer)
+    now, delays = 0.0, []
+    for _ in range(10_000):
+        assert connections.tick(now) == [peer.node_id]
+        delays.append(connections.deadline - now)
+        now = connections.deadline
+    assert (delays[0], delays[-1]) == (STEADY, LONGEST)
+    connections.answered(peer.node_id, peer.address, now)
+    assert connections.wanted
+
+
 class Events(Watcher):
     """The deaths and suspicions that were reported, with their times."""
 

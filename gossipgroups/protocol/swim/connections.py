@@ -34,7 +34,8 @@ STEADY = 1.0
 SOONEST, LONGEST = 0.005, 60.0
 """First and longest wait before a connection that has failed is tried again, in seconds. Each wait is four
 times as long as the last. The first ones are short: a process that dies may accept one more connection."""
-
+PINGS_PER_STEP = 8
+"""Pings of an unreached listener before their interval doubles, so that packet loss alone costs no time."""
 
 MOST_SUSPECTS = 16
 """Suspects for which connections are made at once, to find out whether they live."""
@@ -139,6 +140,8 @@ class Connections:
         """Listeners of nodes that have answered a ping, and so are where their registers say."""
         self._known: dict[Address, Connection] = {}
         self._attempts = 0
+        self._ping_rounds = 0
+        """How often unreached listeners were pinged since the ring last changed."""
 
     def disable(self, error: Exception) -> None:
         """Fall back to UDP-only failure detection after an internal error.
@@ -185,9 +188,11 @@ class Connections:
         try:
             if self._has_changed and now >= self._change_at:
                 self._has_changed, self._change_at = False, now + CHANGE_INTERVAL
+                self._ping_rounds = 0
                 if self._is_outdated:
                     self._look_through()
             self._update_wanted(now)
+            self._ping_rounds += 1
             return self._nodes_at_each(each for each in self._next if each not in self._reached)
         except Exception as error:
             self.disable(error)
@@ -312,7 +317,8 @@ class Connections:
         self.wanted = tuple(Attempt(each, known[each].number) for each in known if known[each].is_wanted)
         self.deadline = self._change_at if self._has_changed else inf
         if not self._reached.issuperset(self._next):
-            self.deadline = min(self.deadline, now + STEADY)  # to ping them again
+            delay = backoff(self._ping_rounds // PINGS_PER_STEP, initial=STEADY, maximum=LONGEST)
+            self.deadline = min(self.deadline, now + delay)  # to ping them again
         for each in known.values():
             if now < each.retry_at < self.deadline:
                 self.deadline = each.retry_at
