@@ -154,8 +154,17 @@ def test_a_limit_that_is_said_when_nothing_is_held_any_more_is_said(caplog: pyte
     replica = replica_of([a_node(1)])
     replica.over_limit["members"] += 1
     replica.last_over_limit["members"] = a_presence("g", "one more", 1)
-    LimitLog("us").say(replica)
+    LimitLog("us").say(replica, 0.0)
     assert "last member 'one more' of group 'g'" in caplog.text
+
+
+def test_limit_is_logged_again_after_a_day_only_if_it_was_hit_again(caplog):
+    replica, log = replica_of([a_node(1)]), LimitLog("us")
+    replica.last_over_limit["members"] = a_presence("g", "one more", 1)
+    for day, count in [(0, 1), (0, 9), (0, 1000), (2, 1000), (30, 1001), (30.5, 1002)]:
+        replica.over_limit["members"] = count
+        log.say(replica, day * 86_400)
+    assert [record.count for record in caplog.records] == [1, 1000, 1001]
 
 
 def test_other_reasons_are_not_said(caplog: pytest.LogCaptureFixture) -> None:

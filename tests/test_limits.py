@@ -553,24 +553,24 @@ def test_a_limit_is_said_once_for_each_tenfold_and_names_who_took_the_room(
     log = LimitLog("host-1")
     for register in (a_node(0), a_node(1), GroupRegister("g", 1)):
         replica.merge(register)
-    log.say(replica)
+    log.say(replica, 0.0)
     assert caplog.records == []
     for number in range(300):
         replica.merge(a_presence("g", f"m{number}", 1))
-        log.say(replica)
+        log.say(replica, 0.0)
     assert len(caplog.messages) == 3  # at 1, 10 and 100
     assert all(
         "of group 'g'; most, 5, were written by node 'n1' at 10.0.0.2" in each for each in caplog.messages
     )
     for number in range(4, 40):
         replica.merge(GroupRegister(f"flood-{number}", 1))
-    log.say(replica)
+    log.say(replica, 0.0)
     assert "as many groups" in caplog.messages[-1]
     assert "group 'flood-" in caplog.messages[-1]
     while not replica.aside:
         number += 1
         replica.merge(a_node(number))
-    log.say(replica)
+    log.say(replica, 0.0)
     assert "it is itself beyond it" in caplog.messages[-1]
 
 

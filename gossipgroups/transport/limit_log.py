@@ -2,25 +2,30 @@
 
 from __future__ import annotations
 
+from math import inf
+
 from gossipgroups.logs import logger
 from gossipgroups.protocol.groups.replica import Replica
 from gossipgroups.protocol.registers import GroupRegister, NodeRegister, Register
+from gossipgroups.transport.drop_log import REMINDER_INTERVAL
 
 
 class LimitLog:
     """Logs limits that were reached. `name` is that of the coordinator."""
 
-    __slots__ = ("_at", "_name")
+    __slots__ = ("_logged", "_name")
 
     def __init__(self, name: str) -> None:
         self._name = name
-        self._at: dict[str, int] = {}
+        self._logged: dict[str, tuple[int, float]] = {}
+        """For each limit, the count and the time of its last log line."""
 
-    def say(self, replica: Replica) -> None:
-        """Log what was over a limit, if its count has grown tenfold since the last line. Called each turn."""
+    def say(self, replica: Replica, now: float) -> None:
+        """Log a limit whose count has reached a power of ten, or has grown at all after a day."""
         for limit, count in replica.over_limit.items():
-            if count >= self._at.get(limit, 1):
-                self._at[limit] = 10 ** len(str(count))
+            logged, logged_at = self._logged.get(limit, (0, -inf))
+            if count > logged and (count >= 10 ** len(str(logged)) or now - logged_at >= REMINDER_INTERVAL):
+                self._logged[limit] = count, now
                 logger.warning(
                     "coordinator %(coordinator)r holds as many %(limit)s as the limit allows: %(count)d "
                     "time(s) one was not kept, last %(last)s%(more)s",

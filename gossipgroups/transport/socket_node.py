@@ -252,7 +252,7 @@ class SocketNode:
             except Exception as error:
                 node.tcp.disable(error)
         if node.stats.over_limit:
-            self._limit_log.say(node.state.replica)
+            self._limit_log.say(node.state.replica, now)
         self._publisher.publish(node)
         if self.turn_ended:  # only while the coordinator joins: to wake nobody costs time, too
             self.turn_ended.unpark_all()
