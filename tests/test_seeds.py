@@ -110,14 +110,15 @@ async def name_server(nursery: trio.Nursery, monkeypatch: pytest.MonkeyPatch) ->
     return records
 
 
-async def test_a_service_gives_the_hosts_and_ports_of_its_records(
-    resolver: Resolver, name_server: dict[str, list[str]], caplog: pytest.LogCaptureFixture
-) -> None:
-    service = "_gossip._udp.example.com"
+@pytest.mark.parametrize("domain", ["example.com", "corp.local", "gossip.shop.svc.cluster.local"])
+async def test_srv_seed_resolves_to_absolute_targets(resolver, name_server, caplog, domain):
+    service = f"_gossip._udp.{domain}"
     seeds = NamedSeeds([service])
+    assert not seeds.is_directory
     assert await seeds.addresses() == ()
     assert f"seed {service} does not resolve" in caplog.text
-    resolver.table["node-2.example.com"] = [("10.0.0.2",)]
+    # Only absolute names resolve: a relative one would be subject to the search list.
+    resolver.table = {"node-1.": [("10.0.0.1",)], "node-2.example.com.": [("10.0.0.2",)]}
     name_server[service] = ["20 0 7001 node-1.", "10 0 7002 node-2.example.com.", "30 0 7003 nowhere."]
     assert await seeds.addresses() == (Address("10.0.0.2", 7002), Address("10.0.0.1", 7001))
 

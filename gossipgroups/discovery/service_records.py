@@ -18,4 +18,5 @@ async def look_up_service(service: str) -> list[tuple[str, int]]:
     except dns.exception.DNSException as error:
         raise OSError(f"{service} has no SRV records: {error}") from error
     records = sorted(answer, key=lambda record: (record.priority, -record.weight))
-    return [(record.target.to_text(omit_final_dot=True), record.port) for record in records]
+    # The final dot keeps the resolver from applying its search list to the target.
+    return [(record.target.to_text(), record.port) for record in records]

@@ -68,8 +68,12 @@ def is_service(host: str) -> bool:
 
 
 def is_local(service: str) -> bool:
-    """Returns whether a service is one of the local network, which is looked up by multicast DNS."""
-    return service.rstrip(".").lower().endswith(".local")
+    """Return whether a seed is an mDNS service, which lies directly under `local` (RFC 6763, section 7).
+
+    Longer domains, such as `svc.cluster.local` and `corp.local`, are served by unicast DNS.
+    """
+    labels = service.rstrip(".").lower().split(".")
+    return is_service(service) and labels[-1] == "local" and labels[-2].startswith("_")
 
 
 def check_seed(text: str) -> str:
