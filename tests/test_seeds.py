@@ -16,8 +16,8 @@ import trio
 import trio.testing
 
 from gossipgroups import Config, get_coordinator, open_coordinator
-from gossipgroups.discovery.names import RESOLVE_SECONDS, resolve
-from gossipgroups.discovery.seeds import NamedSeeds, Seeds
+from gossipgroups.discovery.names import resolve
+from gossipgroups.discovery.seeds import SLOW_SEED_GRACE, NamedSeeds, Seeds
 from gossipgroups.discovery.url import DEFAULT_PORT
 from gossipgroups.errors import InvalidValue, SeedsUnreachable
 from gossipgroups.protocol.ids import Address
@@ -120,6 +120,7 @@ async def test_srv_seed_resolves_to_absolute_targets(resolver, name_server, capl
     # Only absolute names resolve: a relative one would be subject to the search list.
     resolver.table = {"node-1.": [("10.0.0.1",)], "node-2.example.com.": [("10.0.0.2",)]}
     name_server[service] = ["20 0 7001 node-1.", "10 0 7002 node-2.example.com.", "30 0 7003 nowhere."]
+    name_server[service] += ["40 0 7004 .", "50 0 0 node-1."]
     assert await seeds.addresses() == (Address("10.0.0.2", 7002), Address("10.0.0.1", 7001))
 
 
@@ -145,7 +146,7 @@ async def test_a_silent_name_server_takes_a_bounded_time(
         Address("10.0.0.1", DEFAULT_PORT),
         Address("127.0.0.1", DEFAULT_PORT),
     )
-    assert trio.current_time() == pytest.approx(RESOLVE_SECONDS)
+    assert trio.current_time() == pytest.approx(SLOW_SEED_GRACE)
 
 
 async def test_localhost_resolves_by_the_system() -> None:

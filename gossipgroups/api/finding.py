@@ -7,7 +7,7 @@ function. A function in a worker thread runs on to its end, and its result is dr
 from __future__ import annotations
 
 import inspect
-from collections.abc import Awaitable, Callable, Iterable
+from collections.abc import Awaitable, Callable, Iterable, Iterator
 from contextlib import suppress
 from contextvars import copy_context
 from functools import partial, wraps
@@ -15,6 +15,7 @@ from functools import partial, wraps
 import trio
 
 from gossipgroups.discovery.seeds import FindSeeds
+from gossipgroups.discovery.threads import MAX_HUNG_CALLS_PER_KEY, TooManyHungCalls, run_in_thread
 from gossipgroups.errors import InvalidValue
 from gossipgroups.transport.futures import Future, wait_for
 from gossipgroups.transport.loop import call_in
@@ -26,6 +27,19 @@ Find = Callable[[], Awaitable[Iterable[str]] | Iterable[str]]
 def in_this_run(find: Find) -> FindSeeds:
     """Returns an async function for any trio run. It calls `find` in the current run and context."""
     token, context = trio.lowlevel.current_trio_token(), copy_context()
+    running = 0
+
+    async def call(answer: Future[Iterable[str]], scope: trio.CancelScope) -> None:
+        nonlocal running
+        # A call can outlive its cancellation, for example in `trio.to_thread.run_sync`.
+        if running >= MAX_HUNG_CALLS_PER_KEY:
+            answer.set_exception(TooManyHungCalls(running))
+            return
+        running += 1
+        try:
+            await _answer(find, answer, scope)
+        finally:
+            running -= 1
 
     @wraps(find)
     async def ask() -> Iterable[str]:
@@ -34,7 +48,7 @@ def in_this_run(find: Find) -> FindSeeds:
 
         def begin() -> None:
             with suppress(RuntimeError):  # this run is ending, and the coordinator with it
-                trio.lowlevel.spawn_system_task(_answer, find, answer, scope, context=context)
+                trio.lowlevel.spawn_system_task(call, answer, scope, context=context)
 
         call_in(token, begin)
         try:
@@ -57,14 +71,25 @@ def in_a_thread(find: Callable[[], Iterable[str]]) -> FindSeeds:
 
 
 async def _ask_in_thread(find: Callable[[], Iterable[str]]) -> Iterable[str]:
-    return await trio.to_thread.run_sync(find, abandon_on_cancel=True)
+    def call() -> Iterable[str]:
+        try:
+            return _consume(find())
+        except SystemExit as error:  # it would end the gossip loop
+            raise InvalidValue(repr(error)) from error
+
+    return await run_in_thread(call, key=find)
+
+
+def _consume(seeds: Iterable[str]) -> Iterable[str]:
+    """Run a generator here, because its body could otherwise block the gossip loop."""
+    return list(seeds) if isinstance(seeds, Iterator) else seeds
 
 
 async def _answer(find: Find, answer: Future[Iterable[str]], scope: trio.CancelScope) -> None:
     with scope:
         try:
             found = find()
-            answer.set_result(await found if inspect.isawaitable(found) else found)
+            answer.set_result(_consume(await found if inspect.isawaitable(found) else found))
         except trio.Cancelled:
             raise
         except BaseException as error:  # a system task must raise nothing, not even SystemExit

@@ -7,15 +7,19 @@ from __future__ import annotations
 
 import contextlib
 import ipaddress
+import socket
 from collections.abc import Awaitable, Callable, Sequence
 
 import trio
 
+from gossipgroups.discovery.threads import run_in_thread
 from gossipgroups.discovery.url import DEFAULT_PORT, parse_endpoint
 from gossipgroups.protocol.ids import Address
 
-RESOLVE_SECONDS = 2.0
-"""How long one name may take. A dead name server must not use up the whole time for joining."""
+LOOKUP_TIMEOUT = 60.0
+"""Seconds after which a lookup counts as hung. A dead name server costs glibc 5 s per search domain."""
+LOOKUP_ERRORS = (OSError, ValueError, RuntimeError)
+"""Expected failures: the name is unknown, it cannot be encoded for DNS, or no thread is available."""
 
 LookUp = Callable[[str], Awaitable[Sequence[str]]]
 """Returns the numeric addresses of a name. If there are none, it returns none, or raises `OSError`,
@@ -24,14 +28,27 @@ LookUp = Callable[[str], Awaitable[Sequence[str]]]
 
 async def ask_system(name: str) -> list[str]:
     """Ask the operating system for the numeric addresses of a name. Raises what a `LookUp` may raise."""
-    answers = await trio.socket.getaddrinfo(name, None, type=trio.socket.SOCK_DGRAM)
-    return [str(place[0]) for *_, place in answers]
+    # trio has no getter for the resolver that an application may have installed.
+    custom_resolver = trio.socket.set_custom_hostname_resolver(None)
+    trio.socket.set_custom_hostname_resolver(custom_resolver)
+    if custom_resolver is None:
+        return await run_in_thread(lambda: _getaddrinfo(name), key=name)
+    answers = await trio.socket.getaddrinfo(name, None, type=socket.SOCK_DGRAM)
+    return [str(sockaddr[0]) for *_, sockaddr in answers]
+
+
+def _getaddrinfo(name: str) -> list[str]:
+    import idna  # noqa: PLC0415 - comes with trio
+
+    # IDNA 2008, as in trio. The standard library's IDNA 2003 maps some names to a different host.
+    encoded = name.encode() if name.isascii() else idna.encode(name, uts46=True)
+    return [str(sockaddr[0]) for *_, sockaddr in socket.getaddrinfo(encoded, None, type=socket.SOCK_DGRAM)]
 
 
 async def resolve(endpoint: str, look_up: LookUp = ask_system) -> tuple[Address, ...]:
     """Returns all addresses of "host:port" or "host", in the order of the resolver.
 
-    Returns `()` if a name does not resolve within `RESOLVE_SECONDS`. Without a port, it is `DEFAULT_PORT`.
+    Returns `()` if a name does not resolve within `LOOKUP_TIMEOUT`. Without a port, it is `DEFAULT_PORT`.
     Raises `InvalidValue` if the text has another form.
     """
     return await addresses_of(*parse_endpoint(endpoint, default_port=DEFAULT_PORT), look_up)
@@ -43,10 +60,14 @@ async def addresses_of(host: str, port: int, look_up: LookUp) -> tuple[Address, 
         await trio.lowlevel.checkpoint()
         return (Address(host, port),)
     found: Sequence[str] = ()
-    # ValueError: the name cannot be encoded for DNS. RuntimeError: no thread can be started for the look-up.
-    with trio.move_on_after(RESOLVE_SECONDS), contextlib.suppress(OSError, ValueError, RuntimeError):
+    with trio.move_on_after(LOOKUP_TIMEOUT), contextlib.suppress(*LOOKUP_ERRORS):
         found = await look_up(host)
-    return tuple(dict.fromkeys(Address(numeric, port) for text in found if (numeric := numeric_host(text))))
+    return to_addresses(found, port)
+
+
+def to_addresses(hosts: Sequence[str], port: int) -> tuple[Address, ...]:
+    """Combine a resolver's answer with a port, dropping duplicates and scoped addresses."""
+    return tuple(dict.fromkeys(Address(numeric, port) for text in hosts if (numeric := numeric_host(text))))
 
 
 def numeric_host(host: str) -> str | None:

@@ -15,8 +15,8 @@ from typing import TYPE_CHECKING, Any, TypeVar
 import trio
 
 from gossipgroups.discovery.directory_entry import cluster_prefix
-from gossipgroups.discovery.names import RESOLVE_SECONDS, numeric_host
-from gossipgroups.logs import discovery_logger as logger
+from gossipgroups.discovery.names import numeric_host
+from gossipgroups.discovery.threads import run_in_thread
 from gossipgroups.protocol.ids import Address
 
 if TYPE_CHECKING:
@@ -28,6 +28,8 @@ FIRST_LOOK_SECONDS = 1.0
 """How long the first look waits for an answer. Others answer within a fraction of a second."""
 REQUEST_MILLISECONDS = 300
 """How long to wait for the address of one coordinator, if its announcement did not have it."""
+TOTAL_REQUEST_SECONDS = 2.0
+"""Limit on the time that one lookup spends on such requests."""
 WITHDRAW_SECONDS = 1.0
 """How long a coordinator that stops may take to withdraw its announcement."""
 MOST = 64
@@ -52,7 +54,6 @@ class Neighbours:
         # A thread goes on when its call is cancelled. With the lock, it cannot open again what `withdraw` has
         # closed.
         self._lock = threading.Lock()
-        self._complaint = ""
 
     async def announce(self, address: Address, node_id: bytes) -> None:
         """Let others find this coordinator until `withdraw`. Called again, it changes the address."""
@@ -66,27 +67,24 @@ class Neighbours:
 
     async def addresses(self) -> tuple[Address, ...]:
         """Returns the addresses of other coordinators, at most `MOST`."""
-        return await self._apart(self._look) or ()
+        return await self._apart(self._look)
 
     def describe(self) -> tuple[str, ...]:
         """Returns the name of the service, for messages."""
         return (self._service.rstrip("."),)
 
-    async def _apart(self, work: Callable[[], T]) -> T | None:
-        try:
-            found = await trio.to_thread.run_sync(work, abandon_on_cancel=True)
-        except Exception as error:  # errors of zeroconf or of sockets, or no thread can be started
-            complaint = str(error) or type(error).__name__
-            if complaint != self._complaint:
-                self._complaint = complaint
-                logger.warning(
-                    "%(seed)s is not looked for on the local network: %(error)s",
-                    seed=self._service,
-                    error=complaint,
-                )
-            return None
-        self._complaint = ""
-        return found
+    async def _apart(self, work: Callable[[], T]) -> T:
+        """Run `work` in a thread. Raises `OSError` for the errors of sockets and of zeroconf."""
+
+        def run() -> T:
+            import zeroconf  # noqa: PLC0415
+
+            try:
+                return work()
+            except zeroconf.Error as error:
+                raise OSError(f"mDNS failed: {error!r}") from error
+
+        return await run_in_thread(run, key=work)
 
     # In worker threads.
 
@@ -133,7 +131,7 @@ class Neighbours:
         zeroconf.update_interfaces()
         own = self._announced.name if self._announced is not None else None
         # Each that has gone without a word costs a request. So many of them must not take long.
-        until = time.monotonic() + RESOLVE_SECONDS
+        until = time.monotonic() + TOTAL_REQUEST_SECONDS
         places: dict[Address, None] = {}
         for name in [name for name in reversed(list(self._found)) if name != own][:MOST]:
             info = ServiceInfo(self._service, name)

@@ -9,19 +9,28 @@ from __future__ import annotations
 import contextlib
 import importlib.util
 import itertools
-import math
 from collections.abc import Awaitable, Callable, Iterable, Sequence
+from dataclasses import dataclass
 from typing import Protocol
 
 import trio
 
-from gossipgroups.discovery.names import RESOLVE_SECONDS, addresses_of, ask_system
+from gossipgroups.discovery.names import LOOKUP_ERRORS, LOOKUP_TIMEOUT, ask_system, numeric_host, to_addresses
 from gossipgroups.discovery.neighbours import Neighbours
 from gossipgroups.discovery.service_records import look_up_service
-from gossipgroups.discovery.url import DEFAULT_PORT, check_seed, is_local, is_service, parse_endpoint
+from gossipgroups.discovery.url import check_seed, format_endpoint, is_local, is_service, parse_endpoint
+from gossipgroups.error_boundary import ErrorBoundary
 from gossipgroups.errors import GossipError, InvalidValue, shortened
 from gossipgroups.logs import discovery_logger as logger
+from gossipgroups.protocol.backoff import backoff
 from gossipgroups.protocol.ids import Address
+
+SLOW_SEED_GRACE = 0.5
+"""Seconds to wait for other seeds once one has resolved. Together they decide which address to bind."""
+MAX_FUNCTION_TIMEOUT = 300.0
+"""The timeout of a seed function doubles up to this, so that a function that is merely slow succeeds."""
+MAX_RETRY_GROWTH = 4
+"""The longest interval of `NamedSeeds.poll`, as a multiple of the first."""
 
 FindSeeds = Callable[[], Awaitable[Iterable[str]]]
 """Returns seeds. Called again and again, for as long as the coordinator runs."""
@@ -76,11 +85,28 @@ class SystemResolver:
 SYSTEM: Resolver = SystemResolver()
 
 
+@dataclass
+class _Lookup:
+    """The state of one seed, SRV target or seed function."""
+
+    addresses: tuple[Address, ...] = ()
+    targets: tuple[str, ...] = ()
+    """The seeds to which a function or an SRV name expands."""
+    is_running: bool = False
+    has_finished: bool = False
+    failure: type[Exception] | None = None
+    """The kind of error last logged. Messages are not compared, because they may differ on every call."""
+
+    def is_new_failure(self, error: Exception) -> bool:
+        previous, self.failure = self.failure, type(error)
+        return previous is not self.failure
+
+
 class NamedSeeds:
     """Seeds that the user has named, in a list or by a function.
 
-    Each call of `addresses` asks the function and resolves all names again. If one fails, its last result is
-    used.
+    Lookups are independent: each publishes its result when it finishes, and keeps its previous result if it
+    fails. Refreshes may overlap, and skip the lookups that are still running.
     """
 
     def __init__(
@@ -91,107 +117,202 @@ class NamedSeeds:
     ) -> None:
         """Raises `InvalidValue` for a seed of a wrong form."""
         self._find = seeds if callable(seeds) else None
-        self._seeds = () if callable(seeds) else check_seeds(seeds)
+        self._function_timeouts = 0
         self._cluster = cluster
         self._resolver = resolver
-        self._known: dict[str, tuple[Address, ...]] = {}
-        self._failing: set[str] = set()
-        self._complaint = ""
-        """What was last logged about the function."""
+        self._root = _Lookup()
+        self._lookups: dict[str, _Lookup] = {}
+        """The current seeds in order, each followed by its SRV targets."""
         self._neighbours: dict[str, Seeds] = {}
         self._own: tuple[Address, bytes] | None = None
+        self._dns_errors = ErrorBoundary("DNS discovery", "a seed keeps its previous addresses")
+        self._mdns_errors = ErrorBoundary("mDNS", "nodes on the local network may not be found")
+        self._set_targets(self._root, () if callable(seeds) else check_seeds(seeds))
 
     @property
     def is_directory(self) -> bool:
-        """Whether one of the seeds is a service of the local network."""
-        return any(is_service(seed) and is_local(seed) for seed in self._seeds)
+        """Whether one of the seeds is an mDNS service."""
+        return any(map(is_local, self._root.targets))
 
-    async def addresses(self) -> tuple[Address, ...]:
-        """Returns the addresses of all seeds, in the order of the seeds.
+    @property
+    def known(self) -> tuple[Address, ...]:
+        """The latest addresses of all seeds, in the order of the seeds."""
+        addresses = [address for lookup in self._lookups.values() for address in lookup.addresses]
+        if self._own is not None and self.is_directory:
+            addresses.append(self._own[0])  # a node that is its own seed may start a cluster
+        return tuple(dict.fromkeys(addresses))
 
-        Takes at most `RESOLVE_SECONDS`, after the user's function has returned. If the caller has a deadline,
-        this ends early: when the first name has resolved, the others get half of the time that is left. The
-        caller needs the rest to contact the seed. The next call looks up the missing names again.
+    @property
+    def pending(self) -> tuple[str, ...]:
+        """The seeds whose first lookup has neither succeeded nor failed yet."""
+        return tuple(seed for seed, lookup in self._lookups.items() if not lookup.has_finished)
+
+    async def addresses(self, retry: float | None = None) -> tuple[Address, ...]:
+        """Look up all seeds and return `known`. With `retry`, poll until there is a result.
+
+        Once there is one, the remaining lookups get `SLOW_SEED_GRACE`, or half of the time to the caller's
+        deadline if that is less, because the caller needs the rest to contact the seed.
         """
-        if self._find is not None:
-            await self._ask(self._find)
+        deadline = trio.current_effective_deadline()
+        scope = trio.CancelScope()
+
+        def limit_wait() -> None:
+            # An empty mDNS result counts, because the first node on a network has no neighbours.
+            if any(
+                lookup.addresses or (is_local(seed) and lookup.has_finished)
+                for seed, lookup in self._lookups.items()
+            ):
+                now = trio.current_time()
+                scope.deadline = min(scope.deadline, now + SLOW_SEED_GRACE, (now + deadline) / 2)
+                if retry is not None and not self.pending:
+                    scope.cancel()
+
+        with scope:
+            limit_wait()
+            await (self.refresh(limit_wait) if retry is None else self.poll(retry, limit_wait))
+        return self.known
+
+    async def poll(self, retry: float, on_change: Callable[[], None] = lambda: None) -> None:
+        """Refresh until cancelled, with a backoff that starts at `retry` seconds."""
         async with trio.open_nursery() as nursery:
-            for seed in self._seeds:
-                nursery.start_soon(self._refresh, seed, nursery.cancel_scope)
-        known = (self._known.get(seed, ()) for seed in self._seeds)
-        return tuple(dict.fromkeys(itertools.chain.from_iterable(known)))
+            for retries in itertools.count():
+                if retries or self.pending or not self.known:  # otherwise the caller has just refreshed
+                    nursery.start_soon(self.refresh, on_change)
+                await trio.sleep(backoff(retries, initial=retry, maximum=MAX_RETRY_GROWTH * retry))
+
+    async def refresh(self, on_change: Callable[[], None] = lambda: None) -> None:
+        """Look up all seeds concurrently. Calls `on_change` whenever `known` or `pending` changes."""
+        await self._refresh(None, self._root, on_change)
+        for service in [service for service in self._neighbours if service not in self._lookups]:
+            await self._withdraw(service)
 
     def describe(self) -> tuple[str, ...]:
         """Returns the seeds as "host:port"."""
-        if self._find is not None and not self._seeds:
+        if self._find is not None and not self._root.targets:
             return (f"{getattr(self._find, '__name__', 'a function')}(), which has named none",)
-        return self._seeds
+        return self._root.targets
 
     async def announce(self, address: Address, node_id: bytes) -> None:
-        """Announce this coordinator at the next `addresses`, if a seed is a service of the local network."""
+        """Announce this coordinator at the next refresh, if a seed is an mDNS service."""
         await trio.lowlevel.checkpoint()
+        if self._own is None:
+            # Browse again after the announcement, so that nodes that start together find each other.
+            for service in filter(is_local, self._lookups):
+                self._lookups[service].has_finished = False
         self._own = (address, node_id)
 
     async def withdraw(self) -> None:
-        """Remove the announcement. Runs also when cancelled."""
+        """Remove the announcement and stop browsing. Runs also when cancelled."""
         async with trio.open_nursery() as nursery:
-            for neighbours in self._neighbours.values():
-                nursery.start_soon(neighbours.withdraw)
+            for service in self._neighbours:
+                nursery.start_soon(self._withdraw, service)
 
-    async def _ask(self, find: FindSeeds) -> None:
+    async def _withdraw(self, service: str) -> None:
+        if (neighbours := self._neighbours.pop(service, None)) is not None:
+            with self._mdns_errors, contextlib.suppress(*LOOKUP_ERRORS):  # the announcement expires anyway
+                await neighbours.withdraw()
+
+    def _set_targets(self, parent: _Lookup, targets: tuple[str, ...]) -> None:
+        """Replace the targets of a lookup, and drop the state of seeds that are no longer named."""
+        parent.targets = targets
+        previous, self._lookups = self._lookups, {}
+
+        def keep(seeds: tuple[str, ...]) -> None:
+            for seed in seeds:
+                self._lookups[seed] = previous.get(seed) or _new_lookup(seed)
+                keep(self._lookups[seed].targets)
+
+        keep(self._root.targets)
+
+    async def _refresh(self, seed: str | None, lookup: _Lookup, on_change: Callable[[], None]) -> None:
+        """Refresh a seed, or the root if `seed` is `None`, and then its targets."""
+        if not lookup.is_running:
+            before = (lookup.addresses, lookup.targets)
+            is_first = seed is not None and not lookup.has_finished
+            lookup.is_running = True
+            try:
+                await (self._call_function() if seed is None else self._resolve(seed, lookup))
+            finally:
+                lookup.is_running = False
+            lookup.has_finished = True
+            if is_first or before != (lookup.addresses, lookup.targets):
+                on_change()
+        async with trio.open_nursery() as nursery:
+            for target in lookup.targets:
+                if target in self._lookups:  # an overlapping refresh may have dropped it
+                    nursery.start_soon(self._refresh, target, self._lookups[target], on_change)
+
+    async def _call_function(self) -> None:
+        if self._find is None:
+            return
+        seconds = backoff(self._function_timeouts, initial=LOOKUP_TIMEOUT, maximum=MAX_FUNCTION_TIMEOUT)
+        started = trio.current_time()
         try:
-            self._seeds = check_seeds(await find())
-            self._complaint = ""
+            with trio.move_on_after(seconds):
+                self._set_targets(self._root, check_seeds(await self._find()))
+                self._root.failure = None
+                if trio.current_time() - started < LOOKUP_TIMEOUT:
+                    self._function_timeouts = 0
+                return
+            self._function_timeouts += 1
+            raise TimeoutError(f"no result within {seconds:g} s")
         except Exception as error:  # whatever the user's function raises
-            complaint = str(error) if isinstance(error, GossipError) else repr(error)
-            if complaint != self._complaint:
-                self._complaint = complaint
+            if self._root.is_new_failure(error):
                 logger.warning(
-                    "seeds are not named anew: %(error)s. Those named before are kept", error=complaint
+                    "seed function failed: %(error)s; keeping the previous seeds",
+                    error=str(error) if isinstance(error, GossipError) else repr(error),
                 )
 
-    async def _refresh(self, seed: str, others: trio.CancelScope) -> None:
-        found = await self._resolve(seed)
-        if found:
-            if others.deadline == math.inf:
-                others.deadline = (trio.current_time() + trio.current_effective_deadline()) / 2
-            self._known[seed] = found
-            self._failing.discard(seed)
-        elif seed not in self._failing and not is_local(seed):  # the first on a local network finds nobody
-            self._failing.add(seed)
-            logger.warning(
-                "seed %(seed)s does not resolve to any address; it will be asked for again", seed=seed
-            )
+    async def _resolve(self, seed: str, lookup: _Lookup) -> None:
+        with self._mdns_errors if is_local(seed) else self._dns_errors:
+            try:
+                with trio.move_on_after(LOOKUP_TIMEOUT):
+                    if is_local(seed):
+                        lookup.addresses = await self._browse(seed)
+                    elif is_service(seed):
+                        self._set_targets(lookup, await self._resolve_service(seed))
+                    else:
+                        lookup.addresses = await self._resolve_host(seed)
+                    lookup.failure = None
+                    return
+                raise TimeoutError(f"no reply within {LOOKUP_TIMEOUT:g} s")
+            except LOOKUP_ERRORS as error:
+                if lookup.is_new_failure(error):
+                    logger.warning(
+                        "seed %(seed)s does not resolve to any address: %(error)s; retrying",
+                        seed=seed,
+                        error=str(error),
+                    )
 
-    async def _resolve(self, seed: str) -> tuple[Address, ...]:
-        host, port = parse_endpoint(seed, default_port=DEFAULT_PORT)
-        if is_service(host):
-            return await (self._meet(host) if is_local(host) else self._resolve_service(host))
-        return await addresses_of(host, port, self._resolver.look_up)
+    async def _resolve_host(self, seed: str) -> tuple[Address, ...]:
+        host, port = parse_endpoint(seed)
+        addresses = to_addresses([host] if numeric_host(host) else await self._resolver.look_up(host), port)
+        if not addresses:
+            raise OSError("no usable record")
+        return addresses
 
-    async def _meet(self, service: str) -> tuple[Address, ...]:
+    async def _resolve_service(self, service: str) -> tuple[str, ...]:
+        targets: dict[str, None] = {}
+        for host, port in await self._resolver.look_up_service(service):
+            with contextlib.suppress(InvalidValue):  # such as ".", which marks a service as unavailable
+                targets[check_seed(format_endpoint(host, port))] = None
+        if not targets:
+            raise OSError("no usable SRV record")
+        return tuple(targets)
+
+    async def _browse(self, service: str) -> tuple[Address, ...]:
         if service not in self._neighbours:
             self._neighbours[service] = self._resolver.neighbours(service, self._cluster)
         neighbours = self._neighbours[service]
-        if self._own is None:
-            return await neighbours.addresses()
-        await neighbours.announce(*self._own)
-        # With its own address among the seeds, a node may start a cluster alone.
-        return (*await neighbours.addresses(), self._own[0])
+        if self._own is not None:
+            await neighbours.announce(*self._own)
+        return await neighbours.addresses()
 
-    async def _resolve_service(self, service: str) -> tuple[Address, ...]:
-        places: Sequence[tuple[str, int]] = ()
-        with trio.move_on_after(RESOLVE_SECONDS), contextlib.suppress(OSError, ValueError):
-            places = await self._resolver.look_up_service(service)
-        found: dict[tuple[str, int], tuple[Address, ...]] = dict.fromkeys(places, ())
 
-        async def find(place: tuple[str, int]) -> None:
-            found[place] = await addresses_of(*place, self._resolver.look_up)
-
-        async with trio.open_nursery() as nursery:
-            for place in found:
-                nursery.start_soon(find, place)
-        return tuple(dict.fromkeys(itertools.chain.from_iterable(found.values())))
+def _new_lookup(seed: str) -> _Lookup:
+    """Return the initial state of a seed. A numeric seed is resolved from the start."""
+    host, port = parse_endpoint(seed, default_port=0)
+    return _Lookup((Address(host, port),), has_finished=True) if numeric_host(host) else _Lookup()
 
 
 def check_seeds(seeds: object) -> tuple[str, ...]:

@@ -5,6 +5,8 @@ This needs the library dnspython (extra `dns`), as the operating system cannot l
 
 from __future__ import annotations
 
+from gossipgroups.discovery.names import LOOKUP_TIMEOUT
+
 
 async def look_up_service(service: str) -> list[tuple[str, int]]:
     """Returns hosts and ports of a service, the best priority first. Raises `OSError` if there are none."""
@@ -14,7 +16,9 @@ async def look_up_service(service: str) -> list[tuple[str, int]]:
 
     try:
         # A new resolver each time, as the name servers of this machine may have changed.
-        answer = await dns.asyncresolver.Resolver().resolve(service, "SRV", search=True)
+        answer = await dns.asyncresolver.Resolver().resolve(
+            service, "SRV", search=True, lifetime=LOOKUP_TIMEOUT
+        )
     except dns.exception.DNSException as error:
         raise OSError(f"{service} has no SRV records: {error}") from error
     records = sorted(answer, key=lambda record: (record.priority, -record.weight))
