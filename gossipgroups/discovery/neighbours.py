@@ -17,10 +17,11 @@ import trio
 from gossipgroups.discovery.directory_entry import cluster_prefix
 from gossipgroups.discovery.names import numeric_host
 from gossipgroups.discovery.threads import run_in_thread
+from gossipgroups.protocol.backoff import backoff
 from gossipgroups.protocol.ids import Address
 
 if TYPE_CHECKING:
-    from zeroconf import ServiceInfo, Zeroconf
+    from zeroconf import ServiceBrowser, ServiceInfo, Zeroconf
 
 T = TypeVar("T")
 
@@ -32,6 +33,11 @@ TOTAL_REQUEST_SECONDS = 2.0
 """Limit on the time that one lookup spends on such requests."""
 WITHDRAW_SECONDS = 1.0
 """How long a coordinator that stops may take to withdraw its announcement."""
+MIN_QUERY_INTERVAL, MAX_QUERY_INTERVAL = 2.0, 20.0
+"""Bounds of the backoff between repeated queries, in seconds."""
+_TYPE_PTR, _CLASS_IN = 12, 1  # RFC 1035, section 3.2
+_ADVERTISED = "host"
+"""The TXT key that tells which of a coordinator's addresses is the advertised one."""
 MOST = 64
 """How many addresses are returned at a time. One running coordinator is enough to find all others."""
 
@@ -46,6 +52,9 @@ class Neighbours:
         self._prefix = cluster_prefix(cluster)
         self._own: tuple[Address, bytes] | None = None
         self._zeroconf: Zeroconf | None = None
+        self._browser: ServiceBrowser | None = None
+        self._queries = 0
+        self._query_at = time.monotonic() + MIN_QUERY_INTERVAL
         self._announced: ServiceInfo | None = None
         self._found: dict[str, None] = {}
         """The names of announced coordinators, the newest last. A dict, as an ordered set."""
@@ -89,12 +98,13 @@ class Neighbours:
     # In worker threads.
 
     def _open(self) -> Zeroconf:
-        if self._zeroconf is None:
-            # Imported only when it is used, as most programs do not need it.
-            from zeroconf import ServiceBrowser, Zeroconf  # noqa: PLC0415
+        # Imported only when it is used, as most programs do not need it.
+        from zeroconf import ServiceBrowser, Zeroconf  # noqa: PLC0415
 
+        if self._zeroconf is None:
             self._zeroconf = Zeroconf(use_asyncio=False)
-            ServiceBrowser(self._zeroconf, self._service, handlers=[self._changed])
+        if self._browser is None:
+            self._browser = ServiceBrowser(self._zeroconf, self._service, handlers=[self._changed])
         return self._zeroconf
 
     def _register(self) -> None:
@@ -109,13 +119,14 @@ class Neighbours:
                 self._service,
                 f"{name}.{self._service}",
                 port=address.port,
-                parsed_addresses=_hosts(address.host),
+                parsed_addresses=_own_hosts(address.host),
+                properties={_ADVERTISED: address.host},
                 server=f"{name}.local.",
             )
             if self._announced is None:
                 # The name contains the node id, so nobody else has it, and there is no need to ask first.
                 self._open().register_service(info, cooperating_responders=True, strict=False)
-            elif info.addresses != self._announced.addresses:
+            elif (info.addresses, info.text) != (self._announced.addresses, self._announced.text):
                 self._open().update_service(info)
             self._announced = info
 
@@ -129,6 +140,8 @@ class Neighbours:
         self._anybody.wait(FIRST_LOOK_SECONDS)
         self._anybody.set()  # the next look does not wait
         zeroconf.update_interfaces()
+        self._repeat_query(zeroconf)
+        interfaces = _interfaces()
         own = self._announced.name if self._announced is not None else None
         # Each that has gone without a word costs a request. So many of them must not take long.
         until = time.monotonic() + TOTAL_REQUEST_SECONDS
@@ -137,13 +150,37 @@ class Neighbours:
             info = ServiceInfo(self._service, name)
             is_known = info.load_from_cache(zeroconf)
             if is_known or (time.monotonic() < until and info.request(zeroconf, REQUEST_MILLISECONDS)):
-                hosts = filter(None, map(numeric_host, info.parsed_addresses()))
+                announced = list(filter(None, map(numeric_host, info.parsed_addresses())))
+                hosts = rank_hosts(announced, info.decoded_properties.get(_ADVERTISED), interfaces)
                 places |= dict.fromkeys(Address(host, info.port) for host in hosts if info.port)
         return tuple(places)
+
+    def _repeat_query(self, zeroconf: Zeroconf) -> None:
+        """Query for the service. The browser gives up after about 14 s, when the link may still be down."""
+        from zeroconf import (  # type: ignore[attr-defined]  # noqa: PLC0415
+            DNSOutgoing,
+            DNSQuestion,
+            current_time_millis,
+        )
+
+        if time.monotonic() < self._query_at:
+            return
+        self._queries += 1
+        interval = backoff(self._queries, initial=MIN_QUERY_INTERVAL, maximum=MAX_QUERY_INTERVAL)
+        self._query_at = time.monotonic() + interval
+        query, now = DNSOutgoing(0), current_time_millis()
+        query.add_question(DNSQuestion(self._service, _TYPE_PTR, _CLASS_IN))
+        # Known-answer suppression (RFC 6762, section 7.1): only undiscovered nodes reply.
+        for record in zeroconf.cache.get_all_by_details(self._service, _TYPE_PTR, _CLASS_IN):
+            if not record.is_stale(now):
+                query.add_answer_at_time(record, now)
+        zeroconf.send(query)
 
     def _close(self) -> None:
         with self._lock:
             self._is_withdrawn = True
+            if self._browser is not None:
+                self._browser.cancel()  # closing zeroconf does not end the browser's thread
             if self._zeroconf is not None:
                 self._zeroconf.close()
 
@@ -158,14 +195,39 @@ class Neighbours:
                 self._anybody.set()
 
 
-def _hosts(told: str) -> list[str]:
-    """Returns the hosts to announce for a coordinator. `told` is the host that it tells other nodes.
+def rank_hosts(
+    hosts: list[str], advertised: str | None, interfaces: list[ipaddress.IPv4Interface]
+) -> list[str]:
+    """Return the addresses at which to contact a neighbour, those on a shared subnet first.
 
-    Without a route, that is loopback until another machine is heard. To be found by one, the coordinator must
-    then announce all addresses of this machine.
+    The order matters because a starting node advertises its source address for the first seed.
     """
-    if not ipaddress.ip_address(told).is_loopback:
-        return [told]
+    own = {str(interface.ip) for interface in interfaces}
+    # Some addresses, such as that of Docker's bridge, exist on many machines and would lead back here.
+    remote = [host for host in hosts if host not in own]
+    if not remote:  # the neighbour runs on this machine
+        return [host for host in hosts if host == advertised] or hosts
+    remote.sort(key=lambda host: host != advertised)
+    subnets = [interface.network for interface in interfaces]
+    on_link = [host for host in remote if any(ipaddress.ip_address(host) in subnet for subnet in subnets)]
+    # Seeds are pinged indefinitely, so omit the neighbour's other networks if there is a shared one.
+    return list(dict.fromkeys([*on_link, remote[0]])) if on_link else remote
+
+
+def _own_hosts(advertised: str) -> list[str]:
+    """Return the addresses to announce.
+
+    The advertised one is not enough: it follows the default route, which may be a VPN that neighbours cannot
+    reach, and it is loopback if there is no route.
+    """
+    if ":" in advertised:  # an IPv6 socket receives no IPv4
+        return [advertised]
+    others = sorted(str(interface.ip) for interface in _interfaces() if not interface.ip.is_loopback)
+    return list(dict.fromkeys([advertised, *others]))
+
+
+def _interfaces() -> list[ipaddress.IPv4Interface]:
     import ifaddr  # noqa: PLC0415 - comes with zeroconf
 
-    return [told, *(str(ip.ip) for adapter in ifaddr.get_adapters() for ip in adapter.ips if ip.is_IPv4)]
+    ips = [ip for adapter in ifaddr.get_adapters() for ip in adapter.ips if ip.is_IPv4]
+    return [ipaddress.IPv4Interface((ip.ip, ip.network_prefix)) for ip in ips]
