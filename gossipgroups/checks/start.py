@@ -9,6 +9,7 @@ from ipaddress import ip_address
 
 from gossipgroups.checks.findings import Cause, Finding, good, note, wrong
 from gossipgroups.checks.running import Running
+from gossipgroups.discovery.url import is_local
 from gossipgroups.errors import some_of
 from gossipgroups.protocol.ids import Address
 
@@ -88,7 +89,12 @@ def judge_start(start: Start, node: Running | None) -> Iterator[Finding]:
     fitting = start.addresses()
     for seed, addresses in start.seeds.items():
         if not addresses:
-            yield wrong(Cause.NAME, f"seed {seed} does not resolve to any address: correct it, or its DNS")
+            advice = (
+                "start a node with this seed and cluster name, and allow multicast to UDP port 5353"
+                if is_local(seed)
+                else "correct the name or its DNS record, or raise --join-timeout if DNS is slow"
+            )
+            yield wrong(Cause.NAME, f"seed {seed} does not resolve to any address: {advice}")
         elif not any(each in fitting for each in addresses):
             yield wrong(
                 Cause.FAMILY,

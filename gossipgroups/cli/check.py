@@ -10,6 +10,7 @@ import tempfile
 from collections.abc import Iterable
 from contextlib import suppress
 from dataclasses import asdict, replace
+from functools import partial
 
 import trio
 
@@ -34,7 +35,7 @@ from gossipgroups.discovery.local_directory import LocalDirectory
 from gossipgroups.discovery.names import ask_system, resolve
 from gossipgroups.discovery.per_user import UNFINISHED, find_runtime_fault, make_directory
 from gossipgroups.discovery.seeds import NamedSeeds
-from gossipgroups.discovery.url import check_seed, default_bind, is_service
+from gossipgroups.discovery.url import check_seed, default_bind
 from gossipgroups.errors import GossipError, InvalidValue
 from gossipgroups.protocol.ids import Address
 from gossipgroups.protocol.keys import KeyRing
@@ -171,15 +172,14 @@ async def _start(
         others = await LocalDirectory(connection.cluster).addresses()
         seeds = {str(each): (each,) for each in others if node is None or str(each) != node.address}
         runtime_fault = find_runtime_fault()
-    for seed in given or ():
-        addresses = NamedSeeds((seed,), connection.cluster).addresses() if is_service(seed) else resolve(seed)
-        seeds[seed] = await addresses
+    else:
+        seeds = await resolve_seeds(given, connection.cluster, connection.join_timeout)
     try:
         ring = None if connection.keys is None else ring_of(find_keys(connection.keys))
     except GossipError as error:
         keys_fault = str(error)
     text = connection.bind or default_bind(given)
-    wanted = (await resolve(text))[:1]
+    wanted = (await resolve(text, partial(_look_up, connection.join_timeout)))[:1]
     if not wanted:
         raise InvalidValue(f"bind {text!r} does not resolve: give an address of this machine")
     bind = wildcard_for(wanted[0], [each for addresses in seeds.values() for each in addresses])
@@ -201,6 +201,28 @@ async def _start(
         clusters=clusters,
     )
     return start, ring
+
+
+async def resolve_seeds(
+    seeds: tuple[str, ...], cluster: str, seconds: float
+) -> dict[str, tuple[Address, ...]]:
+    """Look up all seeds concurrently, and return the addresses that each yields within `seconds`."""
+    sources = {seed: NamedSeeds((seed,), cluster) for seed in seeds}
+    try:
+        with trio.move_on_after(seconds):
+            async with trio.open_nursery() as nursery:
+                for source in sources.values():
+                    nursery.start_soon(source.refresh)
+    finally:
+        for source in sources.values():
+            await source.withdraw()
+    return {seed: source.known for seed, source in sources.items()}
+
+
+async def _look_up(seconds: float, name: str) -> list[str]:
+    with trio.move_on_after(seconds):
+        return await ask_system(name)
+    return []
 
 
 def _try_directory() -> None:
@@ -236,7 +258,8 @@ async def _told(
         if connection.advertise is None:
             return address
         bound = bound._replace(port=own.port or address.port)
-    return await first_address(bound, connection.advertise, seeds, ask_system) if bound.port else None
+    look_up = partial(_look_up, connection.join_timeout)
+    return await first_address(bound, connection.advertise, seeds, look_up) if bound.port else None
 
 
 def _is_other(contact: Contact, node: Running | None) -> bool:

@@ -5,7 +5,9 @@ from __future__ import annotations
 import os
 import random
 from collections.abc import Callable
+from contextlib import closing
 from dataclasses import dataclass
+from math import inf
 
 import trio
 
@@ -54,20 +56,12 @@ async def observe(connection: Connection, with_gone: bool = False) -> Seen:
     seeds: Seeds = LocalDirectory(cluster) if names is None else NamedSeeds(names, cluster)
     ring = None if connection.keys is None else ring_of(find_keys(connection.keys))
     observer = Observer(make_seal(cluster, ring, os.urandom), random.SystemRandom(), with_gone)
-    with trio.move_on_after(connection.join_timeout):
-        addresses = await seeds.addresses()
-        bind = (await resolve(connection.bind or default_bind(names)))[:1]
-        if addresses and bind:
-            async with trio.open_nursery() as nursery:
-                datagrams = await open_datagrams(wildcard_for(bind[0], addresses), nursery)
-                try:
-                    # The directory may name only nodes that have crashed.
-                    with trio.move_on_after(LOOK_SECONDS if names is None else connection.join_timeout):
-                        await _exchange(observer, datagrams, addresses, lambda: observer.node is not None)
-                    if observer.node is not None:
-                        await _exchange(observer, datagrams, addresses, lambda: observer.is_complete)
-                finally:
-                    datagrams.close()
+    try:
+        with trio.move_on_after(connection.join_timeout):
+            await _query(observer, seeds, connection.bind or default_bind(names))
+    finally:
+        if names is not None:
+            await seeds.withdraw()
     if not observer.is_complete or observer.node is None:
         if names is None:
             raise GossipError(nobody(cluster))
@@ -87,12 +81,38 @@ def nobody(cluster: str) -> str:
     )
 
 
+async def _query(observer: Observer, seeds: Seeds, endpoint: str) -> None:
+    """Fetch the state of the first seed that replies. Names are resolved as in a starting coordinator."""
+    named = seeds if isinstance(seeds, NamedSeeds) else None
+    first = await (seeds.addresses() if named is None else named.addresses(retry=REPEAT_SECONDS))
+    bind = await resolve(endpoint)
+    if not first or not bind:
+        return
+
+    def addresses() -> tuple[Address, ...]:
+        return first if named is None else named.known
+
+    async with trio.open_nursery() as nursery:
+        with closing(await open_datagrams(wildcard_for(bind[0], first), nursery)) as datagrams:
+            if named is not None:
+                nursery.start_soon(named.poll, REPEAT_SECONDS)
+            # The directory may name only nodes that have crashed.
+            with trio.move_on_after(LOOK_SECONDS if named is None else inf):
+                await _exchange(observer, datagrams, addresses, lambda: observer.node is not None)
+            if observer.node is not None:
+                await _exchange(observer, datagrams, addresses, lambda: observer.is_complete)
+        nursery.cancel_scope.cancel()
+
+
 async def _exchange(
-    observer: Observer, datagrams: Datagrams, seeds: tuple[Address, ...], is_over: Callable[[], bool]
+    observer: Observer,
+    datagrams: Datagrams,
+    seeds: Callable[[], tuple[Address, ...]],
+    is_over: Callable[[], bool],
 ) -> None:
     """Carry datagrams between the observer and the seeds until `is_over`. Repeats what may have been lost."""
     while not is_over():
-        observer.ask(seeds)
+        observer.ask(seeds())
         with trio.move_on_after(REPEAT_SECONDS) as scope:
             while True:
                 for datagram, address in observer.datagrams():
@@ -100,6 +120,7 @@ async def _exchange(
                 if is_over():
                     return
                 await datagrams.readable()
+                datagrams.refused()  # the socket stays readable until its error queue is drained
                 for datagram_untrusted, _ in datagrams.receive():
                     try:
                         observer.receive(datagram_untrusted, trio.current_time())
