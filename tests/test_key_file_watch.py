@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import threading
 from types import SimpleNamespace
 from typing import Any
 
@@ -51,3 +52,13 @@ async def test_names_of_nodes_add_no_line_to_the_log_and_are_few(
         assert repr(EVIL) in warning
         assert "and 7994 more" in warning
         assert len(warning) < 2000
+
+
+async def test_hung_read_is_logged_once(autojump_clock, monkeypatch, caplog):
+    monkeypatch.setattr("gossipgroups.transport.key_file_watch.monotonic", trio.current_time)
+    released = threading.Event()
+    file = SimpleNamespace(changed=released.wait, path="cluster.keys")
+    with trio.move_on_after(3600):
+        await follow_keys(file, KeyRing([OLD]), "me", pytest.fail, pytest.fail)
+    released.set()
+    assert [record.path for record in caplog.records] == ["cluster.keys"]

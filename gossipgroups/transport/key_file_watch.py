@@ -7,7 +7,9 @@ cuts off.
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable
+from math import inf
+from time import monotonic
 
 import trio
 
@@ -19,6 +21,7 @@ from gossipgroups.protocol.snapshot import Snapshot
 
 KEY_FILE_SECONDS = 2.0
 """Time between two checks of a key file."""
+HUNG_READ_SECONDS = 30.0
 
 
 async def follow_keys(
@@ -34,12 +37,42 @@ async def follow_keys(
     - `name`: the name of the coordinator, for the log.
     - `held`: returns the current snapshot of the node.
     """
+    read_started = inf  # in real time, because a virtual clock races ahead of any thread
+
+    async def read() -> KeyRing | None:
+        nonlocal read_started
+        read_started = monotonic()
+        try:
+            return await trio.to_thread.run_sync(file.changed, abandon_on_cancel=True)
+        finally:
+            read_started = inf
+
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(_apply_changes, read, known, name, use, held)
+        while True:
+            await trio.sleep(HUNG_READ_SECONDS)
+            if monotonic() - read_started > HUNG_READ_SECONDS:
+                read_started = inf
+                logger.warning(
+                    "coordinator %(coordinator)r keeps its keys: reading %(path)s hangs; check its disk",
+                    coordinator=name,
+                    path=file.path,
+                )
+
+
+async def _apply_changes(
+    read: Callable[[], Awaitable[KeyRing | None]],
+    known: KeyRing | None,
+    name: str,
+    use: Callable[[KeyRing], None],
+    held: Callable[[], Snapshot],
+) -> None:
     said = ""
     unused: KeyRing | None = None
     while True:
         await trio.sleep(KEY_FILE_SECONDS)
         try:
-            unused = await trio.to_thread.run_sync(file.changed, abandon_on_cancel=True) or unused
+            unused = await read() or unused
             if (ring := unused) is not None:
                 use(ring)
             unused = None
