@@ -338,3 +338,11 @@ def test_unanswered_contacts_are_bounded() -> None:
     assert not rig.contacts.answered
     rig.contacts.on_ack(an_id(99), Ack(numbers[-1], 0))
     assert rig.contacts.answered
+
+
+def test_address_announcement_backoff_is_bounded():
+    rig = Rig(3)
+    rig.contacts.address_changed(an_address(ME), 0.0)
+    gaps = [second - first for first, second in pairwise(rig.times(3600.0))]
+    assert gaps[0] == pytest.approx(CONFIG.probe_timeout_min)
+    assert max(gaps) == pytest.approx(CONFIG.seed_interval)

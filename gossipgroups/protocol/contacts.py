@@ -21,6 +21,7 @@ from math import inf
 from typing import NamedTuple
 
 from gossipgroups.config import Config
+from gossipgroups.protocol.backoff import backoff
 from gossipgroups.protocol.budget import Budget
 from gossipgroups.protocol.groups.replica import Replica
 from gossipgroups.protocol.ids import ANYBODY, Address, NodeId, Peer, Random
@@ -79,7 +80,7 @@ class Contacts:
         self._own = own
         self._ours = {own}
         """The addresses at which this node seems to reach itself."""
-        self._wait = config.join_retry
+        self._seed_rounds = 0
         self._seeds_at = inf
         self._answered_seeds: set[Address] = set()
         """The seeds that have answered before this node has joined. It takes the state from them."""
@@ -148,10 +149,8 @@ class Contacts:
             if not self.joined and self._have_seeds_failed:
                 self._catch_up |= {self._replica.nodes[each].peer: None for each in self._draw_others()}
             self._all_found_at = None if addresses else self._replica.digest
-            longest = JOIN_GROWTH * self._config.join_retry
-            wait = self._config.seed_interval if self.joined else self._wait
-            self._seeds_at = now + wait * (0.75 + self._random.random() / 2)
-            self._wait = min(2 * self._wait, longest)
+            self._seeds_at = now + self._seed_delay() * (0.75 + self._random.random() / 2)
+            self._seed_rounds += 1
         if self._reach_at <= now:
             self._reach_at = now + self._config.reach_interval * (0.75 + self._random.random() / 2)
             addresses += self._due_dead()
@@ -258,12 +257,23 @@ class Contacts:
         due = min(self._reach_at, self._tell_at)
         return due if self._all_found_at == self._replica.digest else min(self._seeds_at, due)
 
+    def _seed_delay(self) -> float:
+        """Return the time until the next round of seed contacts, before jitter."""
+        config = self._config
+        if self.joined:
+            return config.seed_interval
+        return backoff(self._seed_rounds, initial=config.join_retry, maximum=JOIN_GROWTH * config.join_retry)
+
     def _due_tellings(self, now: float) -> list[Peer]:
         """The nodes to tell of this node's new address now."""
         nodes = self._replica.nodes
         if self._tellings % TELLINGS == 0:
             self._told = self._draw_others()
-        self._tell_at = now + self._config.probe_timeout_min * 2 ** (self._tellings // TELLINGS)
+        self._tell_at = now + backoff(
+            self._tellings // TELLINGS,
+            initial=self._config.probe_timeout_min,
+            maximum=self._config.seed_interval,
+        )
         self._tellings += 1
         return [nodes[node_id].peer for node_id in self._told if node_id in self._live]
 
