@@ -332,8 +332,8 @@ def test_unanswered_contacts_are_bounded() -> None:
     rig = Rig()
     seeds = tuple(an_address(number) for number in range(1, PENDING + 50))
     rig.contacts.seek(seeds, 0.0)
-    numbers = [number for _, number, _ in rig.contacts.due(0.0)]
-    assert len(numbers) == len(seeds)
+    numbers = [number for now in (0.0, 10.0, 20.0) for _, number, _ in rig.contacts.due(now)]
+    assert len(numbers) > PENDING
     rig.contacts.on_ack(an_id(99), Ack(numbers[0], 0))
     assert not rig.contacts.answered
     rig.contacts.on_ack(an_id(99), Ack(numbers[-1], 0))

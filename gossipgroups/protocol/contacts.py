@@ -25,6 +25,7 @@ from gossipgroups.protocol.backoff import backoff
 from gossipgroups.protocol.budget import Budget
 from gossipgroups.protocol.groups.replica import Replica
 from gossipgroups.protocol.ids import ANYBODY, Address, NodeId, Peer, Random
+from gossipgroups.protocol.pacing import MAX_SEED_PINGS, SeedPacer
 from gossipgroups.protocol.registers import NodeRegister
 from gossipgroups.protocol.status import Status
 from gossipgroups.protocol.swim.live import LiveSet
@@ -33,7 +34,7 @@ from gossipgroups.protocol.wire.messages import NO_COOKIE, Ack, Cookie, Ping, Se
 
 RARELY = 0.1
 """How often a dead node whose port was closed is pinged, as a share of the others."""
-PENDING = 256
+PENDING = 2 * MAX_SEED_PINGS
 """Pings without an answer that are remembered. If there are more, the oldest is dropped."""
 GREETINGS = 200.0
 """Cookies a second that are returned to live nodes which this node has not contacted."""
@@ -81,6 +82,7 @@ class Contacts:
         self._ours = {own}
         """The addresses at which this node seems to reach itself."""
         self._seed_rounds = 0
+        self._pacer = SeedPacer()
         self._seeds_at = inf
         self._answered_seeds: set[Address] = set()
         """The seeds that have answered before this node has joined. It takes the state from them."""
@@ -144,11 +146,12 @@ class Contacts:
             self._seeds_at = min(self._seeds_at, now)  # the other nodes may have moved too
         addresses: list[Address] = []
         if self._seeds_at <= now:
-            addresses += self._due_seeds()
+            seeds = self._due_seeds()
+            addresses += self._pace(seeds, now)
             self._seed_tries += 1
             if not self.joined and self._have_seeds_failed:
                 self._catch_up |= {self._replica.nodes[each].peer: None for each in self._draw_others()}
-            self._all_found_at = None if addresses else self._replica.digest
+            self._all_found_at = None if seeds else self._replica.digest
             self._seeds_at = now + self._seed_delay() * (0.75 + self._random.random() / 2)
             self._seed_rounds += 1
         if self._reach_at <= now:
@@ -318,6 +321,12 @@ class Contacts:
         return [
             seed for seed in self.seeds if seed != self._own and not (self.joined and self._is_live(seed))
         ]
+
+    def _pace(self, seeds: list[Address], now: float) -> list[Address]:
+        """Apply the rate limit. Seeds that this node is joining through are exempt, because they exist."""
+        exempt = set() if self.joined else self._answered_seeds
+        paced = self._pacer.select([seed for seed in seeds if seed not in exempt], now)
+        return [seed for seed in seeds if seed in exempt] + paced
 
     def _is_live(self, seed: Address) -> bool:
         """Whether a live node has the address of this seed. Looks first at the node that had it last time."""
