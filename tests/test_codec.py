@@ -39,6 +39,7 @@ from gossipgroups.protocol.wire.messages import (
     Gone,
     Hashes,
     Interval,
+    Joining,
     Nack,
     NotMe,
     Ping,
@@ -93,6 +94,7 @@ one_of_each: list[st.SearchStrategy[Section]] = [
     st.builds(Proof, st.binary(min_size=8, max_size=8)),
     st.builds(AskAddress),
     st.builds(AskGone),
+    st.builds(Joining, st.integers(0, 2**32 - 1)),
     st.builds(YourAddress, st.sampled_from([bytes(6), bytes(18)])),
     st.builds(Gone, u32),
 ]

@@ -10,7 +10,16 @@ from hypothesis import strategies as st
 from gossipgroups.config import DATAGRAM_BYTES, FILLED_BYTES
 from gossipgroups.protocol.ids import Peer
 from gossipgroups.protocol.wire.codec import pack_section
-from gossipgroups.protocol.wire.messages import MAX_SECTIONS, Cookie, Nack, Rumours, Section, Want
+from gossipgroups.protocol.wire.messages import (
+    MAX_SECTIONS,
+    Ack,
+    Cookie,
+    Joining,
+    Nack,
+    Rumours,
+    Section,
+    Want,
+)
 from gossipgroups.protocol.wire.outbox import ROOM, Outbox
 from gossipgroups.protocol.wire.seal import SEAL_BYTES, TAGGED_BYTES, TaggedSeal
 from tests.nodes import CLUSTER, a_peer, an_address, an_id, opened
@@ -188,3 +197,18 @@ def test_those_at_their_limit_are_asked_in_the_order_in_which_they_reached_it() 
         outbox.limit(a_peer(number), TAGGED_BYTES + 20)
         assert not outbox.answer(a_peer(number), pack_section(Want(bytes(80))))
     assert [address for _, address in outbox.drain(_nothing, _ask)] == [an_address(each) for each in order]
+
+
+def test_add_together_never_splits_sections_or_exceeds_a_limit():
+    sections = [Ack(1, 2), Joining(0)]
+    packed = [pack_section(section) for section in sections]
+    for filled in range(ROOM - 20, ROOM + 20):
+        outbox = Outbox(an_id(0), TaggedSeal(CLUSTER))
+        outbox.add(a_peer(1), bytes(filled))
+        outbox.add_together(a_peer(1), packed)
+        datagram, _ = outbox.drain(lambda room: [], lambda peer: b"")[-1]
+        assert datagram.endswith(b"".join(packed))
+        assert len(datagram) <= FILLED_BYTES
+    outbox.limit(a_peer(1), outbox.size_of(b"".join(packed)) - 1)
+    outbox.add_together(a_peer(1), packed)
+    assert a_peer(1) not in outbox

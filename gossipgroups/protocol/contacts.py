@@ -27,6 +27,7 @@ from gossipgroups.protocol.groups.replica import Replica
 from gossipgroups.protocol.ids import ANYBODY, Address, NodeId, Peer, Random
 from gossipgroups.protocol.pacing import MAX_SEED_PINGS, SeedPacer
 from gossipgroups.protocol.registers import NodeRegister
+from gossipgroups.protocol.startup import Startup
 from gossipgroups.protocol.status import Status
 from gossipgroups.protocol.swim.live import LiveSet
 from gossipgroups.protocol.swim.probe import Numbers
@@ -108,6 +109,7 @@ class Contacts:
         self._tellings = 0
         self._told: list[NodeId] = []
         """The nodes that are told of the new address."""
+        self.startup: Startup = Startup(config.join_retry)
         self.seeds: tuple[Address, ...] = ()
         self.answered: bool = False
         """Whether any node has answered."""
@@ -139,6 +141,8 @@ class Contacts:
 
     def due(self, now: float) -> list[Contact]:
         """Whom to ping now."""
+        if self.startup.is_waiting:
+            self._update_startup(now)
         if self.deadline > now:
             return []
         if self._tell_at <= now:
@@ -188,14 +192,20 @@ class Contacts:
         if self._reach_at == inf:
             self._reach_at = now + self._config.reach_interval * self._random.random()
 
-    def on_ack(self, sender: NodeId, ack: Ack) -> None:
-        """Handle an ack. It may answer a contact."""
+    def on_ack(self, sender: NodeId, ack: Ack, hops: int | None = None) -> None:
+        """Handle an ack, which may answer a contact. `hops` is set if it was marked with `Joining`."""
         address = self._pending.pop(ack.number, None)
         if address is None:
             return
-        self.answered = True
         self._tell_at = inf
         self._answered_at(address)
+        if self.startup.is_waiting:
+            if address in self.seeds:
+                self.answered = True
+                self.startup.on_ack(Peer(sender, address), hops)
+            if hops is not None:
+                return
+        self.answered = True
         if not self.joined and self._ack_counts(address):
             self._theirs = ack.digest
             self._catch_up = {Peer(sender, address): None}
@@ -225,6 +235,7 @@ class Contacts:
         self._theirs = None
         if self.joined:
             self._catch_up = {}
+            self.startup.finish()
 
     def on_refused(self, address: Address) -> None:
         """The port at this address is closed: contact dead nodes there only rarely."""
@@ -257,8 +268,18 @@ class Contacts:
         """
         if self._catch_up or self._greet:
             return 0.0
-        due = min(self._reach_at, self._tell_at)
+        due = min(self._reach_at, self._tell_at, self.startup.deadline)
         return due if self._all_found_at == self._replica.digest else min(self._seeds_at, due)
+
+    @property
+    def is_starting(self) -> bool:
+        """Whether this node is waiting for its seeds to supply the cluster's state."""
+        return self.startup.is_waiting and bool(self.seeds)
+
+    def _update_startup(self, now: float) -> None:
+        seeds = [seed for seed in self.seeds if seed not in self._ours and seed not in self._refused]
+        for peer in self.startup.update(seeds, self._answered_seeds, now, is_seed=self.own_seed):
+            self._catch_up[peer] = None
 
     def _seed_delay(self) -> float:
         """Return the time until the next round of seed contacts, before jitter."""

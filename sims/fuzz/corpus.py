@@ -73,6 +73,10 @@ def record() -> dict[bytes, str]:
     simulation.advance(20.0)
     simulation.stop(processes[4])
     simulation.advance(5.0)
+    mutual_seeds = [address_of(NODES), address_of(NODES + 1)]
+    for address in mutual_seeds:
+        simulation.start(address, seeds=mutual_seeds)
+    simulation.advance(1.0)
     return recorder.payloads
 
 

@@ -40,6 +40,7 @@ from gossipgroups.protocol.wire.messages import (
     Gone,
     Hashes,
     Interval,
+    Joining,
     Nack,
     NotMe,
     Ping,
@@ -234,6 +235,7 @@ _SECTIONS: tuple[Callable[[Chance], Section], ...] = (
     lambda chance: AskAddress(),
     lambda chance: YourAddress(chance.randbytes(chance.choice(ADDRESS_BYTES))),
     lambda chance: AskGone(),
+    lambda chance: Joining(chance.randrange(8)),
     lambda chance: Gone(_u32(chance)),
 )
 

@@ -34,10 +34,12 @@ from gossipgroups.protocol.wire.messages import (
     Cookie,
     Gone,
     Hashes,
+    Joining,
     Nack,
     NotMe,
     Ping,
     PingReq,
+    Proof,
     Rumours,
     Settling,
     Want,
@@ -79,6 +81,8 @@ class Receiver:
         """The live nodes that have sent something since the last call of `members_heard`."""
         self.has_only_probes: bool = True
         """Whether only pings and acks of regular probes have come since the caller has set this."""
+        self._greetings: list[tuple[Peer, int]] = []
+        """Senders and ping numbers of this turn's greetings, while this node is itself starting."""
         self._cookies_since_ack = 0
         """If only cookies arrive, no answer reaches this node at the address in its register."""
         self._first_cookie_at = 0.0
@@ -89,6 +93,15 @@ class Receiver:
         """The live nodes that have sent something since the last call."""
         heard, self._heard = self._heard, {}
         return heard
+
+    def ack_greetings(self) -> None:
+        """Ack the greetings that arrived during startup, marking the acks if the state is still missing."""
+        for peer, number in self._greetings:
+            sections = [pack_section(Ack(number, self._state.replica.digest))]
+            if self._contacts.is_starting:
+                sections.append(pack_section(Joining(self._contacts.startup.hops)))
+            self._outbox.add_together(peer, sections)
+        self._greetings.clear()
 
     def read(self, datagram_untrusted: bytes) -> Message:
         """Decode a datagram without processing it. Raises `BadPacket`."""
@@ -231,7 +244,12 @@ class Receiver:
                 self._prober.on_ping_for_another(peer, message.receiver, section)
 
     def _on_ping(self, message: Message, peer: Peer, section: Ping, now: float) -> None:
-        self._prober.on_ping(peer, section, now)
+        if self._contacts.is_starting and any(isinstance(part, Proof | Buckets) for part in message.sections):
+            self.has_only_probes = False
+            self._prober.order.hear(section.clock, now)
+            self._greetings.append((peer, section.number))
+        else:
+            self._prober.on_ping(peer, section, now)
         self._tell_if_dead(peer)
         if section.digest != self._state.replica.digest:
             self._differs(message, peer, now)
@@ -251,7 +269,9 @@ class Receiver:
         if not is_regular:
             self.has_only_probes = False
         self._detector.on_ack(message.sender, section, now)
-        self._contacts.on_ack(message.sender, section)
+        if self._contacts.awaits(number):
+            hops = next((part.hops for part in message.sections if isinstance(part, Joining)), None)
+            self._contacts.on_ack(message.sender, section, hops)
         self._tell_if_dead(peer)
         if section.digest != self._state.replica.digest:
             self._differs(message, peer, now)

@@ -194,6 +194,12 @@ class Gone(NamedTuple):
     nodes: int
 
 
+class Joining(NamedTuple):
+    """Marks the acks in its datagram as those of a node that still lacks the state. See `startup.py`."""
+
+    hops: int
+
+
 Section = (
     Ping
     | Ack
@@ -214,6 +220,7 @@ Section = (
     | YourAddress
     | AskGone
     | Gone
+    | Joining
 )
 
 Check = Callable[[Any], Any]
@@ -302,6 +309,7 @@ _GRAMMAR: tuple[tuple[Any, ...], ...] = (
     (YourAddress, _octets(*ADDRESS_BYTES)),
     (AskGone,),
     (Gone, _u32),
+    (Joining, _u32),
 )
 """The sections with the checks of their fields. The place of a section, from 1, is its kind: add new ones at
 the end."""

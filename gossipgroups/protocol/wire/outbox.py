@@ -39,9 +39,9 @@ class _Parcel:
         self.sections: list[bytes] = []
         self.room = room
 
-    def has_room(self, section: bytes) -> bool:
-        """Whether a section fits. Three places are kept for the sections of rumours."""
-        return self.room >= len(section) and len(self.sections) < MAX_SECTIONS - 3
+    def has_room(self, content: bytes, count: int = 1) -> bool:
+        """Whether `count` sections with this content fit. Three slots are reserved for rumours."""
+        return self.room >= len(content) and len(self.sections) + count <= MAX_SECTIONS - 3
 
 
 class Outbox:
@@ -112,6 +112,20 @@ class Outbox:
             self._limits[peer] = left
         self.add(peer, section)
         return True
+
+    def add_together(self, peer: Peer, sections: list[bytes]) -> None:
+        """Send a few small sections in one datagram, or none of them if they exceed the peer's limit."""
+        content = b"".join(sections)
+        if peer in self._limits:
+            if self._limits[peer] < self.size_of(content):
+                self._short[peer] = None
+                return
+            self._limits[peer] -= self.size_of(content)
+        parcels = self._parcels.setdefault(peer, [])
+        if not parcels or not parcels[-1].has_room(content, len(sections)):
+            parcels.append(_Parcel(self._room))
+        parcels[-1].sections += sections
+        parcels[-1].room -= len(content)
 
     def open(self, peer: Peer) -> None:
         """Send at least one datagram to a live node in this turn, even if it has only rumours.

@@ -1,0 +1,91 @@
+"""Distinguishes a cold start from joining through seeds that are themselves still joining.
+
+A starting node lacks the cluster's state, so matching its digest proves nothing. It therefore marks its acks
+with `Joining`, and its own joiners wait. In a cold start they would all wait for each other, so the mark
+carries a hop count as in distance-vector routing: 0 if one of the node's seeds may have the state, otherwise
+one more than the lowest count among its seeds. Without any source, the counts rise to `MAX_HOPS` within a few
+round trips, which ends the wait.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection
+from math import inf
+
+from gossipgroups.protocol.backoff import backoff
+from gossipgroups.protocol.ids import Address, Peer
+
+MAX_HOPS = 4
+"""The hop count that means that no node has any state to wait for."""
+SILENT_SEED_TIMEOUT = 1.0
+"""Seconds for which silent seeds delay a cold start."""
+JOINING_SEED_RETRIES = 32
+"""The longest wait for a joining seed, as a multiple of `join_retry`. The seed may have crashed."""
+FIRST_POLL = 0.02
+"""The first interval between polls of joining seeds, as a fraction of `join_retry`."""
+
+
+class Startup:
+    """Tracks the joining seeds of a starting node, and schedules polls of them."""
+
+    def __init__(self, join_retry: float) -> None:
+        self._join_retry = join_retry
+        self._joining: dict[Address, tuple[Peer, int]] = {}
+        """Seeds whose last ack was marked, with their hop counts."""
+        self._waiting_since = inf
+        self._polls = 0
+        self._poll_at = inf
+        self.hops: int = 0
+        self.deadline: float = inf
+        """When `update` must be called even if no datagram arrives."""
+
+    @property
+    def is_waiting(self) -> bool:
+        """Whether this node still expects to receive the cluster's state."""
+        return self.hops < MAX_HOPS
+
+    def finish(self) -> None:
+        """Stop waiting, permanently."""
+        self.hops = MAX_HOPS
+        self.deadline = inf
+        self._joining = {}
+
+    def on_ack(self, seed: Peer, hops: int | None) -> None:
+        """Record the hop count in a seed's ack, or `None` if the ack was unmarked."""
+        if hops is None:
+            self._joining.pop(seed.address, None)
+        else:
+            self._joining[seed.address] = seed, hops
+
+    def update(
+        self, seeds: list[Address], answered: Collection[Address], now: float, *, is_seed: bool
+    ) -> list[Peer]:
+        """Recompute the hop count, and return the seeds to greet now.
+
+        `seeds` excludes this node and closed ports. `answered` are the seeds that have sent any reply.
+        """
+        if not (is_seed or self._joining):
+            self.hops, self.deadline = 0, inf
+            return []
+        self._waiting_since = min(self._waiting_since, now)
+        silent_until = self._waiting_since + SILENT_SEED_TIMEOUT
+        give_up_at = self._waiting_since + JOINING_SEED_RETRIES * self._join_retry
+        joining = [self._joining[seed] for seed in seeds if seed in self._joining]
+        has_source = any(
+            seed in answered or now < silent_until for seed in seeds if seed not in self._joining
+        )
+        hops = 0 if has_source else 1 + min([count for _, count in joining], default=MAX_HOPS)
+        if hops >= MAX_HOPS or now >= give_up_at:
+            self.finish()
+            return [peer for peer, _ in joining[:1]]
+        if hops != self.hops:
+            self.hops, self._polls, self._poll_at = hops, 0, now
+        if has_source:
+            self.deadline = silent_until if now < silent_until else give_up_at
+            return []
+        if now < self._poll_at:
+            return []
+        delay = backoff(self._polls, initial=FIRST_POLL * self._join_retry, maximum=self._join_retry)
+        self._polls += 1
+        self.deadline = self._poll_at = now + delay
+        return [peer for peer, count in joining if count < hops]
