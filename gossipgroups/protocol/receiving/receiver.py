@@ -268,6 +268,7 @@ class Receiver:
                 is_regular = probe.purpose is Purpose.ROUND
         if not is_regular:
             self.has_only_probes = False
+            self._updater.roll_call.on_ack(message.sender, number)
         self._detector.on_ack(message.sender, section, now)
         if self._contacts.awaits(number):
             hops = next((part.hops for part in message.sections if isinstance(part, Joining)), None)

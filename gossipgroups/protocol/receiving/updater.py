@@ -32,6 +32,7 @@ from gossipgroups.protocol.repair.reconcile import Reconciler
 from gossipgroups.protocol.settling.convergence import Convergence
 from gossipgroups.protocol.settling.operations import Operations
 from gossipgroups.protocol.settling.reports import Reports
+from gossipgroups.protocol.settling.roll_call import RollCall
 from gossipgroups.protocol.state import State
 from gossipgroups.protocol.stats import Stats
 from gossipgroups.protocol.status import Status
@@ -61,6 +62,7 @@ class StateUpdater:
     gossip: Gossip
     schedule: BatchSchedule
     spreader: BatchSpreader
+    roll_call: RollCall
     stats: Stats
     config: Config
     died_at: int = -1
@@ -147,6 +149,7 @@ class StateUpdater:
                         self._check_isolation(now)
                 self.detector.status_changed(register, now)
                 self.contacts.status_changed(register.node_id, register.status, now)
+                self.roll_call.status_changed(register, now)
         elif isinstance(register, GroupRegister):
             self.convergence.add(register.group)
             self.operations.keeper.group_changed(register.group)

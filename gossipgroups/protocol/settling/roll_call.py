@@ -1,0 +1,88 @@
+"""Confirms a leave peer by peer when several nodes leave concurrently.
+
+A single leave is confirmed by convergence, which requires the leaver to have the same live set as its peers.
+In a mass shutdown it may never get there, because the nodes that know of the other leaves exit. A leaver that
+sees another node leave therefore pings the peers that it still considers live, piggybacking its own register.
+"""
+
+from __future__ import annotations
+
+from itertools import islice
+from math import inf
+
+from gossipgroups.protocol.ids import NodeId, Random
+from gossipgroups.protocol.registers import NodeRegister
+from gossipgroups.protocol.state import State
+from gossipgroups.protocol.status import Status
+from gossipgroups.protocol.swim.prober import Prober
+from gossipgroups.protocol.wire.codec import pack_section
+from gossipgroups.protocol.wire.messages import Rumours
+from gossipgroups.protocol.wire.outbox import Outbox
+
+MAX_ATTEMPTS = 6
+"""Unanswered pings after which a peer is assumed to have stopped too."""
+PINGS_PER_ROUND = 64
+
+
+class RollCall:
+    """Tracks the peers that may not know that this node has left. Rounds are `interval` seconds apart."""
+
+    def __init__(self, state: State, prober: Prober, outbox: Outbox, random: Random, interval: float) -> None:
+        self._state = state
+        self._prober = prober
+        self._outbox = outbox
+        self._random = random
+        self._interval = interval
+        self._attempts: dict[NodeId, int] = {}
+        """Pings sent to each unconfirmed peer, least recently pinged first."""
+        self._ping_number: int | None = None
+        self._next_round = inf
+
+    @property
+    def has_started(self) -> bool:
+        """Whether this node has seen another leave after its own."""
+        return self._ping_number is not None
+
+    @property
+    def is_complete(self) -> bool:
+        """Whether every peer has acknowledged the leave or stopped."""
+        return self.has_started and not self._attempts
+
+    @property
+    def deadline(self) -> float:
+        """When the next round is due, or infinity."""
+        return self._next_round if self._attempts else inf
+
+    def status_changed(self, peer: NodeRegister, now: float) -> None:
+        """Start the roll call if `peer` is leaving concurrently, and stop waiting for it if it is gone."""
+        if not peer.status.live:
+            self.discard(peer.node_id)
+        if peer.status is Status.LEFT and self._state.own.status is Status.LEFT and not self.has_started:
+            peers = list(self._state.live.ids)
+            self._random.shuffle(peers)
+            self._attempts = dict.fromkeys(peers, 0)
+            self._ping_number = self._prober.numbers.draw()
+            # Gossip accounts for most peers in the meantime, at a fraction of the cost.
+            self._next_round = now + self._interval
+
+    def on_ack(self, sender: NodeId, number: int) -> None:
+        """Handle an ack, which may confirm the leave."""
+        if number == self._ping_number:
+            self.discard(sender)
+
+    def discard(self, node_id: NodeId) -> None:
+        """Stop waiting for a peer."""
+        self._attempts.pop(node_id, None)
+
+    def send(self, now: float) -> None:
+        """Send a round of pings if one is due."""
+        if self._ping_number is None or now < self.deadline:
+            return
+        self._next_round = now + self._interval
+        leave = pack_section(Rumours([self._state.own.packed]))
+        ping = self._prober.make_ping(self._ping_number, now)
+        for node_id in list(islice(self._attempts, PINGS_PER_ROUND)):
+            attempts = self._attempts.pop(node_id)
+            if attempts < MAX_ATTEMPTS and node_id in self._state.live:
+                self._attempts[node_id] = attempts + 1
+                self._outbox.add_together(self._state.replica.nodes[node_id].peer, [leave, ping])

@@ -1,0 +1,40 @@
+"""Nodes that stop together finish before `leave_timeout`, and the remaining nodes see them leave."""
+
+import pytest
+
+from gossipgroups.protocol.status import Status
+from gossipgroups.testing.medium import Line
+from sims.engine import Simulation, address_of
+
+
+def stop_together(seed, size, staying, loss, *, reports_closed_ports):
+    simulation = Simulation(seed)
+    processes = [simulation.start(address_of(number), seeds=[address_of(0)]) for number in range(size)]
+    simulation.advance(2)
+    assert all(len(process.node.state.live) == size for process in processes)
+    simulation.medium.line = Line(loss=loss)
+    if not reports_closed_ports:
+        simulation.silent.update(process.host for process in processes)
+    for process in processes[staying:]:
+        simulation.after(simulation.random.uniform(0, 0.002), simulation.stop, process)
+    return simulation, processes[:staying], processes[staying:]
+
+
+@pytest.mark.parametrize("seed", range(3))
+@pytest.mark.parametrize("staying", [0, 1, 10])
+@pytest.mark.parametrize(("loss", "reports_closed_ports"), [(0, True), (0.2, False)])
+def test_concurrent_leaves_are_confirmed_promptly(seed, staying, loss, reports_closed_ports):
+    simulation, stayers, leavers = stop_together(
+        seed, 24, staying, loss, reports_closed_ports=reports_closed_ports
+    )
+    simulation.advance(simulation.config.leave_timeout / 2)
+    assert simulation.tally["stopped, told"] == len(leavers)
+    for stayer in stayers:
+        nodes = stayer.node.state.replica.nodes
+        assert {nodes[leaver.node.node_id].status for leaver in leavers} == {Status.LEFT}
+
+
+def test_isolated_leavers_are_not_confirmed():
+    simulation, _, leavers = stop_together(0, 5, 2, 1.0, reports_closed_ports=False)
+    simulation.advance(simulation.config.leave_timeout + 0.1)
+    assert simulation.tally["stopped, not told"] == len(leavers)
