@@ -19,6 +19,11 @@ from tests.nodes import NOTHING, a_node, a_presence, an_id, delayed_updates
 ME, OTHER, THIRD = 0, 1, 2
 
 
+def among(pending):
+    """Stand in for `Reports.reopen`, with these scopes pending."""
+    return lambda group: {scope for scope in pending if group in (None, scope)}
+
+
 class Queue:
     """The operations of one node, and the challenges that they asked for."""
 
@@ -236,7 +241,7 @@ def test_settling_is_done_at_once_when_nothing_is_pending(group: str | None) -> 
     number = queue.operations.submit(Settle(group))
     assert queue.run() == [Applied(number)]
     assert queue.operations.idle
-    queue.operations.pending([])
+    queue.operations.pending(among([]))
     assert queue.outcomes() == [Done(number, True)]
     assert queue.operations.newly_awaited() == set()
     assert queue.state.replica.by_hash == before, "it changes nothing"
@@ -248,7 +253,7 @@ def test_settling_waits_for_all_that_is_pending_and_converged_only_if_all_were()
         number = queue.operations.submit(Settle())
         queue.run()
         scopes: list[Scope] = [ROOT, "g", "h"]
-        queue.operations.pending(scopes)
+        queue.operations.pending(among(scopes))
         assert queue.operations.newly_awaited() == set(scopes)
         for scope, settled in zip(scopes, converged, strict=True):
             assert queue.outcomes() == []
@@ -261,7 +266,7 @@ def test_settling_one_group_waits_for_no_other(converged: bool) -> None:
     queue = Queue(EXISTS)
     one, other = (queue.operations.submit(Settle(group)) for group in ("g", "h"))
     queue.run()
-    queue.operations.pending([ROOT, "g"])
+    queue.operations.pending(among([ROOT, "g"]))
     assert queue.outcomes() == [Done(other, True)]
     assert queue.operations.newly_awaited() == {"g"}
     queue.operations.reported(ROOT, not converged)
@@ -274,11 +279,11 @@ def test_settling_waits_for_what_was_pending_then_and_not_for_what_comes_later()
     queue = Queue(EXISTS)
     number = queue.operations.submit(Settle())
     queue.run()
-    queue.operations.pending(["g"])
-    queue.operations.pending(["g", "h"])
+    queue.operations.pending(among(["g"]))
+    queue.operations.pending(among(["g", "h"]))
     assert queue.operations.newly_awaited() == {"g"}
     queue.operations.reported("g", True)
-    queue.operations.pending(["h"])
+    queue.operations.pending(among(["h"]))
     assert queue.outcomes() == [Done(number, True)]
 
 
@@ -292,7 +297,7 @@ def test_settling_is_judged_after_the_operations_before_it_in_the_same_run() -> 
     assert (applied, rest) == (Applied(join), [Applied(settle), Applied(late)])
     assert isinstance(error, Refused)
     assert error.number == refused
-    queue.operations.pending(["g"])
+    queue.operations.pending(among(["g"]))
     queue.operations.reported("g", False)
     assert queue.outcomes() == [Done(join, False), Done(late, False), Done(settle, False)]
 
@@ -301,11 +306,11 @@ def test_settling_waits_behind_a_wanted_member_id() -> None:
     queue = Queue(EXISTS, a_presence("g", "a", OTHER))
     join, settle = (queue.operations.submit(each) for each in (Join("g", "a", NOTHING), Settle()))
     assert queue.run() == []
-    queue.operations.pending([])
+    queue.operations.pending(among([]))
     assert queue.outcomes() == [], "it is not its turn yet"
     queue.holders.answered(an_id(OTHER), False)
     assert queue.run() == [Applied(join), Applied(settle)]
-    queue.operations.pending(["g"])
+    queue.operations.pending(among(["g"]))
     queue.operations.reported("g", True)
     assert queue.outcomes() == [Done(join, True), Done(settle, True)]
 
@@ -332,7 +337,7 @@ def test_settling_that_waits_its_turn_is_refused_with_the_others() -> None:
     queue.run()
     error = CoordinatorClosed("it leaves")
     queue.operations.refuse_all(error)
-    queue.operations.pending(["g"])
+    queue.operations.pending(among(["g"]))
     assert queue.outcomes() == [Refused(number, error) for number in numbers]
 
 

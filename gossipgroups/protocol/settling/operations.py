@@ -11,7 +11,7 @@ has left since.
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Collection, Iterable
+from collections.abc import Callable, Iterable
 from dataclasses import dataclass
 from typing import Any
 
@@ -156,16 +156,14 @@ class Operations:
             number, _ = self._queue.popleft()
             self.outcomes.append(Refused(number, error))
 
-    def pending(self, scopes: Collection[Scope]) -> None:
-        """Let each new `Settle` wait for those of these unreported scopes that it is about."""
+    def pending(self, scopes_of: Callable[[str | None], set[Scope]]) -> None:
+        """Make each new `Settle` wait for the scopes that `scopes_of` returns for its group."""
         settling, self._settling = self._settling, []
         for number, settle in settling:
             if self._delayed.has(settle.group, number):
                 self._settling.append((number, settle))
-            elif settle.group is None:
-                self._await(number, set(scopes))
             else:
-                self._await(number, {settle.group} if settle.group in scopes else set())
+                self._await(number, scopes_of(settle.group))
 
     def reported(self, scope: Scope, converged: bool) -> None:
         """Note that the changes of a scope were reported to the application."""

@@ -50,6 +50,10 @@ class Reports:
         self._queue: list[tuple[float, int, Scope]] = []
         """The same as a heap. Entries of scopes that were reported are outdated, and removed at its top."""
         self._number = count()
+        self._timed_out: set[Scope] = set()
+        """Scopes that were reported at their deadline and have not converged since."""
+        self._timed_out_epochs: set[str] = set()
+        """Groups whose creation or deletion was part of such a report of the root."""
         self._touched: dict[str, dict[str, None]] = {}
         """Members in which a view may differ from the one reported last."""
         self._shown: dict[str, dict[str, PresenceRegister]] = {}
@@ -84,6 +88,22 @@ class Reports:
     def pending(self) -> Collection[Scope]:
         """The scopes with changes that are not reported yet."""
         return self._since.keys()
+
+    def reopen(self, group: str | None, now: float) -> set[Scope]:
+        """Return the scopes that must converge for a group, or for everything if `group` is `None`.
+
+        Scopes that have already missed a deadline become pending again, with a new one.
+        """
+        scopes: set[Scope]
+        if group is None:
+            scopes = {*self._since, *self._timed_out}
+        else:
+            scopes = {group} if group in self._since or group in self._timed_out else set()
+            if group in self._timed_out_epochs:
+                scopes.add(ROOT)
+        for scope in sorted(scopes, key=str):
+            self.changed(scope, now)
+        return scopes
 
     def changed_at(self, scope: Scope) -> float | None:
         """When a scope began to differ from what was reported; `None` if it does not differ."""
@@ -134,6 +154,10 @@ class Reports:
             self._wait(scope, self._since[ROOT])  # overdue again together with the root
             return False
         self._since.pop(scope, None)
+        if converged:
+            self._timed_out.discard(scope)
+        else:
+            self._timed_out.add(scope)
         if isinstance(scope, str):
             self._tell_members(scope, self._views[scope], converged)
         elif scope == ROOT:
@@ -153,6 +177,8 @@ class Reports:
         self._epochs.pop(group, None)
         self._unreported_groups.pop(group, None)
         self._since.pop(group, None)
+        self._timed_out.discard(group)
+        self._timed_out_epochs.discard(group)
         self._touched.pop(group, None)
         self._shown.pop(group, None)
         self._hidden.pop(group, None)
@@ -165,6 +191,10 @@ class Reports:
     def _tell_groups(self, converged: bool) -> None:
         groups = list(self._unreported_groups)
         self._unreported_groups.clear()
+        if converged:
+            self._timed_out_epochs.clear()
+        else:
+            self._timed_out_epochs.update(groups)
         for group in groups:
             epoch, before = epoch_of(self._replica, group), self._epochs.get(group, 0)
             if epoch == before:
