@@ -314,7 +314,7 @@ async def test_reading_ends_though_every_read_fails(scripted: Scripted) -> None:
     [
         pytest.param([ConnectionRefusedError()], True, id="refusal of another"),
         pytest.param([OSError(errno.EHOSTUNREACH, "")], True, id="another not reachable"),
-        pytest.param([BlockingIOError()], False, id="buffer full"),
+        pytest.param([BlockingIOError(), BlockingIOError()], False, id="buffer and reserve full"),
         pytest.param([PermissionError() for _ in range(10)], False, id="forbidden"),
     ],
 )

@@ -10,12 +10,14 @@ import errno
 import socket
 import struct
 import sys
+import time
 
 import trio
 
 from gossipgroups.protocol.ids import Address
 from gossipgroups.transport.datagrams import MAX_BATCH, QUOTED, RECEIVE_BUFFER, numeric
 from gossipgroups.transport.forks import close_in_child
+from gossipgroups.transport.send_reserve import SendReserve
 
 _MAX_READ = 65_535
 """No UDP datagram is longer. A smaller buffer would save nothing, and on Windows cause errors."""
@@ -57,6 +59,7 @@ class KernelDatagrams:
         """Whether a selector has just found nothing to read. The next `receive` then does not look again."""
         _request_buffer(sock, socket.SO_RCVBUF, receive_buffer)
         _request_buffer(sock, socket.SO_SNDBUF, SEND_BUFFER)
+        self._reserve = SendReserve(sock) if sys.platform == "linux" else None
 
     def receive(self) -> list[tuple[bytes, Address]]:  # noqa: D102
         received: list[tuple[bytes, Address]] = []
@@ -82,21 +85,28 @@ class KernelDatagrams:
             # the socket would stay readable, and the loop would never sleep.
             self._errors_wait = self._hears_refusals
         self.woken = False
+        if self._reserve is not None:
+            self._reserve.on_received(received)
         return received
 
     def send(self, datagram: bytes, address: Address) -> bool:  # noqa: D102
         for _ in range(_SEND_TRIES):
             try:
-                self._socket.sendto(datagram, address)
+                return self._send_once(datagram, address)
             except BlockingIOError:
                 return False
             except OSError:
                 # Most likely a closed port of an earlier datagram, which the kernel reports at the next call.
                 # Then the second try sends this one. An error of this datagram comes again.
                 self._errors_wait = self._hears_refusals
-            else:
-                return True
         return False
+
+    def _send_once(self, datagram: bytes, address: Address) -> bool:
+        try:
+            self._socket.sendto(datagram, address)
+        except BlockingIOError:
+            return self._reserve is not None and self._reserve.send(datagram, address, time.monotonic())
+        return True
 
     def refused(self) -> list[tuple[Address, bytes]]:  # noqa: D102
         if not self._errors_wait:
