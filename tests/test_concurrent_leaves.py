@@ -1,8 +1,11 @@
 """Nodes that stop together finish before `leave_timeout`, and the remaining nodes see them leave."""
 
 import pytest
+import trio
 
+from gossipgroups import Config, open_coordinator
 from gossipgroups.protocol.status import Status
+from gossipgroups.testing import SimulatedNetwork
 from gossipgroups.testing.medium import Line
 from sims.engine import Simulation, address_of
 
@@ -38,3 +41,24 @@ def test_isolated_leavers_are_not_confirmed():
     simulation, _, leavers = stop_together(0, 5, 2, 1.0, reports_closed_ports=False)
     simulation.advance(simulation.config.leave_timeout + 0.1)
     assert simulation.tally["stopped, not told"] == len(leavers)
+
+
+@pytest.mark.parametrize(("leavers", "warns"), [(1, True), (2, False)])
+async def test_timeout_warns_only_about_a_solitary_leave(leavers, warns, autojump_clock, caplog):
+    config = Config.lan().but(leave_timeout=0.05)
+
+    async def run(number, stop_at):
+        async with open_coordinator(
+            f"n{number}", bind=f"10.0.0.{number}:7946", seeds=["10.0.0.1:7946"], config=config
+        ):
+            await trio.sleep_until(stop_at)
+
+    with SimulatedNetwork(seed=0) as network:
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(run, 1, 4)
+            for number in range(leavers):
+                nursery.start_soon(run, 2 + number, 3)
+            await trio.sleep_until(2.99)
+            network.pause("10.0.0.1")
+            await trio.sleep(0.5)
+            assert ("no other node confirmed" in caplog.text) is warns
