@@ -16,6 +16,7 @@ import trio
 import trio.testing
 
 from gossipgroups import Config, get_coordinator, open_coordinator
+from gossipgroups.discovery import service_records
 from gossipgroups.discovery.names import resolve
 from gossipgroups.discovery.seeds import SLOW_SEED_GRACE, NamedSeeds, Seeds
 from gossipgroups.discovery.url import DEFAULT_PORT
@@ -122,6 +123,18 @@ async def test_srv_seed_resolves_to_absolute_targets(resolver, name_server, capl
     name_server[service] = ["20 0 7001 node-1.", "10 0 7002 node-2.example.com.", "30 0 7003 nowhere."]
     name_server[service] += ["40 0 7004 .", "50 0 0 node-1."]
     assert await seeds.addresses() == (Address("10.0.0.2", 7002), Address("10.0.0.1", 7001))
+
+
+async def test_srv_target_in_hosts_file_has_no_final_dot(resolver, name_server, tmp_path, monkeypatch):
+    hosts = tmp_path / "hosts"
+    monkeypatch.setattr(service_records, "HOSTS_FILE", hosts)
+    name_server["_gossip._udp.example.com"] = ["10 0 7001 node-1.", "20 0 7002 node-2."]
+    # The second entry stands for a wildcard in a search domain, which must not replace a missing target.
+    resolver.table = {"node-1": [("10.0.0.1",)], "node-2": [("10.0.0.9",)]}
+    seeds = NamedSeeds(["_gossip._udp.example.com"])
+    assert await seeds.addresses() == ()
+    hosts.write_bytes(b"# \xff\n\n10.0.0.1\tfirst NODE-1 # node-2\n")
+    assert await seeds.addresses() == (Address("10.0.0.1", 7001),)
 
 
 async def test_a_service_needs_dnspython(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -5,7 +5,12 @@ This needs the library dnspython (extra `dns`), as the operating system cannot l
 
 from __future__ import annotations
 
+from pathlib import Path
+
 from gossipgroups.discovery.names import LOOKUP_TIMEOUT
+from gossipgroups.discovery.threads import run_in_thread
+
+HOSTS_FILE = Path("/etc/hosts")
 
 
 async def look_up_service(service: str) -> list[tuple[str, int]]:
@@ -22,5 +27,15 @@ async def look_up_service(service: str) -> list[tuple[str, int]]:
     except dns.exception.DNSException as error:
         raise OSError(f"{service} has no SRV records: {error}") from error
     records = sorted(answer, key=lambda record: (record.priority, -record.weight))
-    # The final dot keeps the resolver from applying its search list to the target.
-    return [(record.target.to_text(), record.port) for record in records]
+    targets = [(record.target.to_text(omit_final_dot=True), record.port) for record in records]
+    # A final dot disables the resolver's search list, but glibc then misses the name in the hosts file.
+    listed = await run_in_thread(_names_in_hosts_file, key=HOSTS_FILE)
+    return [(host if host.lower() in listed else f"{host.rstrip('.')}.", port) for host, port in targets]
+
+
+def _names_in_hosts_file() -> set[str]:
+    try:
+        with HOSTS_FILE.open(encoding="ascii", errors="replace") as lines:
+            return {name for line in lines for name in line.partition("#")[0].lower().split()[1:]}
+    except OSError:  # the resolver cannot read it either
+        return set()
