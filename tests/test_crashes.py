@@ -2,12 +2,13 @@
 
 import asyncio
 import signal
+import socket
 import sys
 
 import pytest
 import trio
 
-from gossipgroups import CoordinatorClosed, get_coordinator, open_coordinator
+from gossipgroups import CoordinatorClosed, SeedsUnreachable, get_coordinator, open_coordinator
 from gossipgroups.protocol.node import Node
 from tests.test_cli import running
 from tests.waiting import LIMIT
@@ -49,6 +50,19 @@ def test_wait_stopped_raises_the_cause_in_asyncio(monkeypatch):
     with pytest.raises(CoordinatorClosed) as raised:
         asyncio.run(main())
     assert isinstance(raised.value.__cause__, OverflowError)
+
+
+@pytest.mark.parametrize("in_asyncio", [False, True])
+@pytest.mark.parametrize("url", ["gossip:///crashes?bind={}", "gossip://{}/crashes?join_timeout=0.05"])
+def test_wait_stopped_raises_the_cause_of_a_failed_start(url, in_asyncio):
+    with socket.socket(type=socket.SOCK_DGRAM) as silent:
+        silent.bind(("127.0.0.1", 0))
+        coordinator = get_coordinator(url.format(f"127.0.0.1:{silent.getsockname()[1]}"), "one")
+        with pytest.raises((OSError, SeedsUnreachable)) as cause:
+            asyncio.run(coordinator.__aenter__()) if in_asyncio else coordinator.start()
+        with pytest.raises(CoordinatorClosed, match="failed to start") as raised:
+            coordinator.wait_stopped().get(LIMIT)
+    assert raised.value.__cause__ is cause.value
 
 
 def test_wait_stopped_follows_the_latest_start(monkeypatch):

@@ -94,7 +94,8 @@ class Lifecycle(CoordinatorBase):
                     self._begin(handle)
                     _wait(handle.ready, self._settings.join_timeout + START_MARGIN)
                     self._serve(handle, self._serve_in_thread)
-                except Exception:
+                except Exception as error:
+                    handle.record_start_error(error)
                     self._abort(handle)  # before another thread's `start` can see the failed run
                     raise
         except BaseException:
@@ -155,7 +156,8 @@ class Lifecycle(CoordinatorBase):
             await _wait_in_asyncio(handle.ready, self._settings.join_timeout + START_MARGIN)
             self._serve(handle, lambda: self._callbacks.serve_by(call_here))
             return self
-        except BaseException:
+        except BaseException as error:
+            handle.record_start_error(error)
             self._abort(handle)
             raise
 
