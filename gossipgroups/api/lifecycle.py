@@ -6,6 +6,7 @@ each start and stop is one `try` block whose handler calls the idempotent `_abor
 
 from __future__ import annotations
 
+import sys
 import threading
 from collections.abc import Callable
 from contextlib import suppress
@@ -76,8 +77,13 @@ class Lifecycle(CoordinatorBase):
 
         Raises `SeedsUnreachable` if no seed answers in time, `OSError` if the address cannot be bound,
         `CoordinatorClosed` if the coordinator runs already, and `InvalidValue` if its key file cannot be read
-        any more, or on a simulated network.
+        any more, on a simulated network, in the gossip thread, or during interpreter shutdown.
         """
+        if thread.is_current() or sys.is_finalizing():  # the gossip loop could not run while this call waits
+            raise InvalidValue(
+                "cannot start a coordinator in the gossip thread or during interpreter shutdown: do not call "
+                "start() from a __del__ method or a log handler"
+            )
         if current_network.get() is not KERNEL:
             raise InvalidValue(
                 "start() waits in real time, and a simulated network has virtual time: enter the coordinator "
