@@ -8,6 +8,7 @@ import pytest
 
 from gossipgroups.protocol.ids import Address
 from gossipgroups.protocol.pacing import RESOLUTION_TIMEOUT
+from gossipgroups.transport.kernel_datagrams import KernelDatagrams
 from gossipgroups.transport.send_reserve import SendReserve
 
 PROGRAM = """
@@ -17,6 +18,7 @@ from gossipgroups.transport import kernel_datagrams
 
 def bind():
     sock = socket.socket(type=socket.SOCK_DGRAM)
+    sock.setsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF, 212_992 // 2)  # the usual net.core.wmem_default
     sock.bind(("10.1.0.1", 0))
     return kernel_datagrams.KernelDatagrams(sock)
 
@@ -25,7 +27,6 @@ def deliver(sender, receiver):
     select.select([receiver.descriptor], [], [], 30)
     assert receiver.receive()
 
-kernel_datagrams.SEND_BUFFER = 212_992  # net.core.wmem_max on most distributions
 node, peer = bind(), bind()
 sent = [node.send(bytes(1200), Address(f"10.1.0.{host}", 7946)) for _ in range(20) for host in range(10, 70)]
 assert any(sent) and not all(sent), "the buffer did not fill"
@@ -48,3 +49,13 @@ def test_silent_host_gets_one_datagram_per_resolution_attempt():
         reserve, address = SendReserve(sock), Address(*sock.getsockname())
         sent = [reserve.send(b"ping", address, step * RESOLUTION_TIMEOUT / 2) for step in range(4)]
     assert sent == [True, False, True, False]
+
+
+@pytest.mark.skipif(sys.platform != "linux", reason="only Linux uses the reserve")
+def test_send_buffer_keeps_its_size_outside_the_reserve():
+    with socket.socket(type=socket.SOCK_DGRAM) as sock:
+        sock.bind(("127.0.0.1", 0))
+        sock.setsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF, 32_768)
+        before = sock.getsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF)
+        KernelDatagrams(sock)
+        assert sock.getsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF) == before

@@ -22,8 +22,6 @@ from gossipgroups.transport.send_reserve import SendReserve
 _MAX_READ = 65_535
 """No UDP datagram is longer. A smaller buffer would save nothing, and on Windows cause errors."""
 _SEND_TRIES = 3
-SEND_BUFFER = 4 * 1024 * 1024
-"""Bytes to request. Datagrams for absent hosts on the local subnet occupy the send buffer for seconds."""
 
 # From linux/in.h, linux/in6.h and linux/errqueue.h; the socket module does not name them before 3.14.
 _IP_RECVERR = 11
@@ -57,8 +55,7 @@ class KernelDatagrams:
         """Whether the socket has become readable since the last `receive`."""
         self.is_empty: bool = False
         """Whether a selector has just found nothing to read. The next `receive` then does not look again."""
-        _request_buffer(sock, socket.SO_RCVBUF, receive_buffer)
-        _request_buffer(sock, socket.SO_SNDBUF, SEND_BUFFER)
+        _request_receive_buffer(sock, receive_buffer)
         self._reserve = SendReserve(sock) if sys.platform == "linux" else None
 
     def receive(self) -> list[tuple[bytes, Address]]:  # noqa: D102
@@ -159,12 +156,12 @@ def _is_refusal(message: tuple[int, int, bytes]) -> bool:
     return code == errno.ECONNREFUSED and origin in (ORIGIN_ICMP, ORIGIN_ICMP6)
 
 
-def _request_buffer(sock: socket.socket, option: int, size: int) -> None:
-    """Request a socket buffer of `size` bytes. Linux clamps an excessive size, whereas BSD rejects it."""
+def _request_receive_buffer(sock: socket.socket, size: int) -> None:
+    """Request a receive buffer of `size` bytes. Linux clamps an excessive size, whereas BSD rejects it."""
     size = min(size, 0x7FFF_FFFF)
     while size > 0:
         try:
-            sock.setsockopt(socket.SOL_SOCKET, option, size)
+            sock.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, size)
         except OSError:
             size //= 2
         else:

@@ -4,6 +4,9 @@ Datagrams for absent hosts on the local subnet occupy the buffer until neighbour
 rack loses power, gossip to its nodes can fill the buffer, so that the survivors cannot ack each other. The
 socket therefore runs with half its buffer. When that is full, the limit is lifted for single datagrams: all
 of those for a host that has replied, and one per resolution attempt for any other host.
+
+Each half has the system's default size. A larger buffer would be harmful on a slow link, where acks would
+queue behind seconds of state transfer until peers declare the node dead.
 """
 
 from __future__ import annotations
@@ -22,6 +25,7 @@ class SendReserve:
     def __init__(self, sock: socket.socket) -> None:
         self._socket = sock
         # Linux doubles the size that is set, and reports the doubled value: see socket(7).
+        self._resize(sock.getsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF))
         self._size = sock.getsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF) // 2
         self._expiry: OrderedDict[str, float] = OrderedDict()
         """Hosts that have used the reserve, oldest first."""
