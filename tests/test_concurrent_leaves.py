@@ -8,6 +8,7 @@ from gossipgroups.protocol.status import Status
 from gossipgroups.testing import SimulatedNetwork
 from gossipgroups.testing.medium import Line
 from sims.engine import Simulation, address_of
+from tests.nodes import Wire
 
 
 def stop_together(seed, size, staying, loss, *, reports_closed_ports):
@@ -62,3 +63,22 @@ async def test_timeout_warns_only_about_a_solitary_leave(leavers, warns, autojum
             network.pause("10.0.0.1")
             await trio.sleep(0.5)
             assert ("no other node confirmed" in caplog.text) is warns
+
+
+@pytest.mark.parametrize("seed", range(3))
+@pytest.mark.parametrize("size", [3, 8])
+def test_leavers_that_only_reach_each_other_keep_trying(seed, size):
+    wire = Wire(size, seed=seed, config=Config.lan())
+    wire.run(2)
+    stayers, leavers = wire.nodes[:-2], wire.nodes[-2:]
+    wire.cut = lambda source, target: (source in leavers) != (target in leavers)
+    for node in leavers:
+        node.leave(wire.now)
+        wire.turn(node)
+    wire.run(1)
+    assert not any(node.departed or node.is_leaving_with_others for node in leavers)
+
+    wire.cut = lambda source, target: False
+    assert wire.run_until(lambda: all(node.departed for node in leavers), 0.5)
+    for stayer in stayers:
+        assert {stayer.state.replica.nodes[node.node_id].status for node in leavers} == {Status.LEFT}

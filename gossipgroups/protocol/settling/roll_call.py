@@ -3,6 +3,9 @@
 A single leave is confirmed by convergence, which requires the leaver to have the same live set as its peers.
 In a mass shutdown it may never get there, because the nodes that know of the other leaves exit. A leaver that
 sees another node leave therefore pings the peers that it still considers live, piggybacking its own register.
+
+A silent peer has either exited or is unreachable. It is assumed to have exited only if most peers are
+accounted for, so that leavers that reach nobody but each other keep trying.
 """
 
 from __future__ import annotations
@@ -20,7 +23,7 @@ from gossipgroups.protocol.wire.messages import Rumours
 from gossipgroups.protocol.wire.outbox import Outbox
 
 MAX_ATTEMPTS = 6
-"""Unanswered pings after which a peer is assumed to have stopped too."""
+"""Unanswered pings after which a peer counts as silent."""
 PINGS_PER_ROUND = 64
 
 
@@ -35,6 +38,7 @@ class RollCall:
         self._interval = interval
         self._attempts: dict[NodeId, int] = {}
         """Pings sent to each unconfirmed peer, least recently pinged first."""
+        self._peer_count = 0
         self._ping_number: int | None = None
         self._next_round = inf
 
@@ -45,13 +49,22 @@ class RollCall:
 
     @property
     def is_complete(self) -> bool:
-        """Whether every peer has acknowledged the leave or stopped."""
-        return self.has_started and not self._attempts
+        """Whether every peer has acknowledged the leave or is assumed to have stopped."""
+        return self._is_exhausted and not self.is_isolated
+
+    @property
+    def is_isolated(self) -> bool:
+        """Whether at least half of the peers are silent, which suggests a network fault."""
+        return self._is_exhausted and 2 * len(self._attempts) >= self._peer_count
+
+    @property
+    def _is_exhausted(self) -> bool:
+        return self.has_started and all(count > MAX_ATTEMPTS for count in self._attempts.values())
 
     @property
     def deadline(self) -> float:
         """When the next round is due, or infinity."""
-        return self._next_round if self._attempts else inf
+        return self._next_round if self._attempts and not self.is_complete else inf
 
     def status_changed(self, peer: NodeRegister, now: float) -> None:
         """Start the roll call if `peer` is leaving concurrently, and stop waiting for it if it is gone."""
@@ -61,6 +74,7 @@ class RollCall:
             peers = list(self._state.live.ids)
             self._random.shuffle(peers)
             self._attempts = dict.fromkeys(peers, 0)
+            self._peer_count = len(peers) + 1  # including `peer`
             self._ping_number = self._prober.numbers.draw()
             # Gossip accounts for most peers in the meantime, at a fraction of the cost.
             self._next_round = now + self._interval
@@ -83,6 +97,6 @@ class RollCall:
         ping = self._prober.make_ping(self._ping_number, now)
         for node_id in list(islice(self._attempts, PINGS_PER_ROUND)):
             attempts = self._attempts.pop(node_id)
-            if attempts < MAX_ATTEMPTS and node_id in self._state.live:
+            if node_id in self._state.live:
                 self._attempts[node_id] = attempts + 1
                 self._outbox.add_together(self._state.replica.nodes[node_id].peer, [leave, ping])
