@@ -20,8 +20,8 @@ ME, OTHER, THIRD = 0, 1, 2
 
 
 def among(pending):
-    """Stand in for `Reports.reopen`, with these scopes pending."""
-    return lambda group: {scope for scope in pending if group in (None, scope)}
+    """Stand in for `Reports.scopes_for`, with these scopes pending."""
+    return lambda settle: {scope for scope in pending if settle.group in (None, scope)}
 
 
 class Queue:

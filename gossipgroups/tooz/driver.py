@@ -30,6 +30,7 @@ from gossipgroups.tooz.results import (
     group_name,
     operation_result,
     seconds_until,
+    settle_unreported,
     translated,
 )
 
@@ -282,7 +283,7 @@ class GossipDriver(Leaders):
         with translated():  # but not the errors of callbacks
             callbacks = self._coordinator.polled_callbacks()
             groups = {*self._hooks_join_group, *self._hooks_leave_group}
-            requests = [self._coordinator.settle(group) for group in groups]
+            requests = [settle_unreported(self._coordinator, group) for group in groups]
             for request in requests:
                 with suppress(TimeoutError):
                     request.get(seconds_until(deadline))

@@ -21,7 +21,7 @@ from tooz import coordination
 from gossipgroups.blocking import BlockingCoordinator, Request
 from gossipgroups.errors import GroupNotCreated, MemberAlreadyJoined, MemberNotJoined
 from gossipgroups.protocol.ids import decode_name, encode_name
-from gossipgroups.tooz.results import seconds_until
+from gossipgroups.tooz.results import seconds_until, settle_unreported
 
 if TYPE_CHECKING:
     from tooz.coordination import EventCallback  # missing from older versions of tooz
@@ -92,7 +92,7 @@ class Election:
 
     def _request_candidacy(self, group: str) -> Request[bool]:
         if self._is_candidate(group):
-            return self._coordinator.settle(PREFIX + group)
+            return settle_unreported(self._coordinator, PREFIX + group)
         term = 1 + max((_term(each) or 0 for each in self._candidates(group).values()), default=0)
         return self._coordinator.join_group(PREFIX + group, {"term": term}, create=True)
 

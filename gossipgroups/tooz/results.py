@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Any, Generic, TypeVar
 import tooz
 from tooz import coordination
 
-from gossipgroups.blocking import Request
+from gossipgroups.blocking import BlockingCoordinator, Request
 from gossipgroups.errors import (
     GossipError,
     GroupAlreadyExists,
@@ -24,7 +24,9 @@ from gossipgroups.errors import (
     SeedsUnreachable,
 )
 from gossipgroups.logs import logger
+from gossipgroups.protocol.groups.rules import Settle
 from gossipgroups.protocol.ids import check_name, encode_name
+from gossipgroups.transport.calls import Operation
 
 CONVERGENCE_SECONDS = 1.0
 """The longest time that `run_watchers` and elections wait for changes to converge. The next call reports the
@@ -77,6 +79,15 @@ def group_name(group_id: bytes | str) -> bytes:
 def convergence_deadline(timeout: float | None = None) -> float:
     """Return the time, on the monotonic clock, after `timeout` and at most `CONVERGENCE_SECONDS`."""
     return time.monotonic() + (CONVERGENCE_SECONDS if timeout is None else min(timeout, CONVERGENCE_SECONDS))
+
+
+def settle_unreported(coordinator: BlockingCoordinator, group_id: str | bytes) -> Request[bool]:
+    """Like `settle`, but skip changes that have already missed their deadline.
+
+    While a live peer fails to converge, waiting for those again would block every poll and every election.
+    """
+    operation = Operation(Settle(check_name("group id", group_id), reopen=False))
+    return Request(coordinator._handle.send(operation).converged)
 
 
 def seconds_until(moment: float) -> float:

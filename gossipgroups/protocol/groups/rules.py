@@ -84,6 +84,8 @@ class Settle:
     """Change nothing. Done when everything that is held of a group, or of all groups, was reported."""
 
     group: str | None = None
+    reopen: bool = True
+    """Whether to wait again for changes that were reported at their deadline without converging."""
 
 
 _ADVICE = {

@@ -156,14 +156,14 @@ class Operations:
             number, _ = self._queue.popleft()
             self.outcomes.append(Refused(number, error))
 
-    def pending(self, scopes_of: Callable[[str | None], set[Scope]]) -> None:
-        """Make each new `Settle` wait for the scopes that `scopes_of` returns for its group."""
+    def pending(self, scopes_of: Callable[[Settle], set[Scope]]) -> None:
+        """Make each new `Settle` wait for the scopes that `scopes_of` returns for it."""
         settling, self._settling = self._settling, []
         for number, settle in settling:
             if self._delayed.has(settle.group, number):
                 self._settling.append((number, settle))
             else:
-                self._await(number, scopes_of(settle.group))
+                self._await(number, scopes_of(settle))
 
     def reported(self, scope: Scope, converged: bool) -> None:
         """Note that the changes of a scope were reported to the application."""

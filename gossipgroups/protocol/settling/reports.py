@@ -89,10 +89,10 @@ class Reports:
         """The scopes with changes that are not reported yet."""
         return self._since.keys()
 
-    def reopen(self, group: str | None, now: float) -> set[Scope]:
+    def scopes_for(self, group: str | None, now: float, *, reopen: bool) -> set[Scope]:
         """Return the scopes that must converge for a group, or for everything if `group` is `None`.
 
-        Scopes that have already missed a deadline become pending again, with a new one.
+        With `reopen`, scopes that have already missed a deadline become pending again, with a new one.
         """
         scopes: set[Scope]
         if group is None:
@@ -101,6 +101,8 @@ class Reports:
             scopes = {group} if group in self._since or group in self._timed_out else set()
             if group in self._timed_out_epochs:
                 scopes.add(ROOT)
+        if not reopen:
+            return {scope for scope in scopes if scope in self._since and group in (None, scope)}
         for scope in sorted(scopes, key=str):
             self.changed(scope, now)
         return scopes

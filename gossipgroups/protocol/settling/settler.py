@@ -57,7 +57,9 @@ class Settler:
         self.compare_views(now)
         if not (self._convergence.open or self._reports.pending or self._operations.waiting):
             return
-        self._operations.pending(lambda group: self._reports.reopen(group, now))
+        self._operations.pending(
+            lambda settle: self._reports.scopes_for(settle.group, now, reopen=settle.reopen)
+        )
         # Groups may have waited for the report of the root, so look again after each round.
         while settled := self._convergence.settled(self._reports.waits_for_root):
             for scope in settled:
