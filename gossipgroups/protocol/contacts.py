@@ -118,13 +118,13 @@ class Contacts:
         little."""
 
     def seek(self, seeds: tuple[Address, ...], now: float) -> None:
-        """Contact these seeds from now on. New ones are contacted at once if no node has answered yet."""
+        """Contact these seeds from now on. New ones are contacted immediately while starting or alone."""
         new = set(seeds) - set(self.seeds)
         self.seeds = seeds
         self._refused &= set(seeds)
         self._live_seeds = {}
         self._all_found_at = None
-        if seeds and (self._seeds_at == inf or (new and not self.answered)):
+        if seeds and (self._seeds_at == inf or (new and (self.startup.is_waiting or not self.answered))):
             self._seeds_at = now
 
     def address_changed(self, own: Address, now: float) -> None:

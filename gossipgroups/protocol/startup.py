@@ -33,8 +33,11 @@ class Startup:
         self._joining: dict[Address, tuple[Peer, int]] = {}
         """Seeds whose last ack was marked, with their hop counts."""
         self._waiting_since = inf
+        self._resolved_at = inf
         self._polls = 0
         self._poll_at = inf
+        self.expects_seeds: bool = False
+        """Whether a seed, which may have the state, is still being resolved."""
         self.hops: int = 0
         self.deadline: float = inf
         """When `update` must be called even if no datagram arrives."""
@@ -68,10 +71,11 @@ class Startup:
             self.hops, self.deadline = 0, inf
             return []
         self._waiting_since = min(self._waiting_since, now)
-        silent_until = self._waiting_since + SILENT_SEED_TIMEOUT
+        self._resolved_at = inf if self.expects_seeds else min(self._resolved_at, now)
+        silent_until = self._resolved_at + SILENT_SEED_TIMEOUT
         give_up_at = self._waiting_since + JOINING_SEED_RETRIES * self._join_retry
         joining = [self._joining[seed] for seed in seeds if seed in self._joining]
-        has_source = any(
+        has_source = self.expects_seeds or any(
             seed in answered or now < silent_until for seed in seeds if seed not in self._joining
         )
         hops = 0 if has_source else 1 + min([count for _, count in joining], default=MAX_HOPS)
@@ -81,7 +85,7 @@ class Startup:
         if hops != self.hops:
             self.hops, self._polls, self._poll_at = hops, 0, now
         if has_source:
-            self.deadline = silent_until if now < silent_until else give_up_at
+            self.deadline = silent_until if now < silent_until < give_up_at else give_up_at
             return []
         if now < self._poll_at:
             return []
