@@ -9,6 +9,7 @@ from gossipgroups import open_coordinator
 from gossipgroups.protocol.groups.rules import Create
 from gossipgroups.protocol.wire.messages import CHECKS, KINDS, Joining
 from gossipgroups.testing import SimulatedNetwork
+from sims.engine import Simulation, address_of
 from tests.nodes import Wire, an_address
 
 pytestmark = pytest.mark.parametrize("seed", range(10))
@@ -97,3 +98,36 @@ async def test_coordinator_that_started_alone_is_joined_promptly(seed, autojump_
             started = trio.current_time()
             async with open_coordinator("b", bind="10.0.0.2:7946", seeds=["10.0.0.1:7946"]):
                 assert trio.current_time() - started < 0.1
+
+
+@pytest.mark.parametrize(("name", "groups"), [("running.example", {"g"}), ("missing.example", set())])
+async def test_mutual_seeds_wait_for_a_slow_lookup(seed, name, groups, autojump_clock, monkeypatch):
+    mutual, look_up = ["10.0.0.2:7946", "10.0.0.3:7946"], SimulatedNetwork.look_up
+
+    async def look_up_slowly(network, host):
+        await trio.sleep(2)
+        return await look_up(network, host)
+
+    async def run(bind):
+        started = trio.current_time()
+        async with open_coordinator(bind, bind=bind, seeds=[*mutual, name]) as coordinator:
+            assert set(coordinator.get_groups()) == groups
+            assert trio.current_time() - started < 3
+            await trio.sleep(5)
+
+    monkeypatch.setattr(SimulatedNetwork, "look_up", look_up_slowly)
+    with SimulatedNetwork(seed=seed) as network:
+        network.name("running.example", "10.0.0.1")
+        async with open_coordinator("a", bind="10.0.0.1:7946") as running, trio.open_nursery() as nursery:
+            await running.create_group("g")
+            for bind in mutual:
+                nursery.start_soon(run, bind)
+
+
+def test_simulated_process_with_a_dead_seed_does_not_delay_joiners_forever(seed):
+    simulation = Simulation(seed)
+    simulation.start(address_of(0), seeds=[address_of(9)])
+    simulation.advance(10)
+    joiner = simulation.start(address_of(1), seeds=[address_of(0)])
+    simulation.advance(0.1)
+    assert joiner.node.joined

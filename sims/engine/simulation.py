@@ -34,6 +34,8 @@ from sims.engine.process import Cost, Process
 from sims.engine.watching import Watcher, takers
 
 BASE_PORT = 1000
+JOIN_TIMEOUT = 5.0
+"""Seconds after which a process runs without its seeds, like a coordinator with `start_alone`."""
 CLUSTER = "simulated"
 LAGS = (0.0, 0.0, 0.01, LONGEST_LAG)
 """Lags of a thread, in seconds."""
@@ -138,6 +140,7 @@ class Simulation(Agenda):
         process = self.adopt(node, address, clock, buffer_bytes=buffer_bytes)
         self.did("start", process)
         node.seek(tuple(seeds), clock.read(self.now))
+        self.after(JOIN_TIMEOUT, node.finish_startup)
         self._called(process)
         return process
 
