@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from gossipgroups.protocol.node import Node
-from sims.engine import simulation
+from sims.engine import Simulation, address_of, simulation
 from sims.schedules import draw
 from sims.schedules.schedule import replay
 
@@ -34,3 +34,17 @@ def test_a_short_turn_leaves_out_only_what_would_do_nothing(
     monkeypatch.setattr(Node, "_is_resting", never)
     assert _trace(seed) == shortened
     assert rests > 0
+
+
+def test_node_finishes_startup_as_soon_as_its_only_seed_turns_out_to_be_itself():
+    own, alias = address_of(0), address_of(1)
+    cluster = Simulation(0)
+    node = cluster.start(own, seeds=[alias]).node
+    node.tick(0.5)
+    [(greeting, _)] = node.datagrams(0.5)
+    node.next_deadline()
+    node.receive(greeting, alias, 0.501)
+    node.tick(0.501)
+    node.datagrams(0.501)
+    assert node.own_seed
+    assert not node._contacts.is_starting
