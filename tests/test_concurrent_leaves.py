@@ -82,3 +82,16 @@ def test_leavers_that_only_reach_each_other_keep_trying(seed, size):
     assert wire.run_until(lambda: all(node.departed for node in leavers), 0.5)
     for stayer in stayers:
         assert {stayer.state.replica.nodes[node.node_id].status for node in leavers} == {Status.LEFT}
+
+
+@pytest.mark.parametrize("seed", range(3))
+def test_leavers_confirm_each_other_after_their_rumours_are_exhausted(seed):
+    wire = Wire(2, seed=seed, config=Config.lan())
+    wire.run(2)
+    for node in wire.nodes:
+        node.leave(wire.now)
+        node.datagrams(wire.now)  # lost
+        node._rumours.drop(node.state.own.key)  # as if all copies had gone to peers that have exited
+    for node in wire.nodes:
+        wire.turn(node)
+    assert wire.run_until(lambda: all(node.departed for node in wire.nodes), 0.5)

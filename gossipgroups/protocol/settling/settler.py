@@ -15,9 +15,10 @@ from gossipgroups.protocol.settling.convergence import Convergence
 from gossipgroups.protocol.settling.operations import Operations
 from gossipgroups.protocol.settling.reports import Reports
 from gossipgroups.protocol.state import State
+from gossipgroups.protocol.status import Status
 from gossipgroups.protocol.swim.dissemination import RumourQueue
 from gossipgroups.protocol.wire.codec import pack_section, split_entries
-from gossipgroups.protocol.wire.messages import ROOT, AskSettling, Entry, Scope, Settling
+from gossipgroups.protocol.wire.messages import ROOT, AskSettling, Entry, Rumours, Scope, Settling
 from gossipgroups.protocol.wire.outbox import Outbox
 
 FAREWELLS = 16
@@ -120,6 +121,9 @@ class Settler:
         for target, entries in targets:
             if entries != last:  # all children get the same
                 last, sections = entries, list(self._packed(shape, entries))
+                if shape is AskSettling and self._state.own.status is Status.LEFT:
+                    # The rumour's retransmissions may all have gone to peers that have exited.
+                    sections.insert(0, pack_section(Rumours([self._state.own.packed])))
             peer = self._state.replica.nodes[target].peer
             for section in sections:
                 self._outbox.add(peer, section)
