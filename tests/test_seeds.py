@@ -225,7 +225,7 @@ async def test_a_function_names_seeds_anew_each_time(
         return answer
 
     seeds = NamedSeeds(find)
-    assert seeds.describe() == ("find(), which has named none",)
+    assert seeds.describe() == ("the seed function (it has not returned)",)
     assert await seeds.addresses() == (Address("10.0.0.1", DEFAULT_PORT),)
     assert await seeds.addresses() == (Address("10.0.0.1", DEFAULT_PORT),), "as before"
     assert await seeds.addresses() == (Address("10.0.0.1", DEFAULT_PORT),), "as before"

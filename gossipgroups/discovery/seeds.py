@@ -189,7 +189,8 @@ class NamedSeeds:
     def describe(self) -> tuple[str, ...]:
         """Returns the seeds as "host:port"."""
         if self._find is not None and not self._root.targets:
-            return (f"{getattr(self._find, '__name__', 'a function')}(), which has named none",)
+            state = "returned no seeds" if self._root.has_finished else "has not returned"
+            return (f"the seed function (it {'failed' if self._root.failure else state})",)
         return self._root.targets
 
     async def announce(self, address: Address, node_id: bytes) -> None:
