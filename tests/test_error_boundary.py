@@ -78,7 +78,7 @@ async def test_seed_refresh_recovers_from_an_internal_error(monkeypatch, interna
         open_coordinator("one", seeds=()) as one,
         open_coordinator("two", seeds=lambda: seeds, config=config, start_alone=True, join_timeout=0.1),
     ):
-        monkeypatch.setattr(NamedSeeds, "addresses", fail)
+        monkeypatch.setattr(NamedSeeds, "refresh", fail)
         await eventually(lambda: internal_errors)
         monkeypatch.undo()
         seeds.append(str(one.node.address))

@@ -55,7 +55,9 @@ async def test_names_of_nodes_add_no_line_to_the_log_and_are_few(
 
 
 async def test_hung_read_is_logged_once(autojump_clock, monkeypatch, caplog):
-    monkeypatch.setattr("gossipgroups.transport.key_file_watch.monotonic", trio.current_time)
+    monkeypatch.setattr(
+        "gossipgroups.transport.key_file_watch.time", SimpleNamespace(monotonic=trio.current_time)
+    )
     released = threading.Event()
     file = SimpleNamespace(changed=released.wait, path="cluster.keys")
     with trio.move_on_after(3600):

@@ -7,9 +7,9 @@ cuts off.
 
 from __future__ import annotations
 
+import time
 from collections.abc import Awaitable, Callable
 from math import inf
-from time import monotonic
 
 import trio
 
@@ -41,7 +41,7 @@ async def follow_keys(
 
     async def read() -> KeyRing | None:
         nonlocal read_started
-        read_started = monotonic()
+        read_started = time.monotonic()
         try:
             return await trio.to_thread.run_sync(file.changed, abandon_on_cancel=True)
         finally:
@@ -51,7 +51,7 @@ async def follow_keys(
         nursery.start_soon(_apply_changes, read, known, name, use, held)
         while True:
             await trio.sleep(HUNG_READ_SECONDS)
-            if monotonic() - read_started > HUNG_READ_SECONDS:
+            if time.monotonic() - read_started > HUNG_READ_SECONDS:
                 read_started = inf
                 logger.warning(
                     "coordinator %(coordinator)r keeps its keys: reading %(path)s hangs; check its disk",
