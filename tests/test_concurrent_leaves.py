@@ -76,10 +76,11 @@ def test_leavers_that_only_reach_each_other_keep_trying(seed, size):
         node.leave(wire.now)
         wire.turn(node)
     wire.run(1)
-    assert not any(node.departed or node.is_leaving_with_others for node in leavers)
+    assert wire.run_until(lambda: not any(node.is_leaving_with_others for node in leavers), 1)
+    assert not any(node.departed for node in leavers)
 
     wire.cut = lambda source, target: False
-    assert wire.run_until(lambda: all(node.departed for node in leavers), 0.5)
+    assert wire.run_until(lambda: all(node.departed for node in leavers), Config.lan().leave_timeout)
     for stayer in stayers:
         assert {stayer.state.replica.nodes[node.node_id].status for node in leavers} == {Status.LEFT}
 

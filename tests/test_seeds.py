@@ -263,7 +263,7 @@ async def test_a_function_that_does_not_return_is_cancelled() -> None:
             ended.set()
         return []
 
-    with pytest.raises(SeedsUnreachable, match=r"find\(\)"):
+    with pytest.raises(SeedsUnreachable, match="has not returned"):
         async with open_coordinator("one", seeds=find, join_timeout=0.05):
             pass
     with trio.fail_after(5):
