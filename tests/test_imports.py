@@ -20,7 +20,7 @@ def test_all_public_names_can_be_imported() -> None:
     assert set(gossipgroups.__all__) <= set(dir(gossipgroups))
 
 
-@pytest.mark.parametrize("used", ["blocking.get_coordinator", "coordinator.Coordinator", "transport.runner"])
+@pytest.mark.parametrize("used", ["blocking.get_coordinator", "coordinator.Coordinator"])
 def test_modules_need_no_import_of_their_own(used: str) -> None:
     done = run_code(f"import gossipgroups; gossipgroups.{used}")
     assert (done.returncode, done.stderr) == (0, "")

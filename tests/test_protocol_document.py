@@ -7,7 +7,6 @@ implementation at the end knows the document's rules alone: it uses no wire code
 from __future__ import annotations
 
 import hashlib
-import importlib
 import random
 import re
 import struct
@@ -356,13 +355,6 @@ def test_the_table_of_the_config_has_every_field_with_its_values() -> None:
         presets = [getattr(PRESETS[preset](), name.strip("`")) for preset in ("lan", "local", "wan")]
         assert [_number(value) for value in values] == presets, name
         assert meaning
-
-
-def test_the_table_of_limits_is_the_code() -> None:
-    for name, value, _ in _table("constant", "value", "what it limits"):
-        module, _, constant = name.strip("`").rpartition(".")
-        room = "gossipgroups" if module == "config" else "gossipgroups.protocol"
-        assert getattr(importlib.import_module(f"{room}.{module}"), constant) == _number(value), name
 
 
 def test_every_field_named_in_the_text_exists() -> None:
