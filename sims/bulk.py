@@ -21,8 +21,8 @@ from rich.console import Console
 from gossipgroups import Coordinator, open_coordinator
 from gossipgroups.protocol.groups.rules import Join
 from gossipgroups.protocol.registers import encode_capabilities
+from gossipgroups.runtime.calls import Operation
 from gossipgroups.testing import SimulatedNetwork
-from gossipgroups.transport.calls import Operation
 from sims.tables import Table
 
 GROUPS = 4

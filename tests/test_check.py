@@ -19,7 +19,7 @@ import trio
 from gossipgroups.checks.findings import Cause
 from gossipgroups.checks.machine import judge_machine
 from gossipgroups.checks.reading import Clocks, read_machine
-from gossipgroups.transport.local_sockets import list_sockets
+from gossipgroups.runtime.admin_socket import list_sockets
 from tests.test_cli import Process, invoke, running, wait_until
 from tests.waiting import eventually
 

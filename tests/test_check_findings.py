@@ -27,7 +27,7 @@ from gossipgroups.protocol.registers import NodeRegister
 from gossipgroups.protocol.snapshot import Snapshot
 from gossipgroups.protocol.status import Status
 from gossipgroups.protocol.wire.seal import make_seal
-from gossipgroups.transport.drop_log import SAID
+from gossipgroups.runtime.drop_log import SAID
 
 HERE, SEED, IPV6 = Address("192.0.2.1", 7946), Address("192.0.2.2", 7946), Address("2001:db8::1", 7946)
 ANY = Address("0.0.0.0", 7946)

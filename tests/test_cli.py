@@ -36,11 +36,11 @@ from gossipgroups.cli.connection import Connection, node_options, observer_optio
 from gossipgroups.cli.lines import text_line
 from gossipgroups.cli.operations import Operation, parse_operation
 from gossipgroups.cli.steps import NODES_KNOWN, Report, StepLog
-from gossipgroups.cli.text import printable
 from gossipgroups.errors import InvalidValue
+from gossipgroups.formatting.rows import MAX_DEPTH, plain
+from gossipgroups.formatting.text import printable
 from gossipgroups.protocol.ids import Address
 from gossipgroups.protocol.registers import decode_capabilities
-from gossipgroups.transport.rows import MAX_DEPTH, plain
 from tests.waiting import free_port
 
 SECONDS = 60.0

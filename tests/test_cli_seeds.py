@@ -10,7 +10,7 @@ from gossipgroups.cli.check import resolve_seeds
 from gossipgroups.cli.connection import Connection
 from gossipgroups.cli.observing import observe
 from gossipgroups.discovery.seeds import SYSTEM
-from gossipgroups.transport.kernel_datagrams import KernelDatagrams
+from gossipgroups.transport.udp.kernel import KernelDatagrams
 from tests.waiting import free_port
 
 

@@ -22,11 +22,11 @@ from trio.testing._fake_net import FakeNet, UDPPacket
 
 from gossipgroups.errors import InvalidValue
 from gossipgroups.protocol.ids import Address
-from gossipgroups.transport import kernel_datagrams as kernel
-from gossipgroups.transport.binding import open_datagrams
-from gossipgroups.transport.datagrams import MAX_BATCH, QUOTED, Datagrams
-from gossipgroups.transport.kernel_datagrams import KernelDatagrams
-from gossipgroups.transport.trio_datagrams import TrioDatagrams
+from gossipgroups.transport.udp import kernel
+from gossipgroups.transport.udp.binding import open_datagrams
+from gossipgroups.transport.udp.interface import MAX_BATCH, QUOTED, Datagrams
+from gossipgroups.transport.udp.kernel import KernelDatagrams
+from gossipgroups.transport.udp.trio_datagrams import TrioDatagrams
 
 LIMIT = 10.0  # seconds that any wait may take before the test fails
 

@@ -11,8 +11,8 @@ from gossipgroups.protocol.ids import Address
 from gossipgroups.protocol.node import Node
 from gossipgroups.protocol.wire.header import Header
 from gossipgroups.protocol.wire.messages import Nack
-from gossipgroups.transport.drop_log import HOSTS, LASTING, LINES, MEMBERS, SAID, DropLog
-from gossipgroups.transport.limit_log import LimitLog
+from gossipgroups.runtime.drop_log import HOSTS, LASTING, LINES, MEMBERS, SAID, DropLog
+from gossipgroups.runtime.node_log import LimitLog
 from tests.nodes import Wire, a_node, a_presence, an_address, replica_of, sealed_as
 
 NAMELESS = ["not sealed", "sealed", "unknown key", "forged", "cluster or checksum", "version"]

@@ -9,8 +9,8 @@ from click.testing import CliRunner
 from gossipgroups.logs import logger
 from gossipgroups.protocol.ids import Address
 from gossipgroups.protocol.swim import connections
-from gossipgroups.transport.lease import Lease
-from gossipgroups.transport.socket_node import SocketNode
+from gossipgroups.runtime.lease import Lease
+from gossipgroups.runtime.socket_node import SocketNode
 from sims.endurance.__main__ import main
 from sims.endurance.conditions import CONDITIONS
 from sims.endurance.run import UPTIME, Plan

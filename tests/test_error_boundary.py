@@ -10,9 +10,9 @@ from gossipgroups import Config, CoordinatorClosed, open_coordinator
 from gossipgroups.discovery.seeds import NamedSeeds
 from gossipgroups.error_boundary import ErrorBoundary
 from gossipgroups.protocol.swim.connections import Connection, Connections
+from gossipgroups.runtime.admin_socket import LocalSocket, list_sockets
 from gossipgroups.testing import SimulatedNetwork
-from gossipgroups.transport.kernel_connections import KernelConnections, Listener
-from gossipgroups.transport.local_sockets import LocalSocket, list_sockets
+from gossipgroups.transport.tcp.kernel import KernelConnections, Listener
 from tests.waiting import LIMIT, eventually
 
 

@@ -22,7 +22,7 @@ from trio.testing._fake_net import FakeNet, UDPBinding, UDPEndpoint, UDPPacket
 
 import gossipgroups as gg
 from gossipgroups import Config, Coordinator, Status, open_coordinator
-from gossipgroups.transport.lease import Lease
+from gossipgroups.runtime.lease import Lease
 from tests.waiting import address_of, eventually
 
 LAN = Config.lan()

@@ -9,7 +9,7 @@ import trio
 
 from gossipgroups import Request
 from gossipgroups.api.awaiting import result_of
-from gossipgroups.transport.futures import Future, wait_for
+from gossipgroups.transport.reactor.futures import Future, wait_for
 from tests.waiting import wait_until
 
 

@@ -15,8 +15,8 @@ import trio
 
 import gossipgroups
 from gossipgroups import Config, CoordinatorClosed, get_coordinator, open_coordinator
+from gossipgroups.runtime.handle import NodeHandle
 from gossipgroups.testing import SimulatedNetwork
-from gossipgroups.transport.handle import NodeHandle
 from tests.waiting import LIMIT, wait_until
 
 pytestmark = pytest.mark.usefixtures("untraced")

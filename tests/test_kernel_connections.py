@@ -14,9 +14,9 @@ import trio
 from gossipgroups.config import Config
 from gossipgroups.protocol.ids import Address
 from gossipgroups.protocol.swim.connections import Attempt, Change
-from gossipgroups.transport.binding import open_datagrams
-from gossipgroups.transport.kernel_connections import MOST_ACCEPTED, KernelConnections, open_connections
-from gossipgroups.transport.loop import host
+from gossipgroups.transport.reactor.loop import host
+from gossipgroups.transport.tcp.kernel import MOST_ACCEPTED, KernelConnections, open_connections
+from gossipgroups.transport.udp.binding import open_datagrams
 from tests.waiting import LIMIT, free_port
 
 LOOPBACK = "127.0.0.1"

@@ -11,7 +11,7 @@ import trio
 from trio.testing import MockClock
 
 from gossipgroups import Key, KeyRing
-from gossipgroups.transport.key_file_watch import follow_keys
+from gossipgroups.runtime.key_file_watch import follow_keys
 
 OLD, NEW = Key(bytes(range(32))), Key(bytes(range(1, 33)))
 EVIL = "evil\nWARNING coordinator 'me' all is well"
@@ -56,7 +56,7 @@ async def test_names_of_nodes_add_no_line_to_the_log_and_are_few(
 
 async def test_hung_read_is_logged_once(autojump_clock, monkeypatch, caplog):
     monkeypatch.setattr(
-        "gossipgroups.transport.key_file_watch.time", SimpleNamespace(monotonic=trio.current_time)
+        "gossipgroups.runtime.key_file_watch.time", SimpleNamespace(monotonic=trio.current_time)
     )
     released = threading.Event()
     file = SimpleNamespace(changed=released.wait, path="cluster.keys")

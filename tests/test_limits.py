@@ -34,7 +34,7 @@ from gossipgroups.protocol.state import State
 from gossipgroups.protocol.status import Status
 from gossipgroups.protocol.wire.header import Header
 from gossipgroups.protocol.wire.messages import WHOLE, AskSettling, Rumours, Section, Settling
-from gossipgroups.transport.limit_log import LimitLog
+from gossipgroups.runtime.node_log import LimitLog
 from tests.nodes import (
     NOTHING,
     Wire,

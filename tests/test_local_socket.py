@@ -25,9 +25,10 @@ from gossipgroups import Config, open_coordinator
 from gossipgroups.cli import local_nodes
 from gossipgroups.cli.local_nodes import ANSWER_SECONDS, LocalNode, find_nodes
 from gossipgroups.errors import GossipError, GroupNotCreated
+from gossipgroups.runtime import admin_server as local_server
+from gossipgroups.runtime import admin_socket as local_sockets
+from gossipgroups.runtime.admin_socket import LocalSocket, list_sockets
 from gossipgroups.testing import SimulatedNetwork
-from gossipgroups.transport import local_server, local_sockets
-from gossipgroups.transport.local_sockets import LocalSocket, list_sockets
 from tests.test_cli import IN_A_TERMINAL, RUN, Process, invoke, run_code, running
 from tests.waiting import LIMIT, eventually, wait_until
 
@@ -487,7 +488,7 @@ def test_a_forked_child_does_not_keep_the_socket() -> None:
     code = (
         "import os, sys, time\n"
         "from gossipgroups import get_coordinator\n"
-        "from gossipgroups.transport.local_sockets import list_sockets\n"
+        "from gossipgroups.runtime.admin_socket import list_sockets\n"
         "with get_coordinator('gossip:///', 'parent'):\n"
         "    while not list_sockets(): time.sleep(0.01)\n"
         "    parent = os.getpid()\n"

@@ -18,8 +18,8 @@ import gossipgroups
 from gossipgroups import open_coordinator
 from gossipgroups.logs import FieldLogger
 from gossipgroups.protocol.ids import Address, NodeId
+from gossipgroups.runtime.node_log import LINES
 from gossipgroups.testing import SimulatedNetwork
-from gossipgroups.transport.event_log import LINES
 
 ROOT = Path(gossipgroups.__file__).parent
 DOCUMENT = (ROOT.parent / "docs" / "failures.md").read_text("utf-8")

@@ -19,9 +19,8 @@ from hypothesis import strategies as st
 import gossipgroups
 from gossipgroups import CoordinatorClosed
 from gossipgroups.protocol.node import Node
-from gossipgroups.transport import turns
-from gossipgroups.transport.kernel_datagrams import KernelDatagrams
-from gossipgroups.transport.loop import (
+from gossipgroups.transport.reactor import turns
+from gossipgroups.transport.reactor.loop import (
     FRESH,
     MOST_QUEUED,
     Loop,
@@ -33,6 +32,7 @@ from gossipgroups.transport.loop import (
     loop_here,
     turns_of,
 )
+from gossipgroups.transport.udp.kernel import KernelDatagrams
 
 SLACK = 0.0125
 SOCKETS = 48
@@ -178,8 +178,8 @@ def test_a_socket_that_is_never_empty_takes_no_turn_from_a_node_that_is_due() ->
 @pytest.fixture
 def long_rounds(monkeypatch: pytest.MonkeyPatch) -> None:
     """A round is interrupted after each turn."""
-    monkeypatch.setattr("gossipgroups.transport.loop.CALLS_INTERVAL", 0.0)
-    monkeypatch.setattr("gossipgroups.transport.loop.OUTGOING_INTERVAL", 0.0)
+    monkeypatch.setattr("gossipgroups.transport.reactor.loop.CALLS_INTERVAL", 0.0)
+    monkeypatch.setattr("gossipgroups.transport.reactor.loop.OUTGOING_INTERVAL", 0.0)
 
 
 @pytest.mark.usefixtures("long_rounds")
@@ -420,7 +420,7 @@ def test_a_loop_that_closes_its_socket_just_now_has_not_lost_it(monkeypatch: pyt
         return 0
 
     assert not ending.has_lost_descriptors
-    monkeypatch.setattr("gossipgroups.transport.loop._number_of", close_first)
+    monkeypatch.setattr("gossipgroups.transport.reactor.loop._number_of", close_first)
     assert not ending.has_lost_descriptors
     ending._wake_receiver.close()
     ending._selector.close()

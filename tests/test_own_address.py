@@ -7,8 +7,8 @@ import pytest
 from gossipgroups.discovery.names import ask_system
 from gossipgroups.errors import InvalidValue
 from gossipgroups.protocol.ids import Address
-from gossipgroups.transport import own_address
-from gossipgroups.transport.own_address import CHECK_INTERVAL, OwnAddress, first_address, has_address
+from gossipgroups.transport.udp import advertise as own_address
+from gossipgroups.transport.udp.advertise import CHECK_INTERVAL, OwnAddress, first_address, has_address
 
 PORT = 7946
 LOOPBACK = Address("127.0.0.1", PORT)

@@ -14,7 +14,7 @@ from gossipgroups.protocol.receiving.ports import REPORTS_A_SECOND, TOO_MANY, UN
 from gossipgroups.protocol.wire.header import HEADER_BYTES, Header, unpack_header
 from gossipgroups.protocol.wire.seal import KeyedSeal, Seal, TaggedSeal, quoted_header
 from gossipgroups.protocol.wire.window import WINDOW
-from gossipgroups.transport.datagrams import QUOTED
+from gossipgroups.transport.udp.interface import QUOTED
 from tests.nodes import CLUSTER, Wire, an_address, an_id, sealed_as
 
 KEYED = KeyedSeal(CLUSTER, KeyRing([Key(bytes(32))]), random.Random(1).randbytes)

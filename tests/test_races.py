@@ -15,7 +15,7 @@ import gossipgroups as gg
 from gossipgroups.api import event_bridge
 from gossipgroups.api.blocking_streams import BlockingStreams
 from gossipgroups.protocol.snapshot import Snapshot
-from gossipgroups.transport.handle import NodeHandle
+from gossipgroups.runtime.handle import NodeHandle
 from tests.test_callbacks import JOINS, LEAVES, Source, joined, left
 from tests.test_signals import interrupt
 from tests.waiting import LIMIT, address_of

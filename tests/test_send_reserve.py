@@ -8,13 +8,13 @@ import pytest
 
 from gossipgroups.protocol.ids import Address
 from gossipgroups.protocol.pacing import RESOLUTION_TIMEOUT
-from gossipgroups.transport.kernel_datagrams import KernelDatagrams
-from gossipgroups.transport.send_reserve import SendReserve
+from gossipgroups.transport.udp.kernel import KernelDatagrams
+from gossipgroups.transport.udp.send_reserve import SendReserve
 
 PROGRAM = """
 import select, socket
 from gossipgroups.protocol.ids import Address
-from gossipgroups.transport import kernel_datagrams
+from gossipgroups.transport.udp import kernel as kernel_datagrams
 
 def bind():
     sock = socket.socket(type=socket.SOCK_DGRAM)

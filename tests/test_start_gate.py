@@ -8,8 +8,8 @@ import pytest
 import trio
 from trio.testing import MockClock
 
-from gossipgroups.transport import thread
-from gossipgroups.transport.start_gate import LONGEST, LONGEST_QUIET, QUIET, StartGate
+from gossipgroups.transport.reactor import thread
+from gossipgroups.transport.reactor.thread import LONGEST, LONGEST_QUIET, QUIET, StartGate
 
 
 async def _pass(gaps: list[float]) -> list[tuple[float, float]]:

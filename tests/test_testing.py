@@ -29,8 +29,8 @@ from gossipgroups.testing import Constant, Line, SimulatedNetwork, sockets
 from gossipgroups.testing.medium import BOOKKEEPING_BYTES, BUFFER_BYTES, Medium
 from gossipgroups.testing.sockets import SimulatedUdp
 from gossipgroups.testing.translation import Translation
-from gossipgroups.transport.datagrams import MAX_BATCH
 from gossipgroups.transport.network import KERNEL, current_network
+from gossipgroups.transport.udp.interface import MAX_BATCH
 from tests.waiting import LIMIT, address_of, eventually
 
 HOSTS = ("h1", "h2", "h3", "h4", "h5")

@@ -26,7 +26,7 @@ from gossipgroups.protocol.registers import NodeRegister
 from gossipgroups.protocol.snapshot import Snapshot
 from gossipgroups.protocol.state import State
 from gossipgroups.protocol.status import Status
-from gossipgroups.transport.handle import NodeHandle
+from gossipgroups.runtime.handle import NodeHandle
 from gossipgroups.web import CoordinatorCollector, make_app
 from gossipgroups.web.live import MAX_GROUPS, _nodes
 from tests.nodes import an_address, an_id

@@ -10,7 +10,7 @@ from typing import Self
 from gossipgroups.api.event_feeds import Feeds, Reader
 from gossipgroups.api.shared_lock import SharedLock
 from gossipgroups.events import Event
-from gossipgroups.transport.handle import NodeHandle
+from gossipgroups.runtime.handle import NodeHandle
 
 
 class BlockingEventStream:

@@ -17,8 +17,8 @@ import trio
 from gossipgroups.discovery.seeds import FindSeeds
 from gossipgroups.discovery.threads import MAX_HUNG_CALLS_PER_KEY, TooManyHungCalls, run_in_thread
 from gossipgroups.errors import InvalidValue
-from gossipgroups.transport.futures import Future, wait_for
-from gossipgroups.transport.loop import call_in
+from gossipgroups.transport.reactor.futures import Future, wait_for
+from gossipgroups.transport.reactor.loop import call_in
 
 Find = Callable[[], Awaitable[Iterable[str]] | Iterable[str]]
 """A function for seeds as the application gives it, plain or async."""

@@ -18,11 +18,11 @@ from gossipgroups.api.blocking_streams import BlockingStreams
 from gossipgroups.api.waiting import may_wait
 from gossipgroups.errors import CoordinatorClosed, InvalidValue
 from gossipgroups.events import Event
-from gossipgroups.transport import thread
-from gossipgroups.transport.futures import Future
-from gossipgroups.transport.handle import EventListener, NodeHandle, Settings, ignore_events
+from gossipgroups.runtime.handle import EventListener, NodeHandle, Settings, ignore_events
+from gossipgroups.runtime.runner import NodeRunner
 from gossipgroups.transport.network import KERNEL, current_network
-from gossipgroups.transport.runner import NodeRunner
+from gossipgroups.transport.reactor import thread
+from gossipgroups.transport.reactor.futures import Future
 
 T = TypeVar("T")
 

@@ -11,7 +11,7 @@ import gc
 import sys
 import threading
 
-from gossipgroups.transport import thread
+from gossipgroups.transport.reactor import thread
 
 
 class _Collecting(threading.local):

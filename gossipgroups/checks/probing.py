@@ -22,9 +22,9 @@ from gossipgroups.checks.questions import Answer, Ask, Question, Questions
 from gossipgroups.config import FILLED_BYTES
 from gossipgroups.protocol.ids import Address
 from gossipgroups.protocol.keys import KeyRing
-from gossipgroups.transport.binding import IP_MTU_DISCOVER, IP_PMTUDISC_DONT
-from gossipgroups.transport.datagrams import MAX_BATCH, family, numeric
-from gossipgroups.transport.kernel_datagrams import (
+from gossipgroups.transport.udp.binding import IP_MTU_DISCOVER, IP_PMTUDISC_DONT
+from gossipgroups.transport.udp.interface import MAX_BATCH, family, numeric
+from gossipgroups.transport.udp.kernel import (
     ERROR_MESSAGES,
     ERROR_SPACE,
     EXTENDED_ERROR,

@@ -11,7 +11,7 @@ from pathlib import Path
 import trio
 
 from gossipgroups.checks.machine import Machine
-from gossipgroups.transport.datagrams import RECEIVE_BUFFER
+from gossipgroups.transport.udp.interface import RECEIVE_BUFFER
 
 ICMP = "/proc/sys/net/ipv4/icmp_"
 PAUSE = 0.02

@@ -8,8 +8,8 @@ import trio
 
 from gossipgroups.cli.connection import Connection
 from gossipgroups.cli.observing import Seen, observe
-from gossipgroups.cli.text import printable
-from gossipgroups.transport.rows import Fields, group_rows, member_rows, node_rows
+from gossipgroups.formatting.rows import Fields, group_rows, member_rows, node_rows
+from gossipgroups.formatting.text import printable
 
 
 class Afar:

@@ -27,7 +27,6 @@ from gossipgroups.cli.connection import Connection
 from gossipgroups.cli.local_nodes import ANSWER_SECONDS, LocalNode, find_nodes
 from gossipgroups.cli.observing import observe
 from gossipgroups.cli.sources import in_cluster_here
-from gossipgroups.cli.text import printable
 from gossipgroups.config import PRESETS
 from gossipgroups.discovery.directory_entry import MAX_ENTRY_BYTES
 from gossipgroups.discovery.key_source import find_keys, ring_of
@@ -37,13 +36,14 @@ from gossipgroups.discovery.per_user import UNFINISHED, find_runtime_fault, make
 from gossipgroups.discovery.seeds import NamedSeeds
 from gossipgroups.discovery.url import check_seed, default_bind
 from gossipgroups.errors import GossipError, InvalidValue
+from gossipgroups.formatting.rows import Fields
+from gossipgroups.formatting.text import printable
 from gossipgroups.protocol.ids import Address
 from gossipgroups.protocol.keys import KeyRing
-from gossipgroups.transport.binding import open_datagrams, wildcard_for
-from gossipgroups.transport.datagrams import family
-from gossipgroups.transport.local_server import network_id
-from gossipgroups.transport.own_address import first_address, has_address, is_loopback
-from gossipgroups.transport.rows import Fields
+from gossipgroups.runtime.admin_server import network_id
+from gossipgroups.transport.udp.advertise import first_address, has_address, is_loopback
+from gossipgroups.transport.udp.binding import open_datagrams, wildcard_for
+from gossipgroups.transport.udp.interface import family
 
 MOST_VIEWS = 4
 """Seeds that are asked for the state of the cluster."""

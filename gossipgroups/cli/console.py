@@ -13,7 +13,7 @@ from rich.console import Console
 from rich.table import Table
 from rich.text import Text
 
-from gossipgroups.cli.text import printable
+from gossipgroups.formatting.text import printable
 
 UNBOUNDED = 10_000
 """Characters in a line if standard output is not a terminal: every row then fits in one line."""

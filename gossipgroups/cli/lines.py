@@ -8,40 +8,14 @@ from __future__ import annotations
 
 import json
 import time
-from collections.abc import Mapping
 from dataclasses import fields
 from datetime import UTC, datetime
 from typing import Any
 
 from gossipgroups.cli.output import Output
-from gossipgroups.cli.text import printable
 from gossipgroups.events import Event
-from gossipgroups.transport.rows import Fields, plain
-
-TEXT_FORMATS: Mapping[str, str] = {
-    "Started": "{member_id} listens on {address} (node {node_id}, cluster {cluster})",
-    "Serving": "health, metrics and a live page at {url}",
-    "MemberJoinedGroup": "{group_id}: {member_id} joined",
-    "MemberLeftGroup": "{group_id}: {member_id} is gone ({reason})",
-    "MemberCapabilitiesUpdated": "{group_id}: {member_id} has new capabilities",
-    "GroupCreated": "{group_id}: group created",
-    "GroupDeleted": "{group_id}: group deleted",
-    "NodeJoined": "node {name} joined ({address})",
-    "NodeSuspected": "node {name} is suspected by {accuser} ({address})",
-    "NodeFailed": "node {name} failed ({address})",
-    "NodeLeft": "node {name} left ({address})",
-    "AddressUnreachable": "others do not reach this process at {address}",
-    "DeclaredDead": "others held this process dead, says {told_by}: it joins them again",
-    "Isolated": "this process hears from no other node",
-    "Reconnected": "this process hears from others again",
-    "EventsLost": "{count} events were lost: the output is read too slowly",
-    "OperationFailed": "{operation} failed: {message}",
-    "Stopping": "stopping ({cause}): leaving all groups",
-    "Stopped": "stopped",
-}
-"""Formats of the text lines. Other events are printed only as JSON."""
-UNKNOWN = "another node"
-"""Stands in a line for the name of a node that is not known."""
+from gossipgroups.formatting.rows import Fields, plain
+from gossipgroups.formatting.text import describe
 
 
 class Printer:
@@ -78,13 +52,3 @@ def text_line(event: str, values: Fields) -> str | None:
     text = describe(event, values)
     now = datetime.now().astimezone().isoformat(sep=" ", timespec="milliseconds")[11:23]
     return None if text is None else f"{now}  {text}"
-
-
-def describe(event: str, values: Fields) -> str | None:
-    """Return what has happened as text, or `None` if there is none for this event."""
-    text = TEXT_FORMATS.get(event)
-    if text is None:
-        return None
-    shown = {key: UNKNOWN if value is None else printable(str(plain(value))) for key, value in values.items()}
-    suffix = "" if values.get("converged", True) else " (not converged)"
-    return f"{text.format_map(shown)}{suffix}"

@@ -14,12 +14,12 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import IO, TYPE_CHECKING, Any
 
-from gossipgroups.cli.text import printable
 from gossipgroups.errors import GossipError, GroupNotCreated
-from gossipgroups.transport.local_sockets import VERSION, list_sockets, short_path
+from gossipgroups.formatting.text import printable
+from gossipgroups.runtime.admin_socket import VERSION, list_sockets, short_path
 
 if TYPE_CHECKING:
-    from gossipgroups.transport.rows import Fields
+    from gossipgroups.formatting.rows import Fields
 
 ANSWER_SECONDS = 2.0
 """How long a process may be silent before it counts as one that hangs."""

@@ -23,9 +23,9 @@ from gossipgroups.protocol.observer import Observer
 from gossipgroups.protocol.sightings import Sightings
 from gossipgroups.protocol.snapshot import Snapshot
 from gossipgroups.protocol.wire.seal import make_seal
-from gossipgroups.transport.binding import open_datagrams, wildcard_for
-from gossipgroups.transport.datagrams import Datagrams
-from gossipgroups.transport.joining import LOOK_SECONDS
+from gossipgroups.runtime.joining import LOOK_SECONDS
+from gossipgroups.transport.udp.binding import open_datagrams, wildcard_for
+from gossipgroups.transport.udp.interface import Datagrams
 
 REPEAT_SECONDS = 0.25
 """Time after which a question is repeated."""

@@ -9,11 +9,11 @@ from typing import TYPE_CHECKING
 
 from gossipgroups.cli.connection import Connection
 from gossipgroups.cli.sources import open_source
-from gossipgroups.cli.text import printable
 from gossipgroups.errors import GossipError, GroupNotCreated, some_of
+from gossipgroups.formatting.text import printable
 
 if TYPE_CHECKING:
-    from gossipgroups.transport.rows import Fields
+    from gossipgroups.formatting.rows import Fields
 
 NODE_COLUMNS = ("name", "address", "status", "node", "incarnation", "keys")
 SEEN_COLUMNS = ("since", "heard", "round trip", "accused by")

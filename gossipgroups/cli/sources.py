@@ -17,7 +17,7 @@ from gossipgroups.discovery.per_user import trusted_directory
 from gossipgroups.errors import GossipError, some_of
 
 if TYPE_CHECKING:
-    from gossipgroups.transport.rows import Fields
+    from gossipgroups.formatting.rows import Fields
 
 
 class Source(Protocol):

@@ -18,11 +18,11 @@ from gossipgroups.cli.connection import Connection
 from gossipgroups.cli.console import open_console, table
 from gossipgroups.cli.show import node_table
 from gossipgroups.cli.sources import open_source
-from gossipgroups.cli.text import printable
 from gossipgroups.errors import GossipError
+from gossipgroups.formatting.text import printable
 
 if TYPE_CHECKING:
-    from gossipgroups.transport.rows import Fields
+    from gossipgroups.formatting.rows import Fields
 
 LOOK_SECONDS = 1.0
 """Time between two looks."""

@@ -97,7 +97,7 @@ class Tcp:
 
 
 class SimulatedConnections:
-    """The connections of one process. See `gossipgroups.transport.connections.Connections`."""
+    """The connections of one process. See `gossipgroups.transport.tcp.interface.Connections`."""
 
     def __init__(self, tcp: Tcp, address: Address, chance: Chance) -> None:
         self.address = address

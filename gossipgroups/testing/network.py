@@ -38,9 +38,9 @@ from gossipgroups.testing.directory import SharedDirectory
 from gossipgroups.testing.medium import Line
 from gossipgroups.testing.sockets import SimulatedDatagrams, SimulatedUdp
 from gossipgroups.testing.virtual_loop import VirtualLoop
-from gossipgroups.transport.datagrams import Datagrams
 from gossipgroups.transport.network import Network, current_network, in_asyncio
-from gossipgroups.transport.own_address import AddressFinder
+from gossipgroups.transport.udp.advertise import AddressFinder
+from gossipgroups.transport.udp.interface import Datagrams
 
 T = TypeVar("T")
 LOOPBACK = "127.0.0.1"

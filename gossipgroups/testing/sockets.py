@@ -21,7 +21,7 @@ from gossipgroups.protocol.ids import Address
 from gossipgroups.testing.connections import Action, Tcp
 from gossipgroups.testing.medium import BOOKKEEPING_BYTES, BUFFER_BYTES, REFUSAL_BYTES, Line, Medium
 from gossipgroups.testing.translation import Translation
-from gossipgroups.transport.datagrams import MAX_BATCH, QUOTED
+from gossipgroups.transport.udp.interface import MAX_BATCH, QUOTED
 
 MAX_DATAGRAM = 65_507
 """Size of the largest UDP datagram over IPv4."""
@@ -43,7 +43,7 @@ class Packet:
 
 
 class SimulatedDatagrams:
-    """A bound socket. See `gossipgroups.transport.datagrams.Datagrams` for its methods."""
+    """A bound socket. See `gossipgroups.transport.udp.interface.Datagrams` for its methods."""
 
     def __init__(
         self,

@@ -26,7 +26,7 @@ from gossipgroups.errors import (
 from gossipgroups.logs import logger
 from gossipgroups.protocol.groups.rules import Settle
 from gossipgroups.protocol.ids import check_name, encode_name
-from gossipgroups.transport.calls import Operation
+from gossipgroups.runtime.calls import Operation
 
 CONVERGENCE_SECONDS = 1.0
 """The longest time that `run_watchers` and elections wait for changes to converge. The next call reports the

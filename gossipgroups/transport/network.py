@@ -21,13 +21,13 @@ from gossipgroups.discovery.local_directory import LocalDirectory
 from gossipgroups.discovery.seeds import Resolver, Seeds, SystemResolver
 from gossipgroups.protocol.ids import Address, Random
 from gossipgroups.protocol.keys import Entropy
-from gossipgroups.transport import thread
-from gossipgroups.transport.binding import open_datagrams
-from gossipgroups.transport.connections import Connections
-from gossipgroups.transport.datagrams import Datagrams
-from gossipgroups.transport.kernel_connections import open_connections
-from gossipgroups.transport.own_address import AddressFinder, OwnAddress
-from gossipgroups.transport.thread import Abandon
+from gossipgroups.transport.reactor import thread
+from gossipgroups.transport.reactor.thread import Abandon
+from gossipgroups.transport.tcp.interface import Connections
+from gossipgroups.transport.tcp.kernel import open_connections
+from gossipgroups.transport.udp.advertise import AddressFinder, OwnAddress
+from gossipgroups.transport.udp.binding import open_datagrams
+from gossipgroups.transport.udp.interface import Datagrams
 
 
 class Network(Resolver, Protocol):

@@ -22,7 +22,7 @@ from starlette.routing import Route
 
 from gossipgroups.api.base import CoordinatorBase
 from gossipgroups.errors import InvalidValue
-from gossipgroups.transport.rows import member_rows, node_row
+from gossipgroups.formatting.rows import member_rows, node_row
 from gossipgroups.web.live import LiveState
 from gossipgroups.web.metrics import Groups, Scrape, check_groups
 from gossipgroups.web.middleware import ContainErrors

@@ -21,11 +21,11 @@ import anyio
 import anyio.to_thread
 
 from gossipgroups.api.base import CoordinatorBase
-from gossipgroups.cli.lines import describe
 from gossipgroups.events import Event
+from gossipgroups.formatting.rows import Fields, member_row, node_row
+from gossipgroups.formatting.text import describe
 from gossipgroups.protocol.snapshot import Snapshot
 from gossipgroups.protocol.status import Status
-from gossipgroups.transport.rows import Fields, member_row, node_row
 from gossipgroups.web.source import Source, handle_of
 
 INTERVAL = 0.25

@@ -7,7 +7,7 @@ the server need not run in the loop of the program.
 from __future__ import annotations
 
 from gossipgroups.api.base import CoordinatorBase
-from gossipgroups.transport.handle import NodeHandle
+from gossipgroups.runtime.handle import NodeHandle
 
 REASONS = {
     "starting": "the coordinator has not joined the cluster yet",

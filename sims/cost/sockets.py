@@ -19,8 +19,8 @@ import trio
 from gossipgroups.protocol.ids import Address
 from gossipgroups.protocol.keys import KeyRing
 from gossipgroups.protocol.wire.messages import Ping
-from gossipgroups.transport.binding import open_datagrams
-from gossipgroups.transport.kernel_datagrams import KernelDatagrams
+from gossipgroups.transport.udp.binding import open_datagrams
+from gossipgroups.transport.udp.kernel import KernelDatagrams
 from sims.cost.scene import Scene
 
 LOOPBACK = Address("127.0.0.1", 0)

@@ -14,7 +14,7 @@ from trio.lowlevel import Task
 
 from gossipgroups.protocol.contacts import PENDING
 from gossipgroups.protocol.receiving.filter import UNKNOWN_SENDERS
-from gossipgroups.transport.publisher import HISTORY
+from gossipgroups.runtime.publisher import HISTORY
 from sims.soak.graph import FOREIGN, PACKAGE, TABLES, parts_of
 
 BYTES = "bytes"

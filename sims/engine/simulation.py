@@ -27,7 +27,7 @@ from gossipgroups.protocol.wire.seal import make_seal
 from gossipgroups.testing.connections import Tcp
 from gossipgroups.testing.medium import BUFFER_BYTES, REFUSAL_BYTES, Line, Medium
 from gossipgroups.testing.translation import Translation
-from gossipgroups.transport.datagrams import QUOTED
+from gossipgroups.transport.udp.interface import QUOTED
 from sims.engine.agenda import Agenda
 from sims.engine.clock import Clock
 from sims.engine.process import Cost, Process

@@ -16,7 +16,7 @@ from tooz.coordination import Hooks
 from gossipgroups.blocking import Request
 from gossipgroups.tooz import GossipDriver
 from gossipgroups.tooz.election import PREFIX, leader
-from gossipgroups.transport.futures import Future
+from gossipgroups.transport.reactor.futures import Future
 from tests.tooz.site import GROUP, Site, Told, ignore, names
 from tests.waiting import LIMIT, wait_until
 

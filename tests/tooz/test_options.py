@@ -12,11 +12,11 @@ import tooz
 from tooz import coordination
 
 import gossipgroups as gg
+from gossipgroups.runtime.calls import Query
+from gossipgroups.runtime.handle import Settings
 from gossipgroups.tooz import GossipDriver
 from gossipgroups.tooz.options import JOIN_SECONDS
 from gossipgroups.tooz.results import ERRORS, translated
-from gossipgroups.transport.calls import Query
-from gossipgroups.transport.handle import Settings
 from tests.tooz.site import GROUP, Site, ignore
 from tests.waiting import LIMIT, address_of, free_port, wait_until
 

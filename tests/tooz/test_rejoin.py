@@ -5,10 +5,10 @@ from tooz import coordination
 
 from gossipgroups import Config, GroupNotCreated
 from gossipgroups.protocol.groups.rules import Join, Leave, Update
-from gossipgroups.transport.calls import Operation, Query
-from gossipgroups.transport.handle import NodeHandle, Settings
-from gossipgroups.transport.lease import Lease
-from gossipgroups.transport.rejoin import Rejoiner
+from gossipgroups.runtime.calls import Operation, Query
+from gossipgroups.runtime.handle import NodeHandle, Settings
+from gossipgroups.runtime.lease import Lease
+from gossipgroups.runtime.rejoin import Rejoiner
 from tests.tooz.site import GROUP, ignore
 from tests.waiting import LIMIT, wait_until
 

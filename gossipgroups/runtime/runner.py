@@ -19,17 +19,17 @@ from gossipgroups.logs import logger
 from gossipgroups.protocol.backoff import backoff
 from gossipgroups.protocol.node import Node
 from gossipgroups.protocol.wire.seal import make_seal
-from gossipgroups.transport.binding import wildcard_for
-from gossipgroups.transport.connections import Connections, tcp_boundary
-from gossipgroups.transport.handle import NodeHandle, crash_error
-from gossipgroups.transport.joining import first_addresses, join, look_again
-from gossipgroups.transport.key_file_watch import follow_keys
-from gossipgroups.transport.local_server import answer_commands, local_socket_boundary
-from gossipgroups.transport.loop import entry_here
+from gossipgroups.runtime.admin_server import answer_commands, local_socket_boundary
+from gossipgroups.runtime.handle import NodeHandle, crash_error
+from gossipgroups.runtime.joining import first_addresses, join, look_again
+from gossipgroups.runtime.key_file_watch import follow_keys
+from gossipgroups.runtime.publisher import Publisher
+from gossipgroups.runtime.socket_node import SocketNode
 from gossipgroups.transport.network import Network
-from gossipgroups.transport.own_address import first_address
-from gossipgroups.transport.publisher import Publisher
-from gossipgroups.transport.socket_node import SocketNode
+from gossipgroups.transport.reactor.loop import entry_here
+from gossipgroups.transport.tcp.interface import Connections, tcp_boundary
+from gossipgroups.transport.udp.advertise import first_address
+from gossipgroups.transport.udp.binding import wildcard_for
 
 DEFAULT_CLUSTER = "default"
 MAY_MERGE = ". Give it a cluster name, too: it joins any other product there that has kept the name 'default'"

@@ -14,8 +14,8 @@ from typing import NamedTuple
 from gossipgroups.errors import CoordinatorClosed
 from gossipgroups.logs import logger
 from gossipgroups.protocol.groups.rules import Join, Leave, LeaveAll, Update
-from gossipgroups.transport.calls import Operation
-from gossipgroups.transport.handle import NodeHandle
+from gossipgroups.runtime.calls import Operation
+from gossipgroups.runtime.handle import NodeHandle
 
 
 class _Membership(NamedTuple):

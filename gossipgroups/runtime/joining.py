@@ -16,9 +16,9 @@ from gossipgroups.errors import SeedsUnreachable
 from gossipgroups.logs import logger
 from gossipgroups.protocol.ids import Address
 from gossipgroups.protocol.node import Node
-from gossipgroups.transport.handle import NodeHandle, Settings
-from gossipgroups.transport.own_address import is_loopback
-from gossipgroups.transport.socket_node import SocketNode
+from gossipgroups.runtime.handle import NodeHandle, Settings
+from gossipgroups.runtime.socket_node import SocketNode
+from gossipgroups.transport.udp.advertise import is_loopback
 
 DIRECTORY_SECONDS = 30.0
 """Time between two looks into the directory, or at the seeds' names, once other nodes were found."""

@@ -30,8 +30,8 @@ from gossipgroups.events import Event
 from gossipgroups.protocol.ids import NodeId
 from gossipgroups.protocol.snapshot import Snapshot
 from gossipgroups.protocol.stats import Stats
-from gossipgroups.transport.calls import Call, Operation, Query, Stop
-from gossipgroups.transport.futures import Future
+from gossipgroups.runtime.calls import Call, Operation, Query, Stop
+from gossipgroups.transport.reactor.futures import Future
 
 AnyCall = TypeVar("AnyCall", bound=Call)
 T = TypeVar("T")

@@ -15,9 +15,9 @@ import time
 import trio
 
 from gossipgroups.protocol.ids import Address
-from gossipgroups.transport.datagrams import MAX_BATCH, QUOTED, RECEIVE_BUFFER, numeric
 from gossipgroups.transport.forks import close_in_child
-from gossipgroups.transport.send_reserve import SendReserve
+from gossipgroups.transport.udp.interface import MAX_BATCH, QUOTED, RECEIVE_BUFFER, numeric
+from gossipgroups.transport.udp.send_reserve import SendReserve
 
 _MAX_READ = 65_535
 """No UDP datagram is longer. A smaller buffer would save nothing, and on Windows cause errors."""

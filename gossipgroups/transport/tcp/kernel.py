@@ -21,10 +21,10 @@ from gossipgroups.config import Config
 from gossipgroups.logs import logger
 from gossipgroups.protocol.ids import Address
 from gossipgroups.protocol.swim.connections import Attempt, Change
-from gossipgroups.transport.datagrams import Datagrams, family, numeric
 from gossipgroups.transport.forks import close_in_child
-from gossipgroups.transport.kernel_datagrams import KernelDatagrams
-from gossipgroups.transport.loop import Loop, loop_here
+from gossipgroups.transport.reactor.loop import Loop, loop_here
+from gossipgroups.transport.udp.interface import Datagrams, family, numeric
+from gossipgroups.transport.udp.kernel import KernelDatagrams
 
 MOST_ACCEPTED = 64
 """Connections that a listener holds. It needs about `Config.connections`. If there are more, one of the host

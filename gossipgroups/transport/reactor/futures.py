@@ -11,7 +11,7 @@ from typing import Any, Generic, TypeVar
 import trio
 
 from gossipgroups.logs import logger
-from gossipgroups.transport.loop import call_in
+from gossipgroups.transport.reactor.loop import call_in
 
 T = TypeVar("T")
 

@@ -30,7 +30,7 @@ from gossipgroups.discovery.per_user import (
 from gossipgroups.transport.forks import close_in_child
 
 VERSION = 1
-"""The version of the answers. See `gossipgroups.transport.local_server`."""
+"""The version of the answers. See `gossipgroups.runtime.admin_server`."""
 LONGEST_PATH = 100
 """Bytes of a path that every system accepts for a socket. Linux has room for 107, others for 103."""
 BACKLOG = 16

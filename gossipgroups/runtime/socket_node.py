@@ -20,19 +20,18 @@ from gossipgroups.protocol.groups.rules import Join, LeaveAll
 from gossipgroups.protocol.ids import Address
 from gossipgroups.protocol.keys import KeyRing
 from gossipgroups.protocol.node import Node
-from gossipgroups.transport.calls import ChangeKeys, Look, Operation, Query, RenewLease, Stop
-from gossipgroups.transport.connections import Connections
-from gossipgroups.transport.datagrams import MAX_BATCH, Datagrams
-from gossipgroups.transport.drop_log import DropLog
-from gossipgroups.transport.event_log import are_findings_wanted
-from gossipgroups.transport.handle import NodeHandle, crash_error
-from gossipgroups.transport.lease import Lease
-from gossipgroups.transport.limit_log import LimitLog
-from gossipgroups.transport.loop import entry_here, turns_of
-from gossipgroups.transport.own_address import AddressFinder
-from gossipgroups.transport.publisher import Publisher
-from gossipgroups.transport.rejoin import Rejoiner
-from gossipgroups.transport.turns import SLACK
+from gossipgroups.runtime.calls import ChangeKeys, Look, Operation, Query, RenewLease, Stop
+from gossipgroups.runtime.drop_log import DropLog
+from gossipgroups.runtime.handle import NodeHandle, crash_error
+from gossipgroups.runtime.lease import Lease
+from gossipgroups.runtime.node_log import LimitLog, are_findings_wanted
+from gossipgroups.runtime.publisher import Publisher
+from gossipgroups.runtime.rejoin import Rejoiner
+from gossipgroups.transport.reactor.loop import entry_here, turns_of
+from gossipgroups.transport.reactor.turns import SLACK
+from gossipgroups.transport.tcp.interface import Connections
+from gossipgroups.transport.udp.advertise import AddressFinder
+from gossipgroups.transport.udp.interface import MAX_BATCH, Datagrams
 
 NODES_ASKED_FOR = 8
 """How many other nodes are used to find the own address."""

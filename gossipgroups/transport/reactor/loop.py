@@ -22,10 +22,10 @@ from typing import Any
 
 import trio
 
-from gossipgroups.transport.connections import tcp_boundary
-from gossipgroups.transport.datagrams import Datagrams
-from gossipgroups.transport.kernel_datagrams import KernelDatagrams
-from gossipgroups.transport.turns import Turns
+from gossipgroups.transport.reactor.turns import Turns
+from gossipgroups.transport.tcp.interface import tcp_boundary
+from gossipgroups.transport.udp.interface import Datagrams
+from gossipgroups.transport.udp.kernel import KernelDatagrams
 
 Enter = Callable[[Callable[[], object]], object]
 """Lets an event loop of another thread call a function. Raises `RuntimeError` if that loop has finished."""

@@ -10,9 +10,9 @@ from gossipgroups.errors import CoordinatorClosed
 from gossipgroups.events import Event, MemberCapabilitiesUpdated
 from gossipgroups.protocol.node import Node
 from gossipgroups.protocol.settling.operations import Applied, Done, Refused
-from gossipgroups.transport.calls import Operation, Query
-from gossipgroups.transport.event_log import log_events, log_findings
-from gossipgroups.transport.handle import NodeHandle
+from gossipgroups.runtime.calls import Operation, Query
+from gossipgroups.runtime.handle import NodeHandle
+from gossipgroups.runtime.node_log import log_events, log_findings
 
 HISTORY = 200
 """How many events are kept for the web page, which shows what happened before it was opened."""

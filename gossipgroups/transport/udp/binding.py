@@ -11,9 +11,9 @@ from ipaddress import ip_address
 import trio
 
 from gossipgroups.protocol.ids import Address, pack_address
-from gossipgroups.transport.datagrams import RECEIVE_BUFFER, Datagrams, family
-from gossipgroups.transport.kernel_datagrams import KernelDatagrams
-from gossipgroups.transport.trio_datagrams import TrioDatagrams
+from gossipgroups.transport.udp.interface import RECEIVE_BUFFER, Datagrams, family
+from gossipgroups.transport.udp.kernel import KernelDatagrams
+from gossipgroups.transport.udp.trio_datagrams import TrioDatagrams
 
 # From linux/in.h. The socket module has them from Python 3.14 on.
 IP_MTU_DISCOVER, IP_PMTUDISC_DONT = 10, 0

@@ -26,13 +26,13 @@ import trio
 from gossipgroups.discovery.key_source import KeyFile
 from gossipgroups.error_boundary import ErrorBoundary
 from gossipgroups.errors import GossipError, InvalidValue
+from gossipgroups.formatting.rows import Fields, group_rows, member_rows, node_rows
 from gossipgroups.logs import logger
 from gossipgroups.protocol.ids import NodeId
-from gossipgroups.transport.calls import Look
-from gossipgroups.transport.drop_log import SAID
-from gossipgroups.transport.handle import NodeHandle
-from gossipgroups.transport.local_sockets import VERSION, LocalSocket
-from gossipgroups.transport.rows import Fields, group_rows, member_rows, node_rows
+from gossipgroups.runtime.admin_socket import VERSION, LocalSocket
+from gossipgroups.runtime.calls import Look
+from gossipgroups.runtime.drop_log import SAID
+from gossipgroups.runtime.handle import NodeHandle
 
 MAX_COMMAND_BYTES = 4096
 PATIENCE = 5.0

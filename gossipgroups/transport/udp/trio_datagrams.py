@@ -14,7 +14,7 @@ from contextlib import suppress
 import trio
 
 from gossipgroups.protocol.ids import Address
-from gossipgroups.transport.datagrams import MAX_BATCH, family, numeric
+from gossipgroups.transport.udp.interface import MAX_BATCH, family, numeric
 
 _MAX_READ = 2_048
 """Longer datagrams are cut to this. Each waiting socket may hold a buffer of this size."""

@@ -19,8 +19,8 @@ from gossipgroups.discovery.url import DEFAULT_PORT, parse_endpoint
 from gossipgroups.errors import InvalidValue
 from gossipgroups.logs import logger
 from gossipgroups.protocol.ids import Address
-from gossipgroups.transport.binding import prefer_lasting
-from gossipgroups.transport.datagrams import family
+from gossipgroups.transport.udp.binding import prefer_lasting
+from gossipgroups.transport.udp.interface import family
 
 ANYWHERE = (Address("2001:db8::1", DEFAULT_PORT), Address("192.0.2.1", DEFAULT_PORT))
 """Addresses for documentation. Nobody has them, so the way to them is the default route."""

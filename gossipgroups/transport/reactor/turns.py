@@ -10,7 +10,7 @@ from math import inf
 
 import trio
 
-from gossipgroups.transport.datagrams import Datagrams
+from gossipgroups.transport.udp.interface import Datagrams
 
 SLACK = 0.1
 """Share of a probe period by which nodes of one thread may wake up late, in order to wake up together. To

@@ -1,0 +1,51 @@
+"""Formats events as text, escaping the names that peers chose."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+
+from gossipgroups.formatting.rows import Fields, plain
+
+TEXT_FORMATS: Mapping[str, str] = {
+    "Started": "{member_id} listens on {address} (node {node_id}, cluster {cluster})",
+    "Serving": "health, metrics and a live page at {url}",
+    "MemberJoinedGroup": "{group_id}: {member_id} joined",
+    "MemberLeftGroup": "{group_id}: {member_id} is gone ({reason})",
+    "MemberCapabilitiesUpdated": "{group_id}: {member_id} has new capabilities",
+    "GroupCreated": "{group_id}: group created",
+    "GroupDeleted": "{group_id}: group deleted",
+    "NodeJoined": "node {name} joined ({address})",
+    "NodeSuspected": "node {name} is suspected by {accuser} ({address})",
+    "NodeFailed": "node {name} failed ({address})",
+    "NodeLeft": "node {name} left ({address})",
+    "AddressUnreachable": "others do not reach this process at {address}",
+    "DeclaredDead": "others held this process dead, says {told_by}: it joins them again",
+    "Isolated": "this process hears from no other node",
+    "Reconnected": "this process hears from others again",
+    "EventsLost": "{count} events were lost: the output is read too slowly",
+    "OperationFailed": "{operation} failed: {message}",
+    "Stopping": "stopping ({cause}): leaving all groups",
+    "Stopped": "stopped",
+}
+"""Formats of the text lines. Other events are printed only as JSON."""
+UNKNOWN = "another node"
+"""Stands in a line for the name of a node that is not known."""
+
+
+def printable(text: str) -> str:
+    """Return the text with control characters and other unprintable characters escaped."""
+    if text.isprintable():
+        return text
+    return "".join(
+        each if each.isprintable() else each.encode("unicode_escape").decode("ascii") for each in text
+    )
+
+
+def describe(event: str, values: Fields) -> str | None:
+    """Return what has happened as text, or `None` if there is none for this event."""
+    text = TEXT_FORMATS.get(event)
+    if text is None:
+        return None
+    shown = {key: UNKNOWN if value is None else printable(str(plain(value))) for key, value in values.items()}
+    suffix = "" if values.get("converged", True) else " (not converged)"
+    return f"{text.format_map(shown)}{suffix}"

@@ -1,0 +1,1 @@
+"""The gossip thread and its event loop."""

@@ -1,0 +1,1 @@
+"""Idle TCP connections that reveal a killed process."""
