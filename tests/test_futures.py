@@ -8,7 +8,7 @@ import pytest
 import trio
 
 from gossipgroups import Request
-from gossipgroups.api.awaiting import result_of
+from gossipgroups.api.asyncio_bridge import result_of
 from gossipgroups.transport.reactor.futures import Future, wait_for
 from tests.waiting import wait_until
 

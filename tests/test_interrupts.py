@@ -54,7 +54,7 @@ class Interrupter:
     def _trace(self, frame, event, _):
         if self.fired or not frame.f_code.co_filename.startswith(self._prefix):
             return None
-        if frame.f_code.co_filename.endswith("waiting.py") and "phase" in frame.f_code.co_varnames:
+        if frame.f_code.co_filename.endswith("reentrancy.py") and "phase" in frame.f_code.co_varnames:
             return None  # Python discards exceptions in garbage collector callbacks
         line = linecache.getline(frame.f_code.co_filename, frame.f_lineno).strip()
         if event != "line" or NO_SIGNAL_CHECK.fullmatch(line):
@@ -169,7 +169,13 @@ def test_sigint_at_any_line_of_open_coordinator(isolation, check_cleanup):
         async with open_coordinator("one", seeds=(), config=CONFIG, isolation=isolation):
             pass
 
-    modules = ("coordinator", "api/trio", "transport/thread", "transport/runner", "transport/futures")
+    modules = (
+        "coordinator",
+        "api/callbacks",
+        "transport/reactor/thread",
+        "runtime/runner",
+        "transport/reactor/futures",
+    )
     prefixes = tuple(f"{LIBRARY}/{module}" for module in modules)
     interrupter = Interrupter(lambda: signal.raise_signal(signal.SIGINT), prefixes)
     for armed in interrupter:

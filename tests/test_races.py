@@ -12,8 +12,8 @@ import pytest
 import trio
 
 import gossipgroups as gg
-from gossipgroups.api import event_bridge
-from gossipgroups.api.blocking_streams import BlockingStreams
+from gossipgroups.api.streams import bridge as event_bridge
+from gossipgroups.api.streams.blocking import BlockingStreams
 from gossipgroups.protocol.snapshot import Snapshot
 from gossipgroups.runtime.handle import NodeHandle
 from tests.test_callbacks import JOINS, LEAVES, Source, joined, left

@@ -10,7 +10,7 @@ import pytest
 import trio
 
 from gossipgroups import Address, SeedsUnreachable, open_coordinator
-from gossipgroups.api.finding import in_a_thread, in_this_run
+from gossipgroups.api.seed_function import in_a_thread, in_this_run
 from gossipgroups.discovery import threads
 from gossipgroups.discovery.names import ask_system
 from gossipgroups.discovery.seeds import NamedSeeds

@@ -12,7 +12,7 @@ from typing import Any
 import pytest
 
 from gossipgroups import BlockingCoordinator, CoordinatorClosed, GroupEvent, get_coordinator
-from gossipgroups.api.shared_lock import SharedLock
+from gossipgroups.api.reentrancy import SharedLock
 
 FEWEST = 20
 """Places at least at which each call is interrupted."""

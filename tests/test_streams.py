@@ -10,10 +10,10 @@ import trio.testing
 from hypothesis import given
 from hypothesis import strategies as st
 
-from gossipgroups.api import event_feeds
-from gossipgroups.api.event_feeds import Feeds, Reader
-from gossipgroups.api.event_queue import EventQueue
-from gossipgroups.api.trio_streams import Backlog
+from gossipgroups.api.streams import feeds as event_feeds
+from gossipgroups.api.streams.feeds import Feeds, Reader
+from gossipgroups.api.streams.in_trio import Backlog
+from gossipgroups.api.streams.queue import EventQueue
 from gossipgroups.events import AddressUnreachable, Event, EventsLost, GroupCreated, GroupEvent
 from gossipgroups.protocol.ids import NodeId
 from tests.nodes import an_address

@@ -13,9 +13,9 @@ from contextlib import suppress
 from typing import Self, TypeVar
 
 from gossipgroups.api.base import CoordinatorBase
-from gossipgroups.api.blocking_callbacks import BlockingCallbacks
-from gossipgroups.api.blocking_streams import BlockingStreams
-from gossipgroups.api.waiting import may_wait
+from gossipgroups.api.callbacks.blocking import BlockingCallbacks
+from gossipgroups.api.reentrancy import may_wait
+from gossipgroups.api.streams.blocking import BlockingStreams
 from gossipgroups.errors import CoordinatorClosed, InvalidValue
 from gossipgroups.events import Event
 from gossipgroups.runtime.handle import EventListener, NodeHandle, Settings, ignore_events
@@ -149,7 +149,7 @@ class Lifecycle(CoordinatorBase):
 
     async def __aenter__(self) -> Self:
         """Start the coordinator from asyncio. Its callbacks are then called in this loop."""
-        from gossipgroups.api.awaiting import caller_here  # noqa: PLC0415 - only with asyncio
+        from gossipgroups.api.asyncio_bridge import caller_here  # noqa: PLC0415 - only with asyncio
 
         call_here = caller_here()
         if self._ending is not None and not self._handle.is_forked:
@@ -264,7 +264,7 @@ def _wait(future: Future[T], seconds: float) -> None:
 
 async def _wait_in_asyncio(future: Future[T], seconds: float) -> None:
     """Like `_wait`, while the event loop goes on."""
-    from gossipgroups.api.awaiting import result_of  # noqa: PLC0415 - only with asyncio
+    from gossipgroups.api.asyncio_bridge import result_of  # noqa: PLC0415 - only with asyncio
 
     while seconds > 0.0 and not future.done():
         with suppress(TimeoutError):

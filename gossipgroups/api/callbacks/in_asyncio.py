@@ -7,8 +7,8 @@ from collections import deque
 from collections.abc import Callable, Coroutine
 from typing import Any
 
-from gossipgroups.api.event_queue import EVENTS_WAITING
-from gossipgroups.api.watches import Watch
+from gossipgroups.api.callbacks.watches import Watch
+from gossipgroups.api.streams.queue import EVENTS_WAITING
 from gossipgroups.events import Event
 from gossipgroups.logs import logger
 

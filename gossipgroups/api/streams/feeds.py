@@ -12,7 +12,7 @@ from __future__ import annotations
 from bisect import bisect_left
 from collections.abc import Callable
 
-from gossipgroups.api.event_queue import EventQueue
+from gossipgroups.api.streams.queue import EventQueue
 from gossipgroups.events import Event, EventsLost, GroupEvent
 
 MOST_SHARED = 1_024

@@ -14,16 +14,16 @@ from collections.abc import Callable, Iterable, Iterator
 from itertools import chain
 from typing import TYPE_CHECKING, Any
 
-from gossipgroups.api.event_queue import EVENTS_WAITING
-from gossipgroups.api.shared_lock import SharedLock
-from gossipgroups.api.watches import Callback, Change, Watch, WatchTable
+from gossipgroups.api.callbacks.watches import Callback, Change, Watch, WatchTable
+from gossipgroups.api.reentrancy import SharedLock
+from gossipgroups.api.streams.queue import EVENTS_WAITING
 from gossipgroups.errors import CoordinatorClosed
 from gossipgroups.events import Event
 from gossipgroups.logs import logger
 from gossipgroups.protocol.snapshot import Snapshot
 
 if TYPE_CHECKING:
-    from gossipgroups.api.asyncio_callbacks import CallbackTasks
+    from gossipgroups.api.callbacks.in_asyncio import CallbackTasks
 
 
 class BlockingCallbacks:
@@ -121,7 +121,7 @@ class BlockingCallbacks:
 
     def serve_by(self, call_soon: Callable[[Callable[[], None]], object]) -> None:
         """Call callbacks in an asyncio loop. `call_soon` calls a function there, from any thread."""
-        from gossipgroups.api.asyncio_callbacks import CallbackTasks  # noqa: PLC0415 - only with asyncio
+        from gossipgroups.api.callbacks.in_asyncio import CallbackTasks  # noqa: PLC0415 - only with asyncio
 
         self._call_soon = call_soon
         self._tasks = CallbackTasks(self._log_failure)

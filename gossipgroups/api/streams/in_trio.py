@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import trio
 
-from gossipgroups.api.event_feeds import Reader
-from gossipgroups.api.event_queue import EventQueue
+from gossipgroups.api.streams.feeds import Reader
+from gossipgroups.api.streams.queue import EventQueue
 from gossipgroups.events import Event
 
 

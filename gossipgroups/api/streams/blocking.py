@@ -7,8 +7,8 @@ from collections.abc import Callable
 from functools import partial
 from typing import Self
 
-from gossipgroups.api.event_feeds import Feeds, Reader
-from gossipgroups.api.shared_lock import SharedLock
+from gossipgroups.api.reentrancy import SharedLock
+from gossipgroups.api.streams.feeds import Feeds, Reader
 from gossipgroups.events import Event
 from gossipgroups.runtime.handle import NodeHandle
 
@@ -66,7 +66,7 @@ class BlockingEventStream:
     async def __anext__(self) -> Event:
         import asyncio  # noqa: PLC0415 - only with asyncio
 
-        from gossipgroups.api.awaiting import caller_here  # noqa: PLC0415
+        from gossipgroups.api.asyncio_bridge import caller_here  # noqa: PLC0415
 
         call_here = caller_here()
         while True:

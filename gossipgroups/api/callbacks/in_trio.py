@@ -17,9 +17,9 @@ from typing import Any
 
 import trio
 
-from gossipgroups.api.event_queue import EVENTS_WAITING
-from gossipgroups.api.trio_streams import Backlog
-from gossipgroups.api.watches import Watch
+from gossipgroups.api.callbacks.watches import Watch
+from gossipgroups.api.streams.in_trio import Backlog
+from gossipgroups.api.streams.queue import EVENTS_WAITING
 from gossipgroups.errors import CoordinatorClosed
 from gossipgroups.events import Event, EventsLost
 from gossipgroups.logs import logger

@@ -10,7 +10,7 @@ from collections import deque
 
 import trio
 
-from gossipgroups.api.event_queue import EVENTS_WAITING
+from gossipgroups.api.streams.queue import EVENTS_WAITING
 from gossipgroups.events import Event, EventsLost
 from gossipgroups.logs import logger
 from gossipgroups.runtime.handle import EventListener

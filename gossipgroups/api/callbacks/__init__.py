@@ -1,0 +1,1 @@
+"""Watches, and callback dispatch for trio, asyncio and threads."""

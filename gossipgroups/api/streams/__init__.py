@@ -1,0 +1,1 @@
+"""Event streams for trio, asyncio and threads."""
