@@ -16,9 +16,9 @@ from typing import Any
 import pytest
 import trio
 
-from gossipgroups.checks.findings import Cause
-from gossipgroups.checks.machine import judge_machine
-from gossipgroups.checks.reading import Clocks, read_machine
+from gossipgroups.diagnostics.findings import Cause
+from gossipgroups.diagnostics.machine import judge_machine
+from gossipgroups.diagnostics.reading import Clocks, read_machine
 from gossipgroups.runtime.admin_socket import list_sockets
 from tests.test_cli import Process, invoke, running, wait_until
 from tests.waiting import eventually

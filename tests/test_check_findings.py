@@ -12,14 +12,14 @@ import pytest
 from hypothesis import assume, given
 from hypothesis import strategies as st
 
-from gossipgroups.checks.cluster import View, judge_lost, judge_views
-from gossipgroups.checks.contacts import Asker, Contact, Tcp, Trouble, judge_contact
-from gossipgroups.checks.findings import Cause, Finding, Level
-from gossipgroups.checks.machine import Machine, judge_machine
-from gossipgroups.checks.questions import Answer, Ask, Question, Questions
-from gossipgroups.checks.running import Running, judge_running, judge_silent, judge_told
-from gossipgroups.checks.start import Start, judge_start
 from gossipgroups.config import FILLED_BYTES, Config
+from gossipgroups.diagnostics.cluster import View, judge_lost, judge_views
+from gossipgroups.diagnostics.contacts import Asker, Contact, Tcp, Trouble, judge_contact
+from gossipgroups.diagnostics.findings import Cause, Finding, Level
+from gossipgroups.diagnostics.machine import Machine, judge_machine
+from gossipgroups.diagnostics.questions import Answer, Ask, Question, Questions
+from gossipgroups.diagnostics.running import Running, judge_running, judge_silent, judge_told
+from gossipgroups.diagnostics.start import Start, judge_start
 from gossipgroups.protocol.ids import Address, NodeId
 from gossipgroups.protocol.keys import Key, KeyRing
 from gossipgroups.protocol.node import Node

@@ -30,12 +30,12 @@ from hypothesis import strategies as st
 
 import gossipgroups
 from gossipgroups import events
-from gossipgroups.cli import output
 from gossipgroups.cli.commands import gossipgroups as commands
-from gossipgroups.cli.connection import Connection, node_options, observer_options
-from gossipgroups.cli.lines import text_line
-from gossipgroups.cli.operations import Operation, parse_operation
-from gossipgroups.cli.steps import NODES_KNOWN, Report, StepLog
+from gossipgroups.cli.demo.steps import NODES_KNOWN, Report, StepLog
+from gossipgroups.cli.node import output
+from gossipgroups.cli.node.operations import Operation, parse_operation
+from gossipgroups.cli.node.output import text_line
+from gossipgroups.cli.options import Connection, node_options, observer_options
 from gossipgroups.errors import InvalidValue
 from gossipgroups.formatting.rows import MAX_DEPTH, plain
 from gossipgroups.formatting.text import printable

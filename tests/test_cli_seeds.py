@@ -7,8 +7,8 @@ import trio
 
 from gossipgroups import Address, SeedsUnreachable, open_coordinator
 from gossipgroups.cli.check import resolve_seeds
-from gossipgroups.cli.connection import Connection
-from gossipgroups.cli.observing import observe
+from gossipgroups.cli.options import Connection
+from gossipgroups.cli.query.remote import observe
 from gossipgroups.discovery.seeds import SYSTEM
 from gossipgroups.transport.udp.kernel import KernelDatagrams
 from tests.waiting import free_port

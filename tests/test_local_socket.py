@@ -22,8 +22,8 @@ import trio
 from trio.testing import MockClock
 
 from gossipgroups import Config, open_coordinator
-from gossipgroups.cli import local_nodes
-from gossipgroups.cli.local_nodes import ANSWER_SECONDS, LocalNode, find_nodes
+from gossipgroups.cli.query import local as local_nodes
+from gossipgroups.cli.query.local import ANSWER_SECONDS, LocalNode, find_nodes
 from gossipgroups.errors import GossipError, GroupNotCreated
 from gossipgroups.runtime import admin_server as local_server
 from gossipgroups.runtime import admin_socket as local_sockets

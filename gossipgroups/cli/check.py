@@ -1,6 +1,6 @@
 """`gossipgroups check`: looks at this machine, its node and the seeds, and says what is wrong.
 
-`gossipgroups.checks` decides what follows from what is found here. Nothing in the cluster changes by this.
+`gossipgroups.diagnostics` decides what follows from what is found here. Nothing in the cluster changes by this.
 """
 
 from __future__ import annotations
@@ -14,20 +14,20 @@ from functools import partial
 
 import trio
 
-from gossipgroups.checks.cluster import View, judge_lost, judge_views
-from gossipgroups.checks.contacts import Asker, Contact, Trouble, judge_contact
-from gossipgroups.checks.findings import Finding, Level
-from gossipgroups.checks.machine import judge_machine
-from gossipgroups.checks.probing import connect, contact_all
-from gossipgroups.checks.questions import Ask
-from gossipgroups.checks.reading import Clocks, read_machine
-from gossipgroups.checks.running import Running, judge_running, judge_silent, judge_told, read_address
-from gossipgroups.checks.start import Start, judge_start
-from gossipgroups.cli.connection import Connection
-from gossipgroups.cli.local_nodes import ANSWER_SECONDS, LocalNode, find_nodes
-from gossipgroups.cli.observing import observe
-from gossipgroups.cli.sources import in_cluster_here
+from gossipgroups.cli.options import Connection
+from gossipgroups.cli.query.local import ANSWER_SECONDS, LocalNode, find_nodes
+from gossipgroups.cli.query.remote import observe
+from gossipgroups.cli.query.sources import in_cluster_here
 from gossipgroups.config import PRESETS
+from gossipgroups.diagnostics.cluster import View, judge_lost, judge_views
+from gossipgroups.diagnostics.contacts import Asker, Contact, Trouble, judge_contact
+from gossipgroups.diagnostics.findings import Finding, Level
+from gossipgroups.diagnostics.machine import judge_machine
+from gossipgroups.diagnostics.probing import connect, contact_all
+from gossipgroups.diagnostics.questions import Ask
+from gossipgroups.diagnostics.reading import Clocks, read_machine
+from gossipgroups.diagnostics.running import Running, judge_running, judge_silent, judge_told, read_address
+from gossipgroups.diagnostics.start import Start, judge_start
 from gossipgroups.discovery.directory_entry import MAX_ENTRY_BYTES
 from gossipgroups.discovery.key_source import find_keys, ring_of
 from gossipgroups.discovery.local_directory import LocalDirectory

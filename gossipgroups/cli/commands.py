@@ -16,9 +16,8 @@ from typing import Any
 import click
 
 from gossipgroups import __version__
-from gossipgroups.cli.connection import Connection, node_options, observer_options
 from gossipgroups.cli.keys_commands import keygen, keys
-from gossipgroups.cli.options import as_json_option, ask_option
+from gossipgroups.cli.options import Connection, as_json_option, ask_option, node_options, observer_options
 from gossipgroups.cli.plan_command import plan
 from gossipgroups.cli.running import INTERRUPTED, run, run_async
 from gossipgroups.discovery.key_source import KEY_ITSELF
@@ -109,7 +108,7 @@ def demo(nodes: int, preset: str, http: str | None, as_json: bool) -> None:
       gossipgroups demo --nodes 12
       gossipgroups demo --json
     """  # noqa: D301  (click reads the character)
-    from gossipgroups.cli.demo import run_demo  # noqa: PLC0415
+    from gossipgroups.cli.demo.run import run_demo  # noqa: PLC0415
 
     sys.exit(run_async(lambda: run_demo(nodes, preset, http, as_json)))
 
@@ -184,7 +183,7 @@ def node(  # noqa: PLR0913  (one argument an option)
         raise click.UsageError("--min-nodes only affects /ready: serve it with --http")
     if stdin and sys.stdin is None:
         raise click.UsageError("--stdin: standard input is closed")
-    from gossipgroups.cli.node import NodeSettings, run_node  # noqa: PLC0415
+    from gossipgroups.cli.node.run import NodeSettings, run_node  # noqa: PLC0415
 
     settings = NodeSettings(
         member_id=member_id if member_id is not None else f"{socket.gethostname()}-{os.getpid()}",
@@ -204,7 +203,7 @@ def node(  # noqa: PLR0913  (one argument an option)
 @as_json_option
 def groups(asked: str | None, connection: Connection, as_json: bool) -> None:
     """Print the groups of a cluster, and who is in them."""
-    from gossipgroups.cli.show import show_groups  # noqa: PLC0415
+    from gossipgroups.cli.query.show import show_groups  # noqa: PLC0415
 
     sys.exit(run(lambda: show_groups(connection, asked, as_json)))
 
@@ -216,7 +215,7 @@ def groups(asked: str | None, connection: Connection, as_json: bool) -> None:
 @as_json_option
 def members(group: str, asked: str | None, connection: Connection, as_json: bool) -> None:
     """Print the members of GROUP, with their nodes and capabilities."""
-    from gossipgroups.cli.show import show_members  # noqa: PLC0415
+    from gossipgroups.cli.query.show import show_members  # noqa: PLC0415
 
     sys.exit(run(lambda: show_members(connection, asked, group, as_json)))
 
@@ -236,10 +235,10 @@ def nodes(
     if watch:
         if as_json:
             raise click.UsageError("--watch prints no JSON: 'gossipgroups node --json' prints each event")
-        from gossipgroups.cli.watch import watch_nodes  # noqa: PLC0415
+        from gossipgroups.cli.query.watch import watch_nodes  # noqa: PLC0415
 
         sys.exit(run(lambda: watch_nodes(connection, asked, which)))
-    from gossipgroups.cli.show import show_nodes  # noqa: PLC0415
+    from gossipgroups.cli.query.show import show_nodes  # noqa: PLC0415
 
     sys.exit(run(lambda: show_nodes(connection, asked, which, as_json)))
 

@@ -9,8 +9,8 @@ import json
 import os
 from collections.abc import Callable, Sequence
 
-from gossipgroups.cli.connection import Connection
-from gossipgroups.cli.sources import open_source
+from gossipgroups.cli.options import Connection
+from gossipgroups.cli.query.sources import open_source
 from gossipgroups.discovery.key_source import KeyFile
 from gossipgroups.errors import some_of
 from gossipgroups.protocol.keys import PLAIN, Key, KeyRing

@@ -7,8 +7,7 @@ import sys
 import click
 from click.core import ParameterSource
 
-from gossipgroups.cli.connection import Connection, observer_options
-from gossipgroups.cli.options import as_json_option, ask_option
+from gossipgroups.cli.options import Connection, as_json_option, ask_option, observer_options
 from gossipgroups.cli.running import run
 
 

@@ -17,9 +17,9 @@ from contextlib import suppress
 
 import trio
 
-from gossipgroups.checks.contacts import HEADERS, Contact, Tcp, Trouble
-from gossipgroups.checks.questions import Answer, Ask, Question, Questions
 from gossipgroups.config import FILLED_BYTES
+from gossipgroups.diagnostics.contacts import HEADERS, Contact, Tcp, Trouble
+from gossipgroups.diagnostics.questions import Answer, Ask, Question, Questions
 from gossipgroups.protocol.ids import Address
 from gossipgroups.protocol.keys import KeyRing
 from gossipgroups.transport.udp.binding import IP_MTU_DISCOVER, IP_PMTUDISC_DONT

@@ -12,9 +12,9 @@ from dataclasses import dataclass
 from ipaddress import ip_address
 from typing import Any
 
-from gossipgroups.checks.contacts import Contact, Trouble
-from gossipgroups.checks.findings import Cause, Finding, good, note, wrong
-from gossipgroups.checks.questions import Ask
+from gossipgroups.diagnostics.contacts import Contact, Trouble
+from gossipgroups.diagnostics.findings import Cause, Finding, good, note, wrong
+from gossipgroups.diagnostics.questions import Ask
 from gossipgroups.protocol.ids import Address
 
 RECENT = 600.0

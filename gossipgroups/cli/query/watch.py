@@ -14,10 +14,10 @@ from rich.console import Group
 from rich.live import Live
 from rich.text import Text
 
-from gossipgroups.cli.connection import Connection
 from gossipgroups.cli.console import open_console, table
-from gossipgroups.cli.show import node_table
-from gossipgroups.cli.sources import open_source
+from gossipgroups.cli.options import Connection
+from gossipgroups.cli.query.show import node_table
+from gossipgroups.cli.query.sources import open_source
 from gossipgroups.errors import GossipError
 from gossipgroups.formatting.text import printable
 

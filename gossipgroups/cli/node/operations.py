@@ -11,7 +11,7 @@ from collections.abc import Awaitable, Callable
 from dataclasses import dataclass
 from typing import Any
 
-from gossipgroups.cli.lines import Printer
+from gossipgroups.cli.node.output import Printer
 from gossipgroups.coordinator import Coordinator
 from gossipgroups.errors import GossipError, InvalidValue
 

@@ -11,8 +11,8 @@ from contextlib import contextmanager
 from dataclasses import replace
 from typing import TYPE_CHECKING, Protocol
 
-from gossipgroups.cli.connection import Connection
-from gossipgroups.cli.local_nodes import HANGS, LocalNode, find_nodes
+from gossipgroups.cli.options import Connection
+from gossipgroups.cli.query.local import HANGS, LocalNode, find_nodes
 from gossipgroups.discovery.per_user import trusted_directory
 from gossipgroups.errors import GossipError, some_of
 
@@ -50,7 +50,7 @@ def open_source(connection: Connection, asked: str | None, *, with_dead: bool = 
         if node is not None:
             yield node
             return
-    from gossipgroups.cli.afar import Afar  # noqa: PLC0415  (a local node is asked without the library)
+    from gossipgroups.cli.query.remote import Afar  # noqa: PLC0415  (a local node is asked without the library)
 
     yield Afar(connection, with_dead=with_dead)
 

@@ -19,9 +19,9 @@ from rich.live import Live
 from rich.table import Table
 from rich.text import Text
 
-from gossipgroups.cli.children import Child
 from gossipgroups.cli.console import open_console, table
-from gossipgroups.cli.steps import NODES_KNOWN, Step, StepLog
+from gossipgroups.cli.demo.children import Child
+from gossipgroups.cli.demo.steps import NODES_KNOWN, Step, StepLog
 
 MAX_COLUMNS = 8
 """If there are more processes, the table of callbacks does not have a column for each of them."""

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from dataclasses import dataclass
 
-from gossipgroups.checks.findings import Cause, Finding, good, note
+from gossipgroups.diagnostics.findings import Cause, Finding, good, note
 
 JUMP = 0.5
 """Seconds by which a clock must be off to be mentioned."""

@@ -7,8 +7,8 @@ from dataclasses import dataclass, field
 from errno import EACCES, EADDRINUSE, EADDRNOTAVAIL
 from ipaddress import ip_address
 
-from gossipgroups.checks.findings import Cause, Finding, good, note, wrong
-from gossipgroups.checks.running import Running
+from gossipgroups.diagnostics.findings import Cause, Finding, good, note, wrong
+from gossipgroups.diagnostics.running import Running
 from gossipgroups.discovery.url import is_local
 from gossipgroups.errors import some_of
 from gossipgroups.protocol.ids import Address

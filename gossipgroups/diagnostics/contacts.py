@@ -11,9 +11,9 @@ from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field
 from enum import Enum
 
-from gossipgroups.checks.findings import Cause, Finding, good, note, wrong
-from gossipgroups.checks.questions import Answer, Ask
 from gossipgroups.config import FILLED_BYTES
+from gossipgroups.diagnostics.findings import Cause, Finding, good, note, wrong
+from gossipgroups.diagnostics.questions import Answer, Ask
 from gossipgroups.protocol.ids import Address
 
 LOSSY = 0.1

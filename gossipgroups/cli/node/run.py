@@ -18,10 +18,9 @@ import trio
 
 from gossipgroups.api.base import snapshot_of
 from gossipgroups.api.streams.in_trio import EventStream
-from gossipgroups.cli.connection import Connection
-from gossipgroups.cli.lines import Printer
-from gossipgroups.cli.operations import Operation, run_operation, run_operation_line
-from gossipgroups.cli.output import Output
+from gossipgroups.cli.node.operations import Operation, run_operation, run_operation_line
+from gossipgroups.cli.node.output import Output, Printer
+from gossipgroups.cli.options import Connection
 from gossipgroups.cli.running import discard_output
 from gossipgroups.coordinator import Coordinator
 from gossipgroups.events import MemberJoinedGroup, MemberLeftGroup

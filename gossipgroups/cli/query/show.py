@@ -7,8 +7,8 @@ from collections.abc import Sequence
 from datetime import datetime, timedelta
 from typing import TYPE_CHECKING
 
-from gossipgroups.cli.connection import Connection
-from gossipgroups.cli.sources import open_source
+from gossipgroups.cli.options import Connection
+from gossipgroups.cli.query.sources import open_source
 from gossipgroups.errors import GossipError, GroupNotCreated, some_of
 from gossipgroups.formatting.text import printable
 

@@ -5,10 +5,10 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
 
-from gossipgroups.checks.contacts import Asker, Contact, Tcp, Trouble, judge_contact
-from gossipgroups.checks.findings import Cause, Finding, Level, note, wrong
-from gossipgroups.checks.questions import Ask
-from gossipgroups.checks.running import Running, unreached
+from gossipgroups.diagnostics.contacts import Asker, Contact, Tcp, Trouble, judge_contact
+from gossipgroups.diagnostics.findings import Cause, Finding, Level, note, wrong
+from gossipgroups.diagnostics.questions import Ask
+from gossipgroups.diagnostics.running import Running, unreached
 from gossipgroups.errors import some_of
 from gossipgroups.protocol.ids import ANYBODY, Address, NodeId
 from gossipgroups.protocol.registers import PROTOCOLS

@@ -14,9 +14,9 @@ from typing import Any
 
 import trio
 
-from gossipgroups.cli.children import Child
-from gossipgroups.cli.screen import Screen, open_screen
-from gossipgroups.cli.steps import NODES_KNOWN, Report, Step, StepLog
+from gossipgroups.cli.demo.children import Child
+from gossipgroups.cli.demo.screen import Screen, open_screen
+from gossipgroups.cli.demo.steps import NODES_KNOWN, Report, Step, StepLog
 
 GROUP = "demo"
 START_SECONDS = 20.0

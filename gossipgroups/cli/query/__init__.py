@@ -1,0 +1,1 @@
+"""`gossipgroups nodes`, `groups` and `members`."""
