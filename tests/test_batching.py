@@ -15,6 +15,7 @@ from gossipgroups.errors import CoordinatorClosed, LimitExceeded, MemberNotJoine
 from gossipgroups.events import MemberJoinedGroup
 from gossipgroups.protocol.batching.delayed_updates import PATIENCE, DelayedUpdates
 from gossipgroups.protocol.batching.schedule import FURTHEST, UPDATE_RATE, BatchSchedule
+from gossipgroups.protocol.convergence.operations import Applied, Done, Refused
 from gossipgroups.protocol.groups.rules import Command, Join, Leave, Settle, Update
 from gossipgroups.protocol.node import Node
 from gossipgroups.protocol.registers import (
@@ -22,7 +23,6 @@ from gossipgroups.protocol.registers import (
     PresenceRegister,
     encode_capabilities,
 )
-from gossipgroups.protocol.settling.operations import Applied, Done, Refused
 from gossipgroups.protocol.snapshot import Snapshot
 from gossipgroups.protocol.spanning import tree_of
 from gossipgroups.protocol.swim.order import ProbeOrder

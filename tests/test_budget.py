@@ -6,7 +6,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from gossipgroups.protocol.budget import Budget
+from gossipgroups.protocol.token_bucket import Budget
 
 
 @given(

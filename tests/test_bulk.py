@@ -10,8 +10,8 @@ import pytest
 from click.testing import CliRunner
 
 from gossipgroups.events import Event
+from gossipgroups.protocol.convergence.operations import Done, Outcome
 from gossipgroups.protocol.groups.rules import Create, Join
-from gossipgroups.protocol.settling.operations import Done, Outcome
 from gossipgroups.protocol.snapshot import Snapshot
 from sims import bulk
 from sims.engine import Process, Simulation, Watcher

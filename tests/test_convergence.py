@@ -10,15 +10,15 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from gossipgroups.config import Config
-from gossipgroups.protocol.ids import NodeId
-from gossipgroups.protocol.registers import MAX_COUNTER, hash_bytes
-from gossipgroups.protocol.settling.convergence import (
+from gossipgroups.protocol.convergence.tracker import (
     ASKED,
     IMPATIENCE,
     LONGEST_RETRY,
     RETRY_GROWTH,
     Convergence,
 )
+from gossipgroups.protocol.ids import NodeId
+from gossipgroups.protocol.registers import MAX_COUNTER, hash_bytes
 from gossipgroups.protocol.spanning import BRANCHES
 from gossipgroups.protocol.swim.live import LiveSet
 from gossipgroups.protocol.wire.messages import ROOT, WHOLE, Entry, Scope

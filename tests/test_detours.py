@@ -8,8 +8,8 @@ from collections.abc import Sequence
 import pytest
 
 from gossipgroups.events import Event, NodeFailed
+from gossipgroups.protocol.convergence.operations import Outcome
 from gossipgroups.protocol.ids import NodeId
-from gossipgroups.protocol.settling.operations import Outcome
 from gossipgroups.protocol.swim.detours import GROWTH, REMEMBERED, Detours
 from sims.engine import Simulation, Watcher
 from sims.engine.process import Process

@@ -11,18 +11,18 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from gossipgroups.config import DATAGRAM_BYTES, Config
-from gossipgroups.protocol.groups.digest import BUCKETS, DigestTree, interval, pack_hashes, read_summary
-from gossipgroups.protocol.groups.replica import Replica
-from gossipgroups.protocol.ids import Peer
-from gossipgroups.protocol.registers import MAX_CAPABILITIES, PresenceRegister, Register, decode_register
-from gossipgroups.protocol.repair import reconcile
-from gossipgroups.protocol.repair.reconcile import (
+from gossipgroups.protocol import anti_entropy as reconcile
+from gossipgroups.protocol.anti_entropy import (
     ANSWERS_A_SECOND,
     ANSWERS_AT_ONCE,
     LOOKS_AT_ONCE,
     REQUESTS,
     Reconciler,
 )
+from gossipgroups.protocol.groups.digest import BUCKETS, DigestTree, interval, pack_hashes, read_summary
+from gossipgroups.protocol.groups.replica import Replica
+from gossipgroups.protocol.ids import Peer
+from gossipgroups.protocol.registers import MAX_CAPABILITIES, PresenceRegister, Register, decode_register
 from gossipgroups.protocol.wire.codec import pack_section
 from gossipgroups.protocol.wire.messages import Buckets, Hashes, Interval, Repair, Section, Want
 from gossipgroups.protocol.wire.outbox import ROOM, Outbox

@@ -5,7 +5,7 @@ from __future__ import annotations
 from hypothesis import given
 from hypothesis import strategies as st
 
-from gossipgroups.protocol.settling.early import MOST, EarlyBits, View, joined
+from gossipgroups.protocol.convergence.early import MOST, EarlyBits, View, joined
 from gossipgroups.protocol.wire.messages import ROOT
 
 VIEW: View = ("g", 5, 7)

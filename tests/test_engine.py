@@ -14,8 +14,8 @@ import pytest
 
 from gossipgroups.config import Config
 from gossipgroups.events import Event, MemberJoinedGroup
+from gossipgroups.protocol.convergence.operations import Outcome
 from gossipgroups.protocol.groups.rules import Create, Join
-from gossipgroups.protocol.settling.operations import Outcome
 from gossipgroups.testing.latency import Constant
 from gossipgroups.testing.medium import BOOKKEEPING_BYTES, Line
 from sims.engine import Clock, Cost, Process, Simulation, Trace, Watcher, address_of, host_of

@@ -11,7 +11,7 @@ from matplotlib.figure import Figure
 
 from gossipgroups.config import Config
 from gossipgroups.events import Event
-from gossipgroups.protocol.settling.operations import Outcome
+from gossipgroups.protocol.convergence.operations import Outcome
 from sims.engine import Cost, Process, Simulation, Watcher, address_of
 from sims.experiments.overload import EXPERIMENT
 from sims.experiments.overload.machines import CrowdedSimulation, Machine

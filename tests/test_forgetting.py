@@ -8,8 +8,8 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from gossipgroups.protocol.groups.forgetting import SLACK, Tombstones, is_tombstone
 from gossipgroups.protocol.groups.replica import Replica
+from gossipgroups.protocol.groups.tombstones import SLACK, Tombstones, is_tombstone
 from gossipgroups.protocol.registers import GroupRegister, Register
 from gossipgroups.protocol.status import Status
 from tests.nodes import a_node, a_presence, registers, replica_of

@@ -11,12 +11,12 @@ from hypothesis import strategies as st
 
 from gossipgroups import PLAIN, Key, KeyRing
 from gossipgroups.events import DeclaredDead, Event, NodeFailed
+from gossipgroups.protocol.convergence.operations import Outcome
 from gossipgroups.protocol.groups.rules import Join
 from gossipgroups.protocol.ids import ANYBODY, NodeId
 from gossipgroups.protocol.keys import unpack_key_ids
 from gossipgroups.protocol.observer import Observer
 from gossipgroups.protocol.registers import encode_capabilities
-from gossipgroups.protocol.settling.operations import Outcome
 from gossipgroups.protocol.wire.codec import pack_payload, pack_section
 from gossipgroups.protocol.wire.header import Header
 from gossipgroups.protocol.wire.messages import NO_COOKIE, Ping, Proof

@@ -18,18 +18,18 @@ from hypothesis import strategies as st
 from gossipgroups.config import Config
 from gossipgroups.errors import LimitExceeded
 from gossipgroups.events import Event, GroupCreated, GroupDeleted, NodeFailed, NodeJoined, NodeLeft
+from gossipgroups.protocol.convergence.operations import Applied, Done, Refused
 from gossipgroups.protocol.groups import limits as rule
 from gossipgroups.protocol.groups import replica as replicas
-from gossipgroups.protocol.groups.forgetting import YOUNG, is_tombstone
 from gossipgroups.protocol.groups.limits import _STALE, Limits, place
 from gossipgroups.protocol.groups.memberships import Memberships
 from gossipgroups.protocol.groups.replica import Crowded, Replica
 from gossipgroups.protocol.groups.rules import Command, Create, Delete, Join, Leave, Rules, Settle, Update
+from gossipgroups.protocol.groups.tombstones import YOUNG, is_tombstone
 from gossipgroups.protocol.groups.view import Views, view_of
 from gossipgroups.protocol.ids import NodeId
 from gossipgroups.protocol.node import Node
 from gossipgroups.protocol.registers import GroupRegister, NodeRegister, PresenceRegister, Register
-from gossipgroups.protocol.settling.operations import Applied, Done, Refused
 from gossipgroups.protocol.state import State
 from gossipgroups.protocol.status import Status
 from gossipgroups.protocol.wire.header import Header

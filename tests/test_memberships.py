@@ -6,12 +6,12 @@ from dataclasses import replace
 
 import pytest
 
+from gossipgroups.protocol.convergence.operations import Applied, Done, Operations, Refused
 from gossipgroups.protocol.groups.memberships import answer_to, is_open_end, registers_to_take_out
 from gossipgroups.protocol.groups.rules import Create, Join, Leave, LeaveAll
 from gossipgroups.protocol.ids import Address
 from gossipgroups.protocol.node import Node
 from gossipgroups.protocol.registers import MAX_COUNTER, GroupRegister, PresenceRegister, Register
-from gossipgroups.protocol.settling.operations import Applied, Done, Operations, Refused
 from gossipgroups.protocol.state import State
 from gossipgroups.protocol.status import Status
 from gossipgroups.protocol.swim.holder_checks import HolderChecks

@@ -27,6 +27,9 @@ from gossipgroups.events import (
     NodeLeft,
     NodeSuspected,
 )
+from gossipgroups.protocol import anti_entropy as reconcile
+from gossipgroups.protocol.anti_entropy import Reconciler
+from gossipgroups.protocol.convergence.operations import Applied, Done, Refused
 from gossipgroups.protocol.gossip import CHATTER_ROUNDS
 from gossipgroups.protocol.groups.rules import Create, Delete, Join, Leave, Update
 from gossipgroups.protocol.ids import Address
@@ -40,9 +43,6 @@ from gossipgroups.protocol.registers import (
     Register,
     encode_capabilities,
 )
-from gossipgroups.protocol.repair import reconcile
-from gossipgroups.protocol.repair.reconcile import Reconciler
-from gossipgroups.protocol.settling.operations import Applied, Done, Refused
 from gossipgroups.protocol.status import Status
 from gossipgroups.protocol.wire.header import Header
 from gossipgroups.protocol.wire.messages import (

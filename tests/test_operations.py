@@ -5,10 +5,10 @@ from __future__ import annotations
 import pytest
 
 from gossipgroups.errors import CoordinatorClosed, GroupAlreadyExists, MemberAlreadyJoined
+from gossipgroups.protocol.convergence.operations import Applied, Done, Operations, Outcome, Refused
 from gossipgroups.protocol.groups.rules import Create, Delete, Join, Leave, LeaveAll, Settle
 from gossipgroups.protocol.ids import NodeId
 from gossipgroups.protocol.registers import MAX_COUNTER, GroupRegister, Register
-from gossipgroups.protocol.settling.operations import Applied, Done, Operations, Outcome, Refused
 from gossipgroups.protocol.state import State
 from gossipgroups.protocol.status import Status
 from gossipgroups.protocol.swim.holder_checks import HolderChecks

@@ -20,6 +20,8 @@ import pytest
 
 from gossipgroups.config import PRESETS, Config
 from gossipgroups.errors import BadPacket
+from gossipgroups.protocol.anti_entropy import Reconciler
+from gossipgroups.protocol.convergence.operations import Done
 from gossipgroups.protocol.groups.digest import interval
 from gossipgroups.protocol.groups.replica import Replica
 from gossipgroups.protocol.groups.rules import Create, Join
@@ -33,8 +35,6 @@ from gossipgroups.protocol.registers import (
     decode_register,
     hash_bytes,
 )
-from gossipgroups.protocol.repair.reconcile import Reconciler
-from gossipgroups.protocol.settling.operations import Done
 from gossipgroups.protocol.status import Status
 from gossipgroups.protocol.swim.dissemination import retransmit_limit
 from gossipgroups.protocol.swim.order import phase, skip

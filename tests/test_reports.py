@@ -18,8 +18,8 @@ from gossipgroups.events import (
     MemberLeftGroup,
     Reason,
 )
+from gossipgroups.protocol.convergence.reports import Reports
 from gossipgroups.protocol.registers import GroupRegister, Register
-from gossipgroups.protocol.settling.reports import Reports
 from gossipgroups.protocol.state import State
 from gossipgroups.protocol.status import Status
 from gossipgroups.protocol.wire.messages import ROOT, WHOLE, Scope

@@ -3,8 +3,8 @@
 import pytest
 
 from gossipgroups.config import Config
+from gossipgroups.protocol.convergence.operations import Done
 from gossipgroups.protocol.groups.rules import Create, Delete, Join, Leave, Settle, Update
-from gossipgroups.protocol.settling.operations import Done
 from tests.nodes import NOTHING, Wire
 
 # The paused peer must stay alive for several deadlines.

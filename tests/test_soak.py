@@ -12,7 +12,7 @@ from typing import Any
 import pytest
 from click.testing import CliRunner
 
-from gossipgroups.protocol.settling.convergence import Convergence
+from gossipgroups.protocol.convergence.tracker import Convergence
 from sims.loopback.progress import Progress
 from sims.soak import real
 from sims.soak.__main__ import main

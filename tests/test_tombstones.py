@@ -6,12 +6,12 @@ from dataclasses import replace
 
 import pytest
 
-from gossipgroups.protocol.groups import forgetting
+from gossipgroups.protocol.convergence.operations import Done
+from gossipgroups.protocol.groups import tombstones as forgetting
 from gossipgroups.protocol.groups.epochs import epoch_of, exists
 from gossipgroups.protocol.groups.rules import Create, Delete, Join, Leave
 from gossipgroups.protocol.receiving.receiver import INTRODUCED
 from gossipgroups.protocol.registers import GroupRegister, NodeRegister, Register
-from gossipgroups.protocol.settling.operations import Done
 from gossipgroups.protocol.state import State
 from gossipgroups.protocol.status import Status
 from tests.nodes import NOTHING, Wire, a_node, a_presence, an_id, compared

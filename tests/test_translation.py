@@ -12,9 +12,9 @@ import pytest
 
 from gossipgroups.config import Config
 from gossipgroups.events import Event, NodeFailed, NodeSuspected
+from gossipgroups.protocol.convergence.operations import Outcome
 from gossipgroups.protocol.ids import Address
 from gossipgroups.protocol.node import Node
-from gossipgroups.protocol.settling.operations import Outcome
 from sims.engine import Process, Simulation, Watcher
 from sims.measures.cluster import make_whole, start_nodes
 from tests.nodes import Wire

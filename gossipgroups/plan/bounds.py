@@ -5,7 +5,7 @@ from __future__ import annotations
 from math import log, log10
 
 from gossipgroups.config import Config
-from gossipgroups.protocol.settling.convergence import LONGEST_RETRY
+from gossipgroups.protocol.convergence.tracker import LONGEST_RETRY
 
 
 def rest_seconds(config: Config, nodes: int) -> float:

@@ -12,8 +12,8 @@ from math import ceil, exp, log1p
 from gossipgroups.config import Config
 from gossipgroups.plan.curve import Curve
 from gossipgroups.plan.network import Network
+from gossipgroups.protocol.convergence.tracker import ASKED, IMPATIENCE, LONGEST_RETRY, RETRY_GROWTH
 from gossipgroups.protocol.gossip import BESIDE_TREES, has_trees
-from gossipgroups.protocol.settling.convergence import ASKED, IMPATIENCE, LONGEST_RETRY, RETRY_GROWTH
 from gossipgroups.protocol.spanning import BRANCHES
 from gossipgroups.protocol.swim.dissemination import retransmit_limit
 

@@ -13,10 +13,10 @@ from gossipgroups.config import Config
 from gossipgroups.plan.network import Network
 from gossipgroups.plan.rumours import CHILD_HOPS, retry_times
 from gossipgroups.plan.spreading import Convergence
+from gossipgroups.protocol.convergence.tracker import ASKED, IMPATIENCE
 from gossipgroups.protocol.gossip import BESIDE_TREES, has_trees
 from gossipgroups.protocol.ids import Address, NodeId
 from gossipgroups.protocol.registers import NodeRegister, PresenceRegister
-from gossipgroups.protocol.settling.convergence import ASKED, IMPATIENCE
 from gossipgroups.protocol.spanning import BRANCHES
 from gossipgroups.protocol.status import Status
 from gossipgroups.protocol.swim.dissemination import retransmit_limit

@@ -22,7 +22,6 @@ from typing import NamedTuple
 
 from gossipgroups.config import Config
 from gossipgroups.protocol.backoff import backoff
-from gossipgroups.protocol.budget import Budget
 from gossipgroups.protocol.groups.replica import Replica
 from gossipgroups.protocol.ids import ANYBODY, Address, NodeId, Peer, Random
 from gossipgroups.protocol.pacing import MAX_SEED_PINGS, SeedPacer
@@ -31,6 +30,7 @@ from gossipgroups.protocol.startup import Startup
 from gossipgroups.protocol.status import Status
 from gossipgroups.protocol.swim.live import LiveSet
 from gossipgroups.protocol.swim.probe import Numbers
+from gossipgroups.protocol.token_bucket import Budget
 from gossipgroups.protocol.wire.messages import NO_COOKIE, Ack, Cookie, Ping, Section
 
 RARELY = 0.1

@@ -21,12 +21,12 @@ from collections.abc import Collection, Iterable, Set
 from math import inf
 
 from gossipgroups.config import Config
-from gossipgroups.protocol.budget import Budget
 from gossipgroups.protocol.ids import NodeId, Peer, Random
 from gossipgroups.protocol.spanning import HOPS, tree_of
 from gossipgroups.protocol.state import State
 from gossipgroups.protocol.swim.dissemination import Age, RumourQueue, retransmit_limit
 from gossipgroups.protocol.swim.prober import Prober
+from gossipgroups.protocol.token_bucket import Budget
 from gossipgroups.protocol.wire.outbox import Outbox
 
 CHATTER_ROUNDS = 5

@@ -21,10 +21,10 @@ from gossipgroups.events import (
     Reconnected,
 )
 from gossipgroups.protocol.groups.epochs import exists
-from gossipgroups.protocol.groups.forgetting import Tombstones, is_tombstone
 from gossipgroups.protocol.groups.limits import LIMITS, Limits
 from gossipgroups.protocol.groups.memberships import Memberships
 from gossipgroups.protocol.groups.replica import Change, Crowded, Replica
+from gossipgroups.protocol.groups.tombstones import Tombstones, is_tombstone
 from gossipgroups.protocol.groups.view import Views
 from gossipgroups.protocol.ids import Address, NodeId
 from gossipgroups.protocol.registers import (

@@ -9,12 +9,12 @@ logged.
 from __future__ import annotations
 
 from gossipgroups.logs import logger
-from gossipgroups.protocol.budget import Budget
 from gossipgroups.protocol.ids import Address
 from gossipgroups.protocol.receiving.filter import ELSEWHERE, REPLAYED
 from gossipgroups.protocol.registers import NodeRegister
 from gossipgroups.protocol.state import State
 from gossipgroups.protocol.stats import Stats
+from gossipgroups.protocol.token_bucket import Budget
 from gossipgroups.protocol.wire.header import unpack_header
 from gossipgroups.protocol.wire.seal import quoted_header
 

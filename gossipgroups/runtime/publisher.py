@@ -8,8 +8,8 @@ from typing import Any
 
 from gossipgroups.errors import CoordinatorClosed
 from gossipgroups.events import Event, MemberCapabilitiesUpdated
+from gossipgroups.protocol.convergence.operations import Applied, Done, Refused
 from gossipgroups.protocol.node import Node
-from gossipgroups.protocol.settling.operations import Applied, Done, Refused
 from gossipgroups.runtime.calls import Operation, Query
 from gossipgroups.runtime.handle import NodeHandle
 from gossipgroups.runtime.node_log import log_events, log_findings

@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from gossipgroups.protocol.budget import Budget
 from gossipgroups.protocol.node import Node
+from gossipgroups.protocol.token_bucket import Budget
 from sims.checks.broken import Broken
 
 ROUNDING = 1e-3

@@ -6,8 +6,8 @@ from collections import Counter
 from collections.abc import Iterable, Sequence
 
 from gossipgroups.events import Event
+from gossipgroups.protocol.convergence.operations import Applied, Outcome
 from gossipgroups.protocol.ids import ANYBODY, Address
-from gossipgroups.protocol.settling.operations import Applied, Outcome
 from sims.checks.admitted import Admitted, header_of
 from sims.checks.answered import Answered
 from sims.checks.broken import Broken

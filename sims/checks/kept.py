@@ -30,10 +30,10 @@ from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass, field
 
 from gossipgroups.events import Event, MemberJoinedGroup, MemberLeftGroup
+from gossipgroups.protocol.convergence.operations import Applied, Done, Outcome, Refused
 from gossipgroups.protocol.groups.rules import Command, Create, Delete, Join, Leave, LeaveAll, Update
 from gossipgroups.protocol.ids import NodeId
 from gossipgroups.protocol.registers import GroupRegister, PresenceRegister, Register
-from gossipgroups.protocol.settling.operations import Applied, Done, Outcome, Refused
 from sims.checks.holdings import Holdings, Pair, view_of
 from sims.engine import Process
 

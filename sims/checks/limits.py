@@ -10,10 +10,10 @@ from __future__ import annotations
 from collections.abc import Callable
 
 from gossipgroups.config import DATAGRAM_BYTES
+from gossipgroups.protocol.anti_entropy import REQUESTS
 from gossipgroups.protocol.contacts import CATCH_UP, PENDING
+from gossipgroups.protocol.convergence.exchange import FAREWELLS
 from gossipgroups.protocol.node import Node
-from gossipgroups.protocol.repair.reconcile import REQUESTS
-from gossipgroups.protocol.settling.settler import FAREWELLS
 from gossipgroups.protocol.status import Status
 from gossipgroups.protocol.swim.probe import Purpose
 from gossipgroups.protocol.swim.relays import RELAYS

@@ -12,10 +12,10 @@ from __future__ import annotations
 from collections import Counter, defaultdict
 from collections.abc import Sequence
 
+from gossipgroups.protocol.convergence.operations import Applied, Done, Outcome, Refused
 from gossipgroups.protocol.groups.rules import Create, Delete, Join, Leave, Settle, Update
 from gossipgroups.protocol.ids import NodeId
 from gossipgroups.protocol.registers import PresenceRegister
-from gossipgroups.protocol.settling.operations import Applied, Done, Outcome, Refused
 from sims.checks.broken import Broken
 from sims.checks.holdings import view_of
 from sims.checks.reports import Reports

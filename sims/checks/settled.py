@@ -1,7 +1,7 @@
 """Checks the views that a node considers converged, also those that it does not report.
 
 A view has converged if all nodes that this node holds alive have held it. Nodes count the changes of each
-view by its *stamp* (`gossipgroups/protocol/settling/convergence.py`).
+view by its *stamp* (`gossipgroups/protocol/convergence/tracker.py`).
 
 - **truth**: each of these nodes has held exactly this view, at this stamp. It is not enough to have held the
   same view at an earlier stamp.

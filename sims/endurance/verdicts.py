@@ -8,7 +8,7 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 from math import ceil, inf
 
-from gossipgroups.protocol.groups.forgetting import SLACK
+from gossipgroups.protocol.groups.tombstones import SLACK
 from sims.endurance.memory import BYTES, CAPACITIES
 from sims.endurance.run import DAY, HOUR, SAMPLES, Plan, Recording, record
 from sims.soak.growth import Tolerance, judge, series_of

@@ -12,8 +12,8 @@ from dataclasses import fields
 from typing import TextIO
 
 from gossipgroups.events import Event
+from gossipgroups.protocol.convergence.operations import Outcome
 from gossipgroups.protocol.ids import Address
-from gossipgroups.protocol.settling.operations import Outcome
 from sims.engine.process import Process
 from sims.engine.simulation import Simulation
 from sims.engine.watching import Watcher

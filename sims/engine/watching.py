@@ -6,8 +6,8 @@ from collections.abc import Sequence
 from typing import TYPE_CHECKING
 
 from gossipgroups.events import Event
+from gossipgroups.protocol.convergence.operations import Outcome
 from gossipgroups.protocol.ids import Address
-from gossipgroups.protocol.settling.operations import Outcome
 
 if TYPE_CHECKING:
     from sims.engine.process import Process

@@ -14,8 +14,8 @@ from typing import TYPE_CHECKING
 
 from gossipgroups.config import Config
 from gossipgroups.events import Event, MemberLeftGroup, NodeFailed
+from gossipgroups.protocol.convergence.operations import Applied, Outcome
 from gossipgroups.protocol.groups.rules import Command, Create, Delete, Join, Leave
-from gossipgroups.protocol.settling.operations import Applied, Outcome
 from sims.engine import Process, Simulation, Watcher
 from sims.experiments.experiment import Experiment, Row, Scale, main
 from sims.loopback.figures import quantile

@@ -9,8 +9,8 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from gossipgroups.events import Event, NodeFailed, NodeSuspected
+from gossipgroups.protocol.convergence.operations import Outcome
 from gossipgroups.protocol.ids import NodeId
-from gossipgroups.protocol.settling.operations import Outcome
 from sims.engine import Process, Watcher
 
 

@@ -10,8 +10,8 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 
 from gossipgroups.events import Event, GroupEvent
+from gossipgroups.protocol.convergence.operations import Outcome
 from gossipgroups.protocol.groups.rules import Join, Leave
-from gossipgroups.protocol.settling.operations import Outcome
 from sims.engine import Process, Simulation, Watcher
 
 

@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Sequence
 
 from gossipgroups.events import Event, MemberLeftGroup
-from gossipgroups.protocol.settling.operations import Outcome
+from gossipgroups.protocol.convergence.operations import Outcome
 from sims.engine import Process, Simulation, Watcher
 
 

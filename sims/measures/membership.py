@@ -11,8 +11,8 @@ from collections.abc import Collection, Iterator, Sequence
 from dataclasses import dataclass, field
 
 from gossipgroups.events import Event
+from gossipgroups.protocol.convergence.operations import Outcome
 from gossipgroups.protocol.ids import Address
-from gossipgroups.protocol.settling.operations import Outcome
 from gossipgroups.protocol.wire.messages import ROOT
 from sims.engine import Process, Simulation, Watcher
 

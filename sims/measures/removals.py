@@ -10,8 +10,8 @@ from collections.abc import Collection, Sequence
 from typing import NamedTuple
 
 from gossipgroups.events import Event, NodeFailed, NodeJoined, NodeSuspected
+from gossipgroups.protocol.convergence.operations import Outcome
 from gossipgroups.protocol.ids import Address
-from gossipgroups.protocol.settling.operations import Outcome
 from sims.engine import Process, Simulation, Watcher
 
 

@@ -12,8 +12,8 @@ from dataclasses import dataclass, field
 from math import log2
 
 from gossipgroups.events import Event, MemberJoinedGroup
+from gossipgroups.protocol.convergence.operations import Outcome
 from gossipgroups.protocol.groups.rules import Join
-from gossipgroups.protocol.settling.operations import Outcome
 from gossipgroups.protocol.status import Status
 from sims.engine import Process, Simulation, Watcher
 

@@ -11,8 +11,8 @@ from collections.abc import Iterable, Sequence
 from dataclasses import asdict, dataclass
 
 from gossipgroups.events import Event, GroupEvent
+from gossipgroups.protocol.convergence.operations import Outcome
 from gossipgroups.protocol.ids import Address
-from gossipgroups.protocol.settling.operations import Outcome
 from gossipgroups.protocol.status import Status
 from gossipgroups.protocol.wire.messages import (
     Accusations,

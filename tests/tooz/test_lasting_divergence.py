@@ -4,7 +4,7 @@ import pytest
 
 from gossipgroups import Config
 from gossipgroups.blocking import Request
-from gossipgroups.protocol.settling.convergence import Convergence
+from gossipgroups.protocol.convergence.tracker import Convergence
 from tests.tooz.site import GROUP, Told
 from tests.waiting import LIMIT
 

@@ -14,11 +14,11 @@ from hashlib import blake2b
 from math import floor
 
 from gossipgroups.config import Config
-from gossipgroups.protocol.budget import Budget
 from gossipgroups.protocol.spanning import BRANCHES
 from gossipgroups.protocol.swim.live import LiveSet
 from gossipgroups.protocol.swim.order import ProbeOrder
 from gossipgroups.protocol.swim.shuffled import ShuffledOrder
+from gossipgroups.protocol.token_bucket import Budget
 
 FREE_RATE, FREE_BURST = 10.0, 10.0
 """Updates by all members that are made at once, in a second and at one moment."""

@@ -23,10 +23,10 @@ from __future__ import annotations
 from typing import Protocol
 
 from gossipgroups.errors import BadPacket
-from gossipgroups.protocol.budget import Budget
 from gossipgroups.protocol.groups.replica import Replica
 from gossipgroups.protocol.ids import ANYBODY, Address, NodeId, Peer, Random
 from gossipgroups.protocol.swim.moves import Moves
+from gossipgroups.protocol.token_bucket import Budget
 from gossipgroups.protocol.wire.codec import pack_section
 from gossipgroups.protocol.wire.cookies import Cookies
 from gossipgroups.protocol.wire.header import Header, Message

@@ -13,9 +13,9 @@ from functools import lru_cache
 from itertools import islice
 
 from gossipgroups.errors import BadPacket
-from gossipgroups.protocol.budget import Budget
 from gossipgroups.protocol.ids import Address
 from gossipgroups.protocol.state import State
+from gossipgroups.protocol.token_bucket import Budget
 
 FLOOD = "flood"
 """Why a datagram is dropped here, as counted in `Stats.refused`."""

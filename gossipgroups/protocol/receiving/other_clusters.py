@@ -14,8 +14,8 @@ questions, as datagrams with a wrong cluster name or without keys.
 from __future__ import annotations
 
 from gossipgroups.errors import BadPacket
-from gossipgroups.protocol.budget import Budget
 from gossipgroups.protocol.ids import ANYBODY, Address, Peer
+from gossipgroups.protocol.token_bucket import Budget
 from gossipgroups.protocol.wire.codec import pack_section, unpack_payload
 from gossipgroups.protocol.wire.header import unpack_header
 from gossipgroups.protocol.wire.messages import Nack, Ping

@@ -13,10 +13,10 @@ look at its header.
 
 from __future__ import annotations
 
-from gossipgroups.protocol.budget import Budget
 from gossipgroups.protocol.groups.replica import Replica
 from gossipgroups.protocol.ids import ANYBODY, Address, NodeId
 from gossipgroups.protocol.stats import Stats
+from gossipgroups.protocol.token_bucket import Budget
 from gossipgroups.protocol.wire.header import unpack_header
 from gossipgroups.protocol.wire.outbox import Outbox
 from gossipgroups.protocol.wire.seal import quoted_header

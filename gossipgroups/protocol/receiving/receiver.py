@@ -11,6 +11,7 @@ from typing import Any
 
 from gossipgroups.errors import BadPacket
 from gossipgroups.events import AddressUnreachable, Reconnected
+from gossipgroups.protocol.convergence.exchange import Settler
 from gossipgroups.protocol.ids import ANYBODY, Address, NodeId, Peer, pack_address
 from gossipgroups.protocol.receiving.filter import FOR_ANOTHER
 from gossipgroups.protocol.receiving.host_limits import FLOOD, HostLimits
@@ -18,7 +19,6 @@ from gossipgroups.protocol.receiving.other_clusters import OF_ANOTHER, QUESTION,
 from gossipgroups.protocol.receiving.payloads import Heard, decode_payload
 from gossipgroups.protocol.receiving.updater import StateUpdater
 from gossipgroups.protocol.registers import GroupRegister, NodeRegister, PresenceRegister, Register
-from gossipgroups.protocol.settling.settler import Settler
 from gossipgroups.protocol.status import Status
 from gossipgroups.protocol.swim.probe import Purpose
 from gossipgroups.protocol.wire.codec import pack_section, unpack_payload

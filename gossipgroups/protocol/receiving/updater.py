@@ -14,9 +14,14 @@ from operator import itemgetter
 
 from gossipgroups.config import Config
 from gossipgroups.events import DeclaredDead, Isolated
+from gossipgroups.protocol.anti_entropy import Reconciler
 from gossipgroups.protocol.batching.schedule import BatchSchedule
 from gossipgroups.protocol.batching.spreader import BatchSpreader
 from gossipgroups.protocol.contacts import Contacts
+from gossipgroups.protocol.convergence.operations import Operations
+from gossipgroups.protocol.convergence.reports import Reports
+from gossipgroups.protocol.convergence.roll_call import RollCall
+from gossipgroups.protocol.convergence.tracker import Convergence
 from gossipgroups.protocol.gossip import Gossip
 from gossipgroups.protocol.ids import NodeId
 from gossipgroups.protocol.receiving.filter import DatagramFilter
@@ -28,11 +33,6 @@ from gossipgroups.protocol.registers import (
     PresenceRegister,
     Register,
 )
-from gossipgroups.protocol.repair.reconcile import Reconciler
-from gossipgroups.protocol.settling.convergence import Convergence
-from gossipgroups.protocol.settling.operations import Operations
-from gossipgroups.protocol.settling.reports import Reports
-from gossipgroups.protocol.settling.roll_call import RollCall
 from gossipgroups.protocol.state import State
 from gossipgroups.protocol.stats import Stats
 from gossipgroups.protocol.status import Status

@@ -13,7 +13,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 
 from gossipgroups.events import Event, NodeFailed, NodeSuspected
-from gossipgroups.protocol.settling.operations import Outcome
+from gossipgroups.protocol.convergence.operations import Outcome
 from sims.engine import Process, Simulation, Watcher
 
 LOUDEST = 1.2

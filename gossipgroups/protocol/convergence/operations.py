@@ -17,6 +17,7 @@ from typing import Any
 
 from gossipgroups.errors import GossipError, MemberNotJoined
 from gossipgroups.protocol.batching.delayed_updates import DelayedUpdates
+from gossipgroups.protocol.convergence.keeper import MembershipKeeper, Merge
 from gossipgroups.protocol.groups.rules import (
     Command,
     Create,
@@ -29,7 +30,6 @@ from gossipgroups.protocol.groups.rules import (
     Update,
 )
 from gossipgroups.protocol.registers import GroupRegister, NodeRegister, PresenceRegister, Register
-from gossipgroups.protocol.settling.keeper import MembershipKeeper, Merge
 from gossipgroups.protocol.state import State
 from gossipgroups.protocol.swim.holder_checks import HolderChecks
 from gossipgroups.protocol.wire.messages import ROOT, Scope

@@ -9,11 +9,11 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator
 
 from gossipgroups.config import Config
+from gossipgroups.protocol.convergence.operations import Operations
+from gossipgroups.protocol.convergence.reports import Reports
+from gossipgroups.protocol.convergence.tracker import Convergence
 from gossipgroups.protocol.gossip import Gossip
 from gossipgroups.protocol.ids import NodeId, Peer
-from gossipgroups.protocol.settling.convergence import Convergence
-from gossipgroups.protocol.settling.operations import Operations
-from gossipgroups.protocol.settling.reports import Reports
 from gossipgroups.protocol.state import State
 from gossipgroups.protocol.status import Status
 from gossipgroups.protocol.swim.dissemination import RumourQueue

@@ -21,7 +21,6 @@ from itertools import chain, islice
 from math import inf
 
 from gossipgroups.config import Config
-from gossipgroups.protocol.budget import Budget
 from gossipgroups.protocol.groups.digest import (
     buckets_of,
     interval,
@@ -32,6 +31,7 @@ from gossipgroups.protocol.groups.digest import (
 from gossipgroups.protocol.groups.replica import Replica
 from gossipgroups.protocol.ids import Peer, Random
 from gossipgroups.protocol.registers import Register
+from gossipgroups.protocol.token_bucket import Budget
 from gossipgroups.protocol.wire.codec import pack_section
 from gossipgroups.protocol.wire.messages import MAX_ENTRIES, Buckets, Hashes, Interval, Repair, Want
 from gossipgroups.protocol.wire.outbox import ROOM, Outbox

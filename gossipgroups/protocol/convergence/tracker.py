@@ -29,9 +29,9 @@ from dataclasses import dataclass
 from math import inf
 
 from gossipgroups.config import Config
+from gossipgroups.protocol.convergence.early import EarlyBits, joined
 from gossipgroups.protocol.ids import NodeId, Random
 from gossipgroups.protocol.registers import MAX_COUNTER
-from gossipgroups.protocol.settling.early import EarlyBits, joined
 from gossipgroups.protocol.spanning import HOPS, SpanningTree, tree_of
 from gossipgroups.protocol.swim.live import LiveSet
 from gossipgroups.protocol.wire.messages import ROOT, WHOLE, Entry, Scope

@@ -1,1 +1,0 @@
-"""Anti-entropy: finds by digests what rumours have missed, and exchanges it."""
