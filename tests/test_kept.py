@@ -8,8 +8,8 @@ import pytest
 
 from gossipgroups.protocol.groups.rules import Command, Leave, Rules
 from gossipgroups.protocol.registers import Register
-from sims.checks import Broken
-from sims.checks.kept import Kept
+from sims.invariants import Broken
+from sims.invariants.durability import Kept
 from sims.schedules import World, load, replay
 
 JOIN = '{"do": "operate", "what": "join or create", "place": 0, "group": "red"}'

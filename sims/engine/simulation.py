@@ -28,9 +28,9 @@ from gossipgroups.testing.connections import Tcp
 from gossipgroups.testing.medium import BUFFER_BYTES, REFUSAL_BYTES, Line, Medium
 from gossipgroups.testing.translation import Translation
 from gossipgroups.transport.udp.interface import QUOTED
-from sims.engine.agenda import Agenda
 from sims.engine.clock import Clock
 from sims.engine.process import Cost, Process
+from sims.engine.scheduler import Agenda
 from sims.engine.watching import Watcher, takers
 
 BASE_PORT = 1000

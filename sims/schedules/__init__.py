@@ -19,7 +19,7 @@ process runs. So any part of a schedule can run too.
 """
 
 from sims.schedules.document import BadDocument, dump, load
-from sims.schedules.drawing import LARGE_SHARE, draw
+from sims.schedules.generate import LARGE_SHARE, draw
 from sims.schedules.schedule import Schedule, failure, replay
 from sims.schedules.shrinking import shrink
 from sims.schedules.world import World

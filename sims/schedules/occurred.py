@@ -7,9 +7,9 @@ from __future__ import annotations
 
 from collections import Counter
 
+from sims.schedules.attacker import ATTACKS
 from sims.schedules.faults import FAULTS
 from sims.schedules.operations import OPERATIONS
-from sims.schedules.stranger import ATTACKS
 
 INSIDERS = ("twin", "other version", "clock ahead", "flood", "load")
 DISTINCT_CUTS = 50

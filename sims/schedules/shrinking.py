@@ -11,7 +11,7 @@ from __future__ import annotations
 from dataclasses import replace
 
 from gossipgroups.errors import InvalidValue
-from sims.checks import Broken
+from sims.invariants import Broken
 from sims.schedules.schedule import Schedule, failure
 
 ATTEMPTS = 600

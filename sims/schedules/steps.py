@@ -11,9 +11,9 @@ from gossipgroups.protocol.groups.epochs import epoch_of, exists
 from gossipgroups.protocol.groups.rules import Leave
 from gossipgroups.protocol.registers import encode_capabilities
 from gossipgroups.testing.medium import Line
+from sims.schedules.attacker import ATTACKS
 from sims.schedules.faults import FAULTS
 from sims.schedules.operations import OPERATIONS
-from sims.schedules.stranger import ATTACKS
 from sims.schedules.world import World
 
 MEMBER_OF_ALL = "shared"

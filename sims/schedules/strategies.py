@@ -12,8 +12,9 @@ from hypothesis import strategies as st
 
 from gossipgroups.testing.latency import Uniform
 from gossipgroups.testing.medium import Line
-from sims.schedules.drawing import CONDITIONS, GROUPS, LATENCIES, QUEUE
+from sims.schedules.attacker import ATTACKS
 from sims.schedules.faults import FAULTS
+from sims.schedules.generate import CONDITIONS, GROUPS, LATENCIES, QUEUE
 from sims.schedules.operations import OPERATIONS
 from sims.schedules.schedule import Schedule
 from sims.schedules.steps import (
@@ -31,7 +32,6 @@ from sims.schedules.steps import (
     Wait,
     Weather,
 )
-from sims.schedules.stranger import ATTACKS
 
 MOST_NODES = 6
 MOST_SCENES = 6

@@ -18,10 +18,10 @@ from gossipgroups.protocol.keys import Key, KeyRing
 from gossipgroups.testing.medium import BUFFER_BYTES, Line
 from gossipgroups.transport.reactor.turns import SLACK
 from gossipgroups.transport.udp.advertise import CHECK_INTERVAL
-from sims.checks import Broken, Checks
 from sims.engine import Cost, Process, Simulation, Watcher, address_of, host_of
 from sims.engine.clock import Clock
-from sims.schedules.stranger import Stranger
+from sims.invariants import Broken, Checks
+from sims.schedules.attacker import Stranger
 
 CALM = Line()
 KEYS = KeyRing([Key(bytes(range(32)))])

@@ -19,8 +19,8 @@ from gossipgroups.protocol.wire.messages import COOKIE_BYTES
 from sims.loopback.cluster import BOOT
 from sims.loopback.figures import Assault
 from sims.loopback.group import NAMES
-from sims.loopback.hostile.life import FLOODED, Life
-from sims.loopback.hostile.pen import flood_of
+from sims.loopback.hostile.churn import FLOODED, Life
+from sims.loopback.hostile.packets import flood_of
 from sims.loopback.hostile.scene import PATIENCE, Refused, Scene, Source
 
 BEAT = 0.02

@@ -20,7 +20,7 @@ from sims.loopback import figures
 from sims.loopback.figures import Assault, Figure, Rounds, Skipped
 from sims.loopback.group import NAMES, group_of
 from sims.loopback.hostile import assaults
-from sims.loopback.hostile.life import FLOODED, Life
+from sims.loopback.hostile.churn import FLOODED, Life
 from sims.loopback.hostile.relay import free_addresses, relaying
 from sims.loopback.hostile.replays import replay
 from sims.loopback.hostile.scene import Scene

@@ -26,7 +26,7 @@ from gossipgroups.protocol.wire.messages import Cookie, Ping
 from gossipgroups.protocol.wire.seal import TAGGED_BYTES
 from sims.loopback.cluster import BOOT, Cluster
 from sims.loopback.group import NAMES
-from sims.loopback.hostile.pen import Pen
+from sims.loopback.hostile.packets import Pen
 from sims.loopback.hostile.relay import Relay
 from sims.loopback.hostile.wire import packet, raw, tcp, udp
 from sims.loopback.namespaces import Network

@@ -13,10 +13,10 @@ from collections import Counter
 
 from gossipgroups.protocol.ids import ANYBODY, Address
 from gossipgroups.protocol.wire.messages import Cookie
-from sims.checks.admitted import header_of
-from sims.checks.broken import Broken
-from sims.checks.outsiders import Outsiders
 from sims.engine import Process
+from sims.invariants.broken import Broken
+from sims.invariants.outsiders import Outsiders
+from sims.invariants.replay import header_of
 
 
 class Answered:

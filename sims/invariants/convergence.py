@@ -28,9 +28,9 @@ from collections.abc import Iterable
 from gossipgroups.protocol.ids import NodeId
 from gossipgroups.protocol.registers import GroupRegister, Register
 from gossipgroups.protocol.wire.messages import ROOT, WHOLE, Scope
-from sims.checks.broken import Broken
-from sims.checks.holdings import Holdings, Mark, Position, alive_of
 from sims.engine import Process
+from sims.invariants.broken import Broken
+from sims.invariants.holdings import Holdings, Mark, Position, alive_of
 
 
 class Settled:

@@ -34,8 +34,8 @@ from gossipgroups.protocol.convergence.operations import Applied, Done, Outcome,
 from gossipgroups.protocol.groups.rules import Command, Create, Delete, Join, Leave, LeaveAll, Update
 from gossipgroups.protocol.ids import NodeId
 from gossipgroups.protocol.registers import GroupRegister, PresenceRegister, Register
-from sims.checks.holdings import Holdings, Pair, view_of
 from sims.engine import Process
+from sims.invariants.holdings import Holdings, Pair, view_of
 
 Seat = tuple[str, str]
 """A group and a member id."""

@@ -14,9 +14,9 @@ from collections import Counter
 from gossipgroups.protocol.ids import Address, NodeId
 from gossipgroups.protocol.registers import NodeRegister
 from gossipgroups.protocol.status import Status
-from sims.checks.broken import Broken
-from sims.checks.holdings import Pair, is_live
 from sims.engine import Process
+from sims.invariants.broken import Broken
+from sims.invariants.holdings import Pair, is_live
 
 Content = tuple[Address, str, int]
 

@@ -26,10 +26,10 @@ from gossipgroups.events import (
 )
 from gossipgroups.protocol.ids import NodeId
 from gossipgroups.protocol.wire.messages import ROOT, Scope
-from sims.checks.broken import Broken
-from sims.checks.holdings import Holdings, alive_of, is_live, view_of
-from sims.checks.settled import Settled
 from sims.engine import Process
+from sims.invariants.broken import Broken
+from sims.invariants.convergence import Settled
+from sims.invariants.holdings import Holdings, alive_of, is_live, view_of
 
 
 class Reported:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from gossipgroups.protocol.node import Node
 from gossipgroups.protocol.token_bucket import Budget
-from sims.checks.broken import Broken
+from sims.invariants.broken import Broken
 
 ROUNDING = 1e-3
 

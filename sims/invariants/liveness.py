@@ -17,10 +17,10 @@ from collections.abc import Iterable, Sequence
 
 from gossipgroups.protocol.node import Node
 from gossipgroups.protocol.status import Status
-from sims.checks.holdings import is_live, is_over, registers_of, view_of
-from sims.checks.outcomes import Outcomes
-from sims.checks.reports import Reports
 from sims.engine import Process
+from sims.invariants.holdings import is_live, is_over, registers_of, view_of
+from sims.invariants.outcomes import Outcomes
+from sims.invariants.reports import Reports
 
 
 def missing(processes: Iterable[Process], reports: Reports, outcomes: Outcomes) -> list[str]:

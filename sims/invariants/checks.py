@@ -8,22 +8,22 @@ from collections.abc import Iterable, Sequence
 from gossipgroups.events import Event
 from gossipgroups.protocol.convergence.operations import Applied, Outcome
 from gossipgroups.protocol.ids import ANYBODY, Address
-from sims.checks.admitted import Admitted, header_of
-from sims.checks.answered import Answered
-from sims.checks.broken import Broken
-from sims.checks.budgets import meter
-from sims.checks.forward import Forward
-from sims.checks.holdings import Holdings, is_takeover
-from sims.checks.kept import Kept
-from sims.checks.limits import check_datagram, check_limits
-from sims.checks.outcomes import Outcomes
-from sims.checks.outsiders import Outsiders
-from sims.checks.reports import Reports
-from sims.checks.rest import missing
-from sims.checks.settled import Settled
-from sims.checks.statuses import Statuses
-from sims.checks.views import check_views
 from sims.engine import Process, Simulation, Watcher
+from sims.invariants.amplification import Answered
+from sims.invariants.broken import Broken
+from sims.invariants.budgets import meter
+from sims.invariants.convergence import Settled
+from sims.invariants.durability import Kept
+from sims.invariants.holdings import Holdings, is_takeover
+from sims.invariants.limits import check_datagram, check_limits
+from sims.invariants.liveness import missing
+from sims.invariants.monotonicity import Forward
+from sims.invariants.outcomes import Outcomes
+from sims.invariants.outsiders import Outsiders
+from sims.invariants.replay import Admitted, header_of
+from sims.invariants.reports import Reports
+from sims.invariants.statuses import Statuses
+from sims.invariants.views import check_views
 
 FASTEST = 4.0
 """How fast a clock may run at most. Nodes send the ages of registers, so the fastest clock counts for all."""

@@ -17,8 +17,8 @@ from gossipgroups.protocol.node import Node
 from gossipgroups.protocol.status import Status
 from gossipgroups.protocol.swim.probe import Purpose
 from gossipgroups.protocol.swim.relays import RELAYS
-from sims.checks.broken import Broken
 from sims.engine import Process
+from sims.invariants.broken import Broken
 
 Measure = Callable[[Node], float]
 

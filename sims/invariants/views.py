@@ -8,9 +8,9 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
-from sims.checks.broken import Broken
-from sims.checks.holdings import view_of
 from sims.engine import Process
+from sims.invariants.broken import Broken
+from sims.invariants.holdings import view_of
 
 
 def check_views(process: Process, groups: Iterable[str]) -> None:

@@ -29,9 +29,9 @@ from gossipgroups.protocol.wire.codec import pack_payload, pack_section
 from gossipgroups.protocol.wire.header import Header
 from gossipgroups.protocol.wire.messages import NO_COOKIE, Ping, Proof, Section
 from gossipgroups.protocol.wire.seal import SEALED, TAG_BYTES, make_seal
-from sims.checks.outsiders import Outsiders
 from sims.engine import Process, Simulation, Watcher, address_of
 from sims.engine.simulation import CLUSTER
+from sims.invariants.outsiders import Outsiders
 
 HOMES = tuple(address_of(60_000 + number) for number in range(4))
 """The stranger's own addresses. Half of its machines report that the port is closed."""

@@ -16,10 +16,10 @@ from gossipgroups.protocol.convergence.operations import Applied, Done, Outcome,
 from gossipgroups.protocol.groups.rules import Create, Delete, Join, Leave, Settle, Update
 from gossipgroups.protocol.ids import NodeId
 from gossipgroups.protocol.registers import PresenceRegister
-from sims.checks.broken import Broken
-from sims.checks.holdings import view_of
-from sims.checks.reports import Reports
 from sims.engine import Process
+from sims.invariants.broken import Broken
+from sims.invariants.holdings import view_of
+from sims.invariants.reports import Reports
 
 Held = dict[str, dict[str, PresenceRegister]]
 

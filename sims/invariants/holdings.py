@@ -20,8 +20,8 @@ from gossipgroups.protocol.ids import Address, NodeId
 from gossipgroups.protocol.registers import GroupRegister, NodeRegister, PresenceRegister, Register
 from gossipgroups.protocol.status import Status
 from gossipgroups.protocol.wire.messages import ROOT, WHOLE, Scope
-from sims.checks.broken import Broken
 from sims.engine import Process
+from sims.invariants.broken import Broken
 
 Mark = int
 Pair = tuple[Register | None, Register]

@@ -22,8 +22,8 @@ mistake in the library's rules is not repeated here.
     rest.py       all nodes have the same state soon after all faults have ended
 """
 
-from sims.checks.broken import Broken
-from sims.checks.checks import Checks
-from sims.checks.rest import missing
+from sims.invariants.broken import Broken
+from sims.invariants.checks import Checks
+from sims.invariants.liveness import missing
 
 __all__ = ["Broken", "Checks", "missing"]

@@ -11,9 +11,9 @@ and clock again. All nodes still keep the same one of two such presences, which 
 from __future__ import annotations
 
 from gossipgroups.protocol.registers import GroupRegister, PresenceRegister, Register
-from sims.checks.broken import Broken
-from sims.checks.holdings import Pair
 from sims.engine import Process
+from sims.invariants.broken import Broken
+from sims.invariants.holdings import Pair
 
 
 class Forward:

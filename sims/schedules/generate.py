@@ -14,6 +14,7 @@ from typing import Any, Literal
 
 from gossipgroups.testing.latency import Constant, Exponential, Latency, LogNormal, Recorded, Uniform
 from gossipgroups.testing.medium import Line
+from sims.schedules.attacker import ATTACKS
 from sims.schedules.faults import FAULTS
 from sims.schedules.operations import OPERATIONS
 from sims.schedules.schedule import Schedule
@@ -32,7 +33,6 @@ from sims.schedules.steps import (
     Wait,
     Weather,
 )
-from sims.schedules.stranger import ATTACKS
 from sims.schedules.world import CONFIG
 
 GROUPS = ("red", "green", "blue")

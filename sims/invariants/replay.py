@@ -20,9 +20,9 @@ from gossipgroups.protocol.keys import KEY_ID_BYTES
 from gossipgroups.protocol.wire.header import HEADER_BYTES, Header, unpack_header
 from gossipgroups.protocol.wire.messages import Ack, Cookie, Ping, Proof
 from gossipgroups.protocol.wire.seal import TAG_BYTES
-from sims.checks.broken import Broken
-from sims.checks.outsiders import Outsiders
 from sims.engine import Process
+from sims.invariants.broken import Broken
+from sims.invariants.outsiders import Outsiders
 
 EXPECTED = ("own datagram", "replayed", "for another", "unproved")
 """Why a node may reject a datagram of a correct node, in this order:
