@@ -1,7 +1,7 @@
 """An agent that owns shards of the work, and a simulation in which one of several crashes.
 
 Each shard belongs to the member that rendezvous hashing gives it, so all agents that see the same members
-agree without a word. The agent knows nothing of a simulation; `tests/test_example_agent.py` tests it in one.
+agree without a word. The agent knows nothing of a simulation; `tests/integration/test_example_agent.py` tests it in one.
 
     python examples/simulated_agent.py
 

@@ -17,7 +17,7 @@ import pytest
 from hypothesis import HealthCheck, settings
 
 if TYPE_CHECKING:
-    from tests.hosts import Lab
+    from tests.support.hosts import Lab
 
 settings.register_profile(
     "ci",
@@ -73,7 +73,7 @@ def _unexpected_errors():
 @pytest.fixture
 def lab() -> Iterator[Lab]:
     """A place for hosts. The test is skipped where none can be made, unless networks are required."""
-    from tests.hosts import Lab, what_is_missing  # here, as few test processes need it
+    from tests.support.hosts import Lab, what_is_missing  # here, as few test processes need it
 
     if missing := what_is_missing():
         if os.environ.get("GOSSIPGROUPS_NETWORKS") == "required":

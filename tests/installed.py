@@ -17,7 +17,7 @@ from pathlib import Path
 import gossipgroups
 from gossipgroups import protocol
 
-QUICK = [f"tests/test_{name}.py" for name in ("blocking", "asyncio", "coordinator", "errors")]
+QUICK = [f"tests/api/test_{name}.py" for name in ("blocking", "asyncio", "coordinator", "errors")]
 
 
 def check(kind: str) -> None:

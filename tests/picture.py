@@ -15,8 +15,8 @@ from pathlib import Path
 from PIL import Image
 from selenium.webdriver.support.ui import WebDriverWait
 
-from tests.browser import WAIT, chromium, emulate
-from tests.test_cli import ESCAPES, IN_A_TERMINAL, running
+from tests.cli.test_commands import ESCAPES, IN_A_TERMINAL, running
+from tests.support.browser import WAIT, chromium, emulate
 
 WIDTH = 1100
 COLOURS = 64

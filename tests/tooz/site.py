@@ -10,7 +10,7 @@ from tooz.coordination import CoordinationDriver
 
 import gossipgroups as gg
 from gossipgroups.tooz import GossipDriver
-from tests.waiting import address_of
+from tests.support.waiting import address_of
 
 GROUP = b"workers"
 

@@ -5,8 +5,8 @@ import pytest
 from gossipgroups import Config
 from gossipgroups.blocking import Request
 from gossipgroups.protocol.convergence.tracker import Convergence
+from tests.support.waiting import LIMIT
 from tests.tooz.site import GROUP, Told
-from tests.waiting import LIMIT
 
 
 @pytest.fixture

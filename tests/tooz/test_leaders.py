@@ -17,8 +17,8 @@ from gossipgroups.blocking import Request
 from gossipgroups.tooz import GossipDriver
 from gossipgroups.tooz.election import PREFIX, leader
 from gossipgroups.transport.reactor.futures import Future
+from tests.support.waiting import LIMIT, wait_until
 from tests.tooz.site import GROUP, Site, Told, ignore, names
-from tests.waiting import LIMIT, wait_until
 
 
 def test_there_is_no_lock() -> None:

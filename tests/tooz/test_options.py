@@ -17,8 +17,8 @@ from gossipgroups.runtime.handle import Settings
 from gossipgroups.tooz import GossipDriver
 from gossipgroups.tooz.options import JOIN_SECONDS
 from gossipgroups.tooz.results import ERRORS, translated
+from tests.support.waiting import LIMIT, address_of, free_port, wait_until
 from tests.tooz.site import GROUP, Site, ignore
-from tests.waiting import LIMIT, address_of, free_port, wait_until
 
 
 def test_nothing_is_opened_before_the_start() -> None:

@@ -8,8 +8,8 @@ import pytest
 from tooz import coordination, hashring
 
 from gossipgroups.tooz import partitions
+from tests.support.waiting import LIMIT
 from tests.tooz.site import GROUP, Site
-from tests.waiting import LIMIT
 
 
 def ring(partitioner: Any) -> dict[bytes, int]:

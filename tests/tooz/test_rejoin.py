@@ -9,8 +9,8 @@ from gossipgroups.runtime.calls import Operation, Query
 from gossipgroups.runtime.handle import NodeHandle, Settings
 from gossipgroups.runtime.lease import Lease
 from gossipgroups.runtime.rejoin import Rejoiner
+from tests.support.waiting import LIMIT, wait_until
 from tests.tooz.site import GROUP, ignore
-from tests.waiting import LIMIT, wait_until
 
 
 @pytest.fixture

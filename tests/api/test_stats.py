@@ -1,0 +1,145 @@
+"""What `stats` and `phase` say of a coordinator, on a simulated network."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Awaitable, Callable
+from typing import Any
+
+import pytest
+import trio
+from trio.testing import MockClock
+
+import gossipgroups as gg
+from gossipgroups.testing import Constant, Line, SimulatedNetwork
+from tests.support.waiting import eventually
+
+HOSTS = ("alpha", "beta", "gamma")
+
+
+@pytest.fixture
+def clock(autojump_clock: MockClock) -> MockClock:
+    return autojump_clock
+
+
+class Cluster:
+    """A coordinator on each host, until the end of the test."""
+
+    def __init__(self, network: SimulatedNetwork, nursery: trio.Nursery) -> None:
+        self._network = network
+        self._nursery = nursery
+        self.coordinators: dict[str, gg.Coordinator] = {}
+
+    async def start(self, host: str, **settings: Any) -> gg.Coordinator:
+        async def run() -> None:
+            opening = gg.open_coordinator(host, bind=f"{host}:7946", seeds=["alpha"], **settings)
+            async with opening as coordinator:
+                self.coordinators[host] = coordinator
+                await trio.sleep_forever()
+
+        self._nursery.start_soon(self._network.run, host, run)
+        await eventually(lambda: host in self.coordinators, f"{host} has joined")
+        return self.coordinators[host]
+
+
+async def in_cluster(line: Line, test: Callable[[SimulatedNetwork, Cluster], Awaitable[None]]) -> None:
+    with SimulatedNetwork(seed=1, hosts=HOSTS, line=line) as network:
+        async with trio.open_nursery() as nursery:
+            await test(network, Cluster(network, nursery))
+            nursery.cancel_scope.cancel()
+
+
+async def test_a_crash_is_counted(clock: MockClock) -> None:
+    async def test(network: SimulatedNetwork, cluster: Cluster) -> None:
+        alpha, *_ = [await cluster.start(host) for host in HOSTS]
+        await alpha.join_group("workers", create=True)
+        await eventually(lambda: alpha.stats()["nodes"]["alive"] == 3, "all are there")
+        assert alpha.stats()["suspicions"] == 0
+        network.crash("gamma", silent=True)
+        await eventually(lambda: alpha.stats()["nodes"]["dead"], alpha.nodes)
+        stats = alpha.stats()
+        assert stats["nodes"] == {"alive": 2, "suspect": 0, "dead": 1, "left": 0}
+        assert stats["members"] == {"workers": 1}
+        assert stats["suspicions"] == 1
+        assert stats["reachable"] is True
+
+    await in_cluster(Line(), test)
+
+
+async def test_times_to_converge_are_counted(clock: MockClock) -> None:
+    async def test(network: SimulatedNetwork, cluster: Cluster) -> None:
+        config = gg.Config.lan().but(convergence_deadline=1.0)
+        alpha = await cluster.start("alpha", config=config)
+        await cluster.start("beta", config=config)
+        assert await alpha.settle()
+        before = alpha.stats()["convergence"]
+        began = trio.current_time()
+        assert await alpha.create_group("workers")
+        took = trio.current_time() - began
+        after = alpha.stats()["convergence"]
+        assert after["count"] == before["count"] + 1
+        assert after["seconds"] - before["seconds"] == pytest.approx(took, abs=0.01)
+        assert 0.1 <= took < 1.0, "there and back"
+        for bound, count in after["within"].items():
+            assert count - before["within"][bound] == (bound >= took), bound
+        assert after["late"] == before["late"]
+
+        network.line = Line(latency=Constant(0.7))
+        assert not await alpha.join_group("workers")
+        late = alpha.stats()["convergence"]
+        assert late["late"] == after["late"] + 1
+        assert late["count"] == after["count"] + 1
+        assert late["within"] == after["within"]
+
+    await in_cluster(Line(latency=Constant(0.06)), test)
+
+
+async def test_whether_others_reach_it(clock: MockClock) -> None:
+    async def test(network: SimulatedNetwork, cluster: Cluster) -> None:
+        await cluster.start("alpha")
+        network.translate("beta", "192.0.2.1")
+        beta = await cluster.start("beta", advertise="192.0.2.1:17946")
+        await eventually(lambda: not beta.stats()["reachable"], "the port is not published")
+        network.translate("beta", "192.0.2.1", {17946: 7946})
+        await eventually(lambda: beta.stats()["reachable"], "it is published now")
+
+    await in_cluster(Line(), test)
+
+
+async def test_the_phases_of_a_coordinator() -> None:
+    async with gg.open_coordinator("a", seeds=()) as coordinator:
+        assert coordinator.phase == "running"
+    assert coordinator.phase == "stopped"
+
+
+def test_the_phases_of_a_blocking_coordinator() -> None:
+    coordinator = gg.get_coordinator("gossip:///phases", "a")
+    assert coordinator.phase == "stopped", "it was never started"
+    for _ in range(2):
+        with coordinator:
+            assert coordinator.phase == "running"
+        assert coordinator.phase == "stopped"
+
+
+async def test_it_starts_until_it_has_joined_and_stops_until_others_know(clock: MockClock) -> None:
+    async def program() -> None:
+        coordinator = gg.get_coordinator("gossip://alpha:7946?bind=beta:7946", "beta")
+        phases = [coordinator.phase]
+
+        async def note() -> None:
+            while phases[-1] != "stopped" or len(phases) == 1:
+                if coordinator.phase != phases[-1]:
+                    phases.append(coordinator.phase)
+                await asyncio.sleep(0.01)
+
+        noting = asyncio.create_task(note())
+        async with coordinator:
+            await asyncio.sleep(0.1)
+        await noting
+        assert phases == ["stopped", "starting", "running", "stopping", "stopped"]
+
+    async def test(network: SimulatedNetwork, cluster: Cluster) -> None:
+        await cluster.start("alpha")
+        await network.run_asyncio("beta", program)
+
+    await in_cluster(Line(latency=Constant(0.06)), test)

@@ -1,0 +1,192 @@
+"""Programs written to the released Python API must keep working.
+
+griffe reads the source of each released commit and of this one, without importing either. It finds names
+and base classes that were removed, and arguments that were removed, renamed, moved or made required. New
+names, new optional arguments, other defaults and other internal base classes are allowed.
+
+The released commits come out of git. With GOSSIPGROUPS_RELEASED=required these tests fail, and are not
+skipped, where one is missing.
+"""
+
+from __future__ import annotations
+
+import shutil
+from contextlib import suppress
+from functools import cache
+from pathlib import Path
+
+import griffe
+import pytest
+
+from tests.support.releases import COMMITS, Release
+
+ROOT = Path(__file__).parents[2]
+
+PACKAGES = (
+    "gossipgroups",
+    "gossipgroups.plan",
+    "gossipgroups.testing",
+    "gossipgroups.tooz",
+    "gossipgroups.web",
+    "sims.engine",
+)
+"""All names in the `__all__` of these are public."""
+NAMES = (
+    "gossipgroups.protocol.node.Node",
+    "gossipgroups.testing.strategies.PATIENT",
+    "gossipgroups.testing.strategies.schedules",
+    # What else docs/simulation.md shows for scenarios of one's own.
+    *(
+        f"gossipgroups.protocol.groups.rules.{name}"
+        for name in ("Create", "Delete", "Join", "Leave", "Update")
+    ),
+    "gossipgroups.protocol.registers.encode_capabilities",
+    *(
+        f"gossipgroups.testing.latency.{name}"
+        for name in ("Constant", "Exponential", "LogNormal", "Recorded", "Uniform")
+    ),
+    "gossipgroups.testing.medium.Line",
+    "gossipgroups.testing.medium.Medium",
+    "sims.sweep.sweep_on",
+)
+"""Further public names."""
+INTERNAL = {
+    "gossipgroups.BlockingCoordinator": ("__init__", "polled_callbacks"),
+    "gossipgroups.Coordinator": ("__init__", "publish", "ending", "end_streams"),
+    "gossipgroups.EventStream": ("__init__", "offer"),
+    "gossipgroups.Request": ("__init__",),
+    "gossipgroups.testing.SimulatedNetwork": ("bind", "look_up", "directory", "chance", "entropy"),
+}
+"""Methods of public classes that only the library itself calls."""
+
+
+@cache
+def load(root: Path) -> griffe.ModulesCollection:
+    """Read the source in a folder."""
+    loader = griffe.GriffeLoader(search_paths=[root], allow_inspection=False)
+    for package in ("gossipgroups", "sims"):
+        loader.load(package, try_relative_path=False)
+    loader.resolve_aliases()
+    return loader.modules_collection
+
+
+def existing(source, paths):
+    """Yield the paths that a release has, because earlier releases lack some."""
+    for path in paths:
+        try:
+            source[path]
+        except KeyError:
+            continue
+        yield path
+
+
+def find_breakages(old: griffe.ModulesCollection, new: griffe.ModulesCollection) -> list[str]:
+    """Return what breaks programs that use the public names of `old`, a line for each."""
+    for owner, methods in INTERNAL.items():
+        for method in old[owner].all_members.keys() & methods:
+            old[owner].all_members[method].final_target.public = False
+    # One module with all public names, so that griffe looks at nothing else.
+    before, after = griffe.Module("before"), griffe.Module("after")
+    exported = [f"{package}.{name}" for package in existing(old, PACKAGES) for name in old[package].exports]
+    for path in (*exported, *existing(old, NAMES)):
+        before.members[path] = griffe.Alias(path, old[path], parent=before)
+        before.members[path].public = True
+        with suppress(KeyError):  # then griffe reports it as removed
+            after.members[path] = griffe.Alias(path, new[path], parent=after)
+    # griffe's own check of base classes counts internal ones too, and looks only one level up.
+    ignored = (griffe.BreakageKind.PARAMETER_CHANGED_DEFAULT, griffe.BreakageKind.CLASS_REMOVED_BASE)
+    return [
+        breakage.explain(griffe.ExplanationStyle.MARKDOWN)
+        for breakage in griffe.find_breaking_changes(before, after)
+        if breakage.kind not in ignored
+    ] + [
+        f"- `{path}`: *Base class was removed*: `{base}`"
+        for path in after.members
+        if old[path].is_class and new[path].is_class
+        for base in sorted(public_bases(old[path], before) - public_bases(new[path], after))
+    ]
+
+
+def public_bases(cls: griffe.Class, public: griffe.Module) -> set[str]:
+    """Return the base classes that programs can name in `isinstance` or `except`, at any level.
+
+    These are the classes in `public`, and those of Python and of other libraries.
+    """
+    ancestors = {each.canonical_path for each in cls.mro()}
+    named = {
+        base if isinstance(base, str) else base.canonical_path
+        for each in (cls, *cls.mro())
+        for base in each.bases
+    }
+    foreign = {path for path in named if path.partition(".")[0] not in cls.modules_collection}
+    return foreign | {path for path, each in public.members.items() if each.canonical_path in ancestors}
+
+
+@pytest.fixture(scope="module")
+def released(tmp_path_factory: pytest.TempPathFactory) -> Path:
+    """The source of the first release, which the tests of `find_breakages` modify."""
+    return Release.from_git(COMMITS[0], tmp_path_factory.mktemp("released")).folder
+
+
+@pytest.mark.parametrize("commit", COMMITS)
+def test_programs_written_to_the_released_api_keep_working(commit, released, tmp_path):
+    source = released if commit == COMMITS[0] else Release.from_git(commit, tmp_path).folder
+    assert find_breakages(load(source), load(ROOT)) == []
+
+
+def test_all_listed_public_names_exist():
+    assert tuple(existing(load(ROOT), PACKAGES + NAMES)) == PACKAGES + NAMES
+
+
+def edited(source: Path, copy: Path, *edits: tuple[str, str, str]) -> Path:
+    """Copy the source. Each edit names a file of the package, a text in it, and what replaces that."""
+    shutil.copytree(source, copy)
+    for file, old, new in edits:
+        path = copy / "gossipgroups" / file
+        text = path.read_text("utf-8")
+        assert old in text
+        path.write_text(text.replace(old, new), "utf-8")
+    return copy
+
+
+def test_only_a_base_class_that_programs_can_name_must_stay(released: Path, tmp_path: Path) -> None:
+    changed = edited(
+        released,
+        tmp_path / "changed",
+        ("doors/startable.py", "Startable", "Renamed"),
+        ("blocking.py", "Startable", "Renamed"),
+        ("errors.py", "class KeyNotHeld(GossipError)", "class KeyNotHeld(UnknownKey)"),
+        ("errors.py", "class KeyInUse(GossipError)", "class KeyInUse(Exception)"),
+        ("errors.py", "(GossipError, ValueError)", "(GossipError, TypeError)"),
+    )
+    assert sorted(find_breakages(load(released), load(changed))) == [
+        "- `gossipgroups.InvalidValue`: *Base class was removed*: `ValueError`",
+        "- `gossipgroups.KeyInUse`: *Base class was removed*: `gossipgroups.GossipError`",
+    ]
+
+
+def test_what_breaks_programs_is_found(released: Path, tmp_path: Path) -> None:
+    changed = edited(
+        released,
+        tmp_path / "changed",
+        ("__init__.py", '"KeyFile",', ""),
+        ("__init__.py", "from gossipgroups.discovery.key_source import KeyFile", ""),
+        ("config.py", "    fanout: int", "    fan_out: int"),
+        ("coordinator.py", "def settle(self, group_id: Name | None = None)", "def settle(self)"),
+        ("coordinator.py", "def get_groups(", "def groups("),
+        ("coordinator.py", "def renew_lease(self)", "def renew_lease(self, seconds: float)"),
+        ("coordinator.py", "def add_key(self, key: Key)", "def add_key(self, key: Key, use: bool = False)"),
+        ("doors/door.py", "def stats(self)", "def stats(self, since: float)"),
+        ("protocol/node.py", "def tick(self, now: float)", "def tick(self, time: float)"),
+    )
+    assert sorted(find_breakages(load(released), load(changed))) == [
+        "- `Config.__init__(fanout)`: *Parameter was removed*",
+        "- `Config.fanout`: *Public object was removed*",
+        "- `Coordinator.get_groups`: *Public object was removed*",
+        "- `Coordinator.renew_lease(seconds)`: *Parameter was added as required*",
+        "- `Coordinator.settle(group_id)`: *Parameter was removed*",
+        "- `Door.stats(since)`: *Parameter was added as required*",
+        "- `Node.tick(now)`: *Parameter was removed*",
+        "- `Node.tick(time)`: *Parameter was added as required*",
+        "- `gossipgroups.KeyFile`: *Public object was removed*",
+    ]

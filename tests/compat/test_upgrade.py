@@ -1,0 +1,119 @@
+"""A running cluster takes in the next release one process at a time, and goes back.
+
+Otherwise an upgrade would have to stop all processes at once. With GOSSIPGROUPS_RELEASED=required these tests
+fail, and are not skipped, where git does not have a released commit.
+"""
+
+from __future__ import annotations
+
+import json
+import sys
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from sims.schedules import load
+from tests.cli.test_commands import invoke
+from tests.support.releases import COMMITS, PRESENT, Cluster, Release, cluster
+
+linux_only = pytest.mark.skipif(sys.platform != "linux", reason="only Linux reports closed ports to nodes")
+
+
+@pytest.fixture(scope="module")
+def releases(tmp_path_factory):
+    return {commit: Release.from_git(commit, tmp_path_factory.mktemp(commit)) for commit in COMMITS}
+
+
+@pytest.fixture(params=COMMITS)
+def released(request, releases):
+    return releases[request.param]
+
+
+@linux_only
+@pytest.mark.parametrize(
+    ("released", "has_keys"),
+    # Other tests below run every release without keys.
+    [(COMMITS[0], False), *((commit, True) for commit in COMMITS)],
+    indirect=["released"],
+)
+def test_processes_change_over_one_by_one_and_back(released: Release, tmp_path: Path, has_keys: bool) -> None:
+    settings = {}
+    if has_keys:
+        keys = tmp_path / "cluster.keys"
+        first = released.run_cli("keygen", "--out", keys).strip()
+        second = released.run_cli("keys", "add", keys).strip()
+        settings["keys"] = str(keys)
+    with cluster(tmp_path.name, **settings) as group:
+        for member_id in "abcde":
+            group.start(member_id, released)
+        group.check()
+        group.restart("a", PRESENT)
+        group.restart("b", PRESENT)
+        if has_keys:
+            PRESENT.run_cli("keys", "use", keys, second)
+        change_groups(group, "a", "c")
+        change_groups(group, "d", "b")
+        if has_keys:
+            group.check_keys([second, first])
+        group.kill("b")
+        group.check()
+        group.start("b", PRESENT)
+        group.kill("c")
+        group.check()
+        group.start("c", PRESENT)
+        group.kill_and_start("d", PRESENT)
+        group.restart("e", PRESENT)
+        for member_id in "abcde":
+            group.restart(member_id, released)
+
+
+def change_groups(group: Cluster, one: str, other: str) -> None:
+    """Make every kind of change. The two members run different releases, and change what is the other's."""
+    group.update(one, {"slots": 4})
+    group.remove(other, one)
+    group.join(one)
+    group.create(one, "batch")
+    group.delete(other, "batch")
+    group.check()
+
+
+@linux_only
+def test_a_killed_process_is_found_on_the_word_of_both_releases(released: Release, tmp_path: Path) -> None:
+    """Two nodes must have found its port closed, and here they are of different releases."""
+    with cluster(tmp_path.name) as group:
+        group.start("a", released)
+        group.start("b", PRESENT)
+        for release in (released, PRESENT):
+            group.start("c", release)
+            group.kill("c")
+            group.check()
+
+
+@linux_only
+def test_check_diagnoses_a_released_cluster(released: Release, tmp_path: Path) -> None:
+    """The first release ignores diagnostic requests, so a wrong cluster name looks like a wrong key."""
+    with cluster(tmp_path.name) as group:
+        group.start("a", released)
+        group.start("b", released)
+        seeds = ("--seeds", group.running["a"].address)
+
+        def check(name: str) -> list[dict[str, Any]]:
+            answer = json.loads(invoke("check", "--json", *seeds, "--cluster", name).stdout)
+            return [each for each in answer["findings"] if each["level"] != "ok"]
+
+        causes = {finding["cause"] for finding in check(tmp_path.name)}
+        assert causes <= {"version", "keys"}
+        [wrong] = [finding for finding in check("other") if finding["level"] == "wrong"]
+        if released.name == COMMITS[0]:
+            assert "version" in causes
+            assert {"keys", "cluster"} <= {wrong["cause"], *wrong["or_else"]}
+        else:
+            assert wrong["cause"] == "cluster"
+        group.check()
+
+
+def test_schedules_that_were_saved_by_a_release_can_be_loaded(released: Release) -> None:
+    program = "from sims.schedules import *; print(*(dump(draw(seed, 0)) for seed in range(100)), sep='---')"
+    for schedule in released.run("-c", program).split("---"):
+        assert load(schedule).steps

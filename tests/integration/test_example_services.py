@@ -1,0 +1,133 @@
+"""The examples with several processes: the command in their first lines runs from the root of a checkout."""
+
+from __future__ import annotations
+
+import ast
+import asyncio
+import os
+import re
+import shlex
+import signal
+import subprocess
+import sys
+from contextlib import suppress
+from pathlib import Path
+
+import httpx
+import pytest
+
+from gossipgroups import get_coordinator
+from tests.support.waiting import LIMIT, wait_until
+
+ROOT = Path(__file__).parents[2]
+imports_a2a = pytest.mark.filterwarnings("ignore:Legacy A2A tracing:DeprecationWarning")
+"""For tests that import a2a. It warns when it is first imported."""
+
+
+def is_running(group: int) -> bool:
+    """Returns whether any process of a process group runs."""
+    try:
+        os.killpg(group, 0)
+    except ProcessLookupError:
+        return False
+    return True
+
+
+def run(folder: str) -> list[str]:
+    """Runs the command in the docstring of an example. Returns what it prints."""
+    docstring = ast.get_docstring(ast.parse((ROOT / "examples" / folder / "__main__.py").read_text()))
+    assert docstring
+    install, command = re.findall(r"^    python (.+)$", docstring, re.MULTILINE)
+    assert install == "-m pip install '.[examples]'"
+
+    with subprocess.Popen(
+        [sys.executable, *shlex.split(command)],
+        cwd=ROOT,
+        stdout=subprocess.PIPE,
+        stderr=subprocess.PIPE,
+        text=True,
+        start_new_session=True,
+    ) as process:
+        try:
+            output, errors = process.communicate(timeout=5 * LIMIT)
+            wait_until(lambda: not is_running(process.pid), "a process of the example still runs")
+        finally:
+            with suppress(ProcessLookupError):
+                os.killpg(process.pid, signal.SIGKILL)
+    assert (process.returncode, errors) == (0, "")
+    return output.splitlines()
+
+
+def test_the_tasks_of_a_killed_agent_go_to_others() -> None:
+    *joined, skilled, killed, done = run("agents")
+    assert sorted(joined) == [
+        "agent-1 has joined, with the skills longest-function",
+        "agent-2 has joined, with the skills longest-function",
+        "agent-3 has joined, with the skills longest-function undocumented",
+    ]
+    assert skilled == "a task for the skill undocumented goes to agent-3"
+    match = re.fullmatch(r"(agent-\d) is killed, with (\d+) of 30 tasks", killed)
+    assert match, killed
+    assert int(match[2]) > 0
+    assert done.startswith("30 tasks are done: ")
+    shares = {name: int(count) for name, count in re.findall(r"(agent-\d) (\d+)", done)}
+    assert sum(shares.values()) == 30
+    assert shares[match[1]] == min(shares.values())
+
+
+def test_another_worker_takes_over_the_job() -> None:
+    before, killed, after, taken_over = run("web_workers")
+    first = killed.removesuffix(" runs the job, and is killed")
+    second = taken_over.removesuffix(" runs the job")
+    workers, later = (set(line.removeprefix("workers: ").split()) for line in (before, after))
+    assert len(workers) == len(later) == 3
+    assert first in workers - later
+    assert second in later
+    assert len(workers & later) == 2
+
+
+@imports_a2a
+def test_a_review_finds_what_it_should() -> None:
+    from examples.agents.agent import longest_function, undocumented
+
+    source = 'def a():\n    """Says."""\n\nclass B:\n    def c(self):\n        return (\n            1)\n'
+    assert longest_function(source) == "3 c"
+    assert undocumented(source) == "B"
+    assert longest_function("") == "0 "
+
+
+@imports_a2a
+def test_a_task_goes_to_the_least_busy_agent_and_to_another_when_that_one_leaves(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    from examples.agents.agent import GROUP
+    from examples.agents.client import AgentClient, Answer
+
+    async def send(self: AgentClient, url: str, skill: str, text: str) -> str:
+        if url == "idle":
+            sent.set()
+            await asyncio.Event().wait()  # as a machine that is gone: nothing closes the connection
+        return text.upper()
+
+    async def main() -> None:
+        url = f"gossip:///agent-client-{os.getpid()}?preset=local"
+        async with (
+            httpx.AsyncClient() as http,
+            get_coordinator(url, "client") as coordinator,
+            get_coordinator(url, "busy") as busy,
+            get_coordinator(url, "idle") as idle,
+        ):
+            for each, tasks in (busy, 3), (idle, 0):
+                capabilities = {"url": each.member_id, "skills": ["shout"], "tasks": tasks}
+                await each.join_group(GROUP, capabilities, create=True)
+            client = AgentClient(coordinator, http)
+            answer = asyncio.create_task(client.ask("shout", "text"))
+            await asyncio.wait_for(sent.wait(), LIMIT)
+            await idle.leave_group(GROUP)
+            assert await asyncio.wait_for(answer, LIMIT) == Answer("busy", "TEXT")
+            with pytest.raises(LookupError, match="whisper"):
+                await client.ask("whisper", "text")
+
+    sent = asyncio.Event()
+    monkeypatch.setattr(AgentClient, "_send", send)
+    asyncio.run(main())

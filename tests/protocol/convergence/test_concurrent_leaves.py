@@ -1,0 +1,98 @@
+"""Nodes that stop together finish before `leave_timeout`, and the remaining nodes see them leave."""
+
+import pytest
+import trio
+
+from gossipgroups import Config, open_coordinator
+from gossipgroups.protocol.status import Status
+from gossipgroups.testing import SimulatedNetwork
+from gossipgroups.testing.medium import Line
+from sims.engine import Simulation, address_of
+from tests.support.nodes import Wire
+
+
+def stop_together(seed, size, staying, loss, *, reports_closed_ports):
+    simulation = Simulation(seed)
+    processes = [simulation.start(address_of(number), seeds=[address_of(0)]) for number in range(size)]
+    simulation.advance(2)
+    assert all(len(process.node.state.live) == size for process in processes)
+    simulation.medium.line = Line(loss=loss)
+    if not reports_closed_ports:
+        simulation.silent.update(process.host for process in processes)
+    for process in processes[staying:]:
+        simulation.after(simulation.random.uniform(0, 0.002), simulation.stop, process)
+    return simulation, processes[:staying], processes[staying:]
+
+
+@pytest.mark.parametrize("seed", range(3))
+@pytest.mark.parametrize("staying", [0, 1, 10])
+@pytest.mark.parametrize(("loss", "reports_closed_ports"), [(0, True), (0.2, False)])
+def test_concurrent_leaves_are_confirmed_promptly(seed, staying, loss, reports_closed_ports):
+    simulation, stayers, leavers = stop_together(
+        seed, 24, staying, loss, reports_closed_ports=reports_closed_ports
+    )
+    simulation.advance(simulation.config.leave_timeout / 2)
+    assert simulation.tally["stopped, told"] == len(leavers)
+    for stayer in stayers:
+        nodes = stayer.node.state.replica.nodes
+        assert {nodes[leaver.node.node_id].status for leaver in leavers} == {Status.LEFT}
+
+
+def test_isolated_leavers_are_not_confirmed():
+    simulation, _, leavers = stop_together(0, 5, 2, 1.0, reports_closed_ports=False)
+    simulation.advance(simulation.config.leave_timeout + 0.1)
+    assert simulation.tally["stopped, not told"] == len(leavers)
+
+
+@pytest.mark.parametrize(("leavers", "warns"), [(1, True), (2, False)])
+async def test_timeout_warns_only_about_a_solitary_leave(leavers, warns, autojump_clock, caplog):
+    config = Config.lan().but(leave_timeout=0.05)
+
+    async def run(number, stop_at):
+        async with open_coordinator(
+            f"n{number}", bind=f"10.0.0.{number}:7946", seeds=["10.0.0.1:7946"], config=config
+        ):
+            await trio.sleep_until(stop_at)
+
+    with SimulatedNetwork(seed=0) as network:
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(run, 1, 4)
+            for number in range(leavers):
+                nursery.start_soon(run, 2 + number, 3)
+            await trio.sleep_until(2.99)
+            network.pause("10.0.0.1")
+            await trio.sleep(0.5)
+            assert ("no other node confirmed" in caplog.text) is warns
+
+
+@pytest.mark.parametrize("seed", range(3))
+@pytest.mark.parametrize("size", [3, 8])
+def test_leavers_that_only_reach_each_other_keep_trying(seed, size):
+    wire = Wire(size, seed=seed, config=Config.lan())
+    wire.run(2)
+    stayers, leavers = wire.nodes[:-2], wire.nodes[-2:]
+    wire.cut = lambda source, target: (source in leavers) != (target in leavers)
+    for node in leavers:
+        node.leave(wire.now)
+        wire.turn(node)
+    wire.run(1)
+    assert wire.run_until(lambda: not any(node.is_leaving_with_others for node in leavers), 1)
+    assert not any(node.departed for node in leavers)
+
+    wire.cut = lambda source, target: False
+    assert wire.run_until(lambda: all(node.departed for node in leavers), Config.lan().leave_timeout)
+    for stayer in stayers:
+        assert {stayer.state.replica.nodes[node.node_id].status for node in leavers} == {Status.LEFT}
+
+
+@pytest.mark.parametrize("seed", range(3))
+def test_leavers_confirm_each_other_after_their_rumours_are_exhausted(seed):
+    wire = Wire(2, seed=seed, config=Config.lan())
+    wire.run(2)
+    for node in wire.nodes:
+        node.leave(wire.now)
+        node.datagrams(wire.now)  # lost
+        node._rumours.drop(node.state.own.key)  # as if all copies had gone to peers that have exited
+    for node in wire.nodes:
+        wire.turn(node)
+    assert wire.run_until(lambda: all(node.departed for node in wire.nodes), 0.5)

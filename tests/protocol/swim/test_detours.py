@@ -1,0 +1,73 @@
+"""Detours: a node that only one other reaches is found alive by way of that one."""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Sequence
+
+import pytest
+
+from gossipgroups.events import Event, NodeFailed
+from gossipgroups.protocol.convergence.operations import Outcome
+from gossipgroups.protocol.ids import NodeId
+from gossipgroups.protocol.swim.detours import GROWTH, REMEMBERED, Detours
+from sims.engine import Simulation, Watcher
+from sims.engine.process import Process
+from sims.engine.simulation import address_of
+from tests.support.nodes import an_id
+
+TARGET, RELAY = an_id(1), an_id(2)
+
+
+def test_more_are_asked_after_each_suspicion_until_one_reaches_the_target() -> None:
+    detours = Detours()
+    assert (detours.factor(TARGET, 0.0), detours.relay(TARGET, 0.0)) == (1, None)
+    detours.suspicion_ended(TARGET, 0.0)
+    detours.suspicion_ended(TARGET, 1.0)
+    assert (detours.factor(TARGET, 1.0), detours.relay(TARGET, 1.0)) == (GROWTH**2, None)
+    detours.found(TARGET, RELAY, 2.0)
+    assert (detours.factor(TARGET, 2.0), detours.relay(TARGET, 2.0)) == (1, RELAY)
+    detours.suspicion_ended(TARGET, 3.0)
+    assert (detours.factor(TARGET, 3.0), detours.relay(TARGET, 3.0)) == (GROWTH**3, None)
+
+
+def test_a_detour_ends_with_a_direct_answer_or_after_a_while() -> None:
+    detours = Detours()
+    detours.suspicion_ended(TARGET, 0.0)
+    assert detours.factor(TARGET, REMEMBERED) == 1
+    detours.suspicion_ended(TARGET, 100.0)
+    detours.forget(TARGET)
+    assert detours.factor(TARGET, 100.0) == 1
+    detours.found(TARGET, RELAY, 100.0)
+    assert detours.relay(TARGET, 100.0) is None, "without a suspicion, any others do"
+
+
+class Failures(Watcher):
+    """Counts how often each process reports each node as failed."""
+
+    def __init__(self) -> None:
+        self.counts: Counter[tuple[str, NodeId]] = Counter()
+
+    def called(self, process: Process, events: Sequence[Event], outcomes: Sequence[Outcome]) -> None:
+        self.counts.update((process.name, each.node_id) for each in events if isinstance(each, NodeFailed))
+
+
+@pytest.mark.parametrize(
+    "count", [5, 12, pytest.param(30, marks=pytest.mark.long), pytest.param(80, marks=pytest.mark.long)]
+)
+def test_a_node_that_reaches_only_one_of_the_others_fails_twice_at_most(count: int) -> None:
+    failures = Failures()
+    simulation = Simulation(1, watchers=[failures])
+    first = address_of(0)
+    processes = [simulation.start(first)]
+    processes += [simulation.start(address_of(number), seeds=[first]) for number in range(1, count)]
+    simulation.advance(10)
+    assert not failures.counts
+    for other in processes[1:-1]:
+        simulation.medium.cut(processes[-1].host, other.host)
+    simulation.advance(60)
+    assert max(failures.counts.values(), default=0) <= 2
+    failures.counts.clear()
+    simulation.advance(120)
+    assert not failures.counts
+    assert all(len(process.node.state.live) == count for process in processes)

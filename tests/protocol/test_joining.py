@@ -1,0 +1,82 @@
+"""When a node counts as joined, if datagrams of its seed are lost, or the seed is down or dies."""
+
+from __future__ import annotations
+
+from itertools import count
+
+import pytest
+from hypothesis import example, given, settings
+from hypothesis import strategies as st
+
+from gossipgroups.protocol.groups.rules import Create
+from gossipgroups.protocol.node import Node
+from tests.support.nodes import Wire
+
+GROUPS = 600
+"""So many take nine datagrams."""
+
+
+def cluster(nodes: int, random_seed: int) -> Wire:
+    wire = Wire(nodes, seed=random_seed)
+    for number in range(GROUPS):
+        wire.nodes[0].submit(Create(f"group-{number}"), wire.now)
+    wire.turn(wire.nodes[0])
+    wire.run(3)
+    assert wire.agree()
+    return wire
+
+
+def add_joiners(wire: Wire, number: int, passing: int, seconds: float) -> list[Node]:
+    """Start nodes. For some seconds, each gets only the first `passing` datagrams of the seed."""
+    seed, until = wire.nodes[0], wire.now + seconds
+    sent = {wire.add(seeds=[seed]): count() for _ in range(number)}
+    wire.cut = lambda source, target: (
+        source is seed and target in sent and wire.now < until and next(sent[target]) >= passing
+    )
+    return list(sent)
+
+
+def have_joined(nodes: list[Node]) -> bool:
+    """Whether all have joined. Fails if one has joined without all groups."""
+    assert {len(node.state.replica.groups) for node in nodes if node.joined} <= {GROUPS}
+    return all(node.joined for node in nodes)
+
+
+@settings(max_examples=15, deadline=None)
+@given(
+    random_seed=st.integers(0, 1000),
+    joiners=st.integers(2, 12),
+    passing=st.integers(1, 9),
+    seconds=st.floats(0, 3),
+)
+@example(random_seed=0, joiners=12, passing=4, seconds=3.0)
+def test_nodes_that_lack_the_same_groups_do_not_make_each_other_joined(
+    random_seed: int, joiners: int, passing: int, seconds: float
+) -> None:
+    wire = cluster(1, random_seed)
+    nodes = add_joiners(wire, joiners, passing, seconds)
+    assert wire.run_until(lambda: have_joined(nodes), 30.0)
+
+
+@pytest.mark.parametrize("is_port_closed", [False, True])
+def test_a_node_whose_seed_never_answers_does_not_join_through_its_own_joiner(is_port_closed: bool) -> None:
+    wire = Wire(1)
+    wire.closed_ports_answer = is_port_closed
+    wire.crash(wire.nodes[0])
+    node = wire.add(seeds=wire.nodes[:1])
+    wire.add(seeds=[node])
+    assert not wire.run_until(lambda: node.answered, 30.0)
+    assert wire.agree()
+
+
+@pytest.mark.parametrize("random_seed", range(5))
+@pytest.mark.parametrize(("is_port_closed", "within"), [(False, 10.0), (True, 1.0)])
+def test_a_node_whose_seed_dies_while_it_answers_joins_through_others(
+    random_seed: int, is_port_closed: bool, within: float
+) -> None:
+    wire = cluster(4, random_seed)
+    wire.closed_ports_answer = is_port_closed
+    nodes = add_joiners(wire, 1, passing=6, seconds=within)
+    wire.run(3.5 * wire.delay)  # the answer is on its way
+    wire.crash(wire.nodes[0])
+    assert wire.run_until(lambda: have_joined(nodes), within)

@@ -1,0 +1,348 @@
+"""Schedules of faults for users' own programs: played, printed, and searched by hypothesis."""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import os
+import random
+import subprocess
+import sys
+from collections.abc import Callable
+from contextlib import suppress
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Any, Literal
+
+import pytest
+import trio
+from hypothesis import find, given, settings
+from hypothesis import strategies as st
+
+import gossipgroups.testing
+from gossipgroups import InvalidValue, SeedsUnreachable, get_coordinator, open_coordinator
+from gossipgroups.testing import (
+    BadLines,
+    Crash,
+    Cut,
+    Heal,
+    Partition,
+    Pause,
+    Resume,
+    Schedule,
+    Start,
+    Step,
+    Stop,
+    Wait,
+)
+from gossipgroups.testing.cluster import Cluster
+from gossipgroups.testing.strategies import FAULTS, PATIENT, schedules
+
+HOSTS = ("one", "two", "three")
+Backend = Literal["trio", "asyncio"]
+BACKENDS: tuple[Backend, ...] = ("trio", "asyncio")
+
+
+class Group:
+    """What the programs of all hosts see of their group."""
+
+    def __init__(self, backend: Backend) -> None:
+        self.program = self.in_trio if backend == "trio" else self.in_asyncio
+        self.seen: dict[str, Callable[[], object]] = {}
+        self.starts = 0
+
+    async def in_trio(self, host: str) -> None:
+        self.starts += 1
+        async with open_coordinator(host, bind="0.0.0.0:7946", seeds=HOSTS) as coordinator:
+            await coordinator.join_group("g", create=True)
+            self.seen[host] = lambda: coordinator.get_members("g")
+            try:
+                await trio.sleep_forever()
+            finally:
+                del self.seen[host]
+
+    async def in_asyncio(self, host: str) -> None:
+        self.starts += 1
+        seeds = ",".join(f"{each}:7946" for each in HOSTS)
+        async with get_coordinator(f"gossip://{seeds}?bind=0.0.0.0:7946", host) as coordinator:
+            await coordinator.join_group("g", create=True)
+            self.seen[host] = lambda: coordinator.get_members("g").get()
+            try:
+                await asyncio.Event().wait()
+            finally:
+                del self.seen[host]
+
+    def everybody_sees_all(self, up: frozenset[str]) -> bool:
+        return self.seen.keys() == up and all(see() == up for see in self.seen.values())
+
+
+STEPS = (
+    Crash("one"),
+    Wait(0.1),
+    Pause("two"),
+    Partition(frozenset({"two"})),
+    Wait(5.0),
+    Start("one"),
+    Resume("two"),
+    Heal(),
+    Cut("one", "three"),
+    BadLines(loss=0.1, latency=0.05),
+    Stop("three"),
+    Wait(20.0),
+    Crash("two", silent=True),
+    Start("three"),
+)
+
+
+@pytest.mark.parametrize("backend", BACKENDS)
+def test_the_programs_go_through_all_steps_and_find_each_other_again(backend: Backend) -> None:
+    group = Group(backend)
+    Schedule(HOSTS, STEPS, seed=1).play(
+        group.program, backend=backend, after_calm=group.everybody_sees_all, within=30
+    )
+    assert group.starts == 5
+
+
+@pytest.mark.parametrize("backend", BACKENDS)
+def test_what_must_always_hold_is_checked_between_the_steps(backend: Backend) -> None:
+    group = Group(backend)
+    with pytest.raises(AssertionError, match="everybody_sees_all does not hold") as caught:
+        Schedule(HOSTS, (Wait(1.0), Crash("one", silent=True), Wait(5.0))).play(
+            group.program, backend=backend, always=group.everybody_sees_all
+        )
+    history = "\n".join(caught.value.__notes__)
+    assert "1.000 s  Crash('one', silent=True)" in history
+    assert "calm" not in history
+
+
+def test_a_check_may_assert() -> None:
+    def two_are_up(up: frozenset[str]) -> None:
+        assert len(up) == 2, f"{len(up)} are up"
+
+    Schedule(HOSTS, (Crash("one"),)).play(Group("trio").program, after_calm=two_are_up)
+    with pytest.raises(AssertionError, match="3 are up") as caught:
+        Schedule(HOSTS).play(Group("trio").program, after_calm=two_are_up, within=1)
+    assert "this did not come to hold within 1 s of calm" in caught.value.__notes__
+
+
+@pytest.mark.parametrize("backend", BACKENDS)
+def test_an_error_of_the_program_or_of_a_callback_fails_the_test(backend: Backend) -> None:
+    def fail(event: object) -> None:
+        raise KeyError("in a callback")
+
+    async def in_trio(host: str) -> None:
+        async with open_coordinator(host, bind="0.0.0.0:7946", seeds=HOSTS) as coordinator:
+            coordinator.watch_join_group("g", fail)
+            await coordinator.join_group("g", create=True)
+            await trio.sleep_forever()
+
+    async def in_asyncio(host: str) -> None:
+        async with get_coordinator("gossip://one,two?bind=0.0.0.0:7946", host) as coordinator:
+            coordinator.watch_join_group("g", fail)
+            await coordinator.join_group("g", create=True)
+            await asyncio.Event().wait()
+
+    async def wrong(host: str) -> None:
+        raise KeyError("in the program")
+
+    with pytest.raises(KeyError, match="in a callback"):
+        Schedule(HOSTS).play(in_trio if backend == "trio" else in_asyncio, backend=backend)
+    with pytest.raises(KeyError, match="in the program"):
+        Schedule(HOSTS).play(wrong, backend=backend)
+    assert not any(
+        "CallbackErrors" in type(each).__name__ for each in logging.getLogger("gossipgroups").handlers
+    )
+
+
+@pytest.mark.parametrize("paused_after", [1.0, 9.9, 19.9])
+def test_a_program_that_is_paused_amid_its_start_joins_or_says_that_no_seed_answers(
+    paused_after: float,
+) -> None:
+    group = Group("asyncio")
+
+    async def program(host: str) -> None:
+        while True:
+            with suppress(SeedsUnreachable):
+                await group.program(host)
+
+    steps = (Partition(frozenset({"one"})), Start("one"), Wait(paused_after), Pause("one"), Wait(60.0))
+    Schedule(HOSTS, (Crash("one"), *steps)).play(
+        program, backend="asyncio", after_calm=group.everybody_sees_all, within=30
+    )
+
+
+def test_an_unknown_backend_is_refused() -> None:
+    with pytest.raises(InvalidValue, match="'curio'"):
+        Schedule(HOSTS).play(Group("trio").program, backend="curio")  # type: ignore[arg-type]
+
+
+@dataclass(frozen=True, repr=False)
+class Submit(Step):
+    """A step of a user's own."""
+
+    host: str
+    urgent: bool = False
+
+    def take(self, cluster: Cluster) -> bool:
+        return self.host in cluster.up
+
+
+@given(schedules(HOSTS, also=st.builds(Submit, st.sampled_from(HOSTS), st.booleans())))
+def test_a_schedule_prints_as_the_code_that_makes_it(schedule: Schedule) -> None:
+    names = {**vars(gossipgroups.testing), "Submit": Submit}
+    assert eval(repr(schedule), names) == schedule  # noqa: S307
+
+
+@given(schedules(HOSTS, faults=[Crash, Pause], spare=["one"], most=3))
+def test_schedules_have_only_the_faults_that_are_asked_for_and_what_ends_them(schedule: Schedule) -> None:
+    steps = [each for each in schedule.steps if not isinstance(each, Wait)]
+    assert sum(isinstance(each, Crash | Pause) for each in steps) <= 3
+    for step in steps:
+        assert isinstance(step, Crash | Start | Pause | Resume)
+        assert step.host != "one"
+
+
+def test_also_short_schedules_have_restarts() -> None:
+    found = find(
+        schedules(HOSTS, most=1), lambda schedule: any(isinstance(each, Start) for each in schedule.steps)
+    )
+    assert found.steps[1:] == (Start("one"),)
+
+
+@pytest.mark.parametrize(
+    ("arguments", "word"),
+    [
+        ({"hosts": "alpha"}, "a list of names"),
+        ({"hosts": ["one"], "spare": ["one"]}, "at least one"),
+        ({"hosts": HOSTS, "spare": ["four"]}, "'four'"),
+        ({"hosts": HOSTS, "faults": ["Crash"]}, "these classes"),
+        ({"hosts": HOSTS, "faults": Crash}, "these classes"),
+        ({"hosts": HOSTS, "faults": [Wait]}, "these classes"),
+        ({"hosts": HOSTS, "faults": []}, "without faults"),
+        ({"hosts": HOSTS, "also": [Wait(1)]}, "a hypothesis strategy"),
+    ],
+)
+def test_wrong_arguments_of_schedules_are_named(arguments: dict[str, Any], word: str) -> None:
+    with pytest.raises(InvalidValue, match=word):
+        find(schedules(**arguments), lambda schedule: True)
+
+
+def test_steps_name_hosts_that_there_are() -> None:
+    with pytest.raises(InvalidValue, match="'four' is unknown: the hosts are one, two, three"):
+        Schedule(HOSTS, (Crash("four"),)).play(Group("trio").program)
+
+
+def test_checks_and_steps_are_plain_functions() -> None:
+    async def check(up: frozenset[str]) -> bool:
+        return False
+
+    @dataclass(frozen=True, repr=False)
+    class Async(Step):
+        async def take(self, cluster: Cluster) -> bool:  # type: ignore[override]
+            return True
+
+    with pytest.raises(InvalidValue, match="check is async"):
+        Schedule(HOSTS, (Wait(1.0),)).play(Group("trio").program, always=check)
+    with pytest.raises(InvalidValue, match="check is async"):
+        Schedule(HOSTS).play(Group("trio").program, after_calm=check)
+    with pytest.raises(InvalidValue, match=r"Async\.take is async"):
+        Schedule(HOSTS, (Async(),)).play(Group("trio").program)
+
+
+def test_a_program_for_the_other_backend_is_told() -> None:
+    with pytest.raises(InvalidValue, match="open_coordinator needs trio"):
+        Schedule(HOSTS).play(Group("trio").program, backend="asyncio")
+    with pytest.raises(RuntimeError) as caught:
+        Schedule(HOSTS).play(asyncio_alone)
+    assert 'for an asyncio program, pass backend="asyncio"' in caught.value.__notes__
+
+
+async def asyncio_alone(host: str) -> None:
+    await asyncio.sleep(1)
+
+
+@pytest.mark.parametrize("backend", BACKENDS)
+def test_a_crashed_program_has_ended_when_the_next_step_comes(backend: Backend) -> None:
+    group = Group(backend)
+
+    def no_crashed_program_is_left(up: frozenset[str]) -> bool:
+        return group.seen.keys() <= up
+
+    steps = (Crash("one"), Wait(0.1), Start("one"), Wait(5.0), Crash("two", silent=True), Wait(1.0))
+    Schedule(HOSTS, steps).play(
+        group.program,
+        backend=backend,
+        always=no_crashed_program_is_left,
+        after_calm=group.everybody_sees_all,
+        within=30,
+    )
+
+
+@pytest.mark.parametrize("backend", BACKENDS)
+def test_a_program_that_is_started_at_once_after_its_stop_gets_its_port(backend: Backend) -> None:
+    group = Group(backend)
+    steps = (Stop("one"), Start("one"), Stop("one"), Start("one"), Crash("two"), Start("two"))
+    Schedule(HOSTS, steps).play(
+        group.program, backend=backend, after_calm=group.everybody_sees_all, within=30
+    )
+
+
+PRINTED = """
+from gossipgroups.testing import *
+from tests.testing.test_schedules import Group
+import trio
+
+group, seen = Group("{backend}"), []
+schedule = {schedule}
+schedule.play(group.program, backend="{backend}", within=5, always=lambda up: seen.append(
+    (trio.current_time(), sorted(up), {{host: sorted(see()) for host, see in group.seen.items()}})
+))
+print(seen)
+"""
+
+
+@pytest.mark.parametrize("backend", BACKENDS)
+def test_a_printed_schedule_repeats_in_any_process(backend: Backend) -> None:
+    source = PRINTED.format(backend=backend, schedule=repr(Schedule(HOSTS, STEPS, seed=3)))
+    outputs = {
+        subprocess.run(
+            [sys.executable, "-c", source],
+            env={**os.environ, "PYTHONHASHSEED": str(hash_seed)},
+            cwd=Path(__file__).parents[2],
+            check=True,
+            capture_output=True,
+            text=True,
+        ).stdout
+        for hash_seed in (1, 2)
+    }
+    assert len(outputs) == 1
+
+
+@pytest.mark.usefixtures("untraced_test")
+@pytest.mark.parametrize("kind", FAULTS)
+def test_hypothesis_removes_every_step_that_does_not_matter(kind: type[Step]) -> None:
+    found = find(
+        schedules(HOSTS),
+        lambda schedule: sum(isinstance(step, kind) for step in schedule.steps) >= 2,
+        settings=settings(database=None, max_examples=1000),
+        random=random.Random(1),
+    )
+    assert [type(step) for step in found.steps] == [kind, kind]
+
+
+@pytest.mark.long
+@pytest.mark.usefixtures("untraced_test")
+@pytest.mark.parametrize("backend", BACKENDS)
+def test_hypothesis_finds_a_defect_and_shortens_it_to_a_few_steps(backend: Backend) -> None:
+    def only_one_is_lost(schedule: Schedule) -> bool:
+        """The defect: the program does not bear the loss of two hosts."""
+        group = Group(backend)
+        try:
+            schedule.play(group.program, backend=backend, after_calm=lambda up: len(up) > 1, within=1)
+        except AssertionError:
+            return True
+        return False
+
+    found = find(schedules(HOSTS), only_one_is_lost, settings=settings(PATIENT, max_examples=300))
+    assert len(found.steps) <= 4
+    assert all(isinstance(each, Crash | Stop) for each in found.steps)

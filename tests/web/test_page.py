@@ -1,0 +1,255 @@
+"""The live page in Chromium, and the server of `gossipgroups node --http`."""
+
+from __future__ import annotations
+
+import json
+import logging
+import re
+import signal
+import socket
+from collections.abc import Iterator
+from contextlib import contextmanager
+from urllib.parse import urlsplit
+
+import httpx
+import pytest
+from selenium import webdriver
+from selenium.webdriver.support.ui import WebDriverWait
+from starlette.applications import Starlette
+
+import gossipgroups as gg
+from gossipgroups.web.server import Server, guard
+from tests.cli.test_commands import ESCAPES, IN_A_TERMINAL, running
+from tests.support.browser import WAIT, chromium, complaints, emulate
+from tests.support.waiting import address_of, wait_until
+
+pytestmark = pytest.mark.usefixtures("untraced")
+
+HTML = "<img src=x onerror=alert(1)><script>alert(1)</script>"
+LOCAL = gg.Config.local()
+
+
+def a_coordinator(name: str, seed: gg.BlockingCoordinator | None = None) -> gg.BlockingCoordinator:
+    where = "" if seed is None else address_of(seed)
+    return gg.get_coordinator(f"gossip://{where}/page?bind=127.0.0.1:0", name, config=LOCAL)
+
+
+@contextmanager
+def serving(coordinator: gg.BlockingCoordinator, address: str = "127.0.0.1:0") -> Iterator[str]:
+    """Serve a coordinator. Gives the URL of its page."""
+    server = Server(address)
+    server.show(coordinator)
+    try:
+        yield server.url
+    finally:
+        server.stop()
+
+
+def get(url: str, **headers: str) -> httpx.Response:
+    return httpx.get(url, headers=headers, trust_env=False, timeout=WAIT)
+
+
+# The page.
+
+
+@pytest.fixture(scope="module")
+def browser(tmp_path_factory: pytest.TempPathFactory) -> Iterator[webdriver.Chrome]:
+    with chromium(tmp_path_factory.mktemp("browser")) as found:
+        yield found
+
+
+def shows(browser: webdriver.Chrome, where: str, *texts: str) -> None:
+    """Wait until a part of the page has these texts, and no other element in their place."""
+
+    def text() -> str:
+        return str(browser.execute_script("return document.getElementById(arguments[0]).textContent", where))
+
+    WebDriverWait(browser, WAIT, 0.02).until(
+        lambda _: all(each in text() for each in texts), f"{texts}: {text()}"
+    )
+
+
+def test_the_page_follows_members(browser: webdriver.Chrome) -> None:
+    with a_coordinator("host-1") as one, serving(one) as url:
+        emulate(browser, 1000, 800)
+        browser.get(url)
+        shows(browser, "connection", "live")
+        shows(browser, "groups", "There is no group.")
+        browser.execute_script("window.isTheSamePage = true")
+        with a_coordinator("host-2", one) as two:
+            two.join_group("workers", {"slots": 4}, create=True).get(WAIT)
+            shows(browser, "groups", "workers", "1 member", "host-2", '{"slots":4}')
+            shows(browser, "nodes", "host-1", "host-2", str(address_of(two)))
+            shows(browser, "history", "workers: host-2 joined")
+            shows(browser, "convergence", "half within")
+            assert browser.title == "2 alive – page"
+        shows(browser, "groups", "workers", "0 members")
+        shows(browser, "history", "workers: host-2 is gone (left)", "node host-2 left")
+        shows(browser, "earlier-title", "1 node left")
+        assert browser.execute_script("return window.isTheSamePage"), "it was not loaded again"
+        assert complaints(browser) == []
+
+
+def test_what_users_have_named_stays_text(browser: webdriver.Chrome) -> None:
+    with a_coordinator(HTML) as one, serving(one) as url:
+        one.join_group(HTML, {HTML: HTML}, create=True).get(WAIT)
+        browser.get(url)
+        for where in ("groups", "nodes", "history", "seen-by"):
+            shows(browser, where, HTML)
+        assert browser.find_elements("css selector", "img, main script") == []
+        assert complaints(browser) == [], "nothing was loaded or run"
+
+
+def test_it_says_when_the_connection_is_lost_and_finds_the_server_again(browser: webdriver.Chrome) -> None:
+    with a_coordinator("host-1") as one:
+        with serving(one) as url:
+            browser.get(url)
+            shows(browser, "connection", "live")
+        shows(browser, "connection", "no connection since")
+        assert browser.title.startswith("no connection")
+        one.create_group("later").get(WAIT)
+        with serving(one, urlsplit(url).netloc):
+            shows(browser, "connection", "live")
+            shows(browser, "groups", "later")
+    assert all("ERR_" in each for each in complaints(browser)), "only of the server that was gone"
+
+
+def test_page_renews_its_stream_without_showing_an_outage(browser, monkeypatch):
+    monkeypatch.setattr("gossipgroups.web.app.PAGE_STREAM_SECONDS", 0.1)
+    with a_coordinator("host-1") as one, serving(one) as url:
+        browser.get(url)
+        shows(browser, "connection", "live")
+        browser.execute_script("""
+            const badge = document.getElementById("connection");
+            window.states = [];
+            new MutationObserver(() => states.push(badge.dataset.state)).observe(badge, {attributes: true});
+        """)
+        wait_until(lambda: browser.execute_script("return states.length") >= 3, "three renewals")
+        assert set(browser.execute_script("return states")) == {"live"}
+        browser.get("about:blank")
+
+
+def test_it_says_that_the_coordinator_has_stopped(browser: webdriver.Chrome) -> None:
+    one = a_coordinator("host-1")
+    with serving(one) as url:
+        with one:
+            browser.get(url)
+            shows(browser, "connection", "live")
+            assert not browser.find_element("id", "notice").is_displayed()
+        shows(browser, "notice", "This coordinator has stopped.")
+        assert browser.find_element("id", "notice").is_displayed()
+
+
+@pytest.mark.parametrize("scheme", ["light", "dark"])
+@pytest.mark.parametrize("width", [360, 1200])
+def test_it_fits_the_screen_and_can_be_read(browser: webdriver.Chrome, width: int, scheme: str) -> None:
+    with a_coordinator("host-1-" + "x" * 100) as one, serving(one) as url:
+        one.join_group("long-" + "y" * 200, {"url": "http://" + "z" * 200}, create=True).get(WAIT)
+        emulate(browser, width, 740, prefers_color_scheme=scheme)
+        browser.get(url)
+        shows(browser, "groups", "long-", "host-1")
+        assert browser.execute_script("return document.documentElement.scrollWidth") <= width
+        ground, text = (
+            sum(
+                map(
+                    int,
+                    re.findall(
+                        r"\d+", browser.execute_script(f"return getComputedStyle(document.body).{name}")
+                    ),
+                )
+            )
+            for name in ("backgroundColor", "color")
+        )
+        assert (ground > text) == (scheme == "light")
+
+
+# The server.
+
+
+def test_on_loopback_it_answers_to_local_names_only() -> None:
+    """Otherwise the page of another site, whose name leads to loopback, could read it."""
+    with a_coordinator("host-1") as one, serving(one) as url:
+        port = urlsplit(url).port
+        for host in (f"localhost:{port}", f"127.0.0.1:{port}", "localhost"):
+            assert get(f"{url}ready", host=host).status_code == 200, host
+        assert get(f"{url}members", host="example.org").status_code == 400
+
+
+@pytest.mark.parametrize("address", ["0", ":0", "127.0.0.1:0", "localhost:0"])
+def test_without_a_host_it_is_on_loopback(address: str, caplog: pytest.LogCaptureFixture) -> None:
+    with a_coordinator("host-1") as one, serving(one, address) as url:
+        assert urlsplit(url).hostname in ("127.0.0.1", "::1")
+        assert get(f"{url}ready").status_code == 200
+    assert not [each for each in caplog.records if each.levelno >= logging.WARNING]
+
+
+def test_a_warning_says_that_others_can_read_it(caplog: pytest.LogCaptureFixture) -> None:
+    app = Starlette()
+    guard(app, "192.0.2.1", "http://192.0.2.1:8080/")
+    assert "http://192.0.2.1:8080/ shows the names, addresses and capabilities" in caplog.text
+    assert app.user_middleware == [], "it has names that are not known here"
+
+
+def test_node_serves_http_until_it_has_left() -> None:
+    with running("node", "--alone", "--member-id", "a", "--group", "g", "--http", "0", "--json") as node:
+        assert json.loads(node.line())["event"] == "Started"
+        url = node.event("Serving")["url"]
+        node.event("MemberJoinedGroup")
+        assert get(f"{url}live").text == get(f"{url}ready").text == "running\n"
+        assert [each["group_id"] for each in get(f"{url}members").json()["groups"]] == ["g"]
+        with socket.create_connection(("127.0.0.1", urlsplit(url).port or 0)) as idle:
+            # It asks for events, and never reads them.
+            idle.sendall(b"GET /events HTTP/1.1\r\nHost: localhost\r\n\r\n")
+            wait_until(lambda: idle.recv(1, socket.MSG_PEEK), "the answer begins")
+            status, output, errors = node.stop(signal.SIGTERM)
+        assert (status, errors) == (0, "")
+        assert json.loads(output.splitlines()[-1])["event"] == "Stopped"
+
+
+def is_answered(url: str) -> bool:
+    try:
+        return get(url).is_success
+    except httpx.TransportError:
+        return False
+
+
+def test_node_answers_probes_before_it_has_joined() -> None:
+    with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as silent:
+        silent.bind(("127.0.0.1", 0))
+        with socket.create_server(("127.0.0.1", 0)) as free:
+            address = f"127.0.0.1:{free.getsockname()[1]}"
+        seed = f"127.0.0.1:{silent.getsockname()[1]}"
+        with running("node", "--seeds", seed, "--join-timeout", "600", "--http", address) as node:
+            wait_until(lambda: is_answered(f"http://{address}/live"), "the server runs")
+            assert get(f"http://{address}/live").text == "starting\n"
+            reason = "the coordinator has not joined the cluster yet\n"
+            for path in ("ready", "members", "metrics"):
+                answer = get(f"http://{address}/{path}")
+                assert (answer.status_code, answer.text) == (503, reason)
+            assert node.stop(signal.SIGTERM)[0] == 0
+
+
+def test_node_says_why_it_cannot_serve() -> None:
+    with socket.create_server(("127.0.0.1", 0)) as taken:
+        address = f"127.0.0.1:{taken.getsockname()[1]}"
+        with running("node", "--alone", "--http", address) as node:
+            status, output, errors = node.end()
+    assert (status, output) == (1, "")
+    assert errors == f"Error: --http {address}: Address already in use"
+    with running("node", "--alone", "--http", "no:port:here") as node:
+        status, _, errors = node.end()
+    assert status == 1
+    assert "--http 'no:port:here'" in errors
+
+
+@pytest.mark.long
+def test_a_page_shows_the_demo_until_ctrl_c() -> None:
+    with running("demo", "--nodes", "3", "--http", "0", command=IN_A_TERMINAL, TERM="xterm") as demo:
+        url = ESCAPES.sub("", demo.line("live page: ")).partition("live page: ")[2].strip()
+        demo.line("The page stays until Ctrl-C")
+        (group,) = get(f"{url}members").json()["groups"]
+        assert [member["member_id"] for member in group["members"]] == ["node-1", "node-2"]
+        demo.say("\x03")
+        status, rest, _ = demo.end()
+    assert status == 0
+    assert "everything to everybody and in order" in rest
