@@ -1,6 +1,6 @@
 """The loggers of the library. Each value in a line is also a field of its record.
 
-So a formatter that writes JSON shows them, and nobody has to take a line apart. docs/failures.md has the
+So a formatter that writes JSON shows them, and nobody has to take a line apart. docs/troubleshooting.md has the
 names of the fields.
 """
 

@@ -81,7 +81,7 @@ tests:
           - exp_labels: {job: prod, instance: b, severity: warning}
             exp_annotations:
               summary: "b wakes up too late: its process or machine is too busy"
-              description: Others may take it for dead. Give it more processor time, or see docs/tuning.md.
+              description: Others may take it for dead. Give it more processor time, or see docs/configuration.md.
       - alertname: GossipgroupsLimitReached
         eval_time: 15m
         exp_alerts:

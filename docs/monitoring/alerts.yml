@@ -1,5 +1,5 @@
 # Alert rules for Prometheus. They take all nodes of one job for one cluster.
-# docs/operations.md leads from each symptom to its cause.
+# docs/troubleshooting.md leads from each symptom to its cause.
 groups:
   - name: gossipgroups
     rules:
@@ -51,7 +51,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} wakes up too late: its process or machine is too busy"
-          description: Others may take it for dead. Give it more processor time, or see docs/tuning.md.
+          description: Others may take it for dead. Give it more processor time, or see docs/configuration.md.
 
       - alert: GossipgroupsLimitReached
         expr: sum by (job, limit) (increase(gossipgroups_over_limit_total[5m])) > 0

@@ -77,7 +77,7 @@ def plan(
 ) -> None:
     """Predict what a cluster will do: detection, convergence, bandwidth, memory.
 
-    Computed from the config, not simulated; no cluster is asked. docs/tuning.md says what each field trades,
+    Computed from the config, not simulated; no cluster is asked. docs/configuration.md says what each field trades,
     and how well the figures agree with the simulator.
 
     \b

@@ -49,7 +49,7 @@ def parse(arguments: Sequence[str] | None = None) -> Options:
         prog="python -m sims.loopback",
         description="Measure coordinators on this machine's loopback. Ends with status 1 when a callback was "
         "missed or a cluster did not become whole.",
-        epilog="docs/benchmarks.md says what each figure means. With --runs only the start is repeated.",
+        epilog="docs/performance.md says what each figure means. With --runs only the start is repeated.",
     )
     add = parser.add_argument
     add("--nodes", type=int, default=default.nodes, help="coordinators (default %(default)s)")

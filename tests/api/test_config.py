@@ -76,7 +76,7 @@ def test_an_unknown_field_is_named() -> None:
 
 
 def test_the_document_says_what_each_field_trades() -> None:
-    document = (Path(__file__).parents[2] / "docs" / "tuning.md").read_text("utf-8")
+    document = (Path(__file__).parents[2] / "docs" / "configuration.md").read_text("utf-8")
     (table,) = re.findall(r"^\| field \| smaller \| larger \|\n\|[-|]+\|\n((?:\|.*\|\n)+)", document, re.M)
     rows = [[cell.strip() for cell in row.strip("|").split("|")] for row in table.splitlines()]
     assert [row[0] for row in rows] == [f"`{field.name}`" for field in fields(Config)]

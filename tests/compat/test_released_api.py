@@ -35,7 +35,7 @@ NAMES = (
     "gossipgroups.protocol.node.Node",
     "gossipgroups.testing.strategies.PATIENT",
     "gossipgroups.testing.strategies.schedules",
-    # What else docs/simulation.md shows for scenarios of one's own.
+    # What else docs/internals/simulation.md shows for scenarios of one's own.
     *(
         f"gossipgroups.protocol.groups.rules.{name}"
         for name in ("Create", "Delete", "Join", "Leave", "Update")

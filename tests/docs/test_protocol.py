@@ -1,4 +1,4 @@
-"""docs/protocol.md against the code: every table and every byte in it.
+"""docs/internals/protocol.md against the code: every table and every byte in it.
 
 Law: what the document states is read from the document; the code is asked whether it is so. The second
 implementation at the end knows the document's rules alone: it uses no wire code, and joins a real node.
@@ -46,7 +46,7 @@ from gossipgroups.protocol.wire.messages import CHECKS, KINDS, Buckets, Section
 from gossipgroups.protocol.wire.outbox import Outbox
 from gossipgroups.protocol.wire.seal import TAGGED_BYTES, TaggedSeal
 
-DOCUMENT = (Path(__file__).parents[2] / "docs" / "protocol.md").read_text("utf-8")
+DOCUMENT = (Path(__file__).parents[2] / "docs" / "internals/protocol.md").read_text("utf-8")
 CLUSTER = "demo"
 A, B = NodeId(b"\xa1" * 8), NodeId(b"\xb2" * 8)
 AT_A, AT_B = Address("10.0.0.1", 7946), Address("10.0.0.2", 7946)

@@ -1,4 +1,4 @@
-"""The schedules that `docs/simulation.md` shows are schedules, and come to rest."""
+"""The schedules that `docs/internals/simulation.md` shows are schedules, and come to rest."""
 
 from __future__ import annotations
 
@@ -7,7 +7,9 @@ import pytest
 from sims.schedules import load, replay
 from tests.docs.test_pages import ROOT, Block, blocks_of
 
-SCHEDULES = [block for block in blocks_of(ROOT / "docs" / "simulation.md") if block.language == "json"]
+SCHEDULES = [
+    block for block in blocks_of(ROOT / "docs" / "internals/simulation.md") if block.language == "json"
+]
 
 
 @pytest.mark.parametrize("block", SCHEDULES, ids=str)

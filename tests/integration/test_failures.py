@@ -1,4 +1,4 @@
-"""Faults from docs/failures.md that no other file tests."""
+"""Faults from docs/troubleshooting.md that no other file tests."""
 
 from __future__ import annotations
 
@@ -60,7 +60,7 @@ LOCAL = Config.local()
 
 
 def test_every_log_line_of_the_page_is_one_of_the_library() -> None:
-    page = (PAGES / "failures.md").read_text(encoding="utf-8")
+    page = (PAGES / "troubleshooting.md").read_text(encoding="utf-8")
     table = page.partition("| the log says |")[2].partition("\n\n")[0]
     lines = [line for row in table.splitlines()[2:] for line in re.findall("`(.+?)`", row.split("|")[1])]
     assert len(lines) > 20

@@ -113,7 +113,7 @@ def test_keys_cost_the_difference_of_the_envelopes() -> None:
     for open_, sealed in ((found.idle, found.idle_sealed), (found.change_cost, found.change_cost_sealed)):
         assert open_.datagrams == sealed.datagrams
         assert sealed.bytes - open_.bytes == pytest.approx(open_.datagrams * (SEAL_BYTES - TAGGED_BYTES))
-    # A ping and an ack, with their headers of IPv4 and UDP: docs/protocol.md has their sizes.
+    # A ping and an ack, with their headers of IPv4 and UDP: docs/internals/protocol.md has their sizes.
     assert astuple(found.idle) == pytest.approx((2, 53 + 48 + 2 * 28))
 
 

@@ -22,7 +22,7 @@ from gossipgroups.runtime.node_log import LINES
 from gossipgroups.testing import SimulatedNetwork
 
 ROOT = Path(gossipgroups.__file__).parent
-DOCUMENT = (ROOT.parent / "docs" / "failures.md").read_text("utf-8")
+DOCUMENT = (ROOT.parent / "docs" / "troubleshooting.md").read_text("utf-8")
 STANDARD = {*vars(logging.makeLogRecord({})), "message", "asctime"}
 LEVELS = ("debug", "info", "warning", "error", "exception", "log")
 

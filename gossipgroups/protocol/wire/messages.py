@@ -1,7 +1,7 @@
 """The sections of a datagram: all messages of the protocol, with their fields in wire order.
 
 The fields of a section are checked when it is decoded. So handlers may rely on types, ranges and lengths, but
-on nothing else. `CHECKS` has all of these checks, and `docs/protocol.md` describes them.
+on nothing else. `CHECKS` has all of these checks, and `docs/internals/protocol.md` describes them.
 
     failure detection   A --Ping--> B --Ack--> A
                         A --PingReq--> C --Ping--> B --Ack--> C --Ack (A's number)--> A, or C --Nack--> A

@@ -20,7 +20,7 @@ from sims.experiments.overload.quiet import DATAGRAMS_EACH, Loudness, Second, fi
 COST = Cost(turn=0.0002, received=0.00002, sent=0.00002)
 """As measured on a real coordinator with a real socket, two cores, Python 3.11: 160 to 230 µs for a turn with
 one ping and its ack, 15 to 20 µs for each further ping of the same turn, as much for each further ack. An
-idle node has 3.2 turns, 2 datagrams in and 2 out a second: 0.72 ms, where docs/benchmarks.md has 0.80 ms."""
+idle node has 3.2 turns, 2 datagrams in and 2 out a second: 0.72 ms, where docs/performance.md has 0.80 ms."""
 IDLE_NEED = 3.2 * COST.turn + 2 * COST.received + 2 * COST.sent
 """Processor that an idle node needs in one probe period, seconds."""
 PROCESSORS = 2

@@ -149,7 +149,7 @@ def test_a_rotation_loses_no_datagram_and_ends_the_old_key() -> None:
 
 
 def test_the_envelope_is_that_of_the_document() -> None:
-    """As docs/protocol.md says it, without the code that seals."""
+    """As docs/internals/protocol.md says it, without the code that seals."""
     entropy = random.Random(4).randbytes(16)
     salting = hashlib.blake2b(digest_size=8, key=ONE.secret, person=b"gossipgroups slt")
     salting.update(entropy + HEADER + b"payload")

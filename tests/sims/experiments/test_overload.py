@@ -66,7 +66,7 @@ def test_a_release_serves_those_who_wait_at_once() -> None:
 
 
 def test_an_idle_node_costs_what_the_benchmark_says() -> None:
-    # docs/benchmarks.md: 0.65 to 0.80 ms of processor time per node and second.
+    # docs/performance.md: 0.65 to 0.80 ms of processor time per node and second.
     assert 0.00065 <= IDLE_NEED <= 0.0008
     assert COST.turn > COST.received
 
