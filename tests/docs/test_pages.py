@@ -83,7 +83,7 @@ def commands_of(block: Block) -> list[list[str]]:
         for word in [*lexer, ";"]:
             if word and set(word) <= set("|&;"):
                 if words:
-                    commands.append(words)
+                    commands.append([words[0].removeprefix(".venv/bin/"), *words[1:]])
                 words = []
             elif words or not re.fullmatch(r"[A-Z_]+=\S*", word):
                 words.append(word)
