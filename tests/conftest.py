@@ -1,7 +1,4 @@
-"""What holds for every test: how hypothesis searches, and that no test meets another's coordinators.
-
-Law: a failure prints what repeats it, and nothing outside the test run is seen or changed by it.
-"""
+"""Hypothesis profiles, the split into quick and long tests, and isolation between test processes."""
 
 from __future__ import annotations
 
@@ -20,16 +17,27 @@ if TYPE_CHECKING:
     from tests.support.hosts import Lab
 
 settings.register_profile(
-    "ci",
+    "random",
+    derandomize=False,
     print_blob=True,
     deadline=None,
-    suppress_health_check=[HealthCheck.too_slow],  # a busy machine is no fault of the test
+    suppress_health_check=[HealthCheck.too_slow],  # a busy machine must not fail a test
 )
+settings.register_profile("ci", settings.get_profile("random"), derandomize=True, database=None)
 settings.load_profile(os.environ.get("HYPOTHESIS_PROFILE", "ci"))
 
-# A shell lets what it runs in the background ignore interrupts, and so all its children.
+# Shells start background jobs with SIGINT ignored, and our child processes would inherit that.
 if signal.getsignal(signal.SIGINT) is signal.SIG_IGN:
     signal.signal(signal.SIGINT, signal.default_int_handler)
+
+LONG_SUITES = ("tests/compat/", "tests/docs/", "tests/integration/", "tests/sims/")
+SMOKE_TESTS = ("README.md", "tests/integration/test_processes.py", "tests/sims/test_explore.py")
+"""Parts of the long suites that the quick run includes, except for their explicitly marked tests."""
+
+
+def pytest_itemcollected(item):
+    if item.nodeid.startswith(LONG_SUITES) and not any(name in item.nodeid for name in SMOKE_TESTS):
+        item.add_marker(pytest.mark.long)
 
 
 @pytest.fixture(autouse=True, scope="session")
