@@ -1,9 +1,9 @@
-# What fires when, for `promtool test rules`. Three nodes are scraped each minute.
+# Alert scenarios for `promtool test rules`. Three nodes are scraped each minute.
 rule_files: [../docs/monitoring/alerts.yml]
 evaluation_interval: 1m
 
 tests:
-  - name: one of three is killed
+  - name: one of three nodes is killed
     interval: 1m
     input_series:
       - {series: 'gossipgroups_nodes{job="prod", instance="a", status="alive"}', values: "3x4 2x20"}
@@ -21,12 +21,12 @@ tests:
         exp_alerts:
           - exp_labels: {job: prod, severity: warning}
             exp_annotations:
-              summary: A node of prod has failed
-              description: "'gossipgroups nodes --dead' on any host of the cluster says which, and since when."
+              summary: A node in prod has failed
+              description: "Run 'gossipgroups nodes --dead' on any cluster host to see which node failed and when."
       - {alertname: GossipgroupsNodeFailed, eval_time: 15m, exp_alerts: []}
       - {alertname: GossipgroupsNodesMissing, eval_time: 15m, exp_alerts: []}
 
-  - name: one of three is cut off
+  - name: one of three nodes is partitioned
     interval: 1m
     input_series:
       - {series: 'gossipgroups_nodes{job="prod", instance="a", status="alive"}', values: "3x4 2x20"}
@@ -42,17 +42,17 @@ tests:
         exp_alerts:
           - exp_labels: {job: prod, severity: critical}
             exp_annotations:
-              summary: A node of prod sees only 1 of the running nodes
-              description: The network is split, or nodes have another cluster name or other keys. 'gossipgroups check' says which.
+              summary: A node in prod sees only 1 of the running nodes
+              description: The network is partitioned, or cluster names or keys differ. Run 'gossipgroups check'.
       - alertname: GossipgroupsNodeUnreachable
         eval_time: 8m
         exp_alerts:
           - exp_labels: {job: prod, instance: c, severity: critical}
             exp_annotations:
-              summary: Others do not reach c at the address that it tells them
-              description: Set its 'advertise'. 'gossipgroups check' on its host names the address.
+              summary: Peers cannot reach c at its advertised address
+              description: Run 'gossipgroups check' on its host to see the address, then set 'advertise'.
 
-  - name: changes do not converge, one node has other keys, and another one is too busy
+  - name: late changes, mismatched keys, stalls and an exhausted limit
     interval: 1m
     input_series:
       - {series: 'gossipgroups_late_changes_total{job="prod", instance="a"}', values: "0x4 1+1x20"}
@@ -66,26 +66,26 @@ tests:
         exp_alerts:
           - exp_labels: {job: prod, severity: warning}
             exp_annotations:
-              summary: Changes in prod do not converge in time
-              description: Datagrams get lost, nodes are too busy, or a limit is reached. 'gossipgroups check' says which.
+              summary: Changes in prod are missing the convergence deadline
+              description: Likely causes are packet loss, overloaded nodes or an exhausted limit. Run 'gossipgroups check'.
       - alertname: GossipgroupsStrangers
         eval_time: 15m
         exp_alerts:
           - exp_labels: {job: prod, instance: a, reason: sealed, severity: warning}
             exp_annotations:
-              summary: "a goes on dropping datagrams: sealed"
-              description: Somebody has other keys or another cluster name. The log of the node names the sender.
+              summary: "a keeps dropping datagrams: sealed"
+              description: A sender uses different keys or a different cluster name. See the node's log for its address.
       - alertname: GossipgroupsNodeStalls
         eval_time: 15m
         exp_alerts:
           - exp_labels: {job: prod, instance: b, severity: warning}
             exp_annotations:
-              summary: "b wakes up too late: its process or machine is too busy"
-              description: Others may take it for dead. Give it more processor time, or see docs/configuration.md.
+              summary: "b is stalling: its process or host is overloaded"
+              description: Peers may declare it dead. Give it more CPU, or see docs/configuration.md.
       - alertname: GossipgroupsLimitReached
         eval_time: 15m
         exp_alerts:
           - exp_labels: {job: prod, limit: groups, severity: critical}
             exp_annotations:
-              summary: prod has as many groups as it can hold
-              description: The log of any node names who has written most.
+              summary: prod has reached its limit on groups
+              description: See any node's log for the top writer.

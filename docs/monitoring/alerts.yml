@@ -1,5 +1,5 @@
-# Alert rules for Prometheus. They take all nodes of one job for one cluster.
-# docs/troubleshooting.md leads from each symptom to its cause.
+# Prometheus alert rules. Each job is treated as one cluster.
+# See docs/troubleshooting.md for how to diagnose each alert.
 groups:
   - name: gossipgroups
     rules:
@@ -7,8 +7,8 @@ groups:
         expr: max by (job) (delta(gossipgroups_nodes{status="dead"}[5m])) > 0
         labels: {severity: warning}
         annotations:
-          summary: A node of {{ $labels.job }} has failed
-          description: "'gossipgroups nodes --dead' on any host of the cluster says which, and since when."
+          summary: A node in {{ $labels.job }} has failed
+          description: "Run 'gossipgroups nodes --dead' on any cluster host to see which node failed and when."
 
       - alert: GossipgroupsNodesMissing
         expr: |
@@ -17,24 +17,24 @@ groups:
         for: 2m
         labels: {severity: critical}
         annotations:
-          summary: A node of {{ $labels.job }} sees only {{ $value }} of the running nodes
-          description: The network is split, or nodes have another cluster name or other keys. 'gossipgroups check' says which.
+          summary: A node in {{ $labels.job }} sees only {{ $value }} of the running nodes
+          description: The network is partitioned, or cluster names or keys differ. Run 'gossipgroups check'.
 
       - alert: GossipgroupsNodeUnreachable
         expr: gossipgroups_reachable == 0
         for: 1m
         labels: {severity: critical}
         annotations:
-          summary: Others do not reach {{ $labels.instance }} at the address that it tells them
-          description: Set its 'advertise'. 'gossipgroups check' on its host names the address.
+          summary: Peers cannot reach {{ $labels.instance }} at its advertised address
+          description: Run 'gossipgroups check' on its host to see the address, then set 'advertise'.
 
       - alert: GossipgroupsChangesLate
         expr: sum by (job) (increase(gossipgroups_late_changes_total[5m])) > 0
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: Changes in {{ $labels.job }} do not converge in time
-          description: Datagrams get lost, nodes are too busy, or a limit is reached. 'gossipgroups check' says which.
+          summary: Changes in {{ $labels.job }} are missing the convergence deadline
+          description: Likely causes are packet loss, overloaded nodes or an exhausted limit. Run 'gossipgroups check'.
 
       - alert: GossipgroupsStrangers
         expr: |
@@ -43,19 +43,19 @@ groups:
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }} goes on dropping datagrams: {{ $labels.reason }}"
-          description: Somebody has other keys or another cluster name. The log of the node names the sender.
+          summary: "{{ $labels.instance }} keeps dropping datagrams: {{ $labels.reason }}"
+          description: A sender uses different keys or a different cluster name. See the node's log for its address.
 
       - alert: GossipgroupsNodeStalls
         expr: increase(gossipgroups_stalls_total[10m]) > 10
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }} wakes up too late: its process or machine is too busy"
-          description: Others may take it for dead. Give it more processor time, or see docs/configuration.md.
+          summary: "{{ $labels.instance }} is stalling: its process or host is overloaded"
+          description: Peers may declare it dead. Give it more CPU, or see docs/configuration.md.
 
       - alert: GossipgroupsLimitReached
         expr: sum by (job, limit) (increase(gossipgroups_over_limit_total[5m])) > 0
         labels: {severity: critical}
         annotations:
-          summary: "{{ $labels.job }} has as many {{ $labels.limit }} as it can hold"
-          description: The log of any node names who has written most.
+          summary: "{{ $labels.job }} has reached its limit on {{ $labels.limit }}"
+          description: See any node's log for the top writer.

@@ -1,6 +1,6 @@
-"""The dashboard and alert rules of docs/monitoring: their metrics exist, and the rules fire when they should.
+"""Tests for the dashboard and alert rules in docs/monitoring.
 
-promtool checks the rules. Without it these tests are skipped, or fail if GOSSIPGROUPS_PROMTOOL is "required".
+Tests that need promtool are skipped without it, or fail if GOSSIPGROUPS_PROMTOOL is "required".
 """
 
 from __future__ import annotations
@@ -30,34 +30,34 @@ def promtool(*arguments: str) -> None:
         if os.environ.get("GOSSIPGROUPS_PROMTOOL") == "required":
             pytest.fail(reason)
         pytest.skip(reason)
-    done = subprocess.run([program, *arguments], capture_output=True, text=True, check=False)
-    assert done.returncode == 0, done.stdout + done.stderr
+    result = subprocess.run([program, *arguments], capture_output=True, text=True, check=False)
+    assert result.returncode == 0, result.stdout + result.stderr
 
 
 def expressions() -> list[str]:
-    """What the panels of the dashboard ask, with values for its variables."""
+    """Return the dashboard's PromQL queries with Grafana variables substituted."""
     panels = json.loads(DASHBOARD.read_text("utf-8"))["panels"]
-    asked = [target["expr"] for panel in panels for target in panel["targets"]]
-    return [re.sub(r"\$__\w+", "5m", each).replace("$job", "prod") for each in asked]
+    queries = [target["expr"] for panel in panels for target in panel["targets"]]
+    return [re.sub(r"\$__\w+", "5m", query).replace("$job", "prod") for query in queries]
 
 
-async def test_every_metric_that_is_asked_for_is_exported() -> None:
+async def test_referenced_metrics_are_exported() -> None:
     async with gg.open_coordinator("host-1", seeds=()) as coordinator:
         metrics = list(CoordinatorCollector(coordinator).collect())
     exported = {metric.name + suffix for metric in metrics for suffix in SUFFIXES[metric.type]}
     for path in (ALERTS, DASHBOARD):
-        asked = set(re.findall(r"\bgossipgroups_\w+", path.read_text("utf-8")))
-        assert asked
-        assert asked <= exported, path.name
+        referenced = set(re.findall(r"\bgossipgroups_\w+", path.read_text("utf-8")))
+        assert referenced
+        assert referenced <= exported, path.name
 
 
-def test_the_alert_rules_fire_when_they_should() -> None:
+def test_alert_rules_fire_in_expected_scenarios() -> None:
     promtool("check", "rules", str(ALERTS))
     promtool("test", "rules", str(ROOT / "tests" / "alerts_test.yml"))
 
 
-def test_prometheus_understands_the_dashboard(tmp_path: Path) -> None:
-    rules = [{"record": f"panel:{number}", "expr": each} for number, each in enumerate(expressions())]
-    path = tmp_path / "rules.json"  # JSON is YAML, too
+def test_dashboard_queries_are_valid_promql(tmp_path: Path) -> None:
+    rules = [{"record": f"panel:{number}", "expr": query} for number, query in enumerate(expressions())]
+    path = tmp_path / "rules.json"  # JSON is valid YAML
     path.write_text(json.dumps({"groups": [{"name": "dashboard", "rules": rules}]}))
     promtool("check", "rules", str(path))
