@@ -1,4 +1,4 @@
-"""The config: checked when it is made, never changed after."""
+"""Tests for Config validation, presets and documented defaults."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from gossipgroups.config import DATAGRAM_BYTES, MAY_BE_ZERO, PRESETS, Config
 from gossipgroups.errors import GossipError, InvalidValue
 
 
-def test_presets_are_there_by_name_and_the_default_is_lan() -> None:
+def test_presets_are_registered_and_default_is_lan() -> None:
     assert {name: make() for name, make in PRESETS.items()} == {
         "local": Config.local(),
         "lan": Config(),
@@ -23,7 +23,7 @@ def test_presets_are_there_by_name_and_the_default_is_lan() -> None:
 
 
 @pytest.mark.parametrize("preset", PRESETS)
-def test_presets_leave_time_for_refuting_and_for_indirect_probes(preset: str) -> None:
+def test_presets_leave_time_for_refutation_and_indirect_probes(preset: str) -> None:
     config = PRESETS[preset]()
     assert config.probe_timeout < config.probe_period
     assert config.refused_timeout < config.suspicion_multiplier * config.probe_period
@@ -31,7 +31,7 @@ def test_presets_leave_time_for_refuting_and_for_indirect_probes(preset: str) ->
     assert config.convergence_deadline < config.forget_after
 
 
-def test_a_copy_has_the_changes_and_the_original_has_not() -> None:
+def test_but_returns_modified_copy_of_frozen_config() -> None:
     config = Config.lan()
     other = config.but(fanout=5, gossip_interval=0.1)
     assert (other.fanout, other.gossip_interval) == (5, 0.1)
@@ -42,13 +42,13 @@ def test_a_copy_has_the_changes_and_the_original_has_not() -> None:
 
 
 @pytest.mark.parametrize("value", [-1, float("nan"), float("inf"), 1e9, "1", None, True])
-def test_a_value_out_of_range_is_refused_for_every_field(value: object) -> None:
+def test_every_field_rejects_invalid_values(value: object) -> None:
     for field in fields(Config):
         with pytest.raises(InvalidValue, match=f"Config.{field.name} is"):
             Config.lan().but(**{field.name: value})
 
 
-def test_zero_is_refused_where_it_turns_nothing_off() -> None:
+def test_only_optional_fields_accept_zero() -> None:
     for field in fields(Config):
         if field.name in MAY_BE_ZERO:
             assert getattr(Config.lan().but(**{field.name: 0}), field.name) == 0
@@ -57,27 +57,32 @@ def test_zero_is_refused_where_it_turns_nothing_off() -> None:
                 Config.lan().but(**{field.name: 0})
 
 
-def test_whole_numbers_must_be_whole() -> None:
+def test_integer_fields_reject_fractions() -> None:
     with pytest.raises(InvalidValue, match=r"Config\.fanout is 2\.5: it must be a whole number"):
         Config(fanout=2.5)  # type: ignore[arg-type]
     assert Config(probe_period=2).probe_period == 2
 
 
 @pytest.mark.parametrize("timeout", [1.0, 2.0])
-def test_the_probe_time_out_leaves_time_for_indirect_probes(timeout: float) -> None:
+def test_probe_timeout_must_be_below_probe_period(timeout: float) -> None:
     with pytest.raises(InvalidValue, match="probe_timeout"):
         Config(probe_timeout=timeout)
 
 
-def test_an_unknown_field_is_named() -> None:
+def test_error_lists_unknown_fields() -> None:
     with pytest.raises(InvalidValue, match="no field fan_out, probes"):
         Config.lan().but(fan_out=3, probes=1, fanout=2)
     assert issubclass(InvalidValue, GossipError)
 
 
-def test_the_document_says_what_each_field_trades() -> None:
+@pytest.mark.parametrize("preset", PRESETS)
+def test_manual_lists_every_field_with_its_preset_value(preset: str) -> None:
     document = (Path(__file__).parents[2] / "docs" / "configuration.md").read_text("utf-8")
-    (table,) = re.findall(r"^\| field \| smaller \| larger \|\n\|[-|]+\|\n((?:\|.*\|\n)+)", document, re.M)
-    rows = [[cell.strip() for cell in row.strip("|").split("|")] for row in table.splitlines()]
-    assert [row[0] for row in rows] == [f"`{field.name}`" for field in fields(Config)]
-    assert all(smaller and larger for _, smaller, larger in rows)
+    (table,) = re.findall(r"^\| field \|.*\n(?:\|.*\n)+", document, re.M)
+    header, _, *rows = (
+        [cell.strip(" `") for cell in line.strip("|").split("|")] for line in table.splitlines()
+    )
+    column, config = header.index(preset), PRESETS[preset]()
+    documented = [(row[0], float(row[column].replace(",", ""))) for row in rows]
+    assert documented == [(field.name, getattr(config, field.name)) for field in fields(Config)]
+    assert all(len(row) == len(header) and row[-1] for row in rows)
