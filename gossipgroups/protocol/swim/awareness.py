@@ -1,7 +1,7 @@
-"""Awareness: how slow this node takes itself to be. Lifeguard calls it local health (section IV.A).
+"""Awareness: Lifeguard's local health multiplier (section IV.A).
 
-The score is at least 0 and at most the limit. It falls when other nodes answer, and rises when this node
-seems to be slow. All intervals and time-outs of this node's own probes are multiplied by `1 + score`.
+The score is a saturating counter that falls on successful probes and rises on evidence that the local node is
+slow. Probe intervals and timeouts are multiplied by `1 + score`.
 """
 
 from __future__ import annotations
@@ -11,11 +11,11 @@ PROBE_UNANSWERED = 1
 NACK_MISSED = 1
 REFUTED = 1
 STALLED = 1
-"""What each kind of evidence adds to the score."""
+"""Score delta for each kind of evidence."""
 
 
 class Awareness:
-    """The awareness of one node."""
+    """The local health score of one node."""
 
     __slots__ = ("_limit", "score")
 
@@ -24,10 +24,10 @@ class Awareness:
         self._limit = limit
 
     def note(self, delta: int) -> None:
-        """Add a piece of evidence to the score."""
+        """Add `delta` to the score, saturating at 0 and at the limit."""
         self.score = min(self._limit, max(0, self.score + delta))
 
     @property
     def stretch(self) -> int:
-        """The factor for the intervals and time-outs of this node's own probes."""
+        """The multiplier for this node's probe intervals and timeouts."""
         return 1 + self.score

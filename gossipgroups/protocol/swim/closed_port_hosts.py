@@ -1,7 +1,7 @@
-"""Hosts whose kernels have reported several closed ports, and may not report the next one.
+"""Tracks hosts that may be rate-limiting ICMP port unreachable errors.
 
-Linux sends a host six such reports at once, and then one a second (`icmp_ratelimit` in ip-sysctl; loopback is
-exempt). When a process with many nodes dies, most of its closed ports are never reported.
+Linux sends each destination a burst of six, then one per second (`icmp_ratelimit` in ip-sysctl; loopback is
+exempt). When a process with many nodes dies, most of its closed ports are therefore never reported.
 """
 
 from __future__ import annotations
@@ -9,13 +9,13 @@ from __future__ import annotations
 from gossipgroups.protocol.ids import Address
 
 BURST = 5
-"""After this many recent reports of one host, its other ports may be closed without a report."""
+"""Number of recently closed ports after which a host is assumed to be rate-limiting."""
 RECENT = 10.0
-"""Seconds for which a report counts."""
+"""Lifetime of a closed-port report, in seconds."""
 
 
 class ClosedPortHosts:
-    """The closed ports that one node knows of, by host. Times are in seconds on the node's clock."""
+    """Recently reported closed ports, by host. Times are in seconds on the node's clock."""
 
     __slots__ = ("_ports",)
 
@@ -26,7 +26,7 @@ class ClosedPortHosts:
         return bool(self._ports)
 
     def reported(self, address: Address, now: float) -> None:
-        """Note that a port is closed."""
+        """Record a closed-port report."""
         self._ports = {
             host: recent
             for host, ports in self._ports.items()
@@ -35,6 +35,6 @@ class ClosedPortHosts:
         self._ports.setdefault(address.host, {})[address.port] = now
 
     def may_withhold(self, host: str, now: float) -> bool:
-        """Whether other ports of this host may be closed without a report."""
+        """Return whether the host may be suppressing further closed-port reports."""
         recent = sum(now - at < RECENT for at in self._ports.get(host, {}).values())
         return recent >= BURST

@@ -1,14 +1,12 @@
-"""The TCP connections that one node wants to other processes, and what their ends say.
+"""Fast crash detection through idle TCP connections.
 
-Nothing is ever sent on these connections. When a process dies, its kernel closes them, and the other ends
-learn that at once. By UDP alone, nobody would notice before the next probe.
+The connections carry no data. When a process dies, its kernel closes them and the peers notice immediately,
+instead of at the next UDP probe. Processes form a hash ring, and each connects to its first few successors.
+Within a process, the node with the lowest id manages the connections.
 
-The processes stand in a ring, and each wants a connection to the next few. Of the nodes of one process, the
-one with the lowest id does this for all.
-
-- **An open connection** shows that the process lives: a firewall may report its UDP ports as closed.
-- **An ended connection** proves nothing. It is a reason to ping the nodes of that process now.
-- **A refused connection after an ended one** shows that the process is gone, if its nodes do not answer.
+- **Open:** the process is alive, even if a firewall reports its UDP ports as closed.
+- **Closed:** inconclusive, but triggers an immediate probe of the process's nodes.
+- **Closed, then refused:** the process is dead, unless its nodes ack.
 """
 
 from __future__ import annotations
@@ -28,32 +26,32 @@ from gossipgroups.protocol.registers import NodeRegister, hash_bytes
 from gossipgroups.protocol.swim.live import LiveSet
 
 CHANGE_INTERVAL = 0.1
-"""Seconds between two changes of the ring that count. While a cluster starts, there are many."""
+"""Minimum seconds between ring updates, to coalesce the many changes during cluster startup."""
 STEADY = 1.0
-"""After so many seconds, a connection counts as one that works, and is made again at once when it ends."""
+"""Seconds after which a connection is stable, and is reopened without backoff if it closes."""
 SOONEST, LONGEST = 0.005, 60.0
-"""First and longest wait before a connection that has failed is tried again, in seconds. Each wait is four
-times as long as the last. The first ones are short: a process that dies may accept one more connection."""
+"""Initial and maximum reconnect backoff, in seconds. The first delays are short because a dying process may
+still accept a connection."""
 PINGS_PER_STEP = 8
-"""Pings of an unreached listener before their interval doubles, so that packet loss alone costs no time."""
+"""Pings to an unverified listener per doubling of the backoff, so that packet loss alone adds no delay."""
 
 MOST_SUSPECTS = 16
-"""Suspects for which connections are made at once, to find out whether they live."""
+"""Maximum number of suspects checked over TCP concurrently."""
 
 
 class Change(Enum):
-    """What the operating system reports of a connection."""
+    """A connection event reported by the operating system."""
 
     OPENED = 1
     ENDED = 2
     REFUSED = 3
-    """Nobody listens there."""
+    """The port has no listener."""
     FAILED = 4
-    """There was no answer, or the other end has sent something, as no coordinator does."""
+    """The attempt got no response, or the peer sent data, which a coordinator never does."""
 
 
 class Attempt(NamedTuple):
-    """A connection that is wanted. No two have the same number."""
+    """A uniquely numbered connection attempt."""
 
     listener: Address
     number: int
@@ -61,16 +59,15 @@ class Attempt(NamedTuple):
 
 @dataclass(slots=True)
 class Connection:
-    """What is known of the connection to one listener. Times are in seconds on the node's clock."""
+    """State of the connection to one listener. Times are in seconds on the node's clock."""
 
     number: int = 0
-    """That of the last attempt."""
+    """Number of the latest attempt."""
     is_wanted: bool = False
-    """Whether the last attempt has not failed or ended."""
+    """Whether the latest attempt is pending or open."""
     opened_at: float = inf
-    """Since when it is open."""
     was_open: bool = False
-    """Whether a connection was open before this attempt, and has ended by itself."""
+    """Whether an earlier connection was open and closed unexpectedly."""
     is_refused: bool = False
     """Whether the last attempt was refused."""
     failures: int = 0
@@ -78,7 +75,7 @@ class Connection:
 
     @property
     def is_open(self) -> bool:
-        """Whether the last attempt has opened."""
+        """Whether the connection is established."""
         return self.opened_at < inf
 
     @property
@@ -87,11 +84,11 @@ class Connection:
         return self.was_open and self.is_refused
 
     def attempt(self, number: int) -> None:
-        """Begin another attempt."""
+        """Start a new attempt."""
         self.number, self.is_wanted, self.opened_at = number, True, inf
 
     def note(self, change: Change, now: float) -> None:
-        """Handle what is reported of the last attempt."""
+        """Apply an event to the latest attempt."""
         if change is Change.OPENED:
             self.opened_at = now
             self.was_open = self.is_refused = False
@@ -109,15 +106,15 @@ class Connection:
 
 
 class Connections:
-    """The connections of one node."""
+    """Chooses one node's TCP connections and tracks their state."""
 
     def __init__(self, me: NodeId, replica: Replica, live: LiveSet, count: int) -> None:
         self.wanted: tuple[Attempt, ...] = ()
-        """The connections that the process is to make and to hold."""
+        """The connections that the transport should open and maintain."""
         self.deadline: float = inf
-        """When `tick` has something to do."""
+        """When `tick` is next due."""
         self.is_any_gone: bool = False
-        """Whether any process has ended a connection and refused the next."""
+        """Whether any process closed its connection and refused the reconnect."""
         self.on_error: Callable[[Exception], None] | None = None
         """Receives internal errors of this class. Without it they propagate, as simulations need."""
         self._me = me
@@ -125,23 +122,23 @@ class Connections:
         self._live = live
         self._count = count
         self._is_passive = not count
-        """Whether another node of this process connects it to others."""
-        self._next: list[Address] = []
-        """The next listeners in the ring, the nearest first."""
+        """Whether another node in this process manages the connections."""
+        self._successors: list[Address] = []
+        """Successors in the ring, nearest first."""
         self._is_outdated = False
-        """Whether one of them may be gone, so that all nodes must be looked through."""
+        """Whether a successor may be gone, which requires a full scan of the live set."""
         self._has_changed = False
-        """Whether the next listeners have changed, and `wanted` has not yet."""
+        """Whether `wanted` has yet to reflect a change of successors."""
         self._change_at: float = -inf
-        """When `wanted` may follow such a change."""
+        """Earliest time of the next ring update."""
         self._suspects: dict[NodeId, Address] = {}
         """The suspects whose ports were reported closed, and their listeners."""
         self._reached: set[Address] = set()
-        """Listeners of nodes that have answered a ping, and so are where their registers say."""
+        """Listeners verified by an ack from a node's registered address."""
         self._known: dict[Address, Connection] = {}
         self._attempts = 0
         self._ping_rounds = 0
-        """How often unreached listeners were pinged since the ring last changed."""
+        """Rounds of pings to unverified listeners since the ring last changed."""
 
     def disable(self, error: Exception) -> None:
         """Fall back to UDP-only failure detection after an internal error.
@@ -151,15 +148,15 @@ class Connections:
         if self.on_error is None:
             raise error
         self._count, self._is_passive = 0, True
-        self._next, self._suspects, self._known = [], {}, {}
+        self._successors, self._suspects, self._known = [], {}, {}
         self.wanted, self.deadline, self.is_any_gone = (), inf, False
         self.on_error(error)
 
     def node_changed(self, old: NodeRegister | None, new: NodeRegister) -> None:
-        """Handle a new register of a node."""
+        """Update the ring after a node register changed."""
         is_live = new.status.live
         if self._is_passive and is_live and (old is None or old.address == new.address):
-            return  # most registers, in a process with many nodes
+            return  # the common case in a process with many nodes
         try:
             own = self._listener(self._me)
             if own is None or not self._count:  # a process that cannot accept connections makes none
@@ -168,12 +165,16 @@ class Connections:
             after = new.listener if is_live else None
             if before == after:
                 return
-            if new.node_id == self._me or before in self._next or (before == own and new.node_id < self._me):
+            if (
+                new.node_id == self._me
+                or before in self._successors
+                or (before == own and new.node_id < self._me)
+            ):
                 self._is_outdated = True
             elif after == own:
                 if new.node_id > self._me:
                     return
-                self._is_passive, self._next = True, []
+                self._is_passive, self._successors = True, []
             elif after is None or not self._insert(after, own):
                 return
             self._has_changed = True
@@ -182,7 +183,7 @@ class Connections:
             self.disable(error)
 
     def tick(self, now: float) -> list[NodeId]:
-        """Do what is due. Returns nodes to ping: only who answers is connected to."""
+        """Run due timers. Return the nodes to ping, because a listener is verified before connecting."""
         if now < self.deadline:
             return []
         try:
@@ -190,16 +191,18 @@ class Connections:
                 self._has_changed, self._change_at = False, now + CHANGE_INTERVAL
                 self._ping_rounds = 0
                 if self._is_outdated:
-                    self._look_through()
+                    self._rebuild_successors()
             self._update_wanted(now)
             self._ping_rounds += 1
-            return self._nodes_at_each(each for each in self._next if each not in self._reached)
+            return self._representatives(
+                successor for successor in self._successors if successor not in self._reached
+            )
         except Exception as error:
             self.disable(error)
             return []
 
     def answered(self, node_id: NodeId, address: Address, now: float) -> None:
-        """Note that a node has answered a ping that only this address has received."""
+        """Record an ack for a ping that was sent only to `address`."""
         register = self._replica.nodes.get(node_id) if self._count else None
         if register is None or register.address != address or (listener := register.listener) is None:
             return
@@ -208,27 +211,29 @@ class Connections:
                 if len(self._reached) > 2 * len(self._live):
                     self._reached.intersection_update(map(self._listener, self._live.ids))
                 self._reached.add(listener)
-                if listener in self._next:
+                if listener in self._successors:
                     self._update_wanted(now)
             elif self.is_any_gone and listener in self._known:
-                self._known[listener].was_open = False  # it lives: only its connections are refused
+                self._known[listener].was_open = False  # the process is alive but refuses TCP
                 self._update_wanted(now)
         except Exception as error:
             self.disable(error)
 
     def suspect(self, node_id: NodeId, now: float) -> list[NodeId]:
-        """Find out whether the process of a suspect lives, as its port was reported closed.
+        """Check over TCP whether a suspect with a reportedly closed UDP port is alive.
 
-        That takes a new connection. One that is open may be dead: a firewall may have forgotten it, and drop
-        what would end it. Returns nodes to ping, where the process cannot be connected to. If their ports
-        are reported closed as well, a firewall may reject all datagrams.
+        This needs a new connection: an existing one may be half-open if a firewall lost its state and drops
+        the FIN or RST. If the suspect's listener is unverified, return other nodes to ping instead.
+        Closed-port reports for those too would point to a firewall that rejects all datagrams.
         """
         listener = self._listener(node_id) if self._count else None
         if listener is None or node_id in self._suspects or len(self._suspects) >= MOST_SUSPECTS:
             return []
         try:
             if listener not in self._reached:
-                return self._nodes_at_each(each for each in self._next if each in self._reached)
+                return self._representatives(
+                    successor for successor in self._successors if successor in self._reached
+                )
             is_new = listener not in self._suspects.values()
             self._suspects[node_id] = listener
             if is_new and listener in self._known and self._known[listener].is_open:
@@ -239,7 +244,7 @@ class Connections:
         return []
 
     def suspicion_ended(self, node_id: NodeId, now: float) -> None:
-        """End the connection that `suspect` has asked for, if nobody else needs it."""
+        """Release the connection requested by `suspect`, unless it is still needed."""
         try:
             if self._suspects.pop(node_id, None) is not None:
                 self._update_wanted(now)
@@ -247,7 +252,7 @@ class Connections:
             self.disable(error)
 
     def changed(self, attempt: Attempt, change: Change, now: float) -> bool:
-        """Handle what the system reports of a connection. Returns false if it is not wanted any more."""
+        """Handle a connection event. Return false if the attempt is obsolete."""
         if attempt not in self.wanted:
             return False
         try:
@@ -259,69 +264,70 @@ class Connections:
         return True
 
     def shows_alive(self, node_id: NodeId) -> bool:
-        """Whether the process of a suspect has accepted a connection since its port was reported closed."""
+        """Return whether a suspect's process accepted a connection after the closed-port report."""
         connection = self._known.get(self._suspects[node_id]) if node_id in self._suspects else None
         return connection is not None and connection.is_open
 
     def is_reconnecting(self, node_id: NodeId) -> bool:
-        """Whether a connection to the process of a node has ended, and the next is under way."""
+        """Return whether the connection to a node's process closed and a reconnect is pending."""
         connection = self._connection(node_id)
         return connection is not None and connection.was_open and connection.is_wanted
 
     def shows_gone(self, node_id: NodeId) -> bool:
-        """Whether a connection to the process of a node was open, and the next was refused."""
+        """Return whether a node's process closed its connection and refused the reconnect."""
         connection = self._connection(node_id)
         return connection is not None and connection.is_gone
 
     def nodes_at(self, listener: Address) -> list[NodeId]:
-        """The other live nodes of the process that listens there.
+        """Return the live nodes that share a listener.
 
-        This node is left out. If it has taken over that address, it would otherwise declare itself dead.
+        The local node is excluded, so that it cannot declare itself dead after taking over the address.
         """
-        return [each for each in self._live.ids if each != self._me and self._listener(each) == listener]
+        return [peer for peer in self._live.ids if peer != self._me and self._listener(peer) == listener]
 
-    def _nodes_at_each(self, listeners: Iterable[Address]) -> list[NodeId]:
+    def _representatives(self, listeners: Iterable[Address]) -> list[NodeId]:
         """One live node of each process."""
         return [nodes[0] for listener in listeners if (nodes := self.nodes_at(listener))]
 
-    def _look_through(self) -> None:
-        """Choose the next listeners anew, from all live nodes."""
-        self._is_outdated, self._is_passive, self._next = False, False, []
+    def _rebuild_successors(self) -> None:
+        self._is_outdated, self._is_passive, self._successors = False, False, []
         own = self._listener(self._me)
         for node_id in self._live.ids:
             listener = self._listener(node_id)
             if listener == own and node_id < self._me:
-                self._is_passive, self._next = True, []
+                self._is_passive, self._successors = True, []
                 return
             if listener is not None and own is not None and listener != own:
                 self._insert(listener, own)
 
     def _insert(self, listener: Address, own: Address) -> bool:
-        """Add a listener to the next ones if it is near enough. Returns whether it was added."""
-        if listener in self._next:
+        """Add a listener to the successors if it is near enough. Return whether it was added."""
+        if listener in self._successors:
             return False
-        self._next.append(listener)
-        self._next.sort(key=lambda each: (_position(each) - _position(own)) % 2**64)
-        return len(self._next) <= self._count or self._next.pop() != listener
+        self._successors.append(listener)
+        self._successors.sort(key=lambda address: (_position(address) - _position(own)) % 2**64)
+        return len(self._successors) <= self._count or self._successors.pop() != listener
 
     def _update_wanted(self, now: float) -> None:
-        """Compute `wanted` anew, and when it changes next."""
+        """Recompute `wanted` and `deadline`."""
         known: dict[Address, Connection] = {}
-        for listener in chain(self._next, self._suspects.values()):
+        for listener in chain(self._successors, self._suspects.values()):
             if listener in self._reached and listener not in known:
                 known[listener] = self._known.get(listener) or Connection()
                 if not known[listener].is_wanted and known[listener].retry_at <= now:
                     self._attempt(known[listener])
         self._known = known
-        self.is_any_gone = any(each.is_gone for each in known.values())
-        self.wanted = tuple(Attempt(each, known[each].number) for each in known if known[each].is_wanted)
+        self.is_any_gone = any(connection.is_gone for connection in known.values())
+        self.wanted = tuple(
+            Attempt(address, known[address].number) for address in known if known[address].is_wanted
+        )
         self.deadline = self._change_at if self._has_changed else inf
-        if not self._reached.issuperset(self._next):
+        if not self._reached.issuperset(self._successors):
             delay = backoff(self._ping_rounds // PINGS_PER_STEP, initial=STEADY, maximum=LONGEST)
             self.deadline = min(self.deadline, now + delay)  # to ping them again
-        for each in known.values():
-            if now < each.retry_at < self.deadline:
-                self.deadline = each.retry_at
+        for connection in known.values():
+            if now < connection.retry_at < self.deadline:
+                self.deadline = connection.retry_at
 
     def _attempt(self, connection: Connection) -> None:
         self._attempts += 1
@@ -338,5 +344,5 @@ class Connections:
 
 @lru_cache(maxsize=4096)
 def _position(listener: Address) -> int:
-    """The position of a process in the ring."""
+    """Return the position of a process in the ring."""
     return hash_bytes(pack_address(listener))

@@ -1,9 +1,9 @@
-"""Rumours: registers and accusations that a node passes on until enough others have them (SWIM, section 4.1).
+"""The queue of rumours (registers and accusations) to piggyback on datagrams (SWIM, section 4.1).
 
-- The rumour that was told least often goes first. This node tells each at most `limit` times.
-- A newer register replaces the older one of its key. So each key has one rumour at most.
-- A rumour that travels along a tree goes to all neighbours there. It then counts as told `fanout` times, as
-  after a round without a tree. It is told once more at least, as a datagram may be lost.
+- Rumours with the fewest transmissions go first. Each is transmitted at most `limit` times.
+- A newer register replaces the queued rumour with the same key.
+- A spanning tree broadcast goes to all tree neighbours and counts as `fanout` transmissions, like an ordinary
+  gossip round. At least one retransmission follows, in case of packet loss.
 """
 
 from __future__ import annotations
@@ -28,16 +28,15 @@ from gossipgroups.protocol.wire.messages import (
 )
 
 _OVERHEAD = 8
-"""Bytes of a section besides its items: its array, kind and lists."""
+"""Framing bytes per section: its array header, kind and list headers."""
 _AGE_BYTES = 5
-_SMALLEST = 20
-"""With less room than this, no rumour fits."""
-_MISFITS = 16
-"""After this many rumours that did not fit, a datagram counts as full. Thousands may wait, as when thousands
-of nodes start."""
+_MIN_RUMOUR_BYTES = 20
+_MAX_SKIPPED = 16
+"""A datagram is considered full after skipping this many oversized rumours. This bounds the scan when
+thousands are queued, as during the startup of a large cluster."""
 
-_TELLING = -1
-"""The tier of the rumours that travel along trees in this turn."""
+_BROADCASTING = -1
+"""The tier of rumours being broadcast along spanning trees in this turn."""
 
 Age = Callable[[Register], int]
 """The age of a tombstone in seconds; 0 for other registers."""
@@ -45,38 +44,37 @@ Age = Callable[[Register], int]
 
 @lru_cache
 def retransmit_limit(multiplier: int, live: int) -> int:
-    """How often each node tells a rumour: multiplier · ceil(log10(n + 1))."""
+    """Return the number of transmissions per rumour: multiplier · ceil(log10(n + 1))."""
     return multiplier * ceil(log10(live + 1))
 
 
 class Rumour:
-    """A register or an accusation to pass on. It never changes."""
+    """An immutable register or accusation queued for gossip."""
 
     __slots__ = ("chatter", "counts", "is_live_node", "item", "size", "value")
 
     def __init__(self, item: Register | Accusation, counts: int = 1) -> None:
         self.item: Register | Accusation = item
         self.counts: int = counts
-        """How much is added to the count whenever it is told."""
+        """Amount by which each transmission increases the transmit count."""
         self.is_live_node: bool = isinstance(item, NodeRegister) and item.status.live
         """Whether this is the register of a live node, which is never a tombstone."""
         self.chatter: bool = _is_chatter(item)
         self.value: Accusation | bytes = item if isinstance(item, Accusation) else item.packed
-        """What is sent, before it is packed."""
+        """The wire value, before msgpack encoding."""
         self.size: int = len(pack(self.value))
 
 
-@lru_cache(maxsize=1024)  # nodes tell a rumour within seconds of each other, and then no more
+@lru_cache(maxsize=1024)  # small, because all nodes gossip a rumour within a few seconds
 def _rumour_of(register: Register) -> Rumour:
-    """The rumour of a register, made once for all nodes of a process."""
+    """Return a register's rumour, shared by all nodes in the process."""
     return Rumour(register)
 
 
 def _is_chatter(item: Register | Accusation) -> bool:
-    """Whether this accuses a node of silence, or is the register of a node that has refuted.
+    """Return whether an item is a timeout accusation, or the refutation of a suspicion or death.
 
-    Chatter has a budget of its own, because some nodes are accused and refute over and over. A node that was
-    held dead and is back counts too, for the same reason.
+    This traffic has a separate rate limit because flapping nodes generate it continuously.
     """
     if isinstance(item, Accusation):
         return item.evidence == SILENT
@@ -84,26 +82,26 @@ def _is_chatter(item: Register | Accusation) -> bool:
 
 
 def _scope(item: Register | Accusation) -> Scope | None:
-    """The scope that proves, when it has settled, that all nodes have this; `None` if none does."""
+    """Return the scope whose convergence proves that all nodes have the item, if there is one."""
     if isinstance(item, Accusation):
         return None
     if isinstance(item, PresenceRegister):
         return item.group
     if isinstance(item, NodeRegister) and (item.incarnation or item.status is Status.SUSPECT):
-        return None  # the digest of the live set does not say who is a suspect
+        return None  # the live set digest does not cover suspicions
     return ROOT
 
 
 class RumourQueue:
-    """Rumours in tiers, by how often they were told. Within a tier, the oldest goes first."""
+    """A priority queue of rumours: tiers by transmit count, FIFO within a tier."""
 
     __slots__ = ("_tiers", "_told", "fresh_chatter")
 
     def __init__(self) -> None:
         self.fresh_chatter: int = 0
-        """Rumours that were never told and are chatter."""
+        """Number of unsent timeout accusations and refutations."""
         self._told: dict[Hashable, int] = {}
-        """How often each rumour was told, by its key."""
+        """Transmit count by rumour key."""
         self._tiers: dict[int, dict[Hashable, Rumour]] = {}
 
     def __len__(self) -> int:
@@ -111,27 +109,27 @@ class RumourQueue:
 
     @property
     def fresh_news(self) -> int:
-        """Rumours that were never told and are not chatter."""
+        """Number of unsent rumours, excluding `fresh_chatter`."""
         return len(self._tiers.get(0, ())) - self.fresh_chatter
 
     def add(self, register: Register, told: int = 0) -> None:
-        """Pass a register on, as if it had been told this often already."""
+        """Queue a register with the given initial transmit count."""
         self.drop(register.key)
         self._put(register.key, _rumour_of(register), told)
 
     def accuse(self, accusation: Accusation, *, confirms: bool = False) -> None:
-        """Pass an accusation on. One that only confirms another is told half as often."""
+        """Queue an accusation. A confirmation gets half as many transmissions."""
         key = (accusation.subject, accusation.accuser)
         self.drop(key)
         self._put(key, Rumour(accusation, counts=2 if confirms else 1), 0)
 
-    def tree_news(self, most: int) -> list[Register]:
-        """The registers never told that travel along trees; none if more than `most` were never told.
+    def tree_news(self, limit: int) -> list[Register]:
+        """Return the unsent group changes and node departures, for broadcast along spanning trees.
 
-        These are the changes of groups, and the ends of nodes.
+        Return nothing if more than `limit` rumours are unsent.
         """
         fresh = self._tiers.get(0, {})
-        if not fresh or len(fresh) > most:
+        if not fresh or len(fresh) > limit:
             return []
         items = [rumour.item for rumour in fresh.values()]
         return [
@@ -142,108 +140,107 @@ class RumourQueue:
         ]
 
     def start_telling(self, registers: Iterable[Register]) -> None:
-        """Put these registers into every datagram that has room, without counting."""
+        """Piggyback these registers on every datagram with space, without counting the transmissions."""
         for register in registers:
-            self._move(register.key, _TELLING)
+            self._move(register.key, _BROADCASTING)
 
     def stop_telling(self, told: int) -> None:
-        """End what `start_telling` has begun. Its registers count as told this often."""
-        for key in list(self._tiers.get(_TELLING, ())):
+        """End the current broadcast and set the transmit count of its registers."""
+        for key in list(self._tiers.get(_BROADCASTING, ())):
             self._move(key, told)
 
     def drop(self, key: Hashable) -> None:
-        """Stop passing on the rumour with this key."""
-        told = self._told.pop(key, None)
-        if told is not None:
-            tier = self._tiers[told]
+        """Remove the rumour with this key, if any."""
+        transmits = self._told.pop(key, None)
+        if transmits is not None:
+            tier = self._tiers[transmits]
             rumour = tier.pop(key)
-            self.fresh_chatter -= rumour.chatter and told == 0
+            self.fresh_chatter -= rumour.chatter and transmits == 0
             if not tier:
-                del self._tiers[told]
+                del self._tiers[transmits]
 
     def settled(self, scopes: Iterable[Scope]) -> None:
-        """Drop the rumours that all nodes have, because these scopes have settled."""
-        told = frozenset(scopes)
-        for key in [key for key, rumour in self._rumours() if _scope(rumour.item) in told]:
+        """Drop the rumours made redundant by the convergence of these scopes."""
+        converged = frozenset(scopes)
+        for key in [key for key, rumour in self._rumours() if _scope(rumour.item) in converged]:
             self.drop(key)
 
     def take(self, room: int, limit: int, age: Age) -> list[bytes]:
-        """Pack the least told rumours into sections of at most `room` bytes, and count them as told."""
-        telling = _Telling(age)
+        """Pack the least transmitted rumours into at most `room` bytes, and count the transmission."""
+        batch = _Batch(age)
         chosen: list[tuple[int, list[Hashable]]] = []
-        count = misfits = 0
-        for told in sorted(self._tiers):
+        count = skipped = 0
+        for transmits in sorted(self._tiers):
             keys: list[Hashable] = []
-            chosen.append((told, keys))
-            for key, rumour in self._tiers[told].items():
-                if cost := telling.put(rumour, room):
+            chosen.append((transmits, keys))
+            for key, rumour in self._tiers[transmits].items():
+                if cost := batch.put(rumour, room):
                     room -= cost
                     count += 1
                     keys.append(key)
                 else:
-                    misfits += 1
-                if room < _SMALLEST or misfits == _MISFITS or count == MAX_ENTRIES:
+                    skipped += 1
+                if room < _MIN_RUMOUR_BYTES or skipped == _MAX_SKIPPED or count == MAX_ENTRIES:
                     break
             else:
                 continue
             break
-        for told, keys in chosen:
-            if told != _TELLING:  # `stop_telling` counts those
-                self._count(told, keys, limit)
-        return telling.sections()
+        for transmits, keys in chosen:
+            if transmits != _BROADCASTING:  # `stop_telling` counts those
+                self._count(transmits, keys, limit)
+        return batch.sections()
 
-    def _count(self, told: int, keys: Iterable[Hashable], limit: int) -> None:
-        """Count these rumours of one tier as told once more."""
-        tier = self._tiers[told]
+    def _count(self, transmits: int, keys: Iterable[Hashable], limit: int) -> None:
+        """Increase the transmit count of rumours in one tier, dropping those that reach `limit`."""
+        tier = self._tiers[transmits]
         for key in keys:
             rumour = tier.pop(key)
-            now_told = told + rumour.counts
-            if told == 0:
+            total = transmits + rumour.counts
+            if transmits == 0:
                 self.fresh_chatter -= rumour.chatter
-            if now_told < limit:
-                self._told[key] = now_told
-                self._tiers.setdefault(now_told, {})[key] = rumour
+            if total < limit:
+                self._told[key] = total
+                self._tiers.setdefault(total, {})[key] = rumour
             else:
                 del self._told[key]
         if not tier:
-            del self._tiers[told]
+            del self._tiers[transmits]
 
     def _rumours(self) -> Iterator[tuple[Hashable, Rumour]]:
         for tier in self._tiers.values():
             yield from tier.items()
 
-    def _move(self, key: Hashable, told: int) -> None:
+    def _move(self, key: Hashable, transmits: int) -> None:
         rumour = self._tiers[self._told[key]][key]
         self.drop(key)
-        self._put(key, rumour, told)
+        self._put(key, rumour, transmits)
 
-    def _put(self, key: Hashable, rumour: Rumour, told: int) -> None:
+    def _put(self, key: Hashable, rumour: Rumour, transmits: int) -> None:
         """Add a rumour whose key is not in the queue."""
-        self._told[key] = told
-        self.fresh_chatter += rumour.chatter and told == 0
-        self._tiers.setdefault(told, {})[key] = rumour
+        self._told[key] = transmits
+        self.fresh_chatter += rumour.chatter and transmits == 0
+        self._tiers.setdefault(transmits, {})[key] = rumour
 
 
-class _Telling:
+class _Batch:
     """Collects the rumours of one datagram: registers, tombstones with their ages, and accusations."""
 
     def __init__(self, age: Age) -> None:
         self._age = age
         self._registers: list[bytes | Accusation] = []
-        self._spent: list[bytes | Accusation] = []
-        """The tombstones."""
+        self._tombstones: list[bytes | Accusation] = []
         self._ages: list[int] = []
         self._accusations: list[bytes | Accusation] = []
 
     def put(self, rumour: Rumour, room: int) -> int:
-        """Add a rumour if there is room. Returns the bytes that it takes, or 0."""
+        """Add a rumour if it fits. Return the bytes used, or 0."""
         item, section, age = rumour.item, self._registers, 0
         if rumour.is_live_node:
-            pass  # most rumours, when many nodes start
+            pass  # the common case during cluster startup
         elif isinstance(item, Accusation):
             section = self._accusations
         elif age := self._age(item):
-            section = self._spent
+            section = self._tombstones
         cost = rumour.size + (_AGE_BYTES if age else 0) + (0 if section else _OVERHEAD)
         if cost > room:
             return 0
@@ -253,12 +250,12 @@ class _Telling:
         return cost
 
     def sections(self) -> list[bytes]:
-        """The sections, packed."""
+        """Return the encoded sections."""
         sections = []
         if self._registers:
             sections.append(pack((KINDS[Rumours], self._registers)))
-        if self._spent:
-            sections.append(pack((KINDS[Repair], self._spent, self._ages)))
+        if self._tombstones:
+            sections.append(pack((KINDS[Repair], self._tombstones, self._ages)))
         if self._accusations:
             sections.append(pack((KINDS[Accusations], self._accusations)))
         return sections

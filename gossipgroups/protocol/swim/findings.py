@@ -1,7 +1,4 @@
-"""Why this node holds others suspect or dead, or alive again. The protocol decides nothing by it.
-
-The layer above logs the findings. They are made only while it wants them.
-"""
+"""Reasons for node status changes, collected on demand for logging. They do not affect the protocol."""
 
 from __future__ import annotations
 
@@ -12,16 +9,16 @@ from gossipgroups.protocol.registers import NodeRegister
 
 
 class Finding(NamedTuple):
-    """Why a node has its status here."""
+    """The reason for a node's status."""
 
     node: NodeRegister
     why: str
     by: tuple[str, ...] = ()
-    """The names of the nodes that have found it out, or have told it."""
+    """Names of the nodes that detected or reported the change."""
 
 
 class Findings:
-    """The findings of one node that were not logged yet."""
+    """A buffer of findings waiting to be logged."""
 
     __slots__ = ("are_wanted", "found")
 
@@ -30,7 +27,7 @@ class Findings:
         self.found: list[Finding] = []
 
     def take(self) -> list[Finding]:
-        """Returns the findings since the last call, in order."""
+        """Return the findings since the last call, in order."""
         found, self.found = self.found, []
         return found
 

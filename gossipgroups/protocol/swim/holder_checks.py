@@ -1,4 +1,4 @@
-"""Finds out whether nodes are alive that hold the member ids which this node wants."""
+"""Liveness checks of nodes that own a contested member id."""
 
 from __future__ import annotations
 
@@ -8,30 +8,30 @@ from gossipgroups.protocol.ids import NodeId
 from gossipgroups.protocol.swim.probe import Purpose
 
 StartProbe = Callable[[NodeId, Purpose, float], None]
-"""Starts a probe of a node at a time. The result may be there at once."""
+"""Starts a probe, given the target, purpose and current time. It may complete synchronously."""
 
 
 class HolderChecks:
-    """The checks that are made for one purpose. `probe` starts them, and `answered` gets the results."""
+    """Liveness checks with one purpose. `probe` starts them, and `answered` receives the results."""
 
     def __init__(self, probe: StartProbe, purpose: Purpose) -> None:
         self._probe = probe
         self._purpose = purpose
-        self._answers: dict[NodeId, bool | None] = {}
+        self._results: dict[NodeId, bool | None] = {}
 
     def ask(self, holder: NodeId, now: float) -> bool | None:
-        """Returns whether a node has answered its probe, or `None` while it may still answer."""
-        if holder not in self._answers:
-            self._answers[holder] = None
+        """Return whether the holder acked its probe, or `None` while the probe is pending."""
+        if holder not in self._results:
+            self._results[holder] = None
             self._probe(holder, self._purpose, now)
-        return self._answers[holder]
+        return self._results[holder]
 
     def answered(self, holder: NodeId, is_alive: bool) -> None:
-        """Note the result of a probe, if `ask` has started it."""
-        if holder in self._answers:
-            self._answers[holder] = is_alive
+        """Record the result of a probe started by `ask`."""
+        if holder in self._results:
+            self._results[holder] = is_alive
 
     def turn_ended(self) -> None:
-        """Forget the answers: a node that was alive in this turn may be dead in the next."""
-        if self._answers:
-            self._answers = {holder: None for holder, answer in self._answers.items() if answer is None}
+        """Discard completed results, because they may be stale by the next turn."""
+        if self._results:
+            self._results = {holder: None for holder, result in self._results.items() if result is None}

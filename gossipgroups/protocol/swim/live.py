@@ -1,7 +1,7 @@
 """The live set: the sorted ids of all nodes that are alive or suspect, with a digest.
 
-Nodes with equal live sets have equal digests, and give each node the same place. So they can read each
-other's bitmaps over places.
+Nodes with equal live sets compute the same digest and assign the same index to each node, so they can
+interpret each other's acknowledgement bitmaps.
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ _hash_of = lru_cache(maxsize=REGISTER_CACHE)(hash_bytes)
 
 
 class LiveSet:
-    """The sorted ids of the live nodes, suspects included. `version` counts the changes of the set."""
+    """The sorted ids of the live nodes, suspects included. `version` counts modifications."""
 
     __slots__ = ("digest", "ids", "suspects", "version")
 
@@ -34,10 +34,10 @@ class LiveSet:
         return self.place(node_id) is not None
 
     def place(self, node_id: NodeId) -> int | None:
-        """The place of a node in the sorted ids; `None` if it is not live."""
-        place = bisect_left(self.ids, node_id)
-        if place < len(self.ids) and self.ids[place] == node_id:
-            return place
+        """Return a node's index in the sorted ids, or `None` if it is not live."""
+        index = bisect_left(self.ids, node_id)
+        if index < len(self.ids) and self.ids[index] == node_id:
+            return index
         return None
 
     def add(self, *node_ids: NodeId) -> None:
@@ -55,7 +55,7 @@ class LiveSet:
         self.version += 1
 
     def suspect_mask(self) -> int:
-        """The places of the suspects, as a bitmap."""
+        """Return a bitmap of the suspects' indices."""
         mask = 0
         for node_id in self.suspects:
             mask |= 1 << bisect_left(self.ids, node_id)

@@ -1,7 +1,7 @@
-"""Remembers which other nodes do not answer any more at the address in their register.
+"""Verifies address changes by probing the old address.
 
-A node whose address has changed tells the new one. A clone of its machine may do the same, while the node
-itself still runs at the old address. So a node that is told a new address first probes the old one.
+A new address may be advertised by a clone of a node's machine while the original is still running, so it is
+accepted only if the old address no longer responds.
 """
 
 from __future__ import annotations
@@ -11,32 +11,32 @@ from gossipgroups.protocol.swim.holder_checks import StartProbe
 from gossipgroups.protocol.swim.probe import Purpose
 
 MOVED_SECONDS = 10.0
-"""For how long the result counts that a node did not answer at an address."""
+"""Seconds for which a failed probe of an old address remains valid."""
 
 
 class Moves:
-    """Remembers what probes have found. `probe` starts them, and `answered` gets the results."""
+    """Caches probes of old addresses. `probe` starts them, and `answered` receives the results."""
 
     def __init__(self, probe: StartProbe) -> None:
         self._probe = probe
-        self._asked: dict[NodeId, Peer] = {}
+        self._pending: dict[NodeId, Peer] = {}
         """The nodes that are being probed, with their registered addresses."""
         self._silent: dict[Peer, float] = {}
-        """When nodes were found not to answer at an address."""
+        """When each peer was found unresponsive."""
         self._now = 0.0
 
     def has_moved_away(self, peer: Peer, now: float) -> bool:
-        """Whether a node no longer answers at its registered address. If that is unknown, starts a probe."""
+        """Return whether a node's registered address is known to be unresponsive. If not, probe it."""
         self._now = now
-        self._silent = {each: at for each, at in self._silent.items() if now - at < MOVED_SECONDS}
+        self._silent = {other: at for other, at in self._silent.items() if now - at < MOVED_SECONDS}
         if peer not in self._silent:
-            # If an earlier address is being probed, the result is about that one.
-            self._asked.setdefault(peer.node_id, peer)
+            # If an earlier address is still being probed, the result applies to that address.
+            self._pending.setdefault(peer.node_id, peer)
             self._probe(peer.node_id, Purpose.MOVE, now)
         return peer in self._silent
 
     def answered(self, node_id: NodeId, is_there: bool) -> None:
-        """Note the result of a probe."""
-        peer = self._asked.pop(node_id, None)
+        """Record a probe result."""
+        peer = self._pending.pop(node_id, None)
         if peer is not None and not is_there:
             self._silent[peer] = self._now

@@ -1,15 +1,13 @@
-"""The probe order: which node to probe next, and when. Each is probed once in a period, at even gaps.
+"""A coordinated probe schedule in which every node is probed once per period, at even intervals.
 
-In round r, the node at place i probes the one at place i + s(r). All nodes compute the same s, which runs
-through 1 … n-1. So with equal live sets and clocks, each node is probed by exactly one other in each round,
-and all pairs meet within n-1 rounds. The moment within the round depends on the target alone, so its probes
-are one period apart. After a crash, the first probe comes after half a period on average, and after one
-period at most.
+In round r, the node at index i probes index i + s(r), where s is a shared permutation of 1 … n-1. Given equal
+live sets and clocks, each node has exactly one prober per round, and all pairs are covered in n-1 rounds. The
+phase within a round depends only on the target, so a crashed node is probed after half a period on average
+and one period at most.
 
-With unequal live sets or clocks, this becomes random probing, as in SWIM. Nodes take over the highest clock
-that they receive, so all keep the pace of the fastest. The clock only decides which node to probe when, never
-whether a probe has failed. Whatever clock a node receives, it does not put off a probe that is due. It also
-starts at most `FASTEST` probes in a period, and one more at once.
+If live sets or clocks differ, this degrades to SWIM's random probing. Nodes synchronise by adopting the
+highest clock they receive. The clock affects only scheduling, never timeouts. No received clock can postpone
+a probe, or raise the rate above `FASTEST` probes per period plus a burst of one.
 """
 
 from __future__ import annotations
@@ -26,24 +24,24 @@ CLOCK_STEPS = 256
 """Steps of the probe clock in one period, as carried in pings."""
 
 HIGHEST_HEARD = (MAX_COUNTER + 1) // 2
-"""Clocks from here on are ignored: they would soon wrap, and no node has counted so far."""
+"""Received clocks at or above this value are ignored: they are implausible and would soon wrap."""
 
 FASTEST = 2
-"""Probes that a node starts at most in a period of its own, if the clocks of others run faster."""
+"""Maximum probes per local period when peers' clocks run faster."""
 CLOSE = 0.5
-"""Periods that a probe may be ahead of that: the last of a round and the first of the next may be close."""
+"""Burst allowance in periods, because probes in consecutive rounds may be close together."""
 
 
 def skip(round_: int, nodes: int) -> int:
-    """Compute s(r): how many places further on the probed node is, 1 … nodes-1."""
+    """Compute s(r), the index offset of the probe target, in 1 … nodes-1."""
     cycle, step = divmod(round_, nodes - 1)
-    first, stride = _course(cycle, nodes)
+    first, stride = _permutation(cycle, nodes)
     return 1 + (first + stride * step) % (nodes - 1)
 
 
 @lru_cache(maxsize=16)
-def _course(cycle: int, nodes: int) -> tuple[int, int]:
-    """Where s(r) begins in a cycle of nodes-1 rounds, and its stride."""
+def _permutation(cycle: int, nodes: int) -> tuple[int, int]:
+    """Return the start and stride of s(r) for a cycle of nodes-1 rounds."""
     seed = blake2b(cycle.to_bytes(8, "big") + nodes.to_bytes(4, "big"), digest_size=8).digest()
     stride = int.from_bytes(seed[:4], "big") % (nodes - 1) or 1
     while gcd(stride, nodes - 1) != 1:
@@ -52,7 +50,7 @@ def _course(cycle: int, nodes: int) -> tuple[int, int]:
 
 
 def phase(target: NodeId) -> float:
-    """The moment within a round at which a node is probed, 0 … 1."""
+    """Return the fraction of a round at which a node is probed."""
     return int.from_bytes(target[:4], "big") / 2**32
 
 
@@ -72,20 +70,20 @@ class ProbeOrder:
         self._version = -1
         self._next: tuple[NodeId, float] | None = None
         self._latest = inf
-        """When the next probe was due before another clock was taken over."""
+        """When the next probe was due before a peer's clock was adopted."""
         self._even_at = -inf
-        """When the next probe would be due if all were at even gaps, as close as they may be."""
+        """When the next probe would be due at the maximum sustained rate."""
 
     def clock(self, now: float) -> int:
-        """The probe clock as carried in pings."""
+        """Return the probe clock as carried in pings."""
         return int((now / self._period + self._ahead) * CLOCK_STEPS) & MAX_COUNTER
 
     def seconds(self, now: float) -> float:
-        """The probe clock in seconds."""
+        """Return the probe clock in seconds."""
         return now + self._ahead * self._period
 
     def hear(self, clock_untrusted: int, now: float) -> None:
-        """Take over a received clock if it is ahead of this one."""
+        """Adopt a received clock if it is ahead of the local one."""
         if clock_untrusted >= HIGHEST_HEARD:
             return
         ahead = clock_untrusted / CLOCK_STEPS - now / self._period
@@ -96,22 +94,22 @@ class ProbeOrder:
                 self._latest = min(self._latest, self._next[1])
 
     def next(self, live: LiveSet, now: float) -> tuple[NodeId, float] | None:
-        """The next target, and when its probe is due (seconds); `None` if there is no other node."""
+        """Return the next target and its due time in seconds, or `None` if there are no peers."""
         if self._version != live.version:
             self._version = live.version
-            current, following = floor(now / self._period + self._ahead), self._round
-            if following == current + 1 == self._begun + 1:
-                # This node has done this round, but the changed order may give it another target in it.
+            current, next_round = floor(now / self._period + self._ahead), self._round
+            if next_round == current + 1 == self._begun + 1:
+                # This round's probe was sent, but the new order may assign another target in the same round.
                 self._round = current
                 self._choose(live)
                 if self._next is not None and self._next[1] > now:
                     return self._next
-            self._round = max(following, current)
+            self._round = max(next_round, current)
             self._choose(live)
         return self._next
 
     def done(self, live: LiveSet, stretch: int, now: float) -> None:
-        """Note that the next probe was started. The one after it comes `stretch` rounds later."""
+        """Record that a probe started, and schedule the next one `stretch` rounds later."""
         self._even_at = max(self._even_at, now) + self._period / FASTEST
         self._latest = inf
         self._begun = self._round
@@ -119,17 +117,17 @@ class ProbeOrder:
         self._choose(live)
 
     def resume(self, live: LiveSet, begun: float) -> None:
-        """Note that the probe begun at this time was answered: the next one comes a round later at most."""
-        following = max(floor(begun / self._period + self._ahead), self._begun) + 1
-        if following < self._round:
-            self._round = following
+        """Schedule the next probe at most one round after the acked probe that started at `begun`."""
+        next_round = max(floor(begun / self._period + self._ahead), self._begun) + 1
+        if next_round < self._round:
+            self._round = next_round
             self._choose(live)
 
     def _choose(self, live: LiveSet) -> None:
-        place = live.place(self._me)
-        if place is None or len(live) < 2:
+        index = live.place(self._me)
+        if index is None or len(live) < 2:
             self._next = None
             return
-        target = live.ids[(place + skip(self._round, len(live))) % len(live)]
+        target = live.ids[(index + skip(self._round, len(live))) % len(live)]
         due = (self._round + phase(target) - self._ahead) * self._period
         self._next = (target, max(min(due, self._latest), self._even_at - CLOSE * self._period))

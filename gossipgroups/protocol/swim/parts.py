@@ -1,8 +1,8 @@
-"""Parts of the failure detector that can be left out, to measure what each is worth.
+"""Failure detector features that can be disabled for ablation experiments.
 
-With all of them left out, the detector is SWIM with suspicions (Das, Gupta & Motivala 2002, section 4). The
-rest of Lifeguard must then be turned off in the config: `awareness_limit=0`, `confirmations=0`, and an
-unlimited `stall_tolerance`.
+Disabling all of them gives SWIM with suspicion (Das, Gupta & Motivala 2002, section 4), provided that the
+config also disables the rest of Lifeguard: `awareness_limit=0`, `confirmations=0` and an unlimited
+`stall_tolerance`.
 """
 
 from __future__ import annotations
@@ -11,14 +11,14 @@ from enum import Enum, auto
 
 
 class Part(Enum):
-    """A part of the failure detector that can be left out."""
+    """An optional feature of the failure detector."""
 
     EVEN_PROBES = auto()
-    """Each node is probed by one other per period, at even gaps. Without this, the order is a shuffled
-    round-robin (SWIM, section 4.3)."""
+    """Probe each node once per period at even intervals, instead of by shuffled round-robin (SWIM, section
+    4.3)."""
     CORROBORATION = auto()
-    """Some of the nodes that receive an accusation probe the suspect at once."""
+    """Have a few recipients of an accusation probe the suspect immediately."""
     DOUBT = auto()
-    """A reported death is believed only if the node does not answer a ping of this node."""
+    """Verify a death report with a ping before accepting it."""
     BUDDY = auto()
-    """A ping to a suspect also tells it that it is suspected (Lifeguard's buddy system, section IV.C)."""
+    """Piggyback the accusation on pings to a suspect (Lifeguard's buddy system, section IV.C)."""

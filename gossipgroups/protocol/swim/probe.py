@@ -1,12 +1,12 @@
-"""One probe: a direct ping, then pings by other nodes, then it has failed (SWIM, section 3.1).
+"""Probe state: a direct ping, followed by indirect pings through relays (SWIM, section 3.1).
 
-    DIRECT   --ack--------------------------> answered
-    DIRECT   --time-out, or port closed-----> INDIRECT   (other nodes are asked to ping)
-    INDIRECT --ack--------------------------> answered
-    INDIRECT --`until`----------------------> failed     (three waits for an ack, a period at most)
+    DIRECT   --ack--------------------------> succeeded
+    DIRECT   --timeout, or port closed------> INDIRECT   (ping requests go to relays)
+    INDIRECT --ack--------------------------> succeeded
+    INDIRECT --`until`----------------------> failed     (three ack timeouts, at most one period)
 
-A probe never goes back to an earlier stage, and ends once. With the purpose `DOUBT`, no other nodes are
-asked: the probe fails when its time-out has passed, or the port is closed.
+A probe only moves forward and completes once. A probe that verifies a death report has no indirect stage:
+it fails on the first timeout or closed-port report.
 """
 
 from __future__ import annotations
@@ -21,17 +21,17 @@ from gossipgroups.protocol.wire.messages import SILENT
 class Purpose(Enum):
     """Why a node is probed."""
 
-    ROUND = "its turn"
-    CORROBORATE = "another suspects it"
-    CHALLENGE = "a member id that it holds is wanted"
-    DEFEND = "it has taken a member id that a member of ours has"
-    MOVE = "it says that it has another address"
-    CONNECT = "its process is to be connected to"
-    DOUBT = "others hold it dead, and we hold it live"
+    ROUND = "periodic probe"
+    CORROBORATE = "confirm a suspicion"
+    CHALLENGE = "claim one of its member ids"
+    DEFEND = "defend a local member id"
+    MOVE = "verify an address change"
+    CONNECT = "verify its address before connecting"
+    DOUBT = "verify a death report"
 
 
 class Stage(Enum):
-    """How far a probe is."""
+    """The stage of a pending probe."""
 
     DIRECT = 1
     INDIRECT = 2
@@ -39,7 +39,7 @@ class Stage(Enum):
 
 @dataclass(slots=True)
 class Probe:
-    """A probe that waits for an answer. Times are in seconds on the node's clock."""
+    """A probe awaiting an ack. Times are in seconds on the node's clock."""
 
     number: int
     target: NodeId
@@ -47,20 +47,20 @@ class Probe:
     purpose: Purpose
     begun: float
     deadline: float
-    """When the next stage begins, or the probe fails, if there is no ack."""
+    """When the current stage times out."""
     until: float
-    """When the probe fails without an ack, once other nodes are asked."""
+    """When the indirect stage times out."""
     stage: Stage = Stage.DIRECT
     evidence: int = SILENT
     asked: set[NodeId] = field(default_factory=set)
-    """The nodes that were asked to ping the target."""
+    """The relays that were sent a ping request."""
     nacked: set[NodeId] = field(default_factory=set)
-    """Those of them that have answered with a nack."""
+    """The relays that replied with a nack."""
 
 
 @dataclass(slots=True)
 class Relay:
-    """A ping that this node has sent for another, the origin."""
+    """A ping sent on behalf of another node, the origin."""
 
     target: NodeId
     address: Address
@@ -72,12 +72,12 @@ class Relay:
 
     @property
     def deadline(self) -> float:
-        """When the origin gets a nack. After that, when the relay is forgotten."""
+        """When the nack is due or, once it is sent, when this entry expires."""
         return self.until if self.nacked else self.nack_at
 
 
 class Numbers:
-    """Draws ping numbers: 32 random bits each, so that only a node that has read the ping can answer it."""
+    """Generates random 32-bit ping numbers, so that an off-path attacker cannot forge acks."""
 
     __slots__ = ("_random",)
 
@@ -85,5 +85,5 @@ class Numbers:
         self._random = random
 
     def draw(self) -> int:
-        """Draw a number. It is never 0, which stands for no ping."""
+        """Return a random ping number. Zero is reserved to mean no ping."""
         return self._random.getrandbits(32) or 1

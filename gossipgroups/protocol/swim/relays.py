@@ -1,8 +1,7 @@
-"""Relays: this node pings a target for another node, and passes the ack on (SWIM, section 3.1).
+"""The relay side of indirect probes: ping a target and forward its ack (SWIM, section 3.1).
 
-If there is no ack in most of the time-out, the other node gets one nack: the relay works, but has no answer
-from the target (Lifeguard, section IV.A). A later ack is still passed on. The relay is forgotten after a
-period. At most `RELAYS` are under way, and `RELAYS_EACH` for one node.
+If no ack arrives shortly before the timeout, the origin gets one nack to show that the relay is reachable
+(Lifeguard, section IV.A). A late ack is still forwarded until the entry expires after one period.
 """
 
 from __future__ import annotations
@@ -14,15 +13,15 @@ from gossipgroups.protocol.wire.messages import Ack, Nack, PingReq
 from gossipgroups.protocol.wire.outbox import Outbox
 
 RELAYS = 64
-"""Pings under way for others. Further requests are ignored, so their senders miss a nack."""
+"""Maximum concurrent relayed pings. Further requests are dropped without a nack."""
 RELAYS_EACH = 16
-"""How many of these one node may ask for, so that it leaves some to the others."""
+"""Maximum concurrent relayed pings per origin, so that one node cannot starve the rest."""
 NACK_AFTER = 0.8
-"""When a relay sends its nack, as a share of the probe time-out (memberlist's figure)."""
+"""When a relay sends its nack, as a fraction of the probe timeout (memberlist's figure)."""
 
 
 class Relays(dict[int, Relay]):
-    """The pings that one node has under way for others, by number. Times are in seconds on its clock."""
+    """Pending relayed pings by number. Times are in seconds on the node's clock."""
 
     __slots__ = ("_outbox",)
 
@@ -31,11 +30,11 @@ class Relays(dict[int, Relay]):
         self._outbox = outbox
 
     def has_room(self, origin: Peer, request: PingReq) -> bool:
-        """Whether to ping for this request. A repeated one is under way already."""
+        """Return whether a request is within the limits and is not a duplicate."""
         if len(self) >= RELAYS:
             return False
-        of_origin = [relay.origin_number for relay in self.values() if relay.origin == origin]
-        return len(of_origin) < RELAYS_EACH and request.number not in of_origin
+        pending = [relay.origin_number for relay in self.values() if relay.origin == origin]
+        return len(pending) < RELAYS_EACH and request.number not in pending
 
     def begin(
         self,
@@ -46,7 +45,7 @@ class Relays(dict[int, Relay]):
         nack_at: float,
         until: float,
     ) -> None:
-        """Note that a ping with this number goes to `target`, as `origin` has requested."""
+        """Record a ping sent to `target` on behalf of `origin`."""
         self[number] = Relay(
             request.target,
             target,
@@ -57,20 +56,20 @@ class Relays(dict[int, Relay]):
         )
 
     def on_ack(self, sender: NodeId, number: int, digest: int) -> None:
-        """Pass the target's ack on to the node that has asked for the ping."""
+        """Forward the target's ack to the origin."""
         relay = self.get(number)
         if relay is not None and sender == relay.target:
             del self[number]
             self._outbox.add(relay.origin, pack_section(Ack(relay.origin_number, digest)))
 
     def nack(self, relay: Relay) -> None:
-        """Tell the node that has asked for the ping that there is no ack. Does so only once."""
+        """Send the origin a nack, at most once."""
         if not relay.nacked:
             relay.nacked = True
             self._outbox.add(relay.origin, pack_section(Nack(relay.origin_number)))
 
     def tick(self, now: float) -> None:
-        """Send the nacks that are due, and forget old relays."""
+        """Send due nacks and remove expired entries."""
         for number, relay in list(self.items()):
             if relay.until <= now:
                 del self[number]

@@ -1,7 +1,6 @@
-"""Shuffled round-robin: SWIM's probe order (section 4.3), to compare `ProbeOrder` with.
+"""SWIM's shuffled round-robin probe order (section 4.3), as a baseline for `ProbeOrder`.
 
-All nodes are probed once before any is probed again. Each pass has a new random order. One probe starts in
-each period, at a moment that each node draws for itself.
+Each pass visits every peer once in a new random order. A node starts one probe per period, at a random phase.
 """
 
 from __future__ import annotations
@@ -11,7 +10,7 @@ from gossipgroups.protocol.swim.live import LiveSet
 
 
 class ShuffledOrder:
-    """The pass of one node through all others, and its next probe."""
+    """One node's round-robin probe schedule."""
 
     __slots__ = ("_due", "_me", "_pass", "_period", "_random")
 
@@ -23,18 +22,18 @@ class ShuffledOrder:
         self._due: float | None = None
 
     def clock(self, now: float) -> int:
-        """Always 0: there is no common clock."""
+        """Return 0, because this order needs no shared clock."""
         return 0
 
     def seconds(self, now: float) -> float:
-        """The node's own clock."""
+        """Return the node's own clock."""
         return now
 
     def hear(self, clock_untrusted: int, now: float) -> None:
-        """Ignore the clocks of others."""
+        """Ignore a received clock."""
 
     def next(self, live: LiveSet, now: float) -> tuple[NodeId, float] | None:
-        """The next target, and when its probe is due (seconds); `None` if there is no other node."""
+        """Return the next target and its due time in seconds, or `None` if there are no peers."""
         if self._due is None:
             self._due = now + self._period * self._random.random()
         while self._pass and self._pass[-1] not in live:
@@ -45,12 +44,12 @@ class ShuffledOrder:
         return (self._pass[-1], self._due) if self._pass else None
 
     def done(self, live: LiveSet, stretch: int, now: float) -> None:
-        """Note that the next probe was started. The one after it comes `stretch` periods later."""
+        """Record that a probe started, and schedule the next one `stretch` periods later."""
         self._pass.pop()
         if self._due is not None:
             self._due = max(self._due + stretch * self._period, now)
 
     def resume(self, live: LiveSet, begun: float) -> None:
-        """Note that the probe begun at this time was answered: the next comes a period later at most."""
+        """Schedule the next probe at most one period after the acked probe that started at `begun`."""
         if self._due is not None:
             self._due = min(self._due, begun + self._period)

@@ -1,1 +1,1 @@
-"""Datagrams: the messages, their encoding, and the encryption around it."""
+"""The wire format: messages, encoding and encryption."""

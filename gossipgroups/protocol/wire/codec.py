@@ -1,8 +1,7 @@
-"""Encodes the payload of a datagram, one msgpack array of sections, and decodes it.
+"""Encodes and decodes datagram payloads, which are msgpack arrays of sections.
 
-Decoding is strict: it checks types and sizes, allows no extension types, and accepts one encoding for each
-value. Anything else raises `BadPacket`, and nothing else is raised. Sections of unknown kinds are skipped, so
-that versions can be mixed.
+Decoding checks types and sizes, and rejects extension types and non-canonical encodings. It raises only
+`BadPacket`. Unknown section kinds are skipped for forward compatibility.
 """
 
 from __future__ import annotations
@@ -30,17 +29,17 @@ from gossipgroups.protocol.wire.messages import (
 
 MAX_PAYLOAD = DATAGRAM_BYTES
 ARRAY_BYTES = 3
-"""The longest head of the array of sections."""
+"""Maximum header size of the section array."""
 ENTRY_BYTES = 24
-"""A settling entry without its name and its bits: the longest heads, stamp and digest."""
+"""Maximum size of a convergence entry, excluding its name and bitmap."""
 ENTRIES_ROOM = 1_152
-"""Bytes of entries in one section: as many as fit a datagram besides the section's own fields."""
+"""Bytes available for the entries of a section that must fit in one datagram."""
 
 BYTES_HEAD = 3
-"""The longest head of an encoded register in a section."""
+"""Maximum msgpack header size of an encoded register."""
 
 
-def _refuse(code: int, data: bytes) -> None:
+def _reject_extension(code: int, data: bytes) -> None:
     raise ValueError("extension type")
 
 
@@ -53,35 +52,35 @@ def pack_section(section: Section) -> bytes:
 
 
 def split_entries(entries: Sequence[Entry]) -> list[list[Entry]]:
-    """Split settling entries into lists that each fit one datagram."""
-    lists: list[list[Entry]] = []
-    room = 0
+    """Split convergence entries into lists that each fit in one datagram."""
+    chunks: list[list[Entry]] = []
+    remaining = 0
     for entry in entries:
         size = (
             len(entry.bits)
             + ENTRY_BYTES
             + (len(encode_name(entry.scope)) if isinstance(entry.scope, str) else 0)
         )
-        if size > room:
-            lists.append([])
-            room = ENTRIES_ROOM
-        lists[-1].append(entry)
-        room -= size
-    return lists
+        if size > remaining:
+            chunks.append([])
+            remaining = ENTRIES_ROOM
+        chunks[-1].append(entry)
+        remaining -= size
+    return chunks
 
 
 def pack_registers(registers: Iterable[bytes]) -> list[bytes]:
     """Pack encoded registers into sections that each fit one datagram."""
-    lists: list[list[bytes]] = []
-    room = 0
+    chunks: list[list[bytes]] = []
+    remaining = 0
     for register in registers:
         size = len(register) + BYTES_HEAD
-        if size > room or len(lists[-1]) == MAX_ENTRIES:
-            lists.append([])
-            room = ENTRIES_ROOM
-        lists[-1].append(register)
-        room -= size
-    return [pack_section(Rumours(some)) for some in lists]
+        if size > remaining or len(chunks[-1]) == MAX_ENTRIES:
+            chunks.append([])
+            remaining = ENTRIES_ROOM
+        chunks[-1].append(register)
+        remaining -= size
+    return [pack_section(Rumours(chunk)) for chunk in chunks]
 
 
 def pack_payload(sections: Sequence[bytes]) -> bytes:
@@ -90,7 +89,7 @@ def pack_payload(sections: Sequence[bytes]) -> bytes:
 
 
 def unpack_payload(payload_untrusted: bytes) -> list[Section]:
-    """Decode the sections of a payload. Raises `BadPacket` with the reason under which it is counted."""
+    """Decode a payload into sections, or raise `BadPacket` with the drop reason."""
     try:
         values = msgpack.unpackb(
             payload_untrusted,
@@ -101,7 +100,7 @@ def unpack_payload(payload_untrusted: bytes) -> list[Section]:
             max_ext_len=0,
             max_array_len=128,
             max_bin_len=MAX_PAYLOAD,
-            ext_hook=_refuse,
+            ext_hook=_reject_extension,
         )
         if pack(values) != payload_untrusted:
             raise BadPacket("not canonical")

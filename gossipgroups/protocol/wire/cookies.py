@@ -1,7 +1,7 @@
-"""Cookies: a node that sends one back receives what is sent to its address, and was there a moment ago.
+"""Stateless cookies: by echoing one, a peer proves that it recently received traffic at its address.
 
-A cookie is computed and not stored, so unknown senders cost no memory. It is good for one node at one
-address, for `COOKIE_SECONDS` to twice that, and only while this node runs.
+Unknown senders cost no memory. A cookie is bound to a node id and address. It expires after one to two times
+`COOKIE_SECONDS`, or when the issuing node stops.
 """
 
 from __future__ import annotations
@@ -15,7 +15,7 @@ COOKIE_SECONDS = 30.0
 
 
 class Cookies:
-    """Makes and checks the cookies of one node. Times are in seconds on the node's clock."""
+    """Issues and verifies cookies. Times are in seconds on the node's clock."""
 
     __slots__ = ("_keyed", "_random")
 
@@ -24,20 +24,20 @@ class Cookies:
         self.renew()
 
     def renew(self) -> None:
-        """Make all earlier cookies invalid."""
+        """Invalidate all previously issued cookies."""
         key = self._random.randbytes(32)
         self._keyed = blake2b(key=key, digest_size=COOKIE_BYTES, person=b"gossipgroups ck")
 
     def make(self, peer: Peer, now: float) -> bytes:
-        """The cookie for a node at an address."""
-        return self._of(peer, int(now // COOKIE_SECONDS))
+        """Return the cookie for a node at an address."""
+        return self._compute(peer, int(now // COOKIE_SECONDS))
 
     def good(self, peer: Peer, cookie_untrusted: bytes, now: float) -> bool:
-        """Whether this cookie was made for this node at this address, and not too long ago."""
+        """Return whether the cookie was issued to this peer and has not expired."""
         period = int(now // COOKIE_SECONDS)
-        return cookie_untrusted in (self._of(peer, period), self._of(peer, period - 1))
+        return cookie_untrusted in (self._compute(peer, period), self._compute(peer, period - 1))
 
-    def _of(self, peer: Peer, period: int) -> bytes:
+    def _compute(self, peer: Peer, period: int) -> bytes:
         keyed = self._keyed.copy()
         keyed.update(peer.node_id + period.to_bytes(8, "big", signed=True) + pack_address(peer.address))
         return keyed.digest()

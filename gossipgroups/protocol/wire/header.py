@@ -1,8 +1,8 @@
-"""The header of a datagram: the ids of its sender and its receiver, and a number.
+"""The datagram header: sender id, receiver id and sequence number.
 
-A node numbers everything that it sends, from 1, and uses no number twice. Its id is drawn anew at each start.
-So sender and number identify one datagram for ever, and the receiver's id identifies one run of one node. By
-these, a datagram that was recorded and is sent again is recognized.
+Sequence numbers start at 1 and are never reused, and a node gets a new random id on every start. Sender and
+number therefore identify a datagram uniquely, and the receiver id binds it to one run of one node. Replay
+protection relies on both properties.
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ HEADER_BYTES = 2 * NODE_ID_BYTES + NUMBER_BYTES
 
 
 class Header(NamedTuple):
-    """The sender, the receiver (`ANYBODY` if the sender knows only an address), and the number."""
+    """Sender id, receiver id (`ANYBODY` if only the address is known) and sequence number."""
 
     sender: NodeId
     receiver: NodeId
@@ -29,7 +29,7 @@ class Header(NamedTuple):
 
 
 class Message(NamedTuple):
-    """A datagram that was opened and decoded."""
+    """A verified and decoded datagram."""
 
     sender: NodeId
     receiver: NodeId

@@ -1,16 +1,16 @@
 """The sections of a datagram: all messages of the protocol, with their fields in wire order.
 
-The fields of a section are checked when it is decoded. So handlers may rely on types, ranges and lengths, but
-on nothing else. `CHECKS` has all of these checks, and `docs/internals/protocol.md` describes them.
+Decoding validates types, ranges and lengths; handlers must validate everything else. `CHECKS` holds the
+validators, and `docs/internals/protocol.md` specifies the format.
 
     failure detection   A --Ping--> B --Ack--> A
                         A --PingReq--> C --Ping--> B --Ack--> C --Ack (A's number)--> A, or C --Nack--> A
                         A --Ping to another id--> B --NotMe--> A
-    introduction        A --Ping to anybody--> B --Cookie--> A --Proof, Ping--> B --Ack--> A
-    for users           A --AskAddress--> B --YourAddress--> A;  A --AskGone--> B --Gone, Repair--> A
-    rumours             Rumours, Accusations: in datagrams to live nodes, as far as they fit
-    settling            A --Settling--> B;  A --AskSettling--> B --Settling--> A
-    repair              A --Buckets--> B --Hashes--> A --Want, Repair--> B --Repair--> A
+    handshake           A --Ping to anybody--> B --Cookie--> A --Proof, Ping--> B --Ack--> A
+    diagnostics         A --AskAddress--> B --YourAddress--> A;  A --AskGone--> B --Gone, Repair--> A
+    rumours             Rumours, Accusations: piggybacked on datagrams to live nodes
+    convergence         A --Settling--> B;  A --AskSettling--> B --Settling--> A
+    anti-entropy        A --Buckets--> B --Hashes--> A --Want, Repair--> B --Repair--> A
 """
 
 from __future__ import annotations
@@ -24,26 +24,24 @@ from gossipgroups.protocol.ids import MAX_NAME, NODE_ID_BYTES, NodeId, decode_na
 from gossipgroups.protocol.registers import MAX_COUNTER
 
 MAX_LIVE = 8 * 1024
-"""Live nodes that the bitmap of a settling entry has room for: 1,024 bytes."""
+"""Maximum number of live nodes in an acknowledgement bitmap (1,024 bytes)."""
 MAX_GONE = 256
-"""Nodes in the answers to `AskGone`: those that were lost last."""
+"""Maximum number of nodes in a reply to `AskGone`. The most recent departures are sent."""
 MAX_SECTIONS = 24
 MAX_ENTRIES = 64
-"""Items in one section. More would hardly fit a datagram of 1,400 bytes."""
+"""Maximum items per section. More would rarely fit in a 1,400-byte datagram."""
 
 ADDRESS_BYTES = 6, 18
 """Bytes of a packed address: IPv4, IPv6."""
 COOKIE_BYTES = 8
 NO_COOKIE = bytes(COOKIE_BYTES)
-"""Sent by a node that has no cookie yet. It makes the datagram as large as the answer, which may not be
-larger."""
+"""Placeholder cookie. It pads the request so that the reply fits within the anti-amplification limit."""
 
 SILENT, REFUSED = 0, 1
-"""The evidence of an accuser: there was no answer, or the kernel has reported that the port is closed."""
+"""Evidence for an accusation: a probe timeout, or an ICMP port unreachable error."""
 
 ROOT, WHOLE = 0, 1
-"""The scopes that settle besides the groups: the live set with all groups that exist, and everything at
-once."""
+"""Convergence scopes other than groups: the live set plus the list of groups, and the entire state."""
 Scope = int | str
 """`ROOT`, `WHOLE`, or a group's name."""
 
@@ -57,27 +55,27 @@ class Ping(NamedTuple):
 
 
 class Ack(NamedTuple):
-    """Answers the ping with this number."""
+    """Acknowledges the ping with this number."""
 
     number: int
     digest: int
 
 
 class PingReq(NamedTuple):
-    """Asks the receiver to ping `target`, at the address that the receiver holds."""
+    """Asks the receiver to ping `target` at the address in the receiver's own replica."""
 
     number: int
     target: NodeId
 
 
 class Nack(NamedTuple):
-    """Tells a node that has sent a `PingReq` that there is no ack yet (Lifeguard, section IV.A)."""
+    """A relay's reply to a `PingReq` whose target has not acked yet (Lifeguard, section IV.A)."""
 
     number: int
 
 
 class NotMe(NamedTuple):
-    """Tells that the ping with this number was for `target`, but has reached another node, the sender."""
+    """Reports that a ping intended for `target` reached a different node."""
 
     number: int
     target: NodeId
@@ -90,7 +88,7 @@ class Rumours(NamedTuple):
 
 
 class Accusation(NamedTuple):
-    """`accuser` has probed `subject` at this incarnation without success."""
+    """A report that `accuser` failed to reach `subject` at this incarnation."""
 
     subject: NodeId
     incarnation: int
@@ -105,7 +103,7 @@ class Accusations(NamedTuple):
 
 
 class Entry(NamedTuple):
-    """What a node knows of one scope. `bits` over the sorted live ids says which nodes have held `digest`."""
+    """Convergence state of one scope. `bits` marks the live nodes that acknowledged `digest`."""
 
     scope: Scope
     stamp: int
@@ -114,28 +112,28 @@ class Entry(NamedTuple):
 
 
 class Settling(NamedTuple):
-    """Tells which nodes hold which view. `live` is the digest of the live set that the bits are about."""
+    """Gossips convergence state. `live` is the digest of the live set that the bitmaps index."""
 
     live: int
     entries: list[Entry]
 
 
 class AskSettling(NamedTuple):
-    """The same as `Settling`. It also asks what the receiver knows."""
+    """Like `Settling`, but also requests the receiver's convergence state."""
 
     live: int
     entries: list[Entry]
 
 
 class Buckets(NamedTuple):
-    """The digests of the sender's buckets that are not empty: a mask, and 8 bytes for each of its bits."""
+    """Digests of the sender's non-empty buckets: a bitmask, and 8 bytes per set bit."""
 
     mask: int
     digests: bytes
 
 
 class Interval(NamedTuple):
-    """The sender holds exactly these hashes (8 bytes each) from `first` to `last`."""
+    """All of the sender's register hashes (8 bytes each) from `first` to `last`."""
 
     first: int
     last: int
@@ -143,7 +141,7 @@ class Interval(NamedTuple):
 
 
 class Hashes(NamedTuple):
-    """The hashes that the sender holds in the intervals that differ."""
+    """The sender's register hashes in the intervals that differ."""
 
     intervals: list[Interval]
 
@@ -155,47 +153,47 @@ class Want(NamedTuple):
 
 
 class Repair(NamedTuple):
-    """Registers that the receiver lacks. `ages`: for how many seconds each was a tombstone, or empty."""
+    """Registers that the receiver lacks. `ages` has their tombstone ages in seconds, or is empty."""
 
     registers: list[bytes]
     ages: list[int]
 
 
 class Cookie(NamedTuple):
-    """Asks the receiver to prove its address: it must send this back. `number` is that of its ping, or 0."""
+    """An address validation challenge to echo. `number` is that of the triggering ping, or 0."""
 
     number: int
     cookie: bytes
 
 
 class Proof(NamedTuple):
-    """Returns the cookie that the receiver has sent, or has `NO_COOKIE`."""
+    """Echoes the receiver's cookie, or carries `NO_COOKIE`."""
 
     cookie: bytes
 
 
 class AskAddress(NamedTuple):
-    """Asks at which address the receiver sees the sender."""
+    """Requests the sender's address as observed by the receiver."""
 
 
 class YourAddress(NamedTuple):
-    """Answers that, with the address in its packed form."""
+    """The reply to `AskAddress`, with the packed address."""
 
     address: bytes
 
 
 class AskGone(NamedTuple):
-    """Asks which nodes are gone."""
+    """Requests the nodes that died or left."""
 
 
 class Gone(NamedTuple):
-    """Answers that, with how many nodes are dead or have left. `Repair`s follow, with the last `MAX_GONE`."""
+    """The reply to `AskGone`: a node count. The latest `MAX_GONE` registers follow in `Repair` sections."""
 
     nodes: int
 
 
 class Joining(NamedTuple):
-    """Marks the acks in its datagram as those of a node that still lacks the state. See `startup.py`."""
+    """Marks the acks in this datagram as coming from a node that is still syncing. See `startup.py`."""
 
     hops: int
 
@@ -227,7 +225,7 @@ Check = Callable[[Any], Any]
 
 
 _make = tuple.__new__
-"""Makes a named tuple of checked values, at half the cost of its constructor."""
+"""Builds a named tuple from validated values at half the cost of its constructor."""
 
 
 def _integer(limit: int) -> Check:
@@ -311,15 +309,14 @@ _GRAMMAR: tuple[tuple[Any, ...], ...] = (
     (Gone, _u32),
     (Joining, _u32),
 )
-"""The sections with the checks of their fields. The place of a section, from 1, is its kind: add new ones at
-the end."""
+"""Section types and their field validators. The 1-based position is the wire kind, so only append."""
 
 CHECKS: dict[int, Check] = {kind: _tuple(*row) for kind, row in enumerate(_GRAMMAR, 1)}
-"""For each kind, the check that turns untrusted fields into a section."""
+"""For each kind, the validator that converts untrusted fields into a section."""
 KINDS: dict[type[Any], int] = {row[0]: kind for kind, row in enumerate(_GRAMMAR, 1)}
 
 
 def entry_fields(entry: Entry) -> tuple[Any, ...]:
-    """The fields of an entry, with the name of a group as bytes."""
+    """Return the fields of an entry, with the name of a group as bytes."""
     scope = entry.scope
     return (encode_name(scope) if isinstance(scope, str) else scope, *entry[1:])

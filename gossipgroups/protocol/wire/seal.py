@@ -1,17 +1,15 @@
 """Encrypts datagrams with the keys of the cluster. Without keys, adds a tag that separates clusters.
 
-A datagram that is rejected here is neither answered nor remembered, and its payload is not decoded. With
-keys, a node opens only datagrams that were sealed with one of them. Without keys, it opens only datagrams
-that are not sealed. With `PLAIN` among its keys, it opens both. With keys, the header is not encrypted, but
-cannot be changed.
+A datagram rejected here is not decoded, gets no reply and leaves no state. A node with keys accepts only
+datagrams encrypted with one of them, a node without keys accepts only plaintext, and a node with `PLAIN` in
+its key ring accepts both. The header of an encrypted datagram is authenticated but not encrypted.
 
     tagged   01  tag (8)     header (22)            payload
     sealed   02  key id (2)  header (22)  salt (8)  ciphertext of the payload, and its tag (16)
 
-Each datagram is sealed with a key of its own, derived from the cluster key, the header and a salt. No header
-is used twice: the sender's id is random, and it numbers its datagrams. Only a process that is forked or
-cloned while it runs shares its id and numbers with the copy. Their salts still differ, as they are made of
-fresh random bytes and the payload.
+Each datagram has its own key, derived from the cluster key, the header and a salt. Headers are unique because
+they combine a random sender id with a sequence number. A forked or cloned process can repeat a header, but
+its salts still differ because they are derived from fresh random bytes and the payload.
 """
 
 from __future__ import annotations
@@ -30,20 +28,20 @@ TAGGED = 1
 SEALED = 2
 TAG_BYTES = 8
 TAGGED_BYTES = 1 + TAG_BYTES + HEADER_BYTES
-"""Bytes that are added to a payload without keys."""
+"""Overhead of a plaintext datagram, in bytes."""
 SALT_BYTES = 8
 ENTROPY_BYTES = 16
 SALTED = 1 + KEY_ID_BYTES + HEADER_BYTES + SALT_BYTES
 """Bytes before the ciphertext."""
 AEAD_BYTES = 16
 SEAL_BYTES = SALTED + AEAD_BYTES
-"""Bytes that are added to a payload with keys."""
+"""Overhead of an encrypted datagram, in bytes."""
 NOT_SEALED = "not sealed"
-"""Why a node with keys rejects what has none."""
+"""Drop reason for plaintext received by a node that requires encryption."""
 ANY_CLUSTER = ""
-"""Takes the place of the name for nodes of all clusters. No cluster has this name."""
+"""Wildcard cluster name, which no real cluster can have."""
 NONCE = bytes(12)
-"""The same for all: each derived key seals only one datagram."""
+"""A constant nonce is safe because each derived key seals only one datagram."""
 
 
 class Seal(Protocol):
@@ -51,23 +49,23 @@ class Seal(Protocol):
 
     @property
     def overhead(self) -> int:
-        """The bytes that are added to a payload."""
+        """The number of bytes added to each payload."""
 
     @property
     def ring(self) -> KeyRing | None:
-        """The keys that datagrams are sealed and opened with; `None` without keys."""
+        """The key ring, or `None` if encryption is off."""
 
     def seal(self, header: bytes, payload: bytes) -> bytes:
-        """Make the datagram of a header and a payload."""
+        """Build a datagram from a header and a payload."""
 
     def open(self, datagram_untrusted: bytes) -> tuple[bytes, bytes]:
-        """The header and the payload of a datagram. Raises `BadPacket`."""
+        """Verify a datagram and return its header and payload, or raise `BadPacket`."""
 
 
 class TaggedSeal:
-    """Adds a tag, for clusters without keys. It is BLAKE2b, keyed with the cluster's name.
+    """Adds a BLAKE2b tag keyed with the cluster name, for unencrypted clusters.
 
-    The tag separates clusters and finds damage. It is no secret, and proves nothing about the sender.
+    The tag separates clusters and detects corruption. It does not authenticate the sender.
     """
 
     __slots__ = ("_keyed",)
@@ -84,14 +82,14 @@ class TaggedSeal:
         return keyed.digest()
 
     def seal(self, header: bytes, payload: bytes) -> bytes:
-        """Make the datagram of a header and a payload."""
+        """Build a tagged plaintext datagram."""
         content = header + payload
         return b"".join((_VERSIONS[TAGGED], self._tag(content), content))
 
     def open(self, datagram_untrusted: bytes) -> tuple[bytes, bytes]:
-        """The header and the payload of a datagram. Raises `BadPacket`."""
+        """Verify the tag and return the header and payload, or raise `BadPacket`."""
         if not TAGGED_BYTES < len(datagram_untrusted) <= DATAGRAM_BYTES or datagram_untrusted[0] != TAGGED:
-            raise BadPacket(_fault(datagram_untrusted, TAGGED, "sealed"))
+            raise BadPacket(_drop_reason(datagram_untrusted, TAGGED, "sealed"))
         content = datagram_untrusted[1 + TAG_BYTES :]
         if self._tag(content) != datagram_untrusted[1 : 1 + TAG_BYTES]:
             raise BadPacket("cluster or checksum")
@@ -99,7 +97,7 @@ class TaggedSeal:
 
 
 class KeyedSeal:
-    """Encrypts with ChaCha20-Poly1305 (RFC 8439). For `PLAIN` among the keys, it adds a tag instead.
+    """Encrypts with ChaCha20-Poly1305 (RFC 8439). Only adds a tag if the primary key is `PLAIN`.
 
     The header and the cluster's name are authenticated too.
     """
@@ -110,8 +108,8 @@ class KeyedSeal:
     )
 
     def __init__(self, cluster: str, ring: KeyRing, entropy: Entropy) -> None:
-        """Raises `InvalidValue` if the system does not have this cipher."""
-        # Imported only here: the package takes 10 MB of memory, which a program without keys can save.
+        """Raise `InvalidValue` if the cipher is unavailable."""
+        # Imported lazily, which saves 10 MB of memory in programs without keys.
         from cryptography.exceptions import InvalidTag, UnsupportedAlgorithm  # noqa: PLC0415
         from cryptography.hazmat.primitives.ciphers.aead import ChaCha20Poly1305  # noqa: PLC0415
 
@@ -124,13 +122,13 @@ class KeyedSeal:
             self._cipher(bytes(32))
         except UnsupportedAlgorithm:
             raise InvalidValue(
-                "keys need ChaCha20-Poly1305, which the OpenSSL of the package cryptography does not have, "
-                "as in FIPS mode: use another build of it"
+                "cannot enable encryption: the OpenSSL used by the cryptography package lacks "
+                "ChaCha20-Poly1305, for example in FIPS mode; install a build that supports it"
             ) from None
         self.use(ring)
 
     def use(self, ring: KeyRing) -> None:
-        """Seal and open with the keys of this ring from now on."""
+        """Switch to a new key ring."""
         self.ring: KeyRing = ring
         first = ring.keys[0]
         self._is_plain = first is PLAIN
@@ -141,18 +139,18 @@ class KeyedSeal:
             self._salting = blake2b(key=first.secret, digest_size=SALT_BYTES, person=b"gossipgroups slt")
 
     def seal(self, header: bytes, payload: bytes) -> bytes:
-        """Make the datagram of a header and a payload."""
+        """Build a datagram using the primary key."""
         if self._is_plain:
             return self._tagged.seal(header, payload)
         head = b"".join((self._head, header, self._salt(header, payload)))
         return head + self._cipher(self._derive(head)).encrypt(NONCE, payload, head + self._cluster)
 
     def open(self, datagram_untrusted: bytes) -> tuple[bytes, bytes]:
-        """The header and the payload of a datagram. Raises `BadPacket`."""
+        """Decrypt a datagram and return its header and payload, or raise `BadPacket`."""
         if not SEAL_BYTES < len(datagram_untrusted) <= DATAGRAM_BYTES or datagram_untrusted[0] != SEALED:
             if datagram_untrusted[:1] == _VERSIONS[TAGGED] and self.ring.accepts_plain:
                 return self._tagged.open(datagram_untrusted)
-            raise BadPacket(_fault(datagram_untrusted, SEALED, NOT_SEALED))
+            raise BadPacket(_drop_reason(datagram_untrusted, SEALED, NOT_SEALED))
         head = datagram_untrusted[:SALTED]
         if head[1 : 1 + KEY_ID_BYTES] not in self._derivations:
             raise BadPacket("unknown key")
@@ -165,24 +163,24 @@ class KeyedSeal:
         return head[1 + KEY_ID_BYTES : -SALT_BYTES], payload
 
     def _salt(self, header: bytes, payload: bytes) -> bytes:
-        """The payload is part of the salt, in case a clone of this process draws the same random bytes."""
+        """Derive a salt. It covers the payload in case a cloned process gets the same random bytes."""
         salting = self._salting.copy()
         salting.update(b"".join((self.entropy(ENTROPY_BYTES), header, payload)))
         return salting.digest()
 
     def _derive(self, head: bytes) -> bytes:
-        """The key of one datagram, from what comes before its ciphertext."""
+        """Derive a datagram's key from the bytes that precede its ciphertext."""
         derivation = self._derivations[head[1 : 1 + KEY_ID_BYTES]].copy()
         derivation.update(head[1 + KEY_ID_BYTES :])
         return derivation.digest()
 
 
 _VERSIONS = {version: bytes((version,)) for version in (TAGGED, SEALED)}
-_HEADER_AT = {TAGGED: 1 + TAG_BYTES, SEALED: 1 + KEY_ID_BYTES}
+_HEADER_OFFSETS = {TAGGED: 1 + TAG_BYTES, SEALED: 1 + KEY_ID_BYTES}
 
 
-def _fault(datagram_untrusted: bytes, version: int, if_other: str) -> str:
-    """What is wrong with a datagram that does not have this version, or has a wrong size."""
+def _drop_reason(datagram_untrusted: bytes, version: int, if_other: str) -> str:
+    """Return the drop reason for a datagram with the wrong version or size."""
     if not 1 <= len(datagram_untrusted) <= DATAGRAM_BYTES or datagram_untrusted[0] == version:
         return "size"
     return if_other if datagram_untrusted[0] in _VERSIONS else "version"
@@ -193,24 +191,24 @@ def _derivation(key: Key) -> blake2b:
 
 
 def quoted_header(quoted_untrusted: bytes) -> bytes | None:
-    """The header in the head of a datagram, which may be forged; `None` if the head is too short."""
-    at = _HEADER_AT.get(quoted_untrusted[0]) if quoted_untrusted else None
-    if at is None or len(quoted_untrusted) < at + HEADER_BYTES:
+    """Extract the unauthenticated header from a datagram prefix, or return `None` if there is none."""
+    offset = _HEADER_OFFSETS.get(quoted_untrusted[0]) if quoted_untrusted else None
+    if offset is None or len(quoted_untrusted) < offset + HEADER_BYTES:
         return None
-    return quoted_untrusted[at : at + HEADER_BYTES]
+    return quoted_untrusted[offset : offset + HEADER_BYTES]
 
 
 def for_any_cluster(seal: Seal) -> Seal:
-    """The seal with the same keys, or also without keys, that nodes of all clusters can open."""
+    """Return a seal with the same keys, if any, and the wildcard cluster name."""
     if isinstance(seal, KeyedSeal):
         return KeyedSeal(ANY_CLUSTER, seal.ring, seal.entropy)
     return TaggedSeal(ANY_CLUSTER)
 
 
 def make_seal(cluster: str, ring: KeyRing | None, entropy: Entropy) -> Seal:
-    """The seal of a cluster with these keys, or without keys."""
+    """Return a cluster's seal: encrypting if `ring` is given, otherwise tagging."""
     return _tagged_seal(cluster) if ring is None else KeyedSeal(cluster, ring, entropy)
 
 
 _tagged_seal = lru_cache(maxsize=64)(TaggedSeal)
-"""Shared by all nodes of a process: what many use stays in the processor's cache."""
+"""Shared by all nodes in a process for CPU cache locality."""
