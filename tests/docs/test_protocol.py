@@ -1,7 +1,7 @@
-"""docs/internals/protocol.md against the code: every table and every byte in it.
+"""Checks the tables and byte examples in docs/internals/protocol.md against the code.
 
-Law: what the document states is read from the document; the code is asked whether it is so. The second
-implementation at the end knows the document's rules alone: it uses no wire code, and joins a real node.
+Expected values are parsed from the document. An independent implementation of the specification also joins a
+real node, without using the library's codec.
 """
 
 from __future__ import annotations
@@ -18,16 +18,18 @@ from typing import Any, NamedTuple
 import msgpack
 import pytest
 
-from gossipgroups.config import PRESETS, Config
+from gossipgroups.config import DATAGRAM_BYTES, PRESETS, Config
 from gossipgroups.errors import BadPacket
 from gossipgroups.protocol.anti_entropy import Reconciler
 from gossipgroups.protocol.convergence.operations import Done
 from gossipgroups.protocol.groups.digest import interval
+from gossipgroups.protocol.groups.limits import MAX_GROUPS, MAX_MEMBERS, MAX_NODES, MAX_PRESENCES
 from gossipgroups.protocol.groups.replica import Replica
 from gossipgroups.protocol.groups.rules import Create, Join
-from gossipgroups.protocol.ids import Address, NodeId, Peer, unpack_address
+from gossipgroups.protocol.ids import MAX_NAME, Address, NodeId, Peer, unpack_address
 from gossipgroups.protocol.node import Node
 from gossipgroups.protocol.registers import (
+    MAX_CAPABILITIES,
     GroupRegister,
     NodeRegister,
     PresenceRegister,
@@ -53,11 +55,11 @@ AT_A, AT_B = Address("10.0.0.1", 7946), Address("10.0.0.2", 7946)
 PEER_A, PEER_B = Peer(A, AT_A), Peer(B, AT_B)
 
 
-# Reading the document.
+# Parsing the document.
 
 
 class Example(NamedTuple):
-    """A fenced block: what it is, its title, and its lines of bytes with the words beside them."""
+    """A fenced example: its type, title and annotated bytes."""
 
     what: str
     title: str
@@ -69,11 +71,11 @@ class Example(NamedTuple):
 
     @property
     def stated(self) -> list[tuple[str, str]]:
-        """The fields that the words beside the bytes name, in order."""
+        """The (field, value) pairs in the annotations, in order."""
         return [
             (name, value)
-            for _, words in self.lines
-            for name, equals, value in [words.partition(" = ")]
+            for _, annotation in self.lines
+            for name, equals, value in [annotation.partition(" = ")]
             if equals
         ]
 
@@ -84,34 +86,36 @@ def _examples() -> dict[str, Example]:
         title, *lines = body.splitlines()
         parts = [re.split(r"\s{2,}", line, maxsplit=1) for line in lines]
         found[title.removeprefix("# ")] = Example(
-            what, title.removeprefix("# "), [(bytes.fromhex(octets), words) for octets, words in parts]
+            what,
+            title.removeprefix("# "),
+            [(bytes.fromhex(octets), annotation) for octets, annotation in parts],
         )
     return found
 
 
 def _table(*head: str) -> list[list[str]]:
-    """The rows of the one table of the document with this head."""
+    """Return the rows of the only table with this header."""
     pattern = r"^\| *" + r" *\| *".join(map(re.escape, head)) + r" *\|\n\|[-:| ]+\|\n((?:\|.*\|\n)+)"
     bodies = re.findall(pattern, DOCUMENT, re.M)
-    assert len(bodies) == 1, f"{len(bodies)} tables with the head {head}"
+    assert len(bodies) == 1, f"{len(bodies)} tables with the header {head}"
     return [[cell.strip() for cell in row.strip("|").split("|")] for row in bodies[0].splitlines()]
 
 
 def _number(cell: str) -> float:
-    return float(cell.replace(",", "").removesuffix(" s"))
+    return float(cell.replace(",", ""))
 
 
 EXAMPLES = _examples()
 
 
-# What the bytes of the examples say.
+# Byte examples.
 
 
 def _text(value: bytes | str) -> str:
     return f'"{value.decode() if isinstance(value, bytes) else value}"'
 
 
-def _eights(value: bytes) -> str:
+def _hex_words(value: bytes) -> str:
     return " ".join(value[at : at + 8].hex() for at in range(0, len(value), 8)) or "none"
 
 
@@ -138,7 +142,7 @@ FORMATS: dict[str, Callable[[Any], str]] = {
         ("sender", "target", "node_id", "subject", "accuser"), lambda value: value.hex() or "anybody"
     ),
     **dict.fromkeys(("digest", "live", "first", "last", "mask"), _hash),
-    **dict.fromkeys(("hashes", "digests", "cookie"), _eights),
+    **dict.fromkeys(("hashes", "digests", "cookie"), _hex_words),
     **dict.fromkeys(("name", "group", "member"), _text),
     "bits": lambda value: bin(int.from_bytes(value, "big")),
     "scope": _scope,
@@ -157,7 +161,7 @@ REGISTER_FIELDS: dict[type, tuple[str, ...]] = {
 REGISTER_KINDS = {shape.__name__: shape.KIND for shape in (NodeRegister, GroupRegister, PresenceRegister)}
 
 
-def _said(name: str, value: Any) -> str:
+def _format(name: str, value: Any) -> str:
     return FORMATS.get(name, str)(value)
 
 
@@ -165,7 +169,7 @@ def _of_register(packed: bytes) -> Iterator[tuple[str, str]]:
     register = _register_of(packed)
     for name in REGISTER_FIELDS[type(register)]:
         if name != "key_ids" or getattr(register, name):
-            yield name, _said(name, getattr(register, name))
+            yield name, _format(name, getattr(register, name))
 
 
 def _of_section(section: tuple[Any, ...]) -> Iterator[tuple[str, str]]:
@@ -174,49 +178,49 @@ def _of_section(section: tuple[Any, ...]) -> Iterator[tuple[str, str]]:
             for packed in value:
                 yield from _of_register(packed)
         elif isinstance(value, list):
-            for each in value:
-                yield from _of_section(each) if isinstance(each, tuple) else [(name, _said(name, each))]
+            for item in value:
+                yield from _of_section(item) if isinstance(item, tuple) else [(name, _format(name, item))]
         else:
-            yield name, _said(name, value)
+            yield name, _format(name, value)
 
 
 def _decoded(example: Example) -> list[tuple[str, str]]:
-    """The fields of an example as the code reads them, after a round trip through its encoder."""
+    """Decode an example into fields, checking that it re-encodes to the same bytes."""
     octets = example.octets
     if example.what == "register":
         assert _register_of(octets).packed == octets
         return list(_of_register(octets))
     payload = b"\x91" + octets if example.what == "section" else TaggedSeal(CLUSTER).open(octets)[1]
     sections = unpack_payload(payload)
-    assert pack_payload([pack_section(each) for each in sections]) == payload
-    return [each for section in sections for each in _of_section(section)]
+    assert pack_payload([pack_section(item) for item in sections]) == payload
+    return [item for section in sections for item in _of_section(section)]
 
 
 @pytest.mark.parametrize("title", EXAMPLES)
-def test_an_example_decodes_to_the_fields_beside_it(title: str) -> None:
+def test_example_decodes_to_annotated_fields(title: str) -> None:
     assert EXAMPLES[title].stated == _decoded(EXAMPLES[title])
 
 
 @pytest.mark.parametrize("title", EXAMPLES)
-def test_each_field_of_an_example_stands_beside_its_own_bytes(title: str) -> None:
-    for octets, words in EXAMPLES[title].lines:
-        name, equals, value = words.partition(" = ")
+def test_field_annotations_match_their_bytes(title: str) -> None:
+    for octets, annotation in EXAMPLES[title].lines:
+        name, equals, value = annotation.partition(" = ")
         if equals:
-            assert _said(name, msgpack.unpackb(octets)) == value
+            assert _format(name, msgpack.unpackb(octets)) == value
 
 
 @pytest.mark.parametrize("title", EXAMPLES)
-def test_each_head_of_an_example_is_named_rightly(title: str) -> None:
-    names = {each.__name__: kind for each, kind in KINDS.items()}
+def test_array_header_annotations_match_their_bytes(title: str) -> None:
+    names = {shape.__name__: kind for shape, kind in KINDS.items()}
     names |= {
         f"{name.removesuffix('Register').lower()} register": kind for name, kind in REGISTER_KINDS.items()
     }
-    for octets, words in EXAMPLES[title].lines:
-        if head := re.fullmatch(r"array of (\d+): ([\w ]+), kind (\d+)", words):
+    for octets, annotation in EXAMPLES[title].lines:
+        if head := re.fullmatch(r"array of (\d+): ([\w ]+), kind (\d+)", annotation):
             size, name, kind = head.groups()
             assert octets == bytes((0x90 | int(size), int(kind)))
             assert names[name] == int(kind)
-        elif counted := re.fullmatch(r"(?:\w+: )?list of (\d+)", words):
+        elif counted := re.fullmatch(r"(?:\w+: )?list of (\d+)", annotation):
             assert octets == bytes((0x90 | int(counted[1]),))
 
 
@@ -236,7 +240,7 @@ def test_every_kind_of_section_and_register_has_an_example() -> None:
     ("register", "stated"),
     [(title, example) for title, example in EXAMPLES.items() if example.what == "register"],
 )
-def test_the_hash_of_an_example_register_is_the_stated_one(register: str, stated: Example) -> None:
+def test_example_register_hash_matches_table(register: str, stated: Example) -> None:
     ((_, size, key, bucket),) = [
         row for row in _table("register", "bytes", "hash", "bucket") if row[0] == register
     ]
@@ -249,16 +253,16 @@ def test_the_hash_of_an_example_register_is_the_stated_one(register: str, stated
 
 
 def _limits() -> dict[str, list[int]]:
-    """The limits that the table of types states, by the type."""
+    """Return the documented size limits by field type."""
     return {
-        name: [int(_number(each)) for each in re.findall(r"(?:at most|1 to) ([\d,]+)", meaning)]
-        for names, meaning in _table("type", "is")
+        name: [int(_number(cell)) for cell in re.findall(r"(?:at most|1 to) ([\d,]+)", meaning)]
+        for names, meaning in _table("type", "definition")
         for name in names.split(", ")
     }
 
 
 def _all_samples() -> dict[str, tuple[list[Any], list[Any]]]:
-    """For each plain type what a field of it accepts at the stated limits, and what it refuses."""
+    """Return valid and invalid boundary values for each primitive field type."""
     limits = _limits()
     hashes, digests = limits["hashes"]
     (bits,), (name,), (items, register) = limits["bits"], limits["scope"], limits["[x]"]
@@ -296,65 +300,71 @@ def _items() -> dict[str, list[tuple[str, str]]]:
 def _samples(kind: str) -> tuple[list[Any], list[Any]]:
     if kind in SAMPLES:
         return SAMPLES[kind]
-    parts = [_samples(each)[0] for _, each in _items()[kind.strip("[]")]]
+    parts = [_samples(field)[0] for _, field in _items()[kind.strip("[]")]]
     good = [part[0] for part in parts]
     bad = [[*good[:-1]], [*good, 0]]
-    for place, (_, each) in enumerate(_items()[kind.strip("[]")]):
-        bad += [[*good[:place], wrong, *good[place + 1 :]] for wrong in _samples(each)[1]]
+    for index, (_, field) in enumerate(_items()[kind.strip("[]")]):
+        bad += [[*good[:index], wrong, *good[index + 1 :]] for wrong in _samples(field)[1]]
     items = _limits()["[x]"][0]
-    return [[], [good] * items], [[good] * (items + 1), *([each] for each in bad)]
+    return [[], [good] * items], [[good] * (items + 1), *([field] for field in bad)]
 
 
-def test_the_table_of_sections_is_the_grammar() -> None:
+def test_section_table_matches_grammar() -> None:
     rows = _table("kind", "section", "fields in order")
     assert {int(kind): name.strip("`") for kind, name, _ in rows} == {
         number: shape.__name__ for shape, number in KINDS.items()
     }
     for kind, name, cell in rows:
         stated = _fields(cell)
-        assert [each for each, _ in stated] == list(getattr(messages, name.strip("`"))._fields)
-        good = [_samples(each)[0][-1] for _, each in stated]
+        assert [field for field, _ in stated] == list(getattr(messages, name.strip("`"))._fields)
+        good = [_samples(field)[0][-1] for _, field in stated]
         check = CHECKS[int(kind)]
         check(good)
         for wrong in ([*good, 0], *([good[:-1]] if good else [])):
             with pytest.raises(BadPacket):
                 check(wrong)
-        for place, (_, each) in enumerate(stated):
-            accepted, refused = _samples(each)
+        for index, (_, field) in enumerate(stated):
+            accepted, refused = _samples(field)
             for value in accepted:
-                check([*good[:place], value, *good[place + 1 :]])
+                check([*good[:index], value, *good[index + 1 :]])
             for value in refused:
                 with pytest.raises(BadPacket):
-                    check([*good[:place], value, *good[place + 1 :]])
+                    check([*good[:index], value, *good[index + 1 :]])
 
 
-def test_the_items_are_those_of_the_code() -> None:
+def test_item_table_matches_code() -> None:
     for name, stated in _items().items():
-        assert [each for each, _ in stated] == list(getattr(messages, name)._fields)
+        assert [field for field, _ in stated] == list(getattr(messages, name)._fields)
 
 
-def test_every_section_says_what_its_receiver_does() -> None:
-    assert [row[0].strip("`") for row in _table("section", "what the receiver does")] == [
+def test_every_section_documents_receiver_action() -> None:
+    assert [row[0].strip("`") for row in _table("section", "receiver action")] == [
         shape.__name__ for shape in KINDS
     ]
 
 
-def test_the_table_of_registers_is_the_code() -> None:
+def test_register_table_matches_code() -> None:
     rows = _table("register", "kind", "key", "order", "fields in order")
-    stated = {name: (int(kind), [each for each, _ in _fields(cell)]) for name, kind, _, _, cell in rows}
+    stated = {name: (int(kind), [field for field, _ in _fields(cell)]) for name, kind, _, _, cell in rows}
     assert stated == {
         shape.__name__.removesuffix("Register").lower(): (shape.KIND, list(names))  # type: ignore[attr-defined]
         for shape, names in REGISTER_FIELDS.items()
     }
 
 
-def test_the_table_of_the_config_has_every_field_with_its_values() -> None:
-    rows = _table("field", "`lan`", "`local`", "`wan`", "what it sets")
-    assert [row[0].strip("`") for row in rows] == [field.name for field in fields(Config)]
-    for name, *values, meaning in rows:
-        presets = [getattr(PRESETS[preset](), name.strip("`")) for preset in ("lan", "local", "wan")]
-        assert [_number(value) for value in values] == presets, name
-        assert meaning
+def test_limits_table_matches_code() -> None:
+    assert {name: _number(value) for name, value in _table("quantity", "maximum")} == {
+        "datagram bytes": DATAGRAM_BYTES,
+        "sections per datagram": messages.MAX_SECTIONS,
+        "items per section": messages.MAX_ENTRIES,
+        "name bytes": MAX_NAME,
+        "capabilities bytes": MAX_CAPABILITIES,
+        "live nodes (bitmap size)": messages.MAX_LIVE,
+        "node registers": MAX_NODES,
+        "group registers": MAX_GROUPS,
+        "membership records per group": MAX_MEMBERS,
+        "membership records in total": MAX_PRESENCES,
+    }
 
 
 def test_every_field_named_in_the_text_exists() -> None:
@@ -365,45 +375,45 @@ def test_every_field_named_in_the_text_exists() -> None:
     assert {"probe_period", "settle_retry", "forget_after"} <= named <= known
 
 
-def test_the_table_of_suspicions_is_the_code() -> None:
+def test_suspicion_table_matches_code() -> None:
     for preset, nodes, *stated in _table("preset", "n", "1 accuser", "2", "3", "4"):
         computed = []
         for accusers in range(1, 5):
             suspicion = Suspicion(0, PRESETS[preset.strip("`")](), 0.0)
-            for each in range(accusers):
-                suspicion.confirm(NodeId(bytes([each] * 8)), messages.SILENT, 0.0)
+            for accuser in range(accusers):
+                suspicion.confirm(NodeId(bytes([accuser] * 8)), messages.SILENT, 0.0)
             computed.append(f"{suspicion.deadline(int(nodes), int(nodes) - 2):.1f}")
         assert stated == computed, (preset, nodes)
 
 
-def test_the_table_of_the_probe_order_is_the_code() -> None:
+def test_probe_order_table_matches_code() -> None:
     for nodes, *stated in _table("n", *(f"r = {round_}" for round_ in range(8))):
-        assert [int(each) for each in stated] == [skip(round_, int(nodes)) for round_ in range(8)]
+        assert [int(cell) for cell in stated] == [skip(round_, int(nodes)) for round_ in range(8)]
     ((target, moment),) = _table("target", "phase")
     assert f"{phase(NodeId(bytes.fromhex(target.strip('`'))))}".startswith(moment)
 
 
-def test_the_table_of_retransmissions_is_the_code() -> None:
+def test_retransmission_table_matches_code() -> None:
     head = ("n", "9", "10", "99", "100", "999", "1,000")
     ((_, *stated),) = _table(*head)
-    computed = [retransmit_limit(Config().retransmit_multiplier, int(_number(each))) for each in head[1:]]
-    assert [int(each) for each in stated] == computed
+    computed = [retransmit_limit(Config().retransmit_multiplier, int(_number(cell))) for cell in head[1:]]
+    assert [int(cell) for cell in stated] == computed
 
 
-def test_the_table_of_sizes_is_the_code() -> None:
+def test_size_table_matches_code() -> None:
     full, node = 2**64 - 1, NodeRegister(A, 0, Status.ALIVE, AT_A, "host-1")
     group = EXAMPLES["group register"].octets
     presence = EXAMPLES["presence register"].octets
     entry = messages.Entry(messages.ROOT, 300, full, bytes(16))
     ping, ack = messages.Ping(2**31, full, 2**20), messages.Ack(2**31, full)
-    charge = messages.Accusation(A, 1, B, messages.SILENT)
+    accusation = messages.Accusation(A, 1, B, messages.SILENT)
     sizes: dict[str, list[Section]] = {
         "ping": [ping],
         "ack": [ack],
         "ping-req": [messages.PingReq(2**31, B)],
         "nack": [messages.Nack(2**31)],
         "not-me": [messages.NotMe(2**31, B)],
-        "ping to anybody": [messages.Proof(messages.NO_COOKIE), ping],
+        "wildcard ping": [messages.Proof(messages.NO_COOKIE), ping],
         "cookie": [messages.Cookie(2**31, bytes(8))],
         "greeting of a joining node": [
             messages.Proof(bytes(8)),
@@ -413,7 +423,7 @@ def test_the_table_of_sizes_is_the_code() -> None:
         ],
         "ping with one presence": [ping, messages.Rumours([presence])],
         "group and presence, as rumours": [messages.Rumours([group, presence])],
-        "one accusation": [messages.Accusations([charge])],
+        "one accusation": [messages.Accusations([accusation])],
         "settling, cluster view, 128 nodes": [messages.Settling(full, [entry])],
         "settling, cluster view and group, 128 nodes": [
             messages.Settling(full, [entry, messages.Entry("workers", 300, full, bytes(16))])
@@ -422,12 +432,12 @@ def test_the_table_of_sizes_is_the_code() -> None:
     }
     rows = _table("datagram", "bytes")
     assert {name: int(size) for name, size in rows} == {
-        name: TAGGED_BYTES + len(pack_payload([pack_section(each) for each in sections]))
+        name: TAGGED_BYTES + len(pack_payload([pack_section(section) for section in sections]))
         for name, sections in sizes.items()
     }
 
 
-# The examples as exchanges between real rooms.
+# Replaying the examples through the real components.
 
 
 def _replica(*titles: str) -> Replica:
@@ -437,7 +447,7 @@ def _replica(*titles: str) -> Replica:
     return replica
 
 
-def test_the_digests_of_the_examples_are_those_of_their_registers() -> None:
+def test_example_digests_match_example_registers() -> None:
     both = _replica("node register of A", "node register of B")
     for title in ("ping", "ack"):
         assert dict(EXAMPLES[title].stated)["digest"] == _hash(both.digest)
@@ -446,12 +456,12 @@ def test_the_digests_of_the_examples_are_those_of_their_registers() -> None:
     assert entries["live"] == _hash(_blake(A) ^ _blake(B))
 
 
-def test_the_exchange_of_a_repair_is_that_of_two_reconcilers() -> None:
+def test_repair_example_matches_real_exchange() -> None:
     nodes = ("node register of A", "node register of B")
-    outboxes = {each: Outbox(each, TaggedSeal(CLUSTER)) for each in (A, B)}
-    asks, answers = (
-        Reconciler(_replica(*nodes, own), outboxes[each], Config(), lambda _: 0, random.Random(1), 0.0)
-        for each, own in ((A, "group register"), (B, "presence register"))
+    outboxes = {node_id: Outbox(node_id, TaggedSeal(CLUSTER)) for node_id in (A, B)}
+    initiator, responder = (
+        Reconciler(_replica(*nodes, own), outboxes[node_id], Config(), lambda _: 0, random.Random(1), 0.0)
+        for node_id, own in ((A, "group register"), (B, "presence register"))
     )
 
     def sent(by: NodeId, to: Peer) -> list[Section]:
@@ -463,23 +473,23 @@ def test_the_exchange_of_a_repair_is_that_of_two_reconcilers() -> None:
     def packed(sections: Sequence[Section]) -> bytes:
         return b"".join(map(pack_section, sections))
 
-    assert asks.start(PEER_B, 0.0)
+    assert initiator.start(PEER_B, 0.0)
     (buckets,) = sent(A, PEER_B)
     assert packed([buckets]) == EXAMPLES["1. A → B: buckets"].octets
-    answers.on_buckets(PEER_A, buckets)  # type: ignore[arg-type]
-    answers.flush(0.0)
+    responder.on_buckets(PEER_A, buckets)  # type: ignore[arg-type]
+    responder.flush(0.0)
     (hashes,) = sent(B, PEER_A)
     assert packed([hashes]) == EXAMPLES["2. B → A: hashes"].octets
-    asks.on_hashes(PEER_B, hashes)  # type: ignore[arg-type]
-    asks.flush(0.0)
+    initiator.on_hashes(PEER_B, hashes)  # type: ignore[arg-type]
+    initiator.flush(0.0)
     repair, want = sent(A, PEER_B)
     assert packed([repair]) == EXAMPLES["3. A → B: repair"].octets
     assert packed([want]) == EXAMPLES["4. A → B: want"].octets
-    answers.on_want(PEER_A, want, 0.0)  # type: ignore[arg-type]
+    responder.on_want(PEER_A, want, 0.0)  # type: ignore[arg-type]
     assert packed(sent(B, PEER_A)) == EXAMPLES["5. B → A: repair"].octets
 
 
-# A second implementation, from the document's rules alone: struct and hashlib, and msgpack to read.
+# An independent implementation of the specification, using only struct, hashlib and msgpack's decoder.
 
 
 def _uint(value: int) -> bytes:
@@ -504,13 +514,13 @@ def _blake(data: bytes) -> int:
     return int(struct.unpack(">Q", hashlib.blake2b(data, digest_size=8).digest())[0])
 
 
-class Stranger:
-    """Another implementation's node: it joins, answers pings, and holds nodes and groups that it hears of."""
+class ReferenceNode:
+    """A minimal node that joins, acks pings and merges received registers."""
 
     def __init__(self, node_id: bytes, name: bytes, address: bytes) -> None:
         self.node_id = node_id
         self.own = _array(_uint(0), _bin(node_id), _uint(0), _uint(0), _bin(address), _bin(name), _uint(0x11))
-        self.held: dict[tuple[Any, ...], tuple[tuple[Any, ...], bytes]] = {}
+        self.stored: dict[tuple[Any, ...], tuple[tuple[Any, ...], bytes]] = {}
         self.learn(self.own)
         self.number = 0
         self.peer = bytes(8)
@@ -522,24 +532,24 @@ class Stranger:
         key = {0: values[:2], 1: values[:2], 2: values[:3]}[kind]
         order = {0: values[2:4], 1: values[2:3], 2: values[5:6] + values[3:5]}[kind]
         rank = (*order, packed)
-        if tuple(key) not in self.held or self.held[tuple(key)][0] < rank:
-            self.held[tuple(key)] = (rank, packed)
+        if tuple(key) not in self.stored or self.stored[tuple(key)][0] < rank:
+            self.stored[tuple(key)] = (rank, packed)
 
     def registers(self, kind: int) -> list[bytes]:
-        return [packed for key, (_, packed) in self.held.items() if key[0] == kind]
+        return [packed for key, (_, packed) in self.stored.items() if key[0] == kind]
 
     def live(self) -> list[bytes]:
-        return sorted(key[1] for key, (rank, _) in self.held.items() if key[0] == 0 and rank[1] < 2)
+        return sorted(key[1] for key, (rank, _) in self.stored.items() if key[0] == 0 and rank[1] < 2)
 
     @property
     def digest(self) -> int:
         total = 0
-        for _, packed in self.held.values():
+        for _, packed in self.stored.values():
             total ^= _blake(packed)
         return total
 
     def scopes(self) -> dict[int | bytes, int]:
-        """The digest of each scope by its id on the wire, where nobody has left a group."""
+        """Return each scope's digest by wire id, assuming that no member has left."""
         root = 0
         for packed in self.registers(1):
             root ^= _blake(packed) if msgpack.unpackb(packed)[2] % 2 else 0
@@ -554,7 +564,7 @@ class Stranger:
         content = self.node_id + to + struct.pack(">HI", 0, self.number) + _array(*sections)
         return b"\x01" + hashlib.blake2b(content, digest_size=8, key=self._key).digest() + content
 
-    def opened(self, datagram: bytes) -> list[Any]:
+    def receive(self, datagram: bytes) -> list[Any]:
         content = datagram[9:]
         assert datagram[:1] == b"\x01"
         assert datagram[1:9] == hashlib.blake2b(content, digest_size=8, key=self._key).digest()
@@ -569,27 +579,27 @@ class Stranger:
     def ping(self, number: int) -> bytes:
         return _array(_uint(1), _uint(number), _uint(self.digest), _uint(0))
 
-    def knock(self, number: int) -> bytes:
+    def contact(self, number: int) -> bytes:
         return self.datagram(bytes(8), _array(_uint(15), _bin(bytes(8))), self.ping(number))
 
-    def hello(self, number: int, cookie: bytes) -> bytes:
+    def greeting(self, number: int, cookie: bytes) -> bytes:
         own = _blake(self.own)
         buckets = _array(_uint(10), _uint(1 << (own >> 58)), _bin(struct.pack(">Q", own)))
         proof, rumour = _array(_uint(15), _bin(cookie)), _array(_uint(6), _array(_bin(self.own)))
         return self.datagram(self.peer, proof, self.ping(number), buckets, rumour)
 
-    def joins(self, node: Node, now: float) -> list[bytes]:
-        """Knock, and send the cookie back; the answers to that."""
-        knock = self.knock(8)
-        (answer,) = _told(node, knock, now)
-        ((kind, number, cookie),) = self.opened(answer)
-        assert (kind, number, len(answer) <= len(knock)) == (14, 8, True)
-        return _told(node, self.hello(9, cookie), now)
+    def join(self, node: Node, now: float) -> list[bytes]:
+        """Complete the cookie handshake and return the replies to the greeting."""
+        contact = self.contact(8)
+        (answer,) = _exchange(node, contact, now)
+        ((kind, number, cookie),) = self.receive(answer)
+        assert (kind, number, len(answer) <= len(contact)) == (14, 8, True)
+        return _exchange(node, self.greeting(9, cookie), now)
 
-    def answers(self, datagram: bytes) -> bytes | None:
-        """The answer to a datagram by the rules: acks for pings, our bit for views that are ours."""
+    def reply(self, datagram: bytes) -> bytes | None:
+        """Return a datagram that acks pings and acknowledges matching views, if there are any."""
         sections = []
-        for kind, *body in self.opened(datagram):
+        for kind, *body in self.receive(datagram):
             if kind == 1:
                 sections.append(_array(_uint(2), _uint(body[0]), _uint(self.digest)))
             elif kind in (8, 9):
@@ -624,64 +634,64 @@ def _node() -> Node:
     )
 
 
-def _told(node: Node, datagram: bytes, now: float) -> list[bytes]:
-    """What a node sends to B on a datagram from there."""
+def _exchange(node: Node, datagram: bytes, now: float) -> list[bytes]:
+    """Deliver a datagram from B and return the node's replies."""
     node.receive(datagram, AT_B, now)
     node.tick(now)
     assert not node.stats.refused
     return [sent for sent, address in node.datagrams(now) if address == AT_B]
 
 
-def test_a_ping_made_from_the_document_alone_is_that_of_the_code() -> None:
-    one = Stranger(A, b"host-1", bytes([10, 0, 0, 1]) + struct.pack(">H", 7946))
-    assert one.own == EXAMPLES["node register of A"].octets
-    one.learn(EXAMPLES["node register of B"].octets)
-    one.number = 299
-    section = _array(_uint(1), _uint(7), _uint(one.digest), _uint(256))
-    assert one.datagram(B, section) == EXAMPLES["ping"].octets
+def test_reference_ping_matches_example() -> None:
+    reference = ReferenceNode(A, b"host-1", bytes([10, 0, 0, 1]) + struct.pack(">H", 7946))
+    assert reference.own == EXAMPLES["node register of A"].octets
+    reference.learn(EXAMPLES["node register of B"].octets)
+    reference.number = 299
+    section = _array(_uint(1), _uint(7), _uint(reference.digest), _uint(256))
+    assert reference.datagram(B, section) == EXAMPLES["ping"].octets
 
 
-def test_a_node_answers_the_ping_of_a_stranger() -> None:
+def test_node_replies_to_reference_ping() -> None:
     node = _node()
-    stranger = Stranger(B, b"host-2", bytes([10, 0, 0, 2]) + struct.pack(">H", 7946))
-    stranger.joins(node, 0.5)
-    (answer,) = _told(node, stranger.datagram(node.node_id, stranger.ping(77)), 1.0)
-    assert [2, 77, node.state.replica.digest] in stranger.opened(answer)
-    assert node.receive(stranger.datagram(b"somebody", stranger.ping(78)), AT_B, 2.0) == "for another"
+    reference = ReferenceNode(B, b"host-2", bytes([10, 0, 0, 2]) + struct.pack(">H", 7946))
+    reference.join(node, 0.5)
+    (answer,) = _exchange(node, reference.datagram(node.node_id, reference.ping(77)), 1.0)
+    assert [2, 77, node.state.replica.digest] in reference.receive(answer)
+    assert node.receive(reference.datagram(b"somebody", reference.ping(78)), AT_B, 2.0) == "for another"
     ((answer, _),) = node.datagrams(2.0)
-    assert [5, 78, b"somebody"] in stranger.opened(answer)
+    assert [5, 78, b"somebody"] in reference.receive(answer)
 
 
-def test_a_stranger_joins_by_its_hello() -> None:
+def test_reference_node_joins() -> None:
     node = _node()
     node.submit(Create("workers"), 0.5)
     node.tick(0.5)
-    stranger = Stranger(B, b"host-2", bytes([10, 0, 0, 2]) + struct.pack(">H", 7946))
-    for answer in stranger.joins(node, 1.0):
-        sections = stranger.opened(answer)
+    reference = ReferenceNode(B, b"host-2", bytes([10, 0, 0, 2]) + struct.pack(">H", 7946))
+    for answer in reference.join(node, 1.0):
+        sections = reference.receive(answer)
     assert [2, 9, node.state.replica.digest] in sections
-    assert stranger.digest == node.state.replica.digest
-    assert stranger.live() == sorted([node.node_id, B]) == node.state.live.ids
+    assert reference.digest == node.state.replica.digest
+    assert reference.live() == sorted([node.node_id, B]) == node.state.live.ids
 
 
-def test_a_change_settles_between_a_node_and_a_stranger() -> None:
+def test_change_converges_with_reference_node() -> None:
     node = _node()
-    stranger = Stranger(B, b"host-2", bytes([10, 0, 0, 2]) + struct.pack(">H", 7946))
-    waiting = stranger.joins(node, 1.0)
+    reference = ReferenceNode(B, b"host-2", bytes([10, 0, 0, 2]) + struct.pack(">H", 7946))
+    waiting = reference.join(node, 1.0)
     node.submit(Join("workers", "host-1", b"\xc0", create=True), 1.5)
     node.tick(1.5)
     waiting += [datagram for datagram, _ in node.datagrams(1.5)]
     outcomes = []
     for turn in range(20):
-        answers = [answer for datagram in waiting if (answer := stranger.answers(datagram))]
-        waiting = [sent for answer in answers for sent in _told(node, answer, 1.6 + turn / 10)]
+        answers = [answer for datagram in waiting if (answer := reference.reply(datagram))]
+        waiting = [sent for answer in answers for sent in _exchange(node, answer, 1.6 + turn / 10)]
         node.tick(1.6 + turn / 10)
         waiting += [datagram for datagram, _ in node.datagrams(1.6 + turn / 10)]
-        outcomes += [each for each in node.outcomes() if isinstance(each, Done)]
+        outcomes += [outcome for outcome in node.outcomes() if isinstance(outcome, Done)]
         if outcomes:
             break
     assert outcomes == [Done(1, True)]
 
 
-def test_the_hash_of_the_document_is_the_hash_of_the_code() -> None:
+def test_documented_hash_matches_code() -> None:
     assert hash_bytes(EXAMPLES["group register"].octets) == _blake(EXAMPLES["group register"].octets)
