@@ -1,4 +1,4 @@
-"""The failure detector of one node, without the rest of it."""
+"""A harness for testing one node's failure detector in isolation."""
 
 from __future__ import annotations
 
@@ -26,16 +26,16 @@ TARGET = 1
 
 
 class Rig:
-    """The prober and the detector of one node among n.
+    """One node's prober and detector, in a cluster of the given size.
 
-    The round is put off, so that only the probes of a test run.
+    Unless `rounds` is true, periodic probes are postponed so that only the test's probes run.
     """
 
     def __init__(self, nodes: int, *, me: int = ME, config: Config = CONFIG, rounds: bool = False) -> None:
         self.state = State(an_id(me), config.forget_after)
         self.rumours = RumourQueue()
         self.outbox = Outbox(an_id(me), TaggedSeal(CLUSTER))
-        self.told: list[NodeRegister] = []
+        self.gossiped: list[NodeRegister] = []
         self.detector = Detector(
             an_id(me),
             self.state.replica,
@@ -49,7 +49,7 @@ class Rig:
         self.prober = self.detector.prober
         for number in (me, *range(nodes)):
             self.learn(a_node(number), 0.0)
-        self.told.clear()
+        self.gossiped.clear()
         if not rounds:
             self.prober.order.done(self.state.live, 10**6, 0.0)
 
@@ -67,14 +67,14 @@ class Rig:
         if register.node_id != self.state.own.node_id:
             self.detector.status_changed(register, now)
         if tell:
-            self.told.append(register)
+            self.gossiped.append(register)
         return True
 
     def status(self, number: int = TARGET) -> Status:
         return self.state.replica.nodes[an_id(number)].status
 
     def sent(self) -> list[tuple[int, Section]]:
-        """What was sent since the last look, with the number of the node it went to."""
+        """Drain the outbox and return (destination node number, section) pairs."""
         self.prober.send_acks()
         numbers = {an_address(number): number for number in range(1000)}
         return [
@@ -90,8 +90,8 @@ class Rig:
         assert isinstance(ping, Ping)
         return ping
 
-    def ping_for_another(self, origin: int = 2, number: int = 50, target: int = TARGET) -> int:
-        """Let another ask for a ping; the number of that ping."""
+    def relay_ping(self, origin: int = 2, number: int = 50, target: int = TARGET) -> int:
+        """Deliver a ping request and return the number of the relayed ping."""
         self.prober.on_ping_req(a_peer(origin), PingReq(number, an_id(target)), 0.0)
         ((to, ping),) = self.sent()
         assert to == target
@@ -99,7 +99,7 @@ class Rig:
         return ping.number
 
     def relays(self, now: float) -> dict[int, PingReq]:
-        """Let the time-out pass; whom was asked to ping the target."""
+        """Advance to `now` and return the ping requests sent, by relay."""
         self.detector.tick(now)
         return {number: section for number, section in self.sent() if isinstance(section, PingReq)}
 
@@ -116,5 +116,7 @@ class Rig:
         ]
 
 
-def a_charge(accuser: int, incarnation: int = 0, evidence: int = SILENT, subject: int = TARGET) -> Accusation:
+def an_accusation(
+    accuser: int, incarnation: int = 0, evidence: int = SILENT, subject: int = TARGET
+) -> Accusation:
     return Accusation(an_id(subject), incarnation, an_id(accuser), evidence)

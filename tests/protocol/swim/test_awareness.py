@@ -1,4 +1,4 @@
-"""Local health: the score stays within its bounds and stretches by one plus itself."""
+"""Lifeguard's local health score and timeout multiplier."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ from gossipgroups.protocol.swim.awareness import (
 
 
 @given(st.integers(1, 20), st.lists(st.integers(-3, 3)))
-def test_the_score_stays_within_its_bounds(limit: int, deltas: list[int]) -> None:
+def test_score_saturates_at_its_bounds(limit: int, deltas: list[int]) -> None:
     awareness = Awareness(limit)
     expected = 0
     for delta in deltas:
@@ -26,7 +26,7 @@ def test_the_score_stays_within_its_bounds(limit: int, deltas: list[int]) -> Non
         assert awareness.stretch == 1 + expected
 
 
-def test_answers_lower_the_score_and_signs_of_slowness_raise_it() -> None:
+def test_acks_lower_score_and_slowness_raises_it() -> None:
     assert PROBE_ANSWERED < 0 < min(PROBE_UNANSWERED, NACK_MISSED, REFUTED, STALLED)
     awareness = Awareness(8)
     awareness.note(PROBE_ANSWERED)

@@ -1,4 +1,4 @@
-"""A process with many nodes dies: its host reports only some of the closed ports."""
+"""Crash detection when a host rate-limits ICMP port unreachable errors."""
 
 from __future__ import annotations
 
@@ -13,18 +13,18 @@ MANY = 40
 
 
 def start(simulation: Simulation, host: int, count: int, seeds: list[Process]) -> list[Process]:
-    """Start nodes of one process."""
+    """Start `count` nodes on one host."""
     return [
         simulation.start(
             Address(f"10.0.0.{host}", 7000 + number),
             f"{host}-{number}",
-            seeds=[each.address for each in seeds],
+            seeds=[seed.address for seed in seeds],
         )
         for number in range(count)
     ]
 
 
-def test_a_host_may_withhold_reports_after_several_of_late() -> None:
+def test_burst_of_recent_reports_implies_rate_limiting() -> None:
     hosts = ClosedPortHosts()
     for port in range(BURST):
         assert not hosts.may_withhold("10.0.0.1", 0.0)
@@ -37,27 +37,27 @@ def test_a_host_may_withhold_reports_after_several_of_late() -> None:
 
 @pytest.mark.usefixtures("untraced_test")
 @pytest.mark.parametrize("watchers", [1, 2, 5])
-def test_the_crash_of_a_process_with_many_nodes_is_known_within_two_seconds(watchers: int) -> None:
+def test_multi_node_crash_is_detected_within_two_seconds(watchers: int) -> None:
     simulation = Simulation(watchers)
-    living = start(simulation, 200, 1, [])
+    survivors = start(simulation, 200, 1, [])
     for host in range(1, watchers):
-        living += start(simulation, 200 + host, 1, living[:1])
-    dying = start(simulation, 1, MANY, living[:1])
+        survivors += start(simulation, 200 + host, 1, survivors[:1])
+    dying = start(simulation, 1, MANY, survivors[:1])
     assert simulation.advance_until(
-        lambda: all(len(each.node.state.live) == watchers + MANY for each in living), 20, 0.1
+        lambda: all(len(watcher.node.state.live) == watchers + MANY for watcher in survivors), 20, 0.1
     )
     simulation.advance(3)
     for process in dying:
         simulation.crash(process)
     assert simulation.advance_until(
-        lambda: all(len(each.node.state.live) == watchers for each in living), 2, 0.1
+        lambda: all(len(watcher.node.state.live) == watchers for watcher in survivors), 2, 0.1
     )
 
 
 @pytest.mark.usefixtures("untraced_test")
 @pytest.mark.parametrize("crashed", [1, 10])
 @pytest.mark.parametrize("seed", range(4))
-def test_a_node_that_stalls_beside_others_that_crash_is_not_taken_for_dead(crashed: int, seed: int) -> None:
+def test_stalled_node_survives_crashes_on_its_host(crashed: int, seed: int) -> None:
     simulation = Simulation(seed)
     watchers = start(simulation, 1, 1, [])
     for host in range(2, 7):
@@ -69,18 +69,20 @@ def test_a_node_that_stalls_beside_others_that_crash_is_not_taken_for_dead(crash
     simulation.pause(stalling)
     simulation.advance(0.5)
     simulation.resume(stalling)
-    simulation.advance_until(lambda: all(len(each.node.state.live) == 7 for each in watchers), 10, 0.05)
-    assert all(stalling.node.node_id in each.node.state.live for each in watchers)
+    simulation.advance_until(lambda: all(len(watcher.node.state.live) == 7 for watcher in watchers), 10, 0.05)
+    assert all(stalling.node.node_id in watcher.node.state.live for watcher in watchers)
     simulation.advance(3)
-    assert all(each.node.state.replica.nodes[stalling.node.node_id].incarnation < 2 for each in watchers)
-    assert all(len(each.node.state.live) == 7 for each in watchers)
+    assert all(
+        watcher.node.state.replica.nodes[stalling.node.node_id].incarnation < 2 for watcher in watchers
+    )
+    assert all(len(watcher.node.state.live) == 7 for watcher in watchers)
 
 
-def test_a_closed_port_beside_a_node_is_no_reason_to_doubt_itself() -> None:
+def test_node_survives_closed_port_on_its_own_host() -> None:
     simulation = Simulation(1)
-    one, gone = start(simulation, 1, 2, [])
-    simulation.seek(one, [gone.address])
+    survivor, gone = start(simulation, 1, 2, [])
+    simulation.seek(survivor, [gone.address])
     simulation.advance(2)
     simulation.crash(gone)
     simulation.advance(5)
-    assert one.node.state.live.ids == [one.node.node_id]
+    assert survivor.node.state.live.ids == [survivor.node.node_id]

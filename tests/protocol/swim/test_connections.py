@@ -1,4 +1,4 @@
-"""TCP connections between processes: who connects to whom, and what their ends do to the failure detector."""
+"""The TCP connection ring and its effect on failure detection."""
 
 from __future__ import annotations
 
@@ -25,21 +25,21 @@ from tests.support.nodes import an_id
 from tests.support.rig import TARGET, Rig
 
 COUNT = 3
-NOTICED = 0.05
-"""Seconds after which all know a crash that a connection has shown. By pings, it takes half a period."""
+DETECTION_TIME = 0.05
+"""Seconds for all nodes to detect a crash over TCP. Probing alone takes half a period on average."""
 
 
-def node(number: int, port: int, place: int = 0) -> NodeRegister:
-    """A node whose process listens at a port of a host."""
+def node(number: int, port: int, host: int = 0) -> NodeRegister:
+    """Return a node register with a listener on the given port and host."""
     node_id = NodeId(number.to_bytes(6, "big") + port.to_bytes(2, "big"))
-    return NodeRegister(node_id, 0, Status.ALIVE, address_of(place, 1000 + number), f"node-{number}")
+    return NodeRegister(node_id, 0, Status.ALIVE, address_of(host, 1000 + number), f"node-{number}")
 
 
 def connections_of(me: NodeRegister, nodes: Sequence[NodeRegister]) -> Connections:
-    """The connections of a node that has learnt of the others in this order, and reaches all."""
+    """Return a node's connections after it discovers and verifies its peers in this order."""
     replica, live = Replica(), LiveSet()
     connections = Connections(me.node_id, replica, live, COUNT)
-    for register in [me, *(each for each in nodes if each is not me)]:
+    for register in [me, *(peer for peer in nodes if peer is not me)]:
         replica.merge(register)
         live.add(register.node_id)
         if register is not me:
@@ -51,25 +51,25 @@ def connections_of(me: NodeRegister, nodes: Sequence[NodeRegister]) -> Connectio
 
 
 @given(st.lists(st.tuples(st.integers(1, 9), st.integers(0, 2)), min_size=1, max_size=30), st.randoms())
-def test_each_process_is_connected_to_by_three_others(
+def test_each_process_has_three_incoming_connections(
     processes: list[tuple[int, int]], random: Random
 ) -> None:
     nodes = [node(number, *process) for number, process in enumerate(processes, 1)]
     wanted = dict[Address, list[Address]]()
     for me in nodes:
-        held = connections_of(me, random.sample(nodes, len(nodes))).wanted
+        targets = connections_of(me, random.sample(nodes, len(nodes))).wanted
         assert me.listener is not None
-        if held:
-            assert me.listener not in wanted, "two nodes of one process connect it"
-            wanted[me.listener] = [each.listener for each in held]
-    listeners = {each.listener for each in nodes}
+        if targets:
+            assert me.listener not in wanted, "two nodes in one process both open connections"
+            wanted[me.listener] = [attempt.listener for attempt in targets]
+    listeners = {register.listener for register in nodes}
     others = len(listeners) - 1
     assert wanted.keys() == (listeners if others else set())
     for listener in wanted:
-        assert sum(listener in held for held in wanted.values()) == min(COUNT, others)
+        assert sum(listener in targets for targets in wanted.values()) == min(COUNT, others)
 
 
-def test_a_connection_that_has_ended_is_made_again_at_once_and_then_ever_later() -> None:
+def test_reconnect_is_immediate_then_backs_off() -> None:
     connection, now = Connection(), 1024.0
     connection.note(Change.OPENED, now)
     now += STEADY
@@ -85,10 +85,10 @@ def test_a_connection_that_has_ended_is_made_again_at_once_and_then_ever_later()
     assert waits[-1] == LONGEST
     connection.note(Change.OPENED, now)
     connection.note(Change.ENDED, now)
-    assert connection.retry_at - now == LONGEST, "one that opens and ends all the time"
+    assert connection.retry_at - now == LONGEST, "a flapping connection must not reset the backoff"
 
 
-def test_pings_of_an_unreached_listener_back_off():
+def test_pings_to_unverified_listener_back_off():
     me, peer = node(1, 1), node(2, 2)
     replica, live = Replica(), LiveSet()
     connections = Connections(me.node_id, replica, live, COUNT)
@@ -107,7 +107,7 @@ def test_pings_of_an_unreached_listener_back_off():
 
 
 class Events(Watcher):
-    """The deaths and suspicions that were reported, with their times."""
+    """Records failure times and counts suspicions."""
 
     def __init__(self) -> None:
         self.failed: list[float] = []
@@ -117,53 +117,53 @@ class Events(Watcher):
         self._simulation = simulation
 
     def called(self, process: Process, events: Sequence[Event], outcomes: Sequence[object]) -> None:
-        self.failed += [self._simulation.now for each in events if isinstance(each, NodeFailed)]
-        self.suspected += sum(isinstance(each, NodeSuspected) for each in events)
+        self.failed += [self._simulation.now for event in events if isinstance(event, NodeFailed)]
+        self.suspected += sum(isinstance(event, NodeSuspected) for event in events)
 
 
 def cluster(seed: int, nodes: int = 8, config: Config = Config.lan()) -> tuple[Simulation, Events]:
     events = Events()
     simulation = Simulation(seed, config, watchers=[events])
-    for place in range(nodes):
-        simulation.start(address_of(place), seeds=[address_of(0)])
-    simulation.advance(nodes * config.probe_period + 2)  # by then, all have answered all
+    for host in range(nodes):
+        simulation.start(address_of(host), seeds=[address_of(0)])
+    simulation.advance(nodes * config.probe_period + 2)  # long enough to probe every pair
     assert not events.failed
     return simulation, events
 
 
 @pytest.mark.parametrize("seed", range(3))
-def test_a_crash_is_known_at_once(seed: int) -> None:
+def test_crash_is_detected_immediately(seed: int) -> None:
     simulation, events = cluster(seed)
-    at = simulation.now
+    crashed_at = simulation.now
     simulation.crash(simulation.processes[address_of(seed)])
-    simulation.advance(NOTICED)
+    simulation.advance(DETECTION_TIME)
     assert len(events.failed) == 7
     simulation.advance(5)
     assert len(events.failed) == 7
-    assert max(events.failed) - at < NOTICED
+    assert max(events.failed) - crashed_at < DETECTION_TIME
 
 
 @pytest.mark.usefixtures("untraced_test")
-def test_where_no_tcp_passes_a_crash_is_known_as_soon_as_without_connections() -> None:
-    def last(seed: int, connections: int, *, blocked: bool) -> float:
+def test_blocked_tcp_does_not_slow_crash_detection() -> None:
+    def detection_time(seed: int, connections: int, *, blocked: bool) -> float:
         simulation, events = cluster(seed, config=Config.lan().but(connections=connections))
         if blocked:
             simulation.tcp.blocked.update(process.host for process in simulation.processes.values())
             simulation.tcp.reset()
             simulation.advance(5)
         simulation.advance(seed / 10)
-        at = simulation.now
+        crashed_at = simulation.now
         simulation.crash(simulation.processes[address_of(1)])
         simulation.advance(5)
         assert len(events.failed) == 7
-        return max(events.failed) - at
+        return max(events.failed) - crashed_at
 
-    blocked = [last(seed, 3, blocked=True) for seed in range(0, 10, 2)]
-    without = [last(seed, 0, blocked=False) for seed in range(0, 10, 2)]
+    blocked = [detection_time(seed, 3, blocked=True) for seed in range(0, 10, 2)]
+    without = [detection_time(seed, 0, blocked=False) for seed in range(0, 10, 2)]
     assert sum(blocked) <= 1.2 * sum(without)
 
 
-def test_lost_connections_of_living_processes_suspect_nobody() -> None:
+def test_connection_resets_cause_no_suspicions() -> None:
     simulation, events = cluster(1)
     for _ in range(20):
         simulation.tcp.reset()
@@ -172,7 +172,7 @@ def test_lost_connections_of_living_processes_suspect_nobody() -> None:
 
 
 @pytest.mark.parametrize("everywhere", [False, True])
-def test_a_firewall_that_rejects_datagrams_for_a_moment_kills_nobody(everywhere: bool) -> None:
+def test_brief_udp_rejection_causes_no_false_failures(everywhere: bool) -> None:
     simulation, events = cluster(2)
     hosts = [process.host for process in simulation.processes.values()]
     for _ in range(3):
@@ -184,7 +184,7 @@ def test_a_firewall_that_rejects_datagrams_for_a_moment_kills_nobody(everywhere:
     assert not events.failed
 
 
-def test_a_graceful_stop_suspects_nobody() -> None:
+def test_graceful_stop_causes_no_suspicions() -> None:
     simulation, events = cluster(3)
     for process in list(simulation.processes.values())[1:]:
         simulation.stop(process)
@@ -193,23 +193,23 @@ def test_a_graceful_stop_suspects_nobody() -> None:
     assert (events.suspected, events.failed) == (0, [])
 
 
-def test_only_who_answers_is_connected_to() -> None:
-    """Whoever takes part without keys can write a register with any address."""
+def test_connects_only_to_verified_listeners() -> None:
+    """Without keys, any participant can forge a register with an arbitrary address."""
     simulation, _ = cluster(4, nodes=2)
     (first, _) = simulation.processes.values()
-    forged = node(1, 22, place=100)
+    forged = node(1, 22, host=100)
     first.node._merge(forged, first.clock.read(simulation.now))
     for _ in range(50):
         simulation.advance(0.01)
-        assert [each.listener for each in first.node.connections] == [address_of(1)]
+        assert [attempt.listener for attempt in first.node.connections] == [address_of(1)]
 
 
-def test_a_relay_cannot_answer_in_the_name_of_a_node_that_is_not_there() -> None:
+def test_indirect_probe_does_not_verify_listener() -> None:
     rig = Rig(4, config=Config.lan())
     rig.detector.probe(an_id(TARGET), Purpose.ROUND, 0.0)
     ((_, ping),) = rig.sent()
     assert isinstance(ping, Ping)
-    rig.detector.tick(1.0)  # now others know the number
+    rig.detector.tick(1.0)  # reveals the ping number to the relays
     assert any(isinstance(section, PingReq) for _, section in rig.sent())
     rig.detector.on_ack(an_id(TARGET), Ack(ping.number, 0), 1.1)
     assert not rig.detector.connections._reached
@@ -220,7 +220,7 @@ def test_a_relay_cannot_answer_in_the_name_of_a_node_that_is_not_there() -> None
 
 
 @pytest.mark.parametrize("pause", [0.15, 0.6])
-def test_a_pause_is_forgiven_also_while_tcp_is_refused(pause: float) -> None:
+def test_short_pause_is_tolerated_while_tcp_is_refused(pause: float) -> None:
     simulation, events = cluster(0)
     simulation.tcp.refusing.update(process.host for process in simulation.processes.values())
     simulation.tcp.reset()
@@ -234,11 +234,11 @@ def test_a_pause_is_forgiven_also_while_tcp_is_refused(pause: float) -> None:
     assert not events.failed
 
 
-def test_two_addresses_of_a_node_that_has_never_refuted_end_no_turn() -> None:
+def test_address_change_at_same_incarnation_does_not_raise() -> None:
     simulation, _ = cluster(4, nodes=3)
     first = next(iter(simulation.processes.values()))
     for number in range(22, 40):
-        forged = node(number, number, place=number)
+        forged = node(number, number, host=number)
         first.node._merge(forged, first.clock.read(simulation.now))
         moved = replace(forged, address=address_of(number + 100), status=Status.SUSPECT)
         first.node._merge(moved, first.clock.read(simulation.now))
@@ -247,7 +247,7 @@ def test_two_addresses_of_a_node_that_has_never_refuted_end_no_turn() -> None:
 
 
 @pytest.mark.parametrize("change", Change)
-def test_a_node_that_takes_over_the_address_of_a_connected_process_stays_alive(change: Change) -> None:
+def test_node_survives_taking_over_connected_peer_address(change: Change) -> None:
     simulation, _ = cluster(4, nodes=3)
     mover = next(iter(simulation.processes.values()))
     now, attempt = mover.clock.read(simulation.now), mover.node.connections[0]
@@ -258,21 +258,21 @@ def test_a_node_that_takes_over_the_address_of_a_connected_process_stays_alive(c
     assert mover.node.state.own.status is Status.ALIVE
 
 
-def test_each_suspect_of_a_process_is_verified_until_its_own_suspicion_ends() -> None:
-    nodes = [node(number, number, place=number) for number in range(1, 8)]
-    one, twin = nodes[6], node(20, 7, place=7)
-    connections = connections_of(nodes[0], [*nodes, twin])
-    for each in (one, twin):
-        connections.suspect(each.node_id, 1.0)
+def test_suspects_sharing_a_process_are_checked_independently() -> None:
+    nodes = [node(number, number, host=number) for number in range(1, 8)]
+    first, sibling = nodes[6], node(20, 7, host=7)
+    connections = connections_of(nodes[0], [*nodes, sibling])
+    for suspect in (first, sibling):
+        connections.suspect(suspect.node_id, 1.0)
     for attempt in connections.wanted:
         connections.changed(attempt, Change.OPENED, 1.1)
-    connections.suspicion_ended(one.node_id, 1.2)
-    assert connections.shows_alive(twin.node_id)
-    assert not connections.shows_alive(one.node_id)
+    connections.suspicion_ended(first.node_id, 1.2)
+    assert connections.shows_alive(sibling.node_id)
+    assert not connections.shows_alive(first.node_id)
 
 
-def test_suspects_that_have_moved_or_are_forgotten_leave_nothing_behind() -> None:
-    nodes = [node(number, number, place=number) for number in range(1, 8)]
+def test_removed_suspects_release_their_connections() -> None:
+    nodes = [node(number, number, host=number) for number in range(1, 8)]
     connections = connections_of(nodes[0], nodes)
     before = len(connections.wanted)
     for suspect in nodes[1:]:

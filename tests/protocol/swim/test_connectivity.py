@@ -1,4 +1,4 @@
-"""Whether others are heard: not in a stall, not just after one, and not with the first word after a cut."""
+"""Connectivity is stable only after a sustained period of incoming traffic."""
 
 from __future__ import annotations
 
@@ -11,36 +11,36 @@ from gossipgroups.protocol.swim.connectivity import RECENT, Connectivity
 TIMEOUT = 1.0
 
 
-def _heard(*times: float) -> Connectivity:
+def _received_at(*times: float) -> Connectivity:
     connectivity = Connectivity(TIMEOUT)
     for at in times:
         connectivity.received(at)
     return connectivity
 
 
-def test_nobody_is_heard_at_the_start() -> None:
-    assert not _heard().is_stable(5.0)
+def test_initially_unstable() -> None:
+    assert not _received_at().is_stable(5.0)
 
 
-def test_the_first_word_is_not_enough() -> None:
-    assert not _heard(5.0).is_stable(5.0)
-    assert not _heard(5.0, 5.9).is_stable(5.9)
-    assert _heard(5.0, 5.9).is_stable(6.0)
+def test_stability_requires_full_timeout_of_traffic() -> None:
+    assert not _received_at(5.0).is_stable(5.0)
+    assert not _received_at(5.0, 5.9).is_stable(5.9)
+    assert _received_at(5.0, 5.9).is_stable(6.0)
 
 
-def test_others_must_have_been_heard_lately() -> None:
-    connectivity = _heard(5.0, 5.9, 6.8)
+def test_stability_requires_recent_traffic() -> None:
+    connectivity = _received_at(5.0, 5.9, 6.8)
     assert connectivity.is_stable(6.8 + RECENT * TIMEOUT)
     assert not connectivity.is_stable(6.8 + RECENT * TIMEOUT + 0.001)
 
 
 @pytest.mark.parametrize(("gap", "steady"), [(0.9, True), (1.1, False)])
-def test_after_a_time_of_deafness_the_time_begins_anew(gap: float, steady: bool) -> None:
-    assert _heard(5.0, 5.9, 6.8, 6.8 + gap).is_stable(6.8 + gap) == steady
+def test_long_gap_resets_stability(gap: float, steady: bool) -> None:
+    assert _received_at(5.0, 5.9, 6.8, 6.8 + gap).is_stable(6.8 + gap) == steady
 
 
 @given(st.lists(st.floats(0.0, 3.0), min_size=1, max_size=30))
-def test_steady_means_without_a_gap_and_for_long_enough(gaps: list[float]) -> None:
+def test_stability_matches_reference_model(gaps: list[float]) -> None:
     connectivity, now, since = Connectivity(TIMEOUT), 10.0, 10.0
     connectivity.received(now)
     for gap in gaps:

@@ -1,4 +1,4 @@
-"""The failure detector: what it believes on which evidence, and what it tells of it."""
+"""How the failure detector turns evidence into status changes and gossip."""
 
 from __future__ import annotations
 
@@ -14,13 +14,13 @@ from gossipgroups.protocol.swim.detector import SPARE_CORROBORATORS
 from gossipgroups.protocol.swim.probe import Purpose
 from gossipgroups.protocol.wire.messages import REFUSED, Ack, Nack, NotMe, Ping, PingReq
 from tests.support.nodes import a_node, a_peer, an_address, an_id
-from tests.support.rig import CONFIG, ME, PERIOD, SHORTEST, TARGET, TIMEOUT, Rig, a_charge
+from tests.support.rig import CONFIG, ME, PERIOD, SHORTEST, TARGET, TIMEOUT, Rig, an_accusation
 
 # Challenges.
 
 
 @pytest.mark.parametrize("alive", [True, False])
-def test_a_challenge_is_told_how_it_ended(alive: bool) -> None:
+def test_challenge_reports_probe_result(alive: bool) -> None:
     rig = Rig(8)
     challenges = rig.detector.challenges
     assert challenges.ask(an_id(TARGET), 0.0) is None
@@ -34,33 +34,33 @@ def test_a_challenge_is_told_how_it_ended(alive: bool) -> None:
     assert challenges.ask(an_id(TARGET), 5 * PERIOD) is alive
 
 
-# Not me.
+# NotMe replies.
 
 
-def test_another_process_on_the_address_settles_the_old_nodes_fate() -> None:
+def test_not_me_declares_previous_occupant_dead() -> None:
     rig = Rig(4)
     ping = rig.probe()
     rig.detector.on_not_me(an_address(TARGET), NotMe(ping.number, an_id(TARGET)), 0.1)
     assert rig.status() is Status.DEAD
-    assert rig.told == [a_node(TARGET, 0, Status.DEAD)]
+    assert rig.gossiped == [a_node(TARGET, 0, Status.DEAD)]
 
 
-def test_a_relay_hears_it_too() -> None:
+def test_not_me_applies_to_relayed_pings() -> None:
     rig = Rig(4)
-    number = rig.ping_for_another()
+    number = rig.relay_ping()
     rig.detector.on_not_me(an_address(TARGET), NotMe(number, an_id(TARGET)), 0.1)
     assert rig.status() is Status.DEAD
 
 
-@pytest.mark.parametrize(("off", "target", "address"), [(1, 1, 1), (0, 2, 1), (0, 1, 2)])
-def test_a_not_me_that_answers_no_ping_of_ours_is_ignored(off: int, target: int, address: int) -> None:
+@pytest.mark.parametrize(("offset", "target", "address"), [(1, 1, 1), (0, 2, 1), (0, 1, 2)])
+def test_unsolicited_not_me_is_ignored(offset: int, target: int, address: int) -> None:
     rig = Rig(4)
     ping = rig.probe()
-    rig.detector.on_not_me(an_address(address), NotMe(ping.number + off, an_id(target)), 0.1)
+    rig.detector.on_not_me(an_address(address), NotMe(ping.number + offset, an_id(target)), 0.1)
     assert rig.status(1) is rig.status(2) is Status.ALIVE
 
 
-def test_a_node_that_has_moved_since_is_not_declared_dead() -> None:
+def test_not_me_is_ignored_after_address_change() -> None:
     rig = Rig(4)
     ping = rig.probe()
     rig.learn(NodeRegister(an_id(TARGET), 1, Status.ALIVE, an_address(9), "n1"), 0.05)
@@ -69,7 +69,7 @@ def test_a_node_that_has_moved_since_is_not_declared_dead() -> None:
     assert rig.status() is Status.ALIVE
 
 
-def test_the_departed_stay_departed() -> None:
+def test_not_me_does_not_override_leave() -> None:
     rig = Rig(4)
     ping = rig.probe()
     rig.learn(a_node(TARGET, 0, Status.LEFT), 0.05)
@@ -77,7 +77,7 @@ def test_the_departed_stay_departed() -> None:
     assert rig.status() is Status.LEFT
 
 
-def test_a_probe_ends_with_its_target() -> None:
+def test_probe_is_cancelled_when_target_dies() -> None:
     rig = Rig(8)
     ping = rig.probe()
     rig.detector.on_not_me(an_address(TARGET), NotMe(ping.number, an_id(TARGET)), 0.1)
@@ -86,10 +86,10 @@ def test_a_probe_ends_with_its_target() -> None:
     assert rig.prober.awareness.score == 0
 
 
-# Doubts.
+# Verifying death reports.
 
 
-def test_a_death_of_a_node_held_alive_waits_for_its_ack() -> None:
+def test_ack_discards_death_report() -> None:
     rig = Rig(8)
     death = a_node(TARGET, 0, Status.DEAD)
     assert rig.detector.doubts(death, 0.0)
@@ -101,11 +101,11 @@ def test_a_death_of_a_node_held_alive_waits_for_its_ack() -> None:
     assert rig.status() is Status.ALIVE
 
 
-@pytest.mark.parametrize("believed", ["no ack", "refused"])
-def test_a_doubted_death_is_believed(believed: str) -> None:
+@pytest.mark.parametrize("evidence", ["no ack", "refused"])
+def test_death_report_is_accepted_when_probe_fails(evidence: str) -> None:
     rig = Rig(8)
     assert rig.detector.doubts(a_node(TARGET, 0, Status.DEAD), 0.0)
-    if believed == "no ack":
+    if evidence == "no ack":
         rig.detector.tick(TIMEOUT)
     else:
         rig.detector.on_refused(an_address(TARGET), 0.1)
@@ -113,7 +113,7 @@ def test_a_doubted_death_is_believed(believed: str) -> None:
     assert rig.relays(PERIOD) == {}
 
 
-def test_a_doubt_that_was_refuted_accuses_nobody() -> None:
+def test_refuted_death_report_causes_no_accusation() -> None:
     rig = Rig(8)
     assert rig.detector.doubts(a_node(TARGET, 0, Status.DEAD), 0.0)
     rig.learn(a_node(TARGET, 1), 0.1)
@@ -123,7 +123,7 @@ def test_a_doubt_that_was_refuted_accuses_nobody() -> None:
     assert rig.accusations() == []
 
 
-def test_a_death_is_not_doubted_when_there_is_no_reason_to() -> None:
+def test_leaves_and_stale_or_unknown_deaths_skip_verification() -> None:
     rig = Rig(8)
     assert not rig.detector.doubts(a_node(99, 0, Status.DEAD), 0.0)
     assert not rig.detector.doubts(a_node(TARGET, 0, Status.LEFT), 0.0)
@@ -132,20 +132,20 @@ def test_a_death_is_not_doubted_when_there_is_no_reason_to() -> None:
 
 
 @pytest.mark.parametrize("accused_first", [True, False])
-def test_a_suspicion_is_no_reason_to_believe_a_death(accused_first: bool) -> None:
+def test_death_report_for_suspect_is_still_verified(accused_first: bool) -> None:
     # Both may come from the other side of a partition that has healed.
     rig = Rig(8)
     if accused_first:
-        rig.detector.on_accusation(a_charge(5), 0.0)
+        rig.detector.on_accusation(an_accusation(5), 0.0)
     assert rig.detector.doubts(a_node(TARGET, 0, Status.DEAD), 0.0)
     if not accused_first:
-        rig.detector.on_accusation(a_charge(5), 0.0)
+        rig.detector.on_accusation(an_accusation(5), 0.0)
     assert rig.status() is Status.SUSPECT
     rig.detector.tick(TIMEOUT)
     assert rig.status() is Status.DEAD
 
 
-def test_a_doubt_ends_when_the_node_refutes_and_is_accused_anew() -> None:
+def test_newer_incarnation_cancels_death_verification() -> None:
     rig = Rig(8)
     assert rig.detector.doubts(a_node(TARGET, 0, Status.DEAD), 0.0)
     rig.learn(a_node(TARGET, 1, Status.SUSPECT), 0.1)
@@ -153,7 +153,7 @@ def test_a_doubt_ends_when_the_node_refutes_and_is_accused_anew() -> None:
     assert rig.status() is Status.SUSPECT
 
 
-def test_a_doubt_has_a_time_out_of_its_own() -> None:
+def test_each_death_report_gets_full_timeout() -> None:
     rig = Rig(8)
     assert rig.detector.doubts(a_node(TARGET, 0, Status.DEAD), 0.0)
     rig.learn(a_node(TARGET, 1), 0.8 * TIMEOUT)
@@ -164,17 +164,17 @@ def test_a_doubt_has_a_time_out_of_its_own() -> None:
     assert rig.status() is Status.DEAD
 
 
-# Our own address.
+# The local address.
 
 
-def test_a_refusal_of_our_own_address_is_meant_for_the_one_before_us() -> None:
+def test_closed_port_report_for_own_address_is_ignored() -> None:
     rig = Rig(8)
     rig.detector.on_refused(rig.state.own.address, 0.0)
     assert rig.status(ME) is Status.ALIVE
     assert rig.sent() == []
 
 
-def test_a_node_at_our_own_address_is_gone() -> None:
+def test_peer_at_own_address_is_declared_dead() -> None:
     rig = Rig(8)
     own = rig.state.own
     rig.learn(NodeRegister(an_id(TARGET), 1, Status.ALIVE, own.address, "before"), 0.0)
@@ -183,15 +183,15 @@ def test_a_node_at_our_own_address_is_gone() -> None:
     assert rig.sent() == []
 
 
-# The kernel's word.
+# Closed-port reports.
 
 
-def test_a_refused_port_is_a_suspicion_at_once_with_indirect_probes_under_way() -> None:
+def test_closed_port_triggers_immediate_suspicion_and_indirect_probes() -> None:
     rig = Rig(8)
     ping = rig.probe()
     rig.detector.on_refused(an_address(TARGET), 0.01)
     assert rig.status() is Status.SUSPECT
-    assert rig.accusations() == [a_charge(ME, evidence=REFUSED)]
+    assert rig.accusations() == [an_accusation(ME, evidence=REFUSED)]
     requests = [section for _, section in rig.sent() if isinstance(section, PingReq)]
     assert requests == [PingReq(ping.number, an_id(TARGET))] * 3
     rig.detector.on_refused(an_address(TARGET), 0.02)
@@ -200,22 +200,22 @@ def test_a_refused_port_is_a_suspicion_at_once_with_indirect_probes_under_way() 
     assert rig.prober.awareness.score == 0
 
 
-def test_two_refusals_leave_just_the_time_to_refute() -> None:
+def test_two_closed_port_reports_start_refused_timeout() -> None:
     rig = Rig(8)
     rig.probe()
     rig.detector.on_refused(an_address(TARGET), 0.0)
     rig.detector.tick(CONFIG.refused_timeout)
     assert rig.status() is Status.SUSPECT
     second = CONFIG.refused_timeout + 0.05
-    rig.detector.on_accusation(a_charge(5, evidence=REFUSED), second)
+    rig.detector.on_accusation(an_accusation(5, evidence=REFUSED), second)
     rig.detector.tick(second + CONFIG.refused_timeout - 0.01)
     assert rig.status() is Status.SUSPECT
     rig.detector.tick(second + CONFIG.refused_timeout)
     assert rig.status() is Status.DEAD
-    assert rig.told == [a_node(TARGET, 0, Status.DEAD)]
+    assert rig.gossiped == [a_node(TARGET, 0, Status.DEAD)]
 
 
-def test_with_nobody_to_ask_a_refused_probe_is_over() -> None:
+def test_closed_port_fails_probe_without_relays() -> None:
     rig = Rig(2)
     ping = rig.probe()
     rig.detector.on_refused(an_address(TARGET), 0.0)
@@ -228,7 +228,7 @@ def test_with_nobody_to_ask_a_refused_probe_is_over() -> None:
     assert rig.prober.awareness.score == 0
 
 
-def test_a_port_refused_for_a_rumour_is_probed() -> None:
+def test_closed_port_without_pending_ping_triggers_probe() -> None:
     rig = Rig(4)
     rig.detector.on_refused(an_address(77), 0.0)
     assert rig.sent() == []
@@ -240,14 +240,14 @@ def test_a_port_refused_for_a_rumour_is_probed() -> None:
     rig.detector.on_refused(an_address(TARGET), 0.0)
     assert rig.status() is Status.SUSPECT
     assert {to for to, section in rig.sent() if isinstance(section, PingReq)} == {2, 3}
-    # What it has said of this suspect already is no reason to probe again.
+    # Having already reported this closed port, the node does not probe again.
     rig.detector.tick(TIMEOUT)
     rig.detector.tick(PERIOD)
     rig.detector.on_refused(an_address(TARGET), PERIOD)
     assert rig.sent() == []
 
 
-def test_one_probe_of_a_node_serves_all_that_have_the_same_reason() -> None:
+def test_probes_with_same_target_and_purpose_are_coalesced() -> None:
     rig = Rig(8)
     assert rig.detector.challenges.ask(an_id(TARGET), 0.0) is None
     for purpose in (Purpose.CORROBORATE, Purpose.CHALLENGE, Purpose.DOUBT):
@@ -259,10 +259,10 @@ def test_one_probe_of_a_node_serves_all_that_have_the_same_reason() -> None:
         rig.detector.on_ack(an_id(TARGET), Ack(ping.number, 0), 0.1)
     assert rig.detector.challenges.ask(an_id(TARGET), 0.1) is True
     rig.detector.probe(an_id(TARGET), Purpose.CHALLENGE, 0.2)
-    assert len(rig.sent()) == 1, "the one before has ended"
+    assert len(rig.sent()) == 1, "a completed probe must not suppress the next one"
 
 
-def test_nobody_is_asked_about_a_node_that_is_gone_since_another_probe_ended() -> None:
+def test_no_ping_req_for_target_declared_dead_in_same_tick() -> None:
     rig = Rig(8)
     rig.detector.doubts(a_node(TARGET, 0, Status.DEAD), 0.0)
     rig.detector.probe(an_id(TARGET), Purpose.ROUND, 0.0)
@@ -272,7 +272,7 @@ def test_nobody_is_asked_about_a_node_that_is_gone_since_another_probe_ended() -
     assert [section for _, section in rig.sent() if isinstance(section, PingReq)] == []
 
 
-def test_a_refused_challenge_is_lost_at_once() -> None:
+def test_closed_port_fails_challenge_immediately() -> None:
     rig = Rig(4)
     assert rig.detector.challenges.ask(an_id(TARGET), 0.0) is None
     rig.detector.on_refused(an_address(TARGET), 0.0)
@@ -280,34 +280,34 @@ def test_a_refused_challenge_is_lost_at_once() -> None:
     assert rig.status() is Status.SUSPECT
 
 
-def test_a_relay_whose_ping_was_refused_accuses_and_says_so_at_once() -> None:
+def test_relay_accuses_and_nacks_on_closed_port() -> None:
     rig = Rig(4)
-    rig.ping_for_another()
+    rig.relay_ping()
     rig.detector.on_refused(an_address(TARGET), 0.0)
     assert rig.status() is Status.SUSPECT
     assert rig.sent() == [(2, Nack(50))]
-    assert rig.accusations() == [a_charge(ME, evidence=REFUSED)]
+    assert rig.accusations() == [an_accusation(ME, evidence=REFUSED)]
 
 
 # Suspicions.
 
 
-def test_an_accusation_makes_a_suspect_and_is_passed_on() -> None:
+def test_accusation_starts_suspicion_and_is_gossiped_once() -> None:
     rig = Rig(8)
-    rig.detector.on_accusation(a_charge(5), 0.0)
+    rig.detector.on_accusation(an_accusation(5), 0.0)
     assert rig.status() is Status.SUSPECT
-    assert rig.accusations() == [a_charge(5)]
-    assert rig.told == []
-    rig.detector.on_accusation(a_charge(5), 0.0)
+    assert rig.accusations() == [an_accusation(5)]
+    assert rig.gossiped == []
+    rig.detector.on_accusation(an_accusation(5), 0.0)
     assert rig.accusations() == []
 
 
 @pytest.mark.parametrize("incarnation", [0, 2])
-def test_an_accusation_of_another_incarnation_or_of_a_stranger_is_ignored(incarnation: int) -> None:
+def test_accusation_with_wrong_incarnation_or_unknown_subject_is_ignored(incarnation: int) -> None:
     rig = Rig(4)
     rig.learn(a_node(TARGET, 1), 0.0)
-    rig.detector.on_accusation(a_charge(3, incarnation), 0.0)
-    rig.detector.on_accusation(a_charge(3, subject=77), 0.0)
+    rig.detector.on_accusation(an_accusation(3, incarnation), 0.0)
+    rig.detector.on_accusation(an_accusation(3, subject=77), 0.0)
     assert rig.status() is Status.ALIVE
     assert rig.accusations() == []
 
@@ -317,16 +317,16 @@ def test_only_live_nodes_confirm_a_suspicion(status: Status | None) -> None:
     rig = Rig(8)
     if status is not None:
         rig.learn(a_node(20, 0, status), 0.0)
-    rig.detector.on_accusation(a_charge(3), 0.0)
-    rig.detector.on_accusation(a_charge(20), 0.0)
+    rig.detector.on_accusation(an_accusation(3), 0.0)
+    rig.detector.on_accusation(an_accusation(20), 0.0)
     assert set(rig.detector.suspicions[an_id(TARGET)].accusers) == {an_id(3)}
-    assert rig.accusations() == [a_charge(3)]
+    assert rig.accusations() == [an_accusation(3)]
 
 
-def test_the_dead_are_not_accused() -> None:
+def test_dead_nodes_are_not_accused() -> None:
     rig = Rig(4)
     rig.learn(a_node(TARGET, 0, Status.DEAD), 0.0)
-    rig.detector.on_accusation(a_charge(3), 0.0)
+    rig.detector.on_accusation(an_accusation(3), 0.0)
     rig.probe()
     rig.detector.tick(TIMEOUT)
     rig.detector.tick(PERIOD)
@@ -334,23 +334,23 @@ def test_the_dead_are_not_accused() -> None:
     assert rig.status() is Status.DEAD
 
 
-def test_confirmations_shorten_the_suspicion_and_only_as_many_are_told() -> None:
+def test_confirmations_shorten_suspicion_and_surplus_is_not_gossiped() -> None:
     rig = Rig(10)
-    rig.detector.on_accusation(a_charge(3), 0.0)
+    rig.detector.on_accusation(an_accusation(3), 0.0)
     assert rig.deadline(0.0) < inf
     rig.detector.tick(SHORTEST)
     assert rig.status() is Status.SUSPECT
     for accuser in (4, 5, 6, 7):
-        rig.detector.on_accusation(a_charge(accuser), 0.0)
-    assert {each.accuser for each in rig.accusations()} == {an_id(number) for number in (3, 4, 5)}
+        rig.detector.on_accusation(an_accusation(accuser), 0.0)
+    assert {accusation.accuser for accusation in rig.accusations()} == {an_id(number) for number in (3, 4, 5)}
     rig.detector.tick(SHORTEST)
     assert rig.status() is Status.DEAD
-    assert rig.told == [a_node(TARGET, 0, Status.DEAD)]
+    assert rig.gossiped == [a_node(TARGET, 0, Status.DEAD)]
 
 
-def test_an_unconfirmed_suspect_has_the_longest_time() -> None:
+def test_unconfirmed_suspicion_uses_maximum_timeout() -> None:
     rig = Rig(8)
-    rig.detector.on_accusation(a_charge(3), 0.0)
+    rig.detector.on_accusation(an_accusation(3), 0.0)
     longest = SHORTEST * CONFIG.suspicion_max_factor
     rig.detector.tick(longest - 0.1)
     assert rig.status() is Status.SUSPECT
@@ -358,10 +358,10 @@ def test_an_unconfirmed_suspect_has_the_longest_time() -> None:
     assert rig.status() is Status.DEAD
 
 
-def test_who_refutes_is_cleared_and_its_accusers_are_told_no_more() -> None:
+def test_refutation_clears_suspicion_and_queued_accusations() -> None:
     rig = Rig(8)
-    rig.detector.on_accusation(a_charge(3), 0.0)
-    rig.detector.on_accusation(a_charge(4), 0.0)
+    rig.detector.on_accusation(an_accusation(3), 0.0)
+    rig.detector.on_accusation(an_accusation(4), 0.0)
     rig.learn(a_node(TARGET, 1), 1.0)
     assert rig.detector.suspicions == {}
     assert rig.accusations() == []
@@ -369,17 +369,17 @@ def test_who_refutes_is_cleared_and_its_accusers_are_told_no_more() -> None:
     assert rig.status() is Status.ALIVE
 
 
-def test_a_new_accusation_after_a_refutation_starts_anew() -> None:
+def test_new_incarnation_restarts_suspicion() -> None:
     rig = Rig(8)
     for accuser in (3, 4, 5):
-        rig.detector.on_accusation(a_charge(accuser), 0.0)
+        rig.detector.on_accusation(an_accusation(accuser), 0.0)
     rig.learn(a_node(TARGET, 1, Status.SUSPECT), SHORTEST - 1)
     assert rig.detector.suspicions[an_id(TARGET)].accusers == {}
     rig.detector.tick(SHORTEST)
     assert rig.status() is Status.SUSPECT
 
 
-def test_a_suspect_heard_of_as_a_register_is_timed_too() -> None:
+def test_suspicion_from_register_times_out() -> None:
     rig = Rig(8)
     rig.learn(a_node(TARGET, 0, Status.SUSPECT), 0.0)
     rig.detector.tick(SHORTEST * CONFIG.suspicion_max_factor)
@@ -387,7 +387,7 @@ def test_a_suspect_heard_of_as_a_register_is_timed_too() -> None:
 
 
 @pytest.mark.parametrize("incarnation", range(4))
-def test_a_few_chosen_alike_by_all_probe_a_suspect_on_hearing_of_it(incarnation: int) -> None:
+def test_small_subset_of_nodes_confirms_suspicion(incarnation: int) -> None:
     probing = []
     for me in range(12):
         if me == TARGET:
@@ -395,57 +395,57 @@ def test_a_few_chosen_alike_by_all_probe_a_suspect_on_hearing_of_it(incarnation:
         rig = Rig(12, me=me)
         rig.learn(a_node(TARGET, incarnation), 0.0)
         first, second = [number for number in range(12) if number not in (me, TARGET)][:2]
-        rig.detector.on_accusation(a_charge(first, incarnation), 0.0)
+        rig.detector.on_accusation(an_accusation(first, incarnation), 0.0)
         probing += [me for to, section in rig.sent() if to == TARGET and isinstance(section, Ping)]
-        rig.detector.on_accusation(a_charge(second, incarnation), 0.0)
+        rig.detector.on_accusation(an_accusation(second, incarnation), 0.0)
         assert rig.sent() == []
     chosen = CONFIG.confirmations + SPARE_CORROBORATORS
     assert chosen - 1 <= len(probing) == len(set(probing)) <= chosen
 
 
-def test_an_accuser_that_is_not_live_here_is_not_heard() -> None:
+def test_unknown_accuser_is_ignored() -> None:
     rig = Rig(8)
-    rig.detector.on_accusation(a_charge(20), 0.0)
+    rig.detector.on_accusation(an_accusation(20), 0.0)
     assert rig.status() is Status.ALIVE
 
 
-def test_one_who_is_not_live_itself_corroborates_nothing() -> None:
+def test_departed_node_sends_no_confirmation_probes() -> None:
     rig = Rig(3)
     rig.learn(a_node(ME, 0, Status.LEFT), 0.0)
-    rig.detector.on_accusation(a_charge(2), 0.0)
+    rig.detector.on_accusation(an_accusation(2), 0.0)
     assert rig.status() is Status.SUSPECT
     assert rig.sent() == []
 
 
-def test_what_was_said_of_an_earlier_incarnation_of_a_suspect_is_told_no_more() -> None:
+def test_accusations_of_old_incarnation_are_dropped() -> None:
     rig = Rig(6)
     for accuser in (2, 3):
-        rig.detector.on_accusation(a_charge(accuser), 0.0)
+        rig.detector.on_accusation(an_accusation(accuser), 0.0)
     rig.learn(a_node(TARGET, 1, Status.SUSPECT), 0.5)
-    rig.detector.on_accusation(a_charge(4, 1), 0.5)
-    assert rig.accusations() == [a_charge(4, 1)]
+    rig.detector.on_accusation(an_accusation(4, 1), 0.5)
+    assert rig.accusations() == [an_accusation(4, 1)]
 
 
-def _accused(rig: Rig) -> None:
+def _confirm_suspicion(rig: Rig) -> None:
     for accuser in (2, 3, 4):
-        rig.detector.on_accusation(a_charge(accuser), 0.0)
+        rig.detector.on_accusation(an_accusation(accuser), 0.0)
     rig.sent()
 
 
-def test_silence_that_enough_have_met_ends_a_suspicion_soon_where_others_are_heard() -> None:
+def test_confirmed_suspicion_expires_after_silent_timeout() -> None:
     rig = Rig(8)
-    _accused(rig)
-    for tenth in range(9):
-        rig.detector.connectivity.received(tenth / 8 * CONFIG.silent_timeout)
+    _confirm_suspicion(rig)
+    for step in range(9):
+        rig.detector.connectivity.received(step / 8 * CONFIG.silent_timeout)
     rig.detector.tick(CONFIG.silent_timeout - 0.01)
     assert rig.status() is Status.SUSPECT
     rig.detector.tick(CONFIG.silent_timeout)
     assert rig.status() is Status.DEAD
 
 
-def test_who_hears_nobody_does_not_believe_in_silence_so_soon() -> None:
+def test_isolated_node_ignores_silent_timeout() -> None:
     rig = Rig(8)
-    _accused(rig)
+    _confirm_suspicion(rig)
     now = 0.0
     while now + CONFIG.silent_timeout < SHORTEST:
         now += CONFIG.silent_timeout
@@ -457,7 +457,7 @@ def test_who_hears_nobody_does_not_believe_in_silence_so_soon() -> None:
     assert rig.status() is Status.DEAD
 
 
-moves = st.lists(
+actions = st.lists(
     st.tuples(
         st.sampled_from(["tick", "ack", "accuse", "refused", "refute", "not me", "ask"]),
         st.integers(1, 4),
@@ -467,21 +467,21 @@ moves = st.lists(
 )
 
 
-@given(moves)
-def test_a_suspicion_runs_exactly_while_a_node_is_a_suspect(taken: list[tuple[str, int, float]]) -> None:
+@given(actions)
+def test_suspicion_timers_match_suspect_status(steps: list[tuple[str, int, float]]) -> None:
     rig = Rig(5, rounds=True)
     now = 0.0
     pings: dict[int, list[int]] = {number: [0] for number in range(5)}
-    for move, number, gap in taken:
+    for action, number, gap in steps:
         now += gap
         register = rig.state.replica.nodes[an_id(number)]
-        match move:
+        match action:
             case "tick":
                 rig.detector.tick(now)
             case "ack":
                 rig.detector.on_ack(an_id(number), Ack(pings[number][-1], 0), 0.0)
             case "accuse":
-                rig.detector.on_accusation(a_charge(9, register.incarnation, subject=number), now)
+                rig.detector.on_accusation(an_accusation(9, register.incarnation, subject=number), now)
             case "refused":
                 rig.detector.on_refused(an_address(number), now)
             case "refute":
@@ -494,20 +494,20 @@ def test_a_suspicion_runs_exactly_while_a_node_is_a_suspect(taken: list[tuple[st
             if isinstance(section, Ping):
                 pings[to].append(section.number)
         suspects = {
-            node_id for node_id, held in rig.state.replica.nodes.items() if held.status is Status.SUSPECT
+            node_id for node_id, stored in rig.state.replica.nodes.items() if stored.status is Status.SUSPECT
         }
         assert set(rig.detector.suspicions) == suspects == rig.state.live.suspects
         for node_id, suspicion in rig.detector.suspicions.items():
             assert suspicion.incarnation == rig.state.replica.nodes[node_id].incarnation
         due = rig.deadline(now)
         assert due < inf or len(rig.state.live) < 2
-    # Left alone, every suspect is dead in the end, and nobody is who never was one.
+    # Without refutations, every suspect eventually dies, and only suspects do.
     suspects = set(rig.detector.suspicions)
-    ever = set(suspects)
-    dead = {node_id for node_id, held in rig.state.replica.nodes.items() if held.status is Status.DEAD}
-    for _ in range(len(rig.state.replica.nodes)):  # as often as fewer can confirm, they are spared once more
+    ever_suspected = set(suspects)
+    dead = {node_id for node_id, stored in rig.state.replica.nodes.items() if stored.status is Status.DEAD}
+    for _ in range(len(rig.state.replica.nodes)):  # each drop in the healthy count extends the timeout
         now += 1000
         rig.detector.tick(now)
-        ever |= set(rig.detector.suspicions)
-    after = {node_id for node_id, held in rig.state.replica.nodes.items() if held.status is Status.DEAD}
-    assert dead | suspects <= after <= dead | ever
+        ever_suspected |= set(rig.detector.suspicions)
+    after = {node_id for node_id, stored in rig.state.replica.nodes.items() if stored.status is Status.DEAD}
+    assert dead | suspects <= after <= dead | ever_suspected

@@ -1,4 +1,4 @@
-"""Detours: a node that only one other reaches is found alive by way of that one."""
+"""Relay selection for nodes that only one peer can reach."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ from tests.support.nodes import an_id
 TARGET, RELAY = an_id(1), an_id(2)
 
 
-def test_more_are_asked_after_each_suspicion_until_one_reaches_the_target() -> None:
+def test_relay_count_grows_until_a_relay_succeeds() -> None:
     detours = Detours()
     assert (detours.factor(TARGET, 0.0), detours.relay(TARGET, 0.0)) == (1, None)
     detours.suspicion_ended(TARGET, 0.0)
@@ -31,7 +31,7 @@ def test_more_are_asked_after_each_suspicion_until_one_reaches_the_target() -> N
     assert (detours.factor(TARGET, 3.0), detours.relay(TARGET, 3.0)) == (GROWTH**3, None)
 
 
-def test_a_detour_ends_with_a_direct_answer_or_after_a_while() -> None:
+def test_detour_ends_on_direct_ack_or_expiry() -> None:
     detours = Detours()
     detours.suspicion_ended(TARGET, 0.0)
     assert detours.factor(TARGET, REMEMBERED) == 1
@@ -39,7 +39,7 @@ def test_a_detour_ends_with_a_direct_answer_or_after_a_while() -> None:
     detours.forget(TARGET)
     assert detours.factor(TARGET, 100.0) == 1
     detours.found(TARGET, RELAY, 100.0)
-    assert detours.relay(TARGET, 100.0) is None, "without a suspicion, any others do"
+    assert detours.relay(TARGET, 100.0) is None, "no relay is preferred before a suspicion"
 
 
 class Failures(Watcher):
@@ -49,13 +49,13 @@ class Failures(Watcher):
         self.counts: Counter[tuple[str, NodeId]] = Counter()
 
     def called(self, process: Process, events: Sequence[Event], outcomes: Sequence[Outcome]) -> None:
-        self.counts.update((process.name, each.node_id) for each in events if isinstance(each, NodeFailed))
+        self.counts.update((process.name, event.node_id) for event in events if isinstance(event, NodeFailed))
 
 
 @pytest.mark.parametrize(
     "count", [5, 12, pytest.param(30, marks=pytest.mark.long), pytest.param(80, marks=pytest.mark.long)]
 )
-def test_a_node_that_reaches_only_one_of_the_others_fails_twice_at_most(count: int) -> None:
+def test_partially_reachable_node_fails_at_most_twice(count: int) -> None:
     failures = Failures()
     simulation = Simulation(1, watchers=[failures])
     first = address_of(0)

@@ -1,4 +1,4 @@
-"""Rumours: the least told first, each at most so often, a newer in place of the older, within the room."""
+"""The rumour queue: ordering, retransmit limits, replacement and size limits."""
 
 from __future__ import annotations
 
@@ -24,95 +24,95 @@ from gossipgroups.protocol.wire.messages import (
 )
 from tests.support.nodes import a_node, a_presence, an_address, an_id, registers
 
-PLENTY = 1300
+CAPACITY = 1300
 
 
 def _read(taken: list[bytes]) -> list[Register | Accusation]:
-    told: list[Register | Accusation] = []
+    sent: list[Register | Accusation] = []
     for section in unpack_payload(pack_payload(taken)):
         match section:
             case Rumours(packed) | Repair(packed):
-                told += [register for each in packed if (register := decode_register(each))]
+                sent += [register for encoded in packed if (register := decode_register(encoded))]
             case Accusations(accusations):
-                told += accusations
+                sent += accusations
             case _:
                 raise AssertionError(section)
-    return told
+    return sent
 
 
-def _ageless(register: Register) -> int:
+def _zero_age(register: Register) -> int:
     return 0
 
 
-def _charge(subject: int, accuser: int, evidence: int = SILENT) -> Accusation:
+def _accusation(subject: int, accuser: int, evidence: int = SILENT) -> Accusation:
     return Accusation(an_id(subject), 0, an_id(accuser), evidence)
 
 
 @pytest.mark.parametrize(
     ("live", "expected"), [(0, 0), (1, 4), (8, 4), (9, 4), (10, 8), (99, 8), (100, 12), (1000, 16)]
 )
-def test_the_limit_grows_with_the_logarithm_of_the_cluster(live: int, expected: int) -> None:
+def test_retransmit_limit_is_logarithmic_in_cluster_size(live: int, expected: int) -> None:
     assert retransmit_limit(4, live) == expected
 
 
-def test_a_rumour_is_told_at_most_so_often() -> None:
+def test_rumour_is_dropped_at_retransmit_limit() -> None:
     queue = RumourQueue()
     queue.add(a_node(1))
-    assert [len(_read(queue.take(PLENTY, 3, _ageless))) for _ in range(5)] == [1, 1, 1, 0, 0]
+    assert [len(_read(queue.take(CAPACITY, 3, _zero_age))) for _ in range(5)] == [1, 1, 1, 0, 0]
     assert len(queue) == 0
 
 
-def test_what_was_told_elsewhere_already_is_told_less_here() -> None:
+def test_initial_transmit_count_reduces_retransmissions() -> None:
     queue = RumourQueue()
     queue.add(a_node(1), told=2)
     assert not queue.fresh_news
-    assert [len(queue.take(PLENTY, 4, _ageless)) for _ in range(3)] == [1, 1, 0]
+    assert [len(queue.take(CAPACITY, 4, _zero_age)) for _ in range(3)] == [1, 1, 0]
 
 
-def test_the_least_told_goes_first_and_then_the_one_that_came_first() -> None:
+def test_rumours_are_ordered_by_transmit_count_then_age() -> None:
     queue = RumourQueue()
     queue.add(a_node(1))
     queue.add(a_node(2))
     assert queue.fresh_news
-    assert _read(queue.take(PLENTY, 9, _ageless)) == [a_node(1), a_node(2)]
+    assert _read(queue.take(CAPACITY, 9, _zero_age)) == [a_node(1), a_node(2)]
     assert not queue.fresh_news
     queue.add(a_node(3))
     assert queue.fresh_news
-    assert _read(queue.take(PLENTY, 9, _ageless)) == [a_node(3), a_node(1), a_node(2)]
+    assert _read(queue.take(CAPACITY, 9, _zero_age)) == [a_node(3), a_node(1), a_node(2)]
     one = len(a_node(1).packed) + 10
-    assert _read(queue.take(one, 9, _ageless)) == [a_node(3)]
-    assert _read(queue.take(one, 9, _ageless)) == [a_node(1)]
+    assert _read(queue.take(one, 9, _zero_age)) == [a_node(3)]
+    assert _read(queue.take(one, 9, _zero_age)) == [a_node(1)]
 
 
-def test_a_newer_register_takes_the_place_of_the_older() -> None:
+def test_newer_register_replaces_queued_rumour() -> None:
     queue = RumourQueue()
     queue.add(a_node(1))
-    queue.take(PLENTY, 2, _ageless)
+    queue.take(CAPACITY, 2, _zero_age)
     queue.add(a_node(1, 1, Status.DEAD))
     assert queue.fresh_news
     assert len(queue) == 1
-    told = [_read(queue.take(PLENTY, 2, _ageless)) for _ in range(3)]
-    assert told == [[a_node(1, 1, Status.DEAD)]] * 2 + [[]]
+    sent = [_read(queue.take(CAPACITY, 2, _zero_age)) for _ in range(3)]
+    assert sent == [[a_node(1, 1, Status.DEAD)]] * 2 + [[]]
 
 
-def test_what_goes_along_a_tree_is_in_every_datagram_and_counts_once() -> None:
+def test_tree_broadcast_uses_every_datagram_but_counts_once() -> None:
     queue = RumourQueue()
     queue.add(a_presence("g", "a", 1))
     queue.add(a_node(1), told=1)
-    news = queue.tree_news(1)
-    assert news == [a_presence("g", "a", 1)]
-    queue.start_telling(news)
+    updates = queue.tree_news(1)
+    assert updates == [a_presence("g", "a", 1)]
+    queue.start_telling(updates)
     assert not queue.fresh_news
     assert queue.tree_news(9) == []
-    together = [_read(queue.take(PLENTY, 3, _ageless)) for _ in range(9)]
-    assert together == [[*news, a_node(1)]] * 2 + [news] * 7
+    together = [_read(queue.take(CAPACITY, 3, _zero_age)) for _ in range(9)]
+    assert together == [[*updates, a_node(1)]] * 2 + [updates] * 7
     queue.stop_telling(1)
-    assert [_read(queue.take(PLENTY, 3, _ageless)) for _ in range(3)] == [news, news, []]
+    assert [_read(queue.take(CAPACITY, 3, _zero_age)) for _ in range(3)] == [updates, updates, []]
     queue.stop_telling(1)
     assert len(queue) == 0
 
 
-def test_what_is_superseded_or_dropped_while_it_goes_along_a_tree_is_told_no_more() -> None:
+def test_rumour_can_be_replaced_or_dropped_during_broadcast() -> None:
     queue = RumourQueue()
     for member in ("a", "b"):
         queue.add(a_presence("g", member, 1))
@@ -122,13 +122,13 @@ def test_what_is_superseded_or_dropped_while_it_goes_along_a_tree_is_told_no_mor
     queue.add(newer)
     queue.stop_telling(3)
     assert queue.tree_news(2) == [newer]
-    assert _read(queue.take(PLENTY, 9, _ageless)) == [newer]
+    assert _read(queue.take(CAPACITY, 9, _zero_age)) == [newer]
 
 
-def test_news_of_nodes_and_much_news_go_along_no_tree() -> None:
+def test_live_nodes_and_large_backlogs_skip_tree_broadcast() -> None:
     queue = RumourQueue()
     queue.add(a_node(1))
-    queue.accuse(_charge(2, 3))
+    queue.accuse(_accusation(2, 3))
     assert queue.tree_news(9) == []
     for group in ("g", "h"):
         queue.add(GroupRegister(group, 1))
@@ -136,25 +136,25 @@ def test_news_of_nodes_and_much_news_go_along_no_tree() -> None:
     assert queue.tree_news(3) == []
 
 
-def test_what_is_dropped_is_told_no_more() -> None:
+def test_dropped_rumour_is_not_sent() -> None:
     queue = RumourQueue()
     queue.add(a_node(1))
-    queue.accuse(_charge(2, 3))
+    queue.accuse(_accusation(2, 3))
     queue.drop(a_node(1).key)
     queue.drop(a_node(9).key)
-    assert _read(queue.take(PLENTY, 4, _ageless)) == [_charge(2, 3)]
+    assert _read(queue.take(CAPACITY, 4, _zero_age)) == [_accusation(2, 3)]
     queue.drop((an_id(2), an_id(3)))
-    assert queue.take(PLENTY, 4, _ageless) == []
+    assert queue.take(CAPACITY, 4, _zero_age) == []
 
 
-def test_accusations_of_one_subject_by_several_stand_side_by_side() -> None:
+def test_accusations_are_queued_per_accuser() -> None:
     queue = RumourQueue()
-    for charge in (_charge(1, 2), _charge(1, 3), _charge(1, 2, REFUSED)):
-        queue.accuse(charge)
-    assert _read(queue.take(PLENTY, 1, _ageless)) == [_charge(1, 3), _charge(1, 2, REFUSED)]
+    for accusation in (_accusation(1, 2), _accusation(1, 3), _accusation(1, 2, REFUSED)):
+        queue.accuse(accusation)
+    assert _read(queue.take(CAPACITY, 1, _zero_age)) == [_accusation(1, 3), _accusation(1, 2, REFUSED)]
 
 
-def test_what_has_settled_is_told_no_more_and_the_rest_is() -> None:
+def test_convergence_drops_only_rumours_in_scope() -> None:
     queue = RumourQueue()
     kept: list[Register] = [a_presence("h", "a", 1), a_node(2, 1), a_node(3, 0, Status.SUSPECT)]
     for register in (
@@ -165,55 +165,55 @@ def test_what_has_settled_is_told_no_more_and_the_rest_is() -> None:
         *kept,
     ):
         queue.add(register)
-    queue.accuse(_charge(5, 6))
+    queue.accuse(_accusation(5, 6))
     queue.settled(["g"])
     assert len(queue) == 7
     queue.settled([ROOT])
-    assert _read(queue.take(PLENTY, 1, _ageless)) == [*kept, _charge(5, 6)]
+    assert _read(queue.take(CAPACITY, 1, _zero_age)) == [*kept, _accusation(5, 6)]
 
 
-def test_what_only_confirms_is_told_half_as_often() -> None:
+def test_confirmations_get_half_the_transmissions() -> None:
     queue = RumourQueue()
-    queue.accuse(_charge(1, 2))
-    queue.accuse(_charge(1, 3), confirms=True)
-    told = [accusation for _ in range(9) for accusation in _read(queue.take(PLENTY, 4, _ageless))]
-    assert (told.count(_charge(1, 2)), told.count(_charge(1, 3))) == (4, 2)
+    queue.accuse(_accusation(1, 2))
+    queue.accuse(_accusation(1, 3), confirms=True)
+    sent = [accusation for _ in range(9) for accusation in _read(queue.take(CAPACITY, 4, _zero_age))]
+    assert (sent.count(_accusation(1, 2)), sent.count(_accusation(1, 3))) == (4, 2)
 
 
-def test_chatter_is_told_apart_from_news_while_it_is_fresh() -> None:
+def test_unsent_chatter_is_counted_separately() -> None:
     queue = RumourQueue()
-    for item in (_charge(1, 2), _charge(1, 3)):
+    for item in (_accusation(1, 2), _accusation(1, 3)):
         queue.accuse(item)
     queue.add(a_node(4, 1))
     assert (queue.fresh_news, queue.fresh_chatter) == (0, 3)
-    queue.accuse(_charge(1, 2, REFUSED))  # takes the place of one, and is news
+    queue.accuse(_accusation(1, 2, REFUSED))  # replaces a silent accusation, and is not chatter
     queue.add(a_node(5, 1, Status.DEAD))
     queue.add(a_node(6))
     assert (queue.fresh_news, queue.fresh_chatter) == (3, 2)
     queue.drop(a_node(4).key)
     assert (queue.fresh_news, queue.fresh_chatter) == (3, 1)
-    queue.take(PLENTY, 4, _ageless)
+    queue.take(CAPACITY, 4, _zero_age)
     assert (queue.fresh_news, queue.fresh_chatter) == (0, 0)
 
 
-def test_more_than_one_section_holds_are_told_in_turns() -> None:
+def test_rumours_over_section_limit_go_in_next_datagram() -> None:
     queue = RumourQueue()
     for number in range(MAX_ENTRIES + 6):
         queue.add(GroupRegister(f"{number}", 1))
-    assert len(_read(queue.take(PLENTY, 1, _ageless))) == MAX_ENTRIES
-    assert len(_read(queue.take(PLENTY, 1, _ageless))) == 6
+    assert len(_read(queue.take(CAPACITY, 1, _zero_age))) == MAX_ENTRIES
+    assert len(_read(queue.take(CAPACITY, 1, _zero_age))) == 6
 
 
-def test_a_long_rumour_does_not_block_those_behind_it() -> None:
+def test_oversized_rumour_does_not_block_queue() -> None:
     queue = RumourQueue()
     long = NodeRegister(an_id(1), 0, Status.ALIVE, an_address(1), "n" * 255)
     queue.add(long)
     queue.add(a_node(2))
-    assert _read(queue.take(100, 4, _ageless)) == [a_node(2)]
-    assert _read(queue.take(PLENTY, 4, _ageless)) == [long, a_node(2)]
+    assert _read(queue.take(100, 4, _zero_age)) == [a_node(2)]
+    assert _read(queue.take(CAPACITY, 4, _zero_age)) == [long, a_node(2)]
 
 
-def test_a_datagram_that_is_nearly_full_is_not_held_against_all_that_waits() -> None:
+def test_nearly_full_datagram_does_not_scan_entire_queue() -> None:
     queue = RumourQueue()
     for number in range(1000):
         queue.add(GroupRegister(f"{number:0120}", 1))
@@ -223,41 +223,41 @@ def test_a_datagram_that_is_nearly_full_is_not_held_against_all_that_waits() -> 
         tried.append(register)
         return 0
 
-    told = _read(queue.take(PLENTY, 4, age))
-    assert 1 < len(told) < len(tried) < 40
+    sent = _read(queue.take(CAPACITY, 4, age))
+    assert 1 < len(sent) < len(tried) < 40
 
 
-def test_what_was_spent_travels_with_its_age_in_a_section_of_its_own() -> None:
+def test_tombstones_are_sent_in_repair_section_with_ages() -> None:
     queue = RumourQueue()
     dead, gone = a_node(1, 0, Status.DEAD), GroupRegister("g", 2)
     for register in (dead, a_node(2), gone):
         queue.add(register)
-    queue.accuse(_charge(2, 3))
+    queue.accuse(_accusation(2, 3))
     ages: dict[Register, int] = {dead: 7, gone: 2**32 - 1}
-    taken = queue.take(PLENTY, 1, lambda register: ages.get(register, 0))
+    taken = queue.take(CAPACITY, 1, lambda register: ages.get(register, 0))
     assert unpack_payload(pack_payload(taken)) == [
         Rumours([a_node(2).packed]),
         Repair([dead.packed, gone.packed], [7, 2**32 - 1]),
-        Accusations([_charge(2, 3)]),
+        Accusations([_accusation(2, 3)]),
     ]
 
 
-def test_ages_are_counted_into_the_room() -> None:
-    for room in range(20, 800):
+def test_ages_count_towards_size_limit() -> None:
+    for capacity in range(20, 800):
         queue = RumourQueue()
         for number in range(20):
             queue.add(a_node(number, 0, Status.DEAD))
-        assert sum(map(len, queue.take(room, 1, lambda register: 2**31))) <= room
+        assert sum(map(len, queue.take(capacity, 1, lambda register: 2**31))) <= capacity
 
 
 additions = st.lists(
-    st.one_of(registers, st.builds(_charge, st.integers(0, 3), st.integers(0, 3))), max_size=40
+    st.one_of(registers, st.builds(_accusation, st.integers(0, 3), st.integers(0, 3))), max_size=40
 )
 
 
 @given(additions, st.lists(st.integers(-50, 400), max_size=30), st.integers(1, 4), st.integers(0, 3))
-def test_room_and_limit_are_kept_and_nobody_is_forgotten(
-    added: list[Register | Accusation], rooms: list[int], limit: int, seed: int
+def test_every_rumour_reaches_retransmit_limit_within_size_limits(
+    added: list[Register | Accusation], capacities: list[int], limit: int, seed: int
 ) -> None:
     queue = RumourQueue()
 
@@ -273,11 +273,11 @@ def test_room_and_limit_are_kept_and_nobody_is_forgotten(
             queue.add(item)
             newest[item.key] = item
     assert len(queue) == len(newest)
-    told: Counter[object] = Counter()
-    for room in rooms:
-        taken = queue.take(room, limit, age)
-        assert sum(map(len, taken)) <= max(0, room)
-        told.update(_read(taken))
+    sent: Counter[object] = Counter()
+    for capacity in capacities:
+        taken = queue.take(capacity, limit, age)
+        assert sum(map(len, taken)) <= max(0, capacity)
+        sent.update(_read(taken))
     while len(queue):
-        told.update(_read(queue.take(PLENTY, limit, _ageless)))
-    assert told == dict.fromkeys(newest.values(), limit)
+        sent.update(_read(queue.take(CAPACITY, limit, _zero_age)))
+    assert sent == dict.fromkeys(newest.values(), limit)

@@ -1,4 +1,4 @@
-"""The live set: sorted, with a digest that does not depend on order, and places that all nodes agree on."""
+"""The live set's ordering, digest and indices."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ numbers = st.sets(st.integers(0, 2**16 - 1), max_size=20)
 
 
 @given(numbers, numbers)
-def test_equal_sets_are_equal_however_they_came_about(kept: set[int], gone: set[int]) -> None:
+def test_ids_and_digest_are_independent_of_history(kept: set[int], gone: set[int]) -> None:
     plain = a_live_set(*sorted(kept))
     changed = a_live_set(*sorted(kept | gone, reverse=True))
     for number in gone - kept:
@@ -24,15 +24,15 @@ def test_equal_sets_are_equal_however_they_came_about(kept: set[int], gone: set[
 
 
 @given(numbers, numbers)
-def test_places_count_those_below(members: set[int], asked: set[int]) -> None:
+def test_index_is_rank_in_sorted_ids(members: set[int], queried: set[int]) -> None:
     live = a_live_set(*members)
-    for number in asked | members:
-        place = sum(1 for each in members if each < number) if number in members else None
-        assert live.place(an_id(number)) == place
-        assert (an_id(number) in live) == (place is not None)
+    for number in queried | members:
+        index = sum(1 for member in members if member < number) if number in members else None
+        assert live.place(an_id(number)) == index
+        assert (an_id(number) in live) == (index is not None)
 
 
-def test_suspects_are_a_mask_over_places() -> None:
+def test_suspect_mask_follows_indices() -> None:
     live = a_live_set(5, 1, 9)
     assert live.suspect_mask() == 0
     live.suspects |= {an_id(9), an_id(1)}
@@ -42,6 +42,6 @@ def test_suspects_are_a_mask_over_places() -> None:
     assert live.suspect_mask() == 0b10
 
 
-def test_an_empty_set_has_no_places() -> None:
+def test_empty_set_has_no_indices() -> None:
     live = LiveSet()
     assert (len(live), live.place(an_id(1)), live.digest) == (0, None, 0)

@@ -1,4 +1,4 @@
-"""The probe order: everybody once a round by one other, at even gaps; random probing when sets differ."""
+"""The coordinated probe schedule and its shared clock."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ PERIOD = 0.5
 
 
 def _spread(count: int) -> LiveSet:
-    """Ids that lie anywhere in a round, as random ones do."""
+    """Return a live set whose probe phases are spread across the round."""
     live = LiveSet()
     for number in range(count):
         live.add(NodeId((number * 0x9E3779B97F4A7C15 % 2**64).to_bytes(8, "big")))
@@ -36,7 +36,7 @@ def _spread(count: int) -> LiveSet:
 
 
 def _probes(live: LiveSet, rounds: int, start: float = 100.0) -> list[tuple[int, NodeId, NodeId, float]]:
-    """Round, prober, target and moment of all probes from a start on."""
+    """Return the round, prober, target and time of each probe from `start`."""
     probes = []
     for me in live.ids:
         order = ProbeOrder(me, PERIOD)
@@ -49,7 +49,7 @@ def _probes(live: LiveSet, rounds: int, start: float = 100.0) -> list[tuple[int,
 
 
 @pytest.mark.parametrize("count", [2, 3, 4, 5, 7, 8, 13, 16, 31, 64])
-def test_in_each_round_everybody_is_probed_by_exactly_one_other(count: int) -> None:
+def test_each_node_has_exactly_one_prober_per_round(count: int) -> None:
     live = _spread(count)
     rounds = defaultdict(list)
     for round_, me, target, _ in _probes(live, 2 * count):
@@ -59,7 +59,7 @@ def test_in_each_round_everybody_is_probed_by_exactly_one_other(count: int) -> N
 
 
 @pytest.mark.parametrize("count", [2, 3, 4, 5, 7, 8, 13, 16, 31, 64])
-def test_all_pairs_meet_in_each_cycle(count: int) -> None:
+def test_each_cycle_covers_all_pairs(count: int) -> None:
     live = _spread(count)
     cycle = 3
     pairs = Counter(
@@ -92,18 +92,18 @@ def test_probes_of_one_target_are_one_period_apart() -> None:
         assert moments[0] % PERIOD == pytest.approx(phase(target) * PERIOD)
 
 
-def test_the_moments_of_all_targets_lie_within_a_round() -> None:
+def test_phase_lies_within_one_round() -> None:
     assert phase(NodeId(bytes(8))) == 0
     assert 0 < phase(NodeId(b"\xff" * 8)) < 1
 
 
-def test_with_different_live_sets_everybody_still_probes_others_once_a_round() -> None:
+def test_divergent_live_sets_keep_probe_coverage() -> None:
     full = _spread(12)
     probed: Counter[NodeId] = Counter()
     rounds = 200
-    for place, me in enumerate(full.ids):
+    for index, me in enumerate(full.ids):
         view = _spread(12)
-        view.remove(full.ids[(place + 5) % 12])
+        view.remove(full.ids[(index + 5) % 12])
         order = ProbeOrder(me, PERIOD)
         for round_ in range(rounds):
             due = order.next(view, 0.0)
@@ -114,12 +114,12 @@ def test_with_different_live_sets_everybody_still_probes_others_once_a_round() -
             assert round_ * PERIOD <= at < (round_ + 1) * PERIOD
             probed[target] += 1
             order.done(view, 1, at)
-    # Nobody is forgotten: each is probed about once a round, by those that hold it live.
+    # Each node is still probed about once per round.
     assert all(0.7 * rounds < count < 1.3 * rounds for count in probed.values())
     assert len(probed) == 12
 
 
-def test_a_stretched_node_skips_rounds() -> None:
+def test_awareness_multiplier_skips_rounds() -> None:
     live = _spread(5)
     order = ProbeOrder(live.ids[0], PERIOD)
     order.next(live, 0.0)
@@ -129,13 +129,13 @@ def test_a_stretched_node_skips_rounds() -> None:
     assert 3 * PERIOD <= due[1] < 4 * PERIOD
 
 
-def test_there_is_nobody_to_probe_when_alone_or_not_live() -> None:
+def test_no_target_when_alone_or_not_live() -> None:
     live = _spread(1)
     assert ProbeOrder(live.ids[0], PERIOD).next(live, 0.0) is None
     assert ProbeOrder(an_id(77), PERIOD).next(_spread(4), 0.0) is None
 
 
-def test_after_a_change_of_the_live_set_the_round_is_the_current_one() -> None:
+def test_live_set_change_advances_to_current_round() -> None:
     live = _spread(3)
     order = ProbeOrder(live.ids[1], PERIOD)
     order.next(live, 0.0)
@@ -145,7 +145,7 @@ def test_after_a_change_of_the_live_set_the_round_is_the_current_one() -> None:
     assert 1000 * PERIOD <= due[1] < 1001 * PERIOD
 
 
-def test_a_round_is_not_probed_twice_when_the_live_set_changes() -> None:
+def test_live_set_change_does_not_repeat_round() -> None:
     live = _spread(3)
     order = ProbeOrder(live.ids[1], PERIOD)
     order.next(live, 0.0)
@@ -156,7 +156,7 @@ def test_a_round_is_not_probed_twice_when_the_live_set_changes() -> None:
     assert due[1] >= PERIOD
 
 
-def test_clocks_agree_on_the_highest_heard() -> None:
+def test_highest_received_clock_is_adopted() -> None:
     slow, fast = ProbeOrder(an_id(1), PERIOD), ProbeOrder(an_id(2), PERIOD)
     fast.hear(1000 * CLOCK_STEPS, 0.0)
     assert fast.clock(0.0) == 1000 * CLOCK_STEPS
@@ -168,7 +168,7 @@ def test_clocks_agree_on_the_highest_heard() -> None:
     assert slow.clock(3.0 + PERIOD) - behind == CLOCK_STEPS
 
 
-def test_a_clock_heard_moves_the_round_and_its_times() -> None:
+def test_adopted_clock_reschedules_next_probe() -> None:
     live = _spread(4)
     order = ProbeOrder(live.ids[0], PERIOD)
     order.next(live, 0.0)
@@ -180,7 +180,7 @@ def test_a_clock_heard_moves_the_round_and_its_times() -> None:
 
 
 @given(st.integers(0, MAX_COUNTER), st.floats(0, 1e6), st.integers(2, 40))
-def test_no_clock_of_a_stranger_stops_the_probing(clock: int, now: float, count: int) -> None:
+def test_untrusted_clock_cannot_stop_probing(clock: int, now: float, count: int) -> None:
     live = _spread(count)
     order = ProbeOrder(live.ids[0], PERIOD)
     order.hear(clock, now)
@@ -190,8 +190,8 @@ def test_no_clock_of_a_stranger_stops_the_probing(clock: int, now: float, count:
     assert now - PERIOD - 1e-3 <= due[1] <= now + 2 * PERIOD + 1e-3
 
 
-def _next_whole(clock: int) -> int:
-    """A clock that always says that a round begins."""
+def _next_round(clock: int) -> int:
+    """Round a clock up to the start of the next round."""
     return (clock // CLOCK_STEPS + 1) * CLOCK_STEPS
 
 
@@ -202,7 +202,7 @@ def _ahead(periods: float) -> Callable[[int], int]:
 steps = st.lists(
     st.tuples(
         st.floats(0.001, 0.2),
-        st.one_of(st.floats(0, 3).map(_ahead), st.sampled_from([_ahead(0), _next_whole])),
+        st.one_of(st.floats(0, 3).map(_ahead), st.sampled_from([_ahead(0), _next_round])),
     ),
     min_size=50,
     max_size=400,
@@ -212,33 +212,33 @@ steps = st.lists(
 @given(st.integers(2, 40), steps)
 @example(16, [(0.005, _ahead(255 / 256))] * 400)
 @example(16, [(0.025, _ahead(1))] * 400)
-@example(16, [(0.002, _next_whole)] * 2000)
-def test_however_clocks_jump_probes_go_on_and_are_no_more(
+@example(16, [(0.002, _next_round)] * 2000)
+def test_probe_rate_stays_bounded_under_clock_jumps(
     count: int, steps: list[tuple[float, Callable[[int], int]]]
 ) -> None:
-    """Each step: so many seconds pass, then a clock is heard."""
+    """Each step advances time, then delivers a peer's clock."""
     live = _spread(count)
     order = ProbeOrder(live.ids[0], PERIOD)
     now, started = 0.0, [0.0]
-    for seconds, heard in steps:
+    for seconds, jump in steps:
         due = order.next(live, now)
         assert due is not None
-        heard_at = now + seconds
-        while due[1] <= heard_at:
+        received_at = now + seconds
+        while due[1] <= received_at:
             now = max(now, due[1])
             started.append(now)
             order.done(live, 1, now)
             due = order.next(live, now)
             assert due is not None
-        now = heard_at
-        order.hear(heard(order.clock(now)), now)
+        now = received_at
+        order.hear(jump(order.clock(now)), now)
     assert all(later - earlier <= 2 * PERIOD + 1e-6 for earlier, later in pairwise([*started, now]))
-    for place, since in enumerate(started[1:]):
-        within = sum(1 for at in started[1 + place :] if at < since + PERIOD - 1e-6)
+    for index, since in enumerate(started[1:]):
+        within = sum(1 for at in started[1 + index :] if at < since + PERIOD - 1e-6)
         assert within <= FASTEST + FASTEST * CLOSE + 1
 
 
-def test_a_clock_in_the_upper_half_is_not_taken_over() -> None:
+def test_implausibly_high_clock_is_ignored() -> None:
     live = _spread(4)
     order = ProbeOrder(live.ids[0], PERIOD)
     order.hear(HIGHEST_HEARD - 1, 0.0)
@@ -248,7 +248,7 @@ def test_a_clock_in_the_upper_half_is_not_taken_over() -> None:
     assert order.clock(0.0) == HIGHEST_HEARD - 1
 
 
-def test_a_late_answer_does_not_probe_anybody_again() -> None:
+def test_late_ack_does_not_repeat_rounds() -> None:
     live = _spread(8)
     order = ProbeOrder(live.ids[0], PERIOD)
     started = []
@@ -257,14 +257,14 @@ def test_a_late_answer_does_not_probe_anybody_again() -> None:
         assert due is not None
         started.append(due)
         order.done(live, 3, due[1])
-        # The answer to the first of them, which came late.
+        # A late ack for the first probe.
         order.resume(live, started[0][1])
     rounds = [int(due / PERIOD) for _, due in started]
     assert rounds == list(range(rounds[0], rounds[0] + 4))
 
 
 @given(st.integers(3, 12), st.floats(0, 1), st.integers(0, 11), st.booleans())
-def test_a_change_of_the_live_set_skips_no_probe(count: int, at: float, which: int, joins: bool) -> None:
+def test_live_set_change_skips_no_probe(count: int, at: float, which: int, joins: bool) -> None:
     live = _spread(count)
     changed = an_id(which) if joins else live.ids[which % count]
     orders = {me: ProbeOrder(me, PERIOD) for me in live.ids}
@@ -290,5 +290,5 @@ def test_a_change_of_the_live_set_skips_no_probe(count: int, at: float, which: i
         if target_id != changed:
             moments = [100.0, *probed[target_id], until]
             longest = max(second - first for first, second in pairwise(moments))
-            # A node that gets another target amid a round must not probe both at once.
+            # The rate limit may delay a second target assigned mid-round.
             assert longest <= (1 + CLOSE) * PERIOD + 1e-6

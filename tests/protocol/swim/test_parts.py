@@ -1,4 +1,4 @@
-"""Parts of the failure detector, left out: what is left is SWIM's, and does without them."""
+"""The failure detector with optional features disabled, which reduces it to plain SWIM."""
 
 from __future__ import annotations
 
@@ -35,7 +35,7 @@ def _passes(order: ShuffledOrder, live: LiveSet, probes: int) -> list[tuple[Node
 
 
 @pytest.mark.parametrize("count", [2, 3, 8, 33])
-def test_a_pass_probes_everybody_else_once_a_period_apart(count: int) -> None:
+def test_shuffled_order_probes_each_peer_once_per_pass(count: int) -> None:
     live = _live(count)
     started = _passes(ShuffledOrder(live.ids[0], 0.5, Random(count)), live, 3 * (count - 1))
     assert set(Counter(target for target, _ in started).values()) == {3}
@@ -44,7 +44,7 @@ def test_a_pass_probes_everybody_else_once_a_period_apart(count: int) -> None:
     assert 5.0 <= started[0][1] < 5.5
 
 
-def test_an_answered_probe_brings_the_next_one_forward() -> None:
+def test_ack_brings_next_probe_forward() -> None:
     live = _live(3)
     order = ShuffledOrder(live.ids[0], 1.0, Random(3))
     ((_, begun),) = _passes(order, live, 1)
@@ -55,13 +55,13 @@ def test_an_answered_probe_brings_the_next_one_forward() -> None:
     assert due[1] == pytest.approx(begun + 2.0)
 
 
-def test_the_passes_differ() -> None:
+def test_each_pass_is_reshuffled() -> None:
     live = _live(9)
     targets = [target for target, _ in _passes(ShuffledOrder(live.ids[0], 1.0, Random(1)), live, 16)]
     assert targets[:8] != targets[8:]
 
 
-def test_one_that_is_gone_is_not_probed_and_nobody_probes_nobody() -> None:
+def test_shuffled_order_skips_removed_nodes() -> None:
     live = _live(3)
     order = ShuffledOrder(live.ids[0], 1.0, Random(2))
     due = order.next(live, 0.0)
@@ -77,32 +77,32 @@ def test_one_that_is_gone_is_not_probed_and_nobody_probes_nobody() -> None:
 def _cluster(*omit: Part) -> tuple[Simulation, list[Process]]:
     simulation = Simulation(7)
     processes = [
-        simulation.start(address_of(place), seeds=[address_of(0)] if place else [], omit=omit)
-        for place in range(8)
+        simulation.start(address_of(index), seeds=[address_of(0)] if index else [], omit=omit)
+        for index in range(8)
     ]
     simulation.advance(10.0)
     return simulation, processes
 
 
 def _statuses(processes: list[Process], subject: Process) -> set[Status]:
-    return {each.node.state.replica.nodes[subject.node.node_id].status for each in processes}
+    return {process.node.state.replica.nodes[subject.node.node_id].status for process in processes}
 
 
 @pytest.mark.parametrize("omit", [(), tuple(Part)], ids=["none", "all"])
-def test_a_crash_is_found_with_and_without_all_of_them(omit: tuple[Part, ...]) -> None:
+def test_crash_is_detected_with_and_without_optional_features(omit: tuple[Part, ...]) -> None:
     simulation, processes = _cluster(*omit)
     dead = processes.pop()
     simulation.crash(dead, silent=True)
     assert simulation.advance_until(lambda: _statuses(processes, dead) == {Status.DEAD}, within=40.0)
-    for each in processes:
-        assert _statuses(processes, each) == {Status.ALIVE}
+    for process in processes:
+        assert _statuses(processes, process) == {Status.ALIVE}
 
 
-def test_without_even_probes_a_node_may_be_probed_twice_in_a_period() -> None:
+def test_shuffled_order_has_higher_peak_load() -> None:
     def probed(*omit: Part) -> set[int]:
         simulation, processes = _cluster(*omit)
-        before = [each.node.stats.received for each in processes]
+        before = [process.node.stats.received for process in processes]
         simulation.advance(60.0)
-        return {each.node.stats.received - old for each, old in zip(processes, before, strict=True)}
+        return {process.node.stats.received - old for process, old in zip(processes, before, strict=True)}
 
     assert max(probed(Part.EVEN_PROBES)) > max(probed())

@@ -1,4 +1,4 @@
-"""Probing: what a node asks and answers, how long it waits, and what it takes for an answer."""
+"""Direct and indirect probes, adaptive timeouts, and replies to peers."""
 
 from __future__ import annotations
 
@@ -14,12 +14,12 @@ from gossipgroups.protocol.swim.probe import Numbers, Purpose
 from gossipgroups.protocol.swim.relays import NACK_AFTER, RELAYS, RELAYS_EACH
 from gossipgroups.protocol.wire.messages import Accusations, Ack, Nack, NotMe, Ping, PingReq
 from tests.support.nodes import a_node, a_peer, an_address, an_id
-from tests.support.rig import CONFIG, ME, PERIOD, TARGET, TIMEOUT, Rig, a_charge
+from tests.support.rig import CONFIG, ME, PERIOD, TARGET, TIMEOUT, Rig, an_accusation
 
 # Direct probes.
 
 
-def test_an_answered_probe_changes_nothing() -> None:
+def test_acked_probe_keeps_target_alive_and_lowers_awareness() -> None:
     rig = Rig(5)
     rig.prober.awareness.note(2)
     ping = rig.probe()
@@ -31,15 +31,15 @@ def test_an_answered_probe_changes_nothing() -> None:
     assert rig.status() is Status.ALIVE
 
 
-@pytest.mark.parametrize(("sender", "off"), [(2, 0), (TARGET, 1)])
-def test_an_ack_of_a_stranger_or_of_another_number_does_not_count(sender: int, off: int) -> None:
+@pytest.mark.parametrize(("sender", "offset"), [(2, 0), (TARGET, 1)])
+def test_ack_with_wrong_sender_or_number_is_ignored(sender: int, offset: int) -> None:
     rig = Rig(5)
     ping = rig.probe()
-    rig.detector.on_ack(an_id(sender), Ack(ping.number + off, 0), 0.0)
+    rig.detector.on_ack(an_id(sender), Ack(ping.number + offset, 0), 0.0)
     assert len(rig.relays(TIMEOUT)) == 3
 
 
-def test_every_node_is_probed_in_its_round_and_the_next_is_due_a_period_later() -> None:
+def test_periodic_probes_cycle_through_all_peers() -> None:
     rig = Rig(4, rounds=True)
     targets = []
     for round_ in range(6):
@@ -53,7 +53,7 @@ def test_every_node_is_probed_in_its_round_and_the_next_is_due_a_period_later() 
     assert sorted(targets[:3]) == sorted(targets[3:]) == [1, 2, 3]
 
 
-def test_an_answered_probe_does_not_put_off_the_next_one() -> None:
+def test_acked_probe_does_not_delay_next_probe() -> None:
     rig = Rig(8)
     rig.prober.awareness.note(8)
     ping = rig.probe()
@@ -72,7 +72,7 @@ def test_nothing_is_due_when_alone() -> None:
     assert rig.sent() == []
 
 
-def test_numbers_cannot_be_foreseen_and_stay_in_range() -> None:
+def test_ping_numbers_are_random_and_in_range() -> None:
     numbers = Numbers(random.Random(1))
     drawn = [numbers.draw() for _ in range(1000)]
     assert len(set(drawn)) == 1000
@@ -81,27 +81,27 @@ def test_numbers_cannot_be_foreseen_and_stay_in_range() -> None:
     assert len({second - first for first, second in pairwise(drawn)}) == 999
 
 
-def test_a_suspect_is_told_first_with_the_probe_itself() -> None:
+def test_ping_to_suspect_piggybacks_accusation() -> None:
     rig = Rig(8)
-    rig.detector.on_accusation(a_charge(5), 0.0)
+    rig.detector.on_accusation(an_accusation(5), 0.0)
     rig.sent()
     rig.detector.probe(an_id(TARGET), Purpose.ROUND, 0.0)
-    (ping, charge) = rig.sent()
+    (ping, accusation) = rig.sent()
     assert isinstance(ping[1], Ping)
-    assert charge == (TARGET, Accusations([a_charge(5)]))
+    assert accusation == (TARGET, Accusations([an_accusation(5)]))
 
 
-def test_a_suspect_without_known_accusers_is_told_by_us() -> None:
+def test_piggybacked_accusation_defaults_to_local_accuser() -> None:
     rig = Rig(8)
     rig.learn(a_node(TARGET, 0, Status.SUSPECT), 0.0)
     rig.detector.probe(an_id(TARGET), Purpose.ROUND, 0.0)
-    assert (TARGET, Accusations([a_charge(ME)])) in rig.sent()
+    assert (TARGET, Accusations([an_accusation(ME)])) in rig.sent()
 
 
 # Indirect probes.
 
 
-def test_after_the_time_out_others_are_asked_and_after_the_period_it_is_a_suspect() -> None:
+def test_timeout_triggers_indirect_probes_then_suspicion() -> None:
     rig = Rig(8)
     ping = rig.probe()
     rig.detector.tick(TIMEOUT - 0.01)
@@ -114,23 +114,23 @@ def test_after_the_time_out_others_are_asked_and_after_the_period_it_is_a_suspec
     assert rig.status() is Status.ALIVE
     rig.detector.tick(PERIOD)
     assert rig.status() is Status.SUSPECT
-    assert rig.accusations() == [a_charge(ME)]
-    # The suspicion is told as an accusation, with its accuser, and not as a register besides.
-    assert rig.told == []
+    assert rig.accusations() == [an_accusation(ME)]
+    # Only the accusation is gossiped, not the suspect register.
+    assert rig.gossiped == []
 
 
-def test_an_ack_through_a_relay_counts_and_one_through_another_does_not() -> None:
-    for helper_is_asked in (True, False):
+def test_indirect_ack_must_come_from_chosen_relay() -> None:
+    for is_relay in (True, False):
         rig = Rig(8)
         ping = rig.probe()
         asked = set(rig.relays(TIMEOUT))
-        helper = next(number for number in range(2, 8) if (number in asked) == helper_is_asked)
-        rig.detector.on_ack(an_id(helper), Ack(ping.number, 0), 0.0)
+        relay = next(number for number in range(2, 8) if (number in asked) == is_relay)
+        rig.detector.on_ack(an_id(relay), Ack(ping.number, 0), 0.0)
         rig.detector.tick(PERIOD)
-        assert rig.status() is (Status.ALIVE if helper_is_asked else Status.SUSPECT)
+        assert rig.status() is (Status.ALIVE if is_relay else Status.SUSPECT)
 
 
-def test_suspects_are_not_asked() -> None:
+def test_suspects_are_not_used_as_relays() -> None:
     rig = Rig(5)
     rig.learn(a_node(2, 0, Status.SUSPECT), 0.0)
     rig.learn(a_node(3, 0, Status.DEAD), 0.0)
@@ -139,19 +139,19 @@ def test_suspects_are_not_asked() -> None:
 
 
 @pytest.mark.parametrize(("nacks", "score"), [(0, 3), (1, 2), (3, 0)])
-def test_missing_nacks_are_a_sign_of_our_own_trouble(nacks: int, score: int) -> None:
+def test_missing_nacks_raise_awareness(nacks: int, score: int) -> None:
     rig = Rig(8)
     ping = rig.probe()
     asked = sorted(rig.relays(TIMEOUT))
-    for helper in asked[:nacks] * 2:
-        rig.prober.on_nack(an_id(helper), Nack(ping.number))
+    for relay in asked[:nacks] * 2:
+        rig.prober.on_nack(an_id(relay), Nack(ping.number))
     rig.prober.on_nack(an_id(TARGET), Nack(ping.number))
     rig.prober.on_nack(an_id(asked[0]), Nack(ping.number + 9))
     rig.detector.tick(PERIOD)
     assert rig.prober.awareness.score == score
 
 
-def test_with_nobody_to_ask_a_failed_probe_counts_once() -> None:
+def test_failed_probe_without_relays_raises_awareness_by_one() -> None:
     rig = Rig(2)
     rig.probe()
     assert rig.relays(TIMEOUT) == {}
@@ -160,7 +160,7 @@ def test_with_nobody_to_ask_a_failed_probe_counts_once() -> None:
     assert rig.status() is Status.SUSPECT
 
 
-def test_a_node_in_trouble_takes_its_time() -> None:
+def test_probe_timeouts_scale_with_awareness() -> None:
     rig = Rig(8)
     rig.prober.awareness.note(2)
     rig.probe()
@@ -173,7 +173,7 @@ def test_a_node_in_trouble_takes_its_time() -> None:
 
 
 @pytest.mark.parametrize("purpose", [Purpose.CORROBORATE, Purpose.CHALLENGE])
-def test_probes_out_of_turn_say_nothing_about_our_own_health(purpose: Purpose) -> None:
+def test_only_periodic_probes_affect_awareness(purpose: Purpose) -> None:
     rig = Rig(8)
     rig.prober.awareness.note(1)
     rig.detector.on_ack(an_id(TARGET), Ack(rig.probe(purpose).number, 0), 0.0)
@@ -185,7 +185,7 @@ def test_probes_out_of_turn_say_nothing_about_our_own_health(purpose: Purpose) -
     assert rig.status() is Status.SUSPECT
 
 
-def test_whoever_has_just_become_a_suspect_is_not_asked_about_the_next() -> None:
+def test_node_suspected_in_same_tick_is_not_a_relay() -> None:
     rig = Rig(4)
     rig.probe()
     rig.relays(TIMEOUT)
@@ -196,7 +196,7 @@ def test_whoever_has_just_become_a_suspect_is_not_asked_about_the_next() -> None
     assert asked == {3: PingReq(asked[3].number, an_id(2))}
 
 
-def test_a_probe_that_has_failed_is_named_and_changes_no_status_by_itself() -> None:
+def test_prober_yields_failures_without_changing_status() -> None:
     rig = Rig(4)
     ping = rig.probe()
     assert list(rig.prober.tick(TIMEOUT)) == []
@@ -208,15 +208,15 @@ def test_a_probe_that_has_failed_is_named_and_changes_no_status_by_itself() -> N
 # Round trips.
 
 
-def _measured(rig: Rig, seconds: float = 0.001) -> None:
-    """Let the detector measure short round trips, until its wait is the shortest."""
+def _sample_rtts(rig: Rig, seconds: float = 0.001) -> None:
+    """Feed in short RTT samples until the ack timeout reaches its minimum."""
     for _ in range(400):
         rig.detector.on_ack(an_id(TARGET), Ack(rig.probe().number, 0), seconds)
 
 
-def test_the_wait_for_an_ack_follows_the_round_trips() -> None:
+def test_ack_timeout_adapts_to_rtt() -> None:
     rig = Rig(6)
-    _measured(rig)
+    _sample_rtts(rig)
     wait = CONFIG.probe_timeout_min
     rig.probe()
     assert rig.relays(wait - 0.001) == {}
@@ -228,7 +228,7 @@ def test_the_wait_for_an_ack_follows_the_round_trips() -> None:
 
 
 def _fail(rig: Rig) -> Ping:
-    """Let a probe fail after the shortest waits, with enough health left to wait no longer the next time."""
+    """Fail a probe at the minimum timeout, with all relays nacking so that awareness is unchanged."""
     ping = rig.probe()
     asked = rig.relays(CONFIG.probe_timeout_min)
     for relay, request in asked.items():
@@ -238,9 +238,9 @@ def _fail(rig: Rig) -> Ping:
     return ping
 
 
-def test_an_ack_after_its_probe_has_failed_is_still_a_round_trip() -> None:
+def test_late_ack_is_an_rtt_sample() -> None:
     rig = Rig(6)
-    _measured(rig)
+    _sample_rtts(rig)
     ping = _fail(rig)
     rig.detector.on_ack(an_id(2), Ack(ping.number, 0), 0.9)
     rig.detector.on_ack(an_id(TARGET), Ack(ping.number, 0), 0.9)
@@ -250,9 +250,9 @@ def test_an_ack_after_its_probe_has_failed_is_still_a_round_trip() -> None:
     assert len(rig.relays(1.0 + CONFIG.probe_timeout)) == 3
 
 
-def test_acks_much_too_late_are_no_round_trips() -> None:
+def test_ack_after_one_period_is_not_an_rtt_sample() -> None:
     rig = Rig(6)
-    _measured(rig)
+    _sample_rtts(rig)
     ping = _fail(rig)
     rig.detector.tick(PERIOD + 0.1)
     rig.detector.on_ack(an_id(TARGET), Ack(ping.number, 0), PERIOD + 0.1)
@@ -262,10 +262,10 @@ def test_acks_much_too_late_are_no_round_trips() -> None:
     assert an_id(TARGET) in {request.target for request in asked}
 
 
-# Answering others.
+# Incoming pings.
 
 
-def test_pings_for_us_are_answered_when_the_turn_has_been_read() -> None:
+def test_acks_carry_end_of_turn_digest() -> None:
     rig = Rig(3)
     rig.prober.on_ping(a_peer(2), Ping(5, 0, 0), 0.0)
     rig.prober.on_ping(a_peer(1), Ping(6, 0, 0), 0.0)
@@ -275,13 +275,13 @@ def test_pings_for_us_are_answered_when_the_turn_has_been_read() -> None:
     assert rig.sent() == []
 
 
-def test_a_ping_for_another_is_answered_not_me() -> None:
+def test_misaddressed_ping_gets_not_me() -> None:
     rig = Rig(3)
     rig.prober.on_ping_for_another(a_peer(2), an_id(77), Ping(5, 0, 0))
     assert rig.sent() == [(2, NotMe(5, an_id(77)))]
 
 
-def test_a_ping_for_another_that_is_elsewhere_is_not_answered() -> None:
+def test_no_not_me_for_node_registered_elsewhere() -> None:
     rig = Rig(3)
     rig.prober.on_ping_for_another(a_peer(2), an_id(1), Ping(5, 0, 0))
     assert rig.sent() == []
@@ -290,15 +290,15 @@ def test_a_ping_for_another_that_is_elsewhere_is_not_answered() -> None:
     assert rig.sent() == [(2, NotMe(5, an_id(77)))]
 
 
-def test_the_probe_clock_of_others_is_taken_over() -> None:
+def test_probe_clock_is_adopted_from_ping() -> None:
     rig = Rig(3)
     rig.prober.on_ping(a_peer(2), Ping(5, 0, 99 * 256), 0.0)
     assert rig.prober.order.clock(0.0) == 99 * 256
 
 
-def test_a_relay_pings_under_its_own_number_and_passes_the_ack_on() -> None:
+def test_relay_uses_own_ping_number_and_forwards_ack() -> None:
     rig = Rig(4)
-    number = rig.ping_for_another()
+    number = rig.relay_ping()
     rig.detector.on_ack(an_id(3), Ack(number, 0), 0.0)
     assert rig.sent() == []
     rig.detector.on_ack(an_id(TARGET), Ack(number, 0), 0.0)
@@ -308,9 +308,9 @@ def test_a_relay_pings_under_its_own_number_and_passes_the_ack_on() -> None:
     assert rig.sent() == []
 
 
-def test_a_relay_without_an_ack_says_so_once_and_still_passes_a_late_one_on() -> None:
+def test_relay_nacks_once_and_forwards_late_ack() -> None:
     rig = Rig(4)
-    number = rig.ping_for_another()
+    number = rig.relay_ping()
     assert rig.deadline(0.0) == NACK_AFTER * TIMEOUT
     rig.detector.tick(NACK_AFTER * TIMEOUT)
     rig.detector.tick(TIMEOUT)
@@ -319,15 +319,15 @@ def test_a_relay_without_an_ack_says_so_once_and_still_passes_a_late_one_on() ->
     assert rig.sent() == [(2, Ack(50, rig.state.replica.digest))]
 
 
-def test_a_relay_is_forgotten_after_a_period() -> None:
+def test_relayed_ping_expires_after_one_period() -> None:
     rig = Rig(4)
-    number = rig.ping_for_another()
+    number = rig.relay_ping()
     rig.detector.tick(NACK_AFTER * TIMEOUT)
     rig.detector.tick(PERIOD)
     rig.sent()
     rig.detector.on_ack(an_id(TARGET), Ack(number, 0), 0.0)
     assert rig.sent() == []
-    # A relay never accuses for its own part.
+    # A relay does not accuse the target on a timeout.
     assert rig.status() is Status.ALIVE
 
 
@@ -339,10 +339,10 @@ def test_relays_are_bounded() -> None:
     rig.detector.tick(NACK_AFTER * TIMEOUT)
     rig.detector.tick(PERIOD)
     rig.sent()
-    rig.ping_for_another()
+    rig.relay_ping()
 
 
-def test_one_asker_does_not_take_the_relays_of_all_others() -> None:
+def test_relayed_pings_are_limited_per_origin() -> None:
     rig = Rig(4)
     for number in range(RELAYS):
         rig.prober.on_ping_req(a_peer(2), PingReq(number, an_id(TARGET)), 0.0)
@@ -350,11 +350,11 @@ def test_one_asker_does_not_take_the_relays_of_all_others() -> None:
     rig.prober.on_ping_req(a_peer(3), PingReq(1, an_id(TARGET)), 0.0)
     assert len(rig.sent()) == 1
     rig.prober.on_ping_req(a_peer(3), PingReq(1, an_id(TARGET)), 0.0)
-    assert rig.sent() == [], "the request was repeated"
+    assert rig.sent() == [], "a duplicate request must be ignored"
 
 
 @pytest.mark.parametrize("target", [ME, 77])
-def test_nobody_is_pinged_for_a_request_about_us_or_a_stranger(target: int) -> None:
+def test_ping_req_for_self_or_unknown_target_is_ignored(target: int) -> None:
     rig = Rig(4)
     rig.prober.on_ping_req(a_peer(2), PingReq(1, an_id(target)), 0.0)
     assert rig.sent() == []

@@ -1,4 +1,4 @@
-"""Suspicion: its time-out shrinks with independent confirmations and with refused ports, and never grows."""
+"""Suspicion timeouts shrink with independent confirmations and closed-port reports."""
 
 from __future__ import annotations
 
@@ -16,34 +16,34 @@ from tests.support.nodes import an_id
 
 CONFIG = Config.lan()
 START = 1000.0
-PATIENT = CONFIG.but(silent_timeout=1e6)
-"""Nobody is found by silence before the patient time is over."""
+NO_SILENT_TIMEOUT = CONFIG.but(silent_timeout=1e6)
+"""Disables the silence rule, so that Lifeguard's formula can be tested alone."""
 SHORTEST = CONFIG.suspicion_multiplier * CONFIG.probe_period
 LONGEST = SHORTEST * CONFIG.suspicion_max_factor
 
 
-def _suspicion(*accused: tuple[int, int], config: Config = PATIENT) -> Suspicion:
+def _suspicion(*accused: tuple[int, int], config: Config = NO_SILENT_TIMEOUT) -> Suspicion:
     suspicion = Suspicion(0, config, START)
     for accuser, evidence in accused:
         suspicion.confirm(an_id(accuser), evidence, START)
     return suspicion
 
 
-def _wait(suspicion: Suspicion, live: int = 8, healthy: int | None = None) -> float:
+def _timeout(suspicion: Suspicion, live: int = 8, healthy: int | None = None) -> float:
     return suspicion.deadline(live, live - 2 if healthy is None else healthy) - START
 
 
-def test_nobody_confirms_and_the_suspect_has_the_longest_time() -> None:
-    assert _wait(_suspicion()) == LONGEST
-    assert _wait(_suspicion((1, SILENT))) == LONGEST
+def test_unconfirmed_suspicion_uses_maximum_timeout() -> None:
+    assert _timeout(_suspicion()) == LONGEST
+    assert _timeout(_suspicion((1, SILENT))) == LONGEST
 
 
-def test_each_confirmation_shortens_it_down_to_the_shortest() -> None:
+def test_confirmations_shrink_timeout_to_minimum() -> None:
     suspicion = _suspicion((1, SILENT))
     times = []
     for accuser in (2, 3, 4):
         suspicion.confirm(an_id(accuser), SILENT, START)
-        times.append(_wait(suspicion))
+        times.append(_timeout(suspicion))
     # One of two confirmations: log 2 / log 3 of the way down.
     assert times == [pytest.approx(LONGEST - (LONGEST - SHORTEST) * 0.6309, rel=1e-4), SHORTEST, SHORTEST]
 
@@ -52,22 +52,22 @@ def test_the_same_accuser_counts_once() -> None:
     suspicion = _suspicion()
     assert suspicion.confirm(an_id(1), SILENT, START)
     assert not suspicion.confirm(an_id(1), SILENT, START)
-    assert _wait(suspicion) == LONGEST
+    assert _timeout(suspicion) == LONGEST
 
 
-def test_confirmations_are_worth_telling_until_there_are_enough() -> None:
+def test_only_required_confirmations_are_gossiped() -> None:
     suspicion = _suspicion()
     assert [suspicion.confirm(an_id(number), SILENT, START) for number in range(6)] == [True] * 3 + [
         False
     ] * 3
 
 
-def test_two_refused_ports_leave_just_time_to_refute() -> None:
+def test_two_closed_port_reports_start_refused_timeout() -> None:
     suspicion = _suspicion((1, SILENT))
     assert suspicion.confirm(an_id(1), REFUSED, START)
-    assert _wait(suspicion) == LONGEST
+    assert _timeout(suspicion) == LONGEST
     assert suspicion.confirm(an_id(2), REFUSED, START)
-    assert _wait(suspicion) == pytest.approx(CONFIG.refused_timeout)
+    assert _timeout(suspicion) == pytest.approx(CONFIG.refused_timeout)
     assert not suspicion.confirm(an_id(3), REFUSED, START)
     assert not suspicion.confirm(an_id(1), SILENT, START)
 
@@ -79,7 +79,7 @@ accusations = st.lists(
 
 @given(accusations, st.integers(0, 8))
 @example([(0, SILENT, 0.0), (1, SILENT, 0.0), (2, SILENT, 0.0), (3, REFUSED, 0.79), (4, REFUSED, 0.0)], 8)
-def test_one_more_accuser_never_gives_it_more_time(
+def test_additional_accuser_never_extends_deadline(
     accused: list[tuple[int, int, float]], healthy: int
 ) -> None:
     suspicion, now, due = Suspicion(0, CONFIG, START), START, inf
@@ -90,102 +90,102 @@ def test_one_more_accuser_never_gives_it_more_time(
         assert due <= before
 
 
-def test_the_time_to_refute_begins_when_the_port_is_known_to_be_refused() -> None:
+def test_refused_timeout_starts_at_second_report() -> None:
     suspicion = _suspicion((1, SILENT), config=CONFIG)
     suspicion.confirm(an_id(1), REFUSED, START + 0.3)
     suspicion.confirm(an_id(2), REFUSED, START + 0.5)
     suspicion.confirm(an_id(3), REFUSED, START + 0.7)
-    assert _wait(suspicion) == pytest.approx(0.5 + CONFIG.refused_timeout)
+    assert _timeout(suspicion) == pytest.approx(0.5 + CONFIG.refused_timeout)
 
 
-def test_when_fewer_can_confirm_a_refusal_leaves_time_to_refute_too() -> None:
+def test_lower_report_threshold_restarts_refused_timeout() -> None:
     suspicions = Suspicions(CONFIG)
     suspicions.begin(an_id(0), 0, START)
     suspicions.confirm(an_id(0), an_id(1), REFUSED, START)
     assert suspicions.expired(8, 6, True, START) == []
     late = START + 1
-    assert suspicions.expired(8, 0, True, late) == [], "one refusal is enough now"
+    assert suspicions.expired(8, 0, True, late) == [], "the timeout must restart when one report suffices"
     assert suspicions.expired(8, 0, True, late + CONFIG.refused_timeout) == [an_id(0)]
 
 
-def test_others_that_become_suspects_do_not_keep_a_closed_port_alive() -> None:
+def test_flapping_suspects_do_not_postpone_closed_port_deadline() -> None:
     suspicions = Suspicions(CONFIG)
     suspicions.begin(an_id(0), 0, START)
     for accuser in (1, 2):
         suspicions.confirm(an_id(0), an_id(accuser), REFUSED, START)
     now = START
-    over: list[NodeId] = []
-    while not over:
+    expired: list[NodeId] = []
+    while not expired:
         for healthy in (2, 1):
-            over += suspicions.expired(8, healthy, True, now)
+            expired += suspicions.expired(8, healthy, True, now)
         now += CONFIG.refused_timeout / 8
     assert now <= START + 2 * CONFIG.refused_timeout
-    now, over = START, []
+    now, expired = START, []
     suspicions.begin(an_id(9), 0, START)
     for accuser in (1, 2):
         suspicions.confirm(an_id(9), an_id(accuser), REFUSED, START)
-    while an_id(9) not in over:
+    while an_id(9) not in expired:
         for healthy in (1, 0):
-            over += suspicions.expired(8, healthy, True, now)
+            expired += suspicions.expired(8, healthy, True, now)
         now += CONFIG.refused_timeout / 8
     assert now <= START + 2 * CONFIG.refused_timeout
 
 
 @pytest.mark.parametrize(("healthy", "needed"), [(0, 1), (1, 2), (2, 2), (98, 2)])
-def test_refusals_that_are_needed_in_small_clusters(healthy: int, needed: int) -> None:
+def test_required_closed_port_reports_depend_on_healthy_count(healthy: int, needed: int) -> None:
     suspicion = _suspicion()
     for number in range(needed):
-        assert _wait(suspicion, healthy + 2, healthy) > CONFIG.refused_timeout + 0.1
+        assert _timeout(suspicion, healthy + 2, healthy) > CONFIG.refused_timeout + 0.1
         suspicion.confirm(an_id(number), REFUSED, START)
-    assert _wait(suspicion, healthy + 2, healthy) == pytest.approx(CONFIG.refused_timeout)
+    assert _timeout(suspicion, healthy + 2, healthy) == pytest.approx(CONFIG.refused_timeout)
 
 
 @pytest.mark.parametrize(("live", "healthy"), [(0, -1), (1, 0), (2, 0), (3, 1), (50, 1), (50, 0)])
-def test_with_nobody_to_confirm_nobody_waits_for_it(live: int, healthy: int) -> None:
-    assert _wait(_suspicion(), live, healthy) == pytest.approx(SHORTEST * max(1.0, log10(max(1, live))))
+def test_minimum_timeout_applies_when_confirmation_is_impossible(live: int, healthy: int) -> None:
+    assert _timeout(_suspicion(), live, healthy) == pytest.approx(SHORTEST * max(1.0, log10(max(1, live))))
 
 
 def test_large_clusters_wait_longer() -> None:
     confirmed = _suspicion((1, SILENT), (2, SILENT), (3, SILENT))
     for live in (10, 100, 1000):
-        assert _wait(confirmed, live) == pytest.approx(SHORTEST * log10(live))
+        assert _timeout(confirmed, live) == pytest.approx(SHORTEST * log10(live))
 
 
-def _met(at: float = START, config: Config = CONFIG) -> Suspicion:
-    """A suspicion of which the last accuser that is needed came at this time."""
+def _confirmed(at: float = START, config: Config = CONFIG) -> Suspicion:
+    """Return a suspicion whose last required confirmation arrived at time `at`."""
     suspicion = _suspicion(*((number, SILENT) for number in range(config.confirmations)), config=config)
     assert suspicion.confirm(an_id(9), SILENT, at)
     return suspicion
 
 
-def test_silence_met_by_enough_leaves_just_time_to_refute_from_then_on() -> None:
+def test_silent_timeout_starts_at_last_required_confirmation() -> None:
     suspicion = _suspicion((1, SILENT), (2, SILENT), config=CONFIG)
-    assert _wait(suspicion) > SHORTEST
+    assert _timeout(suspicion) > SHORTEST
     suspicion.confirm(an_id(3), SILENT, START + 1)
-    assert _wait(suspicion) == pytest.approx(1 + CONFIG.silent_timeout)
+    assert _timeout(suspicion) == pytest.approx(1 + CONFIG.silent_timeout)
     suspicion.confirm(an_id(4), SILENT, START + 1.5)
     suspicion.confirm(an_id(1), REFUSED, START + 1.5)
-    assert _wait(suspicion) == pytest.approx(1 + CONFIG.silent_timeout)
+    assert _timeout(suspicion) == pytest.approx(1 + CONFIG.silent_timeout)
 
 
 @pytest.mark.parametrize(("healthy", "needed"), [(0, 1), (1, 2), (2, 3), (98, 3)])
-def test_accusers_that_are_needed_in_small_clusters(healthy: int, needed: int) -> None:
+def test_required_accusers_depend_on_healthy_count(healthy: int, needed: int) -> None:
     suspicion = _suspicion(config=CONFIG)
     for number in range(needed):
-        assert _wait(suspicion, healthy + 2, healthy) >= SHORTEST
+        assert _timeout(suspicion, healthy + 2, healthy) >= SHORTEST
         suspicion.confirm(an_id(number), SILENT, START)
-    assert _wait(suspicion, healthy + 2, healthy) == pytest.approx(CONFIG.silent_timeout)
+    assert _timeout(suspicion, healthy + 2, healthy) == pytest.approx(CONFIG.silent_timeout)
 
 
-def test_who_still_hears_others_concludes() -> None:
-    suspicion, wait = _met(), CONFIG.silent_timeout
+def test_connected_node_expires_suspicion_after_silent_timeout() -> None:
+    suspicion, wait = _confirmed(), CONFIG.silent_timeout
     assert not suspicion.has_expired(8, 6, True, START + wait - 0.01)
     assert suspicion.has_expired(8, 6, True, START + wait)
 
 
-def test_who_hears_nobody_waits_again_and_at_last_concludes_all_the_same() -> None:
+def test_isolated_node_falls_back_to_lifeguard_timeout() -> None:
     config = CONFIG.but(silent_timeout=0.9)
-    suspicion = _met(config=config)
+    suspicion = _confirmed(config=config)
     for waits in range(1, 5):
         now = suspicion.deadline(8, 6)
         assert now == pytest.approx(START + 0.9 * waits)
@@ -194,18 +194,18 @@ def test_who_hears_nobody_waits_again_and_at_last_concludes_all_the_same() -> No
     assert suspicion.has_expired(8, 6, False, START + SHORTEST)
 
 
-def test_when_fewer_can_confirm_nobody_is_dead_at_once_for_that() -> None:
+def test_drop_in_healthy_count_grants_grace_period() -> None:
     suspicions = Suspicions(CONFIG)
     suspicions.begin(an_id(0), 0, START)
     suspicions.confirm(an_id(0), an_id(1), SILENT, START)
     assert suspicions.expired(8, 6, True, START) == []
     late = START + SHORTEST + 1
-    assert suspicions.expired(8, 0, True, late) == [], "it could be dead since the shortest time"
+    assert suspicions.expired(8, 0, True, late) == [], "the suspect must get time to refute"
     assert suspicions.deadline(8, 0) == late + CONFIG.silent_timeout
     assert suspicions.expired(8, 0, True, late + CONFIG.silent_timeout) == [an_id(0)]
 
 
-def test_suspicions_that_wait_again_are_due_again() -> None:
+def test_restarted_timeout_updates_cached_deadline() -> None:
     suspicions = Suspicions(CONFIG)
     suspicions.begin(an_id(0), 0, START)
     for number in (1, 2, 3):
@@ -220,12 +220,12 @@ def test_suspicions_that_wait_again_are_due_again() -> None:
 
 accusers = st.lists(st.tuples(st.integers(0, 5), st.sampled_from([SILENT, REFUSED])), max_size=20)
 configs = st.sampled_from(
-    [Config.lan(), Config.local(), Config.wan(), PATIENT, PATIENT.but(refused_timeout=60)]
+    [Config.lan(), Config.local(), Config.wan(), NO_SILENT_TIMEOUT, NO_SILENT_TIMEOUT.but(refused_timeout=60)]
 )
 
 
 @given(st.integers(2, 2000), st.integers(0, 2000), accusers, configs)
-def test_the_time_never_grows_with_accusers_and_only_news_shortens_it(
+def test_deadline_shrinks_only_with_new_evidence(
     live: int, healthy: int, confirmed: list[tuple[int, int]], config: Config
 ) -> None:
     healthy = min(healthy, live - 2)
@@ -238,7 +238,7 @@ def test_the_time_never_grows_with_accusers_and_only_news_shortens_it(
         if seen.get(number, -1) >= evidence:
             assert suspicion.deadline(live, healthy) == before
         seen[number] = max(evidence, seen.get(number, -1))
-        assert suspicion.accusers == {an_id(each): worst for each, worst in seen.items()}
+        assert suspicion.accusers == {an_id(accuser): strongest for accuser, strongest in seen.items()}
     shortest = min(
         config.refused_timeout, config.silent_timeout, config.suspicion_multiplier * config.probe_period
     )

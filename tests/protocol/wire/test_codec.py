@@ -1,4 +1,4 @@
-"""Datagrams: every section is read back, anything else is `BadPacket`, and no bytes harm a node."""
+"""Codec round trips, rejection of malformed input, and fuzzing of a node's receive path."""
 
 from __future__ import annotations
 
@@ -106,14 +106,14 @@ def _payload(*values: Any) -> bytes:
     return msgpack.packb([*values])  # type: ignore[no-any-return]
 
 
-def test_every_kind_of_section_has_its_number_and_its_grammar() -> None:
+def test_every_section_has_a_kind_and_validator() -> None:
     assert set(KINDS.values()) == set(CHECKS) == set(range(1, len(one_of_each) + 1))
 
 
 @pytest.mark.parametrize("strategy", one_of_each, ids=[shape.__name__ for shape in KINDS])
 @settings(max_examples=20)
 @given(data=st.data())
-def test_a_section_is_read_back(strategy: st.SearchStrategy[Section], data: st.DataObject) -> None:
+def test_section_round_trip(strategy: st.SearchStrategy[Section], data: st.DataObject) -> None:
     section = data.draw(strategy)
     (read,) = unpack_payload(pack_payload([pack_section(section)]))
     assert read == section
@@ -121,32 +121,32 @@ def test_a_section_is_read_back(strategy: st.SearchStrategy[Section], data: st.D
 
 
 @given(st.lists(sections, max_size=MAX_SECTIONS))
-def test_a_payload_is_read_back_section_by_section(sent: list[Section]) -> None:
-    payload = pack_payload([pack_section(each) for each in sent])
+def test_payload_round_trip(sent: list[Section]) -> None:
+    payload = pack_payload([pack_section(section) for section in sent])
     if len(payload) < DATAGRAM_BYTES:
         assert unpack_payload(payload) == sent
 
 
 @given(ids, ids, counters)
-def test_a_header_is_read_back(sender: NodeId, receiver: NodeId, number: int) -> None:
+def test_header_round_trip(sender: NodeId, receiver: NodeId, number: int) -> None:
     header = Header(sender, receiver, number)
     assert unpack_header(header.pack()) == header
     assert len(header.pack()) == HEADER_BYTES
 
 
-def test_names_that_are_not_utf8_travel() -> None:
+def test_non_utf8_name_round_trip() -> None:
     entry = Entry("\udcff\udc80", 1, 2, b"")
     assert unpack_payload(pack_payload([pack_section(Settling(0, [entry]))])) == [Settling(0, [entry])]
 
 
 @pytest.mark.parametrize("kind", [0, len(KINDS) + 1, 99, 2**32, -1])
 @pytest.mark.parametrize("fields", [[], [1], [b"x", [1, [2]], None, True]])
-def test_an_unknown_kind_is_skipped_and_the_rest_is_read(kind: int, fields: list[Any]) -> None:
+def test_unknown_section_kind_is_skipped(kind: int, fields: list[Any]) -> None:
     assert unpack_payload(_payload([4, 1], [kind, *fields], [4, 2])) == [Nack(1), Nack(2)]
 
 
 MALFORMED: list[tuple[str, bytes, str]] = [
-    ("nothing", b"", "encoding"),
+    ("empty", b"", "encoding"),
     ("trailing byte", _payload([4, 1]) + b"\xc0", "encoding"),
     ("truncated", _payload([4, 1])[:-1], "encoding"),
     ("reserved byte", b"\xc1", "encoding"),
@@ -156,14 +156,14 @@ MALFORMED: list[tuple[str, bytes, str]] = [
     ("extension type", _payload([4, msgpack.ExtType(1, b"x")]), "encoding"),
     ("timestamp", _payload([4, msgpack.Timestamp(1)]), "encoding"),
     ("too many items", _payload([4, list(range(129))]), "encoding"),
-    ("nested without end", b"\x91" * 1300 + b"\xc0", "encoding"),
-    ("a length beyond the bytes", b"\xdd\xff\xff\xff\xff", "encoding"),
-    ("a long bytes length", b"\x92\xc6\xff\xff\xff\xffx", "encoding"),
-    ("integer in two bytes for one", b"\x91\x92\x04\xcc\x01", "canonical"),
+    ("deep nesting", b"\x91" * 1300 + b"\xc0", "encoding"),
+    ("array length exceeds input", b"\xdd\xff\xff\xff\xff", "encoding"),
+    ("bin length exceeds input", b"\x92\xc6\xff\xff\xff\xffx", "encoding"),
+    ("overlong integer", b"\x91\x92\x04\xcc\x01", "canonical"),
     ("integer in eight bytes", b"\x91\x92\x04\xcf" + bytes(7) + b"\x01", "canonical"),
     ("signed form of an unsigned", b"\x91\x92\x04\xd0\x01", "canonical"),
-    ("list in three bytes for one", b"\xdc\x00\x01\x92\x04\x01", "canonical"),
-    ("bytes in a longer form", b"\x91\x93\x0e\x01\xc5\x00\x08" + bytes(8), "canonical"),
+    ("overlong array header", b"\xdc\x00\x01\x92\x04\x01", "canonical"),
+    ("overlong bin header", b"\x91\x93\x0e\x01\xc5\x00\x08" + bytes(8), "canonical"),
     ("no list", msgpack.packb(7), "shape"),
     ("too many sections", _payload(*[[4, 1]] * (MAX_SECTIONS + 1)), "shape"),
     ("section is a number", _payload(4), "section"),
@@ -175,7 +175,7 @@ MALFORMED: list[tuple[str, bytes, str]] = [
     ("too many fields", _payload([4, 1, 1]), "fields"),
     ("bool for an integer", _payload([4, True]), "integer"),
     ("float for an integer", _payload([4, 1.0]), "integer"),
-    ("nothing for an integer", _payload([4, None]), "integer"),
+    ("nil for an integer", _payload([4, None]), "integer"),
     ("negative", _payload([4, -1]), "integer"),
     ("over 32 bits", _payload([4, 2**32]), "integer"),
     ("clock over the counter limit", _payload([1, 1, 1, MAX_COUNTER + 1]), "integer"),
@@ -183,7 +183,7 @@ MALFORMED: list[tuple[str, bytes, str]] = [
     ("unknown evidence", _payload([7, [[ME, 0, ME, 2]]]), "integer"),
     ("target of four bytes", _payload([3, 1, bytes(4)]), "length"),
     ("cookie of seven bytes", _payload([14, 1, bytes(7)]), "length"),
-    ("proof of nothing", _payload([15, b""]), "length"),
+    ("empty proof", _payload([15, b""]), "length"),
     ("target missing in a request", _payload([3, 1, b""]), "length"),
     ("list for bytes", _payload([3, 1, [1]]), "bytes"),
     ("bytes for a list", _payload([6, b"x"]), "list"),
@@ -206,29 +206,29 @@ MALFORMED: list[tuple[str, bytes, str]] = [
 
 
 @pytest.mark.parametrize(
-    ("payload", "reason"), [each[1:] for each in MALFORMED], ids=[e[0] for e in MALFORMED]
+    ("payload", "reason"), [case[1:] for case in MALFORMED], ids=[case[0] for case in MALFORMED]
 )
-def test_anything_else_is_refused_with_its_reason(payload: bytes, reason: str) -> None:
+def test_malformed_payload_is_rejected_with_reason(payload: bytes, reason: str) -> None:
     with pytest.raises(BadPacket, match=reason):
         unpack_payload(payload)
 
 
-def test_no_extension_type_passes_not_even_an_empty_one() -> None:
+def test_empty_extension_type_is_rejected() -> None:
     with pytest.raises(BadPacket):
         unpack_payload(_payload([99, msgpack.ExtType(1, b"")]))
 
 
 @given(st.binary(max_size=200))
-def test_any_bytes_are_a_message_or_a_bad_packet(payload: bytes) -> None:
+def test_decoding_raises_only_bad_packet(payload: bytes) -> None:
     try:
         sections = unpack_payload(payload)
     except BadPacket:
         return
-    assert all(type(each) in KINDS for each in sections)
+    assert all(type(section) in KINDS for section in sections)
 
 
 def _node() -> Node:
-    """A node in the middle of things: three peers, one a suspect, a group, two members, a probe under way."""
+    """Return a node with three peers (one suspect), a group with two members, and a pending probe."""
     node = Node(
         name="n0",
         address=an_address(0),
@@ -240,7 +240,9 @@ def _node() -> Node:
     known = [a_node(1), a_node(2), a_node(3), GroupRegister("g", 1), a_presence("g", "a", 1)]
     for number in (0, 1, 4, 9):
         meet(node, number, address=an_address(number + 100 * (number == 0)))
-    node.receive(sealed(1, node.node_id, Rumours([each.packed for each in known])), an_address(1), 0.0)
+    node.receive(
+        sealed(1, node.node_id, Rumours([register.packed for register in known])), an_address(1), 0.0
+    )
     node.receive(
         sealed(1, node.node_id, Accusations([Accusation(an_id(2), 0, an_id(1), 0)])), an_address(1), 0.1
     )
@@ -272,28 +274,28 @@ def _state(node: Node) -> tuple[Any, ...]:
     )
 
 
-NINE = an_address(9)
+SOURCE = an_address(9)
 
 
-def _survives(node: Node, datagram: bytes, source: Address = NINE) -> bool:
-    """Whether the node processed it; it must go on either way, and forget what it refused."""
+def _deliver(node: Node, datagram: bytes, source: Address = SOURCE) -> bool:
+    """Return whether the node accepted a datagram, checking that a rejection leaves its state unchanged."""
     before = _state(node)
     refused = node.stats.refused.total()
     received = node.stats.received
     node.receive(datagram, source, 2.0)
     assert node.stats.received == received + 1
-    taken = node.stats.refused.total() == refused
-    if not taken:
+    accepted = node.stats.refused.total() == refused
+    if not accepted:
         assert node.stats.refused.total() == refused + 1
         assert _state(node) == before
-    for each in _turn(node, 2.0) + _turn(node, 2.01):
-        assert len(each) <= DATAGRAM_BYTES
-    return taken
+    for packet in _turn(node, 2.0) + _turn(node, 2.01):
+        assert len(packet) <= DATAGRAM_BYTES
+    return accepted
 
 
 @given(st.binary(max_size=DATAGRAM_BYTES + 50))
 def test_raw_bytes_are_counted_and_dropped(datagram: bytes) -> None:
-    assert not _survives(_node(), datagram)
+    assert not _deliver(_node(), datagram)
 
 
 def _splice(original: bytes) -> Callable[[tuple[int, int, bytes]], bytes]:
@@ -310,8 +312,8 @@ def _real_payloads() -> list[bytes]:
         node.receive(sealed(3, node.node_id, Buckets(1, bytes(8)), Ping(3, 4, 5)), an_address(3), 3.0)
         sent += _turn(node, 3.1)
     hashes = Hashes([Interval(0, 2**64 - 1, bytes(16))])
-    asks = sealed(3, node.node_id, hashes, AskSettling(0, [Entry("g", 1, 2, b"\x0f")]))
-    return [seal.open(each)[1] for each in [*sent, asks]]
+    request = sealed(3, node.node_id, hashes, AskSettling(0, [Entry("g", 1, 2, b"\x0f")]))
+    return [seal.open(packet)[1] for packet in [*sent, request]]
 
 
 def _addressed(node: Node, payload: bytes, number: int = 2**40) -> bytes:
@@ -326,10 +328,10 @@ mutated = st.sampled_from(_real_payloads()).flatmap(
 
 
 @given(st.lists(mutated, min_size=1, max_size=3))
-def test_damaged_real_datagrams_are_processed_or_dropped(payloads: list[bytes]) -> None:
+def test_mutated_datagrams_are_processed_or_dropped(payloads: list[bytes]) -> None:
     node = _node()
     for number, payload in enumerate(payloads):
-        _survives(node, _addressed(node, payload, number + 2**40))
+        _deliver(node, _addressed(node, payload, number + 2**40))
 
 
 anything: st.SearchStrategy[Any] = st.recursive(
@@ -348,15 +350,15 @@ anything: st.SearchStrategy[Any] = st.recursive(
 
 
 @given(st.lists(st.tuples(st.integers(0, 16), st.lists(anything, max_size=5)), max_size=4))
-def test_well_formed_nonsense_is_processed_or_dropped(nonsense: list[tuple[int, list[Any]]]) -> None:
+def test_arbitrary_msgpack_is_processed_or_dropped(nonsense: list[tuple[int, list[Any]]]) -> None:
     payload = msgpack.packb([[kind, *fields] for kind, fields in nonsense])
     if len(payload) <= DATAGRAM_BYTES - TAGGED_BYTES:
         node = _node()
-        _survives(node, _addressed(node, payload))
+        _deliver(node, _addressed(node, payload))
 
 
 known = st.sampled_from([an_id(number) for number in range(5)])
-of_this_cluster: st.SearchStrategy[Section] = st.one_of(
+cluster_sections: st.SearchStrategy[Section] = st.one_of(
     st.builds(Ping, u32, u64, counters),
     st.builds(PingReq, u32, known),
     st.builds(NotMe, u32, known),
@@ -375,13 +377,15 @@ of_this_cluster: st.SearchStrategy[Section] = st.one_of(
 )
 
 
-@given(st.integers(0, 4), st.lists(of_this_cluster, max_size=6))
-def test_any_sections_of_any_sender_are_processed(sender: int, sent: list[Section]) -> None:
-    ages_fit = all(len(each.ages) in (0, len(each.registers)) for each in sent if isinstance(each, Repair))
+@given(st.integers(0, 4), st.lists(cluster_sections, max_size=6))
+def test_valid_sections_from_any_sender_are_processed(sender: int, sent: list[Section]) -> None:
+    ages_fit = all(
+        len(section.ages) in (0, len(section.registers)) for section in sent if isinstance(section, Repair)
+    )
     node = _node()
     datagram = sealed(sender, node.node_id, *sent)
     if len(datagram) <= DATAGRAM_BYTES:
-        assert _survives(node, datagram, an_address(sender or 100)) == ages_fit
+        assert _deliver(node, datagram, an_address(sender or 100)) == ages_fit
 
 
 @pytest.mark.parametrize(
@@ -392,21 +396,21 @@ def test_any_sections_of_any_sender_are_processed(sender: int, sent: list[Sectio
         (Repair([a_node(5).packed, a_node(6).packed], [1]), "ages"),
     ],
 )
-def test_one_bad_register_refuses_the_whole_datagram(section: Section, reason: str) -> None:
+def test_invalid_register_rejects_entire_datagram(section: Section, reason: str) -> None:
     node = _node()
-    assert not _survives(node, sealed(1, node.node_id, Rumours([a_node(4).packed]), section))
-    assert any(reason in each for each in node.stats.refused)
+    assert not _deliver(node, sealed(1, node.node_id, Rumours([a_node(4).packed]), section))
+    assert any(reason in recorded for recorded in node.stats.refused)
     assert an_id(4) not in node.state.replica.nodes
 
 
-def test_a_datagram_of_ones_own_is_dropped() -> None:
+def test_reflected_datagram_is_dropped() -> None:
     node = _node()
     own = sealed_as(Header(node.node_id, an_id(1), 1), Nack(1))
-    assert not _survives(node, own)
+    assert not _deliver(node, own)
     assert node.stats.refused == {"own datagram": 1}
 
 
-def test_a_datagram_of_another_cluster_is_dropped() -> None:
+def test_datagram_from_another_cluster_is_dropped() -> None:
     node = _node()
-    assert not _survives(node, TaggedSeal("other").seal(Header(an_id(1), node.node_id, 1).pack(), b"\x90"))
+    assert not _deliver(node, TaggedSeal("other").seal(Header(an_id(1), node.node_id, 1).pack(), b"\x90"))
     assert node.stats.refused == {"cluster or checksum": 1}

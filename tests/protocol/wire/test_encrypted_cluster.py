@@ -1,4 +1,4 @@
-"""Clusters with keys: those who hold them see no difference, all others see nothing at all."""
+"""Encrypted clusters: normal operation, key rotation and rejection of unauthenticated traffic."""
 
 from __future__ import annotations
 
@@ -61,32 +61,32 @@ async def open_all(
         coordinator = open_coordinator(
             host,
             bind=f"{network.address(host)}:7946",
-            seeds=[str(each.node.address) for each in opened[:1]],
+            seeds=[str(peer.node.address) for peer in opened[:1]],
             keys=keys,  # type: ignore[arg-type]
         )
         opened += [await stack.enter_async_context(coordinator)]
     await eventually(
-        lambda: all(len([node for node in each.nodes() if node.status.live]) == count for each in opened),
-        "all see all",
+        lambda: all(len([node for node in peer.nodes() if node.status.live]) == count for peer in opened),
+        "all nodes are live",
         limit=LIMIT,
     )
     return opened
 
 
-async def test_a_cluster_with_keys_is_a_cluster(network: SimulatedNetwork, autojump_clock: MockClock) -> None:
+async def test_encrypted_cluster_converges(network: SimulatedNetwork, autojump_clock: MockClock) -> None:
     async with AsyncExitStack() as stack:
         one, two, three = await open_all(stack, network, KeyRing([OLD]), 3)
         assert await one.join_group("workers", create=True)
         assert two.get_members("workers") == three.get_members("workers") == {"h0"}
         assert all(node.key_ids == (OLD.id,) for node in three.nodes())
-        assert not any(each.stats()["refused"] for each in (one, two, three))
+        assert not any(peer.stats()["refused"] for peer in (one, two, three))
 
 
 @pytest.mark.parametrize(
     ("keys", "counted"),
     [(None, "not sealed"), (KeyRing([NEW]), "unknown key"), (KeyRing([NEW, OLD]), "unknown key")],
 )
-async def test_whoever_lacks_the_key_is_alone_and_named_in_the_log(
+async def test_node_without_key_is_rejected_and_logged(
     network: SimulatedNetwork,
     autojump_clock: MockClock,
     caplog: pytest.LogCaptureFixture,
@@ -104,57 +104,57 @@ async def test_whoever_lacks_the_key_is_alone_and_named_in_the_log(
         assert one.stats()["sent"] == before
         assert one.stats()["refused"][counted] > 0
         assert len(one.nodes()) == 1
-        said = [record.getMessage() for record in caplog.records if "dropped" in record.getMessage()]
-        assert 0 < len(said) <= 10
-        assert network.address("h1") in said[0]
+        messages = [record.getMessage() for record in caplog.records if "dropped" in record.getMessage()]
+        assert 0 < len(messages) <= 10
+        assert network.address("h1") in messages[0]
 
 
 @pytest.mark.usefixtures("untraced_test")
-async def test_rotation_of_a_running_cluster_tells_nobody_anything(
-    network: SimulatedNetwork, autojump_clock: MockClock
-) -> None:
+async def test_key_rotation_emits_no_events(network: SimulatedNetwork, autojump_clock: MockClock) -> None:
     async with AsyncExitStack() as stack:
-        all_of_them = await open_all(stack, network, KeyRing([OLD]), 16)
-        await all_of_them[0].join_group("workers", create=True)
+        cluster = await open_all(stack, network, KeyRing([OLD]), 16)
+        await cluster[0].join_group("workers", create=True)
         await trio.sleep(5)
-        streams = [await stack.enter_async_context(each.events()) for each in all_of_them]
-        await all_of_them[0].add_key(NEW)
+        streams = [await stack.enter_async_context(peer.events()) for peer in cluster]
+        await cluster[0].add_key(NEW)
         with pytest.raises(KeyNotHeld) as caught:
-            await all_of_them[0].use_key(NEW.id)
+            await cluster[0].use_key(NEW.id)
         assert set(caught.value.nodes) == set(HOSTS[1:])
-        for each in all_of_them:
-            await each.add_key(NEW)
-        await eventually(lambda: held_everywhere(all_of_them, (OLD.id, NEW.id)), "held", limit=LIMIT)
-        for each in all_of_them[:-1]:
-            await each.use_key(NEW.id)
+        for peer in cluster:
+            await peer.add_key(NEW)
+        await eventually(lambda: keys_converged(cluster, (OLD.id, NEW.id)), "key added", limit=LIMIT)
+        for peer in cluster[:-1]:
+            await peer.use_key(NEW.id)
         used = [NEW.id] * 15 + [OLD.id]
-        await eventually(lambda: first_keys(all_of_them[0]) == used, "15 use it", limit=LIMIT)
+        await eventually(lambda: primary_keys(cluster[0]) == used, "15 nodes switched keys", limit=LIMIT)
         with pytest.raises(KeyInUse, match="h15"):
-            await all_of_them[0].remove_key(OLD.id)
-        await all_of_them[-1].use_key(NEW.id)
-        await eventually(lambda: held_everywhere(all_of_them, (NEW.id, OLD.id)), "used", limit=LIMIT)
-        for each in all_of_them:
-            await each.remove_key(OLD.id)
-        await eventually(lambda: held_everywhere(all_of_them, (NEW.id,)), "removed", limit=LIMIT)
+            await cluster[0].remove_key(OLD.id)
+        await cluster[-1].use_key(NEW.id)
+        await eventually(
+            lambda: keys_converged(cluster, (NEW.id, OLD.id)), "all nodes switched keys", limit=LIMIT
+        )
+        for peer in cluster:
+            await peer.remove_key(OLD.id)
+        await eventually(lambda: keys_converged(cluster, (NEW.id,)), "key removed", limit=LIMIT)
         await trio.sleep(30)
         for stream in streams:
             with trio.move_on_after(0.1):
-                pytest.fail(f"a rotation is nobody's event, but {await anext(stream)} was told")
-        assert all(not each.stats()["refused"] for each in all_of_them)
+                pytest.fail(f"unexpected event during key rotation: {await anext(stream)}")
+        assert all(not peer.stats()["refused"] for peer in cluster)
         with pytest.raises(UnknownKey):
-            await all_of_them[0].use_key(OLD.id)
+            await cluster[0].use_key(OLD.id)
 
 
-def held_everywhere(coordinators: list[Coordinator], key_ids: tuple[str, ...]) -> bool:
-    return all(node.key_ids == key_ids for each in coordinators for node in each.nodes())
+def keys_converged(coordinators: list[Coordinator], key_ids: tuple[str, ...]) -> bool:
+    return all(node.key_ids == key_ids for peer in coordinators for node in peer.nodes())
 
 
-def first_keys(coordinator: Coordinator) -> list[str]:
-    order = {name: place for place, name in enumerate(HOSTS)}
+def primary_keys(coordinator: Coordinator) -> list[str]:
+    order = {name: index for index, name in enumerate(HOSTS)}
     return [node.key_ids[0] for node in sorted(coordinator.nodes(), key=lambda node: order[node.name])]
 
 
-async def test_a_key_file_is_followed_and_a_broken_one_is_not(
+async def test_key_file_is_reloaded_unless_invalid(
     network: SimulatedNetwork, autojump_clock: MockClock, tmp_path: Path, caplog: pytest.LogCaptureFixture
 ) -> None:
     path = tmp_path / "cluster.keys"
@@ -163,14 +163,14 @@ async def test_a_key_file_is_followed_and_a_broken_one_is_not(
     async with AsyncExitStack() as stack:
         one, two = await open_all(stack, network, file, 2)
         path.write_text("no key\n")
-        await eventually(lambda: "keeps its keys" in caplog.text, "said", limit=LIMIT)
+        await eventually(lambda: "keeps its keys" in caplog.text, "warning logged", limit=LIMIT)
         assert one.node.key_ids == (OLD.id,)
         file.write(KeyRing([OLD, NEW]))
-        await eventually(lambda: held_everywhere([one, two], (OLD.id, NEW.id)), "followed", limit=LIMIT)
+        await eventually(lambda: keys_converged([one, two], (OLD.id, NEW.id)), "keys reloaded", limit=LIMIT)
         assert OLD.text not in caplog.text
 
 
-async def test_steps_of_a_file_that_come_too_early_name_who_is_cut_off(
+async def test_premature_key_file_change_logs_affected_nodes(
     network: SimulatedNetwork, autojump_clock: MockClock, tmp_path: Path, caplog: pytest.LogCaptureFixture
 ) -> None:
     path = tmp_path / "cluster.keys"
@@ -181,13 +181,13 @@ async def test_steps_of_a_file_that_come_too_early_name_who_is_cut_off(
         await stack.enter_async_context(
             open_coordinator("h1", bind=f"{network.address('h1')}:7946", seeds=seeds, keys=KeyRing([OLD]))
         )
-        await eventually(lambda: len(one.nodes()) == 2, "they met", limit=LIMIT)
+        await eventually(lambda: len(one.nodes()) == 2, "second node joined", limit=LIMIT)
         KeyFile(path).write(KeyRing([NEW]))
-        await eventually(lambda: "still seals what 'h1' send" in caplog.text, "said", limit=LIMIT)
+        await eventually(lambda: "still seals what 'h1' send" in caplog.text, "warning logged", limit=LIMIT)
         assert f"key {NEW.id} is not held by 'h1': cut off" in caplog.text
 
 
-async def test_keys_that_cannot_be_are_refused(network: SimulatedNetwork, autojump_clock: MockClock) -> None:
+async def test_invalid_keys_are_rejected(network: SimulatedNetwork, autojump_clock: MockClock) -> None:
     for keys in (OLD.text, "/no/such/file", "env:NO_SUCH_VARIABLE", 7):
         with pytest.raises(InvalidValue) as caught:
             async with open_coordinator("h0", seeds=(), keys=keys):  # type: ignore[arg-type]
@@ -208,7 +208,7 @@ async def test_keys_that_cannot_be_are_refused(network: SimulatedNetwork, autoju
     ("bind", "keys", "warned"),
     [("0.0.0.0:0", None, 1), ("0.0.0.0:0", KeyRing([OLD]), 0), ("127.0.0.1:0", None, 0)],
 )
-async def test_an_open_port_without_keys_is_warned_of(
+async def test_public_bind_without_keys_logs_warning(
     caplog: pytest.LogCaptureFixture, bind: str, keys: KeyRing | None, warned: int
 ) -> None:
     async with open_coordinator("h0", bind=bind, advertise="127.0.0.1", seeds=(), keys=keys):
@@ -227,7 +227,7 @@ def a_keyed_node(number: int = 0) -> Node:
     )
 
 
-_asks = pack_payload(
+_JOIN_PAYLOAD = pack_payload(
     [
         pack_section(Ping(7, 1, 0)),
         pack_section(Buckets(2**64 - 1, bytes(range(1, 65)) * 8)),
@@ -236,50 +236,50 @@ _asks = pack_payload(
 )
 
 
-def asks(seal: Seal, node: Node | None = None, number: int = 1) -> bytes:
-    """All that a joiner asks for, of a node or of anybody."""
+def join_request(seal: Seal, node: Node | None = None, number: int = 1) -> bytes:
+    """Return a join request addressed to `node`, or to the wildcard id."""
     header = Header(an_id(1), ANYBODY if node is None else node.node_id, number)
-    return seal.seal(header.pack(), _asks)
+    return seal.seal(header.pack(), _JOIN_PAYLOAD)
 
 
-strangers = st.one_of(
+unauthenticated = st.one_of(
     st.binary(max_size=1500),
     st.sampled_from(
         [
-            asks(TaggedSeal(CLUSTER)),
-            asks(KeyedSeal(CLUSTER, KeyRing([NEW]), random.Random(1).randbytes)),
-            asks(KeyedSeal("other", KeyRing([OLD]), random.Random(1).randbytes)),
+            join_request(TaggedSeal(CLUSTER)),
+            join_request(KeyedSeal(CLUSTER, KeyRing([NEW]), random.Random(1).randbytes)),
+            join_request(KeyedSeal("other", KeyRing([OLD]), random.Random(1).randbytes)),
         ]
     ),
 )
 
 
-@given(st.lists(strangers, min_size=1, max_size=20))
-def test_strangers_get_no_byte_and_leave_no_trace(datagrams: list[bytes]) -> None:
+@given(st.lists(unauthenticated, min_size=1, max_size=20))
+def test_unauthenticated_datagrams_get_no_reply_and_change_no_state(datagrams: list[bytes]) -> None:
     node = a_keyed_node()
     node.datagrams(0.0)
-    held, deadline = node.state.replica.digest, node.next_deadline()
+    digest, deadline = node.state.replica.digest, node.next_deadline()
     for datagram in datagrams:
         assert node.receive(datagram, an_address(9), 0.0) is not None
     node.tick(0.0)
     assert node.datagrams(0.0) == []
     assert node.events() == []
-    assert (node.state.replica.digest, node.next_deadline()) == (held, deadline)
+    assert (node.state.replica.digest, node.next_deadline()) == (digest, deadline)
     assert node.stats.refused.total() == len(datagrams)
 
 
-def test_the_same_request_with_the_key_is_answered() -> None:
+def test_authenticated_request_gets_reply() -> None:
     node = a_keyed_node()
     seal = KeyedSeal(CLUSTER, KeyRing([OLD]), random.Random(1).randbytes)
-    assert node.receive(asks(seal, node), an_address(1), 0.0) is None
+    assert node.receive(join_request(seal, node), an_address(1), 0.0) is None
     node.tick(0.0)
     assert node.datagrams(0.0)
 
 
-def test_a_sealed_cluster_finds_a_crash() -> None:
+def test_encrypted_cluster_detects_crash() -> None:
     simulation = Simulation(5, keys=KeyRing([OLD]))
     processes = [
-        simulation.start(address_of(place), seeds=[address_of(0)] if place else []) for place in range(8)
+        simulation.start(address_of(index), seeds=[address_of(0)] if index else []) for index in range(8)
     ]
     simulation.advance(20.0)
     simulation.crash(processes[3])
@@ -289,7 +289,7 @@ def test_a_sealed_cluster_finds_a_crash() -> None:
         assert not process.node.stats.refused
 
 
-def test_a_node_event_is_not_told_for_a_change_of_keys() -> None:
+def test_key_change_emits_no_node_event() -> None:
     node = a_keyed_node()
     node.events()
     node.use_keys(KeyRing([OLD, NEW]), 1.0)
@@ -300,11 +300,11 @@ def test_a_node_event_is_not_told_for_a_change_of_keys() -> None:
     assert node.state.own.incarnation == 1
 
 
-def test_salts_come_from_the_system() -> None:
+def test_salts_use_os_urandom() -> None:
     assert KERNEL.entropy(an_address(0)) is os.urandom
 
 
-def test_a_change_that_cannot_be_told_is_not_made() -> None:
+def test_key_change_fails_when_incarnation_is_exhausted() -> None:
     node = a_keyed_node()
     node._merge(node.state.own.become(Status.ALIVE, MAX_COUNTER), 1.0)
     with pytest.raises(LimitExceeded, match="incarnation"):

@@ -1,4 +1,4 @@
-"""The envelope: only datagrams of this version and cluster, undamaged, and of our keys, are opened."""
+"""Datagram tagging and encryption."""
 
 from __future__ import annotations
 
@@ -24,14 +24,14 @@ payloads = st.binary(min_size=1, max_size=DATAGRAM_BYTES - TAGGED_BYTES)
 
 
 @given(payloads)
-def test_what_was_sealed_is_opened(payload: bytes) -> None:
+def test_tagged_round_trip(payload: bytes) -> None:
     datagram = SEAL.seal(HEADER, payload)
     assert len(datagram) == len(payload) + TAGGED_BYTES
     assert TaggedSeal("one").open(datagram) == (HEADER, payload)
 
 
 @given(payloads, st.data())
-def test_any_damage_is_found(payload: bytes, data: st.DataObject) -> None:
+def test_tag_detects_corruption(payload: bytes, data: st.DataObject) -> None:
     datagram = bytearray(SEAL.seal(HEADER, payload))
     datagram[data.draw(st.integers(0, len(datagram) - 1))] ^= data.draw(st.integers(1, 255))
     with pytest.raises(BadPacket, match=r"version|sealed|checksum"):
@@ -39,30 +39,30 @@ def test_any_damage_is_found(payload: bytes, data: st.DataObject) -> None:
 
 
 @given(st.binary(max_size=100))
-def test_bytes_of_a_stranger_are_refused(datagram: bytes) -> None:
+def test_tagged_seal_rejects_random_bytes(datagram: bytes) -> None:
     with pytest.raises(BadPacket):
         SEAL.open(datagram)
 
 
-def test_another_cluster_cannot_open_it() -> None:
+def test_other_cluster_is_rejected() -> None:
     with pytest.raises(BadPacket, match="cluster or checksum"):
         TaggedSeal("two").open(SEAL.seal(HEADER, b"payload"))
 
 
-def test_another_version_is_refused_as_such() -> None:
+def test_unknown_version_is_rejected() -> None:
     datagram = bytes((99,)) + SEAL.seal(HEADER, b"payload")[1:]
     with pytest.raises(BadPacket, match="version"):
         SEAL.open(datagram)
 
 
 @pytest.mark.parametrize("size", [0, 1, TAGGED_BYTES, DATAGRAM_BYTES + 1])
-def test_sizes_out_of_range_are_refused_unread(size: int) -> None:
+def test_invalid_size_is_rejected(size: int) -> None:
     datagram = SEAL.seal(HEADER, bytes(max(0, size - TAGGED_BYTES)))[:size]
     with pytest.raises(BadPacket, match="size"):
         SEAL.open(datagram)
 
 
-def test_the_largest_datagram_is_opened() -> None:
+def test_maximum_size_is_accepted() -> None:
     payload = bytes(DATAGRAM_BYTES - TAGGED_BYTES)
     assert SEAL.open(SEAL.seal(HEADER, payload)) == (HEADER, payload)
 
@@ -78,7 +78,7 @@ def keyed(*keys: Key, cluster: str = "one", seed: int = 1) -> KeyedSeal:
 
 
 @given(sealable)
-def test_what_was_sealed_with_a_key_is_opened_with_it(payload: bytes) -> None:
+def test_encrypted_round_trip(payload: bytes) -> None:
     datagram = keyed(ONE, seed=2).seal(HEADER, payload)
     assert len(datagram) == len(payload) + SEAL_BYTES
     for seal in (keyed(ONE), keyed(TWO, ONE)):
@@ -86,7 +86,7 @@ def test_what_was_sealed_with_a_key_is_opened_with_it(payload: bytes) -> None:
 
 
 @given(sealable, st.data())
-def test_any_damage_of_a_sealed_datagram_is_found(payload: bytes, data: st.DataObject) -> None:
+def test_encryption_detects_tampering(payload: bytes, data: st.DataObject) -> None:
     datagram = bytearray(keyed(ONE).seal(HEADER, payload))
     datagram[data.draw(st.integers(0, len(datagram) - 1))] ^= data.draw(st.integers(1, 255))
     with pytest.raises(BadPacket, match=r"version|not sealed|unknown key|forged"):
@@ -94,7 +94,7 @@ def test_any_damage_of_a_sealed_datagram_is_found(payload: bytes, data: st.DataO
 
 
 @given(st.binary(max_size=DATAGRAM_BYTES + 1), st.sampled_from([b"", b"\x02", b"\x02" + ONE.packed_id]))
-def test_bytes_of_a_stranger_are_never_opened(rest: bytes, head: bytes) -> None:
+def test_keyed_seal_rejects_random_bytes(rest: bytes, head: bytes) -> None:
     with pytest.raises(BadPacket):
         keyed(ONE, TWO).open(head + rest)
 
@@ -109,33 +109,33 @@ def test_bytes_of_a_stranger_are_never_opened(rest: bytes, head: bytes) -> None:
         (keyed(ONE), TaggedSeal("one"), "sealed"),
     ],
 )
-def test_who_has_other_keys_or_none_is_refused_for_it(sealer: Seal, opener: Seal, why: str) -> None:
+def test_key_mismatch_is_rejected_with_reason(sealer: Seal, opener: Seal, why: str) -> None:
     with pytest.raises(BadPacket) as caught:
         opener.open(sealer.seal(HEADER, b"payload"))
     assert caught.value.reason == why
 
 
 @pytest.mark.parametrize("make", [lambda: keyed(ONE), lambda: keyed(PLAIN, ONE), lambda: TaggedSeal("one")])
-def test_the_overhead_is_what_is_added(make: Callable[[], Seal]) -> None:
+def test_overhead_matches_added_bytes(make: Callable[[], Seal]) -> None:
     seal = make()
     assert len(seal.seal(HEADER, bytes(10))) == 10 + seal.overhead
 
 
-def test_equal_payloads_never_make_equal_datagrams() -> None:
+def test_equal_payloads_produce_distinct_ciphertexts() -> None:
     seal = keyed(ONE)
     sealed = [seal.seal(HEADER, bytes(40)) for _ in range(1000)]
     assert len({datagram[25:33] for datagram in sealed}) == 1000  # salts
     assert len({datagram[33:] for datagram in sealed}) == 1000
 
 
-def test_twins_with_one_chance_never_share_a_salt_for_different_payloads() -> None:
-    """A clone of a machine may get the same numbers from its system: what it says differs."""
-    one, twin = keyed(ONE, seed=7), keyed(ONE, seed=7)
-    assert one.seal(HEADER, b"one")[25:33] != twin.seal(HEADER, b"two")[25:33]
-    assert one.seal(HEADER, b"both") == twin.seal(HEADER, b"both")
+def test_clones_use_distinct_salts_for_distinct_payloads() -> None:
+    """A cloned machine may get the same random bytes, so the salt must depend on the payload too."""
+    one, clone = keyed(ONE, seed=7), keyed(ONE, seed=7)
+    assert one.seal(HEADER, b"one")[25:33] != clone.seal(HEADER, b"two")[25:33]
+    assert one.seal(HEADER, b"both") == clone.seal(HEADER, b"both")
 
 
-def test_a_rotation_loses_no_datagram_and_ends_the_old_key() -> None:
+def test_rotation_is_lossless_and_retires_old_key() -> None:
     seal, other = keyed(ONE), keyed(ONE)
     before = seal.seal(HEADER, b"before")
     for ring in (KeyRing([ONE, TWO]), KeyRing([TWO, ONE])):
@@ -148,8 +148,8 @@ def test_a_rotation_loses_no_datagram_and_ends_the_old_key() -> None:
         seal.open(before)
 
 
-def test_the_envelope_is_that_of_the_document() -> None:
-    """As docs/internals/protocol.md says it, without the code that seals."""
+def test_encrypted_format_matches_specification() -> None:
+    """Build the datagram independently, following docs/internals/protocol.md."""
     entropy = random.Random(4).randbytes(16)
     salting = hashlib.blake2b(digest_size=8, key=ONE.secret, person=b"gossipgroups slt")
     salting.update(entropy + HEADER + b"payload")
@@ -162,7 +162,7 @@ def test_the_envelope_is_that_of_the_document() -> None:
     assert keyed(ONE, cluster="né", seed=4).seal(HEADER, b"payload") == datagram
 
 
-def test_a_system_without_the_cipher_is_said_at_the_start(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_missing_cipher_raises_at_construction(monkeypatch: pytest.MonkeyPatch) -> None:
     def unsupported(key: bytes) -> None:
         raise UnsupportedAlgorithm("not in FIPS mode")
 
