@@ -27,15 +27,15 @@ from gossipgroups.protocol.swim.live import LiveSet
 
 CHANGE_INTERVAL = 0.1
 """Minimum seconds between ring updates, to coalesce the many changes during cluster startup."""
-STEADY = 1.0
+STABLE_AFTER = 1.0
 """Seconds after which a connection is stable, and is reopened without backoff if it closes."""
-SOONEST, LONGEST = 0.005, 60.0
+MIN_BACKOFF, MAX_BACKOFF = 0.005, 60.0
 """Initial and maximum reconnect backoff, in seconds. The first delays are short because a dying process may
 still accept a connection."""
 PINGS_PER_STEP = 8
 """Pings to an unverified listener per doubling of the backoff, so that packet loss alone adds no delay."""
 
-MOST_SUSPECTS = 16
+MAX_SUSPECTS = 16
 """Maximum number of suspects checked over TCP concurrently."""
 
 
@@ -93,7 +93,7 @@ class Connection:
             self.opened_at = now
             self.was_open = self.is_refused = False
             return
-        if now - self.opened_at >= STEADY:
+        if now - self.opened_at >= STABLE_AFTER:
             self.failures = 0
         self.was_open |= self.is_open
         self.opened_at = inf
@@ -101,7 +101,7 @@ class Connection:
         self.is_refused = change is Change.REFUSED
         self.retry_at = now
         if self.failures:
-            self.retry_at += backoff(self.failures - 1, initial=SOONEST, maximum=LONGEST, factor=4.0)
+            self.retry_at += backoff(self.failures - 1, initial=MIN_BACKOFF, maximum=MAX_BACKOFF, factor=4.0)
         self.failures += 1
 
 
@@ -227,7 +227,7 @@ class Connections:
         Closed-port reports for those too would point to a firewall that rejects all datagrams.
         """
         listener = self._listener(node_id) if self._count else None
-        if listener is None or node_id in self._suspects or len(self._suspects) >= MOST_SUSPECTS:
+        if listener is None or node_id in self._suspects or len(self._suspects) >= MAX_SUSPECTS:
             return []
         try:
             if listener not in self._reached:
@@ -323,7 +323,7 @@ class Connections:
         )
         self.deadline = self._change_at if self._has_changed else inf
         if not self._reached.issuperset(self._successors):
-            delay = backoff(self._ping_rounds // PINGS_PER_STEP, initial=STEADY, maximum=LONGEST)
+            delay = backoff(self._ping_rounds // PINGS_PER_STEP, initial=STABLE_AFTER, maximum=MAX_BACKOFF)
             self.deadline = min(self.deadline, now + delay)  # to ping them again
         for connection in known.values():
             if now < connection.retry_at < self.deadline:

@@ -12,7 +12,7 @@ from itertools import islice
 
 from gossipgroups.protocol.ids import NodeId
 
-REMEMBERED = 600.0
+DETOUR_TTL = 600.0
 """Seconds before an unused detour expires. With N nodes, each probes a given target once every N periods."""
 GROWTH = 4
 """Factor by which the relay count grows after each suspicion."""
@@ -69,7 +69,7 @@ class Detours:
 
     def _recent(self, target: NodeId, now: float) -> _Detour | None:
         known = self._detours.get(target)
-        if known is not None and now - known.at >= REMEMBERED:
+        if known is not None and now - known.at >= DETOUR_TTL:
             del self._detours[target]
             return None
         return known

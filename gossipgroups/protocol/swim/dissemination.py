@@ -112,10 +112,10 @@ class RumourQueue:
         """Number of unsent rumours, excluding `fresh_chatter`."""
         return len(self._tiers.get(0, ())) - self.fresh_chatter
 
-    def add(self, register: Register, told: int = 0) -> None:
+    def add(self, register: Register, transmits: int = 0) -> None:
         """Queue a register with the given initial transmit count."""
         self.drop(register.key)
-        self._put(register.key, _rumour_of(register), told)
+        self._put(register.key, _rumour_of(register), transmits)
 
     def accuse(self, accusation: Accusation, *, confirms: bool = False) -> None:
         """Queue an accusation. A confirmation gets half as many transmissions."""
@@ -144,10 +144,10 @@ class RumourQueue:
         for register in registers:
             self._move(register.key, _BROADCASTING)
 
-    def stop_telling(self, told: int) -> None:
+    def stop_telling(self, transmits: int) -> None:
         """End the current broadcast and set the transmit count of its registers."""
         for key in list(self._tiers.get(_BROADCASTING, ())):
-            self._move(key, told)
+            self._move(key, transmits)
 
     def drop(self, key: Hashable) -> None:
         """Remove the rumour with this key, if any."""

@@ -7,7 +7,7 @@ and one period at most.
 
 If live sets or clocks differ, this degrades to SWIM's random probing. Nodes synchronise by adopting the
 highest clock they receive. The clock affects only scheduling, never timeouts. No received clock can postpone
-a probe, or raise the rate above `FASTEST` probes per period plus a burst of one.
+a probe, or raise the rate above `MAX_RATE` probes per period plus a burst of one.
 """
 
 from __future__ import annotations
@@ -23,12 +23,12 @@ from gossipgroups.protocol.swim.live import LiveSet
 CLOCK_STEPS = 256
 """Steps of the probe clock in one period, as carried in pings."""
 
-HIGHEST_HEARD = (MAX_COUNTER + 1) // 2
+CLOCK_LIMIT = (MAX_COUNTER + 1) // 2
 """Received clocks at or above this value are ignored: they are implausible and would soon wrap."""
 
-FASTEST = 2
+MAX_RATE = 2
 """Maximum probes per local period when peers' clocks run faster."""
-CLOSE = 0.5
+BURST_PERIODS = 0.5
 """Burst allowance in periods, because probes in consecutive rounds may be close together."""
 
 
@@ -84,7 +84,7 @@ class ProbeOrder:
 
     def hear(self, clock_untrusted: int, now: float) -> None:
         """Adopt a received clock if it is ahead of the local one."""
-        if clock_untrusted >= HIGHEST_HEARD:
+        if clock_untrusted >= CLOCK_LIMIT:
             return
         ahead = clock_untrusted / CLOCK_STEPS - now / self._period
         if ahead > self._ahead + 1 / CLOCK_STEPS:
@@ -110,7 +110,7 @@ class ProbeOrder:
 
     def done(self, live: LiveSet, stretch: int, now: float) -> None:
         """Record that a probe started, and schedule the next one `stretch` rounds later."""
-        self._even_at = max(self._even_at, now) + self._period / FASTEST
+        self._even_at = max(self._even_at, now) + self._period / MAX_RATE
         self._latest = inf
         self._begun = self._round
         self._round += stretch
@@ -130,4 +130,4 @@ class ProbeOrder:
             return
         target = live.ids[(index + skip(self._round, len(live))) % len(live)]
         due = (self._round + phase(target) - self._ahead) * self._period
-        self._next = (target, max(min(due, self._latest), self._even_at - CLOSE * self._period))
+        self._next = (target, max(min(due, self._latest), self._even_at - BURST_PERIODS * self._period))

@@ -14,7 +14,7 @@ from gossipgroups.protocol.wire.outbox import Outbox
 
 RELAYS = 64
 """Maximum concurrent relayed pings. Further requests are dropped without a nack."""
-RELAYS_EACH = 16
+MAX_RELAYS_PER_ORIGIN = 16
 """Maximum concurrent relayed pings per origin, so that one node cannot starve the rest."""
 NACK_AFTER = 0.8
 """When a relay sends its nack, as a fraction of the probe timeout (memberlist's figure)."""
@@ -34,7 +34,7 @@ class Relays(dict[int, Relay]):
         if len(self) >= RELAYS:
             return False
         pending = [relay.origin_number for relay in self.values() if relay.origin == origin]
-        return len(pending) < RELAYS_EACH and request.number not in pending
+        return len(pending) < MAX_RELAYS_PER_ORIGIN and request.number not in pending
 
     def begin(
         self,

@@ -32,7 +32,7 @@ ARRAY_BYTES = 3
 """Maximum header size of the section array."""
 ENTRY_BYTES = 24
 """Maximum size of a convergence entry, excluding its name and bitmap."""
-ENTRIES_ROOM = 1_152
+SECTION_CAPACITY = 1_152
 """Bytes available for the entries of a section that must fit in one datagram."""
 
 BYTES_HEAD = 3
@@ -63,7 +63,7 @@ def split_entries(entries: Sequence[Entry]) -> list[list[Entry]]:
         )
         if size > remaining:
             chunks.append([])
-            remaining = ENTRIES_ROOM
+            remaining = SECTION_CAPACITY
         chunks[-1].append(entry)
         remaining -= size
     return chunks
@@ -77,7 +77,7 @@ def pack_registers(registers: Iterable[bytes]) -> list[bytes]:
         size = len(register) + BYTES_HEAD
         if size > remaining or len(chunks[-1]) == MAX_ENTRIES:
             chunks.append([])
-            remaining = ENTRIES_ROOM
+            remaining = SECTION_CAPACITY
         chunks[-1].append(register)
         remaining -= size
     return [pack_section(Rumours(chunk)) for chunk in chunks]

@@ -16,7 +16,7 @@ from gossipgroups.protocol.groups.replica import Replica
 from gossipgroups.protocol.ids import Address, NodeId
 from gossipgroups.protocol.registers import NodeRegister
 from gossipgroups.protocol.status import Status
-from gossipgroups.protocol.swim.connections import LONGEST, STEADY, Change, Connection, Connections
+from gossipgroups.protocol.swim.connections import MAX_BACKOFF, STABLE_AFTER, Change, Connection, Connections
 from gossipgroups.protocol.swim.live import LiveSet
 from gossipgroups.protocol.swim.probe import Purpose
 from gossipgroups.protocol.wire.messages import Ack, Ping, PingReq
@@ -72,7 +72,7 @@ def test_each_process_has_three_incoming_connections(
 def test_reconnect_is_immediate_then_backs_off() -> None:
     connection, now = Connection(), 1024.0
     connection.note(Change.OPENED, now)
-    now += STEADY
+    now += STABLE_AFTER
     connection.note(Change.ENDED, now)
     assert connection.retry_at == now
     waits = []
@@ -82,10 +82,10 @@ def test_reconnect_is_immediate_then_backs_off() -> None:
         now = connection.retry_at
     assert waits == sorted(waits)
     assert waits[0] < 0.01
-    assert waits[-1] == LONGEST
+    assert waits[-1] == MAX_BACKOFF
     connection.note(Change.OPENED, now)
     connection.note(Change.ENDED, now)
-    assert connection.retry_at - now == LONGEST, "a flapping connection must not reset the backoff"
+    assert connection.retry_at - now == MAX_BACKOFF, "a flapping connection must not reset the backoff"
 
 
 def test_pings_to_unverified_listener_back_off():
@@ -101,7 +101,7 @@ def test_pings_to_unverified_listener_back_off():
         assert connections.tick(now) == [peer.node_id]
         delays.append(connections.deadline - now)
         now = connections.deadline
-    assert (delays[0], delays[-1]) == (STEADY, LONGEST)
+    assert (delays[0], delays[-1]) == (STABLE_AFTER, MAX_BACKOFF)
     connections.answered(peer.node_id, peer.address, now)
     assert connections.wanted
 
@@ -288,4 +288,4 @@ def test_reconnect_delay_stays_bounded_for_a_month(change):
     while connection.retry_at < 30 * 86_400:
         now = connection.retry_at
         connection.note(change, now)
-    assert connection.retry_at - now == pytest.approx(LONGEST)
+    assert connection.retry_at - now == pytest.approx(MAX_BACKOFF)

@@ -10,7 +10,7 @@ import pytest
 from gossipgroups.events import Event, NodeFailed
 from gossipgroups.protocol.convergence.operations import Outcome
 from gossipgroups.protocol.ids import NodeId
-from gossipgroups.protocol.swim.detours import GROWTH, REMEMBERED, Detours
+from gossipgroups.protocol.swim.detours import DETOUR_TTL, GROWTH, Detours
 from sims.engine import Simulation, Watcher
 from sims.engine.process import Process
 from sims.engine.simulation import address_of
@@ -34,7 +34,7 @@ def test_relay_count_grows_until_a_relay_succeeds() -> None:
 def test_detour_ends_on_direct_ack_or_expiry() -> None:
     detours = Detours()
     detours.suspicion_ended(TARGET, 0.0)
-    assert detours.factor(TARGET, REMEMBERED) == 1
+    assert detours.factor(TARGET, DETOUR_TTL) == 1
     detours.suspicion_ended(TARGET, 100.0)
     detours.forget(TARGET)
     assert detours.factor(TARGET, 100.0) == 1

@@ -64,7 +64,7 @@ def test_rumour_is_dropped_at_retransmit_limit() -> None:
 
 def test_initial_transmit_count_reduces_retransmissions() -> None:
     queue = RumourQueue()
-    queue.add(a_node(1), told=2)
+    queue.add(a_node(1), transmits=2)
     assert not queue.fresh_news
     assert [len(queue.take(CAPACITY, 4, _zero_age)) for _ in range(3)] == [1, 1, 0]
 
@@ -98,7 +98,7 @@ def test_newer_register_replaces_queued_rumour() -> None:
 def test_tree_broadcast_uses_every_datagram_but_counts_once() -> None:
     queue = RumourQueue()
     queue.add(a_presence("g", "a", 1))
-    queue.add(a_node(1), told=1)
+    queue.add(a_node(1), transmits=1)
     updates = queue.tree_news(1)
     assert updates == [a_presence("g", "a", 1)]
     queue.start_telling(updates)

@@ -14,10 +14,10 @@ from gossipgroups.protocol.ids import NodeId
 from gossipgroups.protocol.registers import MAX_COUNTER
 from gossipgroups.protocol.swim.live import LiveSet
 from gossipgroups.protocol.swim.order import (
+    BURST_PERIODS,
+    CLOCK_LIMIT,
     CLOCK_STEPS,
-    CLOSE,
-    FASTEST,
-    HIGHEST_HEARD,
+    MAX_RATE,
     ProbeOrder,
     phase,
     skip,
@@ -235,17 +235,17 @@ def test_probe_rate_stays_bounded_under_clock_jumps(
     assert all(later - earlier <= 2 * PERIOD + 1e-6 for earlier, later in pairwise([*started, now]))
     for index, since in enumerate(started[1:]):
         within = sum(1 for at in started[1 + index :] if at < since + PERIOD - 1e-6)
-        assert within <= FASTEST + FASTEST * CLOSE + 1
+        assert within <= MAX_RATE + MAX_RATE * BURST_PERIODS + 1
 
 
 def test_implausibly_high_clock_is_ignored() -> None:
     live = _spread(4)
     order = ProbeOrder(live.ids[0], PERIOD)
-    order.hear(HIGHEST_HEARD - 1, 0.0)
-    assert order.clock(0.0) == HIGHEST_HEARD - 1
-    order.hear(HIGHEST_HEARD, 0.0)
+    order.hear(CLOCK_LIMIT - 1, 0.0)
+    assert order.clock(0.0) == CLOCK_LIMIT - 1
+    order.hear(CLOCK_LIMIT, 0.0)
     order.hear(MAX_COUNTER, 0.0)
-    assert order.clock(0.0) == HIGHEST_HEARD - 1
+    assert order.clock(0.0) == CLOCK_LIMIT - 1
 
 
 def test_late_ack_does_not_repeat_rounds() -> None:
@@ -291,4 +291,4 @@ def test_live_set_change_skips_no_probe(count: int, at: float, which: int, joins
             moments = [100.0, *probed[target_id], until]
             longest = max(second - first for first, second in pairwise(moments))
             # The rate limit may delay a second target assigned mid-round.
-            assert longest <= (1 + CLOSE) * PERIOD + 1e-6
+            assert longest <= (1 + BURST_PERIODS) * PERIOD + 1e-6

@@ -11,7 +11,7 @@ import pytest
 
 from gossipgroups.protocol.status import Status
 from gossipgroups.protocol.swim.probe import Numbers, Purpose
-from gossipgroups.protocol.swim.relays import NACK_AFTER, RELAYS, RELAYS_EACH
+from gossipgroups.protocol.swim.relays import MAX_RELAYS_PER_ORIGIN, NACK_AFTER, RELAYS
 from gossipgroups.protocol.wire.messages import Accusations, Ack, Nack, NotMe, Ping, PingReq
 from tests.support.nodes import a_node, a_peer, an_address, an_id
 from tests.support.rig import CONFIG, ME, PERIOD, TARGET, TIMEOUT, Rig, an_accusation
@@ -346,7 +346,7 @@ def test_relayed_pings_are_limited_per_origin() -> None:
     rig = Rig(4)
     for number in range(RELAYS):
         rig.prober.on_ping_req(a_peer(2), PingReq(number, an_id(TARGET)), 0.0)
-    assert len(rig.sent()) == RELAYS_EACH
+    assert len(rig.sent()) == MAX_RELAYS_PER_ORIGIN
     rig.prober.on_ping_req(a_peer(3), PingReq(1, an_id(TARGET)), 0.0)
     assert len(rig.sent()) == 1
     rig.prober.on_ping_req(a_peer(3), PingReq(1, an_id(TARGET)), 0.0)
