@@ -1,10 +1,9 @@
-"""The settings of a coordinator, and what smaller and larger values do.
+"""Coordinator settings and presets. See docs/configuration.md for the trade-offs.
 
-A running coordinator never changes its config. Nodes of one cluster may have different ones, but should have
-the same `probe_period`. Otherwise each node probes as often as the fastest, but at most twice as often as its
-own config says.
+A coordinator's config never changes. Nodes of one cluster may use different configs, but should share a
+`probe_period`: otherwise each node probes at the fastest node's rate, up to twice its own configured rate.
 
-Fields that HashiCorp's memberlist has, too, have the defaults of its `DefaultLANConfig`.
+Fields with an equivalent in HashiCorp's memberlist take their defaults from its `DefaultLANConfig`.
 """
 
 from __future__ import annotations
@@ -22,15 +21,15 @@ MAY_BE_ZERO = (
     "awareness_limit",
     "confirmations",
 )
-"""Fields that may be 0, which turns something off."""
-SMALLEST = 1e-9
-"""The smallest duration, rate or factor."""
+"""Fields that accept 0."""
+MIN_POSITIVE_VALUE = 1e-9
+"""Lower bound for durations, rates and factors."""
 DATAGRAM_BYTES = 1400
-"""The largest datagram that is sent or accepted. It fits into an Ethernet frame with the headers of IPv6, UDP
-and a tunnel."""
+"""Maximum datagram size, sent or received. Fits in an Ethernet frame with IPv6, UDP and tunnel headers."""
 FILLED_BYTES = 1232
-"""Datagrams are filled up to this size. With the headers of IPv6 and UDP that makes 1,280 bytes, which every
-IPv6 link carries. Only a single section that needs more makes a longer one."""
+"""Target datagram size: the minimum IPv6 MTU (1,280 bytes) minus the IPv6 and UDP headers. It is exceeded
+only when a single section does not fit.
+"""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -38,93 +37,101 @@ class Config:
     """The settings of one coordinator. Times are in seconds. Use a preset, then `.but(field=value)`."""
 
     probe_period: float = 1.0
-    """Time in which each node is probed once. Smaller: faster detection, more datagrams (2 for each node and
-    period)."""
+    """Interval in which each node is probed once. Lower values detect failures sooner, at a cost of 2
+    datagrams per node per period.
+    """
     probe_timeout: float = 0.5
-    """Longest wait for an answer before other nodes are asked to probe, too. Used until round trips were
-    measured. Larger: fewer indirect probes on slow networks, slower detection."""
+    """Maximum ack timeout before indirect probing, and the timeout until the RTT is known. Higher values
+    avoid indirect probes on slow networks but delay detection.
+    """
     probe_timeout_min: float = 0.1
-    """Shortest such wait, however short the round trips are. Smaller: faster detection, more indirect probes
-    when a node pauses. Equal to `probe_timeout`: round trips do not matter."""
+    """Minimum ack timeout. Lower values speed up detection but cause more indirect probes when a node pauses.
+    Set it to `probe_timeout` to ignore the RTT.
+    """
     indirect_probes: int = 3
-    """How many other nodes are asked to probe a node that does not answer. Larger: fewer false suspicions
-    under loss, more datagrams for each failure. 0: the node is suspected at once."""
+    """Number of peers asked to probe an unresponsive node. More peers mean fewer false suspicions under
+    packet loss, but more traffic per failure. With 0, the node is suspected immediately.
+    """
     awareness_limit: int = 8
-    """Limit of the local health score (Lifeguard, section IV.A). Larger: a node that is slow itself waits
-    longer for the answers of others. 0: there is no such score."""
+    """Cap on the local health score (Lifeguard, IV.A), which extends a slow node's timeouts. 0 disables it.
+    """
     suspicion_multiplier: float = 4.0
-    """Shortest suspicion = this · max(1, log10 n) · probe_period. Larger: fewer false deaths, slower
-    detection."""
+    """The minimum suspicion timeout is this · max(1, log10 n) · probe_period. Higher values reduce false
+    positives but delay detection.
+    """
     suspicion_max_factor: float = 6.0
-    """Longest suspicion, if nobody confirms it, as a multiple of the shortest (Lifeguard, section IV.B)."""
+    """Timeout of an unconfirmed suspicion, as a multiple of the minimum (Lifeguard, IV.B)."""
     confirmations: int = 2
-    """How many other nodes must confirm a suspicion for its shortest time. 0: it is always the shortest."""
+    """Confirmations that reduce the suspicion timeout to its minimum. With 0, the minimum always applies."""
     refused_timeout: float = 0.1
-    """Length of a suspicion once two nodes have found the port closed. A suspect that lives needs a few round
-    trips to refute it."""
+    """Suspicion timeout once two nodes have found the port closed. Must allow a few RTTs for a refutation."""
     silent_timeout: float = 0.8
-    """Time that a suspect has left once enough nodes have probed it themselves without an answer. Must cover
-    a refutation, and the longest pause of a process that is to be forgiven, less the time of two probes."""
+    """Remaining suspicion timeout once enough nodes' direct probes have failed. Must cover a refutation plus
+    the longest tolerated process pause, minus the duration of two probes.
+    """
     connections: int = 3
-    """How many other processes this one is connected to by TCP. A process that dies ends its connections, so
-    others learn of it at once. 0: none, and it accepts none."""
+    """Number of TCP connections to other processes. The kernel closes them when a process dies, so peers
+    notice immediately. 0 also disables the listener.
+    """
     listener_port: int = 0
-    """The TCP port at which a process accepts such connections. 0: any free port. Choose one to open it in a
-    firewall."""
+    """Port of the TCP listener; 0 picks a free one. Set it if a firewall rule needs a fixed port."""
     local_socket: int = 1
-    """Whether `gossipgroups nodes` and others of this user's commands may ask the running coordinator, over a
-    Unix socket. 0: it does not answer them."""
+    """Whether to serve this user's commands, such as `gossipgroups nodes`, on a Unix socket. 0 disables it.
+    """
     gossip_interval: float = 0.2
-    """Time between two repeats of a rumour, and between two batches of capability updates. Smaller: lost
-    datagrams are made up for sooner, more datagrams after each change."""
+    """Interval between rumour retransmissions, and between batches of capability updates. Lower values
+    recover from packet loss sooner but send more datagrams per change.
+    """
     fanout: int = 3
-    """How many nodes each repeat goes to. Larger: fewer repeats until all nodes know, more duplicates."""
+    """Recipients per retransmission. Higher values need fewer rounds but send more duplicates."""
     retransmit_multiplier: int = 4
-    """Each node sends a rumour this · ceil(log10(n + 1)) times. Larger: fewer repairs, more bytes."""
+    """Each node sends a rumour this · ceil(log10(n + 1)) times. Higher values trade bytes for fewer repairs.
+    """
     news_rate: float = 400.0
-    """Datagrams a second in which a node may pass on new rumours at once. Smaller: less traffic when much
-    changes at the same time, and it takes longer until all nodes know."""
+    """Rate limit, in datagrams per second, on forwarding new rumours immediately. Lower values reduce traffic
+    during bursts of changes but slow down dissemination.
+    """
     settle_pace: float = 0.005
-    """Changes within this time converge together. Larger: fewer datagrams for a burst of changes, later
-    events."""
+    """Changes within this window converge as a batch. Higher values save datagrams but delay events."""
     settle_retry: float = 0.05
-    """First wait before others are asked why a change has not converged. It grows up to ten times this.
-    Smaller: lost datagrams are made up for sooner, more datagrams where the network or processor is slow."""
+    """Initial delay before querying peers about an unconverged change; backs off to ten times this. Lower
+    values recover from packet loss sooner but add traffic on slow networks or CPUs.
+    """
     settle_together: int = 8
-    """If more groups than this change at once, they converge together."""
+    """If more than this many groups change concurrently, they converge as a batch."""
     convergence_deadline: float = 10.0
     """A change that has not converged after this time is reported with `converged=False`."""
     repair_rate: float = 5.0
-    """How many repairs a node starts in a second when others hold something else. Smaller: less traffic,
-    slower repair."""
+    """Maximum anti-entropy repairs started per second. Lower values reduce traffic but slow down repair."""
     repair_datagrams: int = 32
-    """How many datagrams answer the repairs of one node in a turn. It asks again for the rest."""
+    """Maximum anti-entropy reply datagrams per peer per turn. The peer requests the remainder again."""
     join_retry: float = 0.25
-    """First wait before the seeds are asked again during the start. It doubles up to four times this."""
+    """Initial delay before retrying the seeds at startup; backs off exponentially to four times this."""
     seed_interval: float = 5.0
-    """Time between two calls to seeds that are not live nodes, ± 25 %. They never end, so that two clusters
-    that have started apart find each other."""
+    """Interval (± 25%) between attempts to contact seeds that are not live nodes. Attempts never stop, so
+    that independently started clusters merge.
+    """
     reach_interval: float = 1.0
-    """Time in which each dead node is called about once, by all others together. So a partition heals."""
+    """Average interval between attempts, cluster-wide, to contact each dead node. This heals partitions."""
     leave_timeout: float = 2.0
-    """How long a coordinator that stops waits until other nodes know."""
+    """Maximum time that a stopping coordinator waits for its leave to propagate."""
     stall_tolerance: float = 0.05
-    """If a node wakes up so much later than planned, it was stopped or had no processor. The time beyond does
-    not count as time in which others were silent."""
+    """A wake-up later than this counts as a local stall. The excess does not count towards peers' timeouts.
+    """
     forget_after: float = 86_400.0
-    """Age at which dead nodes, their memberships and deleted groups are forgotten."""
+    """Age at which dead nodes, their memberships and deleted groups are garbage-collected."""
 
     def __post_init__(self) -> None:
         for field in fields(self):
             value = getattr(self, field.name)
-            least = 0 if field.name in MAY_BE_ZERO else SMALLEST
-            if isinstance(value, bool) or not isinstance(value, int | float) or not least <= value < 1e9:
-                bound = "of 0 or more" if least == 0 else "over 0"
+            minimum = 0 if field.name in MAY_BE_ZERO else MIN_POSITIVE_VALUE
+            if isinstance(value, bool) or not isinstance(value, int | float) or not minimum <= value < 1e9:
+                bound = "of 0 or more" if minimum == 0 else "over 0"
                 raise InvalidValue(
                     f"Config.{field.name} is {shortened(value)}: it must be a number {bound} and below 1e9"
                 )
             if field.type == "int" and not isinstance(value, int):
-                raise InvalidValue(f"Config.{field.name} is {shortened(value)}: it must be a whole number")
+                raise InvalidValue(f"Config.{field.name} is {shortened(value)}: it must be an integer")
         if self.listener_port > 65_535:
             raise InvalidValue(f"Config.listener_port is {self.listener_port}: it must be at most 65535")
         if self.probe_timeout >= self.probe_period:
@@ -140,12 +147,12 @@ class Config:
 
     @classmethod
     def lan(cls) -> Self:
-        """Returns the config for one data centre: round trips of a few milliseconds."""
+        """Return the config for one data centre: round trips of a few milliseconds."""
         return cls()
 
     @classmethod
     def local(cls) -> Self:
-        """Returns the config for processes on one machine: round trips far below a millisecond."""
+        """Return the config for processes on one machine: round trips far below a millisecond."""
         return cls(
             probe_period=0.1,
             probe_timeout=0.06,
@@ -163,7 +170,7 @@ class Config:
 
     @classmethod
     def wan(cls) -> Self:
-        """Returns the config for several data centres: round trips of up to half a second, and more loss."""
+        """Return the config for several data centres: round trips of up to half a second, and more loss."""
         return cls(
             probe_period=5.0,
             probe_timeout=3.0,
@@ -184,7 +191,7 @@ class Config:
         )
 
     def but(self, **changes: Any) -> Self:
-        """Returns a copy with some fields changed. Raises `InvalidValue` if a value is out of range."""
+        """Return a copy with some fields changed. Raises `InvalidValue` if a value is out of range."""
         unknown = set(changes) - {field.name for field in fields(self)}
         if unknown:
             raise InvalidValue(f"Config has no field {', '.join(sorted(unknown))}")

@@ -1,7 +1,7 @@
-"""The exceptions of this library. Their messages say what was wrong, with which value, and what to do.
+"""Exceptions. Each message names the problem, the offending value and the fix.
 
-Every error that a public call raises on purpose is a `GossipError`. A received datagram can only raise
-`BadPacket`, which the node handles itself.
+The library's own exceptions derive from `GossipError`, except for `BadPacket`: it is the only exception that
+an incoming datagram can cause, and the node handles it internally.
 """
 
 from __future__ import annotations
@@ -9,8 +9,8 @@ from __future__ import annotations
 from reprlib import Repr
 from typing import Any
 
-NAMES_SHOWN = 8
-"""How many names one message has at most."""
+MAX_NAMES_SHOWN = 8
+"""Maximum number of names listed in a message."""
 MAX_REPR_LENGTH = 200
 """Maximum length of a value that is quoted in a message."""
 
@@ -39,13 +39,13 @@ class _BoundedRepr(Repr):
 
 
 def some_of(names: tuple[str, ...]) -> str:
-    """Returns the first names, for a message. They are quoted, so that none can add a line to the log."""
-    more = len(names) - NAMES_SHOWN
-    return ", ".join(map(repr, names[:NAMES_SHOWN])) + (f" and {more} more" if more > 0 else "")
+    """Format a truncated list of names, quoted to prevent log injection."""
+    more = len(names) - MAX_NAMES_SHOWN
+    return ", ".join(map(repr, names[:MAX_NAMES_SHOWN])) + (f" and {more} more" if more > 0 else "")
 
 
 def shortened(value: object) -> str:
-    """Returns a value for a message. What is long or deeply nested is cut."""
+    """Return a `repr` of bounded length and depth, for use in messages."""
     text = _BoundedRepr().repr(value)
     return text if len(text) <= MAX_REPR_LENGTH else text[: MAX_REPR_LENGTH - 3] + "..."
 
@@ -58,29 +58,31 @@ def first_exception(error: BaseException) -> BaseException:
 
 
 class GossipError(Exception):
-    """Base of every error that this library raises on purpose."""
+    """Base class for this library's errors."""
 
     def __reduce__(self) -> tuple[object, ...]:
-        # Exceptions are pickled as their class and message, but most classes here are not made of a message.
-        return _copy, (type(self), self.args, self.__dict__)
+        # Default unpickling calls the class with the message, but most subclasses take other arguments.
+        return _unpickle, (type(self), self.args, self.__dict__)
 
 
-def _copy(kind: type[GossipError], args: tuple[object, ...], attributes: dict[str, object]) -> GossipError:
+def _unpickle(
+    kind: type[GossipError], args: tuple[object, ...], attributes: dict[str, object]
+) -> GossipError:
     error = kind.__new__(kind, *args)
     error.__dict__.update(attributes)
     return error
 
 
 class GroupAlreadyExists(GossipError):
-    """The group to create exists already, as far as this node knows."""
+    """The group already exists in the local view."""
 
     def __init__(self, group_id: str) -> None:
-        super().__init__(f"group {group_id!r} already exists: join it, or create another name")
+        super().__init__(f"group {group_id!r} already exists: join it, or choose another name")
         self.group_id = group_id
 
 
 class GroupNotCreated(GossipError):
-    """The group does not exist, as far as this node knows."""
+    """The group does not exist in the local view."""
 
     def __init__(self, group_id: str) -> None:
         super().__init__(f"group {group_id!r} does not exist: create it first, or join it with create=True")
@@ -99,24 +101,24 @@ class GroupNotEmpty(GossipError):
 
 
 class MemberAlreadyJoined(GossipError):
-    """The member id is in the group already, and its node answers."""
+    """A live node has already joined the group with this member id."""
 
     def __init__(self, group_id: str, member_id: str) -> None:
         super().__init__(
-            f"member {member_id!r} is in group {group_id!r} already, held by a live node: "
-            "use another member id, or join when it has left"
+            f"member {member_id!r} is already in group {group_id!r} on a live node: "
+            "use another member id, or wait for it to leave"
         )
         self.group_id = group_id
         self.member_id = member_id
 
 
 class MemberNotJoined(GossipError):
-    """The member is not in the group, or another coordinator has joined it under this member id."""
+    """The member is not in the group, or belongs to another coordinator."""
 
     def __init__(self, group_id: str, member_id: str, *, is_held_by_another: bool = False) -> None:
         super().__init__(
-            f"member {member_id!r} of group {group_id!r} is that of another coordinator, which has joined "
-            "under the same member id: give each a member id of its own"
+            f"member {member_id!r} of group {group_id!r} belongs to another coordinator: "
+            "give each coordinator a unique member id"
             if is_held_by_another
             else f"member {member_id!r} is not in group {group_id!r}: join it first"
         )
@@ -125,36 +127,37 @@ class MemberNotJoined(GossipError):
 
 
 class WatchCallbackNotFound(GossipError):
-    """The callback to unwatch does not watch this group."""
+    """The callback is not registered for this group."""
 
     def __init__(self, group_id: str, callback: object) -> None:
         name = getattr(callback, "__qualname__", None) or shortened(callback)
         super().__init__(
-            f"callback {name} does not watch group {group_id!r}: pass the object given to watch_*"
+            f"callback {name} is not watching group {group_id!r}: pass the object given to watch_*"
         )
         self.group_id = group_id
         self.callback = callback
 
     def __reduce__(self) -> tuple[object, ...]:
         # Another process has no use for the callback, and most callbacks cannot be pickled.
-        return _copy, (type(self), self.args, self.__dict__ | {"callback": None})
+        return _unpickle, (type(self), self.args, self.__dict__ | {"callback": None})
 
 
 class SeedsUnreachable(GossipError):
-    """No seed has answered in time, and this coordinator is not one of the seeds."""
+    """No seed responded in time, and this coordinator is not itself a seed."""
 
     def __init__(self, seeds: tuple[str, ...], seconds: float, bound: str = "") -> None:
         super().__init__(
-            f"no answer within {seconds:g} s from any seed of {', '.join(seeds)}: check that one of them "
-            "runs, that cluster name and keys are the same there, and that UDP passes; seeds=() starts alone"
-            + (f"; bound to {bound}, which reaches only this machine: bind='0.0.0.0:0'" if bound else "")
+            f"no answer within {seconds:g} s from any seed ({', '.join(seeds)}): check that a seed is "
+            "running with the same cluster name and keys and that UDP is not blocked, or set start_alone to "
+            "start anyway"
+            + (f"; bound to {bound}, which reaches only this machine: use bind='0.0.0.0:0'" if bound else "")
         )
         self.seeds = seeds
         self.seconds = seconds
 
 
 class LimitExceeded(GossipError):
-    """A name, capabilities, or the number of something would be over its limit. Nothing was sent."""
+    """A size or count would exceed its limit. Nothing was sent."""
 
     def __init__(
         self, what: str, size: int, limit: int, unit: str = "bytes", advice: str = "use a smaller one"
@@ -166,35 +169,34 @@ class LimitExceeded(GossipError):
 
 
 class InvalidValue(GossipError, ValueError):
-    """An argument cannot be used."""
+    """An argument is invalid."""
 
 
 class UnknownKey(GossipError):
-    """No key of this id is in the ring."""
+    """The key ring has no key with this id."""
 
     def __init__(self, key_id: str, held: tuple[str, ...]) -> None:
-        super().__init__(f"no key {key_id!r} is held here, only {', '.join(held) or 'none'}: add it first")
+        super().__init__(f"unknown key {key_id!r} (available: {', '.join(held) or 'none'}): add it first")
         self.key_id = key_id
         self.held = held
 
 
 class KeyInUse(GossipError):
-    """The key to remove still encrypts datagrams of live `nodes`, or of this node if `nodes` is empty."""
+    """The key is still used for encryption by live `nodes`, or by this node if `nodes` is empty."""
 
     def __init__(self, key_id: str, nodes: tuple[str, ...]) -> None:
-        what = f"what live node(s) {some_of(nodes)} send: let them" if nodes else "what is sent:"
-        super().__init__(f"key {key_id!r} still seals {what} use another key first")
+        users = f"live node(s) {some_of(nodes)}" if nodes else "this node"
+        super().__init__(f"cannot remove key {key_id!r}: in use by {users}; switch to another key first")
         self.key_id = key_id
         self.nodes = nodes
 
 
 class KeyNotHeld(GossipError):
-    """The key to encrypt with is missing on live `nodes`. They could not read the datagrams."""
+    """Live `nodes` lack the key, so they could not decrypt datagrams encrypted with it."""
 
     def __init__(self, key_id: str, nodes: tuple[str, ...]) -> None:
         super().__init__(
-            f"key {key_id!r} is not held by live node(s) {some_of(nodes)}: add it there first, or they "
-            "are cut off"
+            f"cannot use key {key_id!r}: missing on live node(s) {some_of(nodes)}; add it there first"
         )
         self.key_id = key_id
         self.nodes = nodes

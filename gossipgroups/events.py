@@ -1,7 +1,6 @@
 """The events that a coordinator reports to the application.
 
-For one member of a group, joins and leaves alternate. All events of a group together make up the view of it
-that was reported last.
+Joins and leaves alternate for each member. Replaying a group's events yields its last reported view.
 """
 
 from __future__ import annotations
@@ -12,24 +11,24 @@ from typing import Any, Literal
 from gossipgroups.protocol.ids import Address, NodeId
 
 Reason = Literal["left", "failed", "deleted", "replaced", "unknown"]
-"""Why a member is gone.
+"""Why a member left.
 
 - `left`: it left, or its coordinator stopped.
 - `failed`: its node failed.
 - `deleted`: its group was deleted.
-- `replaced`: another running process has joined under the member id of this coordinator.
-- `unknown`: the callback has missed events, and gets only the net changes.
+- `replaced`: another running process joined with this coordinator's member id.
+- `unknown`: the callback missed events and is receiving only the net changes.
 """
 
 
 @dataclass(frozen=True, slots=True)
 class Event:
-    """Base of all events."""
+    """Base class for all events."""
 
 
 @dataclass(frozen=True, slots=True)
 class GroupEvent(Event):
-    """A change of a group. `converged`: whether every live node had the same view of the group by then."""
+    """A group changed. `converged` is true if every live node had the same view of the group by then."""
 
     group_id: str
     converged: bool
@@ -37,7 +36,7 @@ class GroupEvent(Event):
 
 @dataclass(frozen=True, slots=True)
 class MemberJoinedGroup(GroupEvent):
-    """A member has joined a group. `address` is that of its coordinator."""
+    """A member joined a group. `address` is its coordinator's address."""
 
     member_id: str
     capabilities: Any = field(default=None, compare=False)
@@ -54,7 +53,7 @@ class MemberLeftGroup(GroupEvent):
 
 @dataclass(frozen=True, slots=True)
 class MemberCapabilitiesUpdated(GroupEvent):
-    """A member of a group has other capabilities."""
+    """A member's capabilities changed."""
 
     member_id: str
     capabilities: Any = field(default=None, compare=False)
@@ -62,7 +61,7 @@ class MemberCapabilitiesUpdated(GroupEvent):
 
 @dataclass(frozen=True, slots=True)
 class GroupCreated(GroupEvent):
-    """There is a new group."""
+    """A group was created."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -72,7 +71,7 @@ class GroupDeleted(GroupEvent):
 
 @dataclass(frozen=True, slots=True)
 class NodeEvent(Event):
-    """A change of a node, as this coordinator sees it. Others may see it at another time, or not at all."""
+    """A node's status changed in the local view. Other nodes may see this at a different time, or never."""
 
     node_id: NodeId
     name: str
@@ -81,14 +80,14 @@ class NodeEvent(Event):
 
 @dataclass(frozen=True, slots=True)
 class NodeJoined(NodeEvent):
-    """A node is new, or alive after it was taken for dead."""
+    """A node joined the cluster, or came back after being declared dead."""
 
 
 @dataclass(frozen=True, slots=True)
 class NodeSuspected(NodeEvent):
-    """A node did not answer another one. It may still prove that it is alive.
+    """A node failed a probe. It may still refute the suspicion.
 
-    `accuser`: the name of the node that got no answer; `None` if this coordinator does not know it.
+    `accuser` is the name of the probing node, or `None` if unknown.
     """
 
     accuser: str | None = field(default=None, compare=False)
@@ -96,24 +95,24 @@ class NodeSuspected(NodeEvent):
 
 @dataclass(frozen=True, slots=True)
 class NodeFailed(NodeEvent):
-    """A node is dead or cut off."""
+    """A node was declared dead: it crashed or is unreachable."""
 
 
 @dataclass(frozen=True, slots=True)
 class NodeLeft(NodeEvent):
-    """A node has stopped."""
+    """A node left the cluster gracefully."""
 
 
 @dataclass(frozen=True, slots=True)
 class AddressUnreachable(NodeEvent):
-    """Other nodes cannot reach this coordinator's own node at the address that it tells them."""
+    """Peers cannot reach the local node at its advertised address."""
 
 
 @dataclass(frozen=True, slots=True)
 class DeclaredDead(NodeEvent):
-    """Others hold this coordinator's own node dead. It has denied that, and joins them again.
+    """Peers declared the local node dead. It has refuted this and is rejoining.
 
-    `told_by`: the name of the node that has said so; `None` if this coordinator does not know it.
+    `told_by` is the name of the reporting node, or `None` if unknown.
     """
 
     told_by: str | None = None
@@ -121,12 +120,12 @@ class DeclaredDead(NodeEvent):
 
 @dataclass(frozen=True, slots=True)
 class Isolated(NodeEvent):
-    """This coordinator's own node hears from no other node, and has begun to take them for dead."""
+    """The local node lost contact with all peers and has started declaring them dead."""
 
 
 @dataclass(frozen=True, slots=True)
 class Reconnected(NodeEvent):
-    """After `Isolated`, this coordinator's own node hears from another node again."""
+    """The local node regained contact with a peer after `Isolated`."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -1,6 +1,6 @@
-"""Finds out whether gevent or eventlet has replaced Python's threads and sockets, which this library needs.
+"""Detects monkey-patching by gevent or eventlet; this library needs native threads and sockets.
 
-The package asks this module before it imports trio, which fails after a patch by eventlet.
+The check runs before trio is imported, because that import fails once eventlet has patched Python.
 """
 
 from __future__ import annotations
@@ -11,13 +11,13 @@ from typing import Any
 GEVENT, EVENTLET = "gevent.monkey", "eventlet.patcher"
 ADVICE = (
     "{name} has replaced Python's threads and sockets, which gossipgroups needs: run the coordinator in a "
-    "process without {name}, for example by the command 'gossipgroups node'"
+    "process without {name}, for example with 'gossipgroups node'"
 )
 GEVENT_ADVICE = ADVICE + ", or call monkey.patch_all(thread=False, select=False)"
 
 
 def describe_patch() -> str | None:
-    """Returns what is wrong and what to do, or `None` if nothing was replaced."""
+    """Return an error message if an incompatible monkey patch is active, otherwise `None`."""
     gevent: Any = sys.modules.get(GEVENT)
     if gevent is not None and any(map(gevent.is_module_patched, ("select", "threading"))):
         return GEVENT_ADVICE.format(name="gevent")
@@ -28,7 +28,7 @@ def describe_patch() -> str | None:
 
 
 def refuse_eventlet() -> None:
-    """Raises `ImportError` with what to do if eventlet has patched Python: trio cannot be imported then."""
+    """Raise a helpful `ImportError` if eventlet's monkey patch would break importing trio."""
     patch = describe_patch() if EVENTLET in sys.modules else None
     if patch is not None:
         raise ImportError(patch)

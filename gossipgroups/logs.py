@@ -1,7 +1,6 @@
-"""The loggers of the library. Each value in a line is also a field of its record.
+"""Structured logging: every value in a message is also an attribute of its log record.
 
-So a formatter that writes JSON shows them, and nobody has to take a line apart. docs/troubleshooting.md has the
-names of the fields.
+JSON formatters can therefore emit the values without parsing. docs/troubleshooting.md lists the fields.
 """
 
 from __future__ import annotations
@@ -11,9 +10,9 @@ from typing import Any
 
 
 class FieldLogger:
-    """Writes lines such as `logger.info("%(node)r has joined", node=name)`.
+    """A logger with named fields: `logger.info("%(node)r joined", node=name)`.
 
-    Nothing is formatted while the level is off.
+    Messages at disabled levels are not formatted.
     """
 
     __slots__ = ("_logger",)
@@ -23,47 +22,47 @@ class FieldLogger:
         self._logger.addFilter(_add_fields)
 
     def is_on(self, level: int) -> bool:
-        """Whether anybody reads lines of this level."""
+        """Return whether this level is enabled."""
         return self._logger.isEnabledFor(level)
 
     def debug(self, text: str, /, **fields: object) -> None:
-        """Say why something has happened."""
+        """Log diagnostic detail."""
         self._log(logging.DEBUG, text, fields)
 
     def info(self, text: str, /, **fields: object) -> None:
-        """Say what has happened."""
+        """Log a normal event."""
         self._log(logging.INFO, text, fields)
 
     def warning(self, text: str, /, **fields: object) -> None:
-        """Say what somebody should change."""
+        """Log a condition that needs the operator's attention."""
         self._log(logging.WARNING, text, fields)
 
     def error(self, text: str, /, exc_info: BaseException | bool = False, **fields: object) -> None:
-        """Say what has failed. `exc_info`: the exception whose traceback follows."""
+        """Log a failure, with the traceback of `exc_info` if given."""
         self._log(logging.ERROR, text, fields, exc_info)
 
     def exception(self, text: str, /, **fields: object) -> None:
-        """Say what has failed, with the traceback of the exception that is being handled."""
+        """Log a failure with the current exception's traceback."""
         self._log(logging.ERROR, text, fields, exc_info=True)
 
     def log(self, level: int, text: str, /, **fields: object) -> None:
-        """Write a line of this level."""
+        """Log a message at the given level."""
         self._log(level, text, fields)
 
     def _log(
         self, level: int, text: str, fields: dict[str, object], exc_info: BaseException | bool = False
     ) -> None:
         if self._logger.isEnabledFor(level):
-            shown = {name: _plain(value) for name, value in fields.items()}
-            arguments = [shown] if shown else []
-            # The record names the line that has called one of the methods above.
+            values = {name: _jsonable(value) for name, value in fields.items()}
+            arguments = [values] if values else []
+            # `stacklevel` attributes the record to the caller of the public method.
             self._logger.log(level, text, *arguments, exc_info=exc_info, stacklevel=3)
 
 
 def _add_fields(record: logging.LogRecord) -> bool:
-    """Make the values of a line fields of its record.
+    """Copy the message's values to attributes of the record.
 
-    The program's own record factory may have set one of these names already. `extra` would then raise.
+    Passing them as `extra` would raise if the application's record factory had set the same name.
     """
     if isinstance(record.args, dict):
         for name, value in record.args.items():
@@ -71,18 +70,18 @@ def _add_fields(record: logging.LogRecord) -> bool:
     return True
 
 
-def _plain(value: object) -> Any:
-    """Return a value that JSON can have."""
+def _jsonable(value: object) -> Any:
+    """Convert a value to a JSON-serialisable one."""
     if value is None or isinstance(value, bool | int | float | str):
         return value
     if isinstance(value, bytes):
         return value.hex()
     if type(value) in (list, tuple):
-        return [_plain(each) for each in value]  # type: ignore[attr-defined]
+        return [_jsonable(item) for item in value]  # type: ignore[attr-defined]
     try:
-        return str(value)  # an `Address` too, as "host:port"
-    except Exception:  # of the program, whose callbacks and events are shown: that must not stop a node
-        return f"<{type(value).__name__} that cannot be shown>"
+        return str(value)  # an `Address` becomes "host:port"
+    except Exception:  # a broken `__str__` in application code must not stop the node
+        return f"<unprintable {type(value).__name__}>"
 
 
 logger = FieldLogger("gossipgroups")

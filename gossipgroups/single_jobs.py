@@ -20,18 +20,17 @@ Job = Callable[[], Awaitable[T]]
 async def run_in_one(
     coordinator: Coordinator | BlockingCoordinator, group_id: str | bytes, job: Job[T], *, key: str = ""
 ) -> T:
-    """Run a job in one member of a group at a time. During a partition, one member on each side runs it.
+    """Run a job on one group member at a time. During a partition, one member on each side runs it.
 
-    Call this in all members. It waits until this member is the owner of the job, and then calls `job`. If
-    another member becomes the owner, the job is cancelled, and this waits again. While members come and go,
-    two may run the job for a moment, or none.
+    Call this on every member. It waits until this member owns the job, then calls `job`. If ownership moves,
+    it cancels the job and waits again. During membership changes, the job may briefly run twice or not at
+    all.
 
     - `coordinator`: from `open_coordinator` in trio, or from `get_coordinator` in asyncio.
-    - `job`: an async function without arguments.
-    - `key`: the name of the job, if the group has several. They are divided among the members.
+    - `job`: an async function that takes no arguments.
+    - `key`: the job's name. Jobs with different keys are distributed across the members.
 
-    Returns what the job returns, and raises what it raises. Raises `CoordinatorClosed` if the coordinator
-    stops.
+    Returns the job's result or propagates its exception. Raises `CoordinatorClosed` if the coordinator stops.
     """
     group = check_name("group id", group_id)
     if isinstance(coordinator, Coordinator):
@@ -50,7 +49,7 @@ async def _run_in_trio(coordinator: Coordinator, group: str, job: Job[T], key: s
     async def work(scope: trio.CancelScope) -> None:
         try:
             results.append(await job())
-        except Exception as error:  # raised below, and so not in a group
+        except Exception as error:  # re-raised outside the nursery to avoid an exception group
             errors.append(error)
         scope.cancel()
 
@@ -72,7 +71,7 @@ async def _run_in_trio(coordinator: Coordinator, group: str, job: Job[T], key: s
                     return results[0]
             else:
                 has_stopped = await anext(events, None) is None
-    raise CoordinatorClosed("the coordinator has stopped, so this member runs no job")
+    raise CoordinatorClosed("cannot run the job: the coordinator has stopped")
 
 
 async def _run_in_asyncio(coordinator: BlockingCoordinator, group: str, job: Job[T], key: str) -> T:
@@ -100,8 +99,8 @@ async def _run_in_asyncio(coordinator: BlockingCoordinator, group: str, job: Job
                     work.cancel()
                     change.cancel()
                     await asyncio.wait({work, change})
-                # A job that was cancelled for another owner may still raise, but its result does not count.
+                # After an ownership change, propagate the cancelled job's exception but discard its result.
                 if work in ended or (not work.cancelled() and work.exception() is not None):
                     return work.result()
             elif await anext(events, None) is None:
-                raise CoordinatorClosed("the coordinator has stopped, so this member runs no job")
+                raise CoordinatorClosed("cannot run the job: the coordinator has stopped")

@@ -1,1 +1,1 @@
-"""What the trio API and the blocking API share, and the code that calls callbacks."""
+"""Internals shared by the trio and blocking APIs: validation, lifecycle, callbacks and streams."""

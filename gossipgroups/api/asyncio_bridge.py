@@ -1,4 +1,4 @@
-"""Lets asyncio wait for futures of other threads, and lets these threads call functions in its loop."""
+"""Bridges futures and calls from other threads into an asyncio loop."""
 
 from __future__ import annotations
 
@@ -15,8 +15,8 @@ from gossipgroups.transport.reactor.loop import call_soon
 T = TypeVar("T")
 
 
-def caller_here() -> Callable[[Callable[[], object]], None]:
-    """Returns a function with which any thread can call another one in this loop and context.
+def current_scheduler() -> Callable[[Callable[[], object]], None]:
+    """Return a thread-safe function that schedules calls in the current loop and context.
 
     Raises `InvalidValue` outside of asyncio.
     """
@@ -34,11 +34,11 @@ def caller_here() -> Callable[[Callable[[], object]], None]:
 
 
 async def result_of(future: Future[T], within: float | None = None) -> T:
-    """Wait for a future of another thread, at most `within` seconds. Raises its error, or `TimeoutError`.
+    """Wait up to `within` seconds for another thread's future. Raises its error, or `TimeoutError`.
 
     Cancelling the wait does not cancel the future.
     """
-    call, arrived = caller_here(), asyncio.Event()
+    call, arrived = current_scheduler(), asyncio.Event()
     wake = partial(call, arrived.set)
     future.call_when_done(wake)
     try:

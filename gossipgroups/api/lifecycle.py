@@ -27,11 +27,12 @@ from gossipgroups.transport.reactor.futures import Future
 T = TypeVar("T")
 
 START_MARGIN = 10.0
-"""Seconds to wait for a start or stop beyond the time that it may take by its settings."""
+"""Seconds to wait for a start or stop beyond its configured timeout."""
 
-LONGEST_WAIT = 1.0
-"""Seconds to wait at a time. If the process is paused, only this wait is over when it goes on. The gossip
-loop was paused, too, and still has the other seconds to give its result."""
+WAIT_SLICE = 1.0
+"""Length of each wait slice in seconds. A process pause consumes only one slice, which leaves the gossip loop
+the rest of the timeout after it resumes.
+"""
 
 
 class Lifecycle(CoordinatorBase):
@@ -40,44 +41,44 @@ class Lifecycle(CoordinatorBase):
     def __init__(self, settings: Settings, *, polled: bool = False) -> None:
         self._settings = settings
         self._polled = polled
-        self._turn = threading.RLock()
+        self._transition_lock = threading.RLock()
         """Held by a thread while it starts or stops the coordinator."""
         self._lock = threading.RLock()
-        """Protects the attributes below. Held only for moments, so that an event loop may wait for it."""
-        self._begun = False
-        """Whether a run has begun that was not told to end."""
+        """Protects the attributes below. Held only briefly, so an event loop may block on it."""
+        self._launched = False
+        """Whether a run was launched and has not been asked to stop."""
         self._started = False
         """Whether that run is also ready for use."""
         self._ending: Future[bool] | None = None
-        """Done when the last run has ended. `None` before a run was told to end."""
+        """Completes when the previous run ends. `None` until the first stop request."""
         self._callbacks = BlockingCallbacks()
         self._streams = BlockingStreams()
         super().__init__(NodeHandle(settings), self._callbacks.watches)
 
     def __reduce__(self) -> tuple[object, ...]:
-        """Let a coordinator be passed to another process, to be started there."""
-        if self._begun:
+        """Pickle an unstarted coordinator, so that another process can start it."""
+        if self._launched:
             raise InvalidValue(
-                "a coordinator that runs stays in its process: pass it to the other one before it is started"
+                "cannot pickle a running coordinator: pass it to the other process before it is started"
             )
-        return _remake, (type(self), self._settings, self._polled)
+        return _unpickle, (type(self), self._settings, self._polled)
 
     @property
     def is_started(self) -> bool:
-        """Whether `start` was called and `stop` was not, and the coordinator has not ended on an error."""
+        """Whether the coordinator has started, and has neither stopped nor crashed."""
         return self._started and not self._handle.is_closed
 
     @property
-    def phase(self) -> str:  # noqa: D102 - as in the base
+    def phase(self) -> str:  # noqa: D102 - inherited docstring
         # The handle of a coordinator that was never started would say "starting".
-        return super().phase if self._begun or self._ending is not None else "stopped"
+        return super().phase if self._launched or self._ending is not None else "stopped"
 
     def start(self) -> None:
         """Join the cluster.
 
-        Raises `SeedsUnreachable` if no seed answers in time, `OSError` if the address cannot be bound,
-        `CoordinatorClosed` if the coordinator runs already, and `InvalidValue` if its key file cannot be read
-        any more, on a simulated network, in the gossip thread, or during interpreter shutdown.
+        Raises `SeedsUnreachable` if no seed responds in time, `OSError` if the address cannot be bound, and
+        `CoordinatorClosed` if already started. Raises `InvalidValue` if the key file has become unreadable,
+        or if called on a simulated network, in the gossip thread or during interpreter shutdown.
         """
         if thread.is_current() or sys.is_finalizing():  # the gossip loop could not run while this call waits
             raise InvalidValue(
@@ -86,16 +87,16 @@ class Lifecycle(CoordinatorBase):
             )
         if current_network.get() is not KERNEL:
             raise InvalidValue(
-                "start() waits in real time, and a simulated network has virtual time: enter the coordinator "
-                "with `async with` there, in asyncio, or use open_coordinator in trio"
+                "cannot block in start() on a simulated network, which runs in virtual time: use "
+                "`async with` in asyncio, or open_coordinator in trio"
             )
         handle = NodeHandle(self._settings)
         try:
-            with self._turn:
+            with self._transition_lock:
                 if self._ending is not None and not self._handle.is_forked:
-                    # A stop that did not wait may still be under way, and use the address.
+                    # After a non-blocking stop, the previous run may still be bound to the address.
                     with suppress(TimeoutError):
-                        _wait(self._ending, self._stop_within)
+                        _wait(self._ending, self._stop_timeout)
                 try:
                     self._begin(handle)
                     _wait(handle.ready, self._settings.join_timeout + START_MARGIN)
@@ -107,25 +108,23 @@ class Lifecycle(CoordinatorBase):
         except BaseException:
             self._abort(handle)
             with suppress(TimeoutError):  # it would hide the original exception
-                _wait(handle.stopped, self._stop_within)
+                _wait(handle.stopped, self._stop_timeout)
             raise
 
     def stop(self) -> None:
-        """Leave all groups and the cluster, and end all watches.
+        """Leave all groups and the cluster, and remove all watches.
 
-        Returns when the other nodes know, or after `Config.leave_timeout`. The watches of a polled
-        coordinator go on after its next start: `run_callbacks` then reports what has changed since it was
-        last called.
+        Blocks until the leave has propagated or `Config.leave_timeout` expires, unless called by the garbage
+        collector (from `__del__`). A polled coordinator keeps its watches: after a restart, `run_callbacks`
+        reports the net changes since its last call.
 
-        If the garbage collector calls this, as in a `__del__` method, it does not wait.
-
-        Raises `CoordinatorClosed` if it is not started.
+        Raises `CoordinatorClosed` if the coordinator is not started.
         """
         try:
-            with self._turn:
+            with self._transition_lock:
                 handle = self._end()
                 if may_wait():
-                    _wait(handle.stopped, self._stop_within)
+                    _wait(handle.stopped, self._stop_timeout)
                     self._close_callbacks(handle)
                 elif not self._polled:
                     handle.stopped.call_when_done(self._callbacks.close)
@@ -149,18 +148,18 @@ class Lifecycle(CoordinatorBase):
 
     async def __aenter__(self) -> Self:
         """Start the coordinator from asyncio. Its callbacks are then called in this loop."""
-        from gossipgroups.api.asyncio_bridge import caller_here  # noqa: PLC0415 - only with asyncio
+        from gossipgroups.api.asyncio_bridge import current_scheduler  # noqa: PLC0415 - only with asyncio
 
-        call_here = caller_here()
+        schedule = current_scheduler()
         if self._ending is not None and not self._handle.is_forked:
-            # A stop that was cancelled has not waited for the end of its run.
+            # After a cancelled stop, the previous run may still be shutting down.
             with suppress(TimeoutError):
-                await _wait_in_asyncio(self._ending, self._stop_within)
+                await _wait_in_asyncio(self._ending, self._stop_timeout)
         handle = NodeHandle(self._settings)
         try:
             self._begin(handle)
             await _wait_in_asyncio(handle.ready, self._settings.join_timeout + START_MARGIN)
-            self._serve(handle, lambda: self._callbacks.serve_by(call_here))
+            self._serve(handle, lambda: self._callbacks.serve_in_asyncio(schedule))
             return self
         except BaseException as error:
             handle.record_start_error(error)
@@ -172,46 +171,46 @@ class Lifecycle(CoordinatorBase):
         try:
             if self._started and not handle.is_forked:
                 await self._callbacks.end_tasks()
-                await _wait_in_asyncio(self._end().stopped, self._stop_within)
+                await _wait_in_asyncio(self._end().stopped, self._stop_timeout)
                 self._close_callbacks(handle)
         except BaseException:  # a cancelled exit does not wait, but the node still leaves
             self._abort(handle)
             raise
 
     @property
-    def _stop_within(self) -> float:
+    def _stop_timeout(self) -> float:
         return self._settings.config.leave_timeout + START_MARGIN
 
     def _begin(self, handle: NodeHandle) -> None:
         """Begin a new run. It is ready when `handle.ready` is done."""
         network = current_network.get()
         with self._lock:
-            if self._begun and not self._handle.is_closed:
+            if self._launched and not self._handle.is_closed:
                 self._handle.check_process()
-                raise CoordinatorClosed("the coordinator is started already: stop it first")
+                raise CoordinatorClosed("the coordinator is already started: stop it first")
             runner = NodeRunner(handle, network)
             self._handle.on_events = ignore_events  # the last run may not have ended yet
             if not self._polled:
-                # Each run has its own callbacks, so that it does not wait for a callback of the last one.
+                # Use a new dispatcher, so that a slow callback of the previous run cannot block this one.
                 self._close_callbacks(self._handle)  # still open if that run crashed
                 self._callbacks = BlockingCallbacks()
             self._watches = self._callbacks.watches
-            self._handle, self._begun, self._started = handle, True, False
+            self._handle, self._launched, self._started = handle, True, False
             network.spawn(runner.run, runner.abandon)
 
     def _serve(self, handle: NodeHandle, serve: Callable[[], None]) -> None:
-        """Begin to call callbacks, as the run is ready. `serve` lets a thread or loop call them."""
+        """Start dispatching callbacks once the run is ready. `serve` attaches the thread or event loop."""
         with self._lock:
-            if self._handle is not handle or not self._begun:
+            if self._handle is not handle or not self._launched:
                 raise CoordinatorClosed("the coordinator was stopped before it was ready")
-            # In this order: an event that came before `deliver` was set is in the snapshot of `resume`.
+            # Order matters: events emitted before `on_events` is set are covered by `resume`'s snapshot.
             streams = self._streams = BlockingStreams()
-            handle.on_events = _to_both(self._callbacks, streams)
+            handle.on_events = _fan_out(self._callbacks, streams)
             handle.stopped.call_when_done(streams.close)
             self._callbacks.resume(lambda: handle.snapshot)
             if not self._polled:
                 serve()
-            self._started = self._begun  # false if a signal handler has just called `stop`
+            self._started = self._launched  # false if a signal handler has just called `stop`
 
     def _abort(self, handle: NodeHandle) -> None:
         """End a run without waiting, however far its start or stop got."""
@@ -222,7 +221,7 @@ class Lifecycle(CoordinatorBase):
     def _end(self) -> NodeHandle:
         """Make the current run stop, and return its handle."""
         with self._lock:
-            if not self._begun:
+            if not self._launched:
                 raise _not_started()
             self._handle.check_process()
             self._request_stop(self._handle)
@@ -232,7 +231,7 @@ class Lifecycle(CoordinatorBase):
         with self._lock:
             if self._handle is handle:
                 self._callbacks.stopping = True
-                self._begun, self._started, self._ending = False, False, handle.stopped
+                self._launched, self._started, self._ending = False, False, handle.stopped
             handle.stop()
 
     def _close_callbacks(self, handle: NodeHandle) -> None:
@@ -251,33 +250,33 @@ class Lifecycle(CoordinatorBase):
 
 
 def _wait(future: Future[T], seconds: float) -> None:
-    """Wait for a result of the gossip loop, for so many seconds in which the process runs.
+    """Wait up to `seconds` for a result from the gossip loop, not counting process pauses.
 
     Raises the future's error, or `TimeoutError`.
     """
     while seconds > 0.0 and not future.done():
         with suppress(TimeoutError):
-            future.result(min(seconds, LONGEST_WAIT))
-        seconds -= LONGEST_WAIT
+            future.result(min(seconds, WAIT_SLICE))
+        seconds -= WAIT_SLICE
     future.result(0.0)
 
 
 async def _wait_in_asyncio(future: Future[T], seconds: float) -> None:
-    """Like `_wait`, while the event loop goes on."""
+    """Like `_wait`, but without blocking the event loop."""
     from gossipgroups.api.asyncio_bridge import result_of  # noqa: PLC0415 - only with asyncio
 
     while seconds > 0.0 and not future.done():
         with suppress(TimeoutError):
-            await result_of(future, min(seconds, LONGEST_WAIT))
-        seconds -= LONGEST_WAIT
+            await result_of(future, min(seconds, WAIT_SLICE))
+        seconds -= WAIT_SLICE
     future.result(0.0)
 
 
-def _remake(kind: type[Lifecycle], settings: Settings, polled: bool) -> Lifecycle:
+def _unpickle(kind: type[Lifecycle], settings: Settings, polled: bool) -> Lifecycle:
     return kind(settings, polled=polled)
 
 
-def _to_both(callbacks: BlockingCallbacks, streams: BlockingStreams) -> EventListener:
+def _fan_out(callbacks: BlockingCallbacks, streams: BlockingStreams) -> EventListener:
     def deliver(events: list[Event], sequence: int) -> None:
         callbacks.deliver(events, sequence)
         streams.offer(events, sequence)

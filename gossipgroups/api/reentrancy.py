@@ -1,13 +1,10 @@
-"""A lock for what the gossip loop shares with the application's threads. The loop never waits for it.
+"""Deadlock avoidance for calls from signal handlers and finalisers.
 
-A signal handler may interrupt the thread that holds the lock, and wait for a result. If the gossip loop
-waited for the lock, that result would never come.
+A signal handler may interrupt a thread that holds a lock, then wait for a result from the gossip loop. The
+loop must therefore never block on a lock that it shares with application threads; see `SharedLock`.
 
-Whether a thread may wait for the gossip loop.
-
-The garbage collector calls `__del__` methods amid any code: also where a thread holds a lock that the gossip
-loop needs, and in the thread of the gossip loop itself. To wait there would never end. When the interpreter
-ends, the gossip thread stands still.
+The garbage collector can run `__del__` anywhere, including in the gossip thread or under a lock that it
+needs, and the gossip thread is frozen during interpreter shutdown. `may_wait` detects these cases.
 """
 
 from __future__ import annotations
@@ -23,44 +20,44 @@ from gossipgroups.transport.reactor import thread
 
 
 class _Collecting(threading.local):
-    """Whether the garbage collector runs in this thread."""
+    """Whether the garbage collector is running in this thread."""
 
-    now = False
+    active = False
 
 
 _collecting = _Collecting()
 
 
-def _note(phase: str, info: object) -> None:
-    _collecting.now = phase == "start"
+def _track_gc(phase: str, info: object) -> None:
+    _collecting.active = phase == "start"
 
 
-gc.callbacks.append(_note)
+gc.callbacks.append(_track_gc)
 
 
 def may_wait() -> bool:
-    """Returns whether this thread may wait for the gossip loop now."""
-    return not (_collecting.now or thread.is_current() or sys.is_finalizing())
+    """Return whether this thread can wait for the gossip loop without deadlocking."""
+    return not (_collecting.active or thread.is_current() or sys.is_finalizing())
 
 
 class SharedLock:
-    """Application threads use it in a `with` block, and `wait` there. The gossip loop uses `call`."""
+    """A lock that never blocks the gossip loop, which uses `call`. Other threads use `with` and `wait`."""
 
     def __init__(self) -> None:
         self._lock = threading.RLock()
         self._depth = 0
-        """In how many nested `with` blocks its holder is."""
+        """Nesting depth of the holder's `with` blocks."""
         self._calls: deque[Callable[[], None]] = deque()
         self._waiting: list[threading.Lock] = []
         """For each thread in `wait`, a lock whose release wakes it."""
 
     def call(self, function: Callable[[], None]) -> None:
-        """Call a function under the lock, after those that were given before.
+        """Run a function under the lock without blocking, in FIFO order.
 
-        If a thread holds the lock, it calls the function when it leaves its `with` block.
+        If the lock is taken, its holder runs the function on release.
         """
         self._calls.append(function)
-        self._call()
+        self._run_deferred()
 
     def run(self, function: Callable[[], None]) -> None:
         """Wait for the lock and call a function under it.
@@ -77,7 +74,7 @@ class SharedLock:
             except BaseException:
                 self._depth = depth
                 raise
-        self._call()
+        self._run_deferred()
 
     def wait(self) -> None:
         """Release the lock until `notify` is called."""
@@ -87,12 +84,12 @@ class SharedLock:
         self.wait_for(woken)
 
     def wait_for(self, woken: threading.Lock) -> None:
-        """Release this lock until another one is released, which this thread has acquired."""
+        """Release this lock until `woken`, which the caller has already acquired, is released."""
         depth, self._depth = self._depth, 0
         for _ in range(depth):
             self._lock.release()
         try:
-            self._call()  # what came while this thread held the lock may be what it waits for
+            self._run_deferred()  # a deferred call may be the one that wakes this thread
             woken.acquire()
         finally:
             for _ in range(depth):
@@ -100,7 +97,7 @@ class SharedLock:
             self._depth = depth
 
     def notify(self) -> None:
-        """Wake all threads in `wait`. Only for the holder of the lock."""
+        """Wake all threads in `wait`. The caller must hold the lock."""
         for woken in self._waiting:
             with suppress(RuntimeError):  # already released by a call that was interrupted
                 woken.release()
@@ -113,14 +110,14 @@ class SharedLock:
     def __exit__(self, *exc_info: object) -> None:
         self._depth -= 1
         self._lock.release()
-        self._call()
+        self._run_deferred()
 
-    def _call(self) -> None:
-        # After the release, look again: meanwhile, another thread may have found the lock taken.
+    def _run_deferred(self) -> None:
+        # Recheck after releasing: another thread may have deferred a call in the meantime.
         while self._calls and self._lock.acquire(blocking=False):
             try:
                 if self._depth:
-                    return  # this thread is in a `with` block, and calls them at its end
+                    return  # this thread's enclosing `with` block runs them on exit
                 while self._calls:
                     self._calls.popleft()()
             finally:

@@ -1,7 +1,7 @@
-"""Calls the application's function for seeds: in the application's trio run, or in a worker thread.
+"""Runs the application's seed function in the application's trio run or in a worker thread.
 
-The gossip loop waits for the result, usually in another thread. If that wait is cancelled, so is the
-function. A function in a worker thread runs on to its end, and its result is dropped.
+The gossip loop awaits the result, usually from another thread. Cancelling that wait cancels the function,
+except in a worker thread, where it runs to completion and its result is discarded.
 """
 
 from __future__ import annotations
@@ -21,56 +21,56 @@ from gossipgroups.transport.reactor.futures import Future, wait_for
 from gossipgroups.transport.reactor.loop import call_in
 
 Find = Callable[[], Awaitable[Iterable[str]] | Iterable[str]]
-"""A function for seeds as the application gives it, plain or async."""
+"""A user-supplied seed function, sync or async."""
 
 
 def in_this_run(find: Find) -> FindSeeds:
-    """Returns an async function for any trio run. It calls `find` in the current run and context."""
+    """Wrap `find` so that any trio run can await it, while it executes in the current run and context."""
     token, context = trio.lowlevel.current_trio_token(), copy_context()
     running = 0
 
-    async def call(answer: Future[Iterable[str]], scope: trio.CancelScope) -> None:
+    async def call(future: Future[Iterable[str]], scope: trio.CancelScope) -> None:
         nonlocal running
         # A call can outlive its cancellation, for example in `trio.to_thread.run_sync`.
         if running >= MAX_HUNG_CALLS_PER_KEY:
-            answer.set_exception(TooManyHungCalls(running))
+            future.set_exception(TooManyHungCalls(running))
             return
         running += 1
         try:
-            await _answer(find, answer, scope)
+            await _resolve_future(find, future, scope)
         finally:
             running -= 1
 
     @wraps(find)
-    async def ask() -> Iterable[str]:
-        answer: Future[Iterable[str]] = Future()
+    async def wrapper() -> Iterable[str]:
+        future: Future[Iterable[str]] = Future()
         scope = trio.CancelScope()
 
-        def begin() -> None:
+        def spawn() -> None:
             with suppress(RuntimeError):  # this run is ending, and the coordinator with it
-                trio.lowlevel.spawn_system_task(call, answer, scope, context=context)
+                trio.lowlevel.spawn_system_task(call, future, scope, context=context)
 
-        call_in(token, begin)
+        call_in(token, spawn)
         try:
-            return await wait_for(answer)
+            return await wait_for(future)
         finally:
             call_in(token, scope.cancel)
 
-    return ask
+    return wrapper
 
 
 def in_a_thread(find: Callable[[], Iterable[str]]) -> FindSeeds:
-    """Returns an async function for any trio run. It calls `find` in a worker thread.
+    """Wrap `find` in an async function that runs it in a worker thread.
 
     Raises `InvalidValue` if `find` is async.
     """
     if inspect.iscoroutinefunction(find):
-        raise InvalidValue(f"seeds {find!r} is async: pass a plain function, which a thread will call")
+        raise InvalidValue(f"seeds {find!r} is async: pass a plain function; it runs in a thread")
 
-    return partial(_ask_in_thread, find)  # can be pickled if `find` can
+    return partial(_find_in_thread, find)  # can be pickled if `find` can
 
 
-async def _ask_in_thread(find: Callable[[], Iterable[str]]) -> Iterable[str]:
+async def _find_in_thread(find: Callable[[], Iterable[str]]) -> Iterable[str]:
     def call() -> Iterable[str]:
         try:
             return _consume(find())
@@ -85,12 +85,12 @@ def _consume(seeds: Iterable[str]) -> Iterable[str]:
     return list(seeds) if isinstance(seeds, Iterator) else seeds
 
 
-async def _answer(find: Find, answer: Future[Iterable[str]], scope: trio.CancelScope) -> None:
+async def _resolve_future(find: Find, future: Future[Iterable[str]], scope: trio.CancelScope) -> None:
     with scope:
         try:
             found = find()
-            answer.set_result(_consume(await found if inspect.isawaitable(found) else found))
+            future.set_result(_consume(await found if inspect.isawaitable(found) else found))
         except trio.Cancelled:
             raise
-        except BaseException as error:  # a system task must raise nothing, not even SystemExit
-            answer.set_exception(error if isinstance(error, Exception) else InvalidValue(repr(error)))
+        except BaseException as error:  # a system task must never raise, not even SystemExit
+            future.set_exception(error if isinstance(error, Exception) else InvalidValue(repr(error)))

@@ -1,7 +1,7 @@
-"""The driver `gossip://` for OpenStack tooz: group membership for programs that use tooz, without a server.
+"""The `gossip://` driver for OpenStack tooz: group membership without a server.
 
-It translates calls, results and errors between tooz and a `BlockingCoordinator`. Only partitioners and the
-election of leaders are implemented here.
+It adapts calls, results and errors between tooz and a `BlockingCoordinator`, and adds partitioners and leader
+election.
 """
 
 from __future__ import annotations

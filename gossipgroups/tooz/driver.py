@@ -1,7 +1,7 @@
 """Implements tooz's `CoordinationDriver` with a `BlockingCoordinator`.
 
-The coordinator opens its socket in `start`. Operations run in the order of the calls, also if the program
-does not wait for their results. `run_watchers` calls the callbacks of watches. Locks are not implemented.
+The socket is opened in `start`. Operations run in call order, whether or not the caller waits for their
+results. Watch callbacks run in `run_watchers`. Locks are not implemented.
 """
 
 from __future__ import annotations
@@ -38,12 +38,12 @@ if TYPE_CHECKING:
     from tooz.coordination import EventCallback  # missing from older versions of tooz
 
 HEARTBEAT_SECONDS = 10.0
-"""The seconds that `heartbeat` returns if there is no lease to renew."""
+"""Return value of `heartbeat` when there is no lease."""
 
 
 @dataclass(frozen=True, slots=True)
 class _ToozCallback:
-    """A callback of a watch. Converts the event of this library to that of tooz, and passes it on."""
+    """Wraps a watch callback so that it receives tooz events."""
 
     callback: EventCallback[Any]
     event: type[coordination.MemberJoinedGroup | coordination.MemberLeftGroup]
@@ -56,7 +56,7 @@ class GossipDriver(Leaders):
     """The coordinator for `gossip://` URLs. Use `tooz.coordination.get_coordinator` to create it."""
 
     CHARACTERISTICS: tuple[Characteristics, ...] = (
-        # Coordinators communicate only over the network, also if they are in the same thread.
+        # Coordinators communicate only over the network, even if they are in the same thread.
         Characteristics.DISTRIBUTED_ACROSS_THREADS,
         Characteristics.DISTRIBUTED_ACROSS_PROCESSES,
         Characteristics.DISTRIBUTED_ACROSS_HOSTS,
@@ -95,7 +95,7 @@ class GossipDriver(Leaders):
             self._election = Election(self._coordinator)
 
     def stop(self) -> None:
-        """Leave all groups and the cluster. Watches continue after the next start."""
+        """Leave all groups and the cluster. Watches resume after the next start."""
         with self._lifecycle:
             self._stopping = True
             try:
@@ -117,10 +117,10 @@ class GossipDriver(Leaders):
     def heartbeat(self) -> float:
         """Renew the lease (option `timeout`), and rejoin the groups if it had expired.
 
-        Returns the seconds within which to call this again.
+        Returns the maximum number of seconds until the next call.
         """
         if self._stopping:
-            # tooz's heartbeat thread calls this again as long as it raises errors, and `stop` waits for it.
+            # tooz's heartbeat thread retries on errors forever, which would block `stop`.
             return HEARTBEAT_SECONDS
         with translated():
             self._running.renew_lease()
@@ -150,7 +150,7 @@ class GossipDriver(Leaders):
         with translated():
             return Result(
                 self._running.get_groups(),
-                lambda groups: [encode_name(each) for each in sorted(groups) if not each.startswith(PREFIX)],
+                lambda groups: [encode_name(name) for name in sorted(groups) if not name.startswith(PREFIX)],
             )
 
     def join_group(
@@ -169,7 +169,7 @@ class GossipDriver(Leaders):
         operation_result(request).get()
 
     def leave_group(self, group_id: bytes) -> CoordAsyncResult[None]:
-        """Remove this member id from a group, also if another process has joined with the same id.
+        """Remove this member id from a group, even if another process has joined with the same id.
 
         `.get()` raises `GroupNotCreated`, `MemberNotJoined`.
         """
@@ -180,7 +180,7 @@ class GossipDriver(Leaders):
         """Get the members of a group. `.get()` raises `GroupNotCreated`."""
         with translated():
             return Result(
-                self._running.get_members(group_id), lambda members: {encode_name(each) for each in members}
+                self._running.get_members(group_id), lambda members: {encode_name(name) for name in members}
             )
 
     def get_member_capabilities(
@@ -188,7 +188,7 @@ class GossipDriver(Leaders):
     ) -> CoordAsyncResult[coordination.Capabilities | None]:
         """Get the capabilities of a member. `.get()` raises `GroupNotCreated`, `MemberNotJoined`."""
         with translated():
-            return Result(self._running.get_member_capabilities(group_id, member_id), lambda held: held)
+            return Result(self._running.get_member_capabilities(group_id, member_id), lambda value: value)
 
     def get_members_with_capabilities(
         self, group_id: bytes
@@ -200,7 +200,7 @@ class GossipDriver(Leaders):
         with translated():
             return Result(
                 self._running.get_members_with_capabilities(group_id),
-                lambda members: {encode_name(member): each for member, each in members.items()},
+                lambda members: {encode_name(member): value for member, value in members.items()},
             )
 
     def get_member_info(self, group_id: bytes, member_id: bytes) -> CoordAsyncResult[dict[str, Any]]:
@@ -236,7 +236,7 @@ class GossipDriver(Leaders):
     def watch_join_group(
         self, group_id: bytes, callback: EventCallback[coordination.MemberJoinedGroup]
     ) -> None:
-        """Let `run_watchers` call a function for each later join. Raises `GroupNotCreated`."""
+        """Register a join callback for `run_watchers`. Raises `GroupNotCreated`."""
         self.get_members(group_id).get()
         with translated():
             self._running.watch_join_group(group_id, _ToozCallback(callback, coordination.MemberJoinedGroup))
@@ -245,7 +245,7 @@ class GossipDriver(Leaders):
     def unwatch_join_group(
         self, group_id: bytes, callback: EventCallback[coordination.MemberJoinedGroup]
     ) -> None:
-        """End a watch. Raises `WatchCallbackNotFound`."""
+        """Remove a watch. Raises `WatchCallbackNotFound`."""
         super().unwatch_join_group(group_name(group_id), callback)
         with translated():
             self._coordinator.unwatch_join_group(
@@ -255,7 +255,7 @@ class GossipDriver(Leaders):
     def watch_leave_group(
         self, group_id: bytes, callback: EventCallback[coordination.MemberLeftGroup]
     ) -> None:
-        """Let `run_watchers` call a function for each later leave. Raises `GroupNotCreated`."""
+        """Register a leave callback for `run_watchers`. Raises `GroupNotCreated`."""
         self.get_members(group_id).get()
         with translated():
             self._running.watch_leave_group(group_id, _ToozCallback(callback, coordination.MemberLeftGroup))
@@ -264,7 +264,7 @@ class GossipDriver(Leaders):
     def unwatch_leave_group(
         self, group_id: bytes, callback: EventCallback[coordination.MemberLeftGroup]
     ) -> None:
-        """End a watch. Raises `WatchCallbackNotFound`."""
+        """Remove a watch. Raises `WatchCallbackNotFound`."""
         super().unwatch_leave_group(group_name(group_id), callback)
         with translated():
             self._coordinator.unwatch_leave_group(
@@ -272,15 +272,15 @@ class GossipDriver(Leaders):
             )
 
     def run_watchers(self, timeout: float | None = None) -> list[Any]:
-        """Call the callbacks for all events since the last call. Returns what the callbacks returned.
+        """Run the callbacks for all pending events, and return their results.
 
-        First waits for changes that are about to converge, at most `timeout` and `CONVERGENCE_SECONDS`. If a
-        callback raises an error, the others are called before it is raised. No event is reported twice.
+        First waits up to min(`timeout`, `CONVERGENCE_SECONDS`) for pending changes to converge. A callback's
+        exception is re-raised after the remaining callbacks have run. No event is delivered twice.
         """
         if not self._started:
             return []
         deadline = convergence_deadline(timeout)
-        with translated():  # but not the errors of callbacks
+        with translated():  # excludes exceptions raised by callbacks
             callbacks = self._coordinator.polled_callbacks()
             groups = {*self._hooks_join_group, *self._hooks_leave_group}
             requests = [settle_unreported(self._coordinator, group) for group in groups]
@@ -295,7 +295,7 @@ class GossipDriver(Leaders):
     def get_lock(self, name: bytes) -> locking.Lock:
         """Raise `tooz.NotImplemented`: both sides of a network partition could take the same lock."""
         raise tooz.NotImplemented(
-            "no locks: both sides of a partition could hold one; use a driver with a server for them"
+            "locks are not supported because both sides of a partition could hold one: use another driver"
         )
 
 

@@ -1,4 +1,4 @@
-"""The election of advisory leaders.
+"""Advisory leader election.
 
 The candidates for a group are the members of a second group. Each candidate has a term: one more than the
 highest term that it saw when it joined. The candidate with the lowest (term, member id) is the leader, so new
@@ -27,11 +27,11 @@ if TYPE_CHECKING:
     from tooz.coordination import EventCallback  # missing from older versions of tooz
 
 PREFIX = "tooz.leader/"
-"""The prefix of groups of candidates. `get_groups` leaves these groups out."""
+"""Name prefix of candidate groups, which `get_groups` hides."""
 
 
 class Election:
-    """The groups for which one member is a candidate. Used from one start of its coordinator to the next.
+    """One member's candidacies during one run of its coordinator.
 
     Another process may be a candidate with the same member id, so the node id is compared too.
     """
@@ -40,16 +40,16 @@ class Election:
         self._coordinator = coordinator
         self._led_groups: set[str] = set()
         self._unfinished: dict[str, Request[bool]] = {}
-        """Requests of earlier elections that were not done before their deadline, by group."""
+        """Candidacy requests that missed an earlier election's deadline, by group."""
         self._pending: deque[tuple[EventCallback[Any], coordination.LeaderElected]] = deque()
 
     def run(
         self, watched: Mapping[str, Iterable[EventCallback[Any]]], deadline: float
     ) -> Iterator[tuple[EventCallback[Any], coordination.LeaderElected]]:
-        """Become a candidate for the watched groups. Returns callbacks for those that this member now leads.
+        """Stand for election in the watched groups, and return the callbacks for newly won elections.
 
-        Waits until `deadline` for the other nodes to know the candidate. If that takes longer, the next call
-        continues. Callbacks that are not taken from the iterator are returned again by the next call.
+        Waits until `deadline` for the candidacy to converge; otherwise the next call resumes the wait.
+        Callbacks not consumed from the iterator are returned again by the next call.
         """
         self._pending = deque(
             (callback, event)
@@ -70,17 +70,17 @@ class Election:
         return self._take_pending()
 
     def withdraw(self, group: str) -> bool:
-        """Stop to be a candidate for a group. Returns whether this member was its leader."""
-        led = self._is_leader(group)
+        """Withdraw from a group's election, and return whether this member was the leader."""
+        was_leader = self._is_leader(group)
         self._led_groups.discard(group)
         self._unfinished.pop(group, None)
         if self._is_candidate(group):
             with suppress(GroupNotCreated, MemberNotJoined):
                 self._coordinator.leave_group(PREFIX + group).get()
-        return led
+        return was_leader
 
     def _become_candidate(self, group: str, deadline: float) -> bool:
-        """Become a candidate, and wait until `deadline`. Returns whether that has converged."""
+        """Become a candidate, and return whether the candidacy converged by `deadline`."""
         request = self._unfinished.pop(group, None) or self._request_candidacy(group)
         try:
             return request.get(seconds_until(deadline))
@@ -93,7 +93,7 @@ class Election:
     def _request_candidacy(self, group: str) -> Request[bool]:
         if self._is_candidate(group):
             return settle_unreported(self._coordinator, PREFIX + group)
-        term = 1 + max((_term(each) or 0 for each in self._candidates(group).values()), default=0)
+        term = 1 + max((_term(value) or 0 for value in self._candidates(group).values()), default=0)
         return self._coordinator.join_group(PREFIX + group, {"term": term}, create=True)
 
     def _take_pending(self) -> Iterator[tuple[EventCallback[Any], coordination.LeaderElected]]:
@@ -104,10 +104,10 @@ class Election:
 
     def _is_candidate(self, group: str) -> bool:
         try:
-            held = self._coordinator.get_member_info(PREFIX + group, self._coordinator.member_id).get()
+            info = self._coordinator.get_member_info(PREFIX + group, self._coordinator.member_id).get()
         except (GroupNotCreated, MemberNotJoined):
             return False
-        return held.node_id == self._coordinator.node.node_id
+        return info.node_id == self._coordinator.node.node_id
 
     def _is_leader(self, group: str) -> bool:
         return leader(self._candidates(group)) == self._coordinator.member_id and self._is_candidate(group)
@@ -121,7 +121,7 @@ class Election:
 
 def leader(candidates_untrusted: Mapping[str, Any]) -> str | None:
     """Return the leader among these candidates, or `None` if there are none."""
-    terms = ((_term(each), member) for member, each in candidates_untrusted.items())
+    terms = ((_term(capabilities), member) for member, capabilities in candidates_untrusted.items())
     return min(((term, member) for term, member in terms if term is not None), default=(0, None))[1]
 
 

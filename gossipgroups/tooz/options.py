@@ -21,9 +21,9 @@ from gossipgroups.tooz.election import PREFIX
 from gossipgroups.tooz.results import translated
 
 JOIN_SECONDS = 1.75
-"""The default of `join_timeout`. With it, `start` fails within 2 seconds if no seed answers."""
-IN_URLS = ("bind", "advertise", "preset", "join_timeout", "start_alone", "keys")
-NAMES = (*IN_URLS, "timeout", "leader")
+"""Default `join_timeout`, chosen so that `start` fails within 2 seconds if no seed responds."""
+URL_OPTIONS = ("bind", "advertise", "preset", "join_timeout", "start_alone", "keys")
+NAMES = (*URL_OPTIONS, "timeout", "leader")
 
 
 @dataclass(frozen=True, slots=True)
@@ -35,7 +35,7 @@ class Options:
     leader: bool
 
     def coordinator(self, member_id: bytes) -> BlockingCoordinator:
-        """Create a coordinator, and do not start it. Raises `InvalidValue`, `LimitExceeded`."""
+        """Create a coordinator without starting it. Raises `InvalidValue`, `LimitExceeded`."""
         return make_coordinator(
             self.url, member_id, polled=True, lease=self.lease, should_rejoin=_should_rejoin
         )
@@ -47,14 +47,14 @@ def _should_rejoin(group: str) -> bool:
 
 
 def read_options(parsed_url: Any, options: Mapping[str, Any]) -> Options:
-    """Parse what `tooz.coordination.get_coordinator` passes to a driver. Raises `tooz.ToozError`."""
+    """Parse the URL and options that tooz passes to a driver. Raises `tooz.ToozError`."""
     passed = utils.collapse(dict(options))
     given = {name: _text(name, passed[name]) for name in NAMES if passed.get(name) is not None}
     leader = given.get("leader") or "none"
     if leader not in ("none", "advisory"):
         raise tooz.ToozError(f"leader {shortened(leader)} is not 'none' or 'advisory'")
     in_url = {"join_timeout": str(JOIN_SECONDS)} | {
-        name: given[name] for name in IN_URLS if given.get(name) or name == "keys" in given
+        name: given[name] for name in URL_OPTIONS if given.get(name) or name == "keys" in given
     }
     with translated():
         url = parse_url(f"gossip://{parsed_url.netloc}{parsed_url.path}", in_url)

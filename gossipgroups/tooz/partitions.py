@@ -1,7 +1,7 @@
-"""A partitioner that does not miss members who join while it is created.
+"""A partitioner that does not miss members that join during its construction.
 
-tooz's own partitioner reads the members of the group, and then watches it. A member that joins in between is
-never in its hash ring. This one watches first, and adds a member that it sees twice only once.
+tooz's partitioner reads the members before it watches the group, so a member that joins in between never
+enters the hash ring. This one watches first, and tolerates seeing a member twice.
 """
 
 from __future__ import annotations
@@ -12,7 +12,7 @@ from typing import Any
 from tooz import coordination, hashring, partitioner
 
 MAX_WEIGHT = 1024
-"""Larger weights count as this. Other members choose theirs, and each unit adds 32 points to the ring."""
+"""Cap on weights, because peers choose their own and each unit adds 32 points to the ring."""
 
 
 class WatchingPartitioner(partitioner.Partitioner):
@@ -24,7 +24,7 @@ class WatchingPartitioner(partitioner.Partitioner):
         group_id: bytes,
         partitions: int = partitioner.Partitioner.DEFAULT_PARTITION_NUMBER,
     ) -> None:
-        # Does not call the method of the base class, which reads the members first.
+        # Skip `super().__init__`, which reads the members first.
         self.partitions = partitions
         self.group_id = group_id
         self._coord = coordinator
@@ -43,7 +43,7 @@ class WatchingPartitioner(partitioner.Partitioner):
         try:
             capabilities = self._coord.get_member_capabilities(self.group_id, event.member_id).get()
         except (coordination.MemberNotJoined, coordination.GroupNotCreated):
-            return  # it has left again, and that event comes next
+            return  # the member already left; its leave event follows
         self._set_weight(event.member_id, capabilities)
 
     def _on_member_leave(self, event: coordination.MemberLeftGroup) -> None:

@@ -1,4 +1,4 @@
-"""Converts results and errors to those of tooz.
+"""Converts results and errors to their tooz equivalents.
 
 The error of an operation is raised by `.get()`. Each tooz error has the original error as its cause.
 """
@@ -29,8 +29,7 @@ from gossipgroups.protocol.ids import check_name, encode_name
 from gossipgroups.runtime.calls import Operation
 
 CONVERGENCE_SECONDS = 1.0
-"""The longest time that `run_watchers` and elections wait for changes to converge. The next call reports the
-others."""
+"""Maximum wait for convergence in `run_watchers` and elections. A later call reports slower changes."""
 
 T = TypeVar("T")
 V = TypeVar("V")
@@ -50,24 +49,25 @@ ERRORS: dict[type[BaseException], Callable[[Any], tooz.ToozError]] = {
     MemberAlreadyJoined: lambda error: coordination.MemberAlreadyExist(*_member(error)),
     MemberNotJoined: lambda error: coordination.MemberNotJoined(*_member(error)),
     SeedsUnreachable: lambda error: coordination.ToozConnectionError(
-        f"no answer within {error.seconds:g} s from any of {', '.join(error.seeds)}: check that one of them "
-        "runs (gossipgroups node), that cluster name and keys are the same there, and that UDP passes"
+        f"no answer within {error.seconds:g} s from any of {', '.join(error.seeds)}: check that a seed "
+        "(gossipgroups node) is running with the same cluster name and keys and that UDP is not blocked, "
+        "or set start_alone to start anyway"
     ),
-    TimeoutError: lambda error: coordination.OperationTimedOut("no result in time: the operation continues"),
+    TimeoutError: lambda error: coordination.OperationTimedOut("timed out; the operation continues"),
     OSError: lambda error: coordination.ToozConnectionError(str(error)),
     GossipError: lambda error: tooz.ToozError(str(error)),
 }
-"""How to convert each error to that of tooz. The first matching class is used."""
+"""Converters to tooz errors, by exception class. The first match wins."""
 
 
 @contextmanager
 def translated() -> Iterator[None]:
-    """Convert errors that are raised in the `with` block to those of tooz."""
+    """Convert exceptions raised in the block to tooz errors."""
     try:
         yield
     except tuple(ERRORS) as error:
-        made = next(make for kind, make in ERRORS.items() if isinstance(error, kind))
-        raise made(error) from error
+        convert = next(converter for kind, converter in ERRORS.items() if isinstance(error, kind))
+        raise convert(error) from error
 
 
 def group_name(group_id: bytes | str) -> bytes:
@@ -77,7 +77,7 @@ def group_name(group_id: bytes | str) -> bytes:
 
 
 def convergence_deadline(timeout: float | None = None) -> float:
-    """Return the time, on the monotonic clock, after `timeout` and at most `CONVERGENCE_SECONDS`."""
+    """Return the monotonic time min(`timeout`, `CONVERGENCE_SECONDS`) from now."""
     return time.monotonic() + (CONVERGENCE_SECONDS if timeout is None else min(timeout, CONVERGENCE_SECONDS))
 
 
@@ -96,7 +96,7 @@ def seconds_until(moment: float) -> float:
 
 
 class Result(_AsyncResult[T]):
-    """The result of a request. `convert` turns its value into that of tooz."""
+    """Adapts a `Request` to tooz, applying `convert` to its value."""
 
     def __init__(self, request: Request[V], convert: Callable[[V], T]) -> None:
         self._request = request
@@ -108,16 +108,16 @@ class Result(_AsyncResult[T]):
             return self._convert(self._request.get(timeout))
 
     def done(self) -> bool:
-        """Return whether `get` would return at once."""
+        """Return whether `get` would return immediately."""
         return self._request.done()
 
 
 def operation_result(request: Request[bool]) -> Result[None]:
-    """Return the result of an operation, which is `None`. Logs a warning if it has not converged in time."""
+    """Wrap an operation in a tooz result that returns `None`, and warns if it did not converge in time."""
 
     def convert(converged: bool) -> None:
         if not converged:
-            logger.warning("an operation is done, but not all nodes are known to have it: it is on its way")
+            logger.warning("operation applied locally but did not converge in time; it is still propagating")
 
     return Result(request, convert)
 

@@ -1,4 +1,4 @@
-"""The blocking API in asyncio: what is awaited, who calls callbacks, what a cancelled wait leaves behind."""
+"""The blocking API under asyncio: awaiting requests, callback dispatch and cancellation."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ import pytest
 import trio
 
 import gossipgroups as gg
-from gossipgroups.api.asyncio_bridge import caller_here, result_of
+from gossipgroups.api.asyncio_bridge import current_scheduler, result_of
 from gossipgroups.api.callbacks.blocking import BlockingCallbacks
 from gossipgroups.protocol.snapshot import Snapshot
 from gossipgroups.transport.reactor.futures import Future
@@ -21,30 +21,30 @@ from tests.support.waiting import LIMIT, address_of, free_port
 
 
 def run(main: Coroutine[Any, Any, None]) -> None:
-    """Run in a loop of its own; it must say nothing there that nobody has handled."""
+    """Run `main` in a new event loop, and fail on any unhandled exception."""
 
     async def watched() -> None:
-        said: list[dict[str, Any]] = []
-        asyncio.get_running_loop().set_exception_handler(lambda _, context: said.append(context))
+        unhandled: list[dict[str, Any]] = []
+        asyncio.get_running_loop().set_exception_handler(lambda _, context: unhandled.append(context))
         await asyncio.wait_for(main, LIMIT)
-        assert said == []
+        assert unhandled == []
 
     asyncio.run(watched(), debug=True)
 
 
-def a_coordinator(name: str, seed: gg.BlockingCoordinator | None = None) -> gg.BlockingCoordinator:
+def make_coordinator(name: str, seed: gg.BlockingCoordinator | None = None) -> gg.BlockingCoordinator:
     where = "" if seed is None else address_of(seed)
     return gg.get_coordinator(f"gossip://{where}/asyncio?preset=local", name)
 
 
-def test_a_stream_in_asyncio_has_all_events_in_order() -> None:
+def test_stream_yields_events_in_order() -> None:
     async def main() -> None:
-        async with a_coordinator("host-0") as one:
-            async with one.events() as events, a_coordinator("host-1", one) as two:
+        async with make_coordinator("host-0") as one:
+            async with one.events() as events, make_coordinator("host-1", one) as two:
                 assert isinstance(await anext(events), gg.NodeJoined)
                 waiting = [asyncio.create_task(anext(events)) for _ in range(2)]
                 await two.join_group("workers", {"slots": 4}, create=True)
-                found = {type(each): each for each in await asyncio.gather(*waiting)}
+                found = {type(event): event for event in await asyncio.gather(*waiting)}
                 assert found.keys() == {gg.GroupCreated, gg.MemberJoinedGroup}
                 joined = found[gg.MemberJoinedGroup]
                 assert isinstance(joined, gg.MemberJoinedGroup)
@@ -61,17 +61,17 @@ def test_a_stream_in_asyncio_has_all_events_in_order() -> None:
     run(main())
 
 
-def test_an_async_callback_gets_one_event_after_the_other_and_holds_up_nobody(
+def test_async_callback_runs_sequentially_without_blocking_others(
     caplog: pytest.LogCaptureFixture,
 ) -> None:
     async def main() -> None:
-        async with a_coordinator("host-0") as one:
-            began, ended, plain = list[str](), list[str](), list[str]()
-            go_on = asyncio.Event()
+        async with make_coordinator("host-0") as one:
+            started, ended, plain = list[str](), list[str](), list[str]()
+            release = asyncio.Event()
 
             async def slow(event: gg.MemberJoinedGroup) -> None:
-                began.append(event.group_id)
-                await go_on.wait()
+                started.append(event.group_id)
+                await release.wait()
                 ended.append(event.group_id)
                 if event.group_id == "a":
                     raise ValueError("no")
@@ -91,8 +91,8 @@ def test_an_async_callback_gets_one_event_after_the_other_and_holds_up_nobody(
                 await one.leave_group("a")
             await one.settle()
             await asyncio.sleep(0)
-            assert (began, ended, plain) == (["a"], [], ["a", "a"])
-            go_on.set()
+            assert (started, ended, plain) == (["a"], [], ["a", "a"])
+            release.set()
             await one.join_group("a")
             while len(ended) < 3:
                 await asyncio.sleep(0)
@@ -104,26 +104,32 @@ def test_an_async_callback_gets_one_event_after_the_other_and_holds_up_nobody(
     ] * 3
 
 
-def test_tasks_that_callbacks_have_started_are_left_alone() -> None:
+def test_tasks_spawned_by_callbacks_outlive_the_coordinator() -> None:
     async def main() -> None:
-        ended = list[str]()
+        ended, tasks, release = list[str](), list[asyncio.Task[None]](), asyncio.Event()
 
         async def serve(group: str) -> None:
-            await asyncio.sleep(0.05)
+            await release.wait()
             ended.append(group)
 
-        async with a_coordinator("host-0") as one:
-            one.watch_join_group("a", lambda event: asyncio.create_task(serve(event.group_id)))
+        def spawn(event: gg.MemberJoinedGroup) -> asyncio.Task[None]:
+            tasks.append(asyncio.create_task(serve(event.group_id)))
+            return tasks[-1]
+
+        async with make_coordinator("host-0") as one:
+            one.watch_join_group("a", spawn)
             await one.join_group("a", create=True)
             await one.settle()
-            await asyncio.sleep(0)
-        await asyncio.sleep(0.1)
+            while not tasks:
+                await asyncio.sleep(0)
+        release.set()
+        await asyncio.gather(*tasks)
         assert ended == ["a"]
 
     run(main())
 
 
-def test_a_callback_that_waits_for_a_cancelled_task_goes_on_with_the_next_event(
+def test_watch_survives_callback_awaiting_a_cancelled_task(
     caplog: pytest.LogCaptureFixture,
 ) -> None:
     def failures() -> int:
@@ -135,7 +141,7 @@ def test_a_callback_that_waits_for_a_cancelled_task_goes_on_with_the_next_event(
             other.cancel()
             await other
 
-        async with a_coordinator("host-0") as one:
+        async with make_coordinator("host-0") as one:
             await one.create_group("a")
             one.watch_join_group("a", wait_for_another)
             for _ in range(3):
@@ -148,27 +154,27 @@ def test_a_callback_that_waits_for_a_cancelled_task_goes_on_with_the_next_event(
     assert failures() == 3
 
 
-def test_a_cancelled_exit_still_stops_the_coordinator() -> None:
+def test_cancelled_exit_still_stops_the_coordinator() -> None:
     async def main() -> None:
-        one = a_coordinator("host-0")
-        at_work = asyncio.Event()
+        one = make_coordinator("host-0")
+        entered, cleaning_up = asyncio.Event(), asyncio.Event()
 
         async def slow_to_end(event: gg.MemberJoinedGroup) -> None:
-            at_work.set()
+            entered.set()
             try:
                 await asyncio.sleep(LIMIT)
             finally:
-                await asyncio.sleep(0.5)
+                cleaning_up.set()
+                await asyncio.sleep(LIMIT)
 
         async def work() -> None:
             async with one:
                 one.watch_join_group("a", slow_to_end)
                 await one.join_group("a", create=True)
-                await at_work.wait()
+                await entered.wait()
 
         task = asyncio.create_task(work())
-        await at_work.wait()
-        await asyncio.sleep(0.1)  # so that it waits for the callback
+        await cleaning_up.wait()  # `__aexit__` is now waiting for the callback
         task.cancel()
         with pytest.raises(asyncio.CancelledError):
             await task
@@ -180,9 +186,9 @@ def test_a_cancelled_exit_still_stops_the_coordinator() -> None:
     run(main())
 
 
-def test_a_cancelled_wait_for_an_event_leaves_nothing_behind() -> None:
+def test_cancelled_stream_read_leaks_no_waiter() -> None:
     async def main() -> None:
-        async with a_coordinator("host-0") as one, one.events() as events:
+        async with make_coordinator("host-0") as one, one.events() as events:
             for _ in range(100):
                 with pytest.raises(TimeoutError):
                     await asyncio.wait_for(anext(events), 0)
@@ -191,7 +197,7 @@ def test_a_cancelled_wait_for_an_event_leaves_nothing_behind() -> None:
     run(main())
 
 
-def test_the_wrong_kind_of_loop_is_named() -> None:
+def test_wrong_event_loop_error_names_the_right_api() -> None:
     async def in_asyncio() -> None:
         with pytest.raises(gg.InvalidValue, match="use get_coordinator"):
             async with gg.open_coordinator("host-0", seeds=()):
@@ -199,23 +205,23 @@ def test_the_wrong_kind_of_loop_is_named() -> None:
 
     async def in_trio() -> None:
         with pytest.raises(gg.InvalidValue, match="use open_coordinator"):
-            async with a_coordinator("host-0"):
+            async with make_coordinator("host-0"):
                 pass
 
     asyncio.run(in_asyncio())
     trio.run(in_trio)
 
 
-def test_groups_in_asyncio() -> None:
+def test_group_operations_work_in_asyncio() -> None:
     async def main() -> None:
-        told: asyncio.Queue[gg.Event] = asyncio.Queue()
+        seen: asyncio.Queue[gg.Event] = asyncio.Queue()
         threads: set[str] = set()
-        async with a_coordinator("host-0") as one, a_coordinator("host-1", one) as two:
-            two.watch_join_group("workers", told.put_nowait)
+        async with make_coordinator("host-0") as one, make_coordinator("host-1", one) as two:
+            two.watch_join_group("workers", seen.put_nowait)
             two.watch_join_group("workers", lambda _: threads.add(threading.current_thread().name))
             request = one.join_group("workers", {"slots": 4}, create=True)
             assert all(await asyncio.gather(request, request))
-            assert await told.get() == gg.MemberJoinedGroup("workers", True, "host-0")
+            assert await seen.get() == gg.MemberJoinedGroup("workers", True, "host-0")
             assert await two.get_member_capabilities("workers", "host-0") == {"slots": 4}
             with pytest.raises(gg.GroupAlreadyExists):
                 await two.create_group("workers")
@@ -228,7 +234,7 @@ def test_groups_in_asyncio() -> None:
     run(main())
 
 
-def test_a_start_that_nobody_waits_for_any_more_ends_at_once_and_leaves_nothing() -> None:
+def test_cancelled_start_aborts_immediately_and_releases_the_port() -> None:
     async def main() -> None:
         with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as silent:
             silent.bind(("127.0.0.1", 0))
@@ -237,16 +243,16 @@ def test_a_start_that_nobody_waits_for_any_more_ends_at_once_and_leaves_nothing(
             coordinator = gg.get_coordinator(url, "host-0")
             starting = asyncio.create_task(coordinator.__aenter__())
             await asyncio.sleep(0)
-            with pytest.raises(gg.CoordinatorClosed, match="started already"):
+            with pytest.raises(gg.CoordinatorClosed, match="already started"):
                 await coordinator.__aenter__()
             starting.cancel()
             with pytest.raises(asyncio.CancelledError):
                 await starting
-            with pytest.raises(TimeoutError):  # not that its port is in use: the last run has ended
+            with pytest.raises(TimeoutError):  # not EADDRINUSE, because the previous run has ended
                 async with asyncio.timeout(1), coordinator:
-                    raise AssertionError("nobody is there")
+                    raise AssertionError("started without a seed")
             starting = asyncio.create_task(coordinator.__aenter__())
-            while not coordinator._begun:
+            while not coordinator._launched:
                 await asyncio.sleep(0.001)
             await asyncio.to_thread(coordinator.stop)
             with pytest.raises(gg.CoordinatorClosed):
@@ -255,25 +261,25 @@ def test_a_start_that_nobody_waits_for_any_more_ends_at_once_and_leaves_nothing(
     run(main())
 
 
-def test_polled_callbacks_are_called_by_no_loop() -> None:
+def test_event_loop_does_not_run_polled_callbacks() -> None:
     async def main() -> None:
-        told: list[object] = []
+        seen: list[object] = []
         coordinator = gg.get_coordinator("gossip:///asyncio?preset=local", "host-0", polled=True)
         async with coordinator:
-            coordinator.watch_join_group("workers", told.append)
+            coordinator.watch_join_group("workers", seen.append)
             await coordinator.join_group("workers", create=True)
             await coordinator.settle()
             await asyncio.sleep(0)
-            assert told == []
+            assert seen == []
             coordinator.run_callbacks()
-            assert told == [gg.MemberJoinedGroup("workers", True, "host-0")]
+            assert seen == [gg.MemberJoinedGroup("workers", True, "host-0")]
 
     run(main())
 
 
-def test_a_callback_in_the_loop_may_end_the_program() -> None:
+def test_system_exit_in_callback_propagates_from_the_loop() -> None:
     async def main() -> None:
-        async with a_coordinator("host-0") as one:
+        async with make_coordinator("host-0") as one:
             one.watch_join_group("workers", lambda _: sys.exit(3))
             await one.join_group("workers", create=True)
             await asyncio.sleep(LIMIT)
@@ -282,22 +288,22 @@ def test_a_callback_in_the_loop_may_end_the_program() -> None:
         asyncio.run(main())
 
 
-def test_a_loop_that_stands_still_is_asked_once() -> None:
-    callbacks, asked, told = BlockingCallbacks(limit=10), list[Callable[[], None]](), list[object]()
+def test_blocked_loop_gets_only_one_scheduled_dispatch() -> None:
+    callbacks, scheduled, seen = BlockingCallbacks(limit=10), list[Callable[[], None]](), list[object]()
     callbacks.resume(Snapshot)
-    callbacks.serve_by(asked.append)
-    callbacks.watches.begin(gg.MemberJoinedGroup, "g", told.append, Snapshot)
+    callbacks.serve_in_asyncio(scheduled.append)
+    callbacks.watches.begin(gg.MemberJoinedGroup, "g", seen.append, Snapshot)
     event = gg.MemberJoinedGroup("g", True, "m")
     for sequence in 1, 2, 3:
         callbacks.deliver([event], sequence)
-    (serve,) = asked
+    (serve,) = scheduled
     serve()
-    assert told
+    assert seen
     callbacks.deliver([event], 4)
-    assert len(asked) == 2
+    assert len(scheduled) == 2
 
 
-def test_a_cancelled_wait_leaves_what_was_asked_for_alone() -> None:
+def test_cancelled_wait_does_not_cancel_the_future() -> None:
     async def main() -> None:
         future: Future[int] = Future()
         with pytest.raises(TimeoutError):
@@ -308,26 +314,26 @@ def test_a_cancelled_wait_leaves_what_was_asked_for_alone() -> None:
     run(main())
 
 
-def test_a_callback_that_raises_in_the_loop_takes_nothing_from_the_others(
+def test_callback_exception_does_not_affect_other_callbacks(
     caplog: pytest.LogCaptureFixture,
 ) -> None:
     async def main() -> None:
-        told: asyncio.Queue[object] = asyncio.Queue()
-        async with a_coordinator("host-0") as one:
+        seen: asyncio.Queue[object] = asyncio.Queue()
+        async with make_coordinator("host-0") as one:
             one.watch_join_group("workers", lambda event: event.nothing)
-            one.watch_join_group("workers", told.put_nowait)
+            one.watch_join_group("workers", seen.put_nowait)
             await one.join_group("workers", create=True)
-            await told.get()
+            await seen.get()
 
     run(main())
     assert "AttributeError" in caplog.text
 
 
-def test_a_loop_that_has_closed_is_called_no_more() -> None:
+def test_calls_scheduled_on_a_closed_loop_are_dropped() -> None:
     called: list[int] = []
 
     async def main() -> None:
-        call = caller_here()
+        call = current_scheduler()
         call(lambda: called.append(1))
         await asyncio.sleep(0)
         calls.append(call)

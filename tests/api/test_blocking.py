@@ -1,4 +1,4 @@
-"""The door for programs without trio: order, errors at `.get()`, threads, callbacks, restart, fork, exit."""
+"""The blocking API: ordering, errors, threads, callbacks, restarts, forks and interpreter exit."""
 
 from __future__ import annotations
 
@@ -31,25 +31,25 @@ from gossipgroups.runtime.calls import Operation, Query
 from gossipgroups.transport.reactor import thread
 from tests.support.waiting import LIMIT, address_of, wait_until
 
-MANY = 128
-"""Coordinators, which is more than a local directory names to one that starts."""
+COORDINATOR_COUNT = 128
+"""More coordinators than local discovery returns to a starting node."""
 
 
 @contextmanager
 def cluster(count: int, name: str = "blocking") -> Iterator[list[BlockingCoordinator]]:
-    """Started coordinators "host-0", "host-1", … that know each other."""
+    """Yield a running cluster of coordinators named "host-0", "host-1", …."""
     with ExitStack() as stack:
         coordinators: list[BlockingCoordinator] = []
         for number in range(count):
             seeds = address_of(coordinators[0]) if coordinators else "127.0.0.1:1"
             url = f"gossip://{seeds}/{name}?preset=local"
             if not coordinators:
-                url = f"gossip:///{name}?preset=local"  # nobody else uses that cluster in this directory
+                url = f"gossip:///{name}?preset=local"  # the discovery directory is private to this process
             coordinators.append(stack.enter_context(get_coordinator(url, f"host-{number}")))
         yield coordinators
 
 
-def test_all_operations() -> None:
+def test_group_operations_are_visible_to_peers() -> None:
     with cluster(2) as (a, b):
         assert a.create_group("workers").get(LIMIT) is True
         assert b.get_groups().get(LIMIT) == {"workers"}
@@ -72,7 +72,7 @@ def test_all_operations() -> None:
         assert a.member_id == "host-0"
 
 
-def test_members_are_shown_with_their_capabilities() -> None:
+def test_get_members_with_capabilities() -> None:
     with cluster(2) as (a, b):
         _ = a.join_group("workers", {"slots": 4}, create=True)
         assert a.get_members_with_capabilities("workers").get(LIMIT) == {"host-0": {"slots": 4}}
@@ -86,40 +86,40 @@ def test_members_are_shown_with_their_capabilities() -> None:
             _ = a.get_members_with_capabilities("x" * 256)
 
 
-def test_what_has_settled_waits_for_a_poll() -> None:
+def test_converged_events_are_delivered_by_the_next_poll() -> None:
     with cluster(1) as (a,):
         url = f"gossip://{address_of(a)}/blocking?preset=local"
         with get_coordinator(url, "host-1", polled=True) as b:
-            told: list[object] = []
-            b.watch_join_group("workers", told.append)
-            b.watch_leave_group("workers", told.append)
+            received: list[object] = []
+            b.watch_join_group("workers", received.append)
+            b.watch_leave_group("workers", received.append)
             assert b.settle().get(LIMIT) is True
             for round_ in range(5):
-                told.clear()
+                received.clear()
                 assert a.join_group("workers", create=True).get(LIMIT) is True
                 assert b.settle().get(LIMIT) is True
                 b.run_callbacks()
-                assert told == [gg.MemberJoinedGroup("workers", True, "host-0")], round_
+                assert received == [gg.MemberJoinedGroup("workers", True, "host-0")], round_
                 assert a.leave_group("workers").get(LIMIT) is True
                 assert b.settle("workers").get(LIMIT) is True
                 b.run_callbacks()
-                assert told[1:] == [gg.MemberLeftGroup("workers", True, "host-0", "left")], round_
+                assert received[1:] == [gg.MemberLeftGroup("workers", True, "host-0", "left")], round_
             with pytest.raises(gg.InvalidValue):
                 _ = b.settle("")
     with pytest.raises(gg.CoordinatorClosed, match="start"):
         _ = b.settle()
 
 
-def test_settling_comes_after_the_operations_called_before() -> None:
-    told: list[object] = []
+def test_settle_covers_earlier_operations() -> None:
+    received: list[object] = []
     with cluster(1) as (a,):
-        a.watch_join_group("workers", told.append)
+        a.watch_join_group("workers", received.append)
         requests = [a.create_group("workers"), a.join_group("workers"), a.settle("workers"), a.settle()]
         assert [request.get(LIMIT) for request in reversed(requests)] == [True] * 4
-        wait_until(lambda: told, "the callback")
+        wait_until(lambda: received, "the callback")
 
 
-def test_a_member_whose_lease_lapses_leaves_until_it_joins_again() -> None:
+def test_lease_expiry_removes_member_until_it_rejoins() -> None:
     leaves: list[gg.MemberLeftGroup] = []
     with cluster(1) as (a,):
         a.watch_leave_group("workers", leaves.append)
@@ -128,7 +128,7 @@ def test_a_member_whose_lease_lapses_leaves_until_it_joins_again() -> None:
             for round_ in (1, 2):
                 assert b.join_group("workers", create=True).get(LIMIT) is True
                 b.renew_lease()
-                wait_until(lambda: not a.get_members("workers").get(LIMIT), "its lease has lapsed")
+                wait_until(lambda: not a.get_members("workers").get(LIMIT), "lease expiry")
                 assert b.get_members("workers").get(LIMIT) == frozenset()
                 wait_until(lambda: len(leaves) == round_, leaves)  # noqa: B023
             assert {node.name for node in a.nodes() if node.status is gg.Status.ALIVE} == {"host-0", "host-1"}
@@ -137,27 +137,27 @@ def test_a_member_whose_lease_lapses_leaves_until_it_joins_again() -> None:
         b.renew_lease()
 
 
-def test_a_lease_that_is_renewed_from_another_thread_does_not_lapse() -> None:
-    over = threading.Event()
+def test_lease_can_be_renewed_from_another_thread() -> None:
+    finished = threading.Event()
     with cluster(1) as (a,):
         url = f"gossip://{address_of(a)}/blocking?preset=local"
         with get_coordinator(url, "host-1", lease=3.0) as b:
 
             def renew() -> None:
-                while not over.wait(0.05):
+                while not finished.wait(0.05):
                     b.renew_lease()
 
             thread = threading.Thread(target=renew)
             thread.start()
             b.join_group("workers", create=True).get(LIMIT)
-            # Nothing comes to wait for: an end of the lease is what would be seen here.
-            assert not over.wait(4.0)
+            # Outlast the lease: there is no event to wait for when it does not expire.
+            assert not finished.wait(4.0)
             assert a.get_members("workers").get(LIMIT) == {"host-1"}
-            over.set()
+            finished.set()
             thread.join(LIMIT)
 
 
-def test_a_lease_of_a_coordinator_that_does_not_run_is_not_renewed() -> None:
+def test_renew_lease_requires_a_running_coordinator() -> None:
     coordinator = get_coordinator("gossip:///lease?preset=local", "host-0", lease=1.0)
     with pytest.raises(gg.CoordinatorClosed):
         coordinator.renew_lease()
@@ -168,7 +168,7 @@ def test_a_lease_of_a_coordinator_that_does_not_run_is_not_renewed() -> None:
 
 
 @pytest.mark.parametrize("lease", [0, -1, float("nan"), float("inf"), 1e300, "x", True, [1]])
-def test_a_lease_that_is_no_time_is_refused(lease: Any) -> None:
+def test_invalid_lease_is_rejected(lease: Any) -> None:
     with pytest.raises(gg.InvalidValue, match="lease"):
         get_coordinator("gossip://", "host-0", lease=lease)
 
@@ -182,19 +182,17 @@ def test_operations_apply_in_call_order_without_waiting() -> None:
                 a.join_group("workers", number),
                 a.update_capabilities("workers", number + 1),
             ]
-            shown = a.get_member_capabilities("workers", "host-0")
+            read = a.get_member_capabilities("workers", "host-0")
             requests += [a.leave_group("workers"), a.delete_group("workers")]
-            assert shown.get(LIMIT) == number + 1, (
-                "a getter sees what was called before it, and nothing later"
-            )
+            assert read.get(LIMIT) == number + 1, "a read must reflect earlier operations only"
         last = a.join_group("workers", "last", create=True)
         assert last.get(LIMIT) is True
-        assert all(request.done() for request in requests), "all done, as one after the other"
+        assert all(request.done() for request in requests), "requests must complete in order"
         assert [request.get() for request in requests] == [True] * len(requests)
         assert b.get_member_capabilities("workers", "host-0").get(LIMIT) == "last"
 
 
-def test_a_thread_reads_events_until_the_coordinator_stops() -> None:
+def test_thread_reads_events_until_the_coordinator_stops() -> None:
     read: list[gg.Event] = []
     with cluster(1) as (one,):
         events = one.events("workers", buffer=2)
@@ -244,7 +242,7 @@ def test_errors_surface_at_get() -> None:
             a.join_group("workers").get(LIMIT)
 
 
-def test_errors_of_an_argument_surface_at_the_call() -> None:
+def test_invalid_arguments_raise_immediately() -> None:
     with cluster(1) as (a,):
         calls: list[Callable[[], object]] = [
             lambda: a.create_group(""),
@@ -263,12 +261,12 @@ def test_errors_of_an_argument_surface_at_the_call() -> None:
 
 
 @pytest.mark.parametrize("query", ["bnid=127.0.0.1:0", "bind=", "join-timeout=3", "advertise"])
-def test_an_option_that_says_nothing_is_refused(query: str) -> None:
-    with pytest.raises(gg.InvalidValue, match=re.escape(f"{query.split('=', maxsplit=1)[0]} is no option")):
+def test_unknown_or_empty_url_option_is_rejected(query: str) -> None:
+    with pytest.raises(gg.InvalidValue, match=re.escape(f"options: {query.split('=', maxsplit=1)[0]};")):
         get_coordinator(f"gossip://?{query}", "host-0")
 
 
-def test_running_out_of_time_does_not_undo() -> None:
+def test_timeout_aborts_a_start_but_not_an_operation() -> None:
     with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as sock:
         sock.bind(("127.0.0.1", 0))
         seed = f"127.0.0.1:{sock.getsockname()[1]}"
@@ -280,7 +278,7 @@ def test_running_out_of_time_does_not_undo() -> None:
             _ = coordinator.create_group("workers")
     with cluster(2) as (a, b):
         gate = threading.Event()
-        a._handle.send(Query(lambda snapshot: gate.wait(LIMIT)))  # the gossip loop stands still
+        a._handle.send(Query(lambda snapshot: gate.wait(LIMIT)))  # block the gossip loop
         request = a.create_group("workers")
         with pytest.raises(TimeoutError):
             request.get(timeout=0)
@@ -290,29 +288,29 @@ def test_running_out_of_time_does_not_undo() -> None:
         assert b.get_groups().get(LIMIT) == {"workers"}
 
 
-def test_callbacks_run_on_one_thread_of_their_own() -> None:
+def test_callbacks_run_on_one_dedicated_thread() -> None:
     calls: list[tuple[int, gg.GroupEvent]] = []
 
-    def note(event: gg.GroupEvent) -> None:
+    def record(event: gg.GroupEvent) -> None:
         calls.append((threading.get_ident(), event))
 
     with cluster(2) as (a, b):
         a.join_group("one", create=True).get(LIMIT)
         for group in ("one", "two"):
-            b.watch_join_group(group, note)
-            b.watch_leave_group(group, note)
+            b.watch_join_group(group, record)
+            b.watch_leave_group(group, record)
         b.join_group("one").get(LIMIT)
         wait_until(lambda: len(calls) == 1, calls)
         a.leave_group("one").get(LIMIT)
         wait_until(lambda: len(calls) == 2, calls)
         a.join_group("two", create=True).get(LIMIT)
         wait_until(lambda: len(calls) == 3, calls)
-        b.unwatch_join_group("two", note)
+        b.unwatch_join_group("two", record)
         b.join_group("two").get(LIMIT)
         a.leave_group("two").get(LIMIT)
         wait_until(lambda: len(calls) == 4, calls)
         with pytest.raises(gg.WatchCallbackNotFound):
-            b.unwatch_join_group("two", note)
+            b.unwatch_join_group("two", record)
     assert [event for _, event in calls] == [
         gg.MemberJoinedGroup("one", True, "host-1"),
         gg.MemberLeftGroup("one", True, "host-0", "left"),
@@ -324,7 +322,7 @@ def test_callbacks_run_on_one_thread_of_their_own() -> None:
     assert threads != {threading.get_ident()}
 
 
-def test_a_callback_may_call_and_wait() -> None:
+def test_callback_can_block_on_requests() -> None:
     with cluster(2) as (a, b):
         seen: list[Any] = []
 
@@ -345,46 +343,46 @@ def test_a_callback_may_call_and_wait() -> None:
         assert seen[-1] == gg.MemberLeftGroup("workers", True, "host-0", "left")
 
 
-def test_a_callback_that_raises_is_logged_and_harms_nothing(caplog: pytest.LogCaptureFixture) -> None:
-    fine: list[object] = []
+def test_callback_exception_is_logged_and_isolated(caplog: pytest.LogCaptureFixture) -> None:
+    delivered: list[object] = []
 
     def bad(event: object) -> None:
-        raise LookupError("a defect of the application")
+        raise LookupError("application bug")
 
     with cluster(2) as (a, b):
         b.watch_join_group("workers", bad)
-        b.watch_join_group("workers", fine.append)
+        b.watch_join_group("workers", delivered.append)
         a.join_group("workers", create=True).get(LIMIT)
-        wait_until(lambda: len(fine) == 1, "the other callback")
+        wait_until(lambda: len(delivered) == 1, "the other callback")
         b.join_group("workers").get(LIMIT)
-        wait_until(lambda: len(fine) == 2, "and again")
+        wait_until(lambda: len(delivered) == 2, "the second callback")
     errors = [record for record in caplog.records if record.levelno >= logging.WARNING]
     assert [record.exc_info and record.exc_info[0] for record in errors] == [LookupError, LookupError]
 
 
-def test_a_callback_that_wants_to_exit_does_not_end_the_thread(caplog: pytest.LogCaptureFixture) -> None:
-    told: list[object] = []
+def test_system_exit_in_callback_does_not_kill_the_thread(caplog: pytest.LogCaptureFixture) -> None:
+    received: list[object] = []
 
     def leave(event: object) -> None:
         raise SystemExit(3)
 
     with cluster(1) as (a,):
         a.watch_join_group("workers", leave)
-        a.watch_join_group("workers", told.append)
+        a.watch_join_group("workers", received.append)
         a.join_group("workers", create=True).get(LIMIT)
-        wait_until(lambda: told, "the other callback")
+        wait_until(lambda: received, "the other callback")
     (error,) = [record for record in caplog.records if record.levelno >= logging.WARNING]
     assert error.exc_info is not None
     assert error.exc_info[0] is SystemExit
 
 
-def test_an_async_callback_is_refused_and_one_in_disguise_an_error_on_the_log(
+def test_async_callback_is_rejected_and_returned_coroutine_is_logged(
     caplog: pytest.LogCaptureFixture,
 ) -> None:
-    told: list[object] = []
+    received: list[object] = []
 
     async def never_awaited(event: object) -> None:
-        told.append("async")
+        received.append("async")
 
     def disguised(event: object) -> object:
         return never_awaited(event)
@@ -393,16 +391,16 @@ def test_an_async_callback_is_refused_and_one_in_disguise_an_error_on_the_log(
         with pytest.raises(gg.InvalidValue, match=r"never_awaited.* is async: pass a plain function"):
             a.watch_join_group("workers", never_awaited)
         a.watch_join_group("workers", disguised)
-        a.watch_join_group("workers", told.append)
+        a.watch_join_group("workers", received.append)
         a.join_group("workers", create=True).get(LIMIT)
-        wait_until(lambda: told, "the other callback")
-    assert told == [gg.MemberJoinedGroup("workers", True, "host-0")]
+        wait_until(lambda: received, "the other callback")
+    assert received == [gg.MemberJoinedGroup("workers", True, "host-0")]
     (error,) = [record for record in caplog.records if record.levelno >= logging.WARNING]
     assert "disguised" in error.getMessage()
     assert "plain functions" in error.getMessage()
 
 
-def test_a_callback_that_blocks_does_not_hold_up_the_gossip() -> None:
+def test_blocking_callback_does_not_stall_gossip() -> None:
     release = threading.Event()
     with cluster(2) as (a, b):
         b.watch_join_group("workers", lambda event: release.wait(LIMIT))
@@ -412,7 +410,7 @@ def test_a_callback_that_blocks_does_not_hold_up_the_gossip() -> None:
         release.set()
 
 
-def test_several_threads_may_use_one_coordinator() -> None:
+def test_several_threads_can_use_one_coordinator() -> None:
     failures: list[str] = []
 
     def work(number: int) -> None:
@@ -428,15 +426,15 @@ def test_several_threads_may_use_one_coordinator() -> None:
 
     with cluster(2) as (coordinator, other):
         threads = [threading.Thread(target=work, args=(number,)) for number in range(6)]
-        for each in threads:
-            each.start()
-        for each in threads:
-            each.join(LIMIT)
+        for worker in threads:
+            worker.start()
+        for worker in threads:
+            worker.join(LIMIT)
         assert failures == []
         assert len(other.get_groups().get(LIMIT)) == 30
 
 
-def test_a_config_takes_the_place_of_the_preset() -> None:
+def test_config_overrides_the_preset() -> None:
     config = gg.Config.local().but(convergence_deadline=0.5)
     coordinator = get_coordinator("gossip:///config?preset=wan", "host-0", config=config)
     assert coordinator._settings.config is config
@@ -444,7 +442,7 @@ def test_a_config_takes_the_place_of_the_preset() -> None:
         get_coordinator("gossip://", "host-0", config="lan")  # type: ignore[arg-type]
 
 
-def test_start_and_stop_say_when_they_cannot_be() -> None:
+def test_calls_in_the_wrong_lifecycle_phase_raise() -> None:
     coordinator = get_coordinator("gossip:///start?preset=local", "host-0")
     for call in (coordinator.stop, lambda: coordinator.create_group("g"), coordinator.get_groups):
         with pytest.raises(gg.CoordinatorClosed, match="start"):
@@ -458,7 +456,7 @@ def test_start_and_stop_say_when_they_cannot_be() -> None:
         coordinator.stop()
 
 
-def test_a_stopped_coordinator_may_be_started_again() -> None:
+def test_stopped_coordinator_can_be_started_again() -> None:
     with cluster(1) as (a,):
         b = get_coordinator(f"gossip://{address_of(a)}/blocking?preset=local", "host-1")
         for number in range(3):
@@ -469,17 +467,19 @@ def test_a_stopped_coordinator_may_be_started_again() -> None:
                 assert a.get_member_capabilities("workers", "host-1").get(LIMIT) == number
                 wait_until(lambda: joins, "the join")  # noqa: B023
                 assert joins == [gg.MemberJoinedGroup("workers", True, "host-1")]
-            assert a.get_members("workers").get(LIMIT) == frozenset(), "it has left when stop returns"
+            assert a.get_members("workers").get(LIMIT) == frozenset(), (
+                "the leave must propagate before stop returns"
+            )
         ended = [node.node_id for node in a.nodes() if node.name == "host-1"]
         assert len(set(ended)) == 3, "each start is a new node"
 
 
-def test_a_stop_ends_all_watches() -> None:
-    told: list[object] = []
+def test_stop_removes_all_watches() -> None:
+    received: list[object] = []
     with cluster(1) as (a,):
         b = get_coordinator(f"gossip://{address_of(a)}/blocking?preset=local", "host-1")
         b.start()
-        b.watch_join_group("workers", told.append)
+        b.watch_join_group("workers", received.append)
         b.stop()
         with b:
             later: list[object] = []
@@ -487,13 +487,13 @@ def test_a_stop_ends_all_watches() -> None:
             a.join_group("workers", create=True).get(LIMIT)
             wait_until(lambda: later, "the join")
             with pytest.raises(gg.WatchCallbackNotFound):
-                b.unwatch_join_group("workers", told.append)
-    assert told == []
+                b.unwatch_join_group("workers", received.append)
+    assert received == []
 
 
-def test_events_before_a_stop_are_not_told_to_watches_after_it() -> None:
+def test_events_from_a_previous_run_do_not_reach_new_watches() -> None:
     entered, release = threading.Event(), threading.Event()
-    told: list[object] = []
+    received: list[object] = []
     with cluster(1) as (a,):
 
         def block(event: object) -> None:
@@ -509,25 +509,25 @@ def test_events_before_a_stop_are_not_told_to_watches_after_it() -> None:
         (old,) = _callback_threads()
         a.stop()
         a.start()
-        a.watch_join_group("workers", told.append)
-        a.watch_leave_group("workers", told.append)
+        a.watch_join_group("workers", received.append)
+        a.watch_leave_group("workers", received.append)
         release.set()
         old.join(LIMIT)
         assert not old.is_alive()
-        assert told == []
+        assert received == []
 
 
 def _callback_threads() -> list[threading.Thread]:
-    wait_until(lambda: len(_threads("gossipgroups-callbacks")) == 1, "those of earlier tests have ended")
+    wait_until(lambda: len(_threads("gossipgroups-callbacks")) == 1, "earlier tests' threads to exit")
     return _threads("gossipgroups-callbacks")
 
 
 def _threads(name: str) -> list[threading.Thread]:
-    return [each for each in threading.enumerate() if each.name == name]
+    return [worker for worker in threading.enumerate() if worker.name == name]
 
 
-def test_a_getter_that_waits_at_a_stop_fails(monkeypatch: pytest.MonkeyPatch) -> None:
-    # As behind a join whose member id is challenged for longer than the stop takes.
+def test_pending_read_fails_on_stop(monkeypatch: pytest.MonkeyPatch) -> None:
+    # Simulate a read queued behind a join whose member id challenge outlasts the stop.
     monkeypatch.setattr(Node, "idle", property(lambda node: False))
     with cluster(1) as (a,):
         a._handle._last_operation = Operation(Create("workers"))
@@ -536,17 +536,17 @@ def test_a_getter_that_waits_at_a_stop_fails(monkeypatch: pytest.MonkeyPatch) ->
         request.get(2.0)
 
 
-def test_what_is_held_is_read_at_once_also_while_the_gossip_loop_is_busy() -> None:
+def test_reads_do_not_wait_for_a_busy_gossip_loop() -> None:
     with cluster(1) as (a,):
         a.join_group("workers", {"slots": 4}, create=True).get(LIMIT)
         gate = threading.Event()
-        a._handle.send(Query(lambda snapshot: gate.wait(LIMIT)))  # the loop stands still
+        a._handle.send(Query(lambda snapshot: gate.wait(LIMIT)))  # block the gossip loop
         try:
             assert a.get_members("workers").done()
             assert a.get_member_capabilities("workers", a.member_id).get(0) == {"slots": 4}
             join = a.join_group("others", create=True)
             request = a.get_members("others")
-            assert not request.done(), "it waits for the join"
+            assert not request.done(), "the read must wait for the join"
         finally:
             gate.set()
         join.get(LIMIT)
@@ -554,7 +554,7 @@ def test_what_is_held_is_read_at_once_also_while_the_gossip_loop_is_busy() -> No
 
 
 class Owner:
-    """An object that only the garbage collector frees, and that stops its coordinator then."""
+    """A reference cycle whose finaliser stops its coordinator."""
 
     def __init__(self, coordinator: BlockingCoordinator) -> None:
         self.itself = self
@@ -566,8 +566,8 @@ class Owner:
         self.coordinator.stop()
 
 
-@pytest.mark.parametrize("where", ["amid another call", "in the gossip thread"])
-def test_the_garbage_collector_may_stop_a_coordinator(where: str) -> None:
+@pytest.mark.parametrize("where", ["during another call", "in the gossip thread"])
+def test_garbage_collector_can_stop_a_coordinator(where: str) -> None:
     with cluster(2) as (a, b):
         third = get_coordinator(f"gossip://{address_of(a)}/blocking?preset=local", "host-2")
         third.start()
@@ -577,7 +577,7 @@ def test_the_garbage_collector_may_stop_a_coordinator(where: str) -> None:
         gc.disable()
         try:
             Owner(third)
-            if where == "amid another call":
+            if where == "during another call":
                 with third._lock, third._watches._lock:
                     gc.collect()
             else:
@@ -626,7 +626,7 @@ def _no_seeds() -> list[str]:
     return ["127.0.0.1:1"]
 
 
-def test_a_coordinator_may_be_passed_to_another_process_before_its_start() -> None:
+def test_unstarted_coordinator_can_be_passed_to_another_process() -> None:
     url = "gossip:///passed?preset=local&start_alone=yes&join_timeout=1"
     coordinator = get_coordinator(url, "host-0", seeds=_no_seeds)
     with ProcessPoolExecutor(1, get_context("spawn")) as pool:
@@ -635,7 +635,7 @@ def test_a_coordinator_may_be_passed_to_another_process_before_its_start() -> No
         copy.copy(coordinator)
 
 
-def test_a_request_of_a_stopped_coordinator_ends() -> None:
+def test_pending_requests_complete_on_stop() -> None:
     with cluster(2) as (a, b):
         seeds = address_of(b)
         third = get_coordinator(f"gossip://{seeds}/blocking?preset=local", "host-2")
@@ -656,7 +656,7 @@ first = gg.get_coordinator("gossip:///closed?preset=local", "first")
 first.start()
 first.join_group("workers", create=True).get(10)
 pending = first.create_group("others")
-os.closerange(3, 256)  # as programs do that become daemons
+os.closerange(3, 256)  # as a daemonising program does
 for call in (lambda: first.join_group("more", create=True).get(30), lambda: first.get_groups().get(30)):
     try:
         call()
@@ -670,7 +670,7 @@ with gg.get_coordinator("gossip:///closed-too?preset=local", "again") as again:
 """
 
 
-def test_closed_descriptors_end_the_coordinators_and_new_ones_start() -> None:
+def test_new_coordinator_starts_after_all_descriptors_are_closed() -> None:
     done = subprocess.run(
         [sys.executable, "-c", DESCRIPTORS], capture_output=True, text=True, timeout=LIMIT, check=False
     )
@@ -709,7 +709,7 @@ if child == 0:
             try:
                 call()
             except gg.CoordinatorClosed as error:
-                assert "fork" in str(error) and "make a new one" in str(error), error
+                assert "fork" in str(error) and "a new" in str(error), error
             else:
                 raise AssertionError(f"no error from {call}")
         with gg.get_coordinator("gossip:///fork?preset=local", "child") as own:
@@ -725,7 +725,7 @@ assert os.waitstatus_to_exitcode(status) == 0, status
 assert pending.get(10) is True
 assert parent.get_members("workers").get(10) == {"parent"}
 parent.stop()
-print("well")
+print("ok")
 """
 
 
@@ -743,32 +743,32 @@ try:
     with gg.get_coordinator("gossip:///fork-block?preset=local", "parent"):
         child = os.fork()
         if child == 0:
-            raise LookupError("of the block itself")
+            raise LookupError("raised in the block")
 except LookupError:
     os._exit(7)
 _, status = os.waitpid(child, 0)
 assert os.waitstatus_to_exitcode(status) == 7, status
-print("well")
+print("ok")
 """
 
 
-@pytest.mark.skipif(not hasattr(os, "fork"), reason="no fork here")
-def test_the_end_of_a_block_in_a_fork_leaves_its_own_error() -> None:
+@pytest.mark.skipif(not hasattr(os, "fork"), reason="requires os.fork")
+def test_exit_in_forked_child_preserves_the_original_exception() -> None:
     result = run_script(FORK_IN_A_BLOCK)
-    assert (result.returncode, result.stdout) == (0, "well\n"), result.stderr
+    assert (result.returncode, result.stdout) == (0, "ok\n"), result.stderr
 
 
-def test_a_block_may_stop_its_coordinator_itself() -> None:
+def test_stop_inside_with_block_is_allowed() -> None:
     with cluster(1) as (a,):
         a.stop()
         assert not a.is_started
 
 
-def test_a_start_without_a_descriptor_or_thread_left_says_so_and_the_next_one_works(
+def test_start_recovers_from_descriptor_or_thread_exhaustion(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     wait_until(
-        lambda: "gossipgroups" not in {each.name for each in threading.enumerate()}, "no thread is left"
+        lambda: "gossipgroups" not in {worker.name for worker in threading.enumerate()}, "gossip thread exit"
     )
 
     def fail(main: object) -> None:
@@ -792,7 +792,7 @@ def _no_thread(self: threading.Thread) -> None:
     raise RuntimeError("can't start new thread")
 
 
-def test_a_start_without_a_thread_for_callbacks_leaves_no_node_behind(
+def test_failure_to_start_callback_thread_leaks_no_node(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     with cluster(1) as (a,):
@@ -814,23 +814,23 @@ def test_a_start_without_a_thread_for_callbacks_leaves_no_node_behind(
             assert b.create_group("workers").get(LIMIT) is True
 
 
-def test_callbacks_that_ask_a_coordinator_while_it_stops_fail_without_a_word(
+def test_coordinator_closed_in_callback_during_stop_is_not_logged(
     caplog: pytest.LogCaptureFixture,
 ) -> None:
-    asked: list[object] = []
+    seen: list[object] = []
     for _ in range(5):
         with cluster(1) as (a,):
             a.join_group("workers", create=True).get(LIMIT)
 
-            def ask(event: object, a: BlockingCoordinator = a) -> None:
-                asked.append(event)
+            def read_members(event: object, a: BlockingCoordinator = a) -> None:
+                seen.append(event)
                 a.get_members("workers").get(LIMIT)
 
-            a.watch_leave_group("workers", ask)
+            a.watch_leave_group("workers", read_members)
     assert [record for record in caplog.records if record.levelno >= logging.WARNING] == []
 
 
-def test_what_a_callback_could_not_do_elsewhere_is_on_the_log(caplog: pytest.LogCaptureFixture) -> None:
+def test_coordinator_closed_from_another_coordinator_is_logged(caplog: pytest.LogCaptureFixture) -> None:
     other = get_coordinator("gossip:///blocking-other", "other")
     with cluster(1) as (a,):
         a.create_group("workers").get(LIMIT)
@@ -839,10 +839,10 @@ def test_what_a_callback_could_not_do_elsewhere_is_on_the_log(caplog: pytest.Log
         wait_until(lambda: "is not started" in caplog.text, lambda: caplog.text)
 
 
-@pytest.mark.skipif(not hasattr(os, "fork"), reason="no fork here")
-def test_a_fork_is_told_to_start_its_own() -> None:
+@pytest.mark.skipif(not hasattr(os, "fork"), reason="requires os.fork")
+def test_forked_child_must_create_its_own_coordinator() -> None:
     result = run_script(FORK)
-    assert (result.returncode, result.stdout) == (0, "well\n"), result.stderr
+    assert (result.returncode, result.stdout) == (0, "ok\n"), result.stderr
 
 
 @pytest.mark.parametrize("end", ["", "sys.exit(3)", "raise SystemExit(3)", "main.stop()"])
@@ -859,20 +859,20 @@ def test_nothing_keeps_the_interpreter_alive(end: str) -> None:
     assert result.stderr == ""
 
 
-def test_gossip_alone_finds_those_of_this_user() -> None:
-    # Alone in its own per-user directory: conftest gives this test process one.
+def test_bare_url_discovers_local_coordinators() -> None:
+    # conftest gives each test process a private discovery directory.
     with get_coordinator("gossip://", b"host-0") as a, get_coordinator("gossip://", b"host-1") as b:
         a.create_group(b"workers").get(LIMIT)
         b.join_group(b"workers").get(LIMIT)
         assert a.get_members(b"workers").get(LIMIT) == {"host-1"}
 
 
-def held(*coordinators: BlockingCoordinator) -> set[tuple[str, ...]]:
-    """The keys that any of them holds any node to have."""
-    return {node.key_ids for each in coordinators for node in each.nodes()}
+def key_rings(*coordinators: BlockingCoordinator) -> set[tuple[str, ...]]:
+    """Return the distinct key id tuples of all nodes, as seen by these coordinators."""
+    return {node.key_ids for coordinator in coordinators for node in coordinator.nodes()}
 
 
-def test_keys_of_a_url_are_followed_and_changed(tmp_path: Path) -> None:
+def test_keys_from_url_are_used_and_can_be_rotated(tmp_path: Path) -> None:
     old, new = gg.Key(bytes(32)), gg.Key(bytes([1]) * 32)
     path = tmp_path / "cluster.keys"
     gg.KeyFile(path).write(gg.KeyRing([old]))
@@ -886,26 +886,26 @@ def test_keys_of_a_url_are_followed_and_changed(tmp_path: Path) -> None:
         with pytest.raises(gg.KeyNotHeld, match="second"):
             first.use_key(new.id).get(LIMIT)
         second.add_key(new).get(LIMIT)
-        wait_until(lambda: held(first, second) == {(old.id, new.id)})
+        wait_until(lambda: key_rings(first, second) == {(old.id, new.id)})
         first.use_key(new.id).get(LIMIT)
         second.use_key(new.id).get(LIMIT)
-        wait_until(lambda: held(first, second) == {(new.id, old.id)})
-        for each in (first, second):
-            each.remove_key(old.id).get(LIMIT)
+        wait_until(lambda: key_rings(first, second) == {(new.id, old.id)})
+        for coordinator in (first, second):
+            coordinator.remove_key(old.id).get(LIMIT)
         with pytest.raises(gg.UnknownKey):
             first.use_key(old.id).get(LIMIT)
         assert second.join_group("workers").get(LIMIT) is True
         assert first.get_members("workers").get(LIMIT) == {"second"}
-        stranger = get_coordinator(f"gossip://{address_of(first)}/sealed?join_timeout=0.3", "third")
+        keyless = get_coordinator(f"gossip://{address_of(first)}/sealed?join_timeout=0.3", "third")
         with pytest.raises(gg.SeedsUnreachable):
-            stranger.start()
+            keyless.start()
 
 
-def test_a_start_reads_the_key_file_anew(tmp_path: Path) -> None:
+def test_restart_rereads_the_key_file(tmp_path: Path) -> None:
     path = tmp_path / "cluster.keys"
     old, new = gg.Key(bytes(32)), gg.Key(bytes([1]) * 32)
     gg.KeyFile(path).write(gg.KeyRing([old]))
-    coordinator = get_coordinator(f"gossip:///anew?preset=local&keys={path}", "host")
+    coordinator = get_coordinator(f"gossip:///restart?preset=local&keys={path}", "host")
     with coordinator:
         assert coordinator.node.key_ids == (old.id,)
     path.unlink()
@@ -918,11 +918,13 @@ def test_a_start_reads_the_key_file_anew(tmp_path: Path) -> None:
 
 
 @pytest.mark.long
-def test_many_coordinators_that_start_at_once_find_each_other() -> None:
-    with ExitStack() as stack, ThreadPoolExecutor(MANY) as threads:
-        coordinators = [get_coordinator("gossip:///many", f"host-{number}") for number in range(MANY)]
+def test_concurrently_started_coordinators_discover_each_other() -> None:
+    with ExitStack() as stack, ThreadPoolExecutor(COORDINATOR_COUNT) as threads:
+        coordinators = [
+            get_coordinator("gossip:///many", f"host-{number}") for number in range(COORDINATOR_COUNT)
+        ]
         list(threads.map(stack.enter_context, coordinators))
         wait_until(
-            lambda: all(len(each.nodes()) == MANY for each in coordinators),
-            lambda: Counter(len(each.nodes()) for each in coordinators),
+            lambda: all(len(coordinator.nodes()) == COORDINATOR_COUNT for coordinator in coordinators),
+            lambda: Counter(len(coordinator.nodes()) for coordinator in coordinators),
         )

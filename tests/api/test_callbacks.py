@@ -1,7 +1,4 @@
-"""Callbacks of the blocking door: in order, whatever they do; the difference to whoever comes too late.
-
-Law: nothing here opens a socket but where a whole coordinator is said to run, and no wait is without an end.
-"""
+"""Callback dispatch in the blocking API: ordering, re-entrancy, and net changes after an overflow."""
 
 from __future__ import annotations
 
@@ -35,27 +32,27 @@ def left(member: str) -> MemberLeftGroup:
     return MemberLeftGroup("g", True, member, "left")
 
 
-def joined_unseen(member: str) -> MemberJoinedGroup:
+def net_join(member: str) -> MemberJoinedGroup:
     return MemberJoinedGroup("g", False, member)
 
 
-def left_unseen(member: str) -> MemberLeftGroup:
+def net_leave(member: str) -> MemberLeftGroup:
     return MemberLeftGroup("g", False, member, "unknown")
 
 
 class Source:
-    """A coordinator's side: its view changes, the changes are told later, and its snapshot is kept right."""
+    """A fake coordinator whose view changes immediately and whose events are delivered on demand."""
 
     def __init__(self, limit: int = 100) -> None:
         self.callbacks = BlockingCallbacks(limit)
         self.members: set[str] = set()
         self.armed: list[str] = []
-        """What the next callbacks do, besides noting what they are told."""
+        """Actions for the next callbacks to perform after recording their event."""
         self.restart()
 
     def restart(self) -> None:
-        """Go on with the same watches, as after a stop and a start: what was not told, is told no more."""
-        self._untold: list[Event] = []
+        """Simulate a restart: keep the watches and discard undelivered events."""
+        self._undelivered: list[Event] = []
         self._sequence = 0
         self.callbacks.resume(self.snapshot)
 
@@ -64,15 +61,15 @@ class Source:
         return Snapshot(Pieces().but({"g": view}), {}, self._sequence)
 
     def change(self, *members: str) -> None:
-        """Let those join that are out, and leave that are in."""
+        """Toggle the membership of each member."""
         for member in members:
-            self._untold.append(left(member) if member in self.members else joined(member))
+            self._undelivered.append(left(member) if member in self.members else joined(member))
             self.members ^= {member}
 
     def deliver(self, count: int | None = None) -> None:
-        """Tell the oldest changes, all in one batch."""
-        count = len(self._untold) if count is None else count
-        batch, self._untold = self._untold[:count], self._untold[count:]
+        """Deliver the oldest changes as one batch."""
+        count = len(self._undelivered) if count is None else count
+        batch, self._undelivered = self._undelivered[:count], self._undelivered[count:]
         first = self._sequence
         self._sequence += len(batch)
         self.callbacks.deliver(batch, first)
@@ -85,18 +82,18 @@ class Source:
 
 
 class Watcher:
-    """A join and a leave watch, and the view that they sum up to."""
+    """Reconstructs a group's view from a join watch and a leave watch."""
 
     def __init__(self, source: Source) -> None:
         self._source = source
         self.members = set(source.members)
-        self.told: list[Event] = []
+        self.received: list[Event] = []
         self.wrong: list[Event] = []
         for kind in KINDS:
             source.watch(kind, self)
 
     def __call__(self, event: MemberJoinedGroup | MemberLeftGroup) -> None:
-        self.told.append(event)
+        self.received.append(event)
         if isinstance(event, MemberJoinedGroup) == (event.member_id in self.members):
             self.wrong.append(event)
         self.members ^= {event.member_id}
@@ -106,15 +103,15 @@ class Watcher:
             case "restart":
                 self._source.restart()
             case "fail":
-                raise LookupError("a defect of the application")
+                raise LookupError("application bug")
             case "interrupt":
                 raise KeyboardInterrupt
 
 
-# Calling each.
+# call_each.
 
 
-def test_each_is_called_though_others_raise_and_the_first_error_is_raised(
+def test_call_each_runs_all_callbacks_then_raises_first_error(
     caplog: pytest.LogCaptureFixture,
 ) -> None:
     called: list[int] = []
@@ -130,12 +127,12 @@ def test_each_is_called_though_others_raise_and_the_first_error_is_raised(
     assert {record.levelno for record in caplog.records} == {logging.ERROR}
 
 
-def test_what_each_returned_is_returned() -> None:
+def test_call_each_returns_all_results() -> None:
     assert call_each([(abs, -1), (str, 2)]) == [1, "2"]
     assert call_each([]) == []
 
 
-def test_an_interrupt_is_raised_at_once() -> None:
+def test_call_each_propagates_interrupt_immediately() -> None:
     called: list[int] = []
 
     def interrupt(number: int) -> None:
@@ -146,7 +143,7 @@ def test_an_interrupt_is_raised_at_once() -> None:
     assert called == [1]
 
 
-# The law.
+# The invariant.
 
 STEPS = st.one_of(
     st.tuples(st.just("change"), st.sampled_from("abc")),
@@ -157,13 +154,11 @@ STEPS = st.one_of(
 
 
 @given(st.lists(STEPS, max_size=60), st.integers(1, 5))
-def test_what_a_watch_is_told_alternates_and_sums_up_to_the_view(
-    steps: list[tuple[str, Any]], limit: int
-) -> None:
+def test_watch_events_alternate_and_reconstruct_the_view(steps: list[tuple[str, Any]], limit: int) -> None:
     source = Source(limit)
     watchers = [Watcher(source), Watcher(source)]
-    for what, argument in steps:
-        match what:
+    for action, argument in steps:
+        match action:
             case "change":
                 source.change(argument)
             case "deliver":
@@ -181,42 +176,42 @@ def test_what_a_watch_is_told_alternates_and_sums_up_to_the_view(
     source.deliver()
     source.run()
     for watcher in watchers:
-        assert watcher.wrong == [], watcher.told
-        assert watcher.members == source.members, watcher.told
+        assert watcher.wrong == [], watcher.received
+        assert watcher.members == source.members, watcher.received
     assert source.run() == []
 
 
-# In order, and none lost.
+# Ordering and completeness.
 
 
-def test_changes_are_told_in_their_order_and_other_events_are_not() -> None:
+def test_only_watched_changes_are_delivered_in_order() -> None:
     source = Source()
     watcher = Watcher(source)
     source.callbacks.deliver([GroupCreated("g", True), joined("a"), left("a"), joined("a")], 0)
     source.callbacks.deliver([joined("b"), MemberJoinedGroup("h", True, "a")], 4)
     assert source.run() == [None] * 4
-    assert watcher.told == [joined("a"), left("a"), joined("a"), joined("b")]
+    assert watcher.received == [joined("a"), left("a"), joined("a"), joined("b")]
     assert source.run() == []
 
 
-def test_what_comes_while_callbacks_run_waits_for_the_next_time() -> None:
+def test_events_arriving_during_dispatch_wait_for_the_next_run() -> None:
     source = Source()
-    told: list[Event] = []
+    received: list[Event] = []
 
-    def answer(event: MemberJoinedGroup) -> None:
-        told.append(event)
+    def cause_event(event: MemberJoinedGroup) -> None:
+        received.append(event)
         source.change(f"{event.member_id}x")
         source.deliver()
 
-    source.watch(JOINS, answer)
+    source.watch(JOINS, cause_event)
     source.change("a", "b")
     source.deliver()
     for count in (2, 4, 6):
         source.run()
-        assert len(told) == count, "a run ends, whatever it causes"
+        assert len(received) == count, "dispatch must terminate even if callbacks cause events"
 
 
-def test_an_interrupt_loses_no_later_event_and_no_other_callback_its_own() -> None:
+def test_interrupt_loses_no_events() -> None:
     source = Source()
     first, second = Watcher(source), Watcher(source)
     source.change("a", "b", "a")
@@ -224,12 +219,12 @@ def test_an_interrupt_loses_no_later_event_and_no_other_callback_its_own() -> No
     source.armed = ["interrupt"]
     with pytest.raises(KeyboardInterrupt):
         source.run()
-    assert (first.told, second.told) == ([joined("a")], [])
+    assert (first.received, second.received) == ([joined("a")], [])
     source.run()
-    assert first.told == second.told == [joined("a"), joined("b"), left("a")]
+    assert first.received == second.received == [joined("a"), joined("b"), left("a")]
 
 
-def test_an_interrupt_loses_nothing_of_a_difference() -> None:
+def test_interrupt_loses_no_net_changes() -> None:
     source = Source(limit=2)
     first, second = Watcher(source), Watcher(source)
     source.change("a", "b", "c")
@@ -237,12 +232,12 @@ def test_an_interrupt_loses_nothing_of_a_difference() -> None:
     source.armed = ["interrupt"]
     with pytest.raises(KeyboardInterrupt):
         source.run()
-    assert len(first.told + second.told) == 1
+    assert len(first.received + second.received) == 1
     source.run()
-    assert first.told == second.told == [joined_unseen(member) for member in "abc"]
+    assert first.received == second.received == [net_join(member) for member in "abc"]
 
 
-def test_what_an_interrupt_left_is_told_after_a_restart() -> None:
+def test_interrupted_events_are_delivered_after_restart() -> None:
     source = Source()
     first, second = Watcher(source), Watcher(source)
     source.change("a", "b")
@@ -252,11 +247,11 @@ def test_what_an_interrupt_left_is_told_after_a_restart() -> None:
         source.run()
     source.restart()
     source.run()
-    assert first.told == [joined("a"), joined_unseen("b")]
-    assert second.told == [joined("a"), joined_unseen("b")]
+    assert first.received == [joined("a"), net_join("b")]
+    assert second.received == [joined("a"), net_join("b")]
 
 
-def test_what_an_interrupt_left_and_is_not_so_any_more_is_told_as_both_after_a_restart() -> None:
+def test_stale_interrupted_join_is_followed_by_leave_after_restart() -> None:
     source = Source()
     first, second = Watcher(source), Watcher(source)
     source.change("a", "a")
@@ -266,20 +261,20 @@ def test_what_an_interrupt_left_and_is_not_so_any_more_is_told_as_both_after_a_r
         source.run()
     source.restart()
     source.run()
-    assert first.told == second.told == [joined("a"), left_unseen("a")]
+    assert first.received == second.received == [joined("a"), net_leave("a")]
 
 
-def test_a_callback_that_runs_the_callbacks_changes_no_order() -> None:
+def test_reentrant_dispatch_preserves_event_order() -> None:
     source = Source()
     first, second = Watcher(source), Watcher(source)
     source.change("a", "a", "b")
     source.deliver()
     source.armed = ["run"]
     source.run()
-    assert first.told == second.told == [joined("a"), left("a"), joined("b")]
+    assert first.received == second.received == [joined("a"), left("a"), joined("b")]
 
 
-def test_a_callback_that_runs_the_callbacks_changes_no_order_of_a_difference() -> None:
+def test_reentrant_dispatch_preserves_net_change_order() -> None:
     source = Source(limit=3)
     first, second = Watcher(source), Watcher(source)
     source.change("a", "b", "c", "d")
@@ -288,15 +283,15 @@ def test_a_callback_that_runs_the_callbacks_changes_no_order_of_a_difference() -
     source.deliver()
     source.armed = ["run"]
     source.run()
-    assert first.told == second.told == [joined_unseen(member) for member in "bcd"]
+    assert first.received == second.received == [net_join(member) for member in "bcd"]
 
 
-def test_a_callback_that_unwatches_is_called_no_more() -> None:
+def test_callback_can_unwatch_itself() -> None:
     source = Source()
-    told: list[Event] = []
+    received: list[Event] = []
 
     def once(event: MemberJoinedGroup) -> None:
-        told.append(event)
+        received.append(event)
         source.callbacks.watches.remove(JOINS, "g", once)
 
     later = Watcher(source)
@@ -304,28 +299,28 @@ def test_a_callback_that_unwatches_is_called_no_more() -> None:
     source.change("a", "b")
     source.deliver()
     source.run()
-    assert told == [joined("a")]
-    assert later.told == [joined("a"), joined("b")]
+    assert received == [joined("a")]
+    assert later.received == [joined("a"), joined("b")]
 
 
 @pytest.mark.parametrize("limit", [1, 100])
-def test_a_callback_that_another_has_unwatched_is_not_called_for_the_same_change(limit: int) -> None:
+def test_unwatch_during_dispatch_suppresses_the_current_event(limit: int) -> None:
     source = Source(limit)
-    told: list[Event] = []
+    received: list[Event] = []
 
     def end_both(event: MemberJoinedGroup) -> None:
-        for callback in (end_both, told.append):
+        for callback in (end_both, received.append):
             source.callbacks.watches.remove(JOINS, "g", callback)
 
     source.watch(JOINS, end_both)
-    source.watch(JOINS, told.append)
+    source.watch(JOINS, received.append)
     source.change("a", "b")
     source.deliver()
     source.run()
-    assert told == []
+    assert received == []
 
 
-def test_a_callback_may_begin_a_watch() -> None:
+def test_callback_can_add_a_watch() -> None:
     source = Source()
     watchers: list[Watcher] = []
     source.watch(JOINS, lambda event: watchers.append(Watcher(source)))
@@ -336,14 +331,14 @@ def test_a_callback_may_begin_a_watch() -> None:
     source.deliver()
     source.run()
     first, second = watchers
-    assert first.told == second.told == [], "they began with b, and without a"
+    assert first.received == second.received == [], "both watches started from the final view"
     assert first.members == second.members == {"b"}
 
 
-# Too far behind.
+# Overflow.
 
 
-def test_whoever_comes_too_late_is_told_the_difference(caplog: pytest.LogCaptureFixture) -> None:
+def test_overflow_delivers_net_changes(caplog: pytest.LogCaptureFixture) -> None:
     source = Source(limit=3)
     source.change("a", "b")
     source.deliver()
@@ -353,29 +348,29 @@ def test_whoever_comes_too_late_is_told_the_difference(caplog: pytest.LogCapture
         source.change("a", "b", "c", "c", "d")
         source.deliver()
     source.run()
-    assert watcher.told == [
-        left_unseen("a"),
-        left_unseen("b"),
-        joined_unseen("d"),
-    ], "leaves before joins, and nothing of who is there again, or gone again"
+    assert watcher.received == [
+        net_leave("a"),
+        net_leave("b"),
+        net_join("d"),
+    ], "expected only net changes, leaves first"
     (record,) = caplog.records
     assert (record.levelno, "3 events behind" in record.getMessage()) == (logging.WARNING, True)
     source.change("d")
     source.deliver()
     source.run()
-    assert watcher.told[3:] == [left("d")], "and each change again from then on"
+    assert watcher.received[3:] == [left("d")], "normal delivery must resume"
 
 
-def test_exactly_as_many_as_the_limit_may_wait() -> None:
+def test_queue_at_its_limit_does_not_overflow() -> None:
     source = Source(limit=3)
     watcher = Watcher(source)
     source.change("a", "b", "a")
     source.deliver()
     source.run()
-    assert watcher.told == [joined("a"), joined("b"), left("a")]
+    assert watcher.received == [joined("a"), joined("b"), left("a")]
 
 
-def test_what_is_on_its_way_when_the_difference_is_told_is_not_told_again() -> None:
+def test_in_flight_events_are_not_repeated_after_net_changes() -> None:
     source = Source(limit=1)
     watcher = Watcher(source)
     source.change("a", "b", "c")
@@ -384,7 +379,7 @@ def test_what_is_on_its_way_when_the_difference_is_told_is_not_told_again() -> N
     assert watcher.members == {"a", "b", "c"}, "a view runs ahead of its events"
     source.deliver()
     source.run()
-    assert len(watcher.told) == 3
+    assert len(watcher.received) == 3
 
 
 # The thread.
@@ -402,22 +397,22 @@ def serving(source: Source) -> Iterator[threading.Thread]:
         assert not thread.is_alive()
 
 
-def test_the_thread_calls_what_comes_and_ends_when_closed() -> None:
+def test_thread_dispatches_until_closed() -> None:
     source = Source()
     watcher = Watcher(source)
     with serving(source):
         source.change("a")
         source.deliver()
-        wait_until(lambda: watcher.told == [joined("a")], lambda: watcher.told)
+        wait_until(lambda: watcher.received == [joined("a")], lambda: watcher.received)
         source.change("a", "b")
         source.deliver()
-        wait_until(lambda: len(watcher.told) == 3, lambda: watcher.told)
+        wait_until(lambda: len(watcher.received) == 3, lambda: watcher.received)
     source.change("c")
     source.deliver()
-    assert watcher.told == [joined("a"), left("a"), joined("b")]
+    assert watcher.received == [joined("a"), left("a"), joined("b")]
 
 
-def test_a_thread_too_far_behind_tells_the_difference() -> None:
+def test_thread_delivers_net_changes_after_overflow() -> None:
     source = Source(limit=3)
     entered, release = threading.Event(), threading.Event()
 
@@ -437,67 +432,69 @@ def test_a_thread_too_far_behind_tells_the_difference() -> None:
         source.change("d", "a")
         release.set()
         source.deliver()
-        wait_until(lambda: watcher.members == {"d"}, lambda: watcher.told)
+        wait_until(lambda: watcher.members == {"d"}, lambda: watcher.received)
     assert watcher.wrong == []
-    assert not [event for event in watcher.told[1:] if event in (joined("b"), joined("c"))]
+    assert not [event for event in watcher.received[1:] if event in (joined("b"), joined("c"))]
 
 
-def test_a_thread_that_is_closed_within_a_callback_calls_no_other() -> None:
+def test_close_inside_callback_skips_remaining_callbacks() -> None:
     source = Source()
-    told: list[Event] = []
+    received: list[Event] = []
     source.watch(JOINS, lambda event: source.callbacks.close())
-    source.watch(JOINS, told.append)
+    source.watch(JOINS, received.append)
     with serving(source) as thread:
         source.change("a", "b")
         source.deliver()
         thread.join(LIMIT)
-    assert told == []
+    assert received == []
 
 
-# A watch begins at one moment.
+# Atomic watch registration.
 
 
-@pytest.mark.parametrize("ask", [WatchTable.matching, WatchTable.watching])
-def test_a_watch_begins_before_or_after_an_event_and_never_in_between(
-    ask: Callable[..., list[Any]],
+@pytest.mark.parametrize("lookup", [WatchTable.matching, WatchTable.watching])
+def test_watch_registration_is_atomic_with_event_matching(
+    lookup: Callable[..., list[Any]],
 ) -> None:
     table = WatchTable()
     matched: list[list[Any]] = []
     done = threading.Event()
 
     def match() -> None:
-        matched.append(ask(table, joined("a"), 0) if ask is WatchTable.matching else ask(table, joined("a")))
+        matched.append(
+            lookup(table, joined("a"), 0) if lookup is WatchTable.matching else lookup(table, joined("a"))
+        )
         done.set()
 
     def read() -> Snapshot:
         threading.Thread(target=match).start()
-        assert not done.wait(0.1), "an event was matched while a watch began"
+        assert not done.wait(0.1), "an event was matched during registration"
         return Snapshot(Pieces().but({"g": {}}), {}, 0)
 
     watch = table.begin(JOINS, "g", print, read)
     assert done.wait(LIMIT)
-    assert matched == [[watch]], "the event is not in the snapshot, so it is for the watch"
+    assert matched == [[watch]], "an event after the snapshot must reach the watch"
 
 
-def test_the_difference_starts_no_watch_from_an_older_snapshot_than_its_own() -> None:
+def test_catch_up_never_rewinds_a_newer_watch() -> None:
     table = WatchTable()
     began = threading.Event()
-    told: list[Any] = []
+    received: list[Any] = []
 
     def begin() -> None:
-        table.begin(JOINS, "g", told.append, lambda: Snapshot(Pieces().but({"g": {}}), {}, 2))
+        table.begin(JOINS, "g", received.append, lambda: Snapshot(Pieces().but({"g": {}}), {}, 2))
         began.set()
 
     def read() -> Snapshot:
         threading.Thread(target=begin).start()
-        assert not began.wait(0.1), "a watch began while the difference was told"
+        assert not began.wait(0.1), "a watch was added during catch-up"
         return Snapshot(Pieces().but({"g": {"a": a_presence("g", "a", 1)}}), {}, 1)
 
     assert table.catch_up(read) == []
     assert began.wait(LIMIT)
 
 
-# Whole coordinators.
+# Real coordinators.
 
 
 def polled(**settings: Any) -> gg.BlockingCoordinator:
@@ -507,15 +504,15 @@ def polled(**settings: Any) -> gg.BlockingCoordinator:
 def test_polled_callbacks_run_in_the_callers_thread() -> None:
     calls: list[tuple[int, Event]] = []
 
-    def note(event: Event) -> str:
+    def record(event: Event) -> str:
         calls.append((threading.get_ident(), event))
         return type(event).__name__
 
     with polled() as a:
-        threads = {each.name for each in threading.enumerate()}
+        threads = {thread.name for thread in threading.enumerate()}
         assert a.run_callbacks() == []
-        a.watch_join_group("workers", note)
-        a.watch_leave_group("workers", note)
+        a.watch_join_group("workers", record)
+        a.watch_leave_group("workers", record)
         a.join_group("workers", create=True).get(LIMIT)
         a.leave_group("workers").get(LIMIT)
         assert calls == []
@@ -528,17 +525,17 @@ def test_polled_callbacks_run_in_the_callers_thread() -> None:
     ]
 
 
-def test_what_comes_before_the_first_poll_is_told_as_it_was() -> None:
-    told: list[Event] = []
+def test_events_before_the_first_poll_are_not_coalesced() -> None:
+    received: list[Event] = []
     with polled() as a:
-        a.watch_join_group("workers", told.append)
-        a.watch_leave_group("workers", told.append)
+        a.watch_join_group("workers", received.append)
+        a.watch_leave_group("workers", received.append)
         for _ in range(2):
             a.join_group("workers", create=True).get(LIMIT)
             a.leave_group("workers").get(LIMIT)
         a.run_callbacks()
     assert (
-        told
+        received
         == [
             gg.MemberJoinedGroup("workers", True, "host-0"),
             gg.MemberLeftGroup("workers", True, "host-0", "left"),
@@ -547,12 +544,12 @@ def test_what_comes_before_the_first_poll_is_told_as_it_was() -> None:
     )
 
 
-def test_polled_callbacks_may_raise_and_wait() -> None:
+def test_polled_callbacks_can_raise_and_wait() -> None:
     seen: list[Any] = []
     with polled() as a:
 
         def fail(event: gg.MemberJoinedGroup) -> None:
-            raise LookupError("a defect of the application")
+            raise LookupError("application bug")
 
         def work(event: gg.MemberJoinedGroup) -> None:
             seen.append(a.get_members("workers").get(LIMIT))
@@ -563,12 +560,12 @@ def test_polled_callbacks_may_raise_and_wait() -> None:
         a.watch_join_group("workers", work)
         a.watch_leave_group("workers", lambda event: event.reason)
         a.join_group("workers", create=True).get(LIMIT)
-        with pytest.raises(LookupError, match="a defect"):
+        with pytest.raises(LookupError, match="application bug"):
             a.run_callbacks()
     assert seen == [{"host-0"}, ["left"]]
 
 
-def test_callbacks_that_a_thread_calls_are_not_for_polling() -> None:
+def test_run_callbacks_requires_polled_mode() -> None:
     with (
         get_coordinator("gossip:///polled?preset=local", "host-0") as a,
         pytest.raises(gg.InvalidValue, match="polled=True"),
@@ -576,7 +573,7 @@ def test_callbacks_that_a_thread_calls_are_not_for_polling() -> None:
         a.run_callbacks()
 
 
-def test_callbacks_of_a_coordinator_that_does_not_run_are_not_run() -> None:
+def test_run_callbacks_requires_a_running_coordinator() -> None:
     a = polled()
     with pytest.raises(gg.CoordinatorClosed, match="start"):
         a.run_callbacks()
@@ -586,27 +583,27 @@ def test_callbacks_of_a_coordinator_that_does_not_run_are_not_run() -> None:
         a.run_callbacks()
 
 
-def test_a_restart_of_a_polled_coordinator_tells_the_difference() -> None:
-    told: list[Event] = []
+def test_polled_coordinator_reports_net_changes_after_restart() -> None:
+    received: list[Event] = []
     with get_coordinator("gossip:///restarted?preset=local", "host-1") as b:
         url = f"gossip://{address_of(b)}/restarted?preset=local"
         a = get_coordinator(url, "host-0", polled=True)
         with a:
-            a.watch_join_group("workers", told.append)
-            a.watch_leave_group("workers", told.append)
-            for each in (a, b):
-                assert each.join_group("workers", create=True).get(LIMIT)
+            a.watch_join_group("workers", received.append)
+            a.watch_leave_group("workers", received.append)
+            for coordinator in (a, b):
+                assert coordinator.join_group("workers", create=True).get(LIMIT)
             assert a.settle().get(LIMIT)
             a.run_callbacks()
-        assert told == [gg.MemberJoinedGroup("workers", True, f"host-{number}") for number in (0, 1)]
+        assert received == [gg.MemberJoinedGroup("workers", True, f"host-{number}") for number in (0, 1)]
         with get_coordinator(url, "host-2") as c:
             for operation in (b.leave_group, b.join_group, c.join_group):
                 assert operation("workers").get(LIMIT)
-            told.clear()
+            received.clear()
             with a:
-                assert told == [], "nothing is told but in a poll"
+                assert received == [], "callbacks must run only during a poll"
                 a.run_callbacks()
-                assert told == [
+                assert received == [
                     gg.MemberLeftGroup("workers", False, "host-0", "unknown"),
                     gg.MemberJoinedGroup("workers", False, "host-2"),
                 ]
@@ -614,6 +611,6 @@ def test_a_restart_of_a_polled_coordinator_tells_the_difference() -> None:
                 assert b.leave_group("workers").get(LIMIT)
                 assert a.settle("workers").get(LIMIT)
                 a.run_callbacks()
-                assert told[2:] == [gg.MemberLeftGroup("workers", True, "host-1", "left")]
-                a.unwatch_join_group("workers", told.append)
-                a.unwatch_leave_group("workers", told.append)
+                assert received[2:] == [gg.MemberLeftGroup("workers", True, "host-1", "left")]
+                a.unwatch_join_group("workers", received.append)
+                a.unwatch_leave_group("workers", received.append)

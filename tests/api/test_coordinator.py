@@ -1,6 +1,6 @@
-"""The trio door: every method, every error, watches, streams, cancellation, joining and leaving, on loopback.
+"""The trio API on loopback: operations, errors, watches, streams, cancellation, startup and shutdown.
 
-Each test runs with the gossip thread and in the caller's own loop, unless it is about one of the two.
+Most tests run in both isolation modes.
 """
 
 from __future__ import annotations
@@ -9,6 +9,7 @@ import logging
 import os
 import re
 import socket
+import sys
 import threading
 import traceback
 from collections.abc import AsyncIterator, Awaitable, Callable
@@ -21,7 +22,7 @@ import trio
 
 import gossipgroups as gg
 from gossipgroups import Config, Coordinator, open_coordinator
-from gossipgroups.api.callbacks import in_trio as trio_callbacks
+from gossipgroups.api.callbacks import in_trio
 from gossipgroups.protocol.groups.rules import Command
 from gossipgroups.protocol.node import Node
 from gossipgroups.runtime import socket_node
@@ -48,20 +49,20 @@ async def bounded() -> AsyncIterator[None]:
 
 @asynccontextmanager
 async def cluster(count: int, isolation: Isolation, **settings: Any) -> AsyncIterator[list[Coordinator]]:
-    """Coordinators "host-0", "host-1", … that know each other."""
+    """Yield a running cluster of coordinators named "host-0", "host-1", …."""
     settings = {"config": LOCAL, "isolation": isolation} | settings
     async with AsyncExitStack() as stack:
         coordinators: list[Coordinator] = []
         for number in range(count):
-            seeds = [str(address_of(each)) for each in coordinators[:1]]
+            seeds = [str(address_of(peer)) for peer in coordinators[:1]]
             opening = open_coordinator(f"host-{number}", seeds=seeds, **settings)
             coordinators.append(await stack.enter_async_context(opening))
-        await eventually(lambda: all(len(each.nodes()) == count for each in coordinators), "all see all")
+        await eventually(lambda: all(len(peer.nodes()) == count for peer in coordinators), "full membership")
         yield coordinators
 
 
-class Notebook:
-    """A callback that notes what it is called with."""
+class Recorder:
+    """A callback that records its events."""
 
     def __init__(self) -> None:
         self.events: list[Any] = []
@@ -83,40 +84,40 @@ async def read(events: gg.EventStream, count: int) -> list[gg.Event]:
         return [await anext(events) for _ in range(count)]
 
 
-# Every method.
+# Operations.
 
 
 async def test_each_operation_has_converged_when_it_returns(isolation: Isolation) -> None:
     async with cluster(3, isolation) as (a, b, c):
         assert a.get_groups() == frozenset()
         assert await a.create_group("workers") is True
-        assert [each.get_groups() for each in (a, b, c)] == [frozenset({"workers"})] * 3
+        assert [peer.get_groups() for peer in (a, b, c)] == [frozenset({"workers"})] * 3
         assert b.get_members("workers") == frozenset()
         assert await b.join_group("workers", capabilities={"slots": 4}) is True
-        assert [each.get_members("workers") for each in (a, b, c)] == [frozenset({"host-1"})] * 3
+        assert [peer.get_members("workers") for peer in (a, b, c)] == [frozenset({"host-1"})] * 3
         assert c.get_member_capabilities("workers", "host-1") == {"slots": 4}
         assert await c.join_group("workers") is True
         assert a.get_member_capabilities("workers", "host-2") is None
         assert await b.update_capabilities("workers", [1, "two", b"three", None]) is True
         assert a.get_member_capabilities("workers", "host-1") == [1, "two", b"three", None]
         assert await b.leave_group("workers") is True
-        assert [each.get_members("workers") for each in (a, b, c)] == [frozenset({"host-2"})] * 3
-        assert await a.leave_group("workers", "host-2") is True, "another may leave for a member"
+        assert [peer.get_members("workers") for peer in (a, b, c)] == [frozenset({"host-2"})] * 3
+        assert await a.leave_group("workers", "host-2") is True, "any coordinator may remove a member"
         assert c.get_members("workers") == frozenset()
         assert await b.delete_group("workers") is True
-        assert [each.get_groups() for each in (a, b, c)] == [frozenset()] * 3
+        assert [peer.get_groups() for peer in (a, b, c)] == [frozenset()] * 3
         assert await c.create_group("workers") is True
-        assert a.get_members("workers") == frozenset(), "a group made again starts empty"
+        assert a.get_members("workers") == frozenset(), "a recreated group starts empty"
 
 
-async def test_a_missing_group_is_made_by_the_join_that_asks_for_it(isolation: Isolation) -> None:
+async def test_join_with_create_creates_a_missing_group(isolation: Isolation) -> None:
     async with cluster(2, isolation) as (a, b):
         assert await a.join_group("workers", create=True)
         assert await b.join_group("workers", create=True)
         assert a.get_members("workers") == b.get_members("workers") == {"host-0", "host-1"}
 
 
-async def test_without_waiting_an_operation_returns_once_applied_here(isolation: Isolation) -> None:
+async def test_wait_false_returns_once_applied_locally(isolation: Isolation) -> None:
     async with cluster(2, isolation) as (a, b):
         assert await a.create_group("workers", wait=False) is True
         assert a.get_groups() == {"workers"}
@@ -134,7 +135,7 @@ async def test_without_waiting_an_operation_returns_once_applied_here(isolation:
         assert b.get_groups() == {"other"}
 
 
-async def test_a_member_is_shown_with_its_node(isolation: Isolation) -> None:
+async def test_member_info_includes_the_node(isolation: Isolation) -> None:
     async with cluster(2, isolation) as (a, b):
         await a.join_group("workers", {"slots": 4}, create=True)
         node = a.node
@@ -144,14 +145,14 @@ async def test_a_member_is_shown_with_its_node(isolation: Isolation) -> None:
         assert b.get_member_capabilities("workers", "host-0") == {"slots": 4}, "each caller gets its own copy"
 
 
-async def test_members_are_shown_with_their_capabilities(isolation: Isolation) -> None:
+async def test_get_members_with_capabilities_returns_a_copy(isolation: Isolation) -> None:
     async with cluster(2, isolation) as (a, b):
         await a.join_group("workers", {"slots": [4]}, create=True)
         await b.join_group("workers")
-        shown = b.get_members_with_capabilities(b"workers")
-        assert shown == {"host-0": {"slots": [4]}, "host-1": None}
-        shown["host-0"]["slots"].append(5)
-        shown.clear()
+        result = b.get_members_with_capabilities(b"workers")
+        assert result == {"host-0": {"slots": [4]}, "host-1": None}
+        result["host-0"]["slots"].append(5)
+        result.clear()
         assert b.get_members_with_capabilities("workers") == {"host-0": {"slots": [4]}, "host-1": None}
         await a.leave_group("workers")
         assert await b.settle()
@@ -160,10 +161,10 @@ async def test_members_are_shown_with_their_capabilities(isolation: Isolation) -
         assert b.get_members_with_capabilities("empty") == {}
 
 
-async def test_settling_waits_for_one_group_or_for_all(isolation: Isolation) -> None:
+async def test_settle_waits_for_one_group_or_all(isolation: Isolation) -> None:
     async with cluster(2, isolation) as (a, b), b.events() as events:
         await a.join_group("workers", create=True, wait=False)
-        await eventually(lambda: b.get_groups() and b.get_members("workers"), "b has heard")
+        await eventually(lambda: b.get_groups() and b.get_members("workers"), "the join to reach b")
         assert await b.settle() is True
         with trio.fail_after(LIMIT):
             assert [await anext(events) for _ in range(2)] == [
@@ -174,7 +175,7 @@ async def test_settling_waits_for_one_group_or_for_all(isolation: Isolation) -> 
             assert await a.settle(group) is True, "there is nothing to wait for"
 
 
-async def test_nodes_are_shown_as_frozen_values(isolation: Isolation) -> None:
+async def test_nodes_returns_immutable_records(isolation: Isolation) -> None:
     async with cluster(2, isolation) as (a, b):
         assert [(node.name, node.status) for node in a.nodes()] == [
             ("host-0", gg.Status.ALIVE),
@@ -196,33 +197,33 @@ async def test_datagrams_are_counted(isolation: Isolation) -> None:
         assert stats["sent_bytes"] > stats["sent"]
         assert stats["refused"] == {}
         assert stats["over_limit"] == stats["disbelieved"] == {}
-        with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as stranger:
-            stranger.sendto(b"not of this protocol", address_of(a))
-            stranger.sendto(b"", address_of(a))
+        with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as sender:
+            sender.sendto(b"not of this protocol", address_of(a))
+            sender.sendto(b"", address_of(a))
         await eventually(lambda: sum(a.stats()["refused"].values()) == 2, "both counted")
         await b.join_group("workers")
         assert a.get_members("workers") == {"host-1"}
 
 
-# Every error.
+# Errors.
 
 Operation = Callable[[Coordinator, Coordinator], Awaitable[object]]
 
 REFUSED: list[tuple[str, Operation, type[gg.GossipError], dict[str, str]]] = [
     ("create again", lambda a, b: b.create_group("full"), gg.GroupAlreadyExists, {"group_id": "full"}),
-    ("join nothing", lambda a, b: a.join_group("none"), gg.GroupNotCreated, {"group_id": "none"}),
-    ("leave nothing", lambda a, b: a.leave_group("none"), gg.GroupNotCreated, {"group_id": "none"}),
+    ("join missing", lambda a, b: a.join_group("none"), gg.GroupNotCreated, {"group_id": "none"}),
+    ("leave missing", lambda a, b: a.leave_group("none"), gg.GroupNotCreated, {"group_id": "none"}),
     (
-        "update nothing",
+        "update missing",
         lambda a, b: a.update_capabilities("none", 1),
         gg.GroupNotCreated,
         {"group_id": "none"},
     ),
-    ("delete nothing", lambda a, b: a.delete_group("none"), gg.GroupNotCreated, {"group_id": "none"}),
+    ("delete missing", lambda a, b: a.delete_group("none"), gg.GroupNotCreated, {"group_id": "none"}),
     ("delete full", lambda a, b: b.delete_group("full"), gg.GroupNotEmpty, {"group_id": "full"}),
     ("join twice", lambda a, b: a.join_group("full"), gg.MemberAlreadyJoined, {"member_id": "host-0"}),
     ("leave unjoined", lambda a, b: b.leave_group("full"), gg.MemberNotJoined, {"member_id": "host-1"}),
-    ("leave for nobody", lambda a, b: a.leave_group("full", "x"), gg.MemberNotJoined, {"member_id": "x"}),
+    ("remove unknown", lambda a, b: a.leave_group("full", "x"), gg.MemberNotJoined, {"member_id": "x"}),
     (
         "update unjoined",
         lambda a, b: b.update_capabilities("full", 1),
@@ -233,7 +234,7 @@ REFUSED: list[tuple[str, Operation, type[gg.GossipError], dict[str, str]]] = [
 
 
 @pytest.mark.parametrize("wait", [True, False])
-async def test_an_operation_that_cannot_be_says_why(isolation: Isolation, wait: bool) -> None:
+async def test_failed_operation_raises_a_descriptive_error(isolation: Isolation, wait: bool) -> None:
     async with cluster(2, isolation) as (a, b):
         await a.join_group("full", create=True)
         before = a.get_groups(), a.get_members("full")
@@ -244,35 +245,35 @@ async def test_an_operation_that_cannot_be_says_why(isolation: Isolation, wait: 
             assert {key: getattr(caught.value, key) for key in attributes} == attributes, name
             for value in attributes.values():
                 assert repr(value) in str(caught.value), name
-            assert re.search(r": \w+", str(caught.value)), f"{name}: what to do is missing in {caught.value}"
+            assert re.search(r": \w+", str(caught.value)), f"{name}: no suggested fix in {caught.value}"
         with pytest.raises(gg.MemberAlreadyJoined):
             await a.join_group("full", wait=wait)
         assert (a.get_groups(), a.get_members("full")) == before
 
 
-async def test_a_member_id_held_by_a_live_node_is_refused_to_another(isolation: Isolation) -> None:
+async def test_duplicate_member_id_of_a_live_node_is_rejected(isolation: Isolation) -> None:
     async with cluster(2, isolation) as (a, b):
         await a.join_group("workers", 1, create=True)
         seeds = [str(address_of(b))]
-        async with open_coordinator("host-0", seeds=seeds, config=LOCAL, isolation=isolation) as twin:
+        async with open_coordinator("host-0", seeds=seeds, config=LOCAL, isolation=isolation) as duplicate:
             with pytest.raises(gg.MemberAlreadyJoined, match=r"'host-0'.*another member id"):
-                await twin.join_group("workers", 2)
+                await duplicate.join_group("workers", 2)
             assert b.get_member_capabilities("workers", "host-0") == 1
             with pytest.raises(gg.MemberNotJoined):
-                await twin.update_capabilities("workers", 3)
+                await duplicate.update_capabilities("workers", 3)
             with pytest.raises(gg.MemberNotJoined):
-                await twin.leave_group("workers")
-            assert await twin.leave_group("workers", "host-0"), "it may take out its namesake by name"
-            assert await twin.join_group("workers", 2)
+                await duplicate.leave_group("workers")
+            assert await duplicate.leave_group("workers", "host-0"), "an explicit member id removes any owner"
+            assert await duplicate.join_group("workers", 2)
             assert a.get_member_capabilities("workers", "host-0") == 2
 
 
-async def test_getters_say_what_is_missing(isolation: Isolation) -> None:
+async def test_getters_raise_for_missing_group_or_member(isolation: Isolation) -> None:
     async with cluster(1, isolation) as (a,):
         await a.create_group("empty")
-        for whole in (a.get_members, a.get_members_with_capabilities):
+        for list_members in (a.get_members, a.get_members_with_capabilities):
             with pytest.raises(gg.GroupNotCreated):
-                whole("none")
+                list_members("none")
         for getter in (a.get_member_capabilities, a.get_member_info):
             with pytest.raises(gg.GroupNotCreated):
                 getter("none", "x")
@@ -280,17 +281,17 @@ async def test_getters_say_what_is_missing(isolation: Isolation) -> None:
                 getter("empty", "x")
 
 
-async def test_what_does_not_watch_cannot_be_unwatched(isolation: Isolation) -> None:
+async def test_unwatching_an_unregistered_callback_raises(isolation: Isolation) -> None:
     async with cluster(1, isolation) as (a,):
-        notebook = Notebook()
-        a.watch_join_group("workers", notebook)
+        recorder = Recorder()
+        a.watch_join_group("workers", recorder)
         with pytest.raises(gg.WatchCallbackNotFound, match="'workers'"):
-            a.unwatch_leave_group("workers", notebook)
+            a.unwatch_leave_group("workers", recorder)
         with pytest.raises(gg.WatchCallbackNotFound, match="'other'"):
-            a.unwatch_join_group("other", notebook)
-        a.unwatch_join_group("workers", notebook)
+            a.unwatch_join_group("other", recorder)
+        a.unwatch_join_group("workers", recorder)
         with pytest.raises(gg.WatchCallbackNotFound):
-            a.unwatch_join_group("workers", notebook)
+            a.unwatch_join_group("workers", recorder)
 
 
 LONG = "x" * 256
@@ -321,7 +322,7 @@ LONG = "x" * 256
         (lambda a: a.events(buffer="many").__aenter__(), gg.InvalidValue),
     ],
 )
-async def test_arguments_that_cannot_be_right_are_refused(
+async def test_invalid_arguments_are_rejected(
     call: Callable[[Coordinator], Any], error: type[gg.GossipError]
 ) -> None:
     async with cluster(1, "task") as (a,):
@@ -356,26 +357,24 @@ async def test_arguments_that_cannot_be_right_are_refused(
         ({"bind": "192.0.2.1:0"}, OSError),
     ],
 )
-async def test_settings_that_cannot_be_right_are_refused(
-    settings: dict[str, Any], error: type[Exception]
-) -> None:
+async def test_invalid_settings_are_rejected(settings: dict[str, Any], error: type[Exception]) -> None:
     given: dict[str, Any] = {"member_id": "host-0", "seeds": (), "config": LOCAL}
     with pytest.raises(error):
         async with open_coordinator(**given | settings):
-            pytest.fail("it opened")
+            pytest.fail("the coordinator must not start")
     async with open_coordinator("host-0", seeds=(), config=LOCAL) as coordinator:
         assert await coordinator.create_group("workers")
 
 
-async def test_an_address_in_use_is_named(isolation: Isolation) -> None:
+async def test_bind_error_includes_the_address(isolation: Isolation) -> None:
     async with cluster(1, isolation) as (a,):
         bind = str(address_of(a))
         with pytest.raises(OSError, match=re.escape(bind)):
             async with open_coordinator("host-1", bind=bind, seeds=(), isolation=isolation):
-                pytest.fail("it opened")
+                pytest.fail("the coordinator must not start")
 
 
-async def test_after_its_block_a_coordinator_is_closed(isolation: Isolation) -> None:
+async def test_coordinator_is_closed_after_its_block(isolation: Isolation) -> None:
     async with cluster(1, isolation) as (a,):
         await a.create_group("workers")
     for call in (
@@ -394,30 +393,30 @@ async def test_after_its_block_a_coordinator_is_closed(isolation: Isolation) -> 
         a.renew_lease()
 
 
-async def test_an_application_that_hangs_with_a_lease_leaves_its_groups() -> None:
+async def test_hung_application_leaves_groups_when_its_lease_expires() -> None:
     async with cluster(1, "task") as (a,):
-        told = Notebook()
-        a.watch_leave_group("workers", told)
+        reported = Recorder()
+        a.watch_leave_group("workers", reported)
         seeds = [str(address_of(a))]
-        hung, over = threading.Event(), threading.Event()
+        hung, finished = threading.Event(), threading.Event()
 
         async def hang() -> None:
             async with open_coordinator("host-1", seeds=seeds, config=LOCAL, lease=0.5) as b:
                 await b.join_group("workers", create=True)
                 hung.set()
-                over.wait(LIMIT)  # its loop does nothing any more
+                finished.wait(LIMIT)  # block the application's event loop
 
         thread = threading.Thread(target=trio.run, args=(hang,))
         thread.start()
         try:
-            await eventually(hung.is_set, "it has joined")
-            await eventually(lambda: not a.get_members("workers"), "its lease has lapsed")
-            await eventually(lambda: told.events, "the callback")
+            await eventually(hung.is_set, "the join")
+            await eventually(lambda: not a.get_members("workers"), "lease expiry")
+            await eventually(lambda: reported.events, "the callback")
         finally:
-            over.set()
+            finished.set()
             await trio.to_thread.run_sync(thread.join, LIMIT)
         assert not thread.is_alive()
-        (event,) = told.events
+        (event,) = reported.events
         assert (event.member_id, event.reason) == ("host-1", "left")
 
 
@@ -425,14 +424,14 @@ async def test_an_application_that_hangs_with_a_lease_leaves_its_groups() -> Non
 
 
 @pytest.mark.parametrize("style", ["plain", "async"])
-async def test_a_watch_reports_exactly_the_changes_from_now_on(isolation: Isolation, style: str) -> None:
+async def test_watch_reports_exactly_the_subsequent_changes(isolation: Isolation, style: str) -> None:
     async with cluster(3, isolation) as (a, b, c):
         await a.join_group("workers", create=True)
-        notebooks = {}
-        for each in (a, b, c):  # a member, one that becomes one, and one that never is
-            joins, leaves = notebooks[each] = Notebook(), Notebook()
-            each.watch_join_group("workers", joins if style == "plain" else joins.later)
-            each.watch_leave_group("workers", leaves if style == "plain" else leaves.later)
+        recorders = {}
+        for peer in (a, b, c):  # a member, a future member and an observer
+            joins, leaves = recorders[peer] = Recorder(), Recorder()
+            peer.watch_join_group("workers", joins if style == "plain" else joins.later)
+            peer.watch_leave_group("workers", leaves if style == "plain" else leaves.later)
         for operation, joined, left in (
             (b.join_group, 1, 0),
             (a.leave_group, 1, 1),
@@ -440,13 +439,13 @@ async def test_a_watch_reports_exactly_the_changes_from_now_on(isolation: Isolat
             (b.leave_group, 2, 2),
         ):
             await operation("workers")
-            # A watcher that has not settled in between is told the sum of two changes: so one at a time.
-            for joins, leaves in notebooks.values():
+            # Wait after each change, because changes that converge together are coalesced.
+            for joins, leaves in recorders.values():
                 await eventually(
                     lambda: (len(joins.events), len(leaves.events)) == (joined, left),  # noqa: B023
-                    f"{operation} told",
+                    f"{operation} reported",
                 )
-        for joins, leaves in notebooks.values():
+        for joins, leaves in recorders.values():
             assert joins.events == [
                 gg.MemberJoinedGroup("workers", True, "host-1"),
                 gg.MemberJoinedGroup("workers", True, "host-0"),
@@ -457,39 +456,39 @@ async def test_a_watch_reports_exactly_the_changes_from_now_on(isolation: Isolat
             ]
 
 
-async def test_a_watch_may_be_set_before_the_group_exists(isolation: Isolation) -> None:
+async def test_watch_can_be_set_before_the_group_exists(isolation: Isolation) -> None:
     async with cluster(2, isolation) as (a, b):
-        notebook = Notebook()
-        b.watch_join_group("workers", notebook)
+        recorder = Recorder()
+        b.watch_join_group("workers", recorder)
         await a.join_group("workers", create=True)
         await a.join_group("other", create=True)
-        await eventually(lambda: notebook.events, "the join")
-        assert notebook.members == ["host-0"]
+        await eventually(lambda: recorder.events, "the join")
+        assert recorder.members == ["host-0"]
 
 
-async def test_an_unwatched_callback_is_called_no_more(isolation: Isolation) -> None:
+async def test_unwatch_stops_callbacks(isolation: Isolation) -> None:
     async with cluster(2, isolation) as (a, b):
-        ended, going = Notebook(), Notebook()
-        for each in (ended, ended, going):
-            b.watch_join_group("workers", each)
+        ended, active = Recorder(), Recorder()
+        for recorder in (ended, ended, active):
+            b.watch_join_group("workers", recorder)
         b.unwatch_join_group("workers", ended)
         await a.join_group("workers", create=True)
-        await eventually(lambda: ended.events and going.events, "one watch of two is left")
+        await eventually(lambda: ended.events and active.events, "the duplicate watch")
         b.unwatch_join_group("workers", ended)
-        left = Notebook()
+        left = Recorder()
         b.watch_leave_group("workers", left)
         await a.leave_group("workers")
         await eventually(lambda: left.events, "the leave")
         await a.join_group("workers")
-        await eventually(lambda: len(going.events) == 2, "the watch that goes on")
+        await eventually(lambda: len(active.events) == 2, "the remaining watch")
         assert len(ended.events) == 1
 
 
-async def test_what_is_on_its_way_when_a_watch_is_set_is_told_once(isolation: Isolation) -> None:
+async def test_change_in_flight_during_watch_is_reported_once(isolation: Isolation) -> None:
     async with cluster(2, isolation) as (a, b):
         await a.create_group("workers")
         for round_ in range(10):
-            joins, leaves = Notebook(), Notebook()
+            joins, leaves = Recorder(), Recorder()
             async with trio.open_nursery() as nursery:
                 nursery.start_soon(a.join_group if round_ % 2 == 0 else a.leave_group, "workers")
                 for _ in range(round_):
@@ -498,9 +497,9 @@ async def test_what_is_on_its_way_when_a_watch_is_set_is_told_once(isolation: Is
                 b.watch_join_group("workers", joins)
                 b.watch_leave_group("workers", leaves)
             await b.join_group("workers")
-            await eventually(lambda: "host-1" in joins.members, "later than all of it")  # noqa: B023
-            told = (before | set(joins.members)) - set(leaves.members)
-            assert told == b.get_members("workers"), f"round {round_}"
+            await eventually(lambda: "host-1" in joins.members, "the final join")  # noqa: B023
+            reported = (before | set(joins.members)) - set(leaves.members)
+            assert reported == b.get_members("workers"), f"round {round_}"
             assert len(joins.events) + len(leaves.events) <= 2, f"round {round_}"
             b.unwatch_join_group("workers", joins)
             b.unwatch_leave_group("workers", leaves)
@@ -508,54 +507,54 @@ async def test_what_is_on_its_way_when_a_watch_is_set_is_told_once(isolation: Is
 
 
 @pytest.mark.parametrize("style", ["plain", "async"])
-async def test_a_callback_that_raises_is_logged_and_harms_nothing(
+async def test_callback_exception_is_logged_and_isolated(
     isolation: Isolation, style: str, caplog: pytest.LogCaptureFixture
 ) -> None:
     async with cluster(2, isolation) as (a, b):
-        fine = Notebook()
+        healthy = Recorder()
         calls = []
 
         def bad(event: gg.Event) -> None:
             calls.append(event)
-            raise LookupError("a defect of the application")
+            raise LookupError("application bug")
 
         async def bad_later(event: gg.Event) -> None:
             bad(event)
 
         b.watch_join_group("workers", bad if style == "plain" else bad_later)
-        b.watch_join_group("workers", fine)
+        b.watch_join_group("workers", healthy)
         await a.join_group("workers", create=True)
         await b.join_group("workers")
-        await eventually(lambda: len(fine.events) == 2 and len(calls) == 2, "both called twice")
+        await eventually(lambda: len(healthy.events) == 2 and len(calls) == 2, "both called twice")
     records = [record for record in caplog.records if record.levelno >= logging.WARNING]
     assert [record.levelname for record in records] == ["ERROR", "ERROR"]
     assert all("bad" in record.getMessage() and "host-" in record.getMessage() for record in records)
     assert all(record.exc_info and record.exc_info[0] is LookupError for record in records)
 
 
-async def test_plain_callbacks_are_called_in_the_order_of_the_events_whatever_they_watch(
+async def test_sync_callbacks_run_in_event_order_across_watches(
     isolation: Isolation,
 ) -> None:
     async with cluster(1, isolation) as (a,):
         await a.join_group("workers", create=True)
-        notebook, later = Notebook(), Notebook()
-        a.watch_join_group("workers", notebook)
-        a.watch_leave_group("workers", notebook)
+        recorder, later = Recorder(), Recorder()
+        a.watch_join_group("workers", recorder)
+        a.watch_leave_group("workers", recorder)
         a.watch_leave_group("workers", later.later)
-        # As a take-over of the member id is told, several times within one turn.
-        told: list[gg.Event] = [
+        # Simulate several takeovers of the member id within one turn.
+        reported: list[gg.Event] = [
             gg.MemberLeftGroup("workers", True, "host-0", "failed"),
             gg.MemberJoinedGroup("workers", True, "host-0"),
         ] * 4
-        a._publish(told, 1 << 40)
-        await eventually(lambda: len(notebook.events) == 8 and len(later.events) == 4, "all are told")
-        assert notebook.events == told
-        assert later.events == told[::2]
+        a._publish(reported, 1 << 40)
+        await eventually(lambda: len(recorder.events) == 8 and len(later.events) == 4, "all callbacks")
+        assert recorder.events == reported
+        assert later.events == reported[::2]
 
 
-async def test_a_callback_that_never_returns_starves_only_itself(isolation: Isolation) -> None:
+async def test_callback_that_never_returns_starves_only_itself(isolation: Isolation) -> None:
     async with cluster(2, isolation) as (a, b):
-        fine = Notebook()
+        healthy = Recorder()
         stuck = []
 
         async def never(event: gg.Event) -> None:
@@ -563,55 +562,55 @@ async def test_a_callback_that_never_returns_starves_only_itself(isolation: Isol
             await trio.sleep_forever()
 
         b.watch_join_group("workers", never)
-        b.watch_join_group("workers", fine)
+        b.watch_join_group("workers", healthy)
         await a.join_group("workers", create=True)
         await b.join_group("workers")
-        await eventually(lambda: len(fine.events) == 2, "the other callback goes on")
+        await eventually(lambda: len(healthy.events) == 2, "the other callback")
         assert len(stuck) == 1
         b.unwatch_join_group("workers", never)
         with trio.fail_after(LIMIT):
             await b.leave_group("workers")
 
 
-class Later:
-    """A callback that is no async function, and has to be awaited all the same."""
+class GatedCallback:
+    """A callable that returns a coroutine without being a coroutine function."""
 
     def __init__(self) -> None:
         self.gate = trio.Event()
-        self.at_work = self.most = 0
+        self.running = self.max_running = 0
         self.events: list[Any] = []
 
     async def __call__(self, event: gg.Event) -> None:
-        self.at_work += 1
-        self.most = max(self.most, self.at_work)
+        self.running += 1
+        self.max_running = max(self.max_running, self.running)
         await self.gate.wait()
         self.events.append(event)
-        self.at_work -= 1
+        self.running -= 1
 
 
-async def test_what_plain_callbacks_return_is_awaited_one_after_the_other_and_bounded(
+async def test_returned_awaitables_run_sequentially_from_a_bounded_queue(
     isolation: Isolation, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
-    monkeypatch.setattr(trio_callbacks, "EVENTS_WAITING", 4)
+    monkeypatch.setattr(in_trio, "EVENTS_WAITING", 4)
     async with cluster(1, isolation) as (a,):
-        later, fine = Later(), Notebook()
+        later, healthy = GatedCallback(), Recorder()
         a.watch_join_group("workers", later)
-        a.watch_join_group("workers", fine)
+        a.watch_join_group("workers", healthy)
         await a.create_group("workers")
         for number in range(8):
             await a.join_group("workers")
-            await eventually(lambda: len(fine.events) == number + 1, "the other goes on")  # noqa: B023
+            await eventually(lambda: len(healthy.events) == number + 1, "the other callback")  # noqa: B023
             await a.leave_group("workers")
         assert "too far behind: it was not awaited" in caplog.text
         later.gate.set()
-        await eventually(lambda: len(later.events) == 5, "what waited is told")
-        assert later.most == 1
-        assert later.events == fine.events[:5]
+        await eventually(lambda: len(later.events) == 5, "the backlog to drain")
+        assert later.max_running == 1
+        assert later.events == healthy.events[:5]
         await a.join_group("workers")
-        await eventually(lambda: len(later.events) == 6, "it goes on")
+        await eventually(lambda: len(later.events) == 6, "the next event")
 
 
-async def test_callbacks_end_with_the_block_without_a_word(
+async def test_callbacks_are_cancelled_silently_on_exit(
     isolation: Isolation, caplog: pytest.LogCaptureFixture
 ) -> None:
     async with cluster(1, isolation) as (a,):
@@ -628,10 +627,10 @@ async def test_callbacks_end_with_the_block_without_a_word(
     assert [record for record in caplog.records if record.levelno >= logging.WARNING] == []
 
 
-async def test_any_method_may_be_called_inside_a_callback(isolation: Isolation) -> None:
+async def test_any_method_can_be_called_inside_a_callback(isolation: Isolation) -> None:
     async with cluster(2, isolation) as (a, b):
         seen: list[Any] = []
-        more, left = Notebook(), Notebook()
+        more, left = Recorder(), Recorder()
 
         async def on_join(event: gg.MemberJoinedGroup) -> None:
             seen.append(b.get_members(event.group_id))
@@ -655,7 +654,7 @@ async def test_any_method_may_be_called_inside_a_callback(isolation: Isolation) 
         assert left.members == ["host-0"]
 
 
-async def test_a_callback_may_end_its_own_watch_and_goes_on(isolation: Isolation) -> None:
+async def test_callback_runs_to_completion_after_unwatching_itself(isolation: Isolation) -> None:
     async with cluster(2, isolation) as (a, b):
         seen: list[object] = []
 
@@ -666,18 +665,20 @@ async def test_a_callback_may_end_its_own_watch_and_goes_on(isolation: Isolation
 
         b.watch_join_group("workers", once)
         await a.join_group("workers", create=True)
-        await eventually(lambda: seen, "the callback runs to its end")
+        await eventually(lambda: seen, "the callback to finish")
         await a.leave_group("workers")
         await a.join_group("workers")
         assert seen == ["host-0"]
 
 
-async def test_a_snapshot_includes_what_a_callback_or_event_tells(isolation: Isolation) -> None:
+async def test_snapshot_is_updated_before_events_are_delivered(isolation: Isolation) -> None:
     async with cluster(2, isolation) as (a, b):
-        held: list[bool] = []
-        b.watch_join_group("workers", lambda event: held.append(event.member_id in b.get_members("workers")))
+        consistent: list[bool] = []
+        b.watch_join_group(
+            "workers", lambda event: consistent.append(event.member_id in b.get_members("workers"))
+        )
         b.watch_leave_group(
-            "workers", lambda event: held.append(event.member_id not in b.get_members("workers"))
+            "workers", lambda event: consistent.append(event.member_id not in b.get_members("workers"))
         )
         async with b.events() as events:
             await a.create_group("workers")
@@ -685,16 +686,16 @@ async def test_a_snapshot_includes_what_a_callback_or_event_tells(isolation: Iso
             assert created == gg.GroupCreated("workers", True)
             assert b.get_groups() == {"workers"}
             await a.join_group("workers")
-            await eventually(lambda: len(held) == 1, "the join")
+            await eventually(lambda: len(consistent) == 1, "the join")
             await a.leave_group("workers")
-            await eventually(lambda: len(held) == 2, "the leave")
-        assert held == [True, True]
+            await eventually(lambda: len(consistent) == 2, "the leave")
+        assert consistent == [True, True]
 
 
 # Streams.
 
 
-async def test_a_stream_tells_everything_in_order(isolation: Isolation) -> None:
+async def test_stream_yields_all_events_in_order(isolation: Isolation) -> None:
     async with cluster(1, isolation) as (a,), a.events() as events:
         seeds = [str(address_of(a))]
         async with open_coordinator("host-1", seeds=seeds, config=LOCAL, isolation=isolation) as b:
@@ -725,7 +726,7 @@ async def test_a_stream_tells_everything_in_order(isolation: Isolation) -> None:
         ]
 
 
-async def test_a_stream_may_be_about_one_group(isolation: Isolation) -> None:
+async def test_stream_can_filter_by_group(isolation: Isolation) -> None:
     async with cluster(1, isolation) as (a,), a.events(group=b"two") as events:
         for group in ("one", "two", "three"):
             await a.join_group(group, create=True)
@@ -735,23 +736,23 @@ async def test_a_stream_may_be_about_one_group(isolation: Isolation) -> None:
         ]
         with trio.move_on_after(0) as scope:
             await anext(events)
-        assert scope.cancelled_caught, "there is no more"
+        assert scope.cancelled_caught, "unexpected extra event"
 
 
-async def test_a_slow_reader_is_told_how_much_it_lost(isolation: Isolation) -> None:
+async def test_slow_reader_receives_events_lost_count(isolation: Isolation) -> None:
     async with cluster(1, isolation) as (a,), a.events(buffer=3) as slow, a.events() as quick:
         for number in range(5):
             await a.create_group(f"group-{number}")
         names = [event.group_id for event in await read(quick, 5) if isinstance(event, gg.GroupCreated)]
         assert names == [f"group-{number}" for number in range(5)]
-        told = await read(slow, 4)
-        assert [event.group_id for event in told[:3] if isinstance(event, gg.GroupCreated)] == names[:3]
-        assert told[3] == gg.EventsLost(2)
+        reported = await read(slow, 4)
+        assert [event.group_id for event in reported[:3] if isinstance(event, gg.GroupCreated)] == names[:3]
+        assert reported[3] == gg.EventsLost(2)
         await a.create_group("after")
         assert await read(slow, 1) == [gg.GroupCreated("after", True)]
 
 
-async def test_a_loss_is_told_at_its_place(isolation: Isolation) -> None:
+async def test_events_lost_marks_the_position_of_the_gap(isolation: Isolation) -> None:
     async with cluster(1, isolation) as (a,), a.events(buffer=2) as slow, a.events() as quick:
         for name in ("one", "two", "lost"):
             await a.create_group(name)
@@ -766,18 +767,18 @@ async def test_a_loss_is_told_at_its_place(isolation: Isolation) -> None:
         ]
 
 
-async def test_a_stream_ends_with_its_coordinator(isolation: Isolation) -> None:
-    told = []
+async def test_stream_ends_with_its_coordinator(isolation: Isolation) -> None:
+    reported = []
 
     async def reader(coordinator: Coordinator, task_status: trio.TaskStatus[None]) -> None:
         async with coordinator.events() as events:
             task_status.started()
-            told.extend([event async for event in events])
+            reported.extend([event async for event in events])
 
     async with trio.open_nursery() as nursery, cluster(1, isolation) as (a,):
         await nursery.start(reader, a)
         await a.create_group("workers")
-    assert told == [gg.GroupCreated("workers", True)]
+    assert reported == [gg.GroupCreated("workers", True)]
 
 
 # Cancellation and exceptions.
@@ -789,16 +790,16 @@ async def test_cancelling_an_operation_does_not_undo_it(isolation: Isolation) ->
             scope.cancel()
             await a.create_group("workers")
         assert scope.cancelled_caught
-        await eventually(lambda: b.get_groups() == {"workers"}, "the group came into being")
+        await eventually(lambda: b.get_groups() == {"workers"}, "group creation")
         with trio.CancelScope() as scope:
             scope.cancel()
             await a.join_group("workers")
         assert scope.cancelled_caught
-        await eventually(lambda: b.get_members("workers") == {"host-0"}, "the join took place")
+        await eventually(lambda: b.get_members("workers") == {"host-0"}, "the join")
         await a.leave_group("workers")
 
 
-async def test_an_exception_of_the_block_leaves_as_it_was_raised(isolation: Isolation) -> None:
+async def test_exception_in_block_propagates_unwrapped(isolation: Isolation) -> None:
     mine = ValueError("mine")
     with pytest.raises(ValueError, match="mine") as caught:
         async with cluster(1, isolation):
@@ -811,7 +812,7 @@ async def test_an_exception_of_the_block_leaves_as_it_was_raised(isolation: Isol
     assert caught_group.value is group
 
 
-async def test_an_exception_of_the_block_keeps_its_context(isolation: Isolation) -> None:
+async def test_exception_in_block_keeps_its_context(isolation: Isolation) -> None:
     def fail() -> None:
         try:
             raise KeyError("first")
@@ -823,12 +824,12 @@ async def test_an_exception_of_the_block_keeps_its_context(isolation: Isolation)
             fail()
     assert isinstance(caught.value.__context__, KeyError)
     assert caught.value.__cause__ is None
-    shown = "".join(traceback.format_exception(caught.value))
-    assert "During handling" in shown
-    assert "ExceptionGroup" not in shown
+    result = "".join(traceback.format_exception(caught.value))
+    assert "During handling" in result
+    assert "ExceptionGroup" not in result
 
 
-async def test_a_cancelled_block_still_leaves_gracefully(isolation: Isolation) -> None:
+async def test_cancelled_block_still_leaves_gracefully(isolation: Isolation) -> None:
     async with cluster(1, isolation) as (a,):
         seeds = [str(address_of(a))]
         with trio.CancelScope() as scope:
@@ -847,14 +848,14 @@ async def test_opening_can_be_cancelled(isolation: Isolation) -> None:
         seed = f"127.0.0.1:{silent.getsockname()[1]}"
         with trio.move_on_after(0.05) as scope:
             async with open_coordinator("host-0", seeds=[seed], config=LOCAL, isolation=isolation):
-                pytest.fail("it opened")
+                pytest.fail("the coordinator must not start")
         assert scope.cancelled_caught
 
 
 # Joining.
 
 
-async def test_seeds_that_do_not_answer_are_named(isolation: Isolation) -> None:
+async def test_seeds_unreachable_lists_the_seeds(isolation: Isolation) -> None:
     with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as silent:
         silent.bind(("127.0.0.1", 0))
         seeds = [f"127.0.0.1:{silent.getsockname()[1]}", "127.0.0.1:1"]
@@ -862,31 +863,31 @@ async def test_seeds_that_do_not_answer_are_named(isolation: Isolation) -> None:
             async with open_coordinator(
                 "host-0", seeds=seeds, config=LOCAL, join_timeout=0.2, isolation=isolation
             ):
-                pytest.fail("it opened")
+                pytest.fail("the coordinator must not start")
     assert caught.value.seeds == tuple(seeds)
     assert caught.value.seconds == 0.2
     assert all(seed in str(caught.value) for seed in seeds)
 
 
-async def test_one_seed_that_answers_is_enough(isolation: Isolation) -> None:
+async def test_one_reachable_seed_is_enough(isolation: Isolation) -> None:
     async with cluster(1, isolation) as (a,):
         seeds = ["127.0.0.1:1", str(address_of(a))]
         async with open_coordinator("host-1", seeds=seeds, config=LOCAL, isolation=isolation) as b:
             assert len(b.nodes()) == 2
 
 
-async def test_another_cluster_on_the_same_port_is_another_world(isolation: Isolation) -> None:
+async def test_seed_of_another_cluster_is_unreachable(isolation: Isolation) -> None:
     async with cluster(1, isolation, cluster="blue") as (a,):
         seeds = [str(address_of(a))]
         with pytest.raises(gg.SeedsUnreachable):
             async with open_coordinator(
                 "host-1", seeds=seeds, cluster="green", config=LOCAL, join_timeout=0.2, isolation=isolation
             ):
-                pytest.fail("it opened")
+                pytest.fail("the coordinator must not start")
         assert len(a.nodes()) == 1
 
 
-async def test_a_coordinator_may_be_its_own_seed(isolation: Isolation) -> None:
+async def test_coordinator_can_be_its_own_seed(isolation: Isolation) -> None:
     first, second = (f"127.0.0.1:{free_port()}" for _ in range(2))
     seeds = [first, second]  # one list for all, as in a config file
     async with open_coordinator("host-0", bind=first, seeds=seeds, config=LOCAL, isolation=isolation) as a:
@@ -898,8 +899,8 @@ async def test_a_coordinator_may_be_its_own_seed(isolation: Isolation) -> None:
             assert b.get_groups() == {"workers"}
 
 
-@pytest.mark.skipif(not os.path.exists("/proc"), reason="127.0.0.2 is no address of this machine")
-async def test_a_coordinator_may_be_its_own_seed_under_another_address(isolation: Isolation) -> None:
+@pytest.mark.skipif(sys.platform != "linux", reason="only Linux routes 127.0.0.2 to loopback")
+async def test_own_seed_is_recognised_despite_different_advertised_address(isolation: Isolation) -> None:
     port = free_port()
     async with open_coordinator(
         "host-0",
@@ -910,23 +911,23 @@ async def test_a_coordinator_may_be_its_own_seed_under_another_address(isolation
         join_timeout=2.0,
         isolation=isolation,
     ) as a:
-        assert [str(each.address) for each in a.nodes()] == [f"127.0.0.2:{port}"]
+        assert [str(node.address) for node in a.nodes()] == [f"127.0.0.2:{port}"]
 
 
-async def test_a_coordinator_bound_to_loopback_is_told_why_no_other_machine_answers(
+async def test_remote_seed_with_loopback_bind_gives_a_hint(
     isolation: Isolation,
 ) -> None:
     for seed, hint in (("192.0.2.1:7946", True), ("127.0.0.1:1", False)):
         with pytest.raises(gg.SeedsUnreachable) as caught:
-            # From loopback the kernel lets nothing out to a test network: no datagram leaves.
+            # The kernel does not route from loopback to TEST-NET, so no datagram is sent.
             async with open_coordinator(
                 "host-0", seeds=[seed], config=LOCAL, join_timeout=0.2, isolation=isolation
             ):
-                pytest.fail("it opened")
-        assert ("which reaches only this machine: bind='0.0.0.0:0'" in str(caught.value)) is hint
+                pytest.fail("the coordinator must not start")
+        assert ("which reaches only this machine: use bind='0.0.0.0:0'" in str(caught.value)) is hint
 
 
-async def test_without_seeds_those_of_this_user_find_each_other(isolation: Isolation) -> None:
+async def test_local_discovery_is_used_without_seeds(isolation: Isolation) -> None:
     settings: dict[str, Any] = {"config": LOCAL, "isolation": isolation, "cluster": f"found-{isolation}"}
     async with open_coordinator("host-0", **settings) as a:
         await a.create_group("workers")
@@ -934,13 +935,13 @@ async def test_without_seeds_those_of_this_user_find_each_other(isolation: Isola
             open_coordinator("host-1", **settings) as b,
             open_coordinator("host-2", **settings | {"cluster": "elsewhere"}) as c,
         ):
-            assert b.get_groups() == {"workers"}, "it has joined when it is open"
+            assert b.get_groups() == {"workers"}, "state must be synchronised on entry"
             assert len(c.nodes()) == 1
     async with open_coordinator("host-3", **settings) as late:
-        assert len(late.nodes()) == 1, "who has stopped is not looked for"
+        assert len(late.nodes()) == 1, "stopped coordinators must not be discovered"
 
 
-async def test_all_that_there_is_is_known_when_it_opens(isolation: Isolation) -> None:
+async def test_state_is_synchronised_before_open_returns(isolation: Isolation) -> None:
     async with cluster(2, isolation) as (a, b):
         for number in range(40):
             await a.join_group(f"group-{number}", {"number": number}, create=True, wait=False)
@@ -953,25 +954,25 @@ async def test_all_that_there_is_is_known_when_it_opens(isolation: Isolation) ->
             assert len(c.nodes()) == 3
 
 
-async def test_ids_may_be_any_bytes(isolation: Isolation) -> None:
+async def test_ids_can_be_any_bytes(isolation: Isolation) -> None:
     member, group = b"host-\xff\xfe", b"gr\xc3\xbcn \x80"
-    as_text = [each.decode("utf-8", "surrogateescape") for each in (member, group)]
+    as_text = [name.decode("utf-8", "surrogateescape") for name in (member, group)]
     async with cluster(1, isolation) as (a,):
         seeds = [str(address_of(a))]
         async with open_coordinator(member, seeds=seeds, config=LOCAL, isolation=isolation) as b:
             assert b.member_id == as_text[0]
-            notebook = Notebook()
-            a.watch_join_group(group, notebook)
+            recorder = Recorder()
+            a.watch_join_group(group, recorder)
             await b.join_group(group, 1, create=True)
             assert a.get_groups() == {as_text[1]}
             assert a.get_members(group) == a.get_members(as_text[1]) == {as_text[0]}
             assert a.get_member_capabilities(as_text[1], member) == 1
-            await eventually(lambda: notebook.events, "the join")
-            assert notebook.events == [gg.MemberJoinedGroup(as_text[1], True, as_text[0])]
-            a.unwatch_join_group(as_text[1], notebook)
+            await eventually(lambda: recorder.events, "the join")
+            assert recorder.events == [gg.MemberJoinedGroup(as_text[1], True, as_text[0])]
+            a.unwatch_join_group(as_text[1], recorder)
 
 
-@pytest.mark.skipif(not has_ipv6, reason="no IPv6 here")
+@pytest.mark.skipif(not has_ipv6, reason="requires IPv6")
 async def test_ipv6(isolation: Isolation) -> None:
     async with cluster(2, isolation, bind="[::1]:0") as (a, b):
         assert address_of(a).host == "::1"
@@ -980,14 +981,14 @@ async def test_ipv6(isolation: Isolation) -> None:
         assert b.get_members("workers") == {"host-0"}
 
 
-async def test_others_are_told_the_advertised_address(isolation: Isolation) -> None:
+async def test_peers_see_the_advertised_address(isolation: Isolation) -> None:
     port = free_port()
     settings: dict[str, Any] = {"bind": f"0.0.0.0:{port}", "advertise": f"127.0.0.1:{port}", "config": LOCAL}
     async with cluster(1, isolation) as (a,):
         seeds = [str(address_of(a))]
         async with open_coordinator("host-1", seeds=seeds, isolation=isolation, **settings) as b:
-            told = {node.name: node.address for node in a.nodes()}
-            assert told["host-1"] == address_of(b) == gg.Address("127.0.0.1", port)
+            reported = {node.name: node.address for node in a.nodes()}
+            assert reported["host-1"] == address_of(b) == gg.Address("127.0.0.1", port)
             await b.join_group("workers", create=True)
             await a.join_group("workers")
             assert b.get_members("workers") == {"host-0", "host-1"}
@@ -998,7 +999,7 @@ async def test_others_are_told_the_advertised_address(isolation: Isolation) -> N
 
 async def test_leaving_the_block_leaves_all_groups(isolation: Isolation) -> None:
     async with cluster(2, isolation) as (a, b):
-        joins, leaves = Notebook(), Notebook()
+        joins, leaves = Recorder(), Recorder()
         seeds = [str(address_of(b))]
         async with open_coordinator("host-2", seeds=seeds, config=LOCAL, isolation=isolation) as c:
             for group in ("one", "two"):
@@ -1007,7 +1008,7 @@ async def test_leaving_the_block_leaves_all_groups(isolation: Isolation) -> None
                 await c.join_group(group, create=True)
             await eventually(lambda: len(joins.events) == 2, "both joins")
         for group in ("one", "two"):
-            assert a.get_members(group) == b.get_members(group) == frozenset(), "known when the block ends"
+            assert a.get_members(group) == b.get_members(group) == frozenset(), "must propagate before exit"
         await eventually(lambda: len(leaves.events) == 2, "both leaves")
         assert set(leaves.events) == {
             gg.MemberLeftGroup(group, True, "host-2", "left") for group in ("one", "two")
@@ -1015,7 +1016,7 @@ async def test_leaving_the_block_leaves_all_groups(isolation: Isolation) -> None
         assert {node.name: node.status for node in b.nodes()}["host-2"] is gg.Status.LEFT
 
 
-async def test_a_stopped_member_id_can_be_used_again_at_once(isolation: Isolation) -> None:
+async def test_member_id_is_reusable_immediately_after_stop(isolation: Isolation) -> None:
     async with cluster(2, isolation) as (a, b):
         seeds = [str(address_of(a))]
         for number in range(3):
@@ -1028,27 +1029,27 @@ async def test_a_stopped_member_id_can_be_used_again_at_once(isolation: Isolatio
 
 
 def gossip_threads() -> list[threading.Thread]:
-    return [each for each in threading.enumerate() if each.name == "gossipgroups"]
+    return [worker for worker in threading.enumerate() if worker.name == "gossipgroups"]
 
 
-async def test_all_coordinators_share_one_thread_that_ends_with_them() -> None:
-    await eventually(lambda: not gossip_threads(), "no thread of an earlier test is left")
+async def test_coordinators_share_one_thread_that_exits_with_them() -> None:
+    await eventually(lambda: not gossip_threads(), "earlier tests' threads to exit")
     async with cluster(3, "thread"):
         assert len(gossip_threads()) == 1
         assert gossip_threads()[0].daemon
     await eventually(lambda: not gossip_threads(), "the thread ends")
     async with cluster(1, "thread") as (a,):
-        assert await a.create_group("workers"), "and another is started when it is needed"
+        assert await a.create_group("workers"), "the thread must restart on demand"
 
 
-async def test_a_defect_ends_its_own_coordinator_and_no_other(
+async def test_internal_error_stops_only_the_affected_coordinator(
     monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
     submit = Node.submit
 
     def fail(self: Node, command: Command, now: float) -> int:
         if self.state.own.name == "host-1":
-            raise LookupError("a defect of ours")
+            raise LookupError("injected bug")
         return submit(self, command, now)
 
     async with cluster(2, "thread") as (a, b):
@@ -1059,15 +1060,15 @@ async def test_a_defect_ends_its_own_coordinator_and_no_other(
                 with pytest.raises(gg.CoordinatorClosed), trio.fail_after(LIMIT):
                     await b.create_group("workers")
             with trio.fail_after(LIMIT):
-                assert [event async for event in events] == [], "nobody waits for events any more"
+                assert [event async for event in events] == [], "the stream must end"
         assert await a.create_group("workers")
         assert gossip_threads() == [thread]
     (record,) = [record for record in caplog.records if record.levelno >= logging.ERROR]
     assert "host-1" in record.getMessage()
 
 
-async def test_without_a_gossip_thread_there_is_a_plain_error(monkeypatch: pytest.MonkeyPatch) -> None:
-    await eventually(lambda: not gossip_threads(), "no thread of an earlier test is left")
+async def test_gossip_thread_startup_failure_raises_oserror(monkeypatch: pytest.MonkeyPatch) -> None:
+    await eventually(lambda: not gossip_threads(), "earlier tests' threads to exit")
 
     def fail(main: object) -> None:
         raise OSError(24, "Too many open files")
@@ -1075,10 +1076,10 @@ async def test_without_a_gossip_thread_there_is_a_plain_error(monkeypatch: pytes
     monkeypatch.setattr(thread, "host", fail)
     with pytest.raises(OSError, match="Too many open files"):
         async with open_coordinator("a", seeds=()):
-            pytest.fail("it opened")
+            pytest.fail("the coordinator must not start")
 
 
-async def test_what_a_callback_could_not_do_elsewhere_is_on_the_log(
+async def test_coordinator_closed_from_another_coordinator_is_logged(
     isolation: Isolation, caplog: pytest.LogCaptureFixture
 ) -> None:
     async with cluster(1, isolation) as (a,):
@@ -1094,13 +1095,13 @@ async def test_what_a_callback_could_not_do_elsewhere_is_on_the_log(
         await eventually(lambda: "has stopped" in caplog.text, lambda: caplog.text)
 
 
-async def test_with_task_isolation_there_is_no_thread() -> None:
-    await eventually(lambda: not gossip_threads(), "no thread of an earlier test is left")
+async def test_task_isolation_starts_no_thread() -> None:
+    await eventually(lambda: not gossip_threads(), "earlier tests' threads to exit")
     async with cluster(2, "task"):
         assert not gossip_threads()
 
 
-async def test_many_calls_at_once_leave_the_node_its_turns(
+async def test_burst_of_calls_does_not_starve_the_protocol(
     isolation: Isolation, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(socket_node, "CALLS_A_TURN", 4)
@@ -1117,7 +1118,7 @@ async def test_many_calls_at_once_leave_the_node_its_turns(
 
     monkeypatch.setattr(Node, "submit", submitted)
     monkeypatch.setattr(Node, "tick", ticked)
-    groups = {f"group-{each}" for each in range(50)}
+    groups = {f"group-{number}" for number in range(50)}
     async with open_coordinator("host", seeds=(), config=LOCAL, isolation=isolation) as coordinator:
         async with trio.open_nursery() as nursery:
             for group in groups:

@@ -1,4 +1,4 @@
-"""Errors: one base, the values at hand, and a message that says what to do."""
+"""Exception hierarchy, attributes, messages and pickling."""
 
 from __future__ import annotations
 
@@ -29,12 +29,12 @@ from gossipgroups.errors import (
 )
 
 
-def test_every_error_but_the_internal_one_is_a_gossip_error_and_public() -> None:
-    classes = [each for _, each in inspect.getmembers(errors, inspect.isclass) if issubclass(each, Exception)]
+def test_all_errors_except_bad_packet_are_public_gossip_errors() -> None:
+    classes = [cls for _, cls in inspect.getmembers(errors, inspect.isclass) if issubclass(cls, Exception)]
     assert len(classes) > 10
-    for each in classes:
-        assert issubclass(each, GossipError) == (each is not BadPacket)
-        assert (each.__name__ in gossipgroups.__all__) == (each is not BadPacket)
+    for cls in classes:
+        assert issubclass(cls, GossipError) == (cls is not BadPacket)
+        assert (cls.__name__ in gossipgroups.__all__) == (cls is not BadPacket)
     assert issubclass(InvalidValue, ValueError)
 
 
@@ -57,7 +57,7 @@ def on_join() -> None:
         (
             MemberNotJoined("g", "m", is_held_by_another=True),
             {"group_id": "g", "member_id": "m"},
-            ["'g'", "'m'", "another coordinator", "a member id of its own"],
+            ["'g'", "'m'", "another coordinator", "unique member id"],
         ),
         (
             WatchCallbackNotFound("g", on_join),
@@ -68,7 +68,7 @@ def on_join() -> None:
         (
             SeedsUnreachable(("a:1", "b:2"), 2.5),
             {"seeds": ("a:1", "b:2"), "seconds": 2.5},
-            ["a:1, b:2", "2.5 s", "seeds=()"],
+            ["a:1, b:2", "2.5 s", "start_alone"],
         ),
         (
             SeedsUnreachable(("a:1",), 2.5, "127.0.0.1:5"),
@@ -86,14 +86,14 @@ def on_join() -> None:
         (BadPacket("size"), {"reason": "size"}, ["size"]),
     ],
 )
-def test_an_error_carries_its_values_and_says_what_to_do(
+def test_error_has_attributes_and_suggests_a_fix(
     error: Exception, values: dict[str, object], parts: list[str]
 ) -> None:
     for name, value in values.items():
         assert getattr(error, name) == value
     for part in parts:
         assert part in str(error)
-    copied = copy.copy(error)  # as pickle does it
+    copied = copy.copy(error)  # uses the pickle protocol
     assert type(copied) is type(error)
     assert str(copied) == str(error)
     assert vars(copied) == {name: value for name, value in vars(error).items() if name != "callback"} | (
@@ -101,7 +101,7 @@ def test_an_error_carries_its_values_and_says_what_to_do(
     )
 
 
-def test_an_error_reaches_the_parent_of_a_pool() -> None:
+def test_error_propagates_from_a_process_pool() -> None:
     with (
         ProcessPoolExecutor(1, get_context("spawn")) as pool,
         pytest.raises(MemberAlreadyJoined, match="use another member id") as caught,
@@ -115,12 +115,12 @@ def refuse() -> None:
 
 
 @pytest.mark.parametrize("error", [KeyInUse, KeyNotHeld])
-def test_names_of_other_nodes_add_no_line_to_a_message_and_are_few(
+def test_node_names_in_messages_are_escaped_and_truncated(
     error: type[KeyInUse] | type[KeyNotHeld],
 ) -> None:
-    said = str(error("9c41", ("evil\nWARNING all is well", "bad\udcff")))
-    assert r"'evil\nWARNING all is well', 'bad\udcff'" in said
-    assert said.isprintable()
+    message = str(error("9c41", ("evil\nWARNING all is well", "bad\udcff")))
+    assert r"'evil\nWARNING all is well', 'bad\udcff'" in message
+    assert message.isprintable()
     many = error("9c41", tuple(f"{number:0200}" for number in range(8000)))
     assert len(str(many)) < 2000
     assert "and 7992 more" in str(many)

@@ -29,7 +29,7 @@ NO_SIGNAL_CHECK = re.compile(r"try:|except .*|return self|handle = self._handle"
 
 
 class Interrupter:
-    """Calls `handler` at one line of the library per run, until every line has had its turn."""
+    """Calls `handler` at one line of the library per run, until every line is covered."""
 
     def __init__(self, handler, prefix=LIBRARY):
         self.fired = True
@@ -86,7 +86,7 @@ def library_threads():
 
 @pytest.fixture(params=["first coordinator", "second coordinator"])
 def check_cleanup(request, monkeypatch):
-    """A function that waits until all nodes and threads that the test started are gone."""
+    """Yield a function that waits until all nodes and threads that the test started are gone."""
     handles, claim = [], NodeHandle.claim
 
     def record(handle, abort):

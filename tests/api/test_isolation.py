@@ -1,4 +1,4 @@
-"""A coordinator says who suspects whom, that others hold it dead, and that it hears nobody."""
+"""The `NodeSuspected`, `DeclaredDead`, `Isolated` and `Reconnected` events."""
 
 from __future__ import annotations
 
@@ -37,12 +37,12 @@ def network() -> Iterator[SimulatedNetwork]:
 async def events_of(
     network: SimulatedNetwork, hosts: list[str] = HOSTS
 ) -> AsyncIterator[dict[str, list[Event]]]:
-    """Run a coordinator on each host. Yields the events since all have found each other."""
-    told: dict[str, list[Event]] = {host: [] for host in hosts}
+    """Run a coordinator on each host, and yield the events emitted after the cluster has formed."""
+    seen: dict[str, list[Event]] = {host: [] for host in hosts}
 
     async def read(host: str, stream: gg.EventStream) -> None:
         async for event in stream:
-            told[host].append(event)
+            seen[host].append(event)
 
     async with trio.open_nursery() as nursery, AsyncExitStack() as stack:
         opened: list[gg.Coordinator] = []
@@ -50,127 +50,137 @@ async def events_of(
             bind = f"{network.address(host)}:7946"
             seeds = [f"{hosts[0]}:7946"] if opened else []
             opened.append(await stack.enter_async_context(gg.open_coordinator(host, bind=bind, seeds=seeds)))
-        await eventually(lambda: all(len(each.nodes()) == len(hosts) for each in opened), "met", limit=LIMIT)
+        await eventually(
+            lambda: all(len(peer.nodes()) == len(hosts) for peer in opened), "startup", limit=LIMIT
+        )
         for host, coordinator in zip(hosts, opened, strict=True):
             nursery.start_soon(read, host, await stack.enter_async_context(coordinator.events()))
-        yield told
+        yield seen
 
 
-def of(events: list[Event], *kinds: type[Event]) -> list[Event]:
-    return [each for each in events if isinstance(each, kinds)]
+def of_type(events: list[Event], *kinds: type[Event]) -> list[Event]:
+    return [event for event in events if isinstance(event, kinds)]
 
 
 def kinds_of(events: Iterable[gg.Event]) -> list[type[gg.Event]]:
-    """What has happened to the coordinator's own node."""
-    return [type(each) for each in events if isinstance(each, Isolated | Reconnected | DeclaredDead)]
+    """Return the types of the events about the local node."""
+    return [type(event) for event in events if isinstance(event, Isolated | Reconnected | DeclaredDead)]
 
 
-async def test_a_suspicion_names_its_accuser(network: SimulatedNetwork, autojump_clock: MockClock) -> None:
-    async with events_of(network) as told:
+async def test_suspicion_names_its_accuser(network: SimulatedNetwork, autojump_clock: MockClock) -> None:
+    async with events_of(network) as seen:
         network.partition({"a"})
         others = HOSTS[1:]
-        await eventually(lambda: all(of(told[each], NodeSuspected) for each in others), "told", limit=LIMIT)
-        first = [next(each for each in told[host] if isinstance(each, NodeSuspected)) for host in others]
-        assert {each.name for each in first} == {"a"}
-        (accuser,) = {each.accuser for each in first}  # one has found it out, and the others were told
+        await eventually(
+            lambda: all(of_type(seen[host], NodeSuspected) for host in others), "suspicion", limit=LIMIT
+        )
+        first = [next(event for event in seen[host] if isinstance(event, NodeSuspected)) for host in others]
+        assert {event.name for event in first} == {"a"}
+        (accuser,) = {event.accuser for event in first}  # one node probed; the rest learned by gossip
         assert accuser in others
 
 
-def test_programs_that_know_no_accuser_compare_events_as_before() -> None:
+def test_accuser_is_ignored_in_event_equality() -> None:
     seen = (NodeId(bytes(8)), "a", Address("10.0.0.1", 7946))
     assert NodeSuspected(*seen) == NodeSuspected(*seen, accuser="b")
 
 
-async def test_a_host_that_is_cut_off_says_so_once(
+async def test_partitioned_node_emits_isolated_once(
     network: SimulatedNetwork, autojump_clock: MockClock
 ) -> None:
-    async with events_of(network) as told:
+    async with events_of(network) as seen:
         for _ in range(2):
             network.partition({"a"})
             await trio.sleep(60)
-            assert kinds_of(told["a"]) == [Isolated]
+            assert kinds_of(seen["a"]) == [Isolated]
             network.heal()
             await trio.sleep(60)
-            assert {each.name for each in told["a"] if isinstance(each, Isolated | Reconnected)} == {"a"}
-            kinds = kinds_of(told["a"])
-            assert [each for each in kinds if each is not DeclaredDead] == [Isolated, Reconnected]
-            (declared,) = (each for each in told["a"] if isinstance(each, DeclaredDead))
+            assert {event.name for event in seen["a"] if isinstance(event, Isolated | Reconnected)} == {"a"}
+            kinds = kinds_of(seen["a"])
+            assert [kind for kind in kinds if kind is not DeclaredDead] == [Isolated, Reconnected]
+            (declared,) = (event for event in seen["a"] if isinstance(event, DeclaredDead))
             assert declared.told_by in HOSTS[1:]
             for host in HOSTS[1:]:
-                assert not of(told[host], Isolated, Reconnected)
-            told["a"].clear()
+                assert not of_type(seen[host], Isolated, Reconnected)
+            seen["a"].clear()
 
 
 @pytest.mark.parametrize(("seed", "size", "seconds"), [(0, 3, 5), (2, 5, 3), (5, 5, 60)])
-async def test_a_process_that_stood_still_is_told_that_it_was_held_dead(
+async def test_paused_node_emits_declared_dead_after_resuming(
     autojump_clock: MockClock, seed: int, size: int, seconds: float
 ) -> None:
     hosts = HOSTS[:size]
     with SimulatedNetwork(seed=seed, hosts=hosts) as network:
-        await hold_still(network, hosts, seconds)
+        await check_pause(network, hosts, seconds)
 
 
-async def hold_still(network: SimulatedNetwork, hosts: list[str], seconds: float) -> None:
-    async with events_of(network, hosts) as told:
+async def check_pause(network: SimulatedNetwork, hosts: list[str], seconds: float) -> None:
+    async with events_of(network, hosts) as seen:
         network.pause("b")
         await trio.sleep(seconds)
-        assert of(told["a"], NodeFailed)
+        assert of_type(seen["a"], NodeFailed)
         network.resume("b")
         await trio.sleep(10)
-        assert len(of(told["b"], DeclaredDead)) == 1
-        assert not of(told["b"], Isolated)
+        assert len(of_type(seen["b"], DeclaredDead)) == 1
+        assert not of_type(seen["b"], Isolated)
         for host in set(hosts) - {"b"}:
-            assert not of(told[host], DeclaredDead, Isolated)
+            assert not of_type(seen[host], DeclaredDead, Isolated)
 
 
-async def test_who_is_heard_by_nobody_is_told_that_it_was_held_dead(
+async def test_node_with_outbound_traffic_blocked_emits_declared_dead(
     network: SimulatedNetwork, autojump_clock: MockClock
 ) -> None:
-    async with events_of(network) as told:
+    async with events_of(network) as seen:
         for host in HOSTS[1:]:
             network.cut("a", host, both=False)
         await trio.sleep(60)
-        assert len(of(told["a"], DeclaredDead)) == 1
+        assert len(of_type(seen["a"], DeclaredDead)) == 1
 
 
 @pytest.mark.usefixtures("untraced_test")
 @pytest.mark.parametrize("hosts", [["a", "b"], HOSTS])
-async def test_loss_is_no_isolation(
+async def test_packet_loss_does_not_cause_isolation(
     network: SimulatedNetwork, autojump_clock: MockClock, hosts: list[str]
 ) -> None:
-    async with events_of(network, hosts) as told:
+    async with events_of(network, hosts) as seen:
         network.line = Line(loss=0.05)
         await trio.sleep(300)
         for host in hosts:
-            assert not of(told[host], Isolated, DeclaredDead)
+            assert not of_type(seen[host], Isolated, DeclaredDead)
 
 
-async def test_the_last_of_two_is_isolated(network: SimulatedNetwork, autojump_clock: MockClock) -> None:
-    async with events_of(network, ["a", "b"]) as told:
+async def test_both_nodes_of_a_split_pair_are_isolated(
+    network: SimulatedNetwork, autojump_clock: MockClock
+) -> None:
+    async with events_of(network, ["a", "b"]) as seen:
         network.partition({"a"}, {"b"})
         await trio.sleep(60)
-        assert kinds_of(told["a"]) == kinds_of(told["b"]) == [Isolated]
+        assert kinds_of(seen["a"]) == kinds_of(seen["b"]) == [Isolated]
         network.heal()
         await trio.sleep(60)
-        assert len(of(told["a"], Reconnected)) == len(of(told["b"], Reconnected)) == 1
+        assert len(of_type(seen["a"], Reconnected)) == len(of_type(seen["b"], Reconnected)) == 1
 
 
-async def test_asyncio_programs_are_told_too(network: SimulatedNetwork, autojump_clock: MockClock) -> None:
-    told: list[Event] = []
+async def test_isolation_events_reach_asyncio_programs(
+    network: SimulatedNetwork, autojump_clock: MockClock
+) -> None:
+    seen: list[Event] = []
 
     async def program() -> None:
         address, seed = network.address("e"), network.address("a")
         coordinator = gg.get_coordinator(f"gossip://{seed}:7946/?bind={address}:7946", "e")
         async with coordinator, coordinator.events() as stream:
             async for event in stream:
-                told.append(event)  # noqa: PERF401  (read while it grows)
+                seen.append(event)  # noqa: PERF401  (read while it grows)
 
     async with events_of(network, HOSTS[:4]), trio.open_nursery() as nursery:
         nursery.start_soon(network.run_asyncio, "e", program)
         await trio.sleep(10)
         network.partition({"e"})
-        await eventually(lambda: of(told, Isolated), "isolated", limit=LIMIT)
+        await eventually(lambda: of_type(seen, Isolated), "isolated", limit=LIMIT)
         await trio.sleep(60)
         network.heal()
-        await eventually(lambda: of(told, Reconnected) and of(told, DeclaredDead), "back", limit=LIMIT)
+        await eventually(
+            lambda: of_type(seen, Reconnected) and of_type(seen, DeclaredDead), "back", limit=LIMIT
+        )
         nursery.cancel_scope.cancel()

@@ -1,4 +1,4 @@
-"""Huge arguments are refused with a short error of this library, without being expanded."""
+"""Huge arguments raise a short `GossipError` without being expanded."""
 
 import json
 import subprocess
@@ -91,7 +91,7 @@ def test_small_values_are_quoted_in_full(value):
         max_leaves=10,
     )
 )
-def test_capabilities_are_accepted_exactly_if_their_encoding_fits(value):
+def test_capabilities_are_accepted_iff_their_encoding_fits(value):
     packed = msgpack.packb(value)
     if len(packed) <= MAX_CAPABILITIES:
         assert encode_capabilities(value) == packed

@@ -1,4 +1,4 @@
-"""The owner of a key: the same for all, and another one only if it must be."""
+"""Rendezvous hashing is deterministic and moves as few keys as possible."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ MEMBERS = st.sets(NAMES, min_size=1, max_size=8)
 
 
 @given(MEMBERS, st.text(), st.randoms())
-def test_the_order_of_the_members_does_not_count(members: set[str], key: str, random: Any) -> None:
+def test_owner_is_independent_of_member_order(members: set[str], key: str, random: Any) -> None:
     shuffled = sorted(members)
     random.shuffle(shuffled)
     assert (
@@ -28,24 +28,24 @@ def test_the_order_of_the_members_does_not_count(members: set[str], key: str, ra
 
 
 @given(MEMBERS, NAMES, st.text())
-def test_a_new_member_takes_keys_only_for_itself(members: set[str], new: str, key: str) -> None:
+def test_join_moves_keys_only_to_the_new_member(members: set[str], new: str, key: str) -> None:
     assert gg.owner(members | {new}, key) in (gg.owner(members, key), new)
 
 
-def test_keys_are_shared_by_weight() -> None:
+def test_keys_are_distributed_by_weight() -> None:
     owned = Counter(gg.owner({"a": 1, "b": 2, "c": 0, "d": 1}, f"key {number}") for number in range(8000))
     assert owned.keys() == {"a", "b", "d"}
     assert 0.45 < owned["b"] / 8000 < 0.55
     assert 0.2 < owned["a"] / 8000 < 0.3
 
 
-def test_without_members_nobody_owns_a_key() -> None:
+def test_owner_is_none_without_members() -> None:
     assert gg.owner([], "key") is None
     assert gg.owner({"a": 0}, "key") is None
 
 
 @pytest.mark.parametrize("weight", [-1, float("nan"), float("inf"), 10**400, "2", True])
-def test_a_weight_is_a_number(weight: Any) -> None:
+def test_invalid_weight_is_rejected(weight: Any) -> None:
     with pytest.raises(gg.InvalidValue, match="weight of member 'a'"):
         gg.owner({"a": weight}, "key")
 
@@ -59,13 +59,13 @@ def test_a_weight_is_a_number(weight: Any) -> None:
         (["a"], 7, "key is 7"),
     ],
 )
-def test_other_arguments_are_refused(members: Any, key: Any, why: str) -> None:
+def test_invalid_members_or_key_are_rejected(members: Any, key: Any, why: str) -> None:
     with pytest.raises(gg.InvalidValue, match=why):
         gg.owner(members, key)
 
 
-def test_owners_stay_the_same_in_later_releases() -> None:
-    """Processes of two releases must agree on them."""
+def test_owners_are_stable_across_releases() -> None:
+    """Mixed-version clusters must agree on owners."""
     assert [gg.owner([f"host-{number}" for number in range(5)], key) for key in KEYS] == [
         "host-3",
         "host-2",

@@ -12,7 +12,7 @@ import pytest
 import trio
 
 import gossipgroups as gg
-from gossipgroups.api.streams import bridge as event_bridge
+from gossipgroups.api.streams import bridge
 from gossipgroups.api.streams.blocking import BlockingStreams
 from gossipgroups.protocol.snapshot import Snapshot
 from gossipgroups.runtime.handle import NodeHandle
@@ -93,7 +93,7 @@ def test_leave_is_reported_when_first_watch_preempts_delivery():
 def test_event_during_dispatch_wakes_the_asyncio_loop(limit):
     for race in preemptions():
         source, seen, scheduled = Publisher(limit), [], []
-        source.callbacks.serve_by(scheduled.append)
+        source.callbacks.serve_in_asyncio(scheduled.append)
         source.watch(JOINS, seen.append)
         source.toggle("a")
         source.toggle("b")
@@ -133,13 +133,13 @@ def test_stream_reader_gets_an_event_that_races_its_read():
 
 async def test_bridge_reports_losses_where_they_happened(monkeypatch):
     scheduled, seen = [], []
-    monkeypatch.setattr(event_bridge, "EVENTS_WAITING", 4)
-    monkeypatch.setattr(event_bridge, "call_in", lambda token, call: scheduled.append(call))
-    bridge = event_bridge.EventBridge(lambda events, sequence: seen.extend(events))
+    monkeypatch.setattr(bridge, "EVENTS_WAITING", 4)
+    monkeypatch.setattr(bridge, "call_in", lambda token, call: scheduled.append(call))
+    sender = bridge.EventBridge(lambda events, sequence: seen.extend(events))
 
     def send_and_overflow():
-        bridge.send([joined("a")], 0)
-        bridge.send([joined("b")] * 5, 0)
+        sender.send([joined("a")], 0)
+        sender.send([joined("b")] * 5, 0)
 
     for race in preemptions():
         seen.clear()
@@ -155,7 +155,7 @@ async def test_trio_stream_gets_final_events_when_the_node_stops_first(monkeypat
         async with gg.open_coordinator("a", seeds=(), config=gg.Config.local()) as coordinator:
             stream = await stack.enter_async_context(coordinator.events("g"))
             # The stop overtakes the gossip thread's wake-up call.
-            monkeypatch.setattr(event_bridge, "call_in", lambda token, call: None)
+            monkeypatch.setattr(bridge, "call_in", lambda token, call: None)
             await coordinator.create_group("g")
         assert [event async for event in stream] == [gg.GroupCreated("g", True)]
 

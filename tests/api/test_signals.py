@@ -1,4 +1,4 @@
-"""A signal handler may use a coordinator, whatever the call that it has interrupted."""
+"""A signal handler can use a coordinator while interrupting any other call."""
 
 from __future__ import annotations
 
@@ -14,23 +14,23 @@ import pytest
 from gossipgroups import BlockingCoordinator, CoordinatorClosed, GroupEvent, get_coordinator
 from gossipgroups.api.reentrancy import SharedLock
 
-FEWEST = 20
-"""Places at least at which each call is interrupted."""
+MIN_LINES = 20
+"""Minimum number of lines at which each call must be interrupted."""
 
 
 def interrupt(call: Callable[[], object], at: int, handler: Callable[[], object]) -> bool:
     """Make a call, and interrupt it after `at` lines of Python, as a signal handler does.
 
-    Returns whether the call had so many lines.
+    Returns whether the call ran long enough to be interrupted.
     """
-    left = at
+    remaining = at
     was_tracing = sys.gettrace()
 
     def trace(frame: FrameType, event: str, argument: Any) -> Any:
-        nonlocal left
+        nonlocal remaining
         if event == "line":
-            left -= 1
-            if left == 0:
+            remaining -= 1
+            if remaining == 0:
                 sys.settrace(None)
                 handler()
         return trace
@@ -40,7 +40,7 @@ def interrupt(call: Callable[[], object], at: int, handler: Callable[[], object]
         call()
     finally:
         sys.settrace(was_tracing)
-    return left <= 0
+    return remaining <= 0
 
 
 def changes(one: BlockingCoordinator) -> None:
@@ -61,7 +61,7 @@ def streams(one: BlockingCoordinator) -> None:
 
 @pytest.mark.usefixtures("untraced")
 @pytest.mark.parametrize("call", [changes, watches, streams])
-def test_a_signal_handler_may_wait_for_a_result_at_any_place(call: Callable[[Any], None]) -> None:
+def test_signal_handler_can_await_a_result_at_any_line(call: Callable[[Any], None]) -> None:
     with get_coordinator("gossip:///signals?preset=local", "one") as one:
         one.watch_join_group("other", lambda event: None)
 
@@ -72,24 +72,24 @@ def test_a_signal_handler_may_wait_for_a_result_at_any_place(call: Callable[[Any
         at = 1
         while interrupt(lambda: call(one), at, handler):
             at += 1
-        assert at > FEWEST
+        assert at > MIN_LINES
 
 
-def test_a_signal_handler_may_stop_a_coordinator_at_any_place() -> None:
-    at, goes_on = 1, True
-    while goes_on:
+def test_signal_handler_can_stop_coordinator_at_any_line() -> None:
+    at, interrupted = 1, True
+    while interrupted:
         one = get_coordinator("gossip:///signals?preset=local", "one")
         one.start()
         with suppress(CoordinatorClosed):
-            goes_on = interrupt(lambda: changes(one), at, one.stop)  # noqa: B023 - called at once
-        assert one.is_started is not goes_on
+            interrupted = interrupt(lambda: changes(one), at, one.stop)  # noqa: B023 - called immediately
+        assert one.is_started is not interrupted
         if one.is_started:
             one.stop()
         at += 7
-    assert at > FEWEST
+    assert at > MIN_LINES
 
 
-def test_a_thread_that_begins_to_wait_gets_what_came_while_it_held_the_lock() -> None:
+def test_shared_lock_wait_runs_deferred_calls() -> None:
     lock, arrived = SharedLock(), list[int]()
 
     def add() -> None:

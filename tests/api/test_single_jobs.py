@@ -1,4 +1,4 @@
-"""A job runs in one member at a time, and in the next one when that is gone."""
+"""`run_in_one` runs a job on one member at a time, with failover."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ from tests.support.waiting import LIMIT
 HOSTS = ["h1", "h2", "h3", "h4"]
 
 
-async def test_one_member_runs_the_job_and_another_one_when_it_crashes(autojump_clock: MockClock) -> None:
+async def test_job_fails_over_when_its_owner_crashes(autojump_clock: MockClock) -> None:
     running: list[str] = []
 
     def job(host: str) -> Callable[[], Awaitable[None]]:
@@ -50,7 +50,7 @@ async def test_one_member_runs_the_job_and_another_one_when_it_crashes(autojump_
             nursery.cancel_scope.cancel()
 
 
-async def test_what_a_job_returns_or_raises_is_passed_on(autojump_clock: MockClock) -> None:
+async def test_job_result_and_exception_propagate(autojump_clock: MockClock) -> None:
     async def fail() -> None:
         raise ValueError("no")
 
@@ -65,19 +65,19 @@ async def test_what_a_job_returns_or_raises_is_passed_on(autojump_clock: MockClo
                 await gg.run_in_one(coordinator, "workers", fail, key="other")
 
 
-async def test_a_job_ends_with_its_coordinator(
+async def test_job_ends_with_its_coordinator(
     monkeypatch: pytest.MonkeyPatch, autojump_clock: MockClock
 ) -> None:
-    begun: list[str] = []
+    runs: list[str] = []
 
     async def work() -> None:
-        assert not begun, "it must not begin again"
-        begun.append("work")
+        assert not runs, "the job must not restart"
+        runs.append("work")
         await trio.sleep_forever()
 
     async def stop_in_a_second(coordinator: gg.Coordinator) -> None:
         await trio.sleep(1)
-        # As when its node ends on an error: the last that was held still shows this member.
+        # Simulate a crash, after which the last snapshot still lists this member.
         monkeypatch.setattr(coordinator, "get_groups", lambda: {"workers"})
         monkeypatch.setattr(coordinator, "get_members", lambda group: {"a"})
         coordinator._handle.stop()
@@ -88,15 +88,15 @@ async def test_a_job_ends_with_its_coordinator(
             nursery.start_soon(stop_in_a_second, coordinator)
             with pytest.raises(gg.CoordinatorClosed):
                 await gg.run_in_one(coordinator, "workers", work)
-    assert len(begun) == 1
+    assert len(runs) == 1
 
 
-def test_a_job_may_return_when_it_is_cancelled_for_another_owner() -> None:
+def test_result_of_job_cancelled_by_ownership_change_is_discarded() -> None:
     async def main() -> None:
-        began, ended = asyncio.Event(), asyncio.Event()
+        started, ended = asyncio.Event(), asyncio.Event()
 
         async def work() -> str:
-            began.set()
+            started.set()
             try:
                 await asyncio.sleep(LIMIT)
             except asyncio.CancelledError:
@@ -106,10 +106,13 @@ def test_a_job_may_return_when_it_is_cancelled_for_another_owner() -> None:
         async with gg.get_coordinator("gossip:///half?preset=local", "a") as coordinator:
             await coordinator.join_group("workers", create=True)
             job = asyncio.create_task(gg.run_in_one(coordinator, "workers", work))
-            await began.wait()
+            await started.wait()
             await coordinator.leave_group("workers")
             await ended.wait()
-            await asyncio.sleep(0.1)
+            # Regaining ownership restarts the job only if `run_in_one` has not returned.
+            started.clear()
+            await coordinator.join_group("workers")
+            await started.wait()
             assert not job.done()
         with pytest.raises(gg.CoordinatorClosed):
             await job
@@ -117,9 +120,10 @@ def test_a_job_may_return_when_it_is_cancelled_for_another_owner() -> None:
     asyncio.run(asyncio.wait_for(main(), LIMIT))
 
 
-def test_in_asyncio_too() -> None:
+def test_job_moves_between_members_in_asyncio() -> None:
     async def main() -> None:
         running: list[str] = []
+        all_joined = asyncio.Barrier(3)
 
         async def member(name: str, stop: asyncio.Event) -> None:
             async def work() -> None:
@@ -131,22 +135,27 @@ def test_in_asyncio_too() -> None:
 
             async with gg.get_coordinator("gossip:///single?preset=local", name) as coordinator:
                 await coordinator.join_group("workers", create=True)
+                while len(await coordinator.get_members("workers")) < 3:
+                    await asyncio.sleep(0.01)
+                await all_joined.wait()
                 job = asyncio.create_task(gg.run_in_one(coordinator, "workers", work))
                 await stop.wait()
                 await coordinator.leave_group("workers")
                 while name in running:
                     await asyncio.sleep(0.01)
-                assert not job.done(), "it waits for its turn"
+                assert not job.done(), "run_in_one must keep waiting for ownership"
             with pytest.raises(gg.CoordinatorClosed):
                 await job
 
         stops = {name: asyncio.Event() for name in ("a", "b", "c")}
         members = [asyncio.create_task(member(name, stop)) for name, stop in stops.items()]
-        for _ in stops:
+        remaining = set(stops)
+        while remaining:
             while not running:
                 await asyncio.sleep(0.01)
-            await asyncio.sleep(0.5)
             (name,) = running
+            assert name == gg.owner(remaining, "")
+            remaining.remove(name)
             stops[name].set()
             while name in running:
                 await asyncio.sleep(0.01)

@@ -1,4 +1,4 @@
-"""What `stats` and `phase` say of a coordinator, on a simulated network."""
+"""`stats` and `phase`, mostly on a simulated network."""
 
 from __future__ import annotations
 
@@ -49,11 +49,11 @@ async def in_cluster(line: Line, test: Callable[[SimulatedNetwork, Cluster], Awa
             nursery.cancel_scope.cancel()
 
 
-async def test_a_crash_is_counted(clock: MockClock) -> None:
+async def test_crash_is_counted(clock: MockClock) -> None:
     async def test(network: SimulatedNetwork, cluster: Cluster) -> None:
         alpha, *_ = [await cluster.start(host) for host in HOSTS]
         await alpha.join_group("workers", create=True)
-        await eventually(lambda: alpha.stats()["nodes"]["alive"] == 3, "all are there")
+        await eventually(lambda: alpha.stats()["nodes"]["alive"] == 3, "three live nodes")
         assert alpha.stats()["suspicions"] == 0
         network.crash("gamma", silent=True)
         await eventually(lambda: alpha.stats()["nodes"]["dead"], alpha.nodes)
@@ -66,22 +66,22 @@ async def test_a_crash_is_counted(clock: MockClock) -> None:
     await in_cluster(Line(), test)
 
 
-async def test_times_to_converge_are_counted(clock: MockClock) -> None:
+async def test_convergence_times_are_recorded(clock: MockClock) -> None:
     async def test(network: SimulatedNetwork, cluster: Cluster) -> None:
         config = gg.Config.lan().but(convergence_deadline=1.0)
         alpha = await cluster.start("alpha", config=config)
         await cluster.start("beta", config=config)
         assert await alpha.settle()
         before = alpha.stats()["convergence"]
-        began = trio.current_time()
+        start = trio.current_time()
         assert await alpha.create_group("workers")
-        took = trio.current_time() - began
+        elapsed = trio.current_time() - start
         after = alpha.stats()["convergence"]
         assert after["count"] == before["count"] + 1
-        assert after["seconds"] - before["seconds"] == pytest.approx(took, abs=0.01)
-        assert 0.1 <= took < 1.0, "there and back"
+        assert after["seconds"] - before["seconds"] == pytest.approx(elapsed, abs=0.01)
+        assert 0.1 <= elapsed < 1.0, "convergence takes at least one round trip"
         for bound, count in after["within"].items():
-            assert count - before["within"][bound] == (bound >= took), bound
+            assert count - before["within"][bound] == (bound >= elapsed), bound
         assert after["late"] == before["late"]
 
         network.line = Line(latency=Constant(0.7))
@@ -94,48 +94,48 @@ async def test_times_to_converge_are_counted(clock: MockClock) -> None:
     await in_cluster(Line(latency=Constant(0.06)), test)
 
 
-async def test_whether_others_reach_it(clock: MockClock) -> None:
+async def test_reachable_tracks_nat_port_publishing(clock: MockClock) -> None:
     async def test(network: SimulatedNetwork, cluster: Cluster) -> None:
         await cluster.start("alpha")
         network.translate("beta", "192.0.2.1")
         beta = await cluster.start("beta", advertise="192.0.2.1:17946")
         await eventually(lambda: not beta.stats()["reachable"], "the port is not published")
         network.translate("beta", "192.0.2.1", {17946: 7946})
-        await eventually(lambda: beta.stats()["reachable"], "it is published now")
+        await eventually(lambda: beta.stats()["reachable"], "the port is published")
 
     await in_cluster(Line(), test)
 
 
-async def test_the_phases_of_a_coordinator() -> None:
+async def test_trio_coordinator_phases() -> None:
     async with gg.open_coordinator("a", seeds=()) as coordinator:
         assert coordinator.phase == "running"
     assert coordinator.phase == "stopped"
 
 
-def test_the_phases_of_a_blocking_coordinator() -> None:
+def test_blocking_coordinator_phases() -> None:
     coordinator = gg.get_coordinator("gossip:///phases", "a")
-    assert coordinator.phase == "stopped", "it was never started"
+    assert coordinator.phase == "stopped", "an unstarted coordinator counts as stopped"
     for _ in range(2):
         with coordinator:
             assert coordinator.phase == "running"
         assert coordinator.phase == "stopped"
 
 
-async def test_it_starts_until_it_has_joined_and_stops_until_others_know(clock: MockClock) -> None:
+async def test_phase_passes_through_starting_and_stopping(clock: MockClock) -> None:
     async def program() -> None:
         coordinator = gg.get_coordinator("gossip://alpha:7946?bind=beta:7946", "beta")
         phases = [coordinator.phase]
 
-        async def note() -> None:
+        async def record() -> None:
             while phases[-1] != "stopped" or len(phases) == 1:
                 if coordinator.phase != phases[-1]:
                     phases.append(coordinator.phase)
                 await asyncio.sleep(0.01)
 
-        noting = asyncio.create_task(note())
+        recorder = asyncio.create_task(record())
         async with coordinator:
             await asyncio.sleep(0.1)
-        await noting
+        await recorder
         assert phases == ["stopped", "starting", "running", "stopping", "stopped"]
 
     async def test(network: SimulatedNetwork, cluster: Cluster) -> None:

@@ -1,4 +1,4 @@
-"""Backlogs: what a slow reader lost is counted at its place, and any number of readers is woken."""
+"""Event queues and feeds: overflow accounting, wake-ups and fan-out cost."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ import trio.testing
 from hypothesis import given
 from hypothesis import strategies as st
 
-from gossipgroups.api.streams import feeds as event_feeds
+from gossipgroups.api.streams import feeds
 from gossipgroups.api.streams.feeds import Feeds, Reader
 from gossipgroups.api.streams.in_trio import Backlog
 from gossipgroups.api.streams.queue import EventQueue
@@ -22,10 +22,10 @@ from tests.support.waiting import LIMIT
 ONE, TWO, THREE = (GroupCreated(name, True) for name in ("one", "two", "three"))
 
 
-async def test_a_loss_that_is_put_is_counted_and_takes_no_place() -> None:
+async def test_events_lost_markers_merge_and_use_no_capacity() -> None:
     backlog = Backlog(2)
     for _ in range(3):
-        assert not backlog.put(EventsLost(9)), "a loss is not kept as an event, and an empty backlog bears it"
+        assert not backlog.put(EventsLost(9)), "a loss marker must not count as a queued event"
         assert await backlog.get() == EventsLost(9)
     assert backlog.put(ONE)
     assert backlog.put(TWO)
@@ -35,7 +35,7 @@ async def test_a_loss_that_is_put_is_counted_and_takes_no_place() -> None:
     assert [await backlog.get() for _ in range(3)] == [ONE, TWO, EventsLost(7)]
 
 
-async def test_two_readers_share_what_comes_and_both_end() -> None:
+async def test_two_readers_share_a_backlog_and_stop_on_close() -> None:
     backlog = Backlog(8)
     taken: list[Event] = []
 
@@ -55,8 +55,8 @@ async def test_two_readers_share_what_comes_and_both_end() -> None:
     assert taken == [ONE, TWO]
 
 
-class Plain:
-    """A stream as one would write it first: it has a queue of its own, and gets each event at once."""
+class ModelStream:
+    """Reference model: a stream that receives every event directly into its own queue."""
 
     def __init__(self, group: str | None, since: int, limit: int) -> None:
         self.group, self.since, self.queue = group, since, EventQueue(limit)
@@ -86,46 +86,46 @@ steps = st.one_of(
 
 
 @given(st.lists(steps, max_size=40))
-def test_readers_of_one_feed_get_what_each_would_get_alone(steps: list[Event | tuple[Any, ...]]) -> None:
-    feeds, number = Feeds(), 0
-    readers: list[tuple[Reader, Plain]] = []
+def test_shared_feed_matches_independent_queues(steps: list[Event | tuple[Any, ...]]) -> None:
+    registry, number = Feeds(), 0
+    readers: list[tuple[Reader, ModelStream]] = []
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(event_feeds, "MOST_SHARED", 5)
+        patch.setattr(feeds, "MAX_FEED_LENGTH", 5)
         for step in steps:
             match step:
                 case Event():
-                    feeds.add(step, number)
-                    for reader, plain in readers:
+                    registry.add(step, number)
+                    for reader, model in readers:
                         if not reader.is_closed:
-                            plain.add(step, number)
+                            model.add(step, number)
                     number += not isinstance(step, EventsLost)
                 case ("open", group, ahead, limit):
-                    since = number + ahead  # events may still be on their way when a stream is opened
-                    readers.append((Reader(feeds, group, since, limit), Plain(group, since, limit)))
-                case ("read", which) if readers:
-                    reader, plain = readers[which % len(readers)]
-                    assert reader.take() == (plain.queue.take() if plain.queue else None)
-                case ("close", which) if readers:
-                    readers[which % len(readers)][0].close()
-    for reader, plain in readers:
+                    since = number + ahead  # events may still be in flight when a stream is opened
+                    readers.append((Reader(registry, group, since, limit), ModelStream(group, since, limit)))
+                case ("read", index) if readers:
+                    reader, model = readers[index % len(readers)]
+                    assert reader.take() == (model.queue.take() if model.queue else None)
+                case ("close", index) if readers:
+                    readers[index % len(readers)][0].close()
+    for reader, model in readers:
         while (event := reader.take()) is not None:
-            assert event == plain.queue.take()
-        assert not plain.queue
-    feeds.close()
-    assert not feeds._feeds, "nothing is kept for streams that have ended"
+            assert event == model.queue.take()
+        assert not model.queue
+    registry.close()
+    assert not registry._feeds, "closed streams must release their feeds"
 
 
-def test_what_streams_have_in_common_is_bounded() -> None:
-    feeds = Feeds()
-    reader = Reader(feeds, None, 0, 10)
-    for number in range(3 * event_feeds.MOST_SHARED):
-        feeds.add(ONE, number)
-        assert len(feeds.feed(None).events) < event_feeds.MOST_SHARED
-    assert [reader.take() for _ in range(11)] == [ONE] * 10 + [EventsLost(3 * event_feeds.MOST_SHARED - 10)]
+def test_shared_feed_is_bounded() -> None:
+    registry = Feeds()
+    reader = Reader(registry, None, 0, 10)
+    for number in range(3 * feeds.MAX_FEED_LENGTH):
+        registry.add(ONE, number)
+        assert len(registry.feed(None).events) < feeds.MAX_FEED_LENGTH
+    assert [reader.take() for _ in range(11)] == [ONE] * 10 + [EventsLost(3 * feeds.MAX_FEED_LENGTH - 10)]
 
 
 @pytest.mark.parametrize("group", [None, "other"])
-def test_an_event_costs_the_same_however_many_streams_are_open(
+def test_publishing_cost_is_independent_of_stream_count(
     group: str | None, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     touched: list[Reader] = []
@@ -133,12 +133,12 @@ def test_an_event_costs_the_same_however_many_streams_are_open(
     def touch(reader: Reader) -> None:
         touched.append(reader)
 
-    for name in ("take_over", "wake"):
+    for name in ("pull", "wake"):
         monkeypatch.setattr(Reader, name, touch)
-    feeds = Feeds()
-    readers = [Reader(feeds, group, 0, 10) for _ in range(100)]
-    feeds.add(ONE, 0)
+    registry = Feeds()
+    readers = [Reader(registry, group, 0, 10) for _ in range(100)]
+    registry.add(ONE, 0)
     assert touched == []
-    readers[7].wake_by(list)
-    feeds.add(ONE, 1)
-    assert touched == ([readers[7]] if group is None else []), "only who waits for it is woken"
+    readers[7].add_waiter(list)
+    registry.add(ONE, 1)
+    assert touched == ([readers[7]] if group is None else []), "only waiting readers may be woken"

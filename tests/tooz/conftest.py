@@ -1,4 +1,4 @@
-"""The site of a test."""
+"""Fixtures for the tooz driver tests."""
 
 from __future__ import annotations
 

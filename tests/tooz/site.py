@@ -1,4 +1,4 @@
-"""A seed and tooz coordinators of one test, and callbacks that keep what they are told."""
+"""Test helpers: a seed with tooz coordinators, and recording callbacks."""
 
 from __future__ import annotations
 
@@ -23,15 +23,15 @@ class Site:
         self.url = f"gossip://{address_of(seed)}/tooz?preset=local"
         self._stack = stack
 
-    def made(self, member: bytes | str, **options: Any) -> GossipDriver:
-        """A coordinator that was not started."""
-        made = coordination.get_coordinator(self.url, cast(bytes, member), **options)
-        assert isinstance(made, GossipDriver)
-        return made
+    def create(self, member: bytes | str, **options: Any) -> GossipDriver:
+        """Create a coordinator without starting it."""
+        driver = coordination.get_coordinator(self.url, cast(bytes, member), **options)
+        assert isinstance(driver, GossipDriver)
+        return driver
 
     def started(self, member: bytes | str, **options: Any) -> GossipDriver:
-        """One that was."""
-        coordinator = self.made(member, **options)
+        """Create and start a coordinator that is stopped at teardown."""
+        coordinator = self.create(member, **options)
         coordinator.start()
         self._stack.callback(_stop, coordinator)
         return coordinator
@@ -42,10 +42,10 @@ def _stop(coordinator: CoordinationDriver) -> None:
         coordinator.stop()
 
 
-class Told(list[Any]):
-    """A callback that keeps its events."""
+class Recorder(list[Any]):
+    """A callback that records its events."""
 
-    __name__ = "told"
+    __name__ = "recorder"
 
     def __call__(self, event: Any) -> None:
         self.append(event)
@@ -55,6 +55,6 @@ def ignore(event: Any) -> None:
     """A callback that does nothing."""
 
 
-def names(told: list[Any]) -> list[tuple[str, bytes]]:
-    """Events as short values."""
-    return [(type(event).__name__, event.member_id) for event in told]
+def names(seen: list[Any]) -> list[tuple[str, bytes]]:
+    """Summarise events as (type name, member id) pairs."""
+    return [(type(event).__name__, event.member_id) for event in seen]

@@ -1,7 +1,6 @@
-"""tooz's own tests, unmodified, against our driver: `python -m tests.tooz.suite`.
+"""Run the installed tooz's unmodified tests against this driver: `python -m tests.tooz.suite`.
 
-Law: it fails unless exactly the expected tests are skipped, and all others pass. The tests are those of the
-tooz that is installed; each run has a seed of its own.
+Fails unless exactly the expected tests are skipped and all others pass. Each run starts its own seed node.
 """
 
 from __future__ import annotations
@@ -23,7 +22,7 @@ MODULES = ("tooz.tests.test_coordination", "tooz.tests.test_partitioner")
 TESTS = {"6.3": 81, "9.1": 88}
 """The number of tests in the versions of tooz that tox.ini pins."""
 TEST_SECONDS = 60
-"""Five of the tests wait for an event without a limit."""
+"""Per-test timeout, because five of the tests can wait forever."""
 
 LOCKS = {
     *("test_acquire_twice_no_deadlock_releasing", "test_ensure_acquire_release_return", "test_get_lock"),
@@ -40,71 +39,71 @@ LOCKS = {
     *("test_get_shared_lock", "test_get_shared_lock_locking_same_lock_twice"),
     *("test_get_shared_lock_locking_two_lock", "test_heartbeat_lock_not_acquired"),
     *(
-        f"test_lock_context_manager_acquire_{what}"
-        for what in (
+        f"test_lock_context_manager_acquire_{suffix}"
+        for suffix in (
             *("argument", "argument_release_within", "argument_return_value", "argument_timeout"),
             "no_argument",
         )
     ),
 }
-"""We have no locks."""
+"""Skipped because the driver has no locks."""
 LEADERS = {
     *("test_get_leader", "test_run_for_election", "test_run_for_election_multiple_clients"),
     "test_run_for_election_multiple_clients_stand_down",
     *("test_unwatch_elected_as_leader", "test_unwatch_elected_as_leader_callback_not_found"),
 }
-"""We have leaders only when asked for them."""
+"""Skipped unless advisory leaders are enabled."""
 OTHERS = {"test_watch_join_group_disappear"}
-"""Written for three drivers, by their classes."""
+"""Skipped because tooz restricts it to three other driver classes."""
 
 
 @click.command(help=__doc__)
-@click.option("--runs", type=click.IntRange(1), default=1, show_default=True, help="Runs in a row.")
-@click.option("-n", "processes", type=click.IntRange(0), default=0, help="In so many processes at once.")
-@click.option("--leader", is_flag=True, help="With ?leader=advisory.")
+@click.option("--runs", type=click.IntRange(1), default=1, show_default=True, help="Number of runs.")
+@click.option("-n", "processes", type=click.IntRange(0), default=0, help="Number of parallel workers.")
+@click.option("--leader", is_flag=True, help="Enable advisory leaders.")
 def main(runs: int, processes: int, leader: bool) -> None:
     """Run tooz's tests."""
     skips = LOCKS | OTHERS | (set() if leader else LEADERS)
-    unsound = 0
+    failed_runs = 0
     for number in range(1, runs + 1):
-        began = time.monotonic()
+        start = time.monotonic()
         outcomes = _run(processes, "?leader=advisory" if leader else "")
         faults = _faults(outcomes, skips)
         skipped = sum(outcome == "skipped" for _, outcome in outcomes)
         click.echo(
             f"run {number} of {runs}: {len(outcomes) - skipped} not skipped, {skipped} skipped, "
-            f"{len(faults)} not as expected, {time.monotonic() - began:.1f} s"
+            f"{len(faults)} unexpected, {time.monotonic() - start:.1f} s"
         )
         for fault in faults:
             click.echo(f"  {fault}")
-        unsound += bool(faults)
-    sys.exit(bool(unsound))
+        failed_runs += bool(faults)
+    sys.exit(bool(failed_runs))
 
 
 def _run(processes: int, query: str) -> list[tuple[str, str]]:
-    """The tests with what became of each: passed, skipped or failed."""
-    with running_seed() as seed, tempfile.TemporaryDirectory() as place:
-        report = Path(place) / "report.xml"
+    """Run the suite, and return each test's name and outcome: passed, skipped or failed."""
+    with running_seed() as seed, tempfile.TemporaryDirectory() as directory:
+        report = Path(directory) / "report.xml"
         command = [sys.executable, "-m", "pytest", "--quiet", "--pyargs", *MODULES]
         command += ["--timeout", str(TEST_SECONDS), "-p", "no:cacheprovider", "--junitxml", str(report)]
         # These test classes hard-code the URL of another driver.
         command += ["-k", "not (ZakeTest or IPCTest or FileTest)"]
         command += ["-n", str(processes)] if processes else []
-        ran = subprocess.run(
+        result = subprocess.run(
             command,
-            cwd=place,
+            cwd=directory,
             env=os.environ | {"TOOZ_TEST_URL": f"gossip://{seed}{query}"},
             capture_output=True,
             text=True,
             check=False,
         )
         if not report.exists():
-            click.echo(ran.stdout + ran.stderr, err=True)
+            click.echo(result.stdout + result.stderr, err=True)
             return []
         cases = list(ElementTree.parse(report).getroot().iter("testcase"))  # noqa: S314
         outcomes = [(case.get("name", ""), _outcome(case)) for case in cases]
         if any(outcome == "failed" for _, outcome in outcomes):
-            click.echo(ran.stdout, err=True)
+            click.echo(result.stdout, err=True)
         return outcomes
 
 
@@ -115,7 +114,7 @@ def _outcome(case: ElementTree.Element) -> str:
 
 
 def _faults(outcomes: list[tuple[str, str]], skips: set[str]) -> list[str]:
-    """What is not as expected."""
+    """Describe the unexpected outcomes."""
     faults = [
         f"{name}: {outcome}"
         for name, outcome in outcomes

@@ -6,7 +6,7 @@ from gossipgroups import Config
 from gossipgroups.blocking import Request
 from gossipgroups.protocol.convergence.tracker import Convergence
 from tests.support.waiting import LIMIT
-from tests.tooz.site import GROUP, Told
+from tests.tooz.site import GROUP, Recorder
 
 
 @pytest.fixture
@@ -25,18 +25,18 @@ def with_short_deadline(config, name):
 
 
 def test_run_watchers_does_not_wait_for_a_reported_change(worker, monkeypatch):
-    joins, results, get = Told(), [], Request.get
+    joins, results, get = Recorder(), [], Request.get
     worker.watch_join_group(GROUP, joins)
     worker.join_group(GROUP).get(LIMIT)
     with monkeypatch.context() as patch:
         patch.setattr(Request, "get", lambda request, timeout: results.append(get(request, LIMIT)))
         worker.run_watchers()
     assert len(joins) == 1
-    assert results == [True], "it waited for another deadline"
+    assert results == [True], "run_watchers waited for a second deadline"
 
 
 def test_candidate_is_elected_after_the_convergence_deadline(worker):
-    elected = Told()
+    elected = Recorder()
     worker.watch_elected_as_leader(GROUP, elected)
     for _ in range(10):
         worker.run_watchers()

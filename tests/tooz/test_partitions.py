@@ -1,4 +1,4 @@
-"""Partitioners: the ring is the members that were told, whatever happens while it is made."""
+"""A partitioner's ring matches the reported members, despite races during construction."""
 
 from __future__ import annotations
 
@@ -13,12 +13,12 @@ from tests.tooz.site import GROUP, Site
 
 
 def ring(partitioner: Any) -> dict[bytes, int]:
-    """Who is on the ring, with what weight."""
+    """Return the weight of each member on the ring."""
     return dict(partitioner.ring.nodes)
 
 
 @pytest.mark.parametrize("moment", ["before the read", "after the read"])
-def test_a_member_that_joins_while_the_partitioner_is_made_is_in_its_ring(
+def test_member_joining_during_construction_enters_the_ring(
     site: Site, monkeypatch: pytest.MonkeyPatch, moment: str
 ) -> None:
     coordinator, other = site.started(b"a"), site.started(b"b")
@@ -26,9 +26,9 @@ def test_a_member_that_joins_while_the_partitioner_is_made_is_in_its_ring(
     read = coordinator.get_members_with_capabilities
 
     def read_while_another_joins(group_id: bytes) -> Any:
-        held = read(group_id).get(LIMIT) if moment == "after the read" else None
+        members = read(group_id).get(LIMIT) if moment == "after the read" else None
         other.join_group(group_id, {"weight": 3}).get(LIMIT)
-        return _Held(held) if held is not None else read(group_id)
+        return _Completed(members) if members is not None else read(group_id)
 
     monkeypatch.setattr(coordinator, "get_members_with_capabilities", read_while_another_joins)
     partitioner = coordinator.join_partitioned_group(GROUP)
@@ -40,8 +40,8 @@ def test_a_member_that_joins_while_the_partitioner_is_made_is_in_its_ring(
     assert coordinator.run_watchers() == []
 
 
-class _Held:
-    """A result that is there."""
+class _Completed:
+    """An already completed result."""
 
     def __init__(self, value: Any) -> None:
         self._value = value
@@ -50,7 +50,7 @@ class _Held:
         return self._value
 
 
-def test_a_member_that_comes_back_with_another_weight_has_that_weight(site: Site) -> None:
+def test_rejoin_updates_the_weight(site: Site) -> None:
     coordinator, other = site.started(b"a"), site.started(b"b")
     partitioner = coordinator.join_partitioned_group(GROUP)
     other.join_partitioned_group(GROUP, weight=2)
@@ -62,10 +62,10 @@ def test_a_member_that_comes_back_with_another_weight_has_that_weight(site: Site
     coordinator.run_watchers()
     assert ring(partitioner) == {b"a": 1, b"b": 1}
     expected = hashring.HashRing([b"a", b"b"])
-    assert partitioner.ring._partitions == expected._partitions, "no place of the old weight is left"
+    assert partitioner.ring._partitions == expected._partitions, "stale points remain on the ring"
 
 
-def test_a_member_that_came_and_went_leaves_no_trace_in_the_ring(site: Site) -> None:
+def test_transient_member_is_removed_from_the_ring(site: Site) -> None:
     coordinator, other = site.started(b"a"), site.started(b"b")
     partitioner = coordinator.join_partitioned_group(GROUP)
     for _ in range(3):
@@ -86,7 +86,7 @@ def test_a_member_that_came_and_went_leaves_no_trace_in_the_ring(site: Site) -> 
         ({"weight": 7}, 7),
     ],
 )
-def test_what_others_say_of_their_weight_is_not_trusted(
+def test_peer_weights_are_validated_and_clamped(
     site: Site, capabilities: Any, weight: int, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(partitions, "MAX_WEIGHT", 64)
@@ -96,7 +96,7 @@ def test_what_others_say_of_their_weight_is_not_trusted(
     assert ring(partitioner)[b"b"] == min(weight, 64)
 
 
-def test_a_partitioner_of_a_group_that_is_not_there_leaves_no_watch(site: Site) -> None:
+def test_partitioner_for_missing_group_leaks_no_watch(site: Site) -> None:
     coordinator = site.started(b"a")
     with pytest.raises(coordination.GroupNotCreated):
         partitions.WatchingPartitioner(coordinator, GROUP)
@@ -104,9 +104,7 @@ def test_a_partitioner_of_a_group_that_is_not_there_leaves_no_watch(site: Site) 
 
 
 @pytest.mark.parametrize("step", ["watch_join_group", "watch_leave_group", "get_members_with_capabilities"])
-def test_a_partitioner_that_cannot_be_made_leaves_no_watch(
-    site: Site, monkeypatch: pytest.MonkeyPatch, step: str
-) -> None:
+def test_failed_construction_leaks_no_watch(site: Site, monkeypatch: pytest.MonkeyPatch, step: str) -> None:
     coordinator = site.started(b"a")
 
     def fail(group_id: bytes, *_: Any) -> Any:

@@ -34,7 +34,7 @@ def worker(site, leases):
 
 @pytest.fixture
 def expire(worker, leases):
-    """A function that expires the worker's lease in the gossip loop, without depending on real time."""
+    """Return a function that expires the worker's lease without waiting in real time."""
     lease = leases[0]
 
     def move_deadline(snapshot):
@@ -64,7 +64,7 @@ def test_heartbeat_restores_latest_capabilities_after_every_expiry(site, worker,
     wait_until(lambda: site.seed.get_members(GROUP).get(LIMIT) == {"worker"}, "the rejoin at the seed")
 
 
-def test_heartbeat_rejoins_if_it_is_the_first_to_notice_the_expiry(worker, leases, caplog):
+def test_heartbeat_rejoins_before_the_expiry_timer_fires(worker, leases, caplog):
     leases[0]._until = 0  # as after SIGCONT, before the timer has fired
     worker.heartbeat()
     assert members(worker) == {b"worker": {"weight": 1}}
@@ -94,7 +94,7 @@ def test_group_deleted_while_expired_is_recreated(site, worker, expire):
 
 
 @pytest.mark.parametrize("heartbeat_first", [False, True])
-def test_application_can_still_rejoin_by_itself(worker, expire, heartbeat_first):
+def test_application_can_rejoin_explicitly(worker, expire, heartbeat_first):
     expire()
     if heartbeat_first:
         worker.heartbeat()
@@ -126,7 +126,7 @@ def test_former_leader_does_not_displace_its_successor(site, worker, expire):
 
 
 @pytest.mark.parametrize("is_refused_first", [False, True])
-def test_operations_queued_at_the_expiry_determine_what_is_rejoined(is_refused_first):
+def test_rejoin_accounts_for_operations_queued_at_expiry(is_refused_first):
     commands = [
         Join("kept", "a", b"old"),
         Update("kept", "a", b"new"),

@@ -1,6 +1,6 @@
-"""tooz's own tutorial on groups, unmodified but for the URL: `python -m tests.tooz.tutorial`.
+"""Run tooz's group tutorial with only the URL changed: `python -m tests.tooz.tutorial`.
 
-The programs come out of the source distribution of the tooz that is installed, which pip downloads.
+pip downloads the programs as part of the installed tooz version's source distribution.
 """
 
 from __future__ import annotations
@@ -14,23 +14,23 @@ from importlib.metadata import version
 from pathlib import Path
 
 PROGRAMS = ("group_membership.py", "group_membership_watch.py", "partitioner.py")
-SECONDS = 60
+TIMEOUT = 60
 
 
 def main() -> None:
-    """Run each program; end with its status when it fails."""
+    """Run each program, stopping at the first failure."""
     tooz = f"tooz-{version('tooz')}"
-    with tempfile.TemporaryDirectory() as place:
+    with tempfile.TemporaryDirectory() as directory:
         command = [sys.executable, "-m", "pip", "download", "--quiet", "--no-deps", "--no-binary", ":all:"]
-        subprocess.run([*command, tooz.replace("-", "==")], cwd=place, check=True)
+        subprocess.run([*command, tooz.replace("-", "==")], cwd=directory, check=True)
         for name in PROGRAMS:
-            with tarfile.open(Path(place) / f"{tooz}.tar.gz") as archive:
+            with tarfile.open(Path(directory) / f"{tooz}.tar.gz") as archive:
                 member = archive.extractfile(f"{tooz}/examples/{name}")
                 assert member is not None
                 text = member.read().decode()
             program, changed = re.subn(r"(?<=get_coordinator\(')[a-z]+://[^']*(?=')", "gossip://", text)
             assert changed == 1, text
-            subprocess.run([sys.executable, "-c", program], timeout=SECONDS, check=True)
+            subprocess.run([sys.executable, "-c", program], timeout=TIMEOUT, check=True)
             print(f"{tooz}/examples/{name}: ran")
 
 

@@ -1,8 +1,7 @@
-"""Calls the callbacks of the blocking API: in a thread, in an asyncio loop, or in `run_callbacks`.
+"""Dispatches the blocking API's callbacks in a thread, in an asyncio loop or in `run_callbacks`.
 
-Callbacks get events in the order in which the node has reported them. If a callback raises, the others are
-still called, and it does not get the same event again. The number of waiting events is bounded. When
-callbacks are too slow, the waiting events are dropped, and callbacks get the net changes instead.
+Events are delivered in order and at most once. An exception in one callback does not affect the others. If
+the bounded queue overflows, it is discarded and callbacks receive the net changes instead.
 """
 
 from __future__ import annotations
@@ -27,10 +26,9 @@ if TYPE_CHECKING:
 
 
 class BlockingCallbacks:
-    """The watches of a coordinator, and the events that wait for their callbacks.
+    """A coordinator's watches and their queue of undelivered events.
 
-    A polled coordinator keeps this object when it is restarted. So its callbacks never run in two threads at
-    once.
+    A polled coordinator keeps this object across restarts, so its callbacks never run concurrently.
     """
 
     def __init__(self, limit: int = EVENTS_WAITING) -> None:
@@ -45,22 +43,21 @@ class BlockingCallbacks:
         """After a restart: the watches of earlier runs, and the first snapshot of the new run."""
         self._closed = False
         self.stopping: bool = False
-        """Whether the coordinator is stopping. A `CoordinatorClosed` in a callback is then no error."""
+        """Whether the coordinator is stopping, in which case callbacks may raise `CoordinatorClosed`."""
         self._lock = SharedLock()
         self._call_soon: Callable[[Callable[[], None]], object] | None = None
-        """Calls a function in the asyncio loop that calls the callbacks, if there is one."""
+        """Schedules a call in the dispatching asyncio loop, if there is one."""
         self._tasks: CallbackTasks | None = None
-        """Async callbacks that are at work in that loop."""
-        self._asked = False
-        """Whether such a call is on its way. One is enough, even if the loop hangs."""
+        """Async callbacks running in that loop."""
+        self._scheduled = False
+        """Whether a dispatch is already scheduled, so that calls do not pile up in a blocked loop."""
         self._running = threading.RLock()
 
     def resume(self, read: Callable[[], Snapshot]) -> None:
         """Begin a new run of the coordinator. `read` returns its current snapshot.
 
-        From now on, `deliver` gets the events of the new run. Watches of an earlier run get the net changes
-        since then. Events of that run that still wait are dropped: their sequence numbers would be taken for
-        those of the new run.
+        Existing watches receive the net changes since the previous run. Its queued events are dropped,
+        because their sequence numbers would clash with the new run's.
         """
 
         def reset() -> None:
@@ -77,7 +74,7 @@ class BlockingCallbacks:
     def deliver(self, events: list[Event], sequence: int) -> None:
         """Queue events. `sequence` is the number of the first one. Called in the gossip loop."""
         if not self.watches:
-            return  # a watch that begins now starts from a snapshot that has these changes
+            return  # a watch added later starts from a snapshot that includes these changes
         changes = [
             (event, number) for number, event in enumerate(events, sequence) if isinstance(event, Change)
         ]
@@ -90,8 +87,8 @@ class BlockingCallbacks:
         if len(self._waiting) + len(changes) > self._limit:
             if not self._lost:
                 logger.warning(
-                    "callbacks are too slow: %(count)d events behind. These are dropped, and callbacks get "
-                    "the net changes instead",
+                    "callbacks are too slow: %(count)d events behind; dropping the backlog and delivering "
+                    "net changes instead",
                     count=self._limit,
                 )
             self._waiting.clear()
@@ -99,10 +96,10 @@ class BlockingCallbacks:
         else:
             self._waiting.extend(changes)
         self._lock.notify()
-        self._ask_loop()
+        self._schedule_dispatch()
 
     def close(self) -> None:
-        """End all watches, and end `serve`."""
+        """Remove all watches and make `serve` return."""
         self._closed = True
         self._lock.run(self._lock.notify)
         self.watches.clear()
@@ -110,7 +107,7 @@ class BlockingCallbacks:
             self._call_soon(self._tasks.cancel)
 
     def serve(self) -> None:
-        """Call callbacks in this thread until `close`. Their errors are logged."""
+        """Run callbacks in this thread until `close`, logging their exceptions."""
         while True:
             with self._lock:
                 while not (self._waiting or self._lost or self._closed):
@@ -119,8 +116,8 @@ class BlockingCallbacks:
                     return
             self._serve_due(BaseException)  # also SystemExit: other callbacks still need this thread
 
-    def serve_by(self, call_soon: Callable[[Callable[[], None]], object]) -> None:
-        """Call callbacks in an asyncio loop. `call_soon` calls a function there, from any thread."""
+    def serve_in_asyncio(self, call_soon: Callable[[Callable[[], None]], object]) -> None:
+        """Run callbacks in an asyncio loop. `call_soon` must be thread-safe."""
         from gossipgroups.api.callbacks.in_asyncio import CallbackTasks  # noqa: PLC0415 - only with asyncio
 
         self._call_soon = call_soon
@@ -132,21 +129,21 @@ class BlockingCallbacks:
         return self._tasks is not None
 
     async def end_tasks(self) -> None:
-        """Cancel async callbacks that are at work, as the coordinator is about to stop."""
+        """Cancel running async callbacks before the coordinator stops."""
         if self._tasks is not None:
             await self._tasks.end()
 
-    def _ask_loop(self) -> None:
-        if self._call_soon is not None and not self._asked:
-            self._asked = True
+    def _schedule_dispatch(self) -> None:
+        if self._call_soon is not None and not self._scheduled:
+            self._scheduled = True
             self._call_soon(self._serve_in_loop)
 
     def _serve_in_loop(self) -> None:
-        self._asked = False  # before the events are read: one that arrives later needs another call
+        self._scheduled = False  # clear before draining, so that a later event schedules another call
         try:
             self._serve_due(Exception)
         except BaseException:
-            self._ask_loop()  # other events may wait, and the loop may go on after this error
+            self._schedule_dispatch()  # more events may be queued, and the loop may survive this exception
             raise
 
     def _serve_due(self, caught: type[BaseException]) -> None:
@@ -162,7 +159,7 @@ class BlockingCallbacks:
     def _log_failure(self, watch: Watch, event: Event, error: BaseException) -> None:
         if (self._closed or self.stopping) and isinstance(error, CoordinatorClosed):
             logger.debug(
-                "callback %(callback)s was at work when its coordinator stopped", callback=watch.callback
+                "callback %(callback)s was running when its coordinator stopped", callback=watch.callback
             )
         else:
             logger.error(
@@ -173,31 +170,28 @@ class BlockingCallbacks:
             )
 
     def run(self, first: Iterable[tuple[Callback, Any]] = ()) -> list[Any]:
-        """Call the callbacks in `first`, then those of all waiting events, in this thread.
-
-        Returns and raises what `call_each` does.
-        """
+        """Run the callbacks in `first`, then those for all queued events, using `call_each`."""
         with self._running:
             return call_each(chain(first, ((watch.callback, event) for watch, event in self._due())))
 
     def _due(self) -> Iterator[tuple[Watch, Event]]:
-        """Yield the watches whose callbacks are to be called now, each with its event.
+        """Yield a (watch, event) pair for each callback that is due.
 
-        Each event is taken from the queue only when its turn comes. Before that, a callback may begin or end
-        watches, call `run_callbacks` itself, raise, or restart the coordinator.
+        Events are dequeued lazily, because an earlier callback may add or remove watches, re-enter
+        `run_callbacks`, raise, or restart the coordinator.
         """
-        yield from self._wanted()  # from a run that was interrupted, or from the one that has called this one
+        yield from self._wanted()  # left over from an interrupted or enclosing call
         with self._lock:
             count = (self._behind is not None) + self._lost + len(self._waiting)
         for _ in range(count):
             if not self._take():
-                return  # a callback has called `run_callbacks`, which has taken the rest
+                return  # a nested `run_callbacks` drained the queue
             yield from self._wanted()
 
     def _take(self) -> bool:
-        """Move the next event, or net changes, to `watches.due`. Returns false if nothing waits."""
+        """Move the next event, or net changes, to `watches.due`. Returns false if the queue is empty."""
         watches = self.watches
-        # All under one lock, so that no event of an earlier run gets to watches of a new one.
+        # Hold the lock throughout, so that a previous run's events cannot reach a new run's watches.
         with self._lock:
             if self._behind is not None:
                 (old, snapshot), self._behind = self._behind, None
@@ -213,8 +207,8 @@ class BlockingCallbacks:
         return True
 
     def _wanted(self) -> Iterator[tuple[Watch, Event]]:
-        # `wants` marks an event as delivered, so it is asked just before each callback. If a callback raises
-        # KeyboardInterrupt, the rest stays due.
+        # `wants` marks an event as delivered, so call it just before each callback. If a callback raises
+        # KeyboardInterrupt, the remaining events stay queued.
         due = self.watches.due
         while due:
             watch, event, number = due.popleft()
@@ -225,8 +219,8 @@ class BlockingCallbacks:
 def call_each(calls: Iterable[tuple[Callback, Any]]) -> list[Any]:
     """Call each callback with its event, even if others raise. Returns their results.
 
-    Raises the first error after all calls, and logs the others. `KeyboardInterrupt` and `SystemExit` end the
-    calls at once. Then the first error is logged, too.
+    The first exception is re-raised at the end, and later ones are logged. `KeyboardInterrupt` and
+    `SystemExit` propagate immediately, in which case the first exception is logged too.
     """
     results = []
     failure: Exception | None = None
@@ -242,7 +236,7 @@ def call_each(calls: Iterable[tuple[Callback, Any]]) -> list[Any]:
                 failure = failure or error
     except BaseException:
         if failure is not None:
-            logger.error("a callback failed before the calls were broken off", exc_info=failure)
+            logger.error("a callback failed before dispatch was interrupted", exc_info=failure)
         raise
     if failure is not None:
         raise failure
@@ -254,7 +248,7 @@ def _call(callback: Callback, event: Any) -> Any:
     if inspect.iscoroutine(result):
         result.close()
         logger.error(
-            "callback %(callback)s is async: the blocking API calls plain functions", callback=callback
+            "callback %(callback)s is async: the blocking API needs plain functions", callback=callback
         )
         return None
     return result

@@ -1,4 +1,4 @@
-"""Runs async callbacks in an asyncio loop. Each gets one event after the other, and holds up no others."""
+"""Runs async callbacks in asyncio: sequentially for each watch, and concurrently across watches."""
 
 from __future__ import annotations
 
@@ -12,32 +12,32 @@ from gossipgroups.api.streams.queue import EVENTS_WAITING
 from gossipgroups.events import Event
 from gossipgroups.logs import logger
 
-Begun = deque[tuple[Event, Coroutine[Any, Any, Any]]]
-"""What a callback has returned for events, and what is still to be run."""
+Pending = deque[tuple[Event, Coroutine[Any, Any, Any]]]
+"""A watch's queue of events and the coroutines that its callback returned for them."""
 
 
 class CallbackTasks:
-    """The tasks of one coordinator. For its asyncio loop only. `log_failure` logs an error of a callback."""
+    """One coordinator's callback tasks. Not thread-safe. `log_failure` receives callback exceptions."""
 
     def __init__(self, log_failure: Callable[[Watch, Event, BaseException], None]) -> None:
         self._log_failure = log_failure
-        self._begun: dict[Watch, Begun] = {}
+        self._pending: dict[Watch, Pending] = {}
         self._tasks: set[asyncio.Task[None]] = set()
-        self._ending = False
+        self._stopping = False
 
     def add(self, watch: Watch, event: Event, result: Coroutine[Any, Any, Any]) -> None:
-        """Run what the callback of a watch has returned for an event, after what it has returned before."""
-        if self._ending:
+        """Queue a callback's coroutine behind the watch's earlier ones."""
+        if self._stopping:
             result.close()
             return
-        begun = self._begun.get(watch)
-        if begun is None:
-            begun = self._begun[watch] = deque()
-            task = asyncio.get_running_loop().create_task(self._finish(watch, begun))
+        pending = self._pending.get(watch)
+        if pending is None:
+            pending = self._pending[watch] = deque()
+            task = asyncio.get_running_loop().create_task(self._drain(watch, pending))
             self._tasks.add(task)
             task.add_done_callback(self._tasks.discard)
-        if len(begun) < EVENTS_WAITING:
-            begun.append((event, result))
+        if len(pending) < EVENTS_WAITING:
+            pending.append((event, result))
         else:
             logger.error(
                 "callback %(callback)s is too far behind: it was not awaited for %(event)s",
@@ -47,23 +47,23 @@ class CallbackTasks:
             result.close()
 
     def cancel(self) -> None:
-        """Cancel all callbacks that are at work, and begin no others."""
-        self._ending = True
+        """Cancel all running callbacks and reject new ones."""
+        self._stopping = True
         for task in self._tasks:
             task.cancel()
-        for begun in self._begun.values():
-            _close(begun)
+        for pending in self._pending.values():
+            _close(pending)
 
     async def end(self) -> None:
-        """Cancel all callbacks that are at work, and wait for their end."""
+        """Cancel all running callbacks and wait for them to finish."""
         self.cancel()
         others = self._tasks - {asyncio.current_task()}  # a callback may stop its own coordinator
         await asyncio.gather(*others, return_exceptions=True)
 
-    async def _finish(self, watch: Watch, begun: Begun) -> None:
+    async def _drain(self, watch: Watch, pending: Pending) -> None:
         try:
-            while begun:
-                event, result = begun.popleft()
+            while pending:
+                event, result = pending.popleft()
                 if watch.ended:
                     result.close()
                     continue
@@ -73,15 +73,15 @@ class CallbackTasks:
                     task = asyncio.current_task()
                     if task is None or task.cancelling():
                         raise
-                    self._log_failure(watch, event, error)  # another task was cancelled, for which it waited
+                    self._log_failure(watch, event, error)  # the callback awaited a cancelled task
                 except Exception as error:
                     self._log_failure(watch, event, error)
         finally:
-            del self._begun[watch]
-            _close(begun)
+            del self._pending[watch]
+            _close(pending)
 
 
-def _close(begun: Begun) -> None:
-    """Close coroutines that nobody will await. Otherwise Python warns of each."""
-    while begun:
-        begun.popleft()[1].close()
+def _close(pending: Pending) -> None:
+    """Close abandoned coroutines to avoid "never awaited" warnings."""
+    while pending:
+        pending.popleft()[1].close()

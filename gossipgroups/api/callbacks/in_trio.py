@@ -1,10 +1,8 @@
-"""Calls the callbacks of the trio API, in tasks of the coordinator's nursery.
+"""Dispatches the trio API's callbacks in the coordinator's nursery.
 
-- One task calls all plain callbacks, in the order of the events. So if a member leaves and joins again, the
-  callback for leaves is called before the one for joins.
-- An async callback may take long, so each has its own task. So has each plain callback that returns an
-  awaitable.
-- Errors of callbacks are logged. The number of events that wait for a callback is bounded.
+- A single task runs all sync callbacks in event order, so a leave callback precedes that of a rejoin.
+- Each callback that is async or returns an awaitable gets its own task, because it may be slow.
+- Exceptions are logged, and each callback's queue is bounded.
 """
 
 from __future__ import annotations
@@ -26,42 +24,42 @@ from gossipgroups.logs import logger
 
 
 class TrioCallbacks:
-    """Calls callbacks until the nursery is cancelled."""
+    """Dispatches callbacks until the nursery is cancelled."""
 
     def __init__(self, nursery: trio.Nursery) -> None:
         self._nursery = nursery
-        self.ending = False
-        """Whether the coordinator is stopping. A `CoordinatorClosed` in a callback is then no error."""
+        self.stopping = False
+        """Whether the coordinator is stopping, in which case callbacks may raise `CoordinatorClosed`."""
         self._waiting: dict[Watch, Backlog] = {}
-        self._turns: deque[Watch] = deque()
-        """The watch of each event that waits for a plain callback, in the order of the events."""
-        self._turn_came = trio.Event()
-        self._begun: dict[Watch, deque[tuple[Event, Awaitable[Any]]]] = {}
-        """Awaitables that plain callbacks have returned, and that are still to be awaited."""
-        nursery.start_soon(self._call_plain)
+        self._sync_queue: deque[Watch] = deque()
+        """The watch of each event queued for a sync callback, in event order."""
+        self._sync_ready = trio.Event()
+        self._pending: dict[Watch, deque[tuple[Event, Awaitable[Any]]]] = {}
+        """Awaitables returned by sync callbacks and not yet awaited."""
+        nursery.start_soon(self._call_sync)
 
-    def begin(self, watch: Watch) -> None:
+    def add(self, watch: Watch) -> None:
         """Add a new watch."""
         self._waiting[watch] = Backlog(EVENTS_WAITING)
         if inspect.iscoroutinefunction(watch.callback):
             self._nursery.start_soon(self._call, watch, self._waiting[watch])
 
-    def cease(self, watch: Watch) -> None:
-        """Remove a watch. Events that wait for its callback are dropped."""
+    def remove(self, watch: Watch) -> None:
+        """Remove a watch and drop its queued events."""
         self._waiting.pop(watch).close(drop=True)
-        _drop(self._begun.get(watch, deque()))
+        _drop(self._pending.get(watch, deque()))
 
-    def tell(self, watch: Watch, event: Event) -> None:
-        """Call the callback of a watch with an event, soon."""
+    def dispatch(self, watch: Watch, event: Event) -> None:
+        """Queue an event for a watch's callback."""
         if not self._waiting[watch].put(event):
             logger.error(
-                "callback %(callback)s is too far behind: %(event)s was not told to it",
+                "callback %(callback)s is too far behind: dropped %(event)s",
                 callback=watch.callback,
                 event=event,
             )
         elif not inspect.iscoroutinefunction(watch.callback):
-            self._turns.append(watch)
-            self._turn_came.set()
+            self._sync_queue.append(watch)
+            self._sync_ready.set()
 
     async def _call(self, watch: Watch, backlog: Backlog) -> None:
         """Call a watch's async callback with its events."""
@@ -69,14 +67,14 @@ class TrioCallbacks:
             with self._logged(watch, event):
                 await watch.callback(event)
 
-    async def _call_plain(self) -> None:
-        """Call plain callbacks in the order of the events. Awaitables that they return get another task."""
+    async def _call_sync(self) -> None:
+        """Run sync callbacks in event order, handing any returned awaitables to another task."""
         while True:
             await trio.lowlevel.checkpoint()
-            while not self._turns:
-                self._turn_came = trio.Event()
-                await self._turn_came.wait()
-            watch = self._turns.popleft()
+            while not self._sync_queue:
+                self._sync_ready = trio.Event()
+                await self._sync_ready.wait()
+            watch = self._sync_queue.popleft()
             backlog = self._waiting.get(watch)  # None: unwatched meanwhile
             event = None if backlog is None else await _next(backlog)
             if event is not None:
@@ -86,39 +84,39 @@ class TrioCallbacks:
                         self._await_later(watch, event, result)
 
     def _await_later(self, watch: Watch, event: Event, result: Awaitable[Any]) -> None:
-        if watch not in self._begun:
-            self._begun[watch] = deque()
-            self._nursery.start_soon(self._finish, watch)
-        begun = self._begun[watch]
-        begun.append((event, result))
-        if len(begun) > EVENTS_WAITING:
+        if watch not in self._pending:
+            self._pending[watch] = deque()
+            self._nursery.start_soon(self._drain, watch)
+        pending = self._pending[watch]
+        pending.append((event, result))
+        if len(pending) > EVENTS_WAITING:
             logger.error(
                 "callback %(callback)s is too far behind: it was not awaited for %(event)s",
                 callback=watch.callback,
                 event=event,
             )
-            _drop(deque([begun.pop()]))
+            _drop(deque([pending.pop()]))
 
-    async def _finish(self, watch: Watch) -> None:
-        """Await the awaitables that a plain callback has returned, one after the other."""
-        begun = self._begun[watch]
+    async def _drain(self, watch: Watch) -> None:
+        """Await a sync callback's pending awaitables in order."""
+        pending = self._pending[watch]
         try:
-            while begun:
-                event, result = begun.popleft()
+            while pending:
+                event, result = pending.popleft()
                 with self._logged(watch, event):
                     await result
         finally:
-            _drop(begun)
-            del self._begun[watch]
+            _drop(pending)
+            del self._pending[watch]
 
     @contextmanager
     def _logged(self, watch: Watch, event: Event) -> Iterator[None]:
         try:
             yield
         except Exception as error:
-            if self.ending and isinstance(error, CoordinatorClosed):
+            if self.stopping and isinstance(error, CoordinatorClosed):
                 logger.debug(
-                    "callback %(callback)s was at work when its coordinator stopped", callback=watch.callback
+                    "callback %(callback)s was running when its coordinator stopped", callback=watch.callback
                 )
             else:
                 logger.exception(
@@ -126,10 +124,10 @@ class TrioCallbacks:
                 )
 
 
-def _drop(begun: deque[tuple[Event, Awaitable[Any]]]) -> None:
-    """Close coroutines that nobody will await. Otherwise Python warns of each."""
-    while begun:
-        _, result = begun.popleft()
+def _drop(pending: deque[tuple[Event, Awaitable[Any]]]) -> None:
+    """Close abandoned coroutines to avoid "never awaited" warnings."""
+    while pending:
+        _, result = pending.popleft()
         if inspect.iscoroutine(result):
             result.close()
 

@@ -1,7 +1,7 @@
 """Watches: callbacks for the joins and leaves of a group.
 
 A watch starts from the members that `get_members` returns at that moment, and then reports each change once.
-For one member, joins and leaves alternate, even if some events were on their way when the watch began. If
+Joins and leaves alternate for each member, even if events were in flight when the watch was added. If
 events were lost, the watch reports the net changes.
 """
 
@@ -38,9 +38,9 @@ class Watch:
         self._known = set(snapshot.views.get(group, ()))
 
     def wants(self, event: Change, sequence: int) -> bool:
-        """Returns whether the callback must be called with an event.
+        """Return whether the callback must be called with an event.
 
-        Call this for every event of the group, in order: it also updates the members that the watch knows.
+        Call this for every event of the group, in order: it also updates the watch's member set.
         """
         if sequence < self._since:
             return False
@@ -54,23 +54,26 @@ class Watch:
         return changes and isinstance(event, self.kind)
 
     def catch_up(self, snapshot: Snapshot) -> list[Change]:
-        """Start again from a snapshot after events were lost. Returns the net changes, leaves first.
+        """Resynchronise from a snapshot after event loss, and return the net changes, leaves first.
 
-        As for all events, `wants` must be asked before the callback is called with one.
+        Each change must still pass through `wants` before delivery.
         """
-        known, now = self._known, snapshot.views.get(self.group, {})
+        known, current = self._known, snapshot.views.get(self.group, {})
         self._since = snapshot.sequence
         return [
-            *(MemberLeftGroup(self.group, False, member, "unknown") for member in sorted(known - now.keys())),
             *(
-                joined(now[member], snapshot.registers.get(now[member].node_id), converged=False)
-                for member in sorted(now.keys() - known)
+                MemberLeftGroup(self.group, False, member, "unknown")
+                for member in sorted(known - current.keys())
+            ),
+            *(
+                joined(current[member], snapshot.registers.get(current[member].node_id), converged=False)
+                for member in sorted(current.keys() - known)
             ),
         ]
 
 
 class WatchTable:
-    """The watches of one coordinator. Safe to use from several threads."""
+    """One coordinator's watches. Thread-safe."""
 
     def __init__(self) -> None:
         self._lock = threading.RLock()
@@ -101,7 +104,7 @@ class WatchTable:
         return watch
 
     def clear(self) -> None:
-        """End all watches."""
+        """Remove all watches."""
         with self._lock:
             ended, self._watches = self._watches, {}
             for watches in ended.values():
@@ -109,7 +112,7 @@ class WatchTable:
                     watch.ended = True
 
     def remove(self, kind: Kind, group: str, callback: Callback) -> Watch:
-        """End the oldest watch of a callback. Raises `WatchCallbackNotFound`."""
+        """Remove the oldest watch of a callback. Raises `WatchCallbackNotFound`."""
         with self._lock:
             watches = self._watches.get((kind, group), [])
             for watch in watches:
@@ -122,37 +125,37 @@ class WatchTable:
         raise WatchCallbackNotFound(group, callback)
 
     def matching(self, event: Event, sequence: int) -> list[Watch]:
-        """Returns the watches whose callbacks must be called with an event."""
+        """Return the watches whose callbacks must be called with an event."""
         if not isinstance(event, Change):
             return []
         with self._lock:
-            return [watch for watch in self._of(event.group_id) if watch.wants(event, sequence)]
+            return [watch for watch in self._for_group(event.group_id) if watch.wants(event, sequence)]
 
     def watching(self, event: Change) -> list[Watch]:
-        """Returns all watches of an event's group. `Watch.wants` must still be called for each."""
+        """Return all watches of an event's group. `Watch.wants` must still be called for each."""
         with self._lock:
-            return self._of(event.group_id)
+            return self._for_group(event.group_id)
 
     def all(self) -> list[Watch]:
-        """Returns all watches."""
+        """Return all watches."""
         with self._lock:
             return list(chain.from_iterable(self._watches.values()))
 
     def catch_up(
-        self, read: Callable[[], Snapshot], some: list[Watch] | None = None
+        self, read: Callable[[], Snapshot], subset: list[Watch] | None = None
     ) -> list[tuple[Watch, Change, int]]:
-        """Start some watches, or all, again from the snapshot that `read` returns.
+        """Resynchronise the given watches (by default all) from the snapshot that `read` returns.
 
         Returns the net changes, leaves before joins, each with its watch and its sequence number.
         `Watch.wants` must still be called for each.
         """
         with self._lock:
             snapshot = read()  # under the lock: a watch that begins after this has a later snapshot
-            watches = chain.from_iterable(self._watches.values()) if some is None else some
+            watches = chain.from_iterable(self._watches.values()) if subset is None else subset
             changes = [
                 (watch, change, snapshot.sequence) for watch in watches for change in watch.catch_up(snapshot)
             ]
-        return sorted(changes, key=lambda each: isinstance(each[1], MemberJoinedGroup))
+        return sorted(changes, key=lambda entry: isinstance(entry[1], MemberJoinedGroup))
 
-    def _of(self, group: str) -> list[Watch]:
+    def _for_group(self, group: str) -> list[Watch]:
         return [watch for kind in KINDS for watch in self._watches.get((kind, group), ())]

@@ -14,20 +14,19 @@ from gossipgroups.runtime.handle import NodeHandle
 
 
 class BlockingEventStream:
-    """The events of a coordinator, one after the other.
+    """An iterator over a coordinator's events: use `for` in threads and `async for` in asyncio.
 
-    Threads read them with `for event in stream`, and asyncio with `async for`. The stream begins when it is
-    made. Use it as a context manager, so that it ends when nobody reads it any more.
+    Buffering starts when the stream is created. Use it as a context manager to ensure that it is closed.
     """
 
     def __init__(self, reader: Reader, lock: SharedLock, check_process: Callable[[], None]) -> None:
         self._reader = reader
         self._lock = lock
-        """The lock of all streams of the coordinator."""
+        """Shared by all of the coordinator's streams."""
         self._check_process = check_process
 
     def close(self) -> None:
-        """End the iteration after the events that wait."""
+        """Close the stream. Buffered events can still be read."""
         self._lock.call(self._reader.close)
 
     def __enter__(self) -> Self:
@@ -47,11 +46,11 @@ class BlockingEventStream:
                     raise StopIteration
                 arrived = threading.Lock()
                 arrived.acquire()
-                self._reader.wake_by(arrived.release)
+                self._reader.add_waiter(arrived.release)
                 try:
                     self._lock.wait_for(arrived)
                 finally:
-                    self._reader.wake_no_more(arrived.release)
+                    self._reader.remove_waiter(arrived.release)
         return event
 
     async def __aenter__(self) -> Self:
@@ -66,27 +65,27 @@ class BlockingEventStream:
     async def __anext__(self) -> Event:
         import asyncio  # noqa: PLC0415 - only with asyncio
 
-        from gossipgroups.api.asyncio_bridge import caller_here  # noqa: PLC0415
+        from gossipgroups.api.asyncio_bridge import current_scheduler  # noqa: PLC0415
 
-        call_here = caller_here()
+        schedule = current_scheduler()
         while True:
             arrived = asyncio.Event()
-            wake = partial(call_here, arrived.set)
+            wake = partial(schedule, arrived.set)
             with self._lock:
                 if (event := self._reader.take()) is not None:
                     return event
                 if self._reader.is_closed:
                     raise StopAsyncIteration
-                self._reader.wake_by(wake)
+                self._reader.add_waiter(wake)
             try:
                 await arrived.wait()
             finally:
                 with self._lock:
-                    self._reader.wake_no_more(wake)  # if the wait was cancelled
+                    self._reader.remove_waiter(wake)  # if the wait was cancelled
 
 
 class BlockingStreams:
-    """The event streams of one run of a coordinator. May be used by several threads."""
+    """The event streams of one run of a coordinator. Thread-safe."""
 
     def __init__(self) -> None:
         self._lock = SharedLock()
@@ -94,8 +93,8 @@ class BlockingStreams:
         self._closed = False
 
     def open(self, group: str | None, buffer: int, handle: NodeHandle) -> BlockingEventStream:
-        """Open a stream of the events from now on."""
-        # Under the lock, so that no event comes between the number and the stream.
+        """Open a stream of subsequent events."""
+        # Lock so that no event arrives between reading the sequence number and registering the reader.
         with self._lock:
             reader = Reader(self._feeds, group, handle.snapshot.sequence, buffer)
             if self._closed:
@@ -103,11 +102,11 @@ class BlockingStreams:
         return BlockingEventStream(reader, self._lock, handle.check_process)
 
     def offer(self, events: list[Event], sequence: int) -> None:
-        """Give events to all streams. `sequence` is the number of the first one."""
+        """Publish events to all streams. `sequence` is the number of the first one."""
         self._lock.call(lambda: self._offer(events, sequence))
 
     def close(self) -> None:
-        """End all streams, because the coordinator has stopped."""
+        """Close all streams after the coordinator stops."""
         self._lock.call(self._end)
 
     def _offer(self, events: list[Event], sequence: int) -> None:

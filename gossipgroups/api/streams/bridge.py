@@ -1,7 +1,7 @@
 """Carries events from the gossip loop to the application's trio run.
 
-Events arrive in order. When the application falls too far behind, new events are dropped and an `EventsLost`
-with their number is delivered instead, so memory stays bounded.
+Events arrive in order. To bound memory, events are dropped and counted in an `EventsLost` when the
+application falls too far behind.
 """
 
 from __future__ import annotations
@@ -16,12 +16,12 @@ from gossipgroups.logs import logger
 from gossipgroups.runtime.handle import EventListener
 from gossipgroups.transport.reactor.loop import call_in
 
-AFTER_ALL = 2**63
+MAX_SEQUENCE = 2**63
 """A sequence number higher than that of any event."""
 
 
 class EventBridge:
-    """Calls a listener in the trio run in which the bridge was made."""
+    """Calls a listener in the trio run that created the bridge."""
 
     def __init__(self, listener: EventListener) -> None:
         self._listener = listener
@@ -33,11 +33,11 @@ class EventBridge:
         self._delivered = 0
         self._lost = 0
         self._lost_delivered = 0
-        self._is_called = False
-        """Whether a call of `_deliver` is on its way. One is enough, even if the application's loop hangs."""
+        self._scheduled = False
+        """Whether `_deliver` is already scheduled, so that calls do not pile up in a blocked loop."""
 
     def send(self, events: list[Event], sequence: int) -> None:
-        """Deliver events soon. Called in the gossip loop."""
+        """Queue events for delivery. Called in the gossip loop."""
         if self._sent - self._delivered + len(events) > EVENTS_WAITING:
             logger.error(
                 "the application's loop is too far behind: %(count)d events were dropped. Do not block that "
@@ -48,8 +48,8 @@ class EventBridge:
         else:
             self._waiting.append((events, sequence, self._lost))
             self._sent += len(events)
-        if not self._is_called:
-            self._is_called = True
+        if not self._scheduled:
+            self._scheduled = True
             call_in(self._token, self._deliver)
 
     def flush(self) -> None:
@@ -57,7 +57,7 @@ class EventBridge:
         self._deliver()
 
     def _deliver(self) -> None:
-        self._is_called = False  # before the loop: an event that arrives after it needs another call
+        self._scheduled = False  # clear before draining, so that a later event schedules another call
         lost = self._lost  # read once, before the loop: all batches that precede these losses are queued
         while self._waiting:
             events, sequence, lost_before = self._waiting.popleft()
@@ -69,4 +69,4 @@ class EventBridge:
     def _report_losses(self, total: int) -> None:
         if total > self._lost_delivered:
             count, self._lost_delivered = total - self._lost_delivered, total
-            self._listener([EventsLost(count)], AFTER_ALL)
+            self._listener([EventsLost(count)], MAX_SEQUENCE)

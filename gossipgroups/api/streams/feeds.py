@@ -1,10 +1,8 @@
-"""Gives the same events to many streams, at the cost of one.
+"""Fans events out to many streams through shared buffers. Not thread-safe.
 
-Events are added to a *feed*: one for the streams of all events, and one for each group that has streams of
-its own. A stream takes over what is new when it is read. With thousands of open streams, to give each of them
-each event at once would take longer than the change that the event is about.
-
-Whoever uses this from several threads must lock it.
+Events are appended to a *feed*: one for unfiltered streams, and one for each group that has streams. A stream
+pulls new events when it is read, because pushing every event to thousands of streams would take longer than
+the change itself.
 """
 
 from __future__ import annotations
@@ -15,14 +13,14 @@ from collections.abc import Callable
 from gossipgroups.api.streams.queue import EventQueue
 from gossipgroups.events import Event, EventsLost, GroupEvent
 
-MOST_SHARED = 1_024
-"""Events in a feed. If there are more, all its streams take them over, also those that nobody reads."""
+MAX_FEED_LENGTH = 1_024
+"""Feed length at which events are flushed to every reader's queue, including idle readers."""
 
 Wake = Callable[[], object]
 
 
 class Feed:
-    """Events that some of its readers have not taken over yet."""
+    """A shared buffer of events that some readers have not pulled yet."""
 
     __slots__ = ("events", "numbers", "readers", "waiting")
 
@@ -32,37 +30,37 @@ class Feed:
         """The sequence numbers of the events, in ascending order."""
         self.readers: dict[Reader, None] = {}
         self.waiting: dict[Reader, None] = {}
-        """The readers that are to be woken by the next event."""
+        """Readers to wake on the next event."""
 
     def add(self, event: Event, number: int) -> None:
-        """Add an event, and wake those that wait for one."""
+        """Append an event and wake the waiting readers."""
         if isinstance(event, EventsLost):
-            self._hand_over()
+            self._flush()
             for reader in self.readers:
                 reader.queue.put(event)
         else:
             self.events.append(event)
             self.numbers.append(number)
-            if len(self.events) >= MOST_SHARED:
-                self._hand_over()
+            if len(self.events) >= MAX_FEED_LENGTH:
+                self._flush()
         for reader in list(self.waiting):
             reader.wake()
 
-    def _hand_over(self) -> None:
+    def _flush(self) -> None:
         for reader in self.readers:
-            reader.take_over()
-            reader.taken_over = 0
+            reader.pull()
+            reader.position = 0
         self.events.clear()
         self.numbers.clear()
 
 
 class Reader:
-    """The events that one stream has still to read: those of a group, or all, from a sequence number on.
+    """One stream's unread events from sequence number `since`, optionally limited to one group.
 
-    At most `limit` events wait. An `EventsLost` counts later ones in their place.
+    Events beyond `limit` are dropped and counted in an `EventsLost`.
     """
 
-    __slots__ = ("_feed", "_feeds", "_group", "_since", "_wakes", "is_closed", "queue", "taken_over")
+    __slots__ = ("_feed", "_feeds", "_group", "_since", "_wakes", "is_closed", "position", "queue")
 
     def __init__(self, feeds: Feeds, group: str | None, since: int, limit: int) -> None:
         self.queue: EventQueue = EventQueue(limit)
@@ -72,47 +70,47 @@ class Reader:
         self._since = since
         self._feed = feeds.feed(group)
         self._feed.readers[self] = None
-        self.taken_over: int = len(self._feed.events)
-        """How many events of the feed it has taken over."""
+        self.position: int = len(self._feed.events)
+        """Index of the next event to pull from the feed."""
         self._wakes: list[Wake] = []
 
     def take(self) -> Event | None:
-        """Remove the first event, and return it. Returns `None` if no event waits."""
-        self.take_over()
+        """Pop the oldest event, or return `None` if there is none."""
+        self.pull()
         return self.queue.take() if self.queue else None
 
-    def take_over(self) -> None:
-        """Take over from the feed what has come since the last time."""
+    def pull(self) -> None:
+        """Copy new events from the feed to this reader's queue."""
         feed = self._feed
-        if not self.is_closed and self.taken_over < len(feed.events):
-            # Events that are older than the stream may still have been on their way when it was opened.
-            first = bisect_left(feed.numbers, self._since, self.taken_over)
-            self.taken_over = len(feed.events)
+        if not self.is_closed and self.position < len(feed.events):
+            # Skip older events that were still in flight when the stream was opened.
+            first = bisect_left(feed.numbers, self._since, self.position)
+            self.position = len(feed.events)
             self.queue.extend(feed.events[first:])
 
     def close(self) -> None:
-        """Take no further events. Those that wait can still be read."""
+        """Stop receiving events. Buffered events can still be read."""
         if not self.is_closed:
-            self.take_over()
+            self.pull()
             self.is_closed = True
             del self._feed.readers[self]
             self._feeds.drop_unused(self._group)
         self.wake()
 
-    def wake_by(self, wake: Wake) -> None:
-        """Call a function once, when an event comes or this is closed."""
+    def add_waiter(self, wake: Wake) -> None:
+        """Register a one-shot callback for the next event or for `close`."""
         self._wakes.append(wake)
         self._feed.waiting[self] = None
 
-    def wake_no_more(self, wake: Wake) -> None:
-        """Do not call this function any more."""
+    def remove_waiter(self, wake: Wake) -> None:
+        """Unregister a wake-up callback."""
         if wake in self._wakes:
             self._wakes.remove(wake)
         if not self._wakes:
             self._feed.waiting.pop(self, None)
 
     def wake(self) -> None:
-        """Call the functions that wait."""
+        """Call and clear all wake-up callbacks."""
         self._feed.waiting.pop(self, None)
         wakes, self._wakes = self._wakes, []
         for wake in wakes:
@@ -129,7 +127,7 @@ class Feeds:
         return bool(self._feeds)
 
     def feed(self, group: str | None) -> Feed:
-        """The feed of a group, or that of all events."""
+        """Return a group's feed, or the unfiltered feed for `None`."""
         return self._feeds.setdefault(group, Feed())
 
     def drop_unused(self, group: str | None) -> None:
@@ -138,7 +136,7 @@ class Feeds:
             del self._feeds[group]
 
     def add(self, event: Event, number: int) -> None:
-        """Give an event to all readers that want it. `number` is its sequence number."""
+        """Publish an event with sequence number `number` to the matching feeds."""
         if isinstance(event, EventsLost):
             for feed in list(self._feeds.values()):
                 feed.add(event, number)

@@ -18,13 +18,13 @@ class Backlog:
         self._closed = False
 
     def put(self, event: Event) -> bool:
-        """Add an event. Returns false if the queue is full: then an `EventsLost` counts it in its place."""
+        """Add an event. If the queue is full, count it in an `EventsLost` and return false."""
         kept = self._queue.put(event)
         self._arrived.set()
         return kept
 
     def close(self, *, drop: bool) -> None:
-        """Let `get` return `None`: after the events that wait, or at once with `drop`."""
+        """Make `get` return `None` once the queue is drained, or immediately with `drop`."""
         if drop:
             self._queue.clear()
         self._closed = True
@@ -40,13 +40,13 @@ class Backlog:
 
 
 class EventStream:
-    """The events of a coordinator, one after the other: `async for event in stream`."""
+    """An async iterator over a coordinator's events."""
 
     def __init__(self, reader: Reader) -> None:
         self._reader = reader
 
     def close(self) -> None:
-        """End the iteration after the events that wait."""
+        """Close the stream. Buffered events can still be read."""
         self._reader.close()
 
     def __aiter__(self) -> EventStream:
@@ -58,9 +58,9 @@ class EventStream:
             if self._reader.is_closed:
                 raise StopAsyncIteration
             arrived = trio.Event()
-            self._reader.wake_by(arrived.set)
+            self._reader.add_waiter(arrived.set)
             try:
                 await arrived.wait()
             finally:
-                self._reader.wake_no_more(arrived.set)
+                self._reader.remove_waiter(arrived.set)
         return event

@@ -1,8 +1,4 @@
-"""A bounded queue of events.
-
-When too many events wait for a reader, later ones are dropped, and an `EventsLost` in their place has their
-number.
-"""
+"""A bounded event queue that replaces overflowing events with an `EventsLost` count."""
 
 from __future__ import annotations
 
@@ -13,13 +9,13 @@ from gossipgroups.events import Event, EventsLost
 from gossipgroups.protocol.ids import check_name
 
 EVENTS_WAITING = 65_536
-"""How many events may wait for the application's loop, and for one callback. Later ones are dropped."""
+"""Maximum events queued for the application's loop, or for one callback. Further events are dropped."""
 STREAM_BUFFER = 1_024
-"""How many events may wait for the reader of a stream, unless it asks for more."""
+"""Default capacity of a stream, in events."""
 
 
 class EventQueue:
-    """Holds up to `limit` events. Whoever uses it from several threads must lock it."""
+    """A queue of up to `limit` events. Not thread-safe."""
 
     def __init__(self, limit: int) -> None:
         self._limit = limit
@@ -30,7 +26,7 @@ class EventQueue:
         return len(self._waiting)
 
     def put(self, event: Event) -> bool:
-        """Add an event. Returns false if the queue is full: then an `EventsLost` counts it in its place."""
+        """Add an event. If the queue is full, count it in an `EventsLost` and return false."""
         if self._count < self._limit and not isinstance(event, EventsLost):
             self._waiting.append(event)
             self._count += 1
@@ -44,7 +40,7 @@ class EventQueue:
         return False
 
     def extend(self, events: list[Event]) -> None:
-        """Add many events, none of them an `EventsLost`."""
+        """Add a batch of events, which must not contain an `EventsLost`."""
         kept = events[: self._limit - self._count]
         self._waiting.extend(kept)
         self._count += len(kept)
@@ -52,7 +48,7 @@ class EventQueue:
             self.put(EventsLost(len(events) - len(kept)))
 
     def take(self) -> Event:
-        """Remove the first event, and return it."""
+        """Pop the oldest event."""
         event = self._waiting.popleft()
         self._count -= not isinstance(event, EventsLost)
         return event
@@ -66,5 +62,5 @@ class EventQueue:
 def check_stream(group: str | bytes | None, buffer: int) -> str | None:
     """Check the arguments of `events`, and return the group id. Raises `InvalidValue`, `LimitExceeded`."""
     if isinstance(buffer, bool) or not isinstance(buffer, int) or buffer < 1:
-        raise InvalidValue(f"buffer is {buffer!r}: it must be a whole number of events, at least 1")
+        raise InvalidValue(f"buffer is {buffer!r}: it must be an integer of at least 1")
     return None if group is None else check_name("group id", group)
