@@ -1,7 +1,6 @@
-"""docs/api.md has the whole public API, as it is in the code.
+"""docs/api.md matches the public API: no name, argument, field or default is missing or stale.
 
-A name, argument, field or default fails a test if it is missing there, or if it is there and not in the code.
-The test names it. `test_documents.py` runs the Python blocks of the page.
+`test_pages.py` runs the page's Python examples.
 """
 
 from __future__ import annotations
@@ -16,8 +15,6 @@ from dataclasses import fields, is_dataclass
 from pathlib import Path
 from typing import Any, NamedTuple, get_args
 
-import pytest
-
 import gossipgroups
 from gossipgroups import BlockingCoordinator, Config, Coordinator, GossipError, KeyFile, testing, web
 from gossipgroups.discovery.url import GossipUrl
@@ -29,25 +26,25 @@ from gossipgroups.testing.strategies import schedules
 DOCUMENT = (Path(__file__).parents[2] / "docs" / "api.md").read_text("utf-8")
 
 PUBLIC = {name: getattr(module, name) for module in (gossipgroups, testing, web) for name in module.__all__}
-CLASSES = {name: each for name, each in PUBLIC.items() if inspect.isclass(each)}
-ERRORS = {name: each for name, each in CLASSES.items() if issubclass(each, GossipError)}
+CLASSES = {name: cls for name, cls in PUBLIC.items() if inspect.isclass(cls)}
+ERRORS = {name: cls for name, cls in CLASSES.items() if issubclass(cls, GossipError)}
 NOT_CONSTRUCTED = {"BlockingCoordinator", "Coordinator", "Latency", "Request", "Status"}
 NOT_CONSTRUCTED |= {"BlockingEventStream", "EventStream"}
-"""Classes of which programs make no objects by themselves."""
+"""Classes that applications never instantiate directly."""
 WITH_TABLE = {"Config": Config, "Line": Line}
-"""Classes with too many fields for a signature. The page has a table of them."""
+"""Classes whose fields are documented in a table instead of a signature (`Config` in configuration.md)."""
 INTERNAL = {
     "BlockingCoordinator": {"polled_callbacks"},
     "CoordinatorCollector": {"collect", "describe"},
     "NodeInfo": {"of"},
     "SimulatedNetwork": {"open_to_strangers", "bind", "look_up", "look_up_service", "directory", "neighbours"}
     | {"address_finder", "connections", "chance", "entropy", "spawn"},
-    # They follow `Step`, which is on the page.
-    **{each.__name__: {"take"} for each in Step.__subclasses__()},
-    # They follow the protocol `Latency`, which is on the page.
+    # Documented once, under `Step`.
+    **{step.__name__: {"take"} for step in Step.__subclasses__()},
+    # Documented once, under `Latency`.
     **{name: {"draw"} for name in ("Constant", "Exponential", "LogNormal", "Recorded", "Uniform")},
 }
-"""Members of public classes that are not on the page, as only the library uses them."""
+"""Undocumented members of public classes, used only by the library."""
 OBJECTS = {
     "BlockingCoordinator": "coordinator",
     "BlockingEventStream": "stream",
@@ -56,22 +53,22 @@ OBJECTS = {
     "KeyRing": "ring",
     "SimulatedNetwork": "network",
 }
-"""What the page calls an object of a class, if not by the name of the class in lower case."""
+"""The page's variable name for instances of a class, if not the lower-case class name."""
 OTHER_WORDS = {
     *("asyncio", "gossipgroups", "inf", "os", "random", "Random", "testing", "trio", "urandom", "web"),
     *("default", "env", "host", "lan", "local", "NAME", "no", "port", "wan", "yes"),  # in values
-    *("get_", "unwatch_"),  # the beginning of several names
+    *("get_", "unwatch_"),  # name prefixes
     "__cause__",
-    *("max_examples", "settings"),  # of hypothesis
+    *("max_examples", "settings"),  # from hypothesis
     *("PATIENT", "schedules", "strategies"),
     *inspect.signature(schedules).parameters,
     *(name for name in vars(Cluster) if not name.startswith("_")),
     *("duplicated", "lost", "reordered"),  # keys of `SimulatedNetwork.tally`
 }
-"""Words in the code on the page that name nothing of this library."""
+"""Other identifiers allowed in the page's code spans."""
 
 
-# What the code has.
+# Introspection of the code.
 
 
 class Call(NamedTuple):
@@ -80,11 +77,11 @@ class Call(NamedTuple):
     name: str
     arguments: frozenset[str]
     shown: str
-    """How the page shows it: `await coordinator.settle(group_id=None) -> bool`."""
+    """The documented form: `await coordinator.settle(group_id=None) -> bool`."""
 
 
 class Default(str):
-    """The default of an argument, as a signature shows it."""
+    """A default value that prints verbatim in a signature."""
 
     __slots__ = ()
 
@@ -93,18 +90,19 @@ class Default(str):
 
 
 def signature_of(function: Callable[..., Any]) -> inspect.Signature:
-    """The signature without `self`, and without the types of arguments."""
+    """Return the signature without `self` or parameter annotations."""
     found = inspect.signature(function)
     constants = {"Config.lan()": Config.lan(), "Line()": Line()}
     arguments = []
-    for each in found.parameters.values():
+    for argument in found.parameters.values():
         default = next(
-            (Default(text) for text, value in constants.items() if value == each.default), each.default
+            (Default(text) for text, value in constants.items() if value == argument.default),
+            argument.default,
         )
-        if isinstance(each.default, str):
-            default = Default(json.dumps(each.default))
-        if each.name != "self":
-            arguments.append(each.replace(annotation=each.empty, default=default))
+        if isinstance(argument.default, str):
+            default = Default(json.dumps(argument.default))
+        if argument.name != "self":
+            arguments.append(argument.replace(annotation=argument.empty, default=default))
     return found.replace(parameters=arguments)
 
 
@@ -121,13 +119,13 @@ def call_of(path: str, function: Callable[..., Any], owner: str = "") -> Call:
 
 
 def members_of(name: str) -> set[str]:
-    """The public members of a class and of its objects."""
+    """Return the public class and instance members."""
     examples = {"KeyFile": KeyFile("a"), "SimulatedNetwork": SimulatedNetwork()}
     found = set(vars(examples[name])) if name in examples else set()
     for base in CLASSES[name].__mro__:
         if base.__module__.startswith("gossipgroups"):
             found |= set(vars(base)) | set(vars(base).get("__annotations__", ()))
-    return {each for each in found if not each.startswith("_")} - INTERNAL.get(name, set())
+    return {member for member in found if not member.startswith("_")} - INTERNAL.get(name, set())
 
 
 def methods_of(name: str) -> dict[str, Call]:
@@ -142,46 +140,46 @@ def methods_of(name: str) -> dict[str, Call]:
 
 
 def calls() -> Iterator[Call]:
-    """All calls that the page shows. It shows what both coordinators have as that of a `Coordinator`."""
-    for name, each in PUBLIC.items():
-        if inspect.isfunction(each) or (
+    """Yield every call that must be documented. Shared methods use their `Coordinator` signature."""
+    for name, value in PUBLIC.items():
+        if inspect.isfunction(value) or (
             name in CLASSES and name not in {*NOT_CONSTRUCTED, *WITH_TABLE, *ERRORS}
         ):
-            yield call_of(name, each)
+            yield call_of(name, value)
     for name in CLASSES.keys() - ERRORS.keys():
         shared = members_of("Coordinator") if name == "BlockingCoordinator" else set()
         yield from (call for method, call in methods_of(name).items() if method not in shared)
 
 
 def attributes() -> Iterator[str]:
-    """All attributes that the page shows, but for those that are arguments of a constructor, too."""
+    """Yield every attribute that must be documented, except for constructor arguments."""
     for name in CLASSES.keys() - ERRORS.keys() - {"Address"}:
         if not is_dataclass(CLASSES[name]):
-            for each in members_of(name) - methods_of(name).keys():
-                # The members of an enumeration are those of the class.
-                yield f"{name if each.isupper() else OBJECTS.get(name, name.lower())}.{each}"
+            for member in members_of(name) - methods_of(name).keys():
+                # Enum members are accessed on the class.
+                yield f"{name if member.isupper() else OBJECTS.get(name, name.lower())}.{member}"
 
 
 def attributes_of_error(name: str) -> list[str]:
-    """Makes such an error, and returns its attributes."""
+    """Instantiate an error and return its attribute names."""
     examples = {"int": 1, "float": 1.0, "tuple[str, ...]": ("a",)}
     arguments = list(inspect.signature(ERRORS[name].__init__).parameters.values())[1:]
-    types = [each.annotation for each in arguments if each.kind is each.POSITIONAL_OR_KEYWORD]
-    return list(vars(ERRORS[name](*(examples.get(each, "a") for each in types))))
+    types = [argument.annotation for argument in arguments if argument.kind is argument.POSITIONAL_OR_KEYWORD]
+    return list(vars(ERRORS[name](*(examples.get(kind, "a") for kind in types))))
 
 
 CALLS = {call.shown: call for call in calls()}
 
 
-# What the page has.
+# Parsing of the page.
 
 
 def code_of(text: str) -> list[str]:
-    """The inline code of a text, and each signature of its `text` blocks."""
+    """Return the inline code spans, and the signatures in `text` blocks."""
     blocks = re.findall(r"^```text\n(.*?)\n```$", text, re.M | re.S)
-    signatures = [re.sub(r"\s+", " ", each) for block in blocks for each in re.split(r"\n(?=\S)", block)]
+    signatures = [re.sub(r"\s+", " ", code) for block in blocks for code in re.split(r"\n(?=\S)", block)]
     prose = re.sub(r"^```.*?^```$", "", text, flags=re.M | re.S)
-    return signatures + [each.replace("\\|", "|") for each in re.findall(r"`([^`]+)`", prose)]
+    return signatures + [code.replace("\\|", "|") for code in re.findall(r"`([^`]+)`", prose)]
 
 
 def names_in(code: str) -> set[str]:
@@ -189,7 +187,7 @@ def names_in(code: str) -> set[str]:
 
 
 def table_of(heading: str) -> dict[str, str]:
-    """The second cells of the tables below a heading, by the names in the first ones."""
+    """Map the names in the first column of a section's tables to the second column."""
     section = re.search(rf"^#+ {re.escape(heading)}\n(.*?)(?=^#|\Z)", DOCUMENT, re.M | re.S)
     assert section, f"docs/api.md has no heading {heading!r}"
     rows = [re.split(r" *\| *", line)[1:] for line in section[1].splitlines() if line.startswith("| `")]
@@ -199,7 +197,7 @@ def table_of(heading: str) -> dict[str, str]:
 CODE = code_of(DOCUMENT)
 
 
-# They agree.
+# Comparison.
 
 
 def check_none(names: Iterable[str], what: str) -> None:
@@ -207,67 +205,70 @@ def check_none(names: Iterable[str], what: str) -> None:
     assert not found, "\n  ".join([f"{what}:", *found])
 
 
-def test_all_names_are_there() -> None:
+def test_public_names_are_documented() -> None:
     check_none(PUBLIC.keys() - set().union(*map(names_in, CODE)), "docs/api.md lacks names")
 
 
-def test_all_calls_are_there_with_their_arguments_and_defaults() -> None:
-    check_none(CALLS.keys() - set(CODE), "docs/api.md lacks calls, or has others in their place")
+def test_documented_signatures_match_the_code() -> None:
+    check_none(CALLS.keys() - set(CODE), "docs/api.md has missing or outdated signatures")
 
 
-def test_all_attributes_are_there() -> None:
+def test_attributes_are_documented() -> None:
     check_none(set(attributes()) - set(CODE), "docs/api.md lacks attributes")
 
 
-def test_arguments_are_explained_in_the_section_of_their_call() -> None:
+def test_arguments_are_explained_beside_their_signature() -> None:
     missing = set()
     for section in re.split(r"^(?=## )", DOCUMENT, flags=re.M):
         code = set(code_of(section))
         explained = set().union(*map(names_in, code - CALLS.keys()))
         for shown in code & CALLS.keys():
-            missing |= {f"{each} of {shown}" for each in CALLS[shown].arguments - explained}
+            missing |= {f"{argument} of {shown}" for argument in CALLS[shown].arguments - explained}
     check_none(missing, "docs/api.md does not explain")
 
 
-@pytest.mark.parametrize("name", sorted(WITH_TABLE))
-def test_fields_are_there_with_their_defaults(name: str) -> None:
-    assert table_of(name) == {each.name: str(each.default) for each in fields(WITH_TABLE[name])}
+def test_line_fields_and_defaults_are_documented() -> None:
+    assert table_of("Line") == {field.name: str(field.default) for field in fields(Line)}
 
 
-def test_errors_are_there_with_their_attributes() -> None:
+def test_errors_and_their_attributes_are_documented() -> None:
     shown = {name: re.findall(r"`(\w+)`", cell) for name, cell in table_of("Errors").items()}
     assert shown == {name: attributes_of_error(name) for name in ERRORS if name != "GossipError"}
 
 
-def test_reasons_of_a_leave_are_there() -> None:
-    assert set(table_of("Reasons of a leave")) == set(get_args(Reason))
+def test_leave_reasons_are_documented() -> None:
+    assert set(table_of("Leave reasons")) == set(get_args(Reason))
 
 
-def test_options_of_a_url_are_there() -> None:
-    assert set(table_of("URL")) == {each.name for each in fields(GossipUrl)} - {"seeds", "cluster", "options"}
+def test_url_options_are_documented() -> None:
+    assert set(table_of("URL")) == {field.name for field in fields(GossipUrl)} - {
+        "seeds",
+        "cluster",
+        "options",
+    }
 
 
-def test_counters_are_there() -> None:
+def test_stats_keys_are_documented() -> None:
     assert set(table_of("stats")) == set(gossipgroups.get_coordinator("gossip://", "a").stats())
 
 
-def test_the_two_apis_differ_as_the_page_says() -> None:
-    """A `BlockingCoordinator` returns a `Request` for what is awaited and for `get_…`, without `wait`."""
+def test_blocking_signatures_mirror_trio_signatures() -> None:
+    """Async and `get_…` methods return a `Request` in the blocking API, and take no `wait` argument."""
     assert members_of("Coordinator") <= members_of("BlockingCoordinator")
     for name in methods_of("Coordinator").keys() - {"events"}:
         method = getattr(Coordinator, name)
         expected = signature_of(method)
         if inspect.iscoroutinefunction(method) or name.startswith("get_"):
             expected = expected.replace(return_annotation=f"Request[{expected.return_annotation}]")
-        arguments = [each for each in expected.parameters.values() if each.name != "wait"]
+        arguments = [argument for argument in expected.parameters.values() if argument.name != "wait"]
         assert signature_of(getattr(BlockingCoordinator, name)) == expected.replace(parameters=arguments), (
             name
         )
 
 
-def test_nothing_is_there_that_does_not_exist() -> None:
-    arguments = {"but": {each.name for name in WITH_TABLE for each in fields(WITH_TABLE[name])}}
-    arguments |= {name: {each.name for each in fields(WITH_TABLE[name])} for name in WITH_TABLE}
+def test_page_has_no_stale_names() -> None:
+    arguments = {"but": {field.name for name in WITH_TABLE for field in fields(WITH_TABLE[name])}}
+    arguments |= {name: {field.name for field in fields(WITH_TABLE[name])} for name in WITH_TABLE}
     for call in CALLS.values():
         arguments.setdefault(call.name, set()).update(call.arguments)
     known = set(PUBLIC).union(
@@ -282,17 +283,17 @@ def test_nothing_is_there_that_does_not_exist() -> None:
     for code in set(CODE) - CALLS.keys():
         if "://" in code:
             continue
-        stale |= {f"{each} in {code}" for each in names_in(code) - known}
+        stale |= {f"{name} in {code}" for name in names_in(code) - known}
         for function, inside in re.findall(r"(\w+)\(([^()]*)\)", code):
             unknown = names_in(inside) - arguments.get(function, known) - {"False", "None", "True"}
-            stale |= {f"{each} in {code}" for each in unknown}
+            stale |= {f"{name} in {code}" for name in unknown}
         for owner, member in re.findall(r"(\w+)\.(\w+)", code):
             if owner in CLASSES and member not in members_of(owner):
                 stale.add(code)
-    check_none(stale, "docs/api.md names what does not exist")
+    check_none(stale, "docs/api.md mentions unknown names")
 
 
-def test_the_arguments_of_schedules_are_there() -> None:
+def test_schedules_arguments_are_documented() -> None:
     (line,) = re.findall(r"`schedules\((.*)\)` is a hypothesis strategy", DOCUMENT)
-    names = [each.partition("=")[0] for each in line.split(", ") if each != "*"]
+    names = [argument.partition("=")[0] for argument in line.split(", ") if argument != "*"]
     assert names == list(inspect.signature(schedules).parameters)
