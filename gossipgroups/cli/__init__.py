@@ -1,6 +1,6 @@
 """The command line: `gossipgroups`, or `python -m gossipgroups.cli`.
 
-This package can be imported without click and rich, so that `main` can say that they are missing.
+This package can be imported without click and rich, so that `main` can report that they are missing.
 """
 
 from __future__ import annotations
@@ -10,16 +10,16 @@ import signal
 import sys
 
 EXTRA = ("click", "rich")
-"""The packages that the extra `cli` installs."""
+"""Packages installed by the `cli` extra."""
 
 
 def main() -> None:
-    """Run the command line on `sys.argv`. Exits with status 2 when the extra `cli` is not installed."""
+    """Run the command line on `sys.argv`. Exit with status 2 if the `cli` extra is not installed."""
     if os.getpid() == 1:
         # The kernel discards signals that PID 1 of a container has no handler for, so emulate the default.
         signal.signal(signal.SIGTERM, lambda number, _: os._exit(128 + number))
     try:
-        from gossipgroups.cli.commands import gossipgroups  # noqa: PLC0415  (it needs the extra)
+        from gossipgroups.cli.commands import gossipgroups  # noqa: PLC0415  (optional dependency)
 
         gossipgroups(prog_name="gossipgroups")
     except KeyboardInterrupt:
@@ -29,8 +29,8 @@ def main() -> None:
         if missing not in EXTRA:
             raise
         print(
-            f"the command line needs {missing}, which is not there; "
-            "install it with: pip install 'gossipgroups[cli]'",
+            f"the command line requires {missing}; in a gossipgroups checkout, "
+            "install it with: pip install '.[cli]'",
             file=sys.stderr,
         )
         sys.exit(2)

@@ -1,4 +1,4 @@
-"""`python -m gossipgroups.cli`: runs the command line of the package that this interpreter imports."""
+"""Entry point for `python -m gossipgroups.cli`."""
 
 from gossipgroups.cli import main
 

@@ -1,6 +1,6 @@
-"""`gossipgroups check`: looks at this machine, its node and the seeds, and says what is wrong.
+"""`gossipgroups check`: inspects this machine, its node and the seeds, without changing the cluster.
 
-`gossipgroups.diagnostics` decides what follows from what is found here. Nothing in the cluster changes by this.
+This module gathers the evidence, and `gossipgroups.diagnostics` interprets it.
 """
 
 from __future__ import annotations
@@ -17,17 +17,23 @@ import trio
 from gossipgroups.cli.options import Connection
 from gossipgroups.cli.query.local import ANSWER_SECONDS, LocalNode, find_nodes
 from gossipgroups.cli.query.remote import observe
-from gossipgroups.cli.query.sources import in_cluster_here
+from gossipgroups.cli.query.sources import with_local_cluster
 from gossipgroups.config import PRESETS
-from gossipgroups.diagnostics.cluster import View, judge_lost, judge_views
-from gossipgroups.diagnostics.contacts import Asker, Contact, Trouble, judge_contact
+from gossipgroups.diagnostics.cluster import View, diagnose_lost, diagnose_views
+from gossipgroups.diagnostics.contacts import Contact, DeliveryError, ProbeSettings, diagnose_contact
 from gossipgroups.diagnostics.findings import Finding, Level
-from gossipgroups.diagnostics.machine import judge_machine
+from gossipgroups.diagnostics.machine import diagnose_machine
 from gossipgroups.diagnostics.probing import connect, contact_all
-from gossipgroups.diagnostics.questions import Ask
+from gossipgroups.diagnostics.questions import ProbeKind
 from gossipgroups.diagnostics.reading import Clocks, read_machine
-from gossipgroups.diagnostics.running import Running, judge_running, judge_silent, judge_told, read_address
-from gossipgroups.diagnostics.start import Start, judge_start
+from gossipgroups.diagnostics.running import (
+    NodeReport,
+    diagnose_advertised,
+    diagnose_running,
+    diagnose_silent,
+    read_address,
+)
+from gossipgroups.diagnostics.start import Startup, diagnose_start
 from gossipgroups.discovery.directory_entry import MAX_ENTRY_BYTES
 from gossipgroups.discovery.key_source import find_keys, ring_of
 from gossipgroups.discovery.local_directory import LocalDirectory
@@ -45,39 +51,39 @@ from gossipgroups.transport.udp.advertise import first_address, has_address, is_
 from gossipgroups.transport.udp.binding import open_datagrams, wildcard_for
 from gossipgroups.transport.udp.interface import family
 
-MOST_VIEWS = 4
-"""Seeds that are asked for the state of the cluster."""
+MAX_VIEWS = 4
+"""Maximum number of seeds queried for the cluster state."""
 
 
-async def check(connection: Connection, asked: str | None, as_json: bool) -> int:
-    """Print what is wrong, and return the exit status: 1 if anything is."""
+async def check(connection: Connection, selector: str | None, as_json: bool) -> int:
+    """Print the findings and return the exit status, which is 1 if any finding is an error."""
     clocks = Clocks()
     async with trio.open_nursery() as nursery:
         nursery.start_soon(clocks.watch)
-        found = await look(connection, asked)
+        found = await diagnose(connection, selector)
         nursery.cancel_scope.cancel()
-    found += judge_machine(read_machine(clocks))
-    findings = sorted(dict.fromkeys(found), key=lambda each: list(Level).index(each.level))
-    is_well = findings[0].level is not Level.WRONG
+    found += diagnose_machine(read_machine(clocks))
+    findings = sorted(dict.fromkeys(found), key=lambda finding: list(Level).index(finding.level))
+    is_healthy = findings[0].level is not Level.WRONG
     if as_json:
-        print(json.dumps({"ok": is_well, "findings": [asdict(each) for each in findings]}, indent=2))
+        print(json.dumps({"ok": is_healthy, "findings": [asdict(finding) for finding in findings]}, indent=2))
     else:
-        for each in findings:
-            print(printable(f"{each.level:<5}  {each.text}"))
-    return not is_well
+        for finding in findings:
+            print(printable(f"{finding.level:<5}  {finding.text}"))
+    return not is_healthy
 
 
-async def look(connection: Connection, asked: str | None) -> list[Finding]:
-    """Look at all but the machine itself. Raises `GossipError` for options that cannot be used."""
+async def diagnose(connection: Connection, selector: str | None) -> list[Finding]:
+    """Run the node and network checks. Raises `GossipError` for invalid options."""
     running, silent = await trio.to_thread.run_sync(find_nodes)
     if connection.seeds is None:
-        connection = in_cluster_here(connection, running, asked)
-    node = await _find_node(running, connection, asked)
-    silent = [each for each in silent if network_id(each) in (None, network_id())]
-    findings = [*judge_silent(silent, ANSWER_SECONDS)]
+        connection = with_local_cluster(connection, running, selector)
+    node = await _find_node(running, connection, selector)
+    silent = [pid for pid in silent if network_id(pid) in (None, network_id())]
+    findings = [*diagnose_silent(silent, ANSWER_SECONDS)]
     if node is not None:
-        findings += judge_running(node)
-        # What the options leave open is as the node was started.
+        findings += diagnose_running(node)
+        # Unset options default to those of the running node.
         seeds = node.state["seeds"] if connection.seeds is None else connection.seeds
         connection = replace(
             connection,
@@ -85,69 +91,77 @@ async def look(connection: Connection, asked: str | None) -> list[Finding]:
             seeds=None if seeds is None else tuple(seeds),
             keys=connection.keys or node.state["keys"],
         )
-    clusters = {each.cluster for each in running} - {connection.cluster}
-    start, ring = await _start(connection, node, tuple(sorted(clusters)))
+    clusters = {local.cluster for local in running} - {connection.cluster}
+    start, ring = await _dry_run(connection, node, tuple(sorted(clusters)))
     start = replace(start, is_silent=bool(silent))
-    if not start.may_ask(node):
-        return [*findings, *judge_start(start, node)]
+    if not start.can_probe(node):
+        return [*findings, *diagnose_start(start, node)]
     names, lost = start.addresses(), {} if node is None else node.lost()
-    # With another port, the options are for a new node beside the one that runs here.
+    # A different port means that the options describe a new node, not the running one.
     own = node if node is not None and start.bind.port in (0, node.port) else None
     bound = start.bind
-    if start.error or (is_loopback(bound.host) and not all(is_loopback(each.host) for each in names)):
+    if start.error or (is_loopback(bound.host) and not all(is_loopback(peer.host) for peer in names)):
         bound = Address("::" if ":" in bound.host else "0.0.0.0", 0)  # noqa: S104
     elif own is not None:
         bound = bound._replace(port=0)
-    told = await _told(connection, bound, names, own)
-    addresses = {each for each in (told, *names, *lost) if each is not None and family(each) == family(bound)}
+    advertised = await _advertised_address(connection, bound, names, own)
+    addresses = {
+        peer for peer in (advertised, *names, *lost) if peer is not None and family(peer) == family(bound)
+    }
     contacts = await contact_all(bound, addresses, connection.cluster, ring)
-    if not start.has_seeds:  # a process that was killed leaves its file behind
-        gone = {str(each) for each in names if contacts[each].trouble is Trouble.CLOSED}
-        start = replace(start, seeds={seed: start.seeds[seed] for seed in start.seeds if seed not in gone})
+    if not start.has_seeds:  # a killed process leaves a stale directory entry
+        stale = {str(peer) for peer in names if contacts[peer].error is DeliveryError.CLOSED}
+        start = replace(start, seeds={seed: start.seeds[seed] for seed in start.seeds if seed not in stale})
         names = start.addresses()
-    findings += judge_start(start, node)
-    # A node with other keys is silent at its own address, too. `judge_start` has said so.
+    findings += diagnose_start(start, node)
+    # A key mismatch, which `diagnose_start` already reported, would also fail the probe of our own address.
     shares_keys = (
         node is None or node.key_ids == start.key_ids or not {*node.key_ids}.isdisjoint(start.key_ids)
     )
-    if told in contacts and shares_keys:
+    if advertised in contacts and shares_keys:
         node_id = None if own is None else own.node_id
-        findings.append(judge_told(contacts[told], node_id, is_here=has_address(told.host)))
-    asker = Asker(
+        findings.append(
+            diagnose_advertised(contacts[advertised], node_id, is_local=has_address(advertised.host))
+        )
+    settings = ProbeSettings(
         cluster=connection.cluster, key_ids=start.key_ids, slow=PRESETS[connection.preset]().probe_timeout
     )
     for address, name in names.items():
-        if address != told:
+        if address != advertised:
             is_known = node is not None and node.knows(address)
-            findings += judge_contact(name, contacts[address], asker, is_known=is_known)
+            findings += diagnose_contact(name, contacts[address], settings, is_known=is_known)
     for address, name in lost.items():
         if address in contacts and address not in names:
-            findings += judge_lost(name, contacts[address], asker)
-    others = [each for each in names if _is_other(contacts[each], node)][:MOST_VIEWS]
-    views = {names[each]: await _view(replace(connection, seeds=(str(each),), bind=None)) for each in others}
-    return [*findings, *judge_views(views, node, asker, told if connection.advertise is None else None)]
+            findings += diagnose_lost(name, contacts[address], settings)
+    others = [peer for peer in names if _is_peer(contacts[peer], node)][:MAX_VIEWS]
+    views = {
+        names[peer]: await _fetch_view(replace(connection, seeds=(str(peer),), bind=None)) for peer in others
+    }
+    return [
+        *findings,
+        *diagnose_views(views, node, settings, advertised if connection.advertise is None else None),
+    ]
 
 
-async def _find_node(running: list[LocalNode], connection: Connection, asked: str | None) -> Running | None:
-    """Return the node of the cluster that runs here, with what it says.
-
-    Of several, it is the one that was started with the same `bind`, or the oldest.
-    """
+async def _find_node(
+    running: list[LocalNode], connection: Connection, selector: str | None
+) -> NodeReport | None:
+    """Return the status report of a local node, preferring one with the same `bind`, then the oldest."""
     found: list[tuple[LocalNode, Fields]] = []
-    for each in running:
-        if each.cluster == connection.cluster and each.is_called(asked):
-            with suppress(GossipError):  # it has ended
-                [state] = await trio.to_thread.run_sync(each.read, "check")
+    for candidate in running:
+        if candidate.cluster == connection.cluster and candidate.matches(selector):
+            with suppress(GossipError):  # the process exited
+                [state] = await trio.to_thread.run_sync(candidate.read, "check")
                 if state["network"] == network_id():
-                    found.append((each, state))
+                    found.append((candidate, state))
     if not found:
-        if asked is not None:
-            raise GossipError(
-                f"--ask {asked}: no node of cluster {connection.cluster!r} answers to that here"
-            )
+        if selector is not None:
+            raise GossipError(f"--ask {selector}: no such local node in cluster {connection.cluster!r}")
         return None
-    node, state = max(found, key=lambda each: (each[1]["bind"] == connection.bind, each[0].seconds))
-    return Running(
+    node, state = max(
+        found, key=lambda candidate: (candidate[1]["bind"] == connection.bind, candidate[0].seconds)
+    )
+    return NodeReport(
         name=str(node),
         node_id=node.node_id,
         address=node.address,
@@ -157,10 +171,10 @@ async def _find_node(running: list[LocalNode], connection: Connection, asked: st
     )
 
 
-async def _start(
-    connection: Connection, node: Running | None, clusters: tuple[str, ...]
-) -> tuple[Start, KeyRing | None]:
-    """Do what a node does at its start, up to the first datagram."""
+async def _dry_run(
+    connection: Connection, node: NodeReport | None, clusters: tuple[str, ...]
+) -> tuple[Startup, KeyRing | None]:
+    """Rehearse a node's startup, stopping before the first datagram."""
     given = None if connection.seeds is None else tuple(map(check_seed, connection.seeds))
     seeds: dict[str, tuple[Address, ...]] = {}
     directory_fault, runtime_fault, keys_fault, ring = "", "", "", None
@@ -170,7 +184,9 @@ async def _start(
         except OSError as error:
             directory_fault = f"{error.filename or 'the per-user directory'}: {error.strerror or error}"
         others = await LocalDirectory(connection.cluster).addresses()
-        seeds = {str(each): (each,) for each in others if node is None or str(each) != node.address}
+        seeds = {
+            str(address): (address,) for address in others if node is None or str(address) != node.address
+        }
         runtime_fault = find_runtime_fault()
     else:
         seeds = await resolve_seeds(given, connection.cluster, connection.join_timeout)
@@ -181,12 +197,12 @@ async def _start(
     text = connection.bind or default_bind(given)
     wanted = (await resolve(text, partial(_look_up, connection.join_timeout)))[:1]
     if not wanted:
-        raise InvalidValue(f"bind {text!r} does not resolve: give an address of this machine")
-    bind = wildcard_for(wanted[0], [each for addresses in seeds.values() for each in addresses])
+        raise InvalidValue(f"bind {text!r} does not resolve: use an address of this machine")
+    bind = wildcard_for(wanted[0], [address for addresses in seeds.values() for address in addresses])
     failure = OSError()
     if node is None or bind.port not in (0, node.port):
         bind, failure = await _try_to_bind(bind)
-    start = Start(
+    start = Startup(
         wanted=wanted[0],
         bind=bind,
         error=failure.errno or 0,
@@ -226,7 +242,7 @@ async def _look_up(seconds: float, name: str) -> list[str]:
 
 
 def _try_directory() -> None:
-    """Do what a node does to be found without seeds. Raises `OSError`, also if the disk is full."""
+    """Write a test file to the per-user directory. Raises `OSError`, for example if the disk is full."""
     directory = make_directory()
     try:
         with tempfile.TemporaryFile(dir=directory, prefix=UNFINISHED) as file:
@@ -236,7 +252,7 @@ def _try_directory() -> None:
 
 
 async def _try_to_bind(bind: Address) -> tuple[Address, OSError]:
-    """Return the bound address, which is free again, or the error."""
+    """Bind and release the address. Return the bound address and an error, which is empty on success."""
     async with trio.open_nursery() as nursery:
         try:
             datagrams = await open_datagrams(bind, nursery)
@@ -246,12 +262,12 @@ async def _try_to_bind(bind: Address) -> tuple[Address, OSError]:
         return datagrams.address, OSError()
 
 
-async def _told(
-    connection: Connection, bound: Address, seeds: Iterable[Address], own: Running | None
+async def _advertised_address(
+    connection: Connection, bound: Address, seeds: Iterable[Address], own: NodeReport | None
 ) -> Address | None:
-    """Return the address that others are told, if that is known. Raises `InvalidValue` for `advertise`.
+    """Return the advertised address, if known. Raises `InvalidValue` if `advertise` is invalid.
 
-    `own` is the running node that the options are about.
+    `own` is the running node that the options describe.
     """
     if own is not None:
         address = read_address(own.address)
@@ -262,26 +278,26 @@ async def _told(
     return await first_address(bound, connection.advertise, seeds, look_up) if bound.port else None
 
 
-def _is_other(contact: Contact, node: Running | None) -> bool:
-    """Return whether a node has answered that does not run here."""
-    answer = contact.answers.get(Ask.OURS)
-    if answer is None or answer.is_own or answer.node_id is None:
+def _is_peer(contact: Contact, node: NodeReport | None) -> bool:
+    """Return whether a node other than the local one replied."""
+    reply = contact.replies.get(ProbeKind.OURS)
+    if reply is None or reply.is_own or reply.node_id is None:
         return False
-    return node is None or answer.node_id.hex() != node.node_id
+    return node is None or reply.node_id.hex() != node.node_id
 
 
-async def _view(connection: Connection) -> View:
-    """Ask a seed for the state of the cluster, and try its TCP port."""
+async def _fetch_view(connection: Connection) -> View:
+    """Fetch a seed's cluster state and test its TCP port."""
     try:
-        seen = await observe(connection)
+        observation = await observe(connection)
     except GossipError:
         return View()
-    register = seen.snapshot.registers.get(seen.node.node_id)
+    register = observation.snapshot.registers.get(observation.node.node_id)
     listener = None if register is None else register.listener
-    is_translated = seen.seen_at is not None and not has_address(seen.seen_at.host)
+    is_behind_nat = observation.seen_at is not None and not has_address(observation.seen_at.host)
     return View(
-        seen.node.node_id,
-        seen.snapshot,
+        observation.node.node_id,
+        observation.snapshot,
         tcp=None if listener is None else await connect(listener),
-        translated=seen.seen_at if is_translated else None,
+        nat_address=observation.seen_at if is_behind_nat else None,
     )

@@ -1,8 +1,7 @@
-"""The command `gossipgroups`, with its subcommands `demo`, `node`, `groups`, `members` and `nodes`.
+"""The `gossipgroups` command group and its option parsing.
 
-This file only parses options. The functions that it calls do the work, and return the exit status. They are
-imported when their command runs: most commands need neither trio nor the library that runs a node, which take
-longer to import than the command takes to run.
+Implementations are imported lazily, because most commands need neither trio nor the node runtime, and
+importing those takes longer than the command itself.
 """
 
 from __future__ import annotations
@@ -31,7 +30,7 @@ class KeyHidingGroup(click.Group):
     """A group of commands whose error messages never contain a cluster key."""
 
     def invoke(self, ctx: click.Context) -> Any:
-        """Run the command. Replaces an error message that contains a key, such as one given for a file."""
+        """Run the command, replacing any error message that contains a key."""
         try:
             return super().invoke(ctx)
         except KeyboardInterrupt:  # click would exit with status 1
@@ -49,18 +48,18 @@ def gossipgroups() -> None:
     """Group membership between processes, without a server.
 
     \b
-    See it run:             gossipgroups demo
-    One node, in a group:   gossipgroups node --group workers
-    Another, from afar:     gossipgroups node --group workers --seeds 192.0.2.7:7946
-    Look:                   gossipgroups groups
+    Run the demo:           gossipgroups demo
+    Join a group:           gossipgroups node --group workers
+    Join via a seed:        gossipgroups node --group workers --seeds 192.0.2.7:7946
+    Inspect the cluster:    gossipgroups groups
                             gossipgroups members workers
                             gossipgroups nodes
-    What is wrong:          gossipgroups check
-    What to expect:         gossipgroups plan --nodes 500 --loss 1%
-    Keep strangers out:     gossipgroups keygen --out cluster.keys
+    Diagnose problems:      gossipgroups check
+    Predict performance:    gossipgroups plan --nodes 500 --loss 1%
+    Enable encryption:      gossipgroups keygen --out cluster.keys
                             gossipgroups node --keys cluster.keys
-    """  # noqa: D301  (click reads the character)
-    # Otherwise a node would end when it prints a name that the terminal's encoding lacks.
+    """  # noqa: D301  (click needs the literal \b)
+    # Otherwise a name that the terminal cannot encode would crash the node.
     for stream in (sys.stdout, sys.stderr):
         if hasattr(stream, "reconfigure"):
             stream.reconfigure(errors="backslashreplace")
@@ -72,8 +71,8 @@ def _check_web(context: click.Context, option: click.Parameter, http: str | None
             import gossipgroups.web  # noqa: F401, PLC0415
         except ModuleNotFoundError as error:
             raise click.UsageError(
-                f"--http needs {error.name}, which is not there; "
-                "install it with: pip install 'gossipgroups[web]'"
+                f"--http requires {error.name}; in a gossipgroups checkout, "
+                "install it with: pip install '.[web]'"
             ) from None
     return http
 
@@ -82,8 +81,8 @@ _http_option = click.option(
     "--http",
     metavar="[HOST:]PORT",
     callback=_check_web,
-    help="Serve health checks, metrics and a live page at this TCP address; without a host, on loopback. "
-    "Needs the extra 'web'.",
+    help="Serve health checks, metrics and a live page at this TCP address (default host: loopback). "
+    "Requires the 'web' extra.",
 )
 
 
@@ -91,15 +90,15 @@ _http_option = click.option(
 @click.option("--nodes", type=click.IntRange(3, 64), default=5, show_default=True, help="Processes to start.")
 @click.option("--preset", type=click.Choice(["local", "lan"]), default="lan", show_default=True)
 @_http_option
-@click.option("--json", "as_json", is_flag=True, help="Print nothing but one JSON object at the end.")
+@click.option("--json", "as_json", is_flag=True, help="Print only a final JSON report.")
 def demo(nodes: int, preset: str, http: str | None, as_json: bool) -> None:
-    """See five processes form a group, and lose one.
+    """Watch five processes form a group and detect a crash.
 
-    They find each other over loopback and join a group; one is killed and restarted, one is stopped. Every
-    callback is shown with the milliseconds from its cause. The exit status is 0 only if everybody was told
-    everything, in order.
+    The processes discover each other over loopback and join a group. One is killed and restarted, and another
+    is stopped. Each callback is shown with its latency. The exit status is 0 only if every process received
+    every event, in order.
 
-    With --http in a terminal, the demo stays until Ctrl-C, so that its page can be read.
+    With --http in a terminal, the demo keeps serving the page until Ctrl-C.
 
     \b
     Examples:
@@ -107,7 +106,7 @@ def demo(nodes: int, preset: str, http: str | None, as_json: bool) -> None:
       gossipgroups demo --http 8080
       gossipgroups demo --nodes 12
       gossipgroups demo --json
-    """  # noqa: D301  (click reads the character)
+    """  # noqa: D301  (click needs the literal \b)
     from gossipgroups.cli.demo.run import run_demo  # noqa: PLC0415
 
     sys.exit(run_async(lambda: run_demo(nodes, preset, http, as_json)))
@@ -115,30 +114,28 @@ def demo(nodes: int, preset: str, http: str | None, as_json: bool) -> None:
 
 @gossipgroups.command()
 @click.option("--member-id", metavar="ID", help="Name of this node and member.  [default: hostname-pid]")
+@click.option("--group", "groups", multiple=True, metavar="NAME", help="Group to join or create; repeatable.")
 @click.option(
-    "--group", "groups", multiple=True, metavar="NAME", help="Join, and create if missing; repeatable."
-)
-@click.option(
-    "--capabilities", metavar="JSON", help="What this member tells the others in its groups, up to 512 bytes."
+    "--capabilities", metavar="JSON", help="Metadata to publish to the other group members, up to 512 bytes."
 )
 @click.option(
     "--watch",
     "watched",
     multiple=True,
     metavar="NAME",
-    help="Print joins and leaves of this group only, as its callbacks get them: exactly the changes since "
-    "the start; repeatable.",
+    help="Print joins and leaves for this group only, as delivered to callbacks: exactly the changes since "
+    "startup; repeatable.",
 )
 @click.option(
     "--alone",
     is_flag=True,
-    help="Begin a new cluster without looking for others. With --seeds: begin one only if no seed answers.",
+    help="Start a new cluster without discovering peers. With --seeds: start one only if no seed replies.",
 )
 @click.option(
     "--stdin",
     is_flag=True,
-    help="Read operations from standard input, one a line (create GROUP, delete GROUP, join GROUP [JSON], "
-    "update GROUP JSON, leave GROUP); its end stops the node.",
+    help="Read operations from standard input, one per line (create GROUP, delete GROUP, join GROUP [JSON], "
+    "update GROUP JSON, leave GROUP). The node stops at end of input.",
 )
 @_http_option
 @click.option(
@@ -148,9 +145,9 @@ def demo(nodes: int, preset: str, http: str | None, as_json: bool) -> None:
     help="With --http: /ready fails while fewer than N nodes are live, this one included.",
 )
 @node_options
-@click.option("--json", "as_json", is_flag=True, help="Print one JSON object a line.")
+@click.option("--json", "as_json", is_flag=True, help="Print one JSON object per line.")
 @click.pass_context
-def node(  # noqa: PLR0913  (one argument an option)
+def node(  # noqa: PLR0913  (one argument per option)
     context: click.Context,
     *,
     member_id: str | None,
@@ -164,21 +161,21 @@ def node(  # noqa: PLR0913  (one argument an option)
     connection: Connection,
     as_json: bool,
 ) -> None:
-    """Run one node until it is interrupted, and print what happens.
+    """Run one node until it is interrupted, and print its events.
 
-    The first line says the address and the node id. Ctrl-C or SIGTERM leaves all groups, with exit status 0.
+    The first line shows the address and node id. Ctrl-C or SIGTERM leaves all groups, with exit status 0.
 
     \b
     Examples:
       gossipgroups node --group workers --capabilities '{"slots": 4}'
       gossipgroups node --bind 0.0.0.0:7946 --cluster blue
       gossipgroups node --seeds 192.0.2.7:7946,192.0.2.8:7946 --json
-    """  # noqa: D301  (click reads the character)
+    """  # noqa: D301  (click needs the literal \b)
     if alone:
         has_seeds = context.get_parameter_source("seeds") is click.core.ParameterSource.COMMANDLINE
         connection = connection.starting_alone() if has_seeds else connection.without_seeds()
     if capabilities is not None and not groups:
-        raise click.UsageError("--capabilities is for members of a group: name one with --group")
+        raise click.UsageError("--capabilities requires --group")
     if min_nodes is not None and http is None:
         raise click.UsageError("--min-nodes only affects /ready: serve it with --http")
     if stdin and sys.stdin is None:
@@ -201,11 +198,11 @@ def node(  # noqa: PLR0913  (one argument an option)
 @ask_option
 @observer_options
 @as_json_option
-def groups(asked: str | None, connection: Connection, as_json: bool) -> None:
-    """Print the groups of a cluster, and who is in them."""
+def groups(selector: str | None, connection: Connection, as_json: bool) -> None:
+    """List the groups in a cluster and their members."""
     from gossipgroups.cli.query.show import show_groups  # noqa: PLC0415
 
-    sys.exit(run(lambda: show_groups(connection, asked, as_json)))
+    sys.exit(run(lambda: show_groups(connection, selector, as_json)))
 
 
 @gossipgroups.command()
@@ -213,34 +210,34 @@ def groups(asked: str | None, connection: Connection, as_json: bool) -> None:
 @ask_option
 @observer_options
 @as_json_option
-def members(group: str, asked: str | None, connection: Connection, as_json: bool) -> None:
+def members(group: str, selector: str | None, connection: Connection, as_json: bool) -> None:
     """Print the members of GROUP, with their nodes and capabilities."""
     from gossipgroups.cli.query.show import show_members  # noqa: PLC0415
 
-    sys.exit(run(lambda: show_members(connection, asked, group, as_json)))
+    sys.exit(run(lambda: show_members(connection, selector, group, as_json)))
 
 
 @gossipgroups.command()
-@click.option("--all", "everyone", is_flag=True, help="Also nodes that are dead or have left.")
-@click.option("--dead", is_flag=True, help="Only nodes that are dead or have left, the last one first.")
-@click.option("--watch", is_flag=True, help="Go on showing them until Ctrl-C.")
+@click.option("--all", "everyone", is_flag=True, help="Include nodes that failed or left.")
+@click.option("--dead", is_flag=True, help="Show only nodes that failed or left, most recent first.")
+@click.option("--watch", is_flag=True, help="Refresh the table until Ctrl-C.")
 @ask_option
 @observer_options
 @as_json_option
 def nodes(
-    *, everyone: bool, dead: bool, watch: bool, asked: str | None, connection: Connection, as_json: bool
+    *, everyone: bool, dead: bool, watch: bool, selector: str | None, connection: Connection, as_json: bool
 ) -> None:
     """Print the nodes of a cluster."""
     which = "all" if everyone else "dead" if dead else "live"
     if watch:
         if as_json:
-            raise click.UsageError("--watch prints no JSON: 'gossipgroups node --json' prints each event")
+            raise click.UsageError("--watch does not support --json; use 'gossipgroups node --json' instead")
         from gossipgroups.cli.query.watch import watch_nodes  # noqa: PLC0415
 
-        sys.exit(run(lambda: watch_nodes(connection, asked, which)))
+        sys.exit(run(lambda: watch_nodes(connection, selector, which)))
     from gossipgroups.cli.query.show import show_nodes  # noqa: PLC0415
 
-    sys.exit(run(lambda: show_nodes(connection, asked, which, as_json)))
+    sys.exit(run(lambda: show_nodes(connection, selector, which, as_json)))
 
 
 @gossipgroups.command()
@@ -248,24 +245,24 @@ def nodes(
 @ask_option
 @node_options
 @as_json_option
-def check(url: str | None, asked: str | None, connection: Connection, as_json: bool) -> None:
-    """Find out why a node or a cluster does not work, and say what to do.
+def check(url: str | None, selector: str | None, connection: Connection, as_json: bool) -> None:
+    """Diagnose problems with a node or cluster and suggest fixes.
 
-    Takes the options of the node, or the gossip:// URL of a program in their place. Looks at this machine,
-    the node that runs here, and the seeds. The exit status is 1 if something is wrong.
+    Takes the node's options or the application's gossip:// URL. Inspects this machine, the local node and the
+    seeds. The exit status is 1 if a problem is found.
 
     \b
     Examples:
       gossipgroups check
       gossipgroups check --seeds 192.0.2.7:7946,192.0.2.8:7946 --cluster prod --keys cluster.keys
-    """  # noqa: D301  (click reads the character)
+    """  # noqa: D301  (click needs the literal \b)
     from gossipgroups.cli.check import check  # noqa: PLC0415
 
     try:
         given = connection if url is None else Connection.from_url(url)
     except GossipError as error:
         raise click.UsageError(str(error)) from None
-    sys.exit(run_async(lambda: check(given, asked, as_json)))
+    sys.exit(run_async(lambda: check(given, selector, as_json)))
 
 
 for _command in (plan, keygen, keys):

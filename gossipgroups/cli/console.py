@@ -1,7 +1,4 @@
-"""Consoles and tables of rich, set up for this command line.
-
-If standard output is not a terminal, there are no control codes, and lines are not wrapped or cut.
-"""
+"""Rich consoles and tables. Redirected output has no control codes, wrapping or truncation."""
 
 from __future__ import annotations
 
@@ -16,7 +13,7 @@ from rich.text import Text
 from gossipgroups.formatting.text import printable
 
 UNBOUNDED = 10_000
-"""Characters in a line if standard output is not a terminal: every row then fits in one line."""
+"""Console width for redirected output, large enough that rows never wrap."""
 
 
 def open_console() -> Console:
@@ -33,9 +30,9 @@ def open_console() -> Console:
 
 def table(columns: Sequence[str], rows: Iterable[Sequence[str]], numbers: Sequence[str] = ()) -> Table:
     """Return a table of text. The columns named in `numbers` are right-aligned."""
-    drawn = Table(box=box.SIMPLE_HEAD, pad_edge=False, show_edge=False, header_style="bold")
+    result = Table(box=box.SIMPLE_HEAD, pad_edge=False, show_edge=False, header_style="bold")
     for column in columns:
-        drawn.add_column(column, justify="right" if column in numbers else "left", overflow="fold")
+        result.add_column(column, justify="right" if column in numbers else "left", overflow="fold")
     for row in rows:
-        drawn.add_row(*(Text(printable(cell)) for cell in row))
-    return drawn
+        result.add_row(*(Text(printable(cell)) for cell in row))
+    return result

@@ -1,6 +1,6 @@
-"""What `gossipgroups keygen` and `gossipgroups keys` do with key files, and which nodes hold which keys.
+"""Implements `gossipgroups keygen` and `gossipgroups keys`.
 
-Only `keygen` without a file prints a key. All other commands print ids, which are not secret.
+Only `keygen` without a file prints a key. The other commands print key ids, which are not secret.
 """
 
 from __future__ import annotations
@@ -32,9 +32,9 @@ def make_key(path: str | None, plain: bool = False) -> int:
 
 
 def list_keys(path: str, as_json: bool) -> int:
-    """Print the ids of the keys in a file. The first key seals datagrams."""
+    """Print the ids of the keys in a file. The first key is used for encryption."""
     ids = KeyFile(path).read().ids
-    rows = [(key_id, _use_of(key_id, seals=index == 0)) for index, key_id in enumerate(ids)]
+    rows = [(key_id, _key_role(key_id, seals=index == 0)) for index, key_id in enumerate(ids)]
     if as_json:
         print(json.dumps([{"key_id": key_id, "seals": index == 0} for index, key_id in enumerate(ids)]))
     else:
@@ -44,16 +44,16 @@ def list_keys(path: str, as_json: bool) -> int:
     return 0
 
 
-def show_keys(connection: Connection, asked: str | None, as_json: bool) -> int:
-    """Print which nodes hold which keys. Dead ones count, as they may be cut off for want of one."""
-    with open_source(connection, asked, with_dead=True) as source:
+def show_keys(connection: Connection, selector: str | None, as_json: bool) -> int:
+    """Print which nodes have each key. Dead nodes are included, since a missing key may have cut them off."""
+    with open_source(connection, selector, with_dead=True) as source:
         nodes = [row for row in source.read("nodes") if row["status"] != "left"]
     keys_of = {row["node_id"]: row["key_ids"] or [PLAIN.id] for row in nodes}
     rows = []
-    for key_id in sorted({key_id for held in keys_of.values() for key_id in held}):
-        used = [node_id for node_id, held in keys_of.items() if held[0] == key_id]
-        accepted = [node_id for node_id, held in keys_of.items() if key_id in held]
-        lacked = [node_id for node_id, held in keys_of.items() if key_id not in held]
+    for key_id in sorted({key_id for ids in keys_of.values() for key_id in ids}):
+        used = [node_id for node_id, ids in keys_of.items() if ids[0] == key_id]
+        accepted = [node_id for node_id, ids in keys_of.items() if key_id in ids]
+        lacked = [node_id for node_id, ids in keys_of.items() if key_id not in ids]
         rows.append({"key_id": key_id, "used_by": used, "accepted_by": accepted, "lacked_by": lacked})
     if as_json:
         print(json.dumps(rows, indent=2))
@@ -61,7 +61,7 @@ def show_keys(connection: Connection, asked: str | None, as_json: bool) -> int:
     from gossipgroups.cli.console import open_console, table  # noqa: PLC0415  (JSON needs no rich)
 
     names = {row["node_id"]: row["name"] + (" (dead)" if not row["live"] else "") for row in nodes}
-    shown = [
+    cells = [
         (
             str(row["key_id"]),
             f"{len(row['used_by'])} of {len(nodes)}",
@@ -71,20 +71,20 @@ def show_keys(connection: Connection, asked: str | None, as_json: bool) -> int:
         for row in rows
     ]
     columns = ("key", "used by", "accepted by", "lacked by")
-    open_console().print(table(columns, shown, columns[1:3]))
+    open_console().print(table(columns, cells, columns[1:3]))
     return 0
 
 
-def _use_of(key_id: str, *, seals: bool) -> str:
+def _key_role(key_id: str, *, seals: bool) -> str:
     if key_id == PLAIN.id:
         return "not encrypted: sent and accepted" if seals else "not encrypted: accepted"
-    return "seals and opens" if seals else "opens"
+    return "encrypts and decrypts" if seals else "decrypts"
 
 
 def add_key(path: str, source: str | None, plain: bool = False) -> int:
-    """Add a new key to a file, or with `source` the keys of that file. Prints the ids of the added keys.
+    """Add a new key, or the keys in the file `source`, to a key file and print their ids.
 
-    With `plain`, lets nodes accept datagrams that are not encrypted instead.
+    With `plain`, allow unencrypted datagrams instead.
     """
     added: Sequence[Key] = [PLAIN] if plain else [Key.generate(os.urandom)]
     if source is not None:
@@ -94,12 +94,12 @@ def add_key(path: str, source: str | None, plain: bool = False) -> int:
     for key in added:
         ring = ring.add(key)
     file.write(ring)
-    print("\n".join(key.id for key in ring.keys if key not in old.keys) or "it holds these keys already")
+    print("\n".join(key.id for key in ring.keys if key not in old.keys) or "all keys are already present")
     return 0
 
 
 def change_keys(path: str, change: Callable[[KeyRing], KeyRing]) -> int:
-    """Read the keys of a file, pass them to `change`, and write its result to the file. Prints the ids."""
+    """Apply `change` to a key file and print the resulting key ids."""
     file = KeyFile(path)
     file.write(change(file.read()))
     return list_keys(path, as_json=False)

@@ -1,4 +1,4 @@
-"""`gossipgroups keygen` and `gossipgroups keys`, and their options."""
+"""Option parsing for `gossipgroups keygen` and `gossipgroups keys`."""
 
 from __future__ import annotations
 
@@ -16,18 +16,18 @@ from gossipgroups.cli.running import run
     "--out", type=click.Path(), metavar="FILE", help="Write a new key file, and print the key's id."
 )
 @click.option(
-    "--plain", is_flag=True, help="For a running cluster without keys: do not encrypt with the key yet."
+    "--plain", is_flag=True, help="Do not encrypt with the key yet (for migrating an unencrypted cluster)."
 )
 def keygen(out: str | None, plain: bool) -> None:
-    """Make a cluster key: 256 random bits, printed as a line of a key file.
+    """Generate a cluster key: 256 random bits, printed as a line of a key file.
 
-    Every node of a cluster needs the same key file. Whoever reads it can take part and forge anything.
+    All nodes need the same key file. Anyone who can read it can join the cluster and forge messages.
 
     \b
     Examples:
       gossipgroups keygen --out cluster.keys
       gossipgroups node --keys cluster.keys
-    """  # noqa: D301  (click reads the character)
+    """  # noqa: D301  (click needs the literal \b)
     from gossipgroups.cli.keys import make_key  # noqa: PLC0415
 
     sys.exit(run(lambda: make_key(out, plain)))
@@ -35,10 +35,10 @@ def keygen(out: str | None, plain: bool) -> None:
 
 @click.group()
 def keys() -> None:
-    """Look at a key file, and rotate its keys.
+    """Inspect a key file and rotate its keys.
 
-    Coordinators follow their key file, so a rotation without downtime is three changes, each made on all
-    machines before the next: add, use, remove. `gossipgroups keys list` shows when all nodes have made one.
+    Nodes reload their key file when it changes. Rotation without downtime has three steps: add, use, remove.
+    Complete each step on all machines before the next; `gossipgroups keys list` shows the progress.
 
     \b
     Example, with the file copied to all machines after each step:
@@ -46,7 +46,7 @@ def keys() -> None:
       gossipgroups keys list
       gossipgroups keys use cluster.keys 9c41
       gossipgroups keys remove cluster.keys 07fe
-    """  # noqa: D301  (click reads the character)
+    """  # noqa: D301  (click needs the literal \b)
 
 
 _key_file = click.argument("file", type=click.Path())
@@ -58,18 +58,18 @@ _key_id = click.argument("key_id")
 @ask_option
 @observer_options
 @as_json_option
-def keys_list(file: str | None, asked: str | None, connection: Connection, as_json: bool) -> None:
+def keys_list(file: str | None, selector: str | None, connection: Connection, as_json: bool) -> None:
     """Print the ids of the keys in FILE.
 
-    Without FILE, print which nodes of the running cluster hold which keys.
+    Without FILE, print which nodes of the running cluster have each key.
     """
     from gossipgroups.cli.keys import list_keys, show_keys  # noqa: PLC0415
 
     if file is None:
-        sys.exit(run(lambda: show_keys(connection, asked, as_json)))
+        sys.exit(run(lambda: show_keys(connection, selector, as_json)))
     source = click.get_current_context().get_parameter_source("seeds")
-    if asked is not None or source is ParameterSource.COMMANDLINE:
-        raise click.UsageError("FILE is read, and no node asked: leave out FILE, or --ask and --seeds")
+    if selector is not None or source is ParameterSource.COMMANDLINE:
+        raise click.UsageError("FILE cannot be combined with --ask or --seeds")
     sys.exit(run(lambda: list_keys(file, as_json)))
 
 
@@ -78,7 +78,7 @@ def keys_list(file: str | None, asked: str | None, connection: Connection, as_js
 @click.option(
     "--from", "source", type=click.Path(), metavar="FILE", help="Add the keys of this file instead."
 )
-@click.option("--plain", is_flag=True, help="Accept datagrams that are not encrypted instead.")
+@click.option("--plain", is_flag=True, help="Allow unencrypted datagrams instead.")
 def keys_add(file: str, source: str | None, plain: bool) -> None:
     """Add a new key to FILE, which nodes accept but do not encrypt with yet."""
     from gossipgroups.cli.keys import add_key  # noqa: PLC0415
@@ -90,9 +90,9 @@ def keys_add(file: str, source: str | None, plain: bool) -> None:
 @_key_file
 @_key_id
 def keys_use(file: str, key_id: str) -> None:
-    """Encrypt with the key KEY_ID of FILE from now on. All nodes must have it before.
+    """Start encrypting with key KEY_ID in FILE. All nodes must already have the key.
 
-    "plain" in place of an id ends the encryption.
+    Use "plain" as the id to stop encrypting.
     """
     from gossipgroups.cli.keys import change_keys  # noqa: PLC0415
 
@@ -103,9 +103,9 @@ def keys_use(file: str, key_id: str) -> None:
 @_key_file
 @_key_id
 def keys_remove(file: str, key_id: str) -> None:
-    """Remove the key KEY_ID from FILE. No node may still encrypt with it.
+    """Remove key KEY_ID from FILE. All nodes must have stopped encrypting with it.
 
-    With "plain" in place of an id, nodes accept only encrypted datagrams from now on.
+    Use "plain" as the id to stop accepting unencrypted datagrams.
     """
     from gossipgroups.cli.keys import change_keys  # noqa: PLC0415
 

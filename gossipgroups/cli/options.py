@@ -1,9 +1,7 @@
-"""The options with which a command connects to a cluster, and the coordinator that it opens.
+"""Options shared by several commands.
 
-The library checks the addresses, not click. So the command line, a URL and the API reject the same values
+The library validates addresses, not click, so that the command line, URLs and the API reject the same values
 with the same messages.
-
-Options that several commands share.
 """
 
 from __future__ import annotations
@@ -29,9 +27,9 @@ as_json_option: Callable[[Function], Function] = click.option(
 
 ask_option = click.option(
     "--ask",
-    "asked",
+    "selector",
     metavar="NODE",
-    help="Which node of this machine to ask: its name, node id or process id.",
+    help="Local node to query, by name, node id or process id.",
 )
 
 
@@ -41,7 +39,7 @@ if TYPE_CHECKING:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Connection:
-    """Values of the options. They have the meaning of the arguments of `open_coordinator`."""
+    """Connection options. The fields correspond to the arguments of `open_coordinator`."""
 
     seeds: tuple[str, ...] | None
     bind: str | None
@@ -52,11 +50,11 @@ class Connection:
     keys: str | None = None
     start_alone: bool = False
     has_cluster: bool = True
-    """Whether the cluster was named, and is not only the default."""
+    """Whether the cluster name was given explicitly."""
 
     @classmethod
     def from_url(cls, text: str) -> Connection:
-        """Return the values of a gossip:// URL. Raises `InvalidValue` or `LimitExceeded`."""
+        """Parse a gossip:// URL. Raises `InvalidValue` or `LimitExceeded`."""
         url = parse_url(text)
         return cls(
             seeds=url.seeds,
@@ -78,7 +76,7 @@ class Connection:
         return replace(self, start_alone=True)
 
     def open(self, member_id: str) -> AbstractAsyncContextManager[Coordinator]:
-        """Open a coordinator with these settings. Raises the errors of `open_coordinator`."""
+        """Call `open_coordinator` with these settings."""
         from gossipgroups.coordinator import open_coordinator  # noqa: PLC0415  (most commands run no node)
 
         seeds = None if self.seeds is None else tuple(map(check_seed, self.seeds))
@@ -99,7 +97,7 @@ KEYS_VARIABLE = "GOSSIPGROUPS_KEYS"
 Command = Callable[..., Any]
 
 _BIND_HELP = (
-    "UDP address to bind; port 0 takes a free one. Default: loopback, or every interface when a seed is on "
+    "UDP address to bind; port 0 picks a free one. Default: loopback, or every interface when a seed is on "
     "another machine."
 )
 _BIND = click.option(
@@ -109,7 +107,7 @@ _BIND = click.option(
     show_envvar=True,
     help=_BIND_HELP,
 )
-# Not from the environment: an observer often runs with the environment of a node, whose port is taken.
+# Ignores GOSSIPGROUPS_BIND: queries often share the environment of a node that already has that port.
 _BIND_OBSERVER = click.option("--bind", metavar="HOST:PORT", help=_BIND_HELP)
 
 
@@ -121,7 +119,7 @@ def _options(bind: Command, *, observes: bool) -> tuple[Command, ...]:
             metavar="HOST:PORT,…",
             envvar="GOSSIPGROUPS_SEEDS",
             show_envvar=True,
-            help="Nodes to ask over the network, separated by commas; repeatable. Default: one that this "
+            help="Nodes to query over the network, separated by commas; repeatable. Default: one that this "
             "user runs on this machine."
             if observes
             else "Other coordinators to join, separated by commas; repeatable. Default: those that this user "
@@ -131,8 +129,8 @@ def _options(bind: Command, *, observes: bool) -> tuple[Command, ...]:
         click.option(
             "--advertise",
             metavar="HOST:PORT",
-            hidden=observes,  # who only asks needs neither this nor a preset, but commands may name them
-            help="Address at which others reach this node, if it is not the one bound (NAT, containers).",
+            hidden=observes,  # queries ignore this and --preset, but still accept them
+            help="Address at which peers reach this node, if not the bound one (NAT, containers).",
         ),
         click.option(
             "--cluster",
@@ -141,7 +139,7 @@ def _options(bind: Command, *, observes: bool) -> tuple[Command, ...]:
             show_default=True,
             envvar="GOSSIPGROUPS_CLUSTER",
             show_envvar=True,
-            help="Clusters of different names never mix.",
+            help="Cluster name. Nodes of other clusters are ignored.",
         ),
         click.option(
             "--preset",
@@ -149,7 +147,7 @@ def _options(bind: Command, *, observes: bool) -> tuple[Command, ...]:
             default="lan",
             show_default=True,
             hidden=observes,
-            help="Timing: one machine, one data centre, or data centres apart.",
+            help="Timing preset: local (one machine), lan (one data centre) or wan (several).",
         ),
         click.option(
             "--join-timeout",
@@ -157,15 +155,15 @@ def _options(bind: Command, *, observes: bool) -> tuple[Command, ...]:
             metavar="SECONDS",
             default=5.0,
             show_default=True,
-            help="How long the seeds may take to answer.",
+            help="How long to wait for a seed to reply.",
         ),
         click.option(
             "--keys",
             metavar="FILE",
             envvar=KEYS_VARIABLE,
             show_envvar=True,
-            help="Encrypt all datagrams with the keys of this file, which is read again when it changes. "
-            "env:NAME takes the keys from an environment variable. Do not give a key itself.",
+            help="Encrypt all datagrams with the keys in this file, which is reloaded when it changes. "
+            "env:NAME reads the keys from an environment variable. Never pass a key directly.",
         ),
     )
 
@@ -176,7 +174,7 @@ def node_options(command: Command) -> Command:
 
 
 def observer_options(command: Command) -> Command:
-    """Add the shared options to a command that only shows the cluster."""
+    """Add the shared options to a read-only query command."""
     return _with_options(command, _options(_BIND_OBSERVER, observes=True))
 
 
@@ -192,13 +190,13 @@ def _with_options(command: Command, options: tuple[Command, ...]) -> Command:
         preset: str,
         join_timeout: float,
         keys: str | None,
-        **others: Any,
+        **kwargs: Any,
     ) -> Any:
         if keys is None and os.environ.get(KEYS_VARIABLE) == "":
-            raise click.UsageError(f"{KEYS_VARIABLE} is empty: unset it to have no keys")
+            raise click.UsageError(f"{KEYS_VARIABLE} is empty: unset it to disable encryption")
         named = tuple(seed for text in seeds for seed in text.split(",") if seed.strip())
         if seeds and not named:
-            raise click.UsageError("--seeds is empty: name a seed, or leave it out to look on this machine")
+            raise click.UsageError("--seeds is empty: specify a seed, or omit the option to find local nodes")
         context = click.get_current_context()
         connection = Connection(
             seeds=named or None,
@@ -210,7 +208,7 @@ def _with_options(command: Command, options: tuple[Command, ...]) -> Command:
             keys=keys,
             has_cluster=context.get_parameter_source("cluster") is not ParameterSource.DEFAULT,
         )
-        return command(connection=connection, **others)
+        return command(connection=connection, **kwargs)
 
     for option in reversed(options):
         with_connection = option(with_connection)

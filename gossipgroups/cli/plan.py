@@ -26,10 +26,9 @@ def show_plan(
     members: int | None,
     as_json: bool,
 ) -> int:
-    """Print the predictions. Returns the exit status.
+    """Print the predictions and return the exit status.
 
-    `changes` are fields of the config, each given as `field=value`. Raises `InvalidValue` if a field does not
-    exist, or if a value is out of range.
+    `changes` are `field=value` config overrides. Raises `InvalidValue` for an unknown field or a bad value.
     """
     config = change_config(PRESETS[preset](), changes)
     network = Network(LATENCIES[preset] if latency is None else latency, loss)
@@ -39,41 +38,41 @@ def show_plan(
         return 0
     console = open_console()
     console.print(
-        f"{nodes:,} nodes, preset {preset}, {100 * loss:.3g} % of the datagrams lost, "
-        f"{_format_seconds(network.latency)} one way",
+        f"{nodes:,} nodes, preset {preset}, {100 * loss:.3g}% packet loss, "
+        f"{_format_seconds(network.latency)} one-way latency",
         soft_wrap=True,
     )
-    console.print(
-        table(("until the last callback", "p50", "p99"), _times(prediction), numbers=("p50", "p99"))
-    )
+    console.print(table(("time to last callback", "p50", "p99"), _times(prediction), numbers=("p50", "p99")))
     console.print()
-    console.print(table(("sent by a node", "datagrams", "bytes"), _rates(prediction), ("datagrams", "bytes")))
+    console.print(table(("sent per node", "datagrams", "bytes"), _rates(prediction), ("datagrams", "bytes")))
     console.print()
-    console.print(table(("what else", "figure"), _others(prediction), numbers=("figure",)))
+    console.print(table(("other figures", "value"), _other_figures(prediction), numbers=("value",)))
     return 0
 
 
 def change_config(config: Config, changes: Sequence[str]) -> Config:
-    """Return the config with some fields changed, each given as `field=value`. Raises `InvalidValue`."""
+    """Return `config` with the `field=value` overrides applied. Raises `InvalidValue`."""
     kinds = {field.name: str(field.type) for field in fields(Config)}
     values: dict[str, int | float] = {}
-    for each in changes:
-        name, equals, text = each.partition("=")
+    for change in changes:
+        name, equals, text = change.partition("=")
         if not equals:
-            raise InvalidValue(f"--set {each}: give a field and its value, as in --set probe_period=0.5")
+            raise InvalidValue(f"--set {change}: expected FIELD=VALUE, as in --set probe_period=0.5")
         if name not in kinds:
-            raise InvalidValue(f"--set {each}: Config has no field {name}; its fields are {', '.join(kinds)}")
+            raise InvalidValue(
+                f"--set {change}: Config has no field {name}; its fields are {', '.join(kinds)}"
+            )
         try:
             values[name] = int(text) if kinds[name] == "int" else float(text)
         except ValueError:
-            needed = "a whole number" if kinds[name] == "int" else "a number"
-            raise InvalidValue(f"--set {each}: {name} must be {needed}") from None
+            expected = "an integer" if kinds[name] == "int" else "a number"
+            raise InvalidValue(f"--set {change}: {name} must be {expected}") from None
     return config.but(**values)
 
 
 def _times(prediction: Plan) -> list[Row]:
-    def row(what: str, times: Times) -> Row:
-        return what, _format_seconds(times.p50), _format_seconds(times.p99)
+    def row(label: str, times: Times) -> Row:
+        return label, _format_seconds(times.p50), _format_seconds(times.p99)
 
     return [
         row("a process crashes", prediction.process_crash),
@@ -83,30 +82,30 @@ def _times(prediction: Plan) -> list[Row]:
 
 
 def _rates(prediction: Plan) -> list[Row]:
-    def row(what: str, rate: Rate) -> Row:
-        return what, f"{rate.datagrams:.3g}", f"{rate.bytes:,.0f}"
+    def row(label: str, rate: Rate) -> Row:
+        return label, f"{rate.datagrams:.3g}", f"{rate.bytes:,.0f}"
 
     return [
-        row("idle, in a second", prediction.idle),
-        row("idle, in a second, with keys", prediction.idle_sealed),
-        row("for one change of a group", prediction.change_cost),
-        row("for one change of a group, with keys", prediction.change_cost_sealed),
+        row("idle, per second", prediction.idle),
+        row("idle, per second, encrypted", prediction.idle_sealed),
+        row("per group change", prediction.change_cost),
+        row("per group change, encrypted", prediction.change_cost_sealed),
     ]
 
 
-def _others(prediction: Plan) -> list[tuple[str, str]]:
+def _other_figures(prediction: Plan) -> list[tuple[str, str]]:
     largest = prediction.largest
     return [
-        ("wait for an ack before others are asked", _format_seconds(prediction.ack_wait)),
-        ("false suspicions of a node in an hour, refuted", _format_count(prediction.false_suspicions)),
+        ("ack timeout before indirect probes", _format_seconds(prediction.ack_wait)),
+        ("false suspicions per node-hour (refuted)", _format_count(prediction.false_suspicions)),
         (
-            f"memory of a node's tables, {prediction.groups:,} × {prediction.members:,} members",
+            f"table memory per node, {prediction.groups:,} × {prediction.members:,} members",
             f"{prediction.memory / 1000:,.0f} kB",
         ),
-        ("most live nodes in a cluster", f"{largest.nodes:,}"),
-        ("most starts of nodes in an hour, on average", f"{largest.starts_an_hour:,.0f}"),
-        ("most groups", f"{largest.groups:,}"),
-        ("most members of one group, of all", f"{largest.members:,}, {largest.presences:,}"),
+        ("max live nodes", f"{largest.nodes:,}"),
+        ("max node starts per hour, sustained", f"{largest.starts_an_hour:,.0f}"),
+        ("max groups", f"{largest.groups:,}"),
+        ("max members per group, in total", f"{largest.members:,}, {largest.presences:,}"),
     ]
 
 

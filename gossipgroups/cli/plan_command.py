@@ -1,4 +1,4 @@
-"""`gossipgroups plan`, and its options."""
+"""Option parsing for `gossipgroups plan`."""
 
 from __future__ import annotations
 
@@ -11,58 +11,58 @@ from gossipgroups.config import PRESETS
 from gossipgroups.errors import InvalidValue
 
 if TYPE_CHECKING:
-    ShareType = click.ParamType[float]
+    FractionType = click.ParamType[float]
 else:
-    ShareType = click.ParamType  # not generic before click 8.4
+    FractionType = click.ParamType  # not generic before click 8.4
 
 
-class Share(ShareType):
-    """An option whose value is a share, such as 0.05 or 5%."""
+class Fraction(FractionType):
+    """A fraction, written as 0.05 or 5%."""
 
-    name = "share"
+    name = "fraction"
 
     def convert(self, value: Any, param: click.Parameter | None, context: click.Context | None) -> float:
-        """Return the share as a number. `gossipgroups.plan` checks its range."""
+        """Parse the fraction. `gossipgroups.plan` checks its range."""
         if isinstance(value, float):
             return value
         text = str(value)
         try:
             return float(text.removesuffix("%")) / (100 if text.endswith("%") else 1)
         except ValueError:
-            self.fail(f"{text!r} is no share: give it as 0.05 or 5%", param, context)
+            self.fail(f"{text!r} is not a fraction such as 0.05 or 5%", param, context)
 
 
 @click.command()
 @click.option("--nodes", type=int, required=True, metavar="N", help="Live nodes, 2 to 8,192.")
 @click.option(
     "--loss",
-    type=Share(),
+    type=Fraction(),
     default=0.0,
     metavar="P",
-    help="Share of the datagrams that are lost, as 0.05 or 5%, at most a half.  [default: 0]",
+    help="Packet loss rate, such as 0.05 or 5%; at most 50%.  [default: 0]",
 )
 @click.option(
     "--latency",
     type=float,
     metavar="SECONDS",
-    help="Median time of a datagram one way.  [default: 0.00011, 0.0011 or 0.06 for local, lan, wan]",
+    help="Median one-way latency.  [default: 0.00011, 0.0011 or 0.06 for local, lan, wan]",
 )
 @click.option(
     "--preset",
     type=click.Choice(sorted(PRESETS)),
     default="lan",
     show_default=True,
-    help="The config to begin from.",
+    help="Base configuration.",
 )
 @click.option(
     "--set",
     "changes",
     multiple=True,
     metavar="FIELD=VALUE",
-    help="Another value for a field of the config; repeatable.",
+    help="Override a config field; repeatable.",
 )
-@click.option("--groups", type=int, default=1, show_default=True, metavar="N", help="Groups, for the memory.")
-@click.option("--members", type=int, metavar="N", help="Members of each group.  [default: one on each node]")
+@click.option("--groups", type=int, default=1, show_default=True, metavar="N", help="Number of groups.")
+@click.option("--members", type=int, metavar="N", help="Members per group.  [default: one per node]")
 @as_json_option
 def plan(
     *,
@@ -75,17 +75,16 @@ def plan(
     members: int | None,
     as_json: bool,
 ) -> None:
-    """Predict what a cluster will do: detection, convergence, bandwidth, memory.
+    """Predict detection time, convergence time, bandwidth and memory use.
 
-    Computed from the config, not simulated; no cluster is asked. docs/configuration.md says what each field trades,
-    and how well the figures agree with the simulator.
+    Uses an analytical model and contacts no cluster. docs/configuration.md describes the config fields.
 
     \b
     Examples:
       gossipgroups plan --nodes 128
       gossipgroups plan --nodes 500 --loss 1% --preset wan --latency 0.08
       gossipgroups plan --nodes 32 --set probe_period=0.5 --set probe_timeout=0.25 --json
-    """  # noqa: D301  (click reads the character)
+    """  # noqa: D301  (click needs the literal \b)
     from gossipgroups.cli.plan import show_plan  # noqa: PLC0415
 
     try:

@@ -1,6 +1,6 @@
-"""Runs the function of a command, and turns its errors into messages.
+"""Runs a command and turns its errors into messages.
 
-Errors of the user or the network are printed in one line, and the exit status is 1. A traceback means a bug.
+User and network errors are printed on one line, with exit status 1. A traceback indicates a bug.
 """
 
 from __future__ import annotations
@@ -15,21 +15,18 @@ import click
 from gossipgroups.errors import GossipError, SeedsUnreachable, first_exception
 
 INTERRUPTED = 130
-"""Exit status after Ctrl-C: 128 and the number of SIGINT, as in shells."""
+"""Exit status after Ctrl-C: 128 + SIGINT, as in shells."""
 
 
 def run_async(main: Callable[[], Awaitable[int]]) -> int:
     """Run an async function with trio. See `run`."""
-    import trio  # noqa: PLC0415  (commands that only ask a running node do without)
+    import trio  # noqa: PLC0415  (local queries do not need it)
 
     return run(lambda: trio.run(main))
 
 
 def run(main: Callable[[], int]) -> int:
-    """Run a function. Returns the exit status.
-
-    Raises `click.ClickException` with a message for the user if it fails with a `GossipError` or `OSError`.
-    """
+    """Run `main` and return its exit status. `GossipError` and `OSError` become `click.ClickException`."""
     logging.basicConfig(level=logging.WARNING, format="%(levelname)s: %(message)s")
     failure: BaseException
     try:
@@ -50,8 +47,8 @@ def explain(error: BaseException) -> str:
     """Return an error as one line for the user."""
     if isinstance(error, SeedsUnreachable):
         return (
-            f"no answer within {error.seconds:g} s from any seed of {', '.join(error.seeds)}: 'gossipgroups "
-            "check' with the same options says why; 'gossipgroups node --alone' begins a cluster"
+            f"no seed replied within {error.seconds:g} s (tried {', '.join(error.seeds)}): run 'gossipgroups "
+            "check' with the same options to diagnose, or 'gossipgroups node --alone' to start a new cluster"
         )
     if isinstance(error, OSError) and error.strerror:
         return error.strerror if error.filename is None else f"{error.filename}: {error.strerror}"
@@ -59,9 +56,9 @@ def explain(error: BaseException) -> str:
 
 
 def discard_output() -> int:
-    """Redirect standard output to the null device, as nobody reads it any more. Returns the exit status.
+    """Redirect standard output to the null device after a broken pipe, and return the exit status.
 
-    Otherwise Python prints an error when it flushes `sys.stdout` at its end.
+    Otherwise Python prints an error when it flushes `sys.stdout` at exit.
     """
     os.dup2(os.open(os.devnull, os.O_WRONLY), sys.stdout.fileno())
     return 1

@@ -1,14 +1,14 @@
-"""What follows from what the other nodes of the cluster say. Has no I/O of its own."""
+"""Diagnoses problems from the cluster state that seeds report. Performs no I/O."""
 
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
 
-from gossipgroups.diagnostics.contacts import Asker, Contact, Tcp, Trouble, judge_contact
+from gossipgroups.diagnostics.contacts import Contact, DeliveryError, ProbeSettings, Tcp, diagnose_contact
 from gossipgroups.diagnostics.findings import Cause, Finding, Level, note, wrong
-from gossipgroups.diagnostics.questions import Ask
-from gossipgroups.diagnostics.running import Running, unreached
+from gossipgroups.diagnostics.questions import ProbeKind
+from gossipgroups.diagnostics.running import NodeReport, unreachable
 from gossipgroups.errors import some_of
 from gossipgroups.protocol.ids import ANYBODY, Address, NodeId
 from gossipgroups.protocol.registers import PROTOCOLS
@@ -18,93 +18,99 @@ from gossipgroups.protocol.wire.messages import MAX_LIVE
 
 @dataclass(frozen=True, slots=True)
 class View:
-    """What a seed has sent of the cluster's state. `snapshot` is `None` if nothing has come."""
+    """A seed's view of the cluster. `snapshot` is `None` if the transfer failed."""
 
     node_id: NodeId = ANYBODY
     snapshot: Snapshot | None = None
     tcp: Tcp | None = None
-    """How its process accepts connections; `None` if it does not want any."""
-    translated: Address | None = None
-    """The address at which it sees this machine, if this machine does not have it."""
+    """Result of connecting to the seed's TCP listener, or `None` if it has none."""
+    nat_address: Address | None = None
+    """This machine's address as seen by the seed, if NAT changed it."""
 
 
-def judge_lost(name: str, contact: Contact, asker: Asker) -> Iterator[Finding]:
-    """Yield why a node is dead that was a member of the cluster."""
-    if contact.trouble is Trouble.CLOSED:
-        yield note(Cause.CLOSED, f"{name} has ended: its port is closed")
-    elif Ask.ANY_CLUSTER in contact.answers and Ask.OURS not in contact.answers:
-        yield note(Cause.CLUSTER, f"{name} has ended: a node of another cluster has its port now")
+def diagnose_lost(name: str, contact: Contact, settings: ProbeSettings) -> Iterator[Finding]:
+    """Yield findings that explain why a former member is dead."""
+    if contact.error is DeliveryError.CLOSED:
+        yield note(Cause.CLOSED, f"{name} exited: its port is closed")
+    elif ProbeKind.ANY_CLUSTER in contact.replies and ProbeKind.OURS not in contact.replies:
+        yield note(Cause.CLUSTER, f"{name} exited: a node of another cluster now uses its port")
     else:
-        findings = judge_contact(name, contact, asker, is_known=True)
-        yield from (each for each in findings if each.level is not Level.GOOD)
+        findings = diagnose_contact(name, contact, settings, is_known=True)
+        yield from (finding for finding in findings if finding.level is not Level.GOOD)
 
 
-def judge_views(
-    views: Mapping[str, View], node: Running | None, asker: Asker, told: Address | None = None
+def diagnose_views(
+    views: Mapping[str, View],
+    node: NodeReport | None,
+    settings: ProbeSettings,
+    advertised: Address | None = None,
 ) -> Iterator[Finding]:
-    """Yield what the seeds say of the cluster.
+    """Yield findings from the seeds' views, which are keyed by seed name.
 
-    - `views`: what each seed says, by its name.
-    - `told`: the address that others are told, if the node has found it itself.
+    `advertised` is the advertised address, if it was detected automatically.
     """
     known = {name: (view.node_id, view.snapshot) for name, view in views.items() if view.snapshot is not None}
     for name, view in views.items():
         if view.snapshot is None:
             yield wrong(
                 Cause.MTU,
-                f"{name} answers questions, but does not send its state: long datagrams from there get "
-                "lost. Let fragments pass, or raise the MTU of the path",
+                f"{name} replies to probes, but its state does not arrive: large datagrams from it are "
+                "lost. Allow IP fragments, or raise the path MTU",
                 Cause.LOSS,
             )
         elif view.tcp not in (None, Tcp.ACCEPTED):
             yield note(
                 Cause.TCP,
-                f"{name} accepts no TCP connection from here. So others notice a killed process after a "
-                "second, not at once: let TCP pass between the hosts",
+                f"{name} does not accept TCP connections from this machine, so detecting a killed process "
+                "takes about a second: allow TCP between the hosts",
             )
     for first, (_, snapshot) in list(known.items())[:1]:
         for name, (node_id, _) in known.items():
             if not _is_live(snapshot, node_id):
                 yield wrong(
                     Cause.SPLIT,
-                    f"{first} does not know {name}, though both are in cluster {asker.cluster!r}: they do "
-                    "not reach each other. Let UDP pass between them, and run 'gossipgroups check' there",
+                    f"{first} does not know {name}, though both are in cluster {settings.cluster!r}: they "
+                    "cannot reach each other. Allow UDP between them, and run 'gossipgroups check' on both",
                 )
-        yield from _judge_state(snapshot, asker)
+        yield from _diagnose_state(snapshot, settings)
     if node is not None and known:
         me = NodeId(bytes.fromhex(node.node_id))
         if any(_is_live(snapshot, me) for _, snapshot in known.values()):
             return
-        yield unreached(node)
+        yield unreachable(node)
     for name, view in views.items():
-        if told is not None and view.translated is not None and view.translated.host != told.host:
+        if (
+            advertised is not None
+            and view.nat_address is not None
+            and view.nat_address.host != advertised.host
+        ):
             yield wrong(
                 Cause.ADVERTISE,
-                f"others are told {told}, and {name} sees this machine at {view.translated.host}: the "
-                "network translates addresses, so others probably do not reach it. Publish the port there, "
-                "and name that address and port with --advertise",
+                f"the advertised address is {advertised}, but {name} sees this machine at "
+                f"{view.nat_address.host}: it is behind NAT and probably unreachable. Forward the port, "
+                "and pass the public address and port to --advertise",
             )
 
 
-def _judge_state(snapshot: Snapshot, asker: Asker) -> Iterator[Finding]:
-    live = [each for each in snapshot.registers.values() if each.status.live]
+def _diagnose_state(snapshot: Snapshot, settings: ProbeSettings) -> Iterator[Finding]:
+    live = [register for register in snapshot.registers.values() if register.status.live]
     if len(live) > MAX_LIVE:
         yield wrong(
             Cause.LIMIT,
-            f"the cluster has {len(live)} live nodes, and no change converges with more than {MAX_LIVE}: "
-            "stop some",
+            f"the cluster has {len(live)} live nodes, but changes cannot converge with more than {MAX_LIVE}: "
+            "stop some nodes",
         )
-    old = tuple(sorted(each.name for each in live if each.protocols & 15 < PROTOCOLS & 15))
+    old = tuple(sorted(register.name for register in live if register.protocols & 15 < PROTOCOLS & 15))
     if old:
         yield note(
             Cause.VERSION,
-            f"{len(old)} of {len(live)} nodes run an older release, which works: {some_of(old)}",
+            f"{len(old)} of {len(live)} nodes run an older, compatible release: {some_of(old)}",
         )
-    if asker.key_ids and (without := snapshot.without_key(asker.key_ids[0])):
+    if settings.key_ids and (without := snapshot.without_key(settings.key_ids[0])):
         yield wrong(
             Cause.KEYS,
-            f"node(s) {some_of(without)} do not hold key {asker.key_ids[0]}, with which this side encrypts: "
-            "add it there, or they are cut off",
+            f"node(s) {some_of(without)} lack key {settings.key_ids[0]}, with which this side encrypts: "
+            "add it to their key files, or they will be cut off",
         )
 
 

@@ -1,7 +1,7 @@
-"""What follows from how an address answers: who is there, and why not. Has no I/O of its own.
+"""Diagnoses problems from the results of probing an address. Performs no I/O.
 
-A node drops without a word what it cannot open. So do many firewalls. What tells the two apart is the host:
-it reports a closed port, and answers an attempt to connect by TCP, unless a firewall drops that too.
+Nodes silently drop datagrams that they cannot decrypt, which resembles a firewall. The host's behaviour
+distinguishes the two: unless firewalled, it reports closed ports and responds to TCP connection attempts.
 """
 
 from __future__ import annotations
@@ -13,27 +13,27 @@ from enum import Enum
 
 from gossipgroups.config import FILLED_BYTES
 from gossipgroups.diagnostics.findings import Cause, Finding, good, note, wrong
-from gossipgroups.diagnostics.questions import Answer, Ask
+from gossipgroups.diagnostics.questions import ProbeKind, Reply
 from gossipgroups.protocol.ids import Address
 
-LOSSY = 0.1
-"""Share of lost answers from which on something is wrong with the network."""
+LOSS_THRESHOLD = 0.1
+"""Loss rate at which the network is reported as faulty."""
 HEADERS = {4: 28, 6: 48}
-"""Bytes of the headers of IP and UDP, by the version of IP."""
+"""Combined IP and UDP header size in bytes, by IP version."""
 
 
-class Trouble(Enum):
-    """What the network or this machine reports."""
+class DeliveryError(Enum):
+    """A delivery error reported by ICMP or the local kernel."""
 
     CLOSED = "the port is closed"
     FORBIDDEN = "a firewall rejects it"
-    FORBIDDEN_HERE = "this machine does not send it"
+    FORBIDDEN_HERE = "the local firewall blocks it"
     NO_ROUTE = "there is no route"
-    NO_HOST = "the host does not answer on its network"
+    NO_HOST = "the host is unreachable"
 
 
 class Tcp(Enum):
-    """How an address answers an attempt to connect."""
+    """Outcome of a TCP connection attempt."""
 
     ACCEPTED = "accepted"
     REFUSED = "refused"
@@ -43,197 +43,193 @@ class Tcp(Enum):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Contact:
-    """What has come back from an address."""
+    """Results of probing one address."""
 
     address: Address
-    answers: Mapping[Ask, Answer] = field(default_factory=dict)
-    """The first answer to each way of asking."""
-    unread_key: str = ""
-    """The id of a key that has sealed an answer, and that is not held here."""
-    trouble: Trouble | None = None
+    replies: Mapping[ProbeKind, Reply] = field(default_factory=dict)
+    """The first reply to each kind of probe."""
+    unknown_key: str = ""
+    """Id of an unknown key with which a reply was encrypted."""
+    error: DeliveryError | None = None
     reporter: str = ""
-    """The host that has reported it; empty if this machine has."""
+    """The host that reported the error; empty for a local error."""
     tcp: Tcp | None = None
-    """Only tried if nothing else has come back."""
+    """Attempted only if the normal UDP probe got no response."""
     lost: float = 0.0
-    """The share of answers that are missing."""
-    takes_full: bool = True
-    """Whether a full datagram is answered."""
-    largest_whole: float = math.inf
-    """The size of the largest datagram that passes without being fragmented, or more than a full one."""
+    """Fraction of probes that got no reply."""
+    full_size_ok: bool = True
+    """Whether a full-size probe got a reply."""
+    max_unfragmented: float = math.inf
+    """Largest datagram delivered without fragmentation; infinite if a full-size one was."""
 
     @property
-    def problem(self) -> Trouble | None:
-        """What is reported of the address, be it for UDP or for TCP.
-
-        The system gives up on a host that does not answer on its network, and says so at either.
-        """
-        return self.trouble or (Trouble.NO_HOST if self.tcp is Tcp.UNREACHABLE else None)
+    def problem(self) -> DeliveryError | None:
+        """The delivery error, if any. The kernel may report an unreachable host through UDP or TCP."""
+        return self.error or (DeliveryError.NO_HOST if self.tcp is Tcp.UNREACHABLE else None)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Asker:
-    """Who has asked."""
+class ProbeSettings:
+    """Settings of the probing side."""
 
     cluster: str
     key_ids: tuple[str, ...] = ()
-    """The ids of its keys; empty without keys."""
+    """Key ids; empty if encryption is off."""
     slow: float = math.inf
-    """Seconds from which on a round trip is too long for its config."""
+    """RTT in seconds above which the configured probe timeout is too short."""
 
 
-def judge_contact(name: str, contact: Contact, asker: Asker, *, is_known: bool = False) -> Iterator[Finding]:
-    """Yield what a contact shows.
+def diagnose_contact(
+    name: str, contact: Contact, settings: ProbeSettings, *, is_known: bool = False
+) -> Iterator[Finding]:
+    """Yield the findings for one probed address.
 
-    - `name`: whose address it is, as "seed one:7946".
-    - `is_known`: whether the node that runs here has known a node at this address.
+    `name` is a label such as "seed one:7946". `is_known` is true if the local node knows a peer there.
     """
-    ours = contact.answers.get(Ask.OURS)
-    if ours is None:
-        yield _why_silent(name, contact, asker, is_known)
-    elif ours.is_own:
-        yield good(Cause.NODE, f"{name} is the address of this check: the node itself may be its own seed")
+    reply = contact.replies.get(ProbeKind.OURS)
+    if reply is None:
+        yield _explain_silence(name, contact, settings, is_known)
+    elif reply.is_own:
+        yield good(Cause.NODE, f"{name} is this node's own address, which is allowed as a seed")
     else:
         yield good(
             Cause.NODE,
-            f"{name} answers within {ours.seconds * 1000:.1f} ms: datagrams pass in both directions, and the "
-            "cluster name and keys are right",
+            f"{name} replied in {reply.seconds * 1000:.1f} ms: UDP works in both directions, and the "
+            "cluster name and keys match",
         )
-        yield from _judge_path(name, contact, ours.seconds, asker)
+        yield from _diagnose_path(name, contact, reply.seconds, settings)
 
 
-def _judge_path(name: str, contact: Contact, seconds: float, asker: Asker) -> Iterator[Finding]:
-    """Yield what is wrong on the way to a node that answers."""
-    if contact.lost >= LOSSY:
+def _diagnose_path(name: str, contact: Contact, seconds: float, settings: ProbeSettings) -> Iterator[Finding]:
+    """Yield loss, latency and MTU problems on the path to a responsive node."""
+    if contact.lost >= LOSS_THRESHOLD:
         yield wrong(
             Cause.LOSS,
-            f"{name}: {contact.lost:.0%} of the datagrams get lost on the way there or back. Look for an "
-            "overloaded link or host",
+            f"{name}: {contact.lost:.0%} round-trip packet loss. Check for an overloaded link or host",
         )
-    if seconds > asker.slow:
+    if seconds > settings.slow:
         yield note(
             Cause.SLOW,
-            f"{name} takes {seconds * 1000:.0f} ms to answer, and is asked again after "
-            f"{asker.slow * 1000:.0f} ms: use the preset wan",
+            f"{name} takes {seconds * 1000:.0f} ms to reply, but probes time out after "
+            f"{settings.slow * 1000:.0f} ms: use the wan preset",
         )
     headers = HEADERS[6 if ":" in contact.address.host else 4]
-    mtu = f"{contact.largest_whole + headers:.0f}" if contact.largest_whole < math.inf else "less"
-    if not contact.takes_full:
+    mtu = f"{contact.max_unfragmented + headers:.0f}" if contact.max_unfragmented < math.inf else "unknown"
+    if not contact.full_size_ok:
         yield wrong(
             Cause.MTU,
-            f"{name}: small datagrams pass, and full ones of {FILLED_BYTES} bytes do not. The MTU of the "
-            f"path is too small ({mtu}), and fragments get lost. Raise it to {FILLED_BYTES + headers} on all "
-            "links and tunnels, or let fragments pass",
+            f"{name}: small datagrams arrive, but full-size ones ({FILLED_BYTES} bytes) do not. The path "
+            f"MTU is too small ({mtu}), and fragments are lost. Raise it to {FILLED_BYTES + headers} on all "
+            "links and tunnels, or allow IP fragments",
         )
-    elif contact.largest_whole < FILLED_BYTES:
+    elif contact.max_unfragmented < FILLED_BYTES:
         yield wrong(
             Cause.MTU,
-            f"{name}: the MTU of the path is only {mtu}, so full datagrams are fragmented, and lost with any "
-            f"of their fragments. Raise it to {FILLED_BYTES + headers} on all links and tunnels",
+            f"{name}: the path MTU is only {mtu}, so full-size datagrams are fragmented and more likely "
+            f"to be lost. Raise it to {FILLED_BYTES + headers} on all links and tunnels",
         )
 
 
-def _why_silent(name: str, contact: Contact, asker: Asker, is_known: bool) -> Finding:
-    """Return why there is no answer to a question of our cluster."""
-    answers = contact.answers
-    if contact.unread_key:
+def _explain_silence(name: str, contact: Contact, settings: ProbeSettings, is_known: bool) -> Finding:
+    """Explain why a probe with our cluster name and keys got no reply."""
+    replies = contact.replies
+    if contact.unknown_key:
         return wrong(
             Cause.KEYS,
-            f"{name} answers with key {contact.unread_key}, which is not held here: add that key here, or "
-            "let it use one that both have",
+            f"{name} replies with key {contact.unknown_key}, which is missing locally: add that key, or "
+            "switch that node to a shared key",
         )
-    if Ask.OTHER_KEYS in answers:
+    if ProbeKind.OTHER_KEYS in replies:
         return wrong(
             Cause.KEYS,
-            f"{name} has key {answers[Ask.OTHER_KEYS].key_id}, but not {asker.key_ids[0]}, with which this "
-            "side encrypts: add it there first",
+            f"{name} has key {replies[ProbeKind.OTHER_KEYS].key_id}, but not {settings.key_ids[0]}, "
+            "with which this side encrypts: add it to that node first",
         )
-    if Ask.NO_KEYS in answers:
-        return wrong(Cause.KEYS, f"{name} has no keys, and this side has: start it with the key file")
-    if Ask.ANY_CLUSTER in answers:
+    if ProbeKind.NO_KEYS in replies:
+        return wrong(Cause.KEYS, f"{name} has no keys, but this side encrypts: start it with the key file")
+    if ProbeKind.ANY_CLUSTER in replies:
         return wrong(
             Cause.CLUSTER,
-            f"{name} is a node of another cluster than {asker.cluster!r}: give both the same cluster name",
+            f"{name} is not in cluster {settings.cluster!r}: use the same cluster name on both sides",
         )
     if contact.problem is not None:
-        return _explain(name, contact, contact.problem)
+        return _explain_error(name, contact, contact.problem)
     if contact.tcp in (Tcp.ACCEPTED, Tcp.REFUSED):
-        return _lost(name) if is_known else _unheard(name, asker)
+        return _silent_member(name) if is_known else _silent_unknown(name, settings)
     return wrong(
         Cause.FIREWALL,
-        f"nothing comes back from {name}, neither by UDP nor by TCP: a firewall here, there or between drops "
-        "everything, or the host is off. Let UDP pass in both directions",
+        f"no response from {name} over UDP or TCP: a firewall on the path drops "
+        "all traffic, or the host is down. Allow UDP in both directions",
         Cause.HOST,
     )
 
 
-def _lost(name: str) -> Finding:
-    """Return why a host is there, but not its node, which was in the cluster and so has the right keys."""
+def _silent_member(name: str) -> Finding:
+    """Explain a silent former member on a reachable host. Its keys are probably correct."""
     return wrong(
         Cause.HANGS,
-        f"{name} does not answer, but its host is there: the process hangs or is stopped, or a firewall "
-        "drops UDP, perhaps in one direction only. Run 'gossipgroups check' there, too",
+        f"{name} does not reply, but its host is up: the process is hung or stopped, or a firewall "
+        "drops UDP, perhaps in one direction only. Run 'gossipgroups check' on that host",
         Cause.FIREWALL,
-        Cause.KEYS,  # it may have been started again with others
+        Cause.KEYS,  # it may have restarted with different keys
     )
 
 
-def _unheard(name: str, asker: Asker) -> Finding:
-    """Return why a host is there, but its port is neither answered nor reported as closed."""
-    if asker.key_ids:
+def _silent_unknown(name: str, settings: ProbeSettings) -> Finding:
+    """Explain a port on a reachable host that neither replies nor is reported closed."""
+    if settings.key_ids:
         keys = (
-            f"a node drops what it cannot open, so it has other keys than {', '.join(asker.key_ids)}, or "
-            "none: 'gossipgroups keys list' shows them there"
+            f"it probably lacks the key(s) {', '.join(settings.key_ids)} "
+            "(run 'gossipgroups keys list' on that host)"
         )
     else:
-        keys = "a node with keys drops what has none, so name its key file with --keys"
+        keys = "it probably requires encryption, so pass its key file with --keys"
     return wrong(
         Cause.KEYS,
-        f"{name} does not answer, but its host is there: {keys}. If that is not it, a firewall drops UDP, or "
-        "the process hangs: run 'gossipgroups check' there",
+        f"{name} does not reply, but its host is up: {keys}. Otherwise, a firewall drops UDP or "
+        "the process is hung: run 'gossipgroups check' on that host",
         Cause.FIREWALL,
         Cause.HANGS,
-        Cause.CLUSTER,  # of a release that does not answer questions to any cluster
+        Cause.CLUSTER,  # older releases ignore cluster-independent probes
     )
 
 
-def _explain(name: str, contact: Contact, trouble: Trouble) -> Finding:
-    """Return what a report of the network means."""
+def _explain_error(name: str, contact: Contact, error: DeliveryError) -> Finding:
     host = contact.address.host
     by = f" by {contact.reporter}" if contact.reporter not in ("", host) else ""
-    match trouble:
-        case Trouble.CLOSED if by:
+    match error:
+        case DeliveryError.CLOSED if by:
             return wrong(
-                Cause.FIREWALL, f"{name}: the datagrams are rejected{by}, on the way. Let UDP pass there"
+                Cause.FIREWALL, f"{name}: datagrams are rejected{by} in transit. Allow UDP on that host"
             )
-        case Trouble.CLOSED:
+        case DeliveryError.CLOSED:
             return wrong(
                 Cause.CLOSED,
-                f"{name}: nobody listens at UDP port {contact.address.port} of {host}. Start a node there, "
-                "or correct the port or the name of the seed, also in DNS",
-                Cause.FIREWALL,  # some reject in the host's name
+                f"{name}: nothing listens on UDP port {contact.address.port} of {host}. Start a node there, "
+                "or correct the seed's port, name or DNS record",
+                Cause.FIREWALL,  # some firewalls reject using the host's address
             )
-        case Trouble.FORBIDDEN:
+        case DeliveryError.FORBIDDEN:
             return wrong(
-                Cause.FIREWALL, f"{name}: a firewall rejects the datagrams{by or f' at {host}'}. Let UDP pass"
+                Cause.FIREWALL, f"{name}: a firewall rejects the datagrams{by or f' at {host}'}. Allow UDP"
             )
-        case Trouble.FORBIDDEN_HERE:
+        case DeliveryError.FORBIDDEN_HERE:
             return wrong(
-                Cause.FIREWALL, f"{name}: this machine's own firewall does not let it send there. Let UDP out"
+                Cause.FIREWALL, f"{name}: the local firewall blocks sending to it. Allow outbound UDP"
             )
-        case Trouble.NO_ROUTE if ":" in host:
+        case DeliveryError.NO_ROUTE if ":" in host:
             return wrong(
                 Cause.FAMILY,
-                f"{name} has an IPv6 address, and this machine has no IPv6 route to {host}. Give the seed an "
+                f"{name} has an IPv6 address, but this machine has no IPv6 route to {host}. Give the seed an "
                 "IPv4 address, or this machine an IPv6 one",
             )
-        case Trouble.NO_ROUTE:
+        case DeliveryError.NO_ROUTE:
             return wrong(
                 Cause.ROUTE,
-                f"{name}: there is no route from here to {host}. Correct the address, or the routes",
+                f"{name}: no route to {host}. Correct the address or the routing table",
             )
-        case Trouble.NO_HOST:
+        case DeliveryError.NO_HOST:
             return wrong(
                 Cause.HOST,
-                f"{name}: no host answers at {host}. It is off, or has another address now",
+                f"{name}: host {host} is unreachable. It is down, or its address changed",
             )

@@ -1,4 +1,4 @@
-"""What a check has found: one line each, with what is wrong, with what value, and what to do."""
+"""Diagnostic findings: one line each, giving the problem, the offending value and the fix."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ from enum import StrEnum
 
 
 class Level(StrEnum):
-    """How bad it is. Only what is wrong changes the exit status."""
+    """Severity of a finding. Only `WRONG` affects the exit status."""
 
     WRONG = "wrong"
     NOTE = "note"
@@ -15,7 +15,7 @@ class Level(StrEnum):
 
 
 class Cause(StrEnum):
-    """What a finding is about, as programs read it. Later releases may add causes, but keep these."""
+    """Machine-readable category of a finding. Later releases may add causes, but must not remove any."""
 
     ADVERTISE = "advertise"
     BIND = "bind"
@@ -45,7 +45,7 @@ class Cause(StrEnum):
 
 @dataclass(frozen=True, slots=True)
 class Finding:
-    """One line of the answer. `or_else` has other causes that look the same from this machine."""
+    """One line of the report. `or_else` lists other causes that are indistinguishable from this machine."""
 
     level: Level
     cause: Cause
@@ -54,15 +54,15 @@ class Finding:
 
 
 def wrong(cause: Cause, text: str, *or_else: Cause) -> Finding:
-    """Something that keeps a node or a cluster from working."""
+    """Return a finding for a problem that breaks the node or cluster."""
     return Finding(Level.WRONG, cause, text, or_else)
 
 
 def note(cause: Cause, text: str) -> Finding:
-    """Something to know, with which a cluster works."""
+    """Return an advisory finding."""
     return Finding(Level.NOTE, cause, text)
 
 
 def good(cause: Cause, text: str) -> Finding:
-    """Something that was looked at, and is well."""
+    """Return a finding for a check that passed."""
     return Finding(Level.GOOD, cause, text)

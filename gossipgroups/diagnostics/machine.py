@@ -1,4 +1,4 @@
-"""What follows from the settings and the clocks of a machine. Has no I/O of its own."""
+"""Diagnoses problems with kernel settings and clocks. Performs no I/O."""
 
 from __future__ import annotations
 
@@ -7,83 +7,83 @@ from dataclasses import dataclass
 
 from gossipgroups.diagnostics.findings import Cause, Finding, good, note
 
-JUMP = 0.5
-"""Seconds by which a clock must be off to be mentioned."""
-USUAL_ICMP_MILLISECONDS = 1000
-"""What Linux waits between two ICMP messages to one host, if nobody has changed it."""
-FEW_ICMP = 50
-"""ICMP messages a second below which a crash of many processes is noticed late."""
+CLOCK_TOLERANCE = 0.5
+"""Clock jumps and stalls longer than this many seconds are reported."""
+DEFAULT_ICMP_INTERVAL_MS = 1000
+"""Linux's default minimum interval between ICMP messages to one host."""
+MIN_ICMP_RATE = 50
+"""ICMP messages per second below which simultaneous process crashes are detected late."""
 UNREACHABLE = 1 << 3
 """The bit of the ICMP type "destination unreachable" in `icmp_ratemask`."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Machine:
-    """What was read of a machine. `None` stands for what its system does not say."""
+    """Settings and measurements of a machine. `None` means that the OS does not expose the value."""
 
     buffer: int
-    """Bytes of the receive buffer that the system gives a node."""
+    """Receive buffer size granted by the kernel, in bytes."""
     wanted_buffer: int
     overflows: int | None = None
-    """Datagrams that were lost since the start of the machine because a buffer was full."""
+    """Datagrams dropped since boot because a receive buffer was full."""
     icmp_milliseconds: int | None = None
     icmp_mask: int | None = None
-    icmp_a_second: int | None = None
+    icmp_per_second: int | None = None
     jumped: float = 0.0
-    """Seconds by which the wall clock has jumped during the check."""
+    """Seconds by which the wall clock jumped during the check."""
     paused: float = 0.0
-    """The longest time for which this process stood still during the check."""
+    """Longest stall of this process during the check, in seconds."""
     slept: float = 0.0
-    """Seconds for which the machine was suspended since its start."""
+    """Seconds spent suspended since boot."""
 
 
-def judge_machine(machine: Machine) -> Iterator[Finding]:
-    """Yield what should be changed. Nodes work with all of it."""
+def diagnose_machine(machine: Machine) -> Iterator[Finding]:
+    """Yield tuning advice. None of these findings prevents a node from working."""
     kilobytes = machine.buffer // 1024
-    lost = f", and {machine.overflows} datagrams were lost in full buffers" if machine.overflows else ""
+    lost = f", and {machine.overflows} datagrams were lost to overflows" if machine.overflows else ""
     if machine.buffer < machine.wanted_buffer:
         yield note(
             Cause.BUFFER,
-            f"the receive buffer is {kilobytes} KiB of the {machine.wanted_buffer // 1024} that a node asks "
-            f"for{lost}: sysctl -w net.core.rmem_max={machine.wanted_buffer}",
+            f"the receive buffer is {kilobytes} KiB of the {machine.wanted_buffer // 1024} KiB "
+            f"requested{lost}: sysctl -w net.core.rmem_max={machine.wanted_buffer}",
         )
     else:
-        yield good(Cause.BUFFER, f"the receive buffer is {kilobytes} KiB, as much as a node asks for{lost}")
-    yield from _judge_icmp(machine)
-    if abs(machine.jumped) > JUMP:
+        yield good(Cause.BUFFER, f"the receive buffer is {kilobytes} KiB, as requested{lost}")
+    yield from _diagnose_icmp(machine)
+    if abs(machine.jumped) > CLOCK_TOLERANCE:
         yield note(
             Cause.CLOCK,
-            f"the clock of this machine has jumped by {machine.jumped:+.1f} s during the check. Nodes do not "
-            "mind, but the times in logs are wrong: look at its time service",
+            f"the wall clock jumped by {machine.jumped:+.1f} s during the check. Nodes are "
+            "unaffected, but log timestamps will be wrong: check time synchronisation",
         )
-    if machine.paused > JUMP:
+    if machine.paused > CLOCK_TOLERANCE:
         yield note(
             Cause.CLOCK,
-            f"this machine stood still for {machine.paused:.1f} s during the check. Others suspect its nodes "
-            "when it does: it is overloaded, or its host pauses it",
+            f"this machine stalled for {machine.paused:.1f} s during the check, which makes peers suspect "
+            "its nodes: it is overloaded, or paused by its hypervisor",
         )
-    if machine.slept > JUMP:
+    if machine.slept > CLOCK_TOLERANCE:
         yield note(
             Cause.CLOCK,
-            f"this machine was suspended for {machine.slept:.0f} s since its start. Others hold its nodes "
-            "dead while it is, and take them back",
+            f"this machine was suspended for {machine.slept:.0f} s since boot. Peers declare its nodes "
+            "dead while it is suspended; they rejoin when it resumes",
         )
 
 
-def _judge_icmp(machine: Machine) -> Iterator[Finding]:
+def _diagnose_icmp(machine: Machine) -> Iterator[Finding]:
     mask = UNREACHABLE if machine.icmp_mask is None else machine.icmp_mask
     if not mask & UNREACHABLE:
         return
-    wait, rate = machine.icmp_milliseconds, machine.icmp_a_second
-    if wait is not None and wait > USUAL_ICMP_MILLISECONDS:
+    wait, rate = machine.icmp_milliseconds, machine.icmp_per_second
+    if wait is not None and wait > DEFAULT_ICMP_INTERVAL_MS:
         yield note(
             Cause.ICMP,
-            f"this machine reports closed ports to a host only every {wait / 1000:g} s, so others notice "
-            f"killed processes late: sysctl -w net.ipv4.icmp_ratelimit={USUAL_ICMP_MILLISECONDS}",
+            f"this machine reports closed ports to a host only every {wait / 1000:g} s, so peers detect "
+            f"killed processes late: sysctl -w net.ipv4.icmp_ratelimit={DEFAULT_ICMP_INTERVAL_MS}",
         )
-    if rate is not None and rate < FEW_ICMP:
+    if rate is not None and rate < MIN_ICMP_RATE:
         yield note(
             Cause.ICMP,
-            f"this machine reports only {rate} closed ports a second, so others notice killed processes "
+            f"this machine reports only {rate} closed ports per second, so peers detect killed processes "
             "late: sysctl -w net.ipv4.icmp_msgs_per_sec=1000",
         )

@@ -1,7 +1,6 @@
-"""Sends questions to addresses, and notes what comes back: answers, and what the network reports.
+"""Probes addresses and records replies and ICMP errors.
 
-A node ignores most of these reports, because they prove nothing. Here they tell a closed port from a
-firewall.
+Nodes ignore most ICMP errors as inconclusive. Here they distinguish a closed port from a firewall.
 """
 
 from __future__ import annotations
@@ -18,8 +17,8 @@ from contextlib import suppress
 import trio
 
 from gossipgroups.config import FILLED_BYTES
-from gossipgroups.diagnostics.contacts import HEADERS, Contact, Tcp, Trouble
-from gossipgroups.diagnostics.questions import Answer, Ask, Question, Questions
+from gossipgroups.diagnostics.contacts import HEADERS, Contact, DeliveryError, Tcp
+from gossipgroups.diagnostics.questions import Probe, ProbeCodec, ProbeKind, Reply
 from gossipgroups.protocol.ids import Address
 from gossipgroups.protocol.keys import KeyRing
 from gossipgroups.transport.udp.binding import IP_MTU_DISCOVER, IP_PMTUDISC_DONT
@@ -33,37 +32,37 @@ from gossipgroups.transport.udp.kernel import (
     hear_errors,
 )
 
-REPEAT_SECONDS = 0.25
-"""Time after which a question without an answer is repeated."""
-ANSWER_SECONDS = 2.0
-"""How long an address may take to answer."""
-FURTHER_SECONDS = 1.0
-"""How long it may take to answer what it will probably not answer."""
-ROUND_TRIPS = 20
-"""Questions that are sent at once to see how many are lost."""
-SIZES = range(128, FILLED_BYTES, 32)
-"""Sizes of datagrams that are tried if a full one does not pass as a whole."""
+RETRY_INTERVAL = 0.25
+"""Seconds before an unanswered probe is retransmitted."""
+REPLY_TIMEOUT = 2.0
+"""Seconds to wait for a reply."""
+FOLLOW_UP_TIMEOUT = 1.0
+"""Shorter timeout for follow-up probes, which are unlikely to get a reply."""
+LOSS_SAMPLES = 20
+"""Number of probes sent in a burst to measure packet loss."""
+MTU_PROBE_SIZES = range(128, FILLED_BYTES, 32)
+"""Datagram sizes to try if a full-size one cannot be delivered unfragmented."""
 
-# From linux/in.h: sets "don't fragment", and ignores what is known of the path.
+# From linux/in.h: sets "don't fragment", and ignores the cached path MTU.
 _IP_PMTUDISC_PROBE = 3
-# ICMP codes of "destination unreachable" by which firewalls reject (RFC 1812, RFC 4443).
+# ICMP "destination unreachable" codes that indicate a firewall (RFC 1812, RFC 4443).
 _PROHIBITED = {ORIGIN_ICMP: (9, 10, 13), ORIGIN_ICMP6: (1, 5, 6)}
-_TROUBLES = {
-    errno.ECONNREFUSED: Trouble.CLOSED,
-    errno.EPERM: Trouble.FORBIDDEN_HERE,
-    errno.EACCES: Trouble.FORBIDDEN_HERE,
-    errno.ENETUNREACH: Trouble.NO_ROUTE,
-    errno.EADDRNOTAVAIL: Trouble.NO_ROUTE,
-    errno.EHOSTUNREACH: Trouble.NO_HOST,
+_ERRORS = {
+    errno.ECONNREFUSED: DeliveryError.CLOSED,
+    errno.EPERM: DeliveryError.FORBIDDEN_HERE,
+    errno.EACCES: DeliveryError.FORBIDDEN_HERE,
+    errno.ENETUNREACH: DeliveryError.NO_ROUTE,
+    errno.EADDRNOTAVAIL: DeliveryError.NO_ROUTE,
+    errno.EHOSTUNREACH: DeliveryError.NO_HOST,
 }
 
 
 async def contact_all(
     bound: Address, addresses: Collection[Address], cluster: str, ring: KeyRing | None
 ) -> dict[Address, Contact]:
-    """Find out who answers at these addresses, which all have the family of `bound`. Raises `OSError`."""
+    """Probe the addresses concurrently. All must have the same family as `bound`. Raises `OSError`."""
     contacts: dict[Address, Contact] = {}
-    prober = Prober(bound, Questions(cluster, ring, random.SystemRandom(), os.urandom))
+    prober = ProbeSocket(bound, ProbeCodec(cluster, ring, random.SystemRandom(), os.urandom))
 
     async def contact(address: Address) -> None:
         contacts[address] = await _contact(prober, address)
@@ -80,46 +79,46 @@ async def contact_all(
     return contacts
 
 
-async def _contact(prober: Prober, address: Address) -> Contact:
-    ours = Question(Ask.OURS, address)
-    asked = [ours]
+async def _contact(prober: ProbeSocket, address: Address) -> Contact:
+    normal = Probe(ProbeKind.OURS, address)
+    sent = [normal]
     tcp: Tcp | None = None
-    lost, takes_full, largest = 0.0, True, math.inf
-    await prober.ask(asked, ANSWER_SECONDS)
-    if ours not in prober.answers:
-        if address not in prober.troubles:
-            asked += [Question(ask, address) for ask in prober.questions.ways()]
-            await prober.ask(asked, FURTHER_SECONDS)
+    lost, full_size_ok, largest = 0.0, True, math.inf
+    await prober.probe_all(sent, REPLY_TIMEOUT)
+    if normal not in prober.replies:
+        if address not in prober.errors:
+            sent += [Probe(kind, address) for kind in prober.codec.fallbacks()]
+            await prober.probe_all(sent, FOLLOW_UP_TIMEOUT)
             tcp = await connect(address)
-    elif not prober.answers[ours][0].is_own:
-        lost = await prober.count_lost(ours)
-        full = Question(Ask.OURS, address, FILLED_BYTES)
-        whole = full._replace(whole=True)
-        await prober.ask([full, whole], ANSWER_SECONDS)
-        takes_full = full in prober.answers
-        if whole not in prober.answers:
-            smaller = [whole._replace(size=size) for size in SIZES]
-            await prober.ask(smaller, FURTHER_SECONDS)
-            passed = max((each.size for each in smaller if each in prober.answers), default=0)
+    elif not prober.replies[normal][0].is_own:
+        lost = await prober.measure_loss(normal)
+        full = Probe(ProbeKind.OURS, address, FILLED_BYTES)
+        unfragmented = full._replace(unfragmented=True)
+        await prober.probe_all([full, unfragmented], REPLY_TIMEOUT)
+        full_size_ok = full in prober.replies
+        if unfragmented not in prober.replies:
+            smaller = [unfragmented._replace(size=size) for size in MTU_PROBE_SIZES]
+            await prober.probe_all(smaller, FOLLOW_UP_TIMEOUT)
+            passed = max((probe.size for probe in smaller if probe in prober.replies), default=0)
             largest = max(passed, prober.mtus.get(address.host, 0) - HEADERS[6 if ":" in address.host else 4])
-    trouble, reporter = prober.troubles.get(address, (None, ""))
+    error, reporter = prober.errors.get(address, (None, ""))
     return Contact(
         address=address,
-        answers={each.ask: prober.answers[each][0] for each in asked if each in prober.answers},
-        unread_key=prober.unread.get(address, ""),
-        trouble=trouble,
+        replies={probe.kind: prober.replies[probe][0] for probe in sent if probe in prober.replies},
+        unknown_key=prober.unknown_keys.get(address, ""),
+        error=error,
         reporter=reporter,
         tcp=tcp,
         lost=lost,
-        takes_full=takes_full,
-        largest_whole=largest,
+        full_size_ok=full_size_ok,
+        max_unfragmented=largest,
     )
 
 
 async def connect(address: Address) -> Tcp:
-    """Try a TCP connection, and close it at once."""
+    """Attempt a TCP connection and close it immediately."""
     with trio.socket.socket(family(address), socket.SOCK_STREAM) as sock:
-        with trio.move_on_after(FURTHER_SECONDS):
+        with trio.move_on_after(FOLLOW_UP_TIMEOUT):
             try:
                 await sock.connect(tuple(address))
             except ConnectionRefusedError:
@@ -130,24 +129,24 @@ async def connect(address: Address) -> Tcp:
         return Tcp.SILENT
 
 
-class Prober:
-    """A UDP socket that asks, for one trio run. `receive` must run meanwhile."""
+class ProbeSocket:
+    """A UDP socket for probes, tied to one trio run. `receive` must run concurrently."""
 
-    def __init__(self, bound: Address, questions: Questions) -> None:
+    def __init__(self, bound: Address, codec: ProbeCodec) -> None:
         """Bind the address. Raises `OSError`."""
-        self.questions = questions
-        self.answers: dict[Question, list[Answer]] = {}
-        self.unread: dict[Address, str] = {}
-        """The key ids of answers that cannot be read."""
-        self.troubles: dict[Address, tuple[Trouble, str]] = {}
-        """What the network or this machine reports of an address, and which host reports it."""
+        self.codec = codec
+        self.replies: dict[Probe, list[Reply]] = {}
+        self.unknown_keys: dict[Address, str] = {}
+        """Key ids of replies that could not be decrypted."""
+        self.errors: dict[Address, tuple[DeliveryError, str]] = {}
+        """The delivery error for each address, and the host that reported it."""
         self.mtus: dict[str, int] = {}
-        """The MTU of the path to a host, if a router or this machine has said it."""
-        self._news = trio.lowlevel.ParkingLot()
+        """Path MTU per host, where a router or the kernel reported it."""
+        self._waiters = trio.lowlevel.ParkingLot()
         self._socket = socket.socket(family(bound), socket.SOCK_DGRAM)
         try:
             self._socket.setblocking(False)
-            self._hears_errors = hear_errors(self._socket)
+            self._has_error_queue = hear_errors(self._socket)
             if self._socket.family == socket.AF_INET6:
                 self._socket.setsockopt(socket.IPPROTO_IPV6, socket.IPV6_V6ONLY, 1)
             self._socket.bind(bound)
@@ -159,92 +158,92 @@ class Prober:
         """Close the socket."""
         self._socket.close()
 
-    async def ask(self, questions: Collection[Question], seconds: float) -> None:
-        """Ask until each question has an answer, or there is trouble with its address, or time is up."""
+    async def probe_all(self, probes: Collection[Probe], seconds: float) -> None:
+        """Retransmit until every probe has a reply or a delivery error, or `seconds` elapse."""
         with trio.move_on_after(seconds):
-            while waiting := [each for each in questions if not self._is_over(each)]:
-                for question in waiting:
-                    self._send(question)
-                with trio.move_on_after(REPEAT_SECONDS):
-                    while not all(map(self._is_over, waiting)):
-                        await self._news.park()
+            while waiting := [probe for probe in probes if not self._is_done(probe)]:
+                for probe in waiting:
+                    self._send(probe)
+                with trio.move_on_after(RETRY_INTERVAL):
+                    while not all(map(self._is_done, waiting)):
+                        await self._waiters.park()
 
-    def _is_over(self, question: Question) -> bool:
-        return question in self.answers or question.address in self.troubles
+    def _is_done(self, probe: Probe) -> bool:
+        return probe in self.replies or probe.address in self.errors
 
-    async def count_lost(self, question: Question) -> float:
-        """Repeat a question that was answered many times. Returns the share of answers that are missing."""
-        answers = self.answers[question]
-        before = len(answers)
-        for _ in range(ROUND_TRIPS):
-            self._send(question)
-        with trio.move_on_after(ANSWER_SECONDS):
-            while len(answers) < before + ROUND_TRIPS:
-                await self._news.park()
-        return max(0.0, 1 - (len(answers) - before) / ROUND_TRIPS)
+    async def measure_loss(self, probe: Probe) -> float:
+        """Resend a successful probe in a burst, and return the fraction of replies lost."""
+        replies = self.replies[probe]
+        before = len(replies)
+        for _ in range(LOSS_SAMPLES):
+            self._send(probe)
+        with trio.move_on_after(REPLY_TIMEOUT):
+            while len(replies) < before + LOSS_SAMPLES:
+                await self._waiters.park()
+        return max(0.0, 1 - (len(replies) - before) / LOSS_SAMPLES)
 
     async def receive(self) -> None:
-        """Receive answers until cancelled."""
+        """Receive replies until cancelled."""
         while True:
             await trio.lowlevel.wait_readable(self._socket)
             self._receive()
-            self._news.unpark_all()
+            self._waiters.unpark_all()
 
-    def _send(self, question: Question) -> None:
+    def _send(self, probe: Probe) -> None:
         if self._socket.family == socket.AF_INET and sys.platform == "linux":
-            option = _IP_PMTUDISC_PROBE if question.whole else IP_PMTUDISC_DONT
+            option = _IP_PMTUDISC_PROBE if probe.unfragmented else IP_PMTUDISC_DONT
             with suppress(OSError):  # a sandbox may forbid it
                 self._socket.setsockopt(socket.IPPROTO_IP, IP_MTU_DISCOVER, option)
-        for datagram in self.questions.make(question, trio.current_time()):
+        for datagram in self.codec.make(probe, trio.current_time()):
             try:
-                self._socket.sendto(datagram, question.address)
+                self._socket.sendto(datagram, probe.address)
             except BlockingIOError:
-                pass  # it is repeated
+                pass  # will be retransmitted
             except OSError as error:
-                # If the error queue has something, it is about another datagram. This one is repeated.
-                if not self._read_errors() and error.errno in _TROUBLES:
-                    self.troubles.setdefault(question.address, (_TROUBLES[error.errno], ""))
+                # A queued error refers to an earlier datagram; this one will be retransmitted.
+                if not self._read_errors() and error.errno in _ERRORS:
+                    self.errors.setdefault(probe.address, (_ERRORS[error.errno], ""))
 
     def _receive(self) -> None:
         for _ in range(MAX_BATCH):
             try:
-                datagram_untrusted, place = self._socket.recvfrom(65_535)
+                datagram_untrusted, sockaddr = self._socket.recvfrom(65_535)
             except BlockingIOError:
                 break
-            except OSError:  # about a datagram that was sent
+            except OSError:  # refers to an earlier send
                 continue
-            for answer in self.questions.read(datagram_untrusted, trio.current_time()):
-                if answer.question is None:
-                    self.unread[numeric(place)] = answer.key_id
+            for reply in self.codec.read(datagram_untrusted, trio.current_time()):
+                if reply.probe is None:
+                    self.unknown_keys[numeric(sockaddr)] = reply.key_id
                 else:
-                    self.answers.setdefault(answer.question, []).append(answer)
+                    self.replies.setdefault(reply.probe, []).append(reply)
         self._read_errors()
 
     def _read_errors(self) -> bool:
-        """Read what the network reports. Returns whether there was anything."""
+        """Drain the socket's error queue, and return whether it had any entries."""
         found = False
-        while self._hears_errors:
+        while self._has_error_queue:
             try:
-                _, messages, _, place = self._socket.recvmsg(0, ERROR_SPACE, socket.MSG_ERRQUEUE)
+                _, messages, _, sockaddr = self._socket.recvmsg(0, ERROR_SPACE, socket.MSG_ERRQUEUE)
             except OSError:  # the queue is empty
                 break
             found = True
             for level, kind, body in messages:
-                if (level, kind) in ERROR_MESSAGES and len(body) >= EXTENDED_ERROR.size and place:
-                    self._note_error(numeric(place), body)
+                if (level, kind) in ERROR_MESSAGES and len(body) >= EXTENDED_ERROR.size and sockaddr:
+                    self._record_error(numeric(sockaddr), body)
         return found
 
-    def _note_error(self, address: Address, body: bytes) -> None:
+    def _record_error(self, address: Address, body: bytes) -> None:
         code, origin, _, icmp_code, _, info, _ = EXTENDED_ERROR.unpack_from(body)
-        trouble = Trouble.FORBIDDEN if icmp_code in _PROHIBITED.get(origin, ()) else _TROUBLES.get(code)
+        error = DeliveryError.FORBIDDEN if icmp_code in _PROHIBITED.get(origin, ()) else _ERRORS.get(code)
         if code == errno.EMSGSIZE:
             self.mtus[address.host] = info
-        elif trouble is not None:
-            self.troubles.setdefault(address, (trouble, _reporter(body[EXTENDED_ERROR.size :])))
+        elif error is not None:
+            self.errors.setdefault(address, (error, _reporter(body[EXTENDED_ERROR.size :])))
 
 
 def _reporter(packed: bytes) -> str:
-    """Return the host that has sent an ICMP message, from the address after the extended error."""
+    """Return the sender of an ICMP message, from the sockaddr that follows the extended error."""
     with suppress(ValueError, OSError):
         if int.from_bytes(packed[:2], sys.byteorder) == socket.AF_INET6:
             return socket.inet_ntop(socket.AF_INET6, packed[8:24])

@@ -1,7 +1,7 @@
-"""The questions that a check sends to an address, and what their answers mean. Has no I/O of its own.
+"""Encodes diagnostic probes and decodes their replies. Performs no I/O.
 
-Each is a ping to anybody, which changes nothing at the node. They differ in how they are sealed. So an answer
-also says which of the keys and cluster names are right.
+Each probe is a ping to the wildcard node id, which has no side effects. Probes use different keys and cluster
+names, so the replies reveal which ones the node accepts.
 """
 
 from __future__ import annotations
@@ -21,46 +21,43 @@ from gossipgroups.protocol.wire.seal import ANY_CLUSTER, SEALED, Seal, make_seal
 
 HASH_BYTES = 8
 WANT_BYTES = 5
-"""Bytes of a `Want` besides its hashes."""
+"""Size of a `Want` in bytes, excluding its hashes."""
 
 
-class Ask(Enum):
-    """How a question is sealed, and so what an answer means."""
+class ProbeKind(Enum):
+    """The cluster name and keys with which a probe is sent."""
 
-    OURS = "as the nodes of the cluster do"
-    ANY_CLUSTER = "for any cluster, with our keys or like us without"
-    NO_KEYS = "for any cluster, without keys"
-    OTHER_KEYS = "with our other keys"
+    OURS = "our cluster, our keys"
+    ANY_CLUSTER = "any cluster, our keys"
+    NO_KEYS = "any cluster, unencrypted"
+    OTHER_KEYS = "our cluster, our secondary keys"
 
 
-class Question(NamedTuple):
-    """What is asked at an address. `size` is that of the datagram at most; 0 for the smallest.
+class Probe(NamedTuple):
+    """A probe of one address, padded to at most `size` bytes. `unfragmented` sets "don't fragment"."""
 
-    `whole`: routers may not fragment it.
-    """
-
-    ask: Ask
+    kind: ProbeKind
     address: Address
     size: int = 0
-    whole: bool = False
+    unfragmented: bool = False
 
 
 @dataclass(frozen=True, slots=True)
-class Answer:
-    """What has come back. `question` is `None` if the answer cannot be read."""
+class Reply:
+    """A reply to a probe. `probe` is `None` if the reply could not be decrypted."""
 
-    question: Question | None
+    probe: Probe | None
     seconds: float = 0.0
-    """The round trip."""
+    """Round-trip time."""
     node_id: NodeId | None = None
     is_own: bool = False
-    """Whether the question itself has come back: the address is that of the socket that asks."""
+    """Whether the probe looped back to the socket that sent it."""
     key_id: str = ""
-    """The key of an answer that cannot be read, or the one of our other keys that the node has accepted."""
+    """The key of an undecryptable reply, or the secondary key that the node accepted."""
 
 
-class _Asker:
-    """Makes questions with one seal, and reads their answers."""
+class _Sender:
+    """A sender identity for one combination of cluster name and key."""
 
     def __init__(self, seal: Seal, random: Random, key_id: str = "") -> None:
         self.seal = seal
@@ -69,63 +66,67 @@ class _Asker:
         self.key_id = key_id
 
 
-class Questions:
-    """The questions of one check. Times are in seconds on any clock that only moves forward."""
+class ProbeCodec:
+    """Encodes probes and matches replies to them. Times are seconds on any monotonic clock."""
 
     def __init__(self, cluster: str, ring: KeyRing | None, random: Random, entropy: Entropy) -> None:
         self._random = random
-        self._waiting: dict[int, tuple[Question, float]] = {}
-        """Each question by the number of its ping, and when it was sent."""
+        self._pending: dict[int, tuple[Probe, float]] = {}
+        """Probes and their send times, by ping sequence number."""
 
-        def asker(name: str, keys: KeyRing | None, key_id: str = "") -> _Asker:
-            return _Asker(make_seal(name, keys, entropy), random, key_id)
+        def sender(name: str, keys: KeyRing | None, key_id: str = "") -> _Sender:
+            return _Sender(make_seal(name, keys, entropy), random, key_id)
 
-        self._askers: dict[Ask, list[_Asker]] = {
-            Ask.OURS: [asker(cluster, ring)],
-            Ask.ANY_CLUSTER: [asker(ANY_CLUSTER, ring)],
+        self._senders: dict[ProbeKind, list[_Sender]] = {
+            ProbeKind.OURS: [sender(cluster, ring)],
+            ProbeKind.ANY_CLUSTER: [sender(ANY_CLUSTER, ring)],
         }
         if ring is not None:
-            self._askers[Ask.NO_KEYS] = [asker(ANY_CLUSTER, None)]
-            self._askers[Ask.OTHER_KEYS] = [asker(cluster, ring.use(each), each) for each in ring.ids[1:]]
+            self._senders[ProbeKind.NO_KEYS] = [sender(ANY_CLUSTER, None)]
+            self._senders[ProbeKind.OTHER_KEYS] = [
+                sender(cluster, ring.use(key), key) for key in ring.ids[1:]
+            ]
 
-    def ways(self) -> tuple[Ask, ...]:
-        """Return how a node can be asked that does not answer `Ask.OURS`."""
-        return tuple(ask for ask, askers in self._askers.items() if askers and ask is not Ask.OURS)
+    def fallbacks(self) -> tuple[ProbeKind, ...]:
+        """Return the kinds of probe to try if `ProbeKind.OURS` gets no reply."""
+        return tuple(
+            kind for kind, senders in self._senders.items() if senders and kind is not ProbeKind.OURS
+        )
 
-    def make(self, question: Question, now: float) -> list[bytes]:
-        """Return the datagrams that ask a question: one with each key that it is to be asked with."""
-        return [self._make(asker, question, now) for asker in self._askers[question.ask]]
+    def make(self, probe: Probe, now: float) -> list[bytes]:
+        """Encode a probe as one datagram per applicable key."""
+        return [self._make(sender, probe, now) for sender in self._senders[probe.kind]]
 
-    def read(self, datagram_untrusted: bytes, now: float) -> list[Answer]:
-        """Return what a datagram answers. A node answers all questions of a turn in one."""
-        for askers in self._askers.values():
-            for asker in askers:
+    def read(self, datagram_untrusted: bytes, now: float) -> list[Reply]:
+        """Decode the replies in a datagram. A node may batch several together."""
+        for senders in self._senders.values():
+            for sender in senders:
                 try:
-                    packed, payload = asker.seal.open(datagram_untrusted)
+                    packed, payload = sender.seal.open(datagram_untrusted)
                     sections = unpack_payload(payload)
                 except BadPacket:
                     continue
                 header = unpack_header(packed)
-                if asker.me in header:
+                if sender.me in header:
                     return [
-                        Answer(question, now - at, header.sender, header.sender == asker.me, asker.key_id)
+                        Reply(probe, now - sent_at, header.sender, header.sender == sender.me, sender.key_id)
                         for section in sections
-                        if isinstance(section, Cookie | Nack | Ping) and section.number in self._waiting
-                        for question, at in [self._waiting[section.number]]
+                        if isinstance(section, Cookie | Nack | Ping) and section.number in self._pending
+                        for probe, sent_at in [self._pending[section.number]]
                     ]
         if datagram_untrusted[:1] == bytes((SEALED,)):
-            return [Answer(None, key_id=datagram_untrusted[1 : 1 + KEY_ID_BYTES].hex())]
+            return [Reply(None, key_id=datagram_untrusted[1 : 1 + KEY_ID_BYTES].hex())]
         return []
 
-    def _make(self, asker: _Asker, question: Question, now: float) -> bytes:
+    def _make(self, sender: _Sender, probe: Probe, now: float) -> bytes:
         number = self._random.getrandbits(32)
-        self._waiting[number] = (question, now)
-        peer = Peer(ANYBODY, question.address)
+        self._pending[number] = (probe, now)
+        peer = Peer(ANYBODY, probe.address)
         sections = [pack_section(Ping(number, 0, 0)), pack_section(Proof(NO_COOKIE))]
-        room = question.size - asker.outbox.size_of(b"".join(sections)) - WANT_BYTES
-        if room > 0:  # a node reads nothing of a datagram to anybody but the ping, so this only fills it
-            sections.append(pack_section(Want(bytes(room // HASH_BYTES * HASH_BYTES))))
+        padding = probe.size - sender.outbox.size_of(b"".join(sections)) - WANT_BYTES
+        if padding > 0:  # nodes read only the ping in a wildcard datagram
+            sections.append(pack_section(Want(bytes(padding // HASH_BYTES * HASH_BYTES))))
         for section in sections:
-            asker.outbox.add(peer, section)
-        [(datagram, _)] = asker.outbox.drain(lambda room: [], lambda peer: b"")
+            sender.outbox.add(peer, section)
+        [(datagram, _)] = sender.outbox.drain(lambda capacity: [], lambda peer: b"")
         return datagram

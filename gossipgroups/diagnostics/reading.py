@@ -1,4 +1,4 @@
-"""Reads what a check needs to know of this machine: settings of its kernel, and its clocks."""
+"""Reads this machine's kernel settings and clocks."""
 
 from __future__ import annotations
 
@@ -14,12 +14,12 @@ from gossipgroups.diagnostics.machine import Machine
 from gossipgroups.transport.udp.interface import RECEIVE_BUFFER
 
 ICMP = "/proc/sys/net/ipv4/icmp_"
-PAUSE = 0.02
-"""Seconds between two looks at the clocks."""
+SAMPLE_INTERVAL = 0.02
+"""Seconds between clock samples."""
 
 
 class Clocks:
-    """Compares the clocks of this machine while `watch` runs."""
+    """Detects wall-clock jumps and stalls while `watch` runs."""
 
     def __init__(self) -> None:
         self.jumped: float = 0.0
@@ -27,46 +27,46 @@ class Clocks:
         self._offset = time.time() - time.monotonic()
 
     async def watch(self) -> None:
-        """Look at the clocks until cancelled."""
+        """Sample the clocks until cancelled."""
         while True:
             before = time.monotonic()
-            await trio.sleep(PAUSE)
-            self.paused = max(self.paused, time.monotonic() - before - PAUSE)
+            await trio.sleep(SAMPLE_INTERVAL)
+            self.paused = max(self.paused, time.monotonic() - before - SAMPLE_INTERVAL)
             self.jumped = time.time() - time.monotonic() - self._offset
 
 
 def read_machine(clocks: Clocks) -> Machine:
-    """Return what this machine is like."""
+    """Collect this machine's settings and clock measurements."""
     return Machine(
         buffer=_receive_buffer(),
         wanted_buffer=RECEIVE_BUFFER,
         overflows=_overflows(),
-        icmp_milliseconds=_number(f"{ICMP}ratelimit"),
-        icmp_mask=_number(f"{ICMP}ratemask"),
-        icmp_a_second=_number(f"{ICMP}msgs_per_sec"),
+        icmp_milliseconds=_read_int(f"{ICMP}ratelimit"),
+        icmp_mask=_read_int(f"{ICMP}ratemask"),
+        icmp_per_second=_read_int(f"{ICMP}msgs_per_sec"),
         jumped=clocks.jumped,
         paused=clocks.paused,
-        slept=_slept(),
+        slept=_suspended_seconds(),
     )
 
 
 def _receive_buffer() -> int:
-    """Return how much the system gives a socket that asks for as much as a node does."""
+    """Return the receive buffer size that the kernel would grant a node."""
     with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as sock:
         with suppress(OSError):
             sock.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, RECEIVE_BUFFER)
         size = sock.getsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF)
-    return size // 2 if sys.platform == "linux" else size  # Linux doubles it, for its own needs
+    return size // 2 if sys.platform == "linux" else size  # Linux doubles it for bookkeeping
 
 
-def _number(path: str) -> int | None:
+def _read_int(path: str) -> int | None:
     with suppress(OSError, ValueError):
         return int(Path(path).read_text("ascii"))
     return None
 
 
 def _overflows() -> int | None:
-    """Return `RcvbufErrors` of UDP, which `nstat` shows too."""
+    """Return the UDP `RcvbufErrors` counter, as shown by `nstat`."""
     with suppress(OSError, ValueError):
         lines = [line.split() for line in Path("/proc/net/snmp").read_text("ascii").splitlines()]
         names, values = (line for line in lines if line[0] == "Udp:")
@@ -74,8 +74,8 @@ def _overflows() -> int | None:
     return None
 
 
-def _slept() -> float:
-    """Return for how long the machine was suspended. Only Linux has a clock that counts that time."""
+def _suspended_seconds() -> float:
+    """Return the time spent suspended since boot, or 0 on platforms other than Linux."""
     if sys.platform != "linux":
         return 0.0
     return time.clock_gettime(time.CLOCK_BOOTTIME) - time.clock_gettime(time.CLOCK_MONOTONIC)

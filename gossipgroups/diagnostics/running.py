@@ -1,7 +1,7 @@
-"""What follows from what the node says that runs here. Has no I/O of its own.
+"""Diagnoses problems from the local node's status report. Performs no I/O.
 
-A node that runs knows more than any question from outside can find out: what it has dropped and of whom, and
-whether others reach it.
+The report shows what external probes cannot: which datagrams the node dropped, who sent them, and whether
+peers can reach it.
 """
 
 from __future__ import annotations
@@ -12,68 +12,67 @@ from dataclasses import dataclass
 from ipaddress import ip_address
 from typing import Any
 
-from gossipgroups.diagnostics.contacts import Contact, Trouble
+from gossipgroups.diagnostics.contacts import Contact, DeliveryError
 from gossipgroups.diagnostics.findings import Cause, Finding, good, note, wrong
-from gossipgroups.diagnostics.questions import Ask
+from gossipgroups.diagnostics.questions import ProbeKind
 from gossipgroups.protocol.ids import Address
 
-RECENT = 600.0
-"""Seconds for which a dropped datagram counts."""
-MANY = {"elsewhere": 30, "replayed": 30}
-"""How many datagrams must be dropped for these reasons. A few are harmless."""
-_DROPPED = {
+MAX_DROP_AGE = 600.0
+"""Dropped datagrams older than this many seconds are ignored."""
+MIN_DROPS = {"elsewhere": 30, "replayed": 30}
+"""Reporting thresholds for drop reasons that are harmless in small numbers."""
+_DROP_CAUSES = {
     "not sealed": Cause.KEYS,
     "sealed": Cause.KEYS,
     "unknown key": Cause.KEYS,
-    "forged": Cause.CLUSTER,  # it names a key that is held here, so that is rarely another one
+    "forged": Cause.CLUSTER,  # the key id is known, so the key itself is rarely the problem
     "cluster or checksum": Cause.CLUSTER,
     "elsewhere": Cause.ADVERTISE,
     "replayed": Cause.ADVERTISE,
     "version": Cause.VERSION,
 }
-MOST_LOST, LOST_SECONDS = 8, 3600.0
-"""How many dead nodes are looked for, and how long ago they may have died."""
-FEW_STALLS, STALL_SECONDS = 10, 60.0
-"""A node may wake up too late so many times, and then once in so many seconds."""
-ANSWERS_BY = 15.0
-"""Seconds after which a node has had the answer of another, if that reaches it: three periods of the preset
-`wan`."""
+MAX_DEAD_PROBED, MAX_DEAD_AGE = 8, 3600.0
+"""Maximum number of dead nodes to probe, and maximum seconds since their death."""
+STALL_ALLOWANCE, STALL_INTERVAL = 10, 60.0
+"""Tolerated stalls: the allowance, or one per interval (in seconds) of uptime if that is more."""
+FIRST_ACK_TIMEOUT = 15.0
+"""Seconds within which a reachable node should receive an ack: three `wan` probe periods."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Running:
-    """A node of this machine. The rows are those of the local socket."""
+class NodeReport:
+    """A local node's status report, read from its admin socket."""
 
     name: str
     node_id: str
     address: str
     state: Mapping[str, Any]
-    """What it says of itself. Empty if it is of a release that does not."""
+    """The node's own status. Empty for releases that do not report it."""
     nodes: Sequence[Mapping[str, Any]] = ()
     seconds: float = math.inf
-    """How long it has been running."""
+    """Uptime."""
 
     @property
     def port(self) -> int:
-        """The UDP port that it was told to bind; 0 for any free one."""
+        """The configured UDP port; 0 means ephemeral."""
         return read_address(self.state["bind"]).port
 
     @property
     def key_ids(self) -> tuple[str, ...]:
-        """The ids of its keys."""
+        """The node's key ids."""
         return next((tuple(row["key_ids"]) for row in self.nodes if row["node_id"] == self.node_id), ())
 
     def knows(self, address: Address) -> bool:
-        """Return whether a node at this address is in the cluster, or was and has not left it."""
+        """Return whether a live or failed node is known at this address."""
         return any(row["address"] == str(address) and row["status"] != "left" for row in self.nodes)
 
-    def has_heard(self, address: str, seconds: float) -> bool:
-        """Return whether a live node at this address was heard in the last so many seconds."""
-        heard = [row.get("heard_seconds") for row in self.nodes if row["address"] == address and row["live"]]
-        return any(each is not None and each < seconds for each in heard)
+    def seen_within(self, address: str, seconds: float) -> bool:
+        """Return whether a live node at this address was seen within the last `seconds`."""
+        ages = [row.get("heard_seconds") for row in self.nodes if row["address"] == address and row["live"]]
+        return any(age is not None and age < seconds for age in ages)
 
     def lost(self) -> dict[Address, str]:
-        """Return the addresses of nodes that have died lately, and what to call them."""
+        """Return labels for recently failed nodes, keyed by address."""
         live = {row["address"] for row in self.nodes if row["live"]}
         lost = [
             (row["status_seconds"], row)
@@ -82,123 +81,126 @@ class Running:
         ]
         return {
             read_address(row["address"]): f"node {row['name']!r} ({row['address']}, dead for {seconds:.0f} s)"
-            for seconds, row in sorted(lost, key=lambda each: each[0])[:MOST_LOST]
-            if seconds < LOST_SECONDS
+            for seconds, row in sorted(lost, key=lambda entry: entry[0])[:MAX_DEAD_PROBED]
+            if seconds < MAX_DEAD_AGE
         }
 
 
 def read_address(text: str) -> Address:
-    """Return the address in a row."""
+    """Parse the `host:port` field of a row."""
     host, _, port = text.rpartition(":")
     return Address(host.strip("[]"), int(port))
 
 
-def judge_silent(processes: Iterable[int], seconds: float) -> Iterator[Finding]:
-    """Yield the processes of this user that have coordinators, and do not answer for so long."""
+def diagnose_silent(processes: Iterable[int], seconds: float) -> Iterator[Finding]:
+    """Yield a finding for each local process that did not respond within `seconds`."""
     for process in processes:
         yield wrong(
             Cause.HANGS,
-            f"process {process} has not answered for {seconds:g} s: it is stopped, or too busy. Others hold "
-            f"its nodes dead. 'kill -CONT {process}' continues a stopped one. Otherwise restart it",
+            f"process {process} did not respond within {seconds:g} s: it is stopped or overloaded, so peers "
+            f"will declare its nodes dead. Resume it with 'kill -CONT {process}', or restart it",
         )
 
 
-def judge_running(node: Running) -> Iterator[Finding]:
-    """Yield what a running node says of itself."""
+def diagnose_running(node: NodeReport) -> Iterator[Finding]:
+    """Yield findings from a running node's status report."""
     state = node.state
     if state.get("phase") == "starting":
-        yield wrong(Cause.NOBODY, f"{node.name} is still starting: no seed has answered it yet")
-    others = [row for row in node.nodes if row["live"] and row["node_id"] != node.node_id]
-    waited = [row for row in others if (row.get("status_seconds") or 0.0) > ANSWERS_BY]
-    is_unanswered = bool(waited) and all(row.get("round_trip_seconds") is None for row in waited)
-    yield good(Cause.NODE, f"{node.name} runs here, and answers")
+        yield wrong(Cause.NOBODY, f"{node.name} is still starting: no seed has replied yet")
+    peers = [row for row in node.nodes if row["live"] and row["node_id"] != node.node_id]
+    established = [row for row in peers if (row.get("status_seconds") or 0.0) > FIRST_ACK_TIMEOUT]
+    is_unanswered = bool(established) and all(row.get("round_trip_seconds") is None for row in established)
+    yield good(Cause.NODE, f"{node.name} is running locally and responding")
     if not state.get("reachable", True) or is_unanswered:
-        yield unreached(node)
-    yield from _judge_dropped(node)
+        yield unreachable(node)
+    yield from _diagnose_dropped(node)
     for limit, count in state.get("over_limit", {}).items():
         yield wrong(
             Cause.LIMIT,
-            f"{node.name} holds as many {limit} as the limit allows, and has refused {count}: find the "
-            "program that creates without end",
+            f"{node.name} reached the limit on {limit} and rejected {count}: find the "
+            "application that keeps creating them",
         )
     if state.get("unsent"):
         yield note(
             Cause.FIREWALL,
-            f"{node.name}: the system did not send {state['unsent']} datagrams since its start. Its buffer "
-            "was full, there was no route, or a firewall of this machine forbids it",
+            f"{node.name} failed to send {state['unsent']} datagrams since startup: the send buffer "
+            "was full, there was no route, or the local firewall blocked them",
         )
-    if state.get("stalls", 0) > max(FEW_STALLS, node.seconds / STALL_SECONDS):
+    if state.get("stalls", 0) > max(STALL_ALLOWANCE, node.seconds / STALL_INTERVAL):
         yield note(
             Cause.SLOW,
-            f"{node.name} woke up too late {state['stalls']} times since its start: the process or machine "
-            "was busy, or was stopped",
+            f"{node.name} stalled {state['stalls']} times since startup: the process or machine "
+            "was overloaded or paused",
         )
     if state.get("late"):
         yield note(
             Cause.SLOW,
-            f"{node.name}: {state['late']} changes were reported before all nodes were known to have them. "
-            "Look for lost datagrams and slow nodes",
+            f"{node.name}: {state['late']} changes were reported before they converged. "
+            "Check for packet loss and slow nodes",
         )
 
 
-def _judge_dropped(node: Running) -> Iterator[Finding]:
+def _diagnose_dropped(node: NodeReport) -> Iterator[Finding]:
     for dropped in node.state.get("dropped", ()):
         reason, count, seconds = dropped["reason"], dropped["count"], dropped["seconds"]
-        if node.has_heard(dropped["source"], seconds):
-            continue  # that was put right
-        if reason in _DROPPED and dropped["meaning"] and seconds <= RECENT and count >= MANY.get(reason, 1):
-            cause = _DROPPED[reason]
-            # Another cluster may well have the port of a node that has died, for which its own cluster looks.
-            say = note if cause is Cause.CLUSTER else wrong
-            yield say(
+        if node.seen_within(dropped["source"], seconds):
+            continue  # the problem has since been fixed
+        if (
+            reason in _DROP_CAUSES
+            and dropped["meaning"]
+            and seconds <= MAX_DROP_AGE
+            and count >= MIN_DROPS.get(reason, 1)
+        ):
+            cause = _DROP_CAUSES[reason]
+            # Often harmless: another cluster may still be probing a dead node that used this port.
+            make_finding = note if cause is Cause.CLUSTER else wrong
+            yield make_finding(
                 cause,
-                f"{node.name} has dropped {count} datagram(s), the last {seconds:.0f} s ago from "
+                f"{node.name} dropped {count} datagram(s), the last {seconds:.0f} s ago from "
                 f"{dropped['source']}: {dropped['meaning']}",
             )
 
 
-def unreached(node: Running) -> Finding:
-    """Return that others do not reach the node."""
+def unreachable(node: NodeReport) -> Finding:
+    """Return the finding that peers cannot reach the node."""
     return wrong(
         Cause.ADVERTISE,
-        f"others do not reach {node.name} at {node.address}, which it tells them. Give advertise an address "
-        "and port that lead here, or let UDP in at that port",
+        f"peers cannot reach {node.name} at its advertised address {node.address}. Advertise an address "
+        "and port that route to this node, or allow inbound UDP on that port",
         Cause.FIREWALL,
     )
 
 
-def judge_told(contact: Contact, node_id: str | None, *, is_here: bool) -> Finding:
-    """Return whether the address that others are told leads to the node.
+def diagnose_advertised(contact: Contact, node_id: str | None, *, is_local: bool) -> Finding:
+    """Check whether the advertised address reaches the node.
 
-    - `node_id`: that of the node which runs here. Without one, the check itself has its port.
-    - `is_here`: whether this machine has the address. Then no router is between.
+    `node_id` identifies the local node; if it is `None`, the check itself has bound the port. `is_local` is
+    true if the address belongs to this machine, so that no router is involved.
     """
     address = contact.address
-    answer = contact.answers.get(Ask.OURS)
-    advice = "Give advertise an address and port that lead here"
-    if answer is not None and answer.node_id is not None:
-        if answer.is_own or answer.node_id.hex() == node_id:
-            only = ", and from no other" if ip_address(address.host).is_loopback else ""
-            return good(
-                Cause.ADVERTISE, f"others are told {address}. From this machine, that leads here{only}"
-            )
-        return wrong(Cause.ADVERTISE, f"others are told {address}, which leads to another node. {advice}")
-    # A router that publishes a port to others only may say to those behind it that the port is closed.
+    reply = contact.replies.get(ProbeKind.OURS)
+    advice = "Advertise an address and port that route to this node"
+    if reply is not None and reply.node_id is not None:
+        if reply.is_own or reply.node_id.hex() == node_id:
+            only = " only" if ip_address(address.host).is_loopback else ""
+            return good(Cause.ADVERTISE, f"advertised address {address} is reachable from this machine{only}")
+        return wrong(Cause.ADVERTISE, f"advertised address {address} belongs to another node. {advice}")
+    # Without hairpin NAT, a forwarded port may appear closed from inside.
     problem = contact.problem
-    is_unclear = problem is Trouble.CLOSED and not is_here
-    if problem not in (None, Trouble.FORBIDDEN_HERE) and not is_unclear:
+    is_unclear = problem is DeliveryError.CLOSED and not is_local
+    if problem not in (None, DeliveryError.FORBIDDEN_HERE) and not is_unclear:
         return wrong(
             Cause.ADVERTISE,
-            f"others are told {address}, which does not lead here: {problem.value}. {advice}",
+            f"advertised address {address} does not reach this node: {problem.value}. {advice}",
         )
-    if is_here:
+    if is_local:
         return wrong(
             Cause.FIREWALL,
-            f"this machine's own firewall drops what is sent to {address}, which others are told: let UDP in "
-            "at that port",
+            f"the local firewall drops datagrams to the advertised address {address}: allow inbound UDP "
+            "on that port",
         )
     return note(
         Cause.ADVERTISE,
-        f"others are told {address}. Whether that leads here cannot be seen from here, as not every router "
-        "sends back what comes from behind it. What a running node and its seeds say does show it",
+        f"cannot verify advertised address {address} from this machine, because the router may not "
+        "support hairpin NAT. Its reachability can only be checked through a running node and its seeds",
     )

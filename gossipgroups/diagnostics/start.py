@@ -1,4 +1,4 @@
-"""What follows from how a node is started here: its address, seeds and keys. Has no I/O of its own."""
+"""Diagnoses problems with a node's bind address, seeds and keys. Performs no I/O."""
 
 from __future__ import annotations
 
@@ -8,85 +8,84 @@ from errno import EACCES, EADDRINUSE, EADDRNOTAVAIL
 from ipaddress import ip_address
 
 from gossipgroups.diagnostics.findings import Cause, Finding, good, note, wrong
-from gossipgroups.diagnostics.running import Running
+from gossipgroups.diagnostics.running import NodeReport
 from gossipgroups.discovery.url import is_local
 from gossipgroups.errors import some_of
 from gossipgroups.protocol.ids import Address
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Start:
-    """How a node is started, and what came of it."""
+class Startup:
+    """A node's startup options and the results of a dry run."""
 
     wanted: Address
-    """The address to bind, as the options have it."""
+    """The requested bind address."""
     bind: Address
-    """The same, after a wildcard was chosen that fits the seeds."""
+    """The effective bind address, after matching a wildcard to the seeds' address family."""
     error: int = 0
-    """Why it cannot be bound: the number of the system's error, or 0."""
+    """The errno from binding, or 0 on success."""
     reason: str = ""
-    """The same as text."""
+    """The message for `error`."""
     seeds: Mapping[str, tuple[Address, ...]] = field(default_factory=dict)
-    """Each seed with its addresses."""
+    """The resolved addresses of each seed."""
     has_seeds: bool = True
-    """Whether seeds were named. Otherwise they are the other nodes of this user on this machine."""
+    """Whether seeds were specified. Otherwise `seeds` lists this user's other local nodes."""
     directory_fault: str = ""
-    """Why these cannot be found."""
+    """The error that prevents local discovery, if any."""
     runtime_fault: str = ""
-    """Why their files are not in `XDG_RUNTIME_DIR`, although that is set."""
+    """The reason for ignoring `XDG_RUNTIME_DIR`, if any."""
     keys_fault: str = ""
-    """Why the keys cannot be read."""
+    """The error from loading the keys, if any."""
     key_ids: tuple[str, ...] = ()
     is_silent: bool = False
-    """Whether a process of this machine does not answer. It may have a node of the cluster."""
+    """Whether any local process is unresponsive. It might be running a node of this cluster."""
     cluster: str
     clusters: tuple[str, ...] = ()
-    """The other clusters of which this user runs nodes on this machine."""
+    """Other clusters in which this user runs local nodes."""
 
-    def may_ask(self, node: Running | None) -> bool:
-        """Return whether the keys are known, without which no seed answers."""
+    def can_probe(self, node: NodeReport | None) -> bool:
+        """Return whether the keys needed to probe the seeds are available."""
         return not self.keys_fault and (bool(self.key_ids) or node is None or not node.key_ids)
 
     def addresses(self) -> dict[Address, str]:
-        """Return the addresses to which a node would send, and what to call them."""
-        what = "seed" if self.has_seeds else "node"
+        """Return labels for the usable seed addresses, keyed by address."""
+        kind = "seed" if self.has_seeds else "node"
         return {
-            address: f"{what} {seed}" if seed == str(address) else f"{what} {seed} ({address})"
+            address: f"{kind} {seed}" if seed == str(address) else f"{kind} {seed} ({address})"
             for seed, addresses in self.seeds.items()
             for address in addresses
             if _version(address) == _version(self.bind)
         }
 
 
-def judge_start(start: Start, node: Running | None) -> Iterator[Finding]:
-    """Yield what is wrong with the options, or with this machine. `node` is the one that runs here."""
-    yield from _judge_bind(start, node)
-    yield from _judge_keys(start, node)
+def diagnose_start(start: Startup, node: NodeReport | None) -> Iterator[Finding]:
+    """Yield problems with the startup options. `node` is the running local node, if any."""
+    yield from _diagnose_bind(start, node)
+    yield from _diagnose_keys(start, node)
     if start.directory_fault:
         yield wrong(
             Cause.DIRECTORY,
-            f"processes of this machine do not find each other ({start.directory_fault}): put the directory "
-            "right, or name seeds",
+            f"local discovery is unavailable ({start.directory_fault}): fix the directory or specify seeds",
         )
     elif not start.seeds and not start.has_seeds and node is None and not start.is_silent:
-        other = (
-            f". Or name another --cluster: there are nodes of {some_of(start.clusters)}"
+        hint = (
+            f". Or choose another --cluster: found local nodes of {some_of(start.clusters)}"
             if start.clusters
             else ""
         )
         yield wrong(
             Cause.NOBODY,
-            f"this user runs no node of cluster {start.cluster!r} here, and no seed is named: start one with "
-            "'gossipgroups node', or name one with --seeds, as 127.0.0.1:7946 if another user runs it here"
-            f"{other}",
+            f"this user runs no node of cluster {start.cluster!r} here, and no seeds are set: start one with "
+            "'gossipgroups node', or pass --seeds (such as 127.0.0.1:7946 for another user's local node)"
+            f"{hint}",
         )
     if start.runtime_fault:
         yield note(
             Cause.DIRECTORY,
-            f"XDG_RUNTIME_DIR is ignored ({start.runtime_fault}), so nodes that were started with another "
-            "one are not found: put it right, or name seeds",
+            f"XDG_RUNTIME_DIR is ignored ({start.runtime_fault}), so nodes started with a different "
+            "value will not be found: fix it or specify seeds",
         )
-    fitting = start.addresses()
+    usable = start.addresses()
     for seed, addresses in start.seeds.items():
         if not addresses:
             advice = (
@@ -95,44 +94,44 @@ def judge_start(start: Start, node: Running | None) -> Iterator[Finding]:
                 else "correct the name or its DNS record, or raise --join-timeout if DNS is slow"
             )
             yield wrong(Cause.NAME, f"seed {seed} does not resolve to any address: {advice}")
-        elif not any(each in fitting for each in addresses):
+        elif not any(address in usable for address in addresses):
             yield wrong(
                 Cause.FAMILY,
-                f"seed {seed} has {_version(addresses[0])} addresses only, and a node here uses "
-                f"{_version(start.bind)}: give all nodes addresses of one kind, or bind another address",
+                f"seed {seed} has {_version(addresses[0])} addresses only, but this node uses "
+                f"{_version(start.bind)}: use one address family on all nodes, or bind another address",
             )
 
 
-def _judge_bind(start: Start, node: Running | None) -> Iterator[Finding]:
+def _diagnose_bind(start: Startup, node: NodeReport | None) -> Iterator[Finding]:
     bind, host = start.bind, start.bind.host
-    elsewhere = [each for each in start.addresses() if not ip_address(each.host).is_loopback]
+    remote = [address for address in start.addresses() if not ip_address(address.host).is_loopback]
     if _version(bind) != _version(start.wanted):
         yield note(
             Cause.FAMILY,
-            f"the seeds have {_version(bind)} addresses only, so a node here uses {_version(bind)}, and all "
-            "others must do so, too",
+            f"the seeds have {_version(bind)} addresses only, so this node uses {_version(bind)}, and all "
+            "other nodes must too",
         )
-    if ip_address(host).is_loopback and elsewhere:
+    if ip_address(host).is_loopback and remote:
         yield wrong(
             Cause.BIND,
-            f"{host} reaches only this machine, and seed {elsewhere[0]} is on another: bind "
+            f"{host} reaches only this machine, but seed {remote[0]} is remote: bind "
             f"{'[::]' if ':' in host else '0.0.0.0'}",  # noqa: S104
         )
     if not start.error:
         if node is None or bind.port not in (0, node.port):
             yield good(Cause.BIND, f"UDP address {bind} can be bound")
-        elif bind.port:  # otherwise the node has drawn one, and none was tried
-            yield good(Cause.BIND, f"UDP address {bind} is that of {node.name}")
+        elif bind.port:  # an ephemeral port was not tested
+            yield good(Cause.BIND, f"UDP address {bind} is bound by {node.name}")
     elif start.error == EADDRINUSE:
         yield wrong(
             Cause.BIND,
             f"UDP port {bind.port} is in use by another program, or by a node of another user or cluster. "
-            "'ss -ulnp' shows it: stop it, or bind another port",
+            "Find it with 'ss -ulnp' and stop it, or bind another port",
         )
     elif start.error == EADDRNOTAVAIL:
         yield wrong(
             Cause.BIND,
-            f"this machine does not have the address {host}: bind one that it has, or all with 0.0.0.0",
+            f"this machine does not have the address {host}: bind a local address or 0.0.0.0",
         )
     elif start.error == EACCES:
         yield wrong(Cause.BIND, f"this user may not bind UDP port {bind.port}: choose one above 1023")
@@ -140,26 +139,24 @@ def _judge_bind(start: Start, node: Running | None) -> Iterator[Finding]:
         yield wrong(Cause.BIND, f"UDP address {bind} cannot be bound: {start.reason}")
 
 
-def _judge_keys(start: Start, node: Running | None) -> Iterator[Finding]:
+def _diagnose_keys(start: Startup, node: NodeReport | None) -> Iterator[Finding]:
     if start.keys_fault:
         yield wrong(Cause.KEYS, start.keys_fault)
     elif node is not None and node.key_ids != start.key_ids:
         if start.key_ids:
             yield wrong(
                 Cause.KEYS,
-                f"{node.name} has {_keys(node.key_ids)}, and the key file has {_keys(start.key_ids)}: start "
-                "it with this file, or wait until it has read it again",
+                f"{node.name} has {_keys(node.key_ids)}, but the key file has {_keys(start.key_ids)}: start "
+                "the node with this file, or wait for it to reload the file",
             )
         else:
-            yield note(
-                Cause.KEYS, f"{node.name} has keys, and no seed was asked without them: name them with --keys"
-            )
+            yield note(Cause.KEYS, f"{node.name} uses encryption, so the seeds were not probed: pass --keys")
     elif not start.key_ids and not ip_address(start.bind.host).is_loopback:
-        others = ", as does any product that has kept the cluster name 'default', too"
+        detail = ", including unrelated applications that use the cluster name 'default'"
         yield note(
             Cause.KEYS,
-            "there are no keys: whoever can send to the port can take part"
-            f"{others if start.cluster == 'default' else ''}. Use keys on every network that you share",
+            "encryption is off: anyone who can reach the port can join"
+            f"{detail if start.cluster == 'default' else ''}. Use keys on any shared network",
         )
 
 

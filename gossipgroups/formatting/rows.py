@@ -1,7 +1,7 @@
 """The groups, members and nodes of a snapshot, as rows of JSON values.
 
-The command line prints them, and the local socket and the web application answer with them. Later releases
-may add fields, but keep these.
+Shared by the command line, the admin socket and the web application. Later releases may add fields, but must
+not remove any.
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ from gossipgroups.protocol.snapshot import NodeInfo, Snapshot
 Fields = dict[str, Any]
 
 MAX_DEPTH = 32
-"""Nested levels of capabilities that are kept. Deeper ones could exhaust the stack."""
+"""Maximum nesting depth of capabilities. Deeper levels are elided to avoid a stack overflow."""
 
 
 def group_rows(snapshot: Snapshot) -> Iterator[Fields]:
@@ -34,7 +34,7 @@ def member_rows(snapshot: Snapshot, group: str) -> Iterator[Fields]:
 
 
 def member_row(snapshot: Snapshot, group: str, member: str) -> Fields:
-    """Return a member with its node."""
+    """Return the row for a member, including its node's details."""
     info = snapshot.member(group, member)
     return {
         "group_id": group,
@@ -47,7 +47,7 @@ def member_row(snapshot: Snapshot, group: str, member: str) -> Fields:
 
 
 def node_row(node: NodeInfo) -> Fields:
-    """Return a node."""
+    """Return the row for a node."""
     return {
         "node_id": node.node_id.hex(),
         "name": node.name,
@@ -62,29 +62,29 @@ def node_row(node: NodeInfo) -> Fields:
 def node_rows(snapshot: Snapshot, sightings: Sightings | None = None) -> Iterator[Fields]:
     """Yield all nodes, sorted by name. `live` is false for nodes that are dead or have left.
 
-    The last four fields are what the node has seen of the others itself. What it does not know is `None`.
+    The last four fields are the local node's own observations, and are empty if unknown.
     """
     seen = Sightings() if sightings is None else sightings
 
     def since(times: Mapping[NodeId, float], node_id: NodeId) -> float | None:
         return round(seen.now - times[node_id], 3) if node_id in times else None
 
-    for each in snapshot.nodes():
-        round_trip = seen.round_trips.get(each.node_id)
+    for node in snapshot.nodes():
+        round_trip = seen.round_trips.get(node.node_id)
         yield {
-            **node_row(each),
-            "status_seconds": since(seen.changed_at, each.node_id),
-            "heard_seconds": since(seen.heard_at, each.node_id),
+            **node_row(node),
+            "status_seconds": since(seen.changed_at, node.node_id),
+            "heard_seconds": since(seen.heard_at, node.node_id),
             "round_trip_seconds": None if round_trip is None else round(round_trip, 6),
-            "accusers": [accuser.hex() for accuser in seen.accusers.get(each.node_id, ())],
+            "accusers": [accuser.hex() for accuser in seen.accusers.get(node.node_id, ())],
         }
 
 
 def plain(value: Any, depth: int = 0) -> Any:
-    """Return a value that `json.dumps` can write.
+    """Convert a value to a JSON-serialisable form.
 
-    Bytes become hex, and addresses become "host:port". Keys of mappings, infinity and NaN become text. Below
-    `MAX_DEPTH` levels, containers become "…".
+    Bytes become hex and addresses "host:port". Mapping keys, infinity and NaN become strings. Containers
+    nested deeper than `MAX_DEPTH` become "…".
     """
     match value:
         case Address():
@@ -98,8 +98,8 @@ def plain(value: Any, depth: int = 0) -> Any:
         case Mapping() | list() | tuple() if depth == MAX_DEPTH:
             return "…"
         case Mapping():
-            return {str(plain(key, depth + 1)): plain(each, depth + 1) for key, each in value.items()}
+            return {str(plain(key, depth + 1)): plain(item, depth + 1) for key, item in value.items()}
         case list() | tuple():
-            return [plain(each, depth + 1) for each in value]
+            return [plain(item, depth + 1) for item in value]
         case _:
             return str(value)

@@ -18,10 +18,10 @@ TEXT_FORMATS: Mapping[str, str] = {
     "NodeSuspected": "node {name} is suspected by {accuser} ({address})",
     "NodeFailed": "node {name} failed ({address})",
     "NodeLeft": "node {name} left ({address})",
-    "AddressUnreachable": "others do not reach this process at {address}",
-    "DeclaredDead": "others held this process dead, says {told_by}: it joins them again",
-    "Isolated": "this process hears from no other node",
-    "Reconnected": "this process hears from others again",
+    "AddressUnreachable": "peers cannot reach this process at {address}",
+    "DeclaredDead": "this process was declared dead (reported by {told_by}); rejoining",
+    "Isolated": "this process lost contact with all peers",
+    "Reconnected": "this process regained contact with its peers",
     "EventsLost": "{count} events were lost: the output is read too slowly",
     "OperationFailed": "{operation} failed: {message}",
     "Stopping": "stopping ({cause}): leaving all groups",
@@ -29,7 +29,7 @@ TEXT_FORMATS: Mapping[str, str] = {
 }
 """Formats of the text lines. Other events are printed only as JSON."""
 UNKNOWN = "another node"
-"""Stands in a line for the name of a node that is not known."""
+"""Placeholder for a node whose name is unknown."""
 
 
 def printable(text: str) -> str:
@@ -37,15 +37,17 @@ def printable(text: str) -> str:
     if text.isprintable():
         return text
     return "".join(
-        each if each.isprintable() else each.encode("unicode_escape").decode("ascii") for each in text
+        char if char.isprintable() else char.encode("unicode_escape").decode("ascii") for char in text
     )
 
 
 def describe(event: str, values: Fields) -> str | None:
-    """Return what has happened as text, or `None` if there is none for this event."""
+    """Format an event as text, or return `None` if it has no text format."""
     text = TEXT_FORMATS.get(event)
     if text is None:
         return None
-    shown = {key: UNKNOWN if value is None else printable(str(plain(value))) for key, value in values.items()}
+    escaped = {
+        key: UNKNOWN if value is None else printable(str(plain(value))) for key, value in values.items()
+    }
     suffix = "" if values.get("converged", True) else " (not converged)"
-    return f"{text.format_map(shown)}{suffix}"
+    return f"{text.format_map(escaped)}{suffix}"

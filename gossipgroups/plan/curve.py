@@ -1,4 +1,4 @@
-"""Distributions of times, stored as cumulative probabilities at equal steps."""
+"""Cumulative distribution functions (CDFs) of time, sampled on a uniform grid."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from gossipgroups.plan.network import Distribution
 
 @dataclass(frozen=True, slots=True)
 class Curve:
-    """The probability that an event has happened by each time.
+    """The CDF of the time at which an event occurs.
 
     `values[i]` is the probability by `i * step` seconds. Values never decrease. Before time 0 the probability
     is 0, and after the last step it stays the same.
@@ -25,18 +25,18 @@ class Curve:
         return self.mixed(((seconds, 1.0),))
 
     def mixed(self, delays: Distribution) -> Curve:
-        """Return the curve of an event that happens one of these delays after this one.
+        """Return the convolution of this curve with a distribution of delays.
 
         If the probabilities of the delays sum to less than 1, the event may never happen.
         """
         size = len(self.values)
         total = [0.0] * size
         for seconds, probability in delays:
-            whole, part = divmod(seconds / self.step, 1.0)
+            whole, fraction = divmod(seconds / self.step, 1.0)
             shift = int(whole)
             if shift >= size:
                 continue
-            near, far = probability * (1 - part), probability * part
+            near, far = probability * (1 - fraction), probability * fraction
             total[shift] += near * self.values[0]
             for index, (before, value) in enumerate(
                 zip(self.values[: size - shift - 1], self.values[1 : size - shift], strict=True), shift + 1
@@ -46,22 +46,22 @@ class Curve:
 
     def both(self, other: Curve) -> Curve:
         """Return the curve of the later of two independent events."""
-        return Curve(self.step, [one * two for one, two in zip(self.values, other.values, strict=True)])
+        return Curve(self.step, [a * b for a, b in zip(self.values, other.values, strict=True)])
 
     def either(self, other: Curve) -> Curve:
         """Return the curve of the earlier of two independent events."""
         return Curve(
             self.step,
-            [1 - (1 - one) * (1 - two) for one, two in zip(self.values, other.values, strict=True)],
+            [1 - (1 - a) * (1 - b) for a, b in zip(self.values, other.values, strict=True)],
         )
 
-    def blend(self, other: Curve, share: float) -> Curve:
-        """Return the curve of an event that is this one with probability `share`, and otherwise the other."""
+    def blend(self, other: Curve, probability: float) -> Curve:
+        """Return a mixture that follows this curve with the given probability, and otherwise `other`."""
         pairs = zip(self.values, other.values, strict=True)
-        return Curve(self.step, [share * one + (1 - share) * two for one, two in pairs])
+        return Curve(self.step, [probability * a + (1 - probability) * b for a, b in pairs])
 
     def power(self, exponent: float) -> Curve:
-        """Return the curve of the last of `exponent` independent events like this one."""
+        """Return the CDF of the maximum of `exponent` independent samples."""
         return Curve(self.step, [value**exponent for value in self.values])
 
     def at(self, seconds: float) -> float:
@@ -69,22 +69,19 @@ class Curve:
         return self.values[min(int(seconds / self.step), len(self.values) - 1)]
 
     def sooner_by(self, seconds: float) -> float:
-        """Return the probability that this is earlier than a second, independent event by over `seconds`.
-
-        Both events have the distribution of this curve.
-        """
+        """Return P(X + seconds < Y) for independent samples X and Y of this distribution."""
         shifted = self.later(seconds).values
-        rises = (one - before for before, one in pairwise(self.values))
-        means = ((one + before) / 2 for before, one in pairwise(shifted))
+        rises = (a - before for before, a in pairwise(self.values))
+        means = ((a + before) / 2 for before, a in pairwise(shifted))
         return sum(rise * mean for rise, mean in zip(rises, means, strict=True))
 
-    def quantile(self, share: float) -> float:
-        """Return the time by which the event has happened with probability `share`."""
+    def quantile(self, probability: float) -> float:
+        """Return the time by which the event has occurred with the given probability."""
         before = 0.0
         for index, value in enumerate(self.values):
-            if value >= share:
-                part = (share - before) / (value - before) if value > before else 0.0
-                return (index - 1 + part) * self.step if index else 0.0
+            if value >= probability:
+                fraction = (probability - before) / (value - before) if value > before else 0.0
+                return (index - 1 + fraction) * self.step if index else 0.0
             before = value
         return len(self.values) * self.step
 

@@ -1,8 +1,8 @@
-"""Predicts the memory of a node, and says how large a cluster can be.
+"""Predicts a node's memory use and the maximum cluster size.
 
-The constants are measured on CPython 3.11, in clusters of 2 to 256 nodes: the size of all objects that can be
-reached from one node (`sims/measures/memory.py`). `python -m sims.experiments.plan` compares them with new
-measurements. They do not include the interpreter, and what a coordinator keeps for its readers.
+The constants are the size of all objects reachable from one node, measured on CPython 3.11 in clusters of 2
+to 256 nodes (`sims/measures/memory.py`). They exclude the interpreter and the coordinator's snapshots.
+`python -m sims.experiments.plan` checks them against new measurements.
 """
 
 from __future__ import annotations
@@ -13,19 +13,19 @@ from gossipgroups.config import Config
 from gossipgroups.protocol.groups.limits import LIMITS
 from gossipgroups.protocol.wire.messages import MAX_LIVE
 
-EMPTY_NODE = 17_500
-"""Bytes of a node that does not know any other."""
-KNOWN_NODE = 1_080
-"""Bytes for each other node: its register, its replay windows, and what is validated about it."""
-GROUP = 1_100
-"""Bytes for each group without its members."""
-MEMBERSHIP = 800
-"""Bytes for each member of a group, with small capabilities."""
+BASE_BYTES = 17_500
+"""Size of a node with no peers."""
+PEER_BYTES = 1_080
+"""Cost per peer: its register, replay windows and validation state."""
+GROUP_BYTES = 1_100
+"""Cost per group, excluding members."""
+MEMBER_BYTES = 800
+"""Cost per group member, assuming small capabilities."""
 
 
 def table_bytes(nodes: int, groups: int, presences: int) -> int:
-    """Return the memory of the tables of one node, in bytes."""
-    return EMPTY_NODE + KNOWN_NODE * nodes + GROUP * groups + MEMBERSHIP * presences
+    """Return the size of one node's tables in bytes."""
+    return BASE_BYTES + PEER_BYTES * nodes + GROUP_BYTES * groups + MEMBER_BYTES * presences
 
 
 @dataclass(frozen=True, slots=True)
@@ -33,15 +33,16 @@ class Largest:
     """The largest cluster that the limits allow."""
 
     nodes: int
-    """Live nodes in one cluster. A view status has one bit for each of them."""
+    """Live nodes per cluster, limited by the size of the acknowledgement bitmap."""
     starts_an_hour: float
-    """Starts of nodes in an hour. Each is remembered for `Config.forget_after`, beside the live nodes. More
-    are harmful only while the cluster has nodes that support only version 1 of the protocol."""
+    """Node starts per hour, given that each leaves a tombstone for `Config.forget_after`. A higher rate is
+    harmful only while some nodes support only protocol version 1.
+    """
     groups: int
     members: int
-    """Members of one group, including those that have left but are not forgotten yet."""
+    """Members per group, including unexpired tombstones."""
     presences: int
-    """Members of all groups together."""
+    """Total members across all groups."""
 
 
 def largest(config: Config, nodes: int) -> Largest:

@@ -1,6 +1,6 @@
 """Predicts how a cluster will behave. `gossipgroups plan` prints the result.
 
-The predictions are computed with formulas that model the protocol, without a simulation.
+The predictions come from an analytical model of the protocol.
 `python -m sims.experiments.plan` compares them with the simulator.
 """
 
@@ -17,7 +17,7 @@ from gossipgroups.plan.spreading import convergence
 from gossipgroups.plan.traffic import Rate, change, false_suspicions, idle
 from gossipgroups.protocol.wire.messages import MAX_LIVE
 
-MEDIAN, LATE = 0.5, 0.99
+MEDIAN, P99 = 0.5, 0.99
 
 
 @dataclass(frozen=True, slots=True)
@@ -37,25 +37,25 @@ class Plan:
     members: int
     """Members of each group."""
     ack_wait: float
-    """Seconds that a probe waits for an ack before it asks relays, after round trips were measured."""
+    """Steady-state ack timeout in seconds, after which indirect probes are sent."""
     process_crash: Times
-    """From the crash of a process. Its host then reports the port as closed."""
+    """Callback latency after a process crash, where the host reports the closed port."""
     machine_crash: Times
-    """From the crash of a machine or its network. Nothing answers any more."""
+    """Callback latency after a silent machine or network failure."""
     change: Times
-    """From the time when a member joins or leaves."""
+    """Callback latency after a join or leave."""
     idle: Rate
-    """What a node sends in a second while nothing changes, without keys."""
+    """Idle traffic per node per second, unencrypted."""
     idle_sealed: Rate
-    """The same with keys."""
+    """Idle traffic per node per second, encrypted."""
     change_cost: Rate
-    """What a node sends for one change of a group, without keys."""
+    """Traffic per node for one group change, unencrypted."""
     change_cost_sealed: Rate
-    """The same with keys."""
+    """Traffic per node for one group change, encrypted."""
     false_suspicions: float
-    """How often in an hour a healthy node is suspected. It then refutes the suspicion."""
+    """False suspicions of a healthy node per hour. The node refutes them."""
     memory: int
-    """Bytes that the tables of one node need."""
+    """Size of one node's tables in bytes."""
     largest: Largest
 
 
@@ -86,9 +86,9 @@ def plan(
         groups=groups,
         members=members,
         ack_wait=network.wait(config),
-        process_crash=Times(process.quantile(MEDIAN), process.quantile(LATE)),
-        machine_crash=Times(machine.quantile(MEDIAN), machine.quantile(LATE)),
-        change=Times(last_callback.quantile(MEDIAN), last_callback.quantile(LATE)),
+        process_crash=Times(process.quantile(MEDIAN), process.quantile(P99)),
+        machine_crash=Times(machine.quantile(MEDIAN), machine.quantile(P99)),
+        change=Times(last_callback.quantile(MEDIAN), last_callback.quantile(P99)),
         idle=idle(config, network, nodes, sealed=False),
         idle_sealed=idle(config, network, nodes, sealed=True),
         change_cost=change(config, network, nodes, False, converged),

@@ -1,8 +1,8 @@
 """Predicts when nodes receive a rumour.
 
-A node receives it along a spanning tree, or from a node that has chosen it at random. Nodes send a rumour at
-once and again in each gossip interval, and they ask others about missing changes. Random choices are not
-simulated: every node gets the average share of the datagrams (a mean-field model).
+Rumours travel along a spanning tree and by random gossip. Nodes forward a rumour immediately, retransmit it
+every gossip interval, and pull missing changes from peers. This is a mean-field model: instead of simulating
+random choices, it gives every node the average number of datagrams.
 """
 
 from __future__ import annotations
@@ -18,54 +18,53 @@ from gossipgroups.protocol.spanning import BRANCHES
 from gossipgroups.protocol.swim.dissemination import retransmit_limit
 
 GRID_STEPS = 800
-"""Steps of a curve. A thousand more change no result by 1 %."""
+"""Grid points per curve. Adding a thousand changes every result by less than 1%."""
 RETRIES = 24
-"""How many times a node asks, at most, in this model."""
+"""Maximum number of retries modelled."""
 CHILD_HOPS = 2.5
-"""Hops until a node has received what its children send at once. Fitted to the simulator."""
+"""Hops until a node receives its children's immediate messages. Fitted to the simulator."""
 NEGLIGIBLE = 1e-6
-ALMOST = 1 - NEGLIGIBLE
+ALMOST_ONE = 1 - NEGLIGIBLE
 
 
 def rumour_arrival(
     config: Config, network: Network, nodes: int, step: float, *, along_tree: bool = False
 ) -> Curve:
-    """Return when one node has received a rumour, in seconds after its creation."""
+    """Return the CDF of a rumour's arrival time at a node, in seconds since its creation."""
     if nodes == 1:
         return Curve(step, [1.0] * (GRID_STEPS + 1))
     fanout = min(config.fanout, nodes - 1)
     tree = _Tree(network, nodes, step) if along_tree and has_trees(nodes, config) else None
     fraction, reached = [1 / nodes], [0.0]
-    # A node sends a rumour a limited number of times. The first round and the message to its parent count.
-    # If none are left, nodes without the rumour are asked about their view. They repair it after a gossip
-    # interval without other changes.
+    # The first round and the message to the parent count towards the retransmit limit. Once it is reached,
+    # nodes that missed the rumour are polled, and run anti-entropy after one quiet gossip interval.
     pushed = 0 if nodes <= 1 + BRANCHES else 1
     spare = retransmit_limit(config.retransmit_multiplier, nodes) - fanout - pushed
-    in_time = ceil(GRID_STEPS * step / config.gossip_interval)  # later ones are beyond the grid
-    rounds = range(1, 1 + min(max(0, spare) // config.fanout, in_time))
-    again = [int(config.gossip_interval * each / step) for each in rounds]
+    max_rounds = ceil(GRID_STEPS * step / config.gossip_interval)  # later ones are beyond the grid
+    rounds = range(1, 1 + min(max(0, spare) // config.fanout, max_rounds))
+    resend_steps = [int(config.gossip_interval * number / step) for number in rounds]
     silent_for = 0.0 if spare > 0 else config.gossip_interval
-    # The wait starts again with each message from a child.
+    # Each message from a child resets the timer.
     child_delay = CHILD_HOPS * network.hop
-    below = [
-        int((each + child_delay) / step) for each in retry_times(config, IMPATIENCE) if each >= silent_for
+    poll_steps = [
+        int((wait + child_delay) / step) for wait in retry_times(config, IMPATIENCE) if wait >= silent_for
     ]
-    at_once = _push_pressure(network, BESIDE_TREES if tree else fanout, nodes)
+    initial = _push_pressure(network, BESIDE_TREES if tree else fanout, nodes)
     later = _push_pressure(network, fanout, nodes)
-    asked = -log1p(-min(network.arrives, ALMOST))
+    polling = -log1p(-min(network.arrives, ALMOST_ONE))
     delays = [(seconds / step, p) for seconds, p in network.hops()]
     pressure = 0.0
 
-    def began(index: int, waits: list[int]) -> float:
-        """Return the share of nodes that received the rumour one of these waits ago, and so send now."""
-        return sum(reached[index - each] - reached[index - each - 1] for each in waits if index > each)
+    def senders(index: int, waits: list[int]) -> float:
+        """Return the fraction of nodes that send now, having received the rumour `waits` steps ago."""
+        return sum(reached[index - wait] - reached[index - wait - 1] for wait in waits if index > wait)
 
     for index in range(1, GRID_STEPS + 1):
         reached.append(sum(p * _interpolate(fraction, index - delay) for delay, p in delays))
-        pressure += at_once * began(index, [0]) + later * began(index, again)
-        # A parent asks up to `ASKED` of its children from which it has received nothing.
+        pressure += initial * senders(index, [0]) + later * senders(index, resend_steps)
+        # A parent polls a limited number of its silent children.
         missing = max(1.0, BRANCHES * (1 - fraction[-1]))
-        pressure += min(1.0, ASKED / missing) * asked * began(index, below)
+        pressure += min(1.0, ASKED / missing) * polling * senders(index, poll_steps)
         missed = exp(-pressure)
         known = 1 - (1 - 1 / nodes) * missed if tree is None else tree.step(index, missed)
         fraction.append(max(fraction[-1], known))
@@ -73,7 +72,7 @@ def rumour_arrival(
 
 
 class _Tree:
-    """How far a rumour has come along a tree. It starts at a node on the largest level."""
+    """Models a rumour's spread along a tree, starting from a node on the widest level."""
 
     def __init__(self, network: Network, nodes: int, step: float) -> None:
         self._sizes = level_sizes(nodes)
@@ -81,14 +80,14 @@ class _Tree:
         self._arrives = network.arrives
         self._delays = [(seconds / step, p) for seconds, p in network.hops()]
         origin = self._sizes.index(max(self._sizes))
-        # For each level: the share of nodes that have received the rumour, the share that have it from a node
-        # other than their parent, and the probability that the ancestor of the origin has it.
+        # Per level: the fraction of nodes with the rumour, the fraction that got it other than from their
+        # parent, and the probability that the origin's ancestor has it.
         self._received = [[float(level == origin) / size] for level, size in enumerate(self._sizes)]
         self._not_from_parent = [[0.0] for _ in self._sizes]
         self._ancestors = [[float(level == origin)] for level in range(origin + 1)]
 
     def step(self, index: int, missed: float) -> float:
-        """Return the share of nodes that have received it. Random messages have missed the share `missed`."""
+        """Advance one step and return the fraction reached. `missed` is the fraction that gossip missed."""
         last = len(self._sizes) - 1
         for level in range(len(self._ancestors) - 2, -1, -1):
             self._ancestors[level].append(self._arrived(self._ancestors[level + 1], index))
@@ -96,8 +95,8 @@ class _Tree:
         for level in range(last, -1, -1):
             from_below = 0.0
             if level < last:
-                each = self._arrived(self._not_from_parent[level + 1], index)
-                from_below = 1 - (1 - each) ** (self._sizes[level + 1] / self._sizes[level])
+                per_child = self._arrived(self._not_from_parent[level + 1], index)
+                from_below = 1 - (1 - per_child) ** (self._sizes[level + 1] / self._sizes[level])
             self._not_from_parent[level].append(1 - missed * (1 - from_below))
         total = 0.0
         for level, size in enumerate(self._sizes):
@@ -114,22 +113,19 @@ class _Tree:
 
 def level_sizes(nodes: int) -> list[int]:
     """Return the number of nodes on each level of a tree."""
-    sizes, left, room = [], nodes, 1
-    while left > 0:
-        sizes.append(min(left, room))
-        left -= room
-        room *= BRANCHES
+    sizes, remaining, capacity = [], nodes, 1
+    while remaining > 0:
+        sizes.append(min(remaining, capacity))
+        remaining -= capacity
+        capacity *= BRANCHES
     return sizes
 
 
-def retry_times(config: Config, share: float) -> list[float]:
-    """Return when a node that has not converged asks others, in seconds after a change.
-
-    Each wait is multiplied by `share`.
-    """
+def retry_times(config: Config, factor: float) -> list[float]:
+    """Return an unconverged node's retry times in seconds, with the backoff scaled by `factor`."""
     times, at, wait = [], 0.0, config.settle_retry
     for _ in range(RETRIES):
-        at += share * wait
+        at += factor * wait
         times.append(at)
         wait = min(RETRY_GROWTH * wait, LONGEST_RETRY * config.settle_retry)
     return times
@@ -138,10 +134,10 @@ def retry_times(config: Config, share: float) -> list[float]:
 def _push_pressure(network: Network, receivers: float, nodes: int) -> float:
     """Return a weight for nodes that send to `receivers` others at random.
 
-    If a share `s` of all nodes does so, another node misses all of these datagrams with the probability
+    If a fraction `s` of all nodes does so, another node misses all of these datagrams with the probability
     `exp(-s * weight)`.
     """
-    return -nodes * log1p(-min(network.arrives * receivers / (nodes - 1), ALMOST))
+    return -nodes * log1p(-min(network.arrives * receivers / (nodes - 1), ALMOST_ONE))
 
 
 def _interpolate(curve: list[float], index: float) -> float:

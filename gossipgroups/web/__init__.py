@@ -1,7 +1,7 @@
-"""Health, members, metrics and a live page of a coordinator, by HTTP. Needs the extra `web`.
+"""HTTP health checks, membership, metrics and a live page. Requires the `web` extra.
 
-`make_app` makes an ASGI application that only reads. FastAPI and Starlette can mount it, and
-`gossipgroups node --http` serves it.
+`make_app` returns a read-only ASGI application. Mount it in FastAPI or Starlette, or serve it with
+`gossipgroups node --http`.
 """
 
 from gossipgroups.web.app import make_app

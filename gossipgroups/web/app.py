@@ -1,4 +1,4 @@
-"""The ASGI application. It has no route that writes, and works in asyncio and in trio."""
+"""The read-only ASGI application. Runs under asyncio or trio."""
 
 from __future__ import annotations
 
@@ -29,9 +29,9 @@ from gossipgroups.web.middleware import ContainErrors
 from gossipgroups.web.source import REASONS, Source, handle_of
 
 HEARTBEAT = 5.0
-"""Seconds between two signs of life for the page. It says so when they stay out."""
+"""Seconds between heartbeats. The page reports a lost connection when they stop."""
 SEND_TIMEOUT = 60.0
-"""Seconds that a reader may take nothing. Then its connection is closed."""
+"""Seconds before a client that stopped reading is disconnected."""
 PAGE_STREAM_SECONDS = 5.0
 """Lifetime of the live page's event stream. A server waits for open responses before it shuts down, and ASGI
 does not announce that to the application. sse-starlette only detects it for uvicorn in the main thread."""
@@ -39,12 +39,12 @@ NO_STORE = {"Cache-Control": "no-store", "X-Content-Type-Options": "nosniff"}
 
 
 def make_app(coordinator: CoordinatorBase, *, groups: Groups = None, min_nodes: int = 1) -> Starlette:
-    """Return an ASGI application that shows a coordinator. It may be mounted under any path.
+    """Return an ASGI application that exposes a coordinator's state. It may be mounted under any path.
 
-    `groups`: the groups whose members `/metrics` counts one by one. `None` takes the first 100 by name.
+    `groups`: the groups that get a member count in `/metrics`. `None` selects the first 100 by name.
     `min_nodes`: `/ready` fails while fewer nodes are live (alive or suspect), this one included.
 
-    Whoever can send requests to it can read the names, addresses and capabilities of all members.
+    There is no authentication: any client can read all members' names, addresses and capabilities.
     """
     if not isinstance(coordinator, CoordinatorBase):
         raise InvalidValue(f"coordinator is {coordinator!r}: it must be a Coordinator or BlockingCoordinator")
@@ -54,24 +54,24 @@ def make_app(coordinator: CoordinatorBase, *, groups: Groups = None, min_nodes: 
 
 
 def app_of(source: Source, groups: Groups = None, min_nodes: int = 1) -> Starlette:
-    """Return the application for a coordinator that may come later."""
-    pages = _Pages(source, groups, min_nodes)
-    # Plain functions are called in threads: thousands of members must not hold up the program's loop.
+    """Build the application for a source whose coordinator may be attached later."""
+    handlers = _Handlers(source, groups, min_nodes)
+    # Synchronous handlers run in threads, so that large responses do not block the host's event loop.
     return Starlette(
         routes=[
-            Route("/", pages.page),
-            Route("/live", pages.live),
-            Route("/ready", pages.ready),
-            Route("/members", pages.members),
-            Route("/metrics", pages.metrics),
-            Route("/events", pages.events),
+            Route("/", handlers.page),
+            Route("/live", handlers.live),
+            Route("/ready", handlers.ready),
+            Route("/members", handlers.members),
+            Route("/metrics", handlers.metrics),
+            Route("/events", handlers.events),
         ],
         middleware=[Middleware(ContainErrors)],
     )
 
 
-class _Pages:
-    """The answers to requests."""
+class _Handlers:
+    """Request handlers."""
 
     def __init__(self, source: Source, groups: Groups, min_nodes: int) -> None:
         self._source = source
@@ -102,9 +102,9 @@ class _Pages:
                 {"group_id": group, "members": list(member_rows(snapshot, group))}
                 for group in sorted(snapshot.views)
             ],
-            "nodes": [node_row(each) for each in snapshot.nodes()],
+            "nodes": [node_row(node) for node in snapshot.nodes()],
         }
-        # Not by `JSONResponse`, which fails on names with bytes that are no UTF-8.
+        # `JSONResponse` would fail on names that are not valid UTF-8.
         return Response(json.dumps(rows), media_type="application/json", headers=NO_STORE)
 
     def metrics(self, request: Request) -> Response:
@@ -128,7 +128,7 @@ class _Pages:
         async with aclosing(self._state.texts(PAGE_STREAM_SECONDS)) as texts:
             async for text in texts:
                 yield text
-        if not self._source.is_over:
+        if not self._source.is_closing:
             yield ServerSentEvent("", event="renew")
 
     async def page(self, request: Request) -> Response:
@@ -162,4 +162,4 @@ POLICY = "; ".join(
         "frame-ancestors 'none'",
     )
 )
-"""Lets the browser run our script only, even if somebody's name got into the page as HTML."""
+"""Content Security Policy that allows only our script, in case a name is ever rendered as HTML."""

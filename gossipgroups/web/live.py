@@ -1,8 +1,7 @@
-"""What the live page shows, as one JSON text that all its readers share.
+"""The live page's state, as one JSON document shared by all clients.
 
-A reader gets the whole state whenever it has changed, and never a list of changes. So one that is slow or was
-away skips what lies between, and nothing waits for it. The text has a bounded size: of very many groups,
-members and nodes it has the first ones, and the number of all.
+Clients receive the full state on each change instead of deltas, so a slow client skips intermediate states
+and causes no backlog. Long lists are truncated and accompanied by totals, which bounds the document's size.
 """
 
 from __future__ import annotations
@@ -29,62 +28,62 @@ from gossipgroups.protocol.status import Status
 from gossipgroups.web.source import Source, handle_of
 
 INTERVAL = 0.25
-"""Seconds between two looks for changes, and the shortest time between two texts."""
+"""Seconds between polls for changes, and the minimum time between updates."""
 MAX_NODES = 500
-"""Nodes that are shown, and as many that are gone."""
+"""Maximum number of nodes shown, applied separately to current and departed nodes."""
 MAX_GROUPS = 100
-"""Groups that are shown."""
+"""Maximum number of groups shown."""
 MAX_MEMBERS = 100
-"""Members of each group that are shown."""
+"""Maximum number of members shown per group."""
 
 
 class LiveState:
-    """Makes the text anew when something has changed, at most once in an `INTERVAL`."""
+    """Caches the JSON document, rebuilding it after a change at most once per `INTERVAL`."""
 
     def __init__(self, source: Source) -> None:
         self._source = source
-        self._making = threading.Lock()
-        """Held while one of the readers makes the text."""
-        self._made_of: tuple[object, ...] = ()
-        self._made_at = -inf
+        self._render_lock = threading.Lock()
+        """Held while a client's task rebuilds the document."""
+        self._rendered_from: tuple[object, ...] = ()
+        self._rendered_at = -inf
         self._text = ""
 
     async def texts(self, seconds: float = inf) -> AsyncGenerator[str, None]:
-        """Yield the text now and after each change, until `seconds` have passed or the server stops."""
+        """Yield the JSON now and after each change, until `seconds` have passed or the server stops."""
         text = ""
         deadline = anyio.current_time() + seconds
-        while not self._source.is_over and anyio.current_time() < deadline:
-            if self._has_changed() and time.monotonic() >= self._made_at + INTERVAL:
-                await self._make()
+        while not self._source.is_closing and anyio.current_time() < deadline:
+            if self._has_changed() and time.monotonic() >= self._rendered_at + INTERVAL:
+                await self._refresh()
             if text != self._text:
                 text = self._text
                 yield text
             await anyio.sleep(INTERVAL)
 
-    async def _make(self) -> None:
-        if self._making.acquire(blocking=False):
+    async def _refresh(self) -> None:
+        if self._render_lock.acquire(blocking=False):
             try:
-                # In a thread: thousands of members take a while.
-                self._made_of, self._text = await anyio.to_thread.run_sync(self._describe)
-                self._made_at = time.monotonic()
+                # Use a thread, because serialising thousands of members is slow.
+                self._rendered_from, self._text = await anyio.to_thread.run_sync(self._render)
+                self._rendered_at = time.monotonic()
             finally:
-                self._making.release()
+                self._render_lock.release()
 
-    def _describe(self) -> tuple[tuple[object, ...], str]:
-        made_of = self._parts()  # first, so that a change that comes meanwhile is not missed
+    def _render(self) -> tuple[tuple[object, ...], str]:
+        inputs = self._inputs()  # read first, so that a concurrent change is not missed
         phase, coordinator = self._source.phase, self._source.coordinator
         state: Fields = {}
-        # A forked child has a coordinator that does not run there, and cannot be asked.
+        # A coordinator inherited through fork is not running and cannot be queried.
         if coordinator is not None and not handle_of(coordinator).is_forked:
             state = _state(coordinator)
-        return made_of, json.dumps({"phase": phase, **state})
+        return inputs, json.dumps({"phase": phase, **state})
 
     def _has_changed(self) -> bool:
-        parts = self._parts()
-        return len(parts) != len(self._made_of) or any(map(is_not, parts, self._made_of))
+        inputs = self._inputs()
+        return len(inputs) != len(self._rendered_from) or any(map(is_not, inputs, self._rendered_from))
 
-    def _parts(self) -> tuple[object, ...]:
-        """What the text depends on. All of these are frozen, so after a change there are other objects."""
+    def _inputs(self) -> tuple[object, ...]:
+        """Return the document's inputs. They are immutable, so comparing identities detects changes."""
         phase, coordinator = intern(self._source.phase), self._source.coordinator
         if coordinator is None:
             return (phase,)
@@ -107,38 +106,39 @@ def _state(coordinator: CoordinatorBase) -> Fields:
                 "group_id": group,
                 "count": len(snapshot.view(group)),
                 "members": [
-                    member_row(snapshot, group, each) for each in sorted(snapshot.view(group))[:MAX_MEMBERS]
+                    member_row(snapshot, group, member)
+                    for member in sorted(snapshot.view(group))[:MAX_MEMBERS]
                 ],
             }
             for group in sorted(snapshot.views)[:MAX_GROUPS]
         ],
-        "history": [_happened(at, event) for at, event in zip(*history, strict=True)],
+        "history": [_history_row(at, event) for at, event in zip(*history, strict=True)],
     }
 
 
 def _nodes(snapshot: Snapshot) -> Fields:
-    """Return the first nodes, those that need attention before the others, and how many there are.
+    """Return truncated node lists, unhealthy nodes first, and their totals.
 
-    A restarted process is a new node. The one before is dead for a day, and is no news.
+    A restarted process is a new node. Its predecessor's tombstone lasts a day, and is not shown as a failure.
     """
     nodes = snapshot.nodes()
-    names = {each.name for each in nodes if each.status.live}
+    names = {node.name for node in nodes if node.status.live}
     gone = [
-        each for each in nodes if not each.status.live and (each.status is Status.LEFT or each.name in names)
+        node for node in nodes if not node.status.live and (node.status is Status.LEFT or node.name in names)
     ]
-    here = {
-        status: [each for each in nodes if each.status is status and (status.live or each.name not in names)]
+    current = {
+        status: [node for node in nodes if node.status is status and (status.live or node.name not in names)]
         for status in (Status.DEAD, Status.SUSPECT, Status.ALIVE)
     }
     return {
-        "counts": {str(status): len(here[status]) for status in sorted(here)},
-        "nodes": [node_row(each) for each in islice(chain.from_iterable(here.values()), MAX_NODES)],
+        "counts": {str(status): len(current[status]) for status in sorted(current)},
+        "nodes": [node_row(node) for node in islice(chain.from_iterable(current.values()), MAX_NODES)],
         "gone_count": len(gone),
-        "gone": [node_row(each) for each in gone[:MAX_NODES]],
+        "gone": [node_row(node) for node in gone[:MAX_NODES]],
     }
 
 
-def _happened(at: float, event: Event) -> Fields:
+def _history_row(at: float, event: Event) -> Fields:
     name = type(event).__name__
-    values = {each.name: getattr(event, each.name) for each in fields(event)}
+    values = {field.name: getattr(event, field.name) for field in fields(event)}
     return {"time": at, "event": name, "text": describe(name, values)}

@@ -1,4 +1,4 @@
-"""Metrics for Prometheus, made of `stats()` at each scrape. Nothing is counted twice, or between scrapes."""
+"""Prometheus metrics, derived from `stats()` on each scrape."""
 
 from __future__ import annotations
 
@@ -24,17 +24,17 @@ from gossipgroups.protocol.stats import DISBELIEF_REASONS, DROP_REASONS, LIMIT_N
 Groups = Collection[str | bytes] | None
 
 MAX_GROUPS = 100
-"""Groups that get a time series of their own, unless the program names them."""
+"""Maximum number of groups with their own time series, unless the application lists them."""
 
 COUNTERS = {
-    "received": ("received_datagrams", "Datagrams that have arrived"),
-    "received_bytes": ("received_bytes", "Bytes of the datagrams that have arrived"),
+    "received": ("received_datagrams", "Datagrams received"),
+    "received_bytes": ("received_bytes", "Bytes received"),
     "sent": ("sent_datagrams", "Datagrams sent"),
-    "sent_bytes": ("sent_bytes", "Bytes of the datagrams sent"),
-    "unsent": ("unsent_datagrams", "Datagrams, counted as sent, that the system did not take"),
-    "stalls": ("stalls", "Wake-ups that came too late: the process was busy or stood still"),
-    "suspicions": ("suspicions", "Times that another node became suspect here"),
-    "refutations": ("refutations", "Times that this node denied to be suspect or dead"),
+    "sent_bytes": ("sent_bytes", "Bytes sent"),
+    "unsent": ("unsent_datagrams", "Datagrams counted as sent but rejected by the kernel"),
+    "stalls": ("stalls", "Late wake-ups caused by a busy or paused process"),
+    "suspicions": ("suspicions", "Times this node marked a peer as suspect"),
+    "refutations": ("refutations", "Times this node refuted a suspicion or death report"),
 }
 """Name and description of each counter, by its key in `stats()`."""
 
@@ -43,17 +43,17 @@ LABELLED = {
     "disbelieved": (
         "disbelieved_reports",
         "reason",
-        "Reports of closed ports that were not believed",
+        "Closed-port reports that failed validation",
         DISBELIEF_REASONS,
     ),
     "over_limit": (
         "over_limit",
         "limit",
-        "Groups, members and nodes refused or removed for a limit",
+        "Groups, members and nodes rejected or evicted because of a limit",
         LIMIT_NAMES,
     ),
 }
-"""Name, label, description and label values of each counter that `stats()` has by reason or limit."""
+"""Name, label, description and label values of each counter that `stats()` breaks down by reason or limit."""
 
 ESCAPED = re.compile(r"[\x00-\x09\x0b-\x1f\x7f-\x9f\u2028\u2029\ud800-\udfff]|\\(?=u[0-9a-f]{4})")
 """Characters to escape in a label: control characters (the exposition format only escapes line feeds),
@@ -67,9 +67,9 @@ EMPTY_STATS: Mapping[str, Any] = {
 
 
 class CoordinatorCollector(Collector):
-    """Gives the figures of a coordinator to a registry of prometheus-client, by its method `register`.
+    """A prometheus-client collector for a coordinator. Pass it to `CollectorRegistry.register`.
 
-    `groups`: the groups whose members are counted one by one. `None` takes the first 100 by name.
+    `groups`: the groups that get their own member count. `None` selects the first 100 by name.
 
     Yields nothing while the coordinator is not running. A registry accepts one such collector at a time.
     """
@@ -139,7 +139,7 @@ def _families(stats: Mapping[str, Any], groups: Groups) -> Iterator[Metric]:
     yield from _members(stats["members"], groups)
     yield GaugeMetricFamily(
         "gossipgroups_reachable",
-        "Whether others reach this node at the address that it tells them.",
+        "Whether peers can reach this node at its advertised address.",
         value=stats["reachable"],
     )
     yield from _convergence(stats["convergence"])
@@ -149,7 +149,7 @@ def _members(members: Mapping[str, int], groups: Groups) -> Iterator[Metric]:
     yield GaugeMetricFamily("gossipgroups_groups", "Groups.", value=len(members))
     yield GaugeMetricFamily(
         "gossipgroups_members",
-        "Members of all groups. Counts one in each of its groups.",
+        "Total members of all groups, counted once per group.",
         value=sum(members.values()),
     )
     if groups is None:
@@ -166,7 +166,7 @@ def _convergence(times: Mapping[str, Any]) -> Iterator[Metric]:
     within, count = times["within"], times["count"]
     yield HistogramMetricFamily(
         "gossipgroups_convergence_seconds",
-        "Time from when this node saw a change until it knew that all live nodes hold it.",
+        "Time from this node seeing a change until all live nodes acknowledged it.",
         buckets=[*((str(bound), converged) for bound, converged in within.items()), ("+Inf", count)],
         sum_value=times["seconds"],
     )

@@ -1,18 +1,18 @@
-// Shows the state that the server sends whenever it has changed. All names come from users: they are only ever set as
-// text. What is shown says so when it may be old.
+// Renders the state pushed by the server, and flags it when it may be stale. Names are untrusted, so they are only
+// ever inserted as text.
 "use strict";
 
 (() => {
   const find = (id) => document.getElementById(id);
-  const SILENCE = 15000; // milliseconds without a sign of life after which the connection counts as lost
+  const TIMEOUT = 15000; // milliseconds without a heartbeat after which the connection counts as lost
   const RETRY = 2000;
   const BAD = new Set(["NodeFailed", "AddressUnreachable", "DeclaredDead", "Isolated"]);
 
   let source = null;
-  let heardAt = 0;
+  let lastSeenAt = 0;
   let retry = null;
   let newestShown = null;
-  const shown = {}; // the last content of each part, so that a part without changes is left alone
+  const shown = {}; // last rendered content per section, to skip unchanged sections
 
   const make = (tag, text = "", attributes = {}) => {
     const element = document.createElement(tag);
@@ -28,7 +28,7 @@
   };
   const count = (number, one, many = `${one}s`) => `${number.toLocaleString("en")} ${number === 1 ? one : many}`;
   const duration = (seconds) => (seconds < 1 ? `${+(seconds * 1000).toFixed(1)}\u00a0ms` : `${seconds}\u00a0s`);
-  const more = (hidden, what) => (hidden > 0 ? [make("p", `and ${count(hidden, what)} more`, { class: "faint" })] : []);
+  const more = (hidden, what) => (hidden > 0 ? [make("p", `and ${count(hidden, `more ${what}`)}`, { class: "faint" })] : []);
   const clock = (seconds) => {
     const date = new Date(seconds * 1000);
     const isToday = date.toDateString() === new Date().toDateString();
@@ -59,33 +59,33 @@
     return within(make("div", "", { class: "group" }), title, list, ...more(size - members.length, "member"));
   };
 
-  const happened = ({ time, event, text }) => {
+  const historyItem = ({ time, event, text }) => {
     const isBad = BAD.has(event) || text.endsWith("(failed)") || text.endsWith("(not converged)");
-    const line = make("span", text, { class: isBad ? "is-bad" : event === "NodeSuspected" ? "is-doubt" : "" });
+    const line = make("span", text, { class: isBad ? "is-bad" : event === "NodeSuspected" ? "is-suspect" : "" });
     const isNew = newestShown !== null && time > newestShown;
     return within(make("li", "", isNew ? { class: "is-new" } : {}), clock(time), line);
   };
 
-  // The time within which a share of all changes had converged; null if it is longer than any that is counted.
-  const quantile = ({ count: all, within: classes }, share) =>
-    (classes.find(([, converged]) => converged >= share * all) ?? [null])[0];
+  // Upper bound of the histogram bucket that contains the quantile; null if it exceeds the last bucket.
+  const quantile = ({ count: all, within: buckets }, fraction) =>
+    (buckets.find(([, converged]) => converged >= fraction * all) ?? [null])[0];
 
   const summary = (times) => {
     if (!times.count) return "Nothing has changed yet.";
-    const parts = [[0.5, "half"], [0.99, "99\u00a0%"]].map(([share, name]) => {
-      const bound = quantile(times, share);
-      return bound === null ? `${name} took longer than is counted` : `${name} within ${duration(bound)}`;
+    const parts = [[0.5, "half"], [0.99, "99\u00a0%"]].map(([fraction, name]) => {
+      const bound = quantile(times, fraction);
+      return bound === null ? `${name} beyond the histogram range` : `${name} within ${duration(bound)}`;
     });
-    const late = times.late ? ` ${count(times.late, "change")} had not converged in time.` : "";
-    return `Of ${count(times.count, "change")} since the start, ${parts.join(", ")}.${late}`;
+    const late = times.late ? ` ${count(times.late, "change")} did not converge in time.` : "";
+    return `Of ${count(times.count, "change")} since startup, ${parts.join(", ")}.${late}`;
   };
 
-  const bars = ({ count: all, within: classes, late }) => {
-    const rows = classes.map(([bound, converged], place) => [
+  const bars = ({ count: all, within: buckets, late }) => {
+    const rows = buckets.map(([bound, converged], index) => [
       duration(bound),
-      converged - (place ? classes[place - 1][1] : 0),
+      converged - (index ? buckets[index - 1][1] : 0),
     ]);
-    rows.push(["longer", all - classes[classes.length - 1][1]]);
+    rows.push(["longer", all - buckets[buckets.length - 1][1]]);
     const used = rows.map(([, number]) => number > 0);
     return rows.slice(used.indexOf(true), used.lastIndexOf(true) + 1).map(([name, number]) => {
       const meter = make("meter", "", { min: 0, max: all, value: number, "aria-label": `${number} of ${all}` });
@@ -106,9 +106,9 @@
     const notices = {
       starting: "This coordinator has not joined the cluster yet.",
       stopping: "This coordinator is leaving the cluster.",
-      stopped: "This coordinator has stopped. What is shown is what it knew last.",
+      stopped: "This coordinator has stopped. Showing its last known state.",
     };
-    const unreachable = "Other nodes do not reach this one at the address that it tells them.";
+    const unreachable = "Peers cannot reach this node at its advertised address.";
     const notice = notices[state.phase] ?? (state.reachable ? "" : unreachable);
     find("notice").hidden = !notice;
     if (find("notice").textContent !== notice) find("notice").textContent = notice;
@@ -121,19 +121,19 @@
     draw("counts", { counts, group_count: state.group_count }, numbers);
     const items = (list, all) => [
       ...list.map(node),
-      ...more(all - list.length, "node").map((each) => within(make("li"), each)),
+      ...more(all - list.length, "node").map((note) => within(make("li"), note)),
     ];
-    const here = Object.values(counts).reduce((sum, number) => sum + number, 0);
-    draw("nodes", [nodes, here], () => items(nodes, here));
+    const total = Object.values(counts).reduce((sum, number) => sum + number, 0);
+    draw("nodes", [nodes, total], () => items(nodes, total));
     draw("gone", [gone, state.gone_count], () => items(gone, state.gone_count));
     find("earlier").hidden = !gone.length;
-    find("earlier-title").textContent = `${count(state.gone_count, "node")} left or started again`;
+    find("earlier-title").textContent = `${count(state.gone_count, "node")} left or restarted`;
     draw("groups", [groups, state.group_count], () =>
       groups.length
         ? [...groups.map(group), ...more(state.group_count - groups.length, "group")]
-        : [make("p", "There is no group.", { class: "faint" })],
+        : [make("p", "No groups.", { class: "faint" })],
     );
-    draw("history", history, () => [...history].reverse().map(happened));
+    draw("history", history, () => [...history].reverse().map(historyItem));
     newestShown = history.length ? history[history.length - 1].time : 0;
     find("convergence").textContent = summary(convergence);
     find("times").hidden = !convergence.count;
@@ -147,7 +147,7 @@
     document.body.classList.toggle("is-old", state === "lost");
   };
 
-  const lose = () => {
+  const onDisconnect = () => {
     close();
     if (find("connection").dataset.state !== "lost") {
       connection("lost", `no connection since ${new Date().toLocaleTimeString("en-GB")}`);
@@ -162,26 +162,26 @@
     source = null;
   };
 
-  // Browsers try again by themselves after some errors only, and notice no machine that is gone.
+  // EventSource reconnects only after some errors and cannot detect a dead host, so reconnect manually.
   const open = () => {
     close();
-    heardAt = Date.now();
+    lastSeenAt = Date.now();
     // Short-lived streams, because a server waits for open responses before it shuts down.
     source = new EventSource("events?renew");
     source.addEventListener("renew", open);
-    source.onerror = lose;
-    source.addEventListener("heartbeat", () => (heardAt = Date.now()));
+    source.onerror = onDisconnect;
+    source.addEventListener("heartbeat", () => (lastSeenAt = Date.now()));
     source.onmessage = ({ data }) => {
-      heardAt = Date.now();
+      lastSeenAt = Date.now();
       connection("live", "live");
       show(JSON.parse(data));
     };
   };
 
   setInterval(() => {
-    if (source && Date.now() - heardAt > SILENCE) lose();
+    if (source && Date.now() - lastSeenAt > TIMEOUT) onDisconnect();
   }, 1000);
-  // A browser opens only six connections to a server: pages that nobody sees must not hold them.
+  // Browsers allow only six connections per server, so hidden tabs release theirs.
   document.addEventListener("visibilitychange", () => (document.hidden ? close() : open()));
   if (!document.hidden) open();
 })();

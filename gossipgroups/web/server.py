@@ -1,7 +1,4 @@
-"""Serves the application beside a node, by uvicorn in a thread of its own.
-
-So neither a request nor a reader that takes nothing can hold up the node, or its end.
-"""
+"""Runs uvicorn in its own thread, so that slow clients cannot block the node or its shutdown."""
 
 from __future__ import annotations
 
@@ -22,14 +19,14 @@ from gossipgroups.web.middleware import LocalHostsOnly
 from gossipgroups.web.source import Source
 
 DEFAULT_PORT = 8080
-STOP_SECONDS = 1
-"""Time in which answers must be complete when the server stops."""
+SHUTDOWN_TIMEOUT = 1
+"""Seconds allowed for in-flight responses at shutdown."""
 
 
 class Server:
-    """An HTTP server for one coordinator, which comes later.
+    """An HTTP server for a coordinator that is attached later.
 
-    Raises `InvalidValue` if the `address` is none, and `OSError` if it cannot be bound.
+    Raises `InvalidValue` if `address` is malformed, and `OSError` if it cannot be bound.
     """
 
     def __init__(self, address: str, min_nodes: int = 1) -> None:
@@ -51,7 +48,7 @@ class Server:
             lifespan="off",
             log_config=None,
             server_header=False,
-            timeout_graceful_shutdown=STOP_SECONDS,
+            timeout_graceful_shutdown=SHUTDOWN_TIMEOUT,
             ws="none",
         )
         self._server = uvicorn.Server(config)
@@ -59,14 +56,14 @@ class Server:
         self._thread.start()
 
     def show(self, coordinator: CoordinatorBase) -> None:
-        """Show a coordinator, which has joined the cluster."""
+        """Attach a coordinator that has joined the cluster."""
         self._source.coordinator = coordinator
 
     def stop(self) -> None:
-        """Stop the server, and wait until it has."""
-        self._source.is_over = True
+        """Stop the server and wait for its thread to exit."""
+        self._source.is_closing = True
         self._server.should_exit = True
-        self._thread.join(2 * STOP_SECONDS + 1)
+        self._thread.join(2 * SHUTDOWN_TIMEOUT + 1)
 
     def _run(self) -> None:
         # Closing the socket makes probes fail immediately instead of hanging.
@@ -75,13 +72,13 @@ class Server:
 
 
 def guard(app: Starlette, host: str, url: str, name: str = "localhost") -> None:
-    """Let only this machine read what is bound to loopback. Warn if others can read it."""
+    """Protect a loopback server against DNS rebinding, or warn that any other address is exposed."""
     if ip_address(host).is_loopback:
         app.add_middleware(LocalHostsOnly, name=name)
     else:
         logger.warning(
-            "%(url)s shows the names, addresses and capabilities of all members to whoever can connect "
-            "there. Keep the port to a network that you trust",
+            "%(url)s exposes the names, addresses and capabilities of all members without authentication; "
+            "restrict the port to a trusted network",
             url=url,
         )
 
@@ -99,9 +96,9 @@ def _parse(address: str) -> tuple[str, int]:
 
 def _listen(host: str, port: int) -> socket.socket:
     """Open a listening socket. `::` accepts both IP versions, or just IPv4 on a host without IPv6."""
-    family, *_, where = socket.getaddrinfo(host, port, type=socket.SOCK_STREAM)[0]
-    if where[0] != "::":
-        return socket.create_server(where[:2], family=family)
+    family, *_, sockaddr = socket.getaddrinfo(host, port, type=socket.SOCK_STREAM)[0]
+    if sockaddr[0] != "::":
+        return socket.create_server(sockaddr[:2], family=family)
     if socket.has_dualstack_ipv6():
         return socket.create_server(("::", port), family=family, dualstack_ipv6=True)
     return socket.create_server(("", port))

@@ -1,7 +1,6 @@
-"""The coordinator that the application shows. `gossipgroups node` has one only after it has joined.
+"""The web application's reference to its coordinator, which `gossipgroups node` attaches after joining.
 
-Everything here may be read from any thread and any event loop. So a page never holds up the coordinator, and
-the server need not run in the loop of the program.
+Reads are thread-safe, so requests never block the coordinator and the server can use its own event loop.
 """
 
 from __future__ import annotations
@@ -12,22 +11,22 @@ from gossipgroups.runtime.handle import NodeHandle
 REASONS = {
     "starting": "the coordinator has not joined the cluster yet",
     "stopping": "the coordinator is leaving the cluster",
-    "stopped": "the coordinator does not run",
+    "stopped": "the coordinator is not running",
 }
-"""Why a coordinator is not ready, by its phase."""
+"""The reason reported for each phase in which the coordinator is not ready."""
 
 
 class Source:
-    """The coordinator, or `None` before there is one."""
+    """Holds the coordinator, or `None` until one is attached."""
 
     def __init__(self, coordinator: CoordinatorBase | None = None) -> None:
         self.coordinator = coordinator
-        self.is_over: bool = False
-        """Whether the server is about to stop. It waits for answers that are not complete."""
+        self.is_closing: bool = False
+        """Set at shutdown to end event streams, which the server would otherwise wait for."""
 
     @property
     def phase(self) -> str:
-        """What the coordinator is doing."""
+        """The coordinator's lifecycle phase."""
         return "starting" if self.coordinator is None else self.coordinator.phase
 
     @property
@@ -37,5 +36,5 @@ class Source:
 
 
 def handle_of(coordinator: CoordinatorBase) -> NodeHandle:
-    """Return what the snapshot is read from. The `get_…` methods of the two APIs differ."""
+    """Return the node handle, which gives uniform snapshot access for the trio and blocking APIs."""
     return coordinator._handle

@@ -1,4 +1,4 @@
-"""`gossipgroups check` as a user runs it, on loopback. `test_check_hosts.py` has what needs a network."""
+"""`gossipgroups check` on loopback. Multi-host cases are in `tests/integration/test_check_hosts.py`."""
 
 from __future__ import annotations
 
@@ -7,28 +7,29 @@ import socket
 import subprocess
 import sys
 import tempfile
-import time
 from base64 import b64encode
 from collections.abc import Iterator
 from pathlib import Path
+from types import SimpleNamespace
 from typing import Any
 
 import pytest
 import trio
+import trio.testing
 
 from gossipgroups.diagnostics.findings import Cause
-from gossipgroups.diagnostics.machine import judge_machine
+from gossipgroups.diagnostics.machine import diagnose_machine
 from gossipgroups.diagnostics.reading import Clocks, read_machine
 from gossipgroups.runtime.admin_socket import list_sockets
 from tests.cli.test_commands import Process, invoke, running, wait_until
-from tests.support.waiting import eventually
+from tests.support.waiting import eventually, free_port
 
 pytestmark = pytest.mark.skipif(not hasattr(socket, "AF_UNIX"), reason="this system has no Unix sockets")
 
 
 @pytest.fixture(autouse=True)
 def _directory(monkeypatch: pytest.MonkeyPatch) -> Iterator[None]:
-    """A per-user directory for this test only."""
+    """Give each test its own per-user directory."""
     with tempfile.TemporaryDirectory(prefix="gg") as runtime:
         monkeypatch.setenv("XDG_RUNTIME_DIR", runtime)
         yield
@@ -50,26 +51,26 @@ def node(name: str, *options: str) -> Any:
 
 
 def ready(process: Process, nodes: int = 1) -> str:
-    """Wait until a process answers commands. Returns its address."""
+    """Wait for the node's admin socket and return its UDP address."""
     address: str = process.event("Started")["address"]
-    wait_until(lambda: len(list_sockets()) == nodes, "it answers")
+    wait_until(lambda: len(list_sockets()) == nodes, "the admin socket")
     return address
 
 
 def check(*arguments: str) -> dict[str, list[str]]:
-    """Run the command. Returns the causes by level, and under "text" all lines."""
+    """Run `check` and return the causes by level, with all messages under "text"."""
     result = invoke("check", *arguments, "--json")
-    answer = json.loads(result.stdout)
+    report = json.loads(result.stdout)
     found: dict[str, list[str]] = {"wrong": [], "note": [], "ok": [], "text": []}
-    for each in answer["findings"]:
-        found[each["level"]].append(each["cause"])
-        found["text"].append(each["text"])
-    assert answer["ok"] == (not found["wrong"])
-    assert result.exit_code == (not answer["ok"]), result.output
+    for finding in report["findings"]:
+        found[finding["level"]].append(finding["cause"])
+        found["text"].append(finding["text"])
+    assert report["ok"] == (not found["wrong"])
+    assert result.exit_code == (not report["ok"]), result.output
     return found
 
 
-def test_a_cluster_that_is_well_and_does_not_notice() -> None:
+def test_healthy_cluster_passes_and_is_not_disturbed() -> None:
     with node("one") as one:
         address = ready(one)
         with node("two", "--seeds", address) as two:
@@ -89,7 +90,7 @@ def test_a_cluster_that_is_well_and_does_not_notice() -> None:
         }
 
 
-def test_text_has_what_is_wrong_first() -> None:
+def test_text_output_lists_errors_first() -> None:
     result = invoke("check", "--seeds", "nobody.invalid")
     assert result.exit_code == 1
     lines = result.stdout.splitlines()
@@ -97,27 +98,27 @@ def test_text_has_what_is_wrong_first() -> None:
     assert any(line.startswith("ok     ") for line in lines)
 
 
-def test_nobody_is_there() -> None:
+def test_missing_local_node_is_reported() -> None:
     assert check()["wrong"] == ["nobody"]
     with node("one", "--cluster", "prod") as one:
         ready(one)
         found = check("--cluster", "default")
         assert found["wrong"] == ["nobody"]
-        assert "there are nodes of 'prod'" in found["text"][0]
+        assert "local nodes of 'prod'" in found["text"][0]
         assert not check("--cluster", "prod")["wrong"]
         one.stop()
 
 
-def test_a_per_user_directory_in_which_nothing_can_be_written() -> None:
+def test_unwritable_per_user_directory_is_reported() -> None:
     command = (
         f"ulimit -f 0; exec {sys.executable} -m gossipgroups.cli check --json"  # as if the disk were full
     )
-    done = subprocess.run(["sh", "-c", command], capture_output=True, text=True, check=False)
-    [first, *_] = json.loads(done.stdout)["findings"]
-    assert (done.returncode, first["cause"]) == (1, "directory"), done.stderr
+    result = subprocess.run(["sh", "-c", command], capture_output=True, text=True, check=False)
+    [first, *_] = json.loads(result.stdout)["findings"]
+    assert (result.returncode, first["cause"]) == (1, "directory"), result.stderr
 
 
-def test_a_runtime_directory_that_is_not_there(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
+def test_missing_runtime_directory_is_noted(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
     monkeypatch.setenv("XDG_RUNTIME_DIR", str(tmp_path / "gone"))
     monkeypatch.setattr(tempfile, "tempdir", str(tmp_path))
     found = check()
@@ -126,77 +127,77 @@ def test_a_runtime_directory_that_is_not_there(monkeypatch: pytest.MonkeyPatch, 
 
 
 @pytest.mark.long
-def test_keys_and_cluster_names_are_told_apart(keys: Path, tmp_path: Path) -> None:
+def test_key_mismatch_is_distinguished_from_cluster_mismatch(keys: Path, tmp_path: Path) -> None:
     other = str(key_file(tmp_path / "other", 2))
     with node("one", "--keys", str(keys)) as one:
         seeds = ("--seeds", ready(one))
-        assert not check()["wrong"], "the key file of the node that runs here"
+        assert not check()["wrong"], "should default to the local node's key file"
         assert check(*seeds, "--cluster", "blue", "--keys", str(keys))["wrong"] == ["cluster"]
         assert check(*seeds, "--cluster", "blue", "--keys", other)["wrong"] == ["keys"]
         assert check(*seeds, "--cluster", "blue")["wrong"] == ["keys"]
-        # The node has dropped all that, and says so.
+        # The node reports the probes that it dropped.
         found = check()
         assert (set(found["wrong"]), "cluster" in found["note"]) == ({"keys"}, True)
         one.stop()
     assert "keys" in check("--keys", str(tmp_path / "missing"))["wrong"]
 
 
-def test_a_node_that_was_started_without_the_keys(keys: Path) -> None:
+def test_node_started_without_keys_is_reported(keys: Path) -> None:
     with node("one") as one:
         ready(one)
-        assert check("--keys", str(keys))["wrong"] == ["keys"], "no firewall is to blame for its silence"
+        assert check("--keys", str(keys))["wrong"] == ["keys"], "should not blame a firewall"
         one.stop()
 
 
-def test_a_port_that_another_program_has() -> None:
+def test_port_in_use_is_reported() -> None:
     with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as taken:
         taken.bind(("127.0.0.1", 0))
         found = check("--bind", f"127.0.0.1:{taken.getsockname()[1]}")
         assert found["wrong"] == ["bind", "nobody"]
 
 
-def test_an_address_that_does_not_lead_here() -> None:
+def test_wrong_advertised_address_is_reported() -> None:
     with node("one") as one:
         address = ready(one)
         found = check(
             "--seeds", address, "--cluster", "default", "--advertise", address, "--bind", "127.0.0.1:0"
         )
-        assert not found["wrong"], "the options of the running node are not those of a new one"
-        with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as closed:
-            closed.bind(("127.0.0.1", 0))
-            port = closed.getsockname()[1]
+        assert not found["wrong"], "the options describe the running node"
+        port = free_port()
         assert check("--advertise", f"127.0.0.1:{port}")["wrong"] == ["advertise"]
         beside = ("--bind", f"127.0.0.1:{port}", "--advertise")
-        assert not check(*beside, f"127.0.0.1:{port}")["wrong"], "a new node, at its own address"
-        assert check(*beside, address)["wrong"] == ["advertise"], "a new node, at that of the running one"
+        assert not check(*beside, f"127.0.0.1:{port}")["wrong"], "a new node advertising its own address"
+        assert check(*beside, address)["wrong"] == ["advertise"], "the running node has that address"
         one.stop()
     assert "advertise" in check("--advertise", f"127.0.0.1:{port}")["wrong"]
 
 
-async def test_a_clock_that_jumps_and_a_process_that_stands_still(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_clock_jump_and_stall_are_noted(monkeypatch, autojump_clock):
+    fake_time = SimpleNamespace(time=trio.current_time, monotonic=trio.current_time)
+    monkeypatch.setattr("gossipgroups.diagnostics.reading.time", fake_time)
+    monkeypatch.setattr("gossipgroups.diagnostics.reading._suspended_seconds", lambda: 0.0)
     clocks = Clocks()
-    right = time.time
     async with trio.open_nursery() as nursery:
         nursery.start_soon(clocks.watch)
-        await eventually(lambda: clocks.paused, "it has looked")
-        monkeypatch.setattr(time, "time", lambda: right() - 3600)
-        time.sleep(0.6)
-        await eventually(lambda: clocks.jumped < -3000, "it has looked again")
+        await trio.testing.wait_all_tasks_blocked()
+        fake_time.time = lambda: trio.current_time() - 3600
+        autojump_clock.jump(0.6)
+        await eventually(lambda: clocks.jumped < -3000, "the next clock sample")
         nursery.cancel_scope.cancel()
-    found = [each for each in judge_machine(read_machine(clocks)) if each.cause is Cause.CLOCK]
+    found = [finding for finding in diagnose_machine(read_machine(clocks)) if finding.cause is Cause.CLOCK]
     assert "-3600.0 s" in found[0].text
-    assert "stood still for" in found[1].text
+    assert "stalled for 0.6 s" in found[1].text
 
 
 @pytest.mark.parametrize(
-    ("arguments", "words"),
+    ("arguments", "expected"),
     [
         (("http://one",), "does not begin with 'gossip://'"),
-        (("--ask", "nobody"), "no node of cluster 'default' answers to that"),
+        (("--ask", "nobody"), "no such local node in cluster 'default'"),
         (("--bind", "nobody.invalid:1"), "does not resolve"),
     ],
 )
-def test_what_cannot_be_used_is_said(arguments: tuple[str, ...], words: str) -> None:
+def test_invalid_arguments_are_explained(arguments: tuple[str, ...], expected: str) -> None:
     result = invoke("check", *arguments)
     assert result.exit_code in (1, 2)
-    assert words in result.stderr
+    assert expected in result.stderr

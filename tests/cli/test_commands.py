@@ -1,4 +1,4 @@
-"""The command line: what it prints, how it ends, and the demo from its first process to its last."""
+"""Command-line parsing, output and exit statuses, and end-to-end runs of the demo."""
 
 from __future__ import annotations
 
@@ -44,7 +44,7 @@ from gossipgroups.protocol.registers import decode_capabilities
 from tests.support.waiting import free_port
 
 SECONDS = 60.0
-"""How long anything may take that takes well under a second on an idle machine."""
+"""Generous timeout for operations that take under a second on an idle machine."""
 RUN = (sys.executable, "-m", "gossipgroups.cli")
 IN_A_TERMINAL = (
     sys.executable,
@@ -57,7 +57,7 @@ ESCAPES = re.compile(r"\x1b\[[0-9;?]*[A-Za-z]")
 
 
 class Process:
-    """`gossipgroups …` as a real process; its output is read as it comes."""
+    """A `gossipgroups` subprocess whose output is read in the background."""
 
     def __init__(
         self, command: tuple[str, ...], arguments: tuple[str, ...], environment: dict[str, str]
@@ -87,33 +87,33 @@ class Process:
         for line in stream:
             put(line.rstrip("\n"))
 
-    def line(self, having: str = "") -> str:
-        """The next line with this text; lines before it are passed over."""
+    def line(self, substring: str = "") -> str:
+        """Return the next line that contains `substring`, skipping earlier lines."""
         deadline = time.monotonic() + SECONDS
         while True:
             try:
                 line = self._lines.get(timeout=max(0.0, deadline - time.monotonic()))
             except queue.Empty:
-                raise AssertionError(f"no line with {having!r} after {self.seen} {self._errors}") from None
+                raise AssertionError(f"no line with {substring!r} after {self.seen} {self._errors}") from None
             self.seen.append(line)
-            if having in line:
+            if substring in line:
                 return line
 
     def event(self, event: str, /, **values: object) -> dict[str, Any]:
-        """The next JSON line of this event with these values."""
+        """Return the next JSON event with this name and these field values."""
         while True:
             found: dict[str, Any] = json.loads(self.line(f'"event": "{event}"'))
             if found.items() >= values.items():
                 return found
 
     def say(self, line: str) -> None:
-        """Write a line to its input."""
+        """Write a line to standard input."""
         assert self.popen.stdin is not None
         self.popen.stdin.write(line + "\n")
         self.popen.stdin.flush()
 
     def end(self) -> tuple[int, str, str]:
-        """Wait for its end: exit status, the rest of its output, its errors."""
+        """Wait for exit and return the status, remaining stdout and stderr."""
         status = self.popen.wait(SECONDS)
         for thread in self._threads:
             thread.join(SECONDS)
@@ -123,12 +123,12 @@ class Process:
         return status, "\n".join(rest), "\n".join(self._errors)
 
     def stop(self, number: int = signal.SIGTERM) -> tuple[int, str, str]:
-        """Send it a signal and wait for its end."""
+        """Send a signal and wait for the process to exit."""
         self.popen.send_signal(number)
         return self.end()
 
     def close(self) -> None:
-        """Leave nothing behind."""
+        """Kill the process and close its pipes."""
         self.popen.kill()
         self.popen.wait()
         for thread in self._threads:
@@ -160,14 +160,14 @@ def wait_until(condition: Callable[[], bool], what: str) -> None:
 
 
 def runs(pid: int) -> bool:
-    """Whether a process is there and no zombie that nobody has reaped yet."""
+    """Return whether the process exists and is not a zombie."""
     try:
         return Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()[0] != "Z"
     except OSError:
         return False
 
 
-# Starting, help, and what is missing.
+# Startup, help and missing dependencies.
 
 
 def run_code(code: str) -> subprocess.CompletedProcess[str]:
@@ -177,27 +177,27 @@ def run_code(code: str) -> subprocess.CompletedProcess[str]:
 
 
 @pytest.mark.parametrize(("module", "arguments"), [("click", ["node"]), ("rich", ["demo"])])
-def test_without_the_extra_it_says_what_to_install(module: str, arguments: list[str]) -> None:
+def test_missing_cli_extra_prints_install_command(module: str, arguments: list[str]) -> None:
     code = (
         f"import sys; sys.modules[{module!r}] = None; sys.argv[1:] = {arguments!r}; "
         "from gossipgroups.cli import main; main()"
     )
-    done = run_code(code)
-    assert done.returncode == 2
-    assert "install it with: pip install 'gossipgroups[cli]'" in done.stderr
-    assert module in done.stderr
-    assert "Traceback" not in done.stderr
-    assert done.stdout == ""
+    result = run_code(code)
+    assert result.returncode == 2
+    assert "install it with: pip install '.[cli]'" in result.stderr
+    assert module in result.stderr
+    assert "Traceback" not in result.stderr
+    assert result.stdout == ""
 
 
 def test_another_missing_module_is_not_blamed_on_the_extra() -> None:
-    done = run_code(
+    result = run_code(
         "import sys; sys.modules['msgpack'] = None; sys.argv[1:] = ['node']; "
         "from gossipgroups.cli import main; main()"
     )
-    assert done.returncode == 1
-    assert "msgpack" in done.stderr
-    assert "install it with" not in done.stderr
+    assert result.returncode == 1
+    assert "msgpack" in result.stderr
+    assert "install it with" not in result.stderr
 
 
 def test_version() -> None:
@@ -220,7 +220,7 @@ def test_version() -> None:
         ("keys", "add"),
     ],
 )
-def test_help_of_every_command(arguments: tuple[str, ...]) -> None:
+def test_help_is_well_formatted(arguments: tuple[str, ...]) -> None:
     result = invoke(*arguments, "--help")
     assert result.exit_code == 0
     assert "Usage: " in result.output
@@ -229,7 +229,7 @@ def test_help_of_every_command(arguments: tuple[str, ...]) -> None:
     examples = [
         line for line in result.output.splitlines() if line.startswith("  ") and "gossipgroups " in line
     ]
-    assert all(line.count("gossipgroups ") == 1 for line in examples), "one example a line"
+    assert all(line.count("gossipgroups ") == 1 for line in examples), "one example per line"
 
 
 # Options.
@@ -253,11 +253,11 @@ def test_seeds_are_separated_by_commas_and_repeatable() -> None:
     assert connection.seeds == ("a:1", "b:2", "c:3")
 
 
-def test_without_seeds_the_directory_is_searched() -> None:
+def test_seeds_default_to_local_discovery() -> None:
     assert connection_of(node_options).seeds is None
 
 
-def test_environment_is_read_and_an_option_wins() -> None:
+def test_options_override_environment_variables() -> None:
     environment = {
         "GOSSIPGROUPS_SEEDS": "a:1,b:2 c:3",
         "GOSSIPGROUPS_CLUSTER": "blue",
@@ -265,29 +265,29 @@ def test_environment_is_read_and_an_option_wins() -> None:
     }
     read = connection_of(node_options, **environment)
     assert (read.seeds, read.cluster, read.bind) == (("a:1", "b:2", "c:3"), "blue", "127.0.0.1:7946")
-    given_too = connection_of(node_options, "--cluster", "red", "--seeds", "d:4", **environment)
-    assert (given_too.seeds, given_too.cluster) == (("d:4",), "red")
+    overridden = connection_of(node_options, "--cluster", "red", "--seeds", "d:4", **environment)
+    assert (overridden.seeds, overridden.cluster) == (("d:4",), "red")
 
 
-def test_an_observer_does_not_take_the_port_of_the_node_beside_it() -> None:
+def test_query_commands_ignore_bind_environment_variable() -> None:
     assert connection_of(observer_options, GOSSIPGROUPS_BIND="127.0.0.1:7946").bind is None
     assert connection_of(observer_options, "--bind", "127.0.0.1:1").bind == "127.0.0.1:1"
 
 
 @pytest.mark.parametrize(
-    ("arguments", "said"),
+    ("arguments", "expected"),
     [
         (("node", "--group", "g", "--capabilities", "{"), "not JSON"),
-        (("node", "--capabilities", "{}"), "name one with --group"),
+        (("node", "--capabilities", "{}"), "requires --group"),
         (("node", "--preset", "moon"), "moon"),
         (("demo", "--nodes", "2"), "3<=x<=64"),
         (("members",), "GROUP"),
     ],
 )
-def test_wrong_usage_is_status_2(arguments: tuple[str, ...], said: str) -> None:
+def test_usage_errors_exit_with_status_2(arguments: tuple[str, ...], expected: str) -> None:
     result = invoke(*arguments)
     assert result.exit_code == 2
-    assert said in result.output
+    assert expected in result.output
 
 
 def taken_port() -> tuple[socket.socket, str]:
@@ -296,13 +296,13 @@ def taken_port() -> tuple[socket.socket, str]:
     return holder, f"127.0.0.1:{holder.getsockname()[1]}"
 
 
-def test_errors_are_one_line_and_status_1() -> None:
+def test_runtime_errors_print_one_line_and_exit_1() -> None:
     holder, address = taken_port()
     with holder:
         unreachable = invoke("node", "--seeds", address, "--join-timeout", "0.2")
         in_use = invoke("node", "--alone", "--bind", address)
-    for result, said in (
-        (unreachable, f"no answer within 0.2 s from any seed of {address}"),
+    for result, expected in (
+        (unreachable, f"no seed replied within 0.2 s (tried {address})"),
         (in_use, f"cannot bind UDP {address}"),
         (invoke("node", "--seeds", "127.0.0.1:x"), "seed '127.0.0.1:x'"),
         (invoke("node", "--alone", "--member-id", "x" * 256), "the limit is 255"),
@@ -310,20 +310,20 @@ def test_errors_are_one_line_and_status_1() -> None:
     ):
         assert result.exit_code == 1
         assert result.stdout == ""
-        assert said in result.stderr
+        assert expected in result.stderr
         assert result.stderr.startswith("Error: ")
         assert len(result.stderr.splitlines()) == 1
         assert "seeds=" not in result.stderr
 
 
-# Lines.
+# Output formatting.
 
 
 def event_classes() -> list[type[events.Event]]:
     found = [
-        each for each in vars(events).values() if isinstance(each, type) and issubclass(each, events.Event)
+        item for item in vars(events).values() if isinstance(item, type) and issubclass(item, events.Event)
     ]
-    return [each for each in found if each not in (events.Event, events.GroupEvent, events.NodeEvent)]
+    return [item for item in found if item not in (events.Event, events.GroupEvent, events.NodeEvent)]
 
 
 SAMPLES: dict[str, Any] = {
@@ -342,8 +342,8 @@ SAMPLES: dict[str, Any] = {
 
 
 @pytest.mark.parametrize("kind", event_classes())
-def test_every_event_has_a_line(kind: type[events.Event]) -> None:
-    values = {each.name: SAMPLES[each.name] for each in dataclasses.fields(kind)}
+def test_every_event_has_a_text_format(kind: type[events.Event]) -> None:
+    values = {item.name: SAMPLES[item.name] for item in dataclasses.fields(kind)}
     line = text_line(kind.__name__, values)
     assert line is not None
     assert "not converged" not in line
@@ -353,7 +353,7 @@ def test_every_event_has_a_line(kind: type[events.Event]) -> None:
 
 
 @given(st.text())
-def test_no_name_reaches_the_terminal_as_a_control_code(name: str) -> None:
+def test_control_characters_in_names_are_escaped(name: str) -> None:
     shown = printable(name)
     assert shown.isprintable()
     assert shown == name or not name.isprintable()
@@ -362,7 +362,7 @@ def test_no_name_reaches_the_terminal_as_a_control_code(name: str) -> None:
     assert line.isprintable()
 
 
-def test_bytes_that_are_no_text_can_be_shown() -> None:
+def test_undecodable_bytes_are_escaped() -> None:
     assert printable(b"a\xff\x1b[2J".decode("utf-8", "surrogateescape")) == r"a\udcff\x1b[2J"
 
 
@@ -374,7 +374,7 @@ capabilities = st.recursive(
 
 
 @given(capabilities)
-def test_any_capabilities_become_strict_json(value: object) -> None:
+def test_capabilities_serialise_to_strict_json(value: object) -> None:
     json.dumps(plain(value), allow_nan=False)
 
 
@@ -397,7 +397,7 @@ def test_hostile_capabilities_do_not_exhaust_the_stack() -> None:
         ('["leave", "my group"]', Operation("leave", "my group")),
     ],
 )
-def test_operations_that_are_understood(line: str, operation: Operation) -> None:
+def test_valid_operations_are_parsed(line: str, operation: Operation) -> None:
     assert parse_operation(line) == operation
 
 
@@ -405,23 +405,23 @@ def test_operations_that_are_understood(line: str, operation: Operation) -> None
     "line",
     ["join", "jump workers", "create workers {}", "join workers {", "[", "[1, 2]", '["join"]', "[" * 100_000],
 )
-def test_operations_that_are_refused(line: str) -> None:
+def test_invalid_operations_are_rejected(line: str) -> None:
     with pytest.raises(InvalidValue, match="line"):
         parse_operation(line)
 
 
 @given(st.text())
-def test_a_line_is_an_operation_or_refused(line: str) -> None:
+def test_operation_parser_raises_only_invalid_value(line: str) -> None:
     with suppress(InvalidValue):
         assert isinstance(parse_operation(line), Operation)
 
 
-# The step log: the demo's verdict can be "no".
+# The step log, which decides whether the demo passed.
 
 JOINED, FAILED = Report("MemberJoinedGroup", "m"), Report("MemberLeftGroup", "m", "failed")
 
 
-def test_step_log_of_a_good_demo() -> None:
+def test_step_log_records_latencies_of_successful_run() -> None:
     log = StepLog()
     found = log.expect("found", Report(NODES_KNOWN), ["a", "b"], caused_at=1.0)
     joined = log.expect("m joined", JOINED, ["a", "b"])
@@ -429,7 +429,7 @@ def test_step_log_of_a_good_demo() -> None:
         log.add_report(observer, Report(NODES_KNOWN), at)
         log.add_report(observer, JOINED, at + 1)
     assert found.is_complete
-    assert not joined.is_complete, "nobody knows when it began"
+    assert not joined.is_complete, "the start time is still unknown"
     joined.caused_at = 2.0
     assert joined.is_complete
     assert joined.latencies() == {"b": 250.0, "a": 500.0}
@@ -444,46 +444,46 @@ def test_step_log_of_a_good_demo() -> None:
     assert log.find_faults() == []
 
 
-def test_step_log_names_who_missed_what() -> None:
+def test_step_log_lists_missing_observers() -> None:
     log = StepLog()
     step = log.expect("m joined", JOINED, ["a", "b", "c"], caused_at=0.0)
     log.add_report("b", JOINED, 1.0)
     assert step.missing == ("a", "c")
-    assert log.find_faults() == ["not told to a, c: m joined"]
+    assert log.find_faults() == ["not received by a, c: m joined"]
 
 
 @pytest.mark.parametrize(
-    ("told", "fault"),
+    ("reported", "fault"),
     [
-        ([FAILED, JOINED], "a was told 'm left (failed)' when it was owed 'm joined'"),
-        ([JOINED, JOINED, FAILED], "a was told 'm joined' when it was owed 'm left (failed)'"),
-        ([JOINED, FAILED, JOINED], "a was told 'm joined' when it was owed nothing"),
+        ([FAILED, JOINED], "a received 'm left (failed)' but expected 'm joined'"),
+        ([JOINED, JOINED, FAILED], "a received 'm joined' but expected 'm left (failed)'"),
+        ([JOINED, FAILED, JOINED], "a received 'm joined' but expected nothing"),
         (
             [JOINED, Report("MemberLeftGroup", "m", "left")],
-            "a was told 'm left' when it was owed 'm left (failed)'",
+            "a received 'm left' but expected 'm left (failed)'",
         ),
     ],
 )
-def test_step_log_finds_what_is_out_of_order_doubled_or_wrong(told: list[Report], fault: str) -> None:
+def test_step_log_detects_reordered_duplicate_and_wrong_events(reported: list[Report], fault: str) -> None:
     log = StepLog()
     log.expect("m joined", JOINED, ["a"], caused_at=0.0)
     log.expect("m killed", FAILED, ["a"], caused_at=1.0)
-    for each in told:
-        log.add_report("a", each, 2.0)
+    for item in reported:
+        log.add_report("a", item, 2.0)
     assert fault in log.find_faults()
 
 
-def test_step_log_finds_what_had_not_converged() -> None:
+def test_step_log_detects_unconverged_events() -> None:
     log = StepLog()
     log.expect("m joined", JOINED, ["a"], caused_at=0.0)
     log.add_report("a", JOINED, 1.0, converged=False)
-    assert log.find_faults() == ["a was told 'm joined' before it had converged"]
+    assert log.find_faults() == ["a received 'm joined' before it converged"]
 
 
 # Nodes and observers, as processes.
 
 
-def test_a_node_starts_alone_when_no_seed_answers() -> None:
+def test_node_starts_alone_when_no_seed_replies() -> None:
     seed = f"127.0.0.1:{free_port()}"
     with running("node", "--json", "--alone", "--seeds", seed, "--member-id", "first") as first:
         assert json.loads(first.line())["event"] == "Started"
@@ -491,7 +491,7 @@ def test_a_node_starts_alone_when_no_seed_answers() -> None:
             first.event("NodeJoined", name="seed")
 
 
-def test_a_node_from_its_first_line_to_its_last() -> None:
+def test_node_lifecycle_and_queries_end_to_end() -> None:
     with running("node", "--json", "--alone", "--member-id", "first", "--group", "workers") as first:
         started = json.loads(first.line())
         assert started["event"] == "Started"
@@ -518,12 +518,12 @@ def test_a_node_from_its_first_line_to_its_last() -> None:
             assert [row.split()[0] for row in rows[2:]] == ["first", "second"]
             assert '{"slots": 4}' in rows[3]
             assert not CONTROL.search(shown.stdout.replace("\n", ""))
-            told = json.loads(invoke("members", "workers", "--json", *seeds).stdout)
-            assert [(row["member_id"], row["capabilities"]) for row in told] == [
+            reported = json.loads(invoke("members", "workers", "--json", *seeds).stdout)
+            assert [(row["member_id"], row["capabilities"]) for row in reported] == [
                 ("first", None),
                 ("second", {"slots": 4}),
             ]
-            assert told[0]["node_id"] == started["node_id"]
+            assert reported[0]["node_id"] == started["node_id"]
             assert json.loads(invoke("groups", "--json", *seeds).stdout) == [
                 {"group_id": "workers", "members": 2, "member_ids": ["first", "second"]}
             ]
@@ -534,7 +534,7 @@ def test_a_node_from_its_first_line_to_its_last() -> None:
                 ("second", "alive"),
             ]
             everyone = json.loads(invoke("nodes", "--all", "--json", *seeds).stdout)
-            assert [row["name"] for row in everyone] == ["first", "second"], "no look has left anything"
+            assert [row["name"] for row in everyone] == ["first", "second"], "queries must not add nodes"
             unknown = invoke("members", "workesr", *seeds)
             assert unknown.exit_code == 1
             assert "group 'workesr' is not in cluster 'default': its groups are 'workers'" in unknown.stderr
@@ -549,12 +549,12 @@ def test_a_node_from_its_first_line_to_its_last() -> None:
 
 
 @pytest.mark.parametrize("number", [signal.SIGTERM, signal.SIGINT])
-def test_a_second_signal_does_not_break_off_the_leave(number: int) -> None:
+def test_second_signal_does_not_interrupt_graceful_leave(number: int) -> None:
     with running("node", "--json", "--alone", "--member-id", "first") as first:
         seeds = ("--seeds", first.event("Started")["address"], "--preset", "local")
         with running("node", "--json", "--member-id", "second", *seeds) as second:
             second.event("Started")
-            first.popen.send_signal(signal.SIGSTOP)  # so that the leave takes its time
+            first.popen.send_signal(signal.SIGSTOP)  # delays the leave
             second.popen.send_signal(number)
             second.event("Stopping")
             status, rest, _ = second.stop(number)
@@ -562,7 +562,7 @@ def test_a_second_signal_does_not_break_off_the_leave(number: int) -> None:
             assert [json.loads(line)["event"] for line in rest.splitlines()][-1] == "Stopped"
 
 
-def test_a_group_that_is_named_twice_is_joined_and_printed_once() -> None:
+def test_duplicate_group_option_joins_and_prints_once() -> None:
     twice = ("--group", "g", "--group", "g", "--watch", "g", "--watch", "g")
     with running("node", "--json", "--alone", "--member-id", "m", *twice) as node:
         node.event("OperationDone", operation="join", group_id="g")
@@ -579,21 +579,21 @@ def test_empty_seeds_are_refused(seeds: str) -> None:
     assert "--seeds is empty" in result.output
 
 
-def test_a_closed_standard_input_is_refused() -> None:
+def test_stdin_option_rejects_closed_standard_input() -> None:
     script = "import os, sys; os.close(0); os.execv(sys.executable, [sys.executable, *sys.argv[1:]])"
     arguments = ["-m", "gossipgroups.cli", "node", "--alone", "--stdin"]
-    done = subprocess.run(
+    result = subprocess.run(
         [sys.executable, "-c", script, *arguments],
         capture_output=True,
         text=True,
         timeout=SECONDS,
         check=False,
     )
-    assert done.returncode == 2
-    assert "standard input is closed" in done.stderr
+    assert result.returncode == 2
+    assert "standard input is closed" in result.stderr
 
 
-def test_a_node_obeys_its_input_and_ends_with_it() -> None:
+def test_node_runs_stdin_operations_and_exits_at_eof() -> None:
     with running("node", "--json", "--alone", "--stdin", "--member-id", "m", "--watch", "g") as node:
         node.event("Started")
         node.say("create g")
@@ -605,7 +605,7 @@ def test_a_node_obeys_its_input_and_ends_with_it() -> None:
         refused = node.event("OperationFailed")
         assert refused["error"] == "MemberAlreadyJoined"
         node.say("dance g")
-        assert "is no operation" in node.event("OperationFailed")["message"]
+        assert "invalid operation" in node.event("OperationFailed")["message"]
         node.say("join other")
         node.event("OperationDone", operation="join", group_id="other")
         node.say("update g 5")
@@ -620,11 +620,11 @@ def test_a_node_obeys_its_input_and_ends_with_it() -> None:
         status, _, errors = node.end()
         assert (status, errors) == (0, "")
         seen = [json.loads(line) for line in node.seen]
-        joins = [(each["group_id"]) for each in seen if each["event"] == "MemberJoinedGroup"]
-        assert joins == ["g"], "told once, by its callback, and nothing of a group that is not watched"
+        joins = [(item["group_id"]) for item in seen if item["event"] == "MemberJoinedGroup"]
+        assert joins == ["g"], "only the watched group's join should be printed, once"
 
 
-def test_a_node_whose_reader_is_gone_leaves() -> None:
+def test_node_exits_on_broken_stdout_pipe() -> None:
     arguments = [*RUN, "node", "--alone", "--stdin", "--json"]
     with subprocess.Popen(
         arguments, stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True
@@ -644,11 +644,11 @@ def test_a_node_whose_reader_is_gone_leaves() -> None:
 
 
 @contextmanager
-def unread(*, blocking: bool) -> Iterator[tuple[subprocess.Popen[str], IO[str]]]:
-    """A node that has heard commands while nobody read what it says, and the end to read it from."""
+def node_with_full_stdout(*, blocking: bool) -> Iterator[tuple[subprocess.Popen[str], IO[str]]]:
+    """Yield a node that consumed operations while its stdout was full, and the pipe's read end."""
     reader, writer = os.pipe()
-    room = fcntl.fcntl(writer, fcntl.F_SETPIPE_SZ, 4096)
-    os.write(writer, b"full".ljust(room - 1) + b"\n")
+    capacity = fcntl.fcntl(writer, fcntl.F_SETPIPE_SZ, 4096)
+    os.write(writer, b"full".ljust(capacity - 1) + b"\n")
     os.set_blocking(writer, blocking)
     arguments = [*RUN, "node", "--alone", "--stdin", "--json", "--cluster", "unread"]
     with (
@@ -661,50 +661,52 @@ def unread(*, blocking: bool) -> Iterator[tuple[subprocess.Popen[str], IO[str]]]
             commands = node.stdin
             commands.writelines(f"create g{number}\n" for number in range(60))
             commands.flush()
-            unheard = array("i", [1])
-            wait_until(lambda: not fcntl.ioctl(commands, FIONREAD, unheard) and not unheard[0], "commands")
+            pending = array("i", [1])
+            wait_until(lambda: not fcntl.ioctl(commands, FIONREAD, pending) and not pending[0], "commands")
             yield node, lines
         finally:
             node.kill()
 
 
-def test_a_reader_that_does_not_read_holds_nothing_up() -> None:
-    with unread(blocking=True) as (node, _):
+@pytest.mark.skipif(not hasattr(fcntl, "F_SETPIPE_SZ"), reason="resizing a pipe requires Linux")
+def test_full_stdout_does_not_block_shutdown() -> None:
+    with node_with_full_stdout(blocking=True) as (node, _):
         node.send_signal(signal.SIGTERM)
         assert node.wait(SECONDS) == 0
 
 
-def test_a_slow_reader_of_a_pipe_that_does_not_block_loses_nothing() -> None:
-    with unread(blocking=False) as (node, lines):
+@pytest.mark.skipif(not hasattr(fcntl, "F_SETPIPE_SZ"), reason="resizing a pipe requires Linux")
+def test_full_nonblocking_stdout_loses_no_lines() -> None:
+    with node_with_full_stdout(blocking=False) as (node, lines):
         assert next(lines).startswith("full")
-        told = [json.loads(next(lines))]
-        while told[-1].get("group_id") != "g59":
-            told.append(json.loads(next(lines)))
+        reported = [json.loads(next(lines))]
+        while reported[-1].get("group_id") != "g59":
+            reported.append(json.loads(next(lines)))
         node.send_signal(signal.SIGTERM)
         assert json.loads(list(lines)[-1])["event"] == "Stopped"
         assert node.wait(SECONDS) == 0
 
 
-@pytest.mark.skipif(not Path("/dev/full").exists(), reason="no full device here")
-def test_an_output_that_cannot_be_written_is_an_error() -> None:
+@pytest.mark.skipif(not Path("/dev/full").exists(), reason="requires /dev/full")
+def test_stdout_write_error_exits_with_status_1() -> None:
     with open("/dev/full", "w", encoding="utf-8") as full:
         arguments = [*RUN, "node", "--alone", "--json"]
-        done = subprocess.run(
+        result = subprocess.run(
             arguments, stdout=full, stderr=subprocess.PIPE, text=True, timeout=SECONDS, check=False
         )
-    assert (done.returncode, done.stderr) == (1, "Error: No space left on device\n")
+    assert (result.returncode, result.stderr) == (1, "Error: No space left on device\n")
 
 
-def test_without_a_standard_output_a_node_runs_all_the_same() -> None:
+def test_node_runs_with_closed_stdout() -> None:
     script = "import os, sys; os.close(1); os.execv(sys.executable, [sys.executable, *sys.argv[1:]])"
     arguments = [sys.executable, "-c", script, "-m", "gossipgroups.cli", "node", "--alone", "--stdin"]
-    done = subprocess.run(
+    result = subprocess.run(
         arguments, input="create g\n", capture_output=True, text=True, timeout=SECONDS, check=False
     )
-    assert (done.returncode, done.stderr) == (0, "")
+    assert (result.returncode, result.stderr) == (0, "")
 
 
-async def test_lines_that_find_no_room_are_counted_and_the_others_come_in_order(
+async def test_output_overflow_is_counted_and_order_preserved(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     reader, writer = os.pipe()
@@ -725,7 +727,7 @@ async def test_lines_that_find_no_room_are_counted_and_the_others_come_in_order(
     os.close(reader)
 
 
-def test_an_observer_that_finds_nobody_says_so() -> None:
+def test_query_fails_when_no_node_is_found() -> None:
     result = invoke("groups", "--cluster", "nobody-is-here")
     assert result.exit_code == 1
     assert "no other node of cluster 'nobody-is-here' was found" in result.stderr
@@ -734,7 +736,7 @@ def test_an_observer_that_finds_nobody_says_so() -> None:
 # The demo.
 
 
-def test_the_demo_from_start_to_end() -> None:
+def test_demo_delivers_all_events_in_order() -> None:
     with running("demo") as demo:
         status, output, errors = demo.end()
     assert status == 0, output + errors
@@ -744,46 +746,46 @@ def test_the_demo_from_start_to_end() -> None:
     steps += ["node-1 killed (kill -9)", "node-1 joined again", "node-5 stopped (SIGTERM)"]
     for step, row in zip(steps, table[2:], strict=False):
         assert row.startswith(step)
-        told, of = re.findall(r"(\d+) of (\d+)", row)[0]
-        assert told == of == ("4" if "killed" in step or "stopped" in step else "5")
-    assert "9 changes, told 43 times, everything to everybody and in order" in table[-1]
-    callbacks = re.findall(r"(node-\d) was told: (node-\d (?:joined|left.*)), after ([\d.]+) ms", output)
+        reported, total = re.findall(r"(\d+) of (\d+)", row)[0]
+        assert reported == total == ("4" if "killed" in step or "stopped" in step else "5")
+    assert "9 changes, 43 callbacks, all delivered in order" in table[-1]
+    callbacks = re.findall(r"(node-\d) received: (node-\d (?:joined|left.*)), after ([\d.]+) ms", output)
     for observer in ("node-2", "node-3", "node-4"):
-        assert [what for who, what, _ in callbacks if who == observer] == [
+        assert [event for name, event, _ in callbacks if name == observer] == [
             *(f"node-{number} joined" for number in range(1, 6)),
             "node-1 left (failed)",
             "node-1 joined",
             "node-5 left",
         ]
-    pids = [int(pid) for pid in re.findall(r"runs: process (\d+)", output)]
+    pids = [int(pid) for pid in re.findall(r"started: process (\d+)", output)]
     assert len(set(pids)) == 6
     assert not any(runs(pid) for pid in pids)
 
 
-def test_the_demo_as_json() -> None:
+def test_demo_prints_json_report() -> None:
     result = invoke("demo", "--nodes", "3", "--preset", "local", "--json")
     assert result.exit_code == 0, result.output
-    told = json.loads(result.stdout)
-    assert (told["ok"], told["nodes"], told["faults"]) == (True, 3, [])
-    killed = next(step for step in told["steps"] if step["reason"] == "failed")
+    reported = json.loads(result.stdout)
+    assert (reported["ok"], reported["nodes"], reported["faults"]) == (True, 3, [])
+    killed = next(step for step in reported["steps"] if step["reason"] == "failed")
     assert (killed["member_id"], killed["observers"], killed["missing"]) == ("node-1", 2, [])
     assert set(killed["ms"]) == {"node-2", "node-3"}
     assert killed["first_ms"] <= killed["last_ms"]
 
 
-def test_the_demo_says_what_was_missed() -> None:
+def test_demo_fails_when_a_child_dies_unexpectedly() -> None:
     with running("demo", "--nodes", "3") as demo:
-        victim = demo.line("node-3 runs: process")
+        victim = demo.line("node-3 started: process")
         demo.line("node-1: create demo")
         os.kill(int(victim.split("process ")[1].split(",")[0]), signal.SIGKILL)
         status, output, _ = demo.end()
     assert status == 1
-    assert "not everybody was told everything in order" in output
-    assert re.search(r"node-3 ended by itself with status -9|node-3 takes no orders", output)
-    assert "everything to everybody" not in output
+    assert "some events were missing or out of order" in output
+    assert re.search(r"node-3 exited unexpectedly with status -9|node-3 no longer accepts", output)
+    assert "all delivered" not in output
 
 
-def test_ctrl_c_in_a_terminal_ends_the_demo_and_its_processes() -> None:
+def test_ctrl_c_stops_demo_and_its_children() -> None:
     with running("demo", "--nodes", "3", command=IN_A_TERMINAL, TERM="xterm") as demo:
         demo.line("node-1: join demo")
         demo.say("\x03")
@@ -797,10 +799,11 @@ def test_ctrl_c_in_a_terminal_ends_the_demo_and_its_processes() -> None:
     assert not any(runs(pid) for pid in pids)
 
 
-def test_a_demo_that_is_killed_leaves_no_process_behind() -> None:
+@pytest.mark.skipif(sys.platform != "linux", reason="reads process states from /proc")
+def test_killed_demo_leaves_no_orphans() -> None:
     with running("demo", "--nodes", "3") as demo:
         demo.line("node-1: create demo")
         pids = [int(found) for found in re.findall(r"process (\d+)", "\n".join(demo.seen))]
         assert len(pids) == 3
         demo.stop(signal.SIGKILL)
-        wait_until(lambda: not any(runs(pid) for pid in pids), "the processes to end")
+        wait_until(lambda: not any(runs(pid) for pid in pids), "the processes to exit")

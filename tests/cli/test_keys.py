@@ -1,4 +1,4 @@
-"""Keys on the command line: made, looked at, rotated under running nodes, and never shown by accident."""
+"""Key commands: generation, inspection, live rotation and redaction."""
 
 from __future__ import annotations
 
@@ -24,13 +24,13 @@ def ids(path: Path) -> list[str]:
     return [row["key_id"] for row in json.loads(invoke("keys", "list", str(path), "--json").stdout)]
 
 
-def test_keygen_prints_a_line_of_a_key_file() -> None:
+def test_keygen_prints_a_random_key() -> None:
     one, two = invoke("keygen"), invoke("keygen")
     assert one.exit_code == two.exit_code == 0
     assert Key.parse(one.stdout) != Key.parse(two.stdout)
 
 
-def test_keygen_writes_a_file_and_prints_the_id_only(path: Path) -> None:
+def test_keygen_creates_private_file_and_refuses_to_overwrite(path: Path) -> None:
     (key,) = KeyFile(path).read().keys
     assert path.stat().st_mode & 0o777 == 0o600
     again = invoke("keygen", "--out", str(path))
@@ -39,13 +39,13 @@ def test_keygen_writes_a_file_and_prints_the_id_only(path: Path) -> None:
     assert KeyFile(path).read() == KeyRing([key])
 
 
-def test_a_key_is_added_used_and_removed(path: Path, tmp_path: Path) -> None:
+def test_add_use_and_remove_update_the_key_file(path: Path, tmp_path: Path) -> None:
     (old,) = ids(path)
     new = invoke("keys", "add", str(path)).stdout.strip()
     assert ids(path) == [old, new]
     shown = invoke("keys", "use", str(path), new).stdout
     assert ids(path) == [new, old]
-    assert shown.splitlines()[2].split() == [new, "seals", "and", "opens"]
+    assert shown.splitlines()[2].split() == [new, "encrypts", "and", "decrypts"]
     refused = invoke("keys", "remove", str(path), new)
     assert (refused.exit_code, "still seals" in refused.stderr) == (1, True)
     assert invoke("keys", "remove", str(path), old).exit_code == 0
@@ -59,7 +59,7 @@ def test_a_key_is_added_used_and_removed(path: Path, tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("arguments", [("list",), ("add",), ("use", "abcd"), ("remove", "abcd")])
-def test_a_file_that_is_not_there_is_one_line(tmp_path: Path, arguments: tuple[str, ...]) -> None:
+def test_missing_key_file_prints_one_line_error(tmp_path: Path, arguments: tuple[str, ...]) -> None:
     name, *rest = arguments
     result = invoke("keys", name, str(tmp_path / "absent"), *rest)
     assert result.exit_code == 1
@@ -80,21 +80,19 @@ def test_a_file_that_is_not_there_is_one_line(tmp_path: Path, arguments: tuple[s
         ("KEY", 2),
     ],
 )
-def test_a_key_where_none_belongs_is_refused_and_not_repeated(
-    path: Path, arguments: str, status: int
-) -> None:
+def test_key_passed_as_argument_is_rejected_and_redacted(path: Path, arguments: str, status: int) -> None:
     for text in ("AbCd" * 11, *(invoke("keygen").stdout.strip() for _ in range(10))):
-        result = invoke(*(each.replace("KEY", text).replace("FILE", str(path)) for each in arguments.split()))
+        result = invoke(*(word.replace("KEY", text).replace("FILE", str(path)) for word in arguments.split()))
         assert result.exit_code == status
         assert "key itself" in result.stderr or "hexadecimal" in result.stderr
         assert text.strip("=") not in result.stderr + result.stdout
 
 
-def test_what_is_refused_otherwise_is_repeated() -> None:
+def test_ordinary_invalid_arguments_are_not_redacted() -> None:
     assert "'surely-not-a-command'" in invoke("surely-not-a-command").stderr
 
 
-def test_running_nodes_follow_their_key_file(path: Path) -> None:
+def test_running_nodes_reload_rotated_keys(path: Path) -> None:
     (old,) = ids(path)
     options = ("--group", "workers", "--json", "--keys", str(path))
     with running("node", "--member-id", "one", "--alone", *options) as one:
@@ -104,12 +102,12 @@ def test_running_nodes_follow_their_key_file(path: Path) -> None:
             two.event("MemberJoinedGroup", member_id="two")
             with_keys = (*seeds, "--keys", str(path), "--json")
 
-            def held() -> list[list[str]]:
+            def key_ids() -> list[list[str]]:
                 return [row["key_ids"] for row in json.loads(invoke("nodes", *with_keys).stdout)]
 
-            assert held() == [[old], [old]]
+            assert key_ids() == [[old], [old]]
             new = invoke("keys", "add", str(path)).stdout.strip()
-            wait_until(lambda: held() == [[old, new]] * 2, "both hold it")
+            wait_until(lambda: key_ids() == [[old, new]] * 2, "both nodes to load the new key")
             nodes = [row["node_id"] for row in json.loads(invoke("nodes", *with_keys).stdout)]
             assert json.loads(invoke("keys", "list", *with_keys).stdout) == sorted(
                 [
@@ -119,9 +117,9 @@ def test_running_nodes_follow_their_key_file(path: Path) -> None:
                 key=itemgetter("key_id"),
             )
             invoke("keys", "use", str(path), new)
-            wait_until(lambda: held() == [[new, old]] * 2, "both use it")
+            wait_until(lambda: key_ids() == [[new, old]] * 2, "both nodes to use the new key")
             invoke("keys", "remove", str(path), old)
-            wait_until(lambda: held() == [[new]] * 2, "the old one is gone")
+            wait_until(lambda: key_ids() == [[new]] * 2, "both nodes to drop the old key")
             assert new in invoke("nodes", *with_keys[:-1]).stdout
             shown = invoke("keys", "list", *with_keys[:-1]).stdout
             assert shown.splitlines()[2].split() == [new, "2", "of", "2", "2", "of", "2"]
@@ -138,14 +136,14 @@ def test_running_nodes_follow_their_key_file(path: Path) -> None:
         assert "not encrypted" in errors
 
 
-def test_a_node_that_a_rotation_has_cut_off_is_named(path: Path, tmp_path: Path) -> None:
+def test_keys_list_shows_node_cut_off_by_rotation(path: Path, tmp_path: Path) -> None:
     (old,) = ids(path)
-    behind = tmp_path / "behind.keys"
-    behind.write_bytes(path.read_bytes())
-    behind.chmod(0o600)
+    stale = tmp_path / "behind.keys"
+    stale.write_bytes(path.read_bytes())
+    stale.chmod(0o600)
     with running("node", "--member-id", "one", "--alone", "--json", "--keys", str(path)) as one:
         seeds = ("--seeds", one.event("Started")["address"])
-        with running("node", "--member-id", "two", "--json", "--keys", str(behind), *seeds) as two:
+        with running("node", "--member-id", "two", "--json", "--keys", str(stale), *seeds) as two:
             one.event("NodeJoined", name="two")
             new = invoke("keys", "add", str(path)).stdout.strip()
             invoke("keys", "use", str(path), new)
@@ -156,11 +154,11 @@ def test_a_node_that_a_rotation_has_cut_off_is_named(path: Path, tmp_path: Path)
             two.stop()
         one.stop()
     both = invoke("keys", "list", str(path), *seeds)
-    assert (both.exit_code, "leave out FILE" in both.stderr) == (2, True)
+    assert (both.exit_code, "FILE cannot be combined" in both.stderr) == (2, True)
 
 
 @pytest.mark.long
-def test_running_nodes_without_keys_get_some(tmp_path: Path) -> None:
+def test_unencrypted_cluster_migrates_to_encryption_without_downtime(tmp_path: Path) -> None:
     path, names = tmp_path / "cluster.keys", ("one", "two", "three")
     with ExitStack() as stack:
         nodes: dict[str, Process] = {}
@@ -168,15 +166,15 @@ def test_running_nodes_without_keys_get_some(tmp_path: Path) -> None:
 
         def start(name: str, *options: str) -> None:
             seeds = ",".join(addresses.values())
-            how = ("--seeds", seeds, "--join-timeout", "20") if seeds else ("--alone",)
+            discovery = ("--seeds", seeds, "--join-timeout", "20") if seeds else ("--alone",)
             bind = ("--bind", addresses.get(name, "127.0.0.1:0"))
-            options = ("--member-id", name, "--group", "workers", "--json", *how, *bind, *options)
+            options = ("--member-id", name, "--group", "workers", "--json", *discovery, *bind, *options)
             nodes[name] = stack.enter_context(running("node", *options))
             addresses[name] = nodes[name].event("Started")["address"]
 
-        def held() -> list[list[str]]:
-            asked = ("--seeds", addresses["one"], "--keys", str(path), "--json")
-            rows = json.loads(invoke("nodes", *asked).stdout)
+        def key_ids() -> list[list[str]]:
+            query = ("--seeds", addresses["one"], "--keys", str(path), "--json")
+            rows = json.loads(invoke("nodes", *query).stdout)
             return [row["key_ids"] for row in rows if row["live"]]
 
         for name in names:
@@ -186,15 +184,15 @@ def test_running_nodes_without_keys_get_some(tmp_path: Path) -> None:
             status, output, errors = nodes[name].stop()
             assert (status, "NodeFailed" in output, "dropped" in errors) == (0, False, False)
             start(name, "--keys", str(path))
-        wait_until(lambda: held() == [["plain", key]] * 3, "all hold the key")
+        wait_until(lambda: key_ids() == [["plain", key]] * 3, "all nodes to load the key")
         invoke("keys", "use", str(path), key)
-        wait_until(lambda: held() == [[key, "plain"]] * 3, "all use it")
+        wait_until(lambda: key_ids() == [[key, "plain"]] * 3, "all nodes to encrypt")
         invoke("keys", "remove", str(path), "plain")
-        wait_until(lambda: held() == [[key]] * 3, "all need it")
+        wait_until(lambda: key_ids() == [[key]] * 3, "all nodes to require encryption")
         refused = invoke("nodes", "--seeds", addresses["one"], "--join-timeout", "1")
         assert refused.exit_code == 1
-        asked = ("--seeds", addresses["two"], "--keys", str(path), "--json")
-        members = json.loads(invoke("members", "workers", *asked).stdout)
+        query = ("--seeds", addresses["two"], "--keys", str(path), "--json")
+        members = json.loads(invoke("members", "workers", *query).stdout)
         assert {row["member_id"] for row in members} == set(names)
         for name in names:
             status, output, errors = nodes[name].stop()
@@ -204,7 +202,7 @@ def test_running_nodes_without_keys_get_some(tmp_path: Path) -> None:
             assert "also accepts datagrams that are not encrypted" in errors
 
 
-def test_the_words_for_plain_datagrams(path: Path) -> None:
+def test_plain_entry_can_be_added_listed_and_used(path: Path) -> None:
     (key,) = ids(path)
     assert invoke("keys", "add", str(path), "--plain").stdout == "plain\n"
     assert ids(path) == [key, "plain"]
@@ -213,7 +211,7 @@ def test_the_words_for_plain_datagrams(path: Path) -> None:
     assert KeyRing.parse(invoke("keygen", "--plain").stdout).ids[0] == "plain"
 
 
-def test_neither_a_key_nor_nothing_is_taken_for_a_place() -> None:
+def test_literal_key_and_empty_key_source_are_rejected() -> None:
     key = invoke("keygen").stdout.strip()
     for arguments in (("keys", "list", key), ("keys", "add", "f", "--from", key), ("keys", "use", "f", key)):
         result = invoke(*arguments)

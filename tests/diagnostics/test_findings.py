@@ -1,4 +1,4 @@
-"""What `gossipgroups check` makes of what it has seen. Nothing here sends anything."""
+"""The diagnostic rules of `gossipgroups check`, tested without I/O."""
 
 from __future__ import annotations
 
@@ -13,13 +13,18 @@ from hypothesis import assume, given
 from hypothesis import strategies as st
 
 from gossipgroups.config import FILLED_BYTES, Config
-from gossipgroups.diagnostics.cluster import View, judge_lost, judge_views
-from gossipgroups.diagnostics.contacts import Asker, Contact, Tcp, Trouble, judge_contact
+from gossipgroups.diagnostics.cluster import View, diagnose_lost, diagnose_views
+from gossipgroups.diagnostics.contacts import Contact, DeliveryError, ProbeSettings, Tcp, diagnose_contact
 from gossipgroups.diagnostics.findings import Cause, Finding, Level
-from gossipgroups.diagnostics.machine import Machine, judge_machine
-from gossipgroups.diagnostics.questions import Answer, Ask, Question, Questions
-from gossipgroups.diagnostics.running import Running, judge_running, judge_silent, judge_told
-from gossipgroups.diagnostics.start import Start, judge_start
+from gossipgroups.diagnostics.machine import Machine, diagnose_machine
+from gossipgroups.diagnostics.questions import Probe, ProbeCodec, ProbeKind, Reply
+from gossipgroups.diagnostics.running import (
+    NodeReport,
+    diagnose_advertised,
+    diagnose_running,
+    diagnose_silent,
+)
+from gossipgroups.diagnostics.start import Startup, diagnose_start
 from gossipgroups.protocol.ids import Address, NodeId
 from gossipgroups.protocol.keys import Key, KeyRing
 from gossipgroups.protocol.node import Node
@@ -33,162 +38,178 @@ HERE, SEED, IPV6 = Address("192.0.2.1", 7946), Address("192.0.2.2", 7946), Addre
 ANY = Address("0.0.0.0", 7946)
 ME, OTHER = NodeId(b"\xa1" * 8), NodeId(b"\xb2" * 8)
 ONE, TWO = Key(b"1" * 32), Key(b"2" * 32)
-ASKER = Asker(cluster="blue", key_ids=(ONE.id,), slow=0.5)
+SETTINGS = ProbeSettings(cluster="blue", key_ids=(ONE.id,), slow=0.5)
 
 
 def causes(findings: Any, level: Level = Level.WRONG) -> list[Cause]:
-    return [each.cause for each in findings if each.level is level]
+    return [item.cause for item in findings if item.level is level]
 
 
-def answer(ask: Ask = Ask.OURS, **values: Any) -> dict[Ask, Answer]:
-    return {ask: Answer(Question(ask, SEED), **{"seconds": 0.001, "node_id": OTHER, **values})}
+def reply(kind: ProbeKind = ProbeKind.OURS, **values: Any) -> dict[ProbeKind, Reply]:
+    return {kind: Reply(Probe(kind, SEED), **{"seconds": 0.001, "node_id": OTHER, **values})}
 
 
-# The questions, to real nodes.
+# Probes against a real protocol state machine.
 
 
-def asked(ring: KeyRing | None, cluster: str, theirs: KeyRing | None) -> set[Ask]:
-    """Put all questions of a node of cluster "blue" to another node. Returns which it has answered."""
-    chance = random.Random(1)
-    questions = Questions("blue", ring, chance, chance.randbytes)
-    seal = make_seal(cluster, theirs, chance.randbytes)
-    node = Node(name="s", address=SEED, seal=seal, config=Config.lan(), random=chance, now=100.0)
+def accepted_probes(ring: KeyRing | None, cluster: str, peer_ring: KeyRing | None) -> set[ProbeKind]:
+    """Send every kind of probe from cluster "blue" to a node, and return the kinds that it replies to."""
+    rng = random.Random(1)
+    codec = ProbeCodec("blue", ring, rng, rng.randbytes)
+    seal = make_seal(cluster, peer_ring, rng.randbytes)
+    node = Node(name="s", address=SEED, seal=seal, config=Config.lan(), random=rng, now=100.0)
     answered = set()
-    for ask in (Ask.OURS, *questions.ways()):
-        for datagram in questions.make(Question(ask, SEED), 1.0):
+    for kind in (ProbeKind.OURS, *codec.fallbacks()):
+        for datagram in codec.make(Probe(kind, SEED), 1.0):
             node.receive(datagram, HERE, 101.0)
     for datagram, address in node.datagrams(101.0):
         assert address == HERE
-        for each in questions.read(datagram, 1.5):
-            assert (each.seconds, each.node_id, each.is_own) == (0.5, node.node_id, False)
-            assert each.question is not None
-            answered.add(each.question.ask)
+        for item in codec.read(datagram, 1.5):
+            assert (item.seconds, item.node_id, item.is_own) == (0.5, node.node_id, False)
+            assert item.probe is not None
+            answered.add(item.probe.kind)
     return answered
 
 
 @pytest.mark.parametrize(
-    ("ring", "cluster", "theirs", "answered"),
+    ("ring", "cluster", "peer_ring", "answered"),
     [
-        (None, "blue", None, {Ask.OURS, Ask.ANY_CLUSTER}),
-        (None, "red", None, {Ask.ANY_CLUSTER}),
+        (None, "blue", None, {ProbeKind.OURS, ProbeKind.ANY_CLUSTER}),
+        (None, "red", None, {ProbeKind.ANY_CLUSTER}),
         (None, "blue", KeyRing([ONE]), set()),
-        (KeyRing([ONE]), "blue", KeyRing([ONE]), {Ask.OURS, Ask.ANY_CLUSTER}),
-        (KeyRing([ONE]), "red", KeyRing([ONE]), {Ask.ANY_CLUSTER}),
+        (KeyRing([ONE]), "blue", KeyRing([ONE]), {ProbeKind.OURS, ProbeKind.ANY_CLUSTER}),
+        (KeyRing([ONE]), "red", KeyRing([ONE]), {ProbeKind.ANY_CLUSTER}),
         (KeyRing([ONE]), "blue", KeyRing([TWO]), set()),
-        (KeyRing([ONE]), "blue", None, {Ask.NO_KEYS}),
-        (KeyRing([ONE]), "red", None, {Ask.NO_KEYS}),
-        (KeyRing([ONE, TWO]), "blue", KeyRing([TWO]), {Ask.OTHER_KEYS}),
+        (KeyRing([ONE]), "blue", None, {ProbeKind.NO_KEYS}),
+        (KeyRing([ONE]), "red", None, {ProbeKind.NO_KEYS}),
+        (KeyRing([ONE, TWO]), "blue", KeyRing([TWO]), {ProbeKind.OTHER_KEYS}),
     ],
 )
-def test_each_question_is_answered_by_whom_it_is_for(
-    ring: KeyRing | None, cluster: str, theirs: KeyRing | None, answered: set[Ask]
+def test_node_replies_only_to_probes_matching_its_settings(
+    ring: KeyRing | None, cluster: str, peer_ring: KeyRing | None, answered: set[ProbeKind]
 ) -> None:
-    assert asked(ring, cluster, theirs) == answered
+    assert accepted_probes(ring, cluster, peer_ring) == answered
 
 
-def test_an_answer_with_an_unknown_key_is_one() -> None:
-    chance = random.Random(1)
-    seal = make_seal("blue", KeyRing([TWO, ONE]), chance.randbytes)
-    node = Node(name="s", address=SEED, seal=seal, config=Config.lan(), random=chance, now=100.0)
-    questions = Questions("blue", KeyRing([ONE]), chance, chance.randbytes)
-    [question] = questions.make(Question(Ask.OURS, SEED), 1.0)
-    assert node.receive(question, HERE, 101.0) is None
+def test_undecryptable_reply_reports_its_key_id() -> None:
+    rng = random.Random(1)
+    seal = make_seal("blue", KeyRing([TWO, ONE]), rng.randbytes)
+    node = Node(name="s", address=SEED, seal=seal, config=Config.lan(), random=rng, now=100.0)
+    codec = ProbeCodec("blue", KeyRing([ONE]), rng, rng.randbytes)
+    [probe] = codec.make(Probe(ProbeKind.OURS, SEED), 1.0)
+    assert node.receive(probe, HERE, 101.0) is None
     [(datagram, _)] = node.datagrams(101.0)
-    assert questions.read(datagram, 1.5) == [Answer(None, key_id=TWO.id)]
+    assert codec.read(datagram, 1.5) == [Reply(None, key_id=TWO.id)]
 
 
 @given(st.integers(0, FILLED_BYTES), st.booleans())
-def test_a_question_has_the_size_that_is_asked_for(size: int, has_keys: bool) -> None:
-    chance = random.Random(1)
-    questions = Questions("blue", KeyRing([ONE]) if has_keys else None, chance, chance.randbytes)
-    [datagram] = questions.make(Question(Ask.OURS, SEED, size), 1.0)
-    [smallest] = questions.make(Question(Ask.OURS, SEED), 1.0)
+def test_probe_is_padded_to_requested_size(size: int, has_keys: bool) -> None:
+    rng = random.Random(1)
+    codec = ProbeCodec("blue", KeyRing([ONE]) if has_keys else None, rng, rng.randbytes)
+    [datagram] = codec.make(Probe(ProbeKind.OURS, SEED, size), 1.0)
+    [smallest] = codec.make(Probe(ProbeKind.OURS, SEED), 1.0)
     assert len(datagram) <= max(size, len(smallest))
     assert len(datagram) > size - 16 or size < 256
-    [own] = questions.read(datagram, 1.0)
-    assert own.is_own, "it has come back"
+    [own] = codec.read(datagram, 1.0)
+    assert own.is_own, "the probe looped back"
 
 
-# What answers mean.
+# Interpreting probe results.
 
 
 @pytest.mark.parametrize(
-    ("contact", "cause", "words"),
+    ("contact", "cause", "expected"),
     [
-        ({"answers": answer(Ask.ANY_CLUSTER)}, Cause.CLUSTER, "another cluster than 'blue'"),
-        ({"answers": answer(Ask.NO_KEYS)}, Cause.KEYS, "has no keys"),
+        ({"replies": reply(ProbeKind.ANY_CLUSTER)}, Cause.CLUSTER, "not in cluster 'blue'"),
+        ({"replies": reply(ProbeKind.NO_KEYS)}, Cause.KEYS, "has no keys"),
         (
-            {"answers": answer(Ask.OTHER_KEYS, key_id=TWO.id)},
+            {"replies": reply(ProbeKind.OTHER_KEYS, key_id=TWO.id)},
             Cause.KEYS,
             f"has key {TWO.id}, but not {ONE.id}",
         ),
-        ({"unread_key": TWO.id}, Cause.KEYS, f"answers with key {TWO.id}"),
-        ({"trouble": Trouble.CLOSED, "reporter": SEED.host}, Cause.CLOSED, "nobody listens at UDP port 7946"),
-        ({"trouble": Trouble.CLOSED, "reporter": "192.0.2.9"}, Cause.FIREWALL, "rejected by 192.0.2.9"),
-        ({"trouble": Trouble.FORBIDDEN, "reporter": SEED.host}, Cause.FIREWALL, "rejects the datagrams at"),
-        ({"trouble": Trouble.FORBIDDEN_HERE}, Cause.FIREWALL, "own firewall"),
-        ({"trouble": Trouble.NO_ROUTE}, Cause.ROUTE, "no route from here to 192.0.2.2"),
-        ({"trouble": Trouble.NO_ROUTE, "address": IPV6}, Cause.FAMILY, "no IPv6 route"),
-        ({"trouble": Trouble.NO_HOST}, Cause.HOST, "no host answers at 192.0.2.2"),
-        ({"tcp": Tcp.UNREACHABLE}, Cause.HOST, "no host answers at 192.0.2.2"),
-        ({"tcp": Tcp.REFUSED}, Cause.KEYS, f"other keys than {ONE.id}"),
-        ({"tcp": Tcp.ACCEPTED}, Cause.KEYS, f"other keys than {ONE.id}"),
-        ({"tcp": Tcp.SILENT}, Cause.FIREWALL, "neither by UDP nor by TCP"),
-        ({"answers": answer(), "lost": 0.3}, Cause.LOSS, "30%"),
-        ({"answers": answer(), "takes_full": False, "largest_whole": 972}, Cause.MTU, "fragments get lost"),
-        ({"answers": answer(), "largest_whole": 972}, Cause.MTU, "only 1000"),
+        ({"unknown_key": TWO.id}, Cause.KEYS, f"replies with key {TWO.id}"),
+        (
+            {"error": DeliveryError.CLOSED, "reporter": SEED.host},
+            Cause.CLOSED,
+            "nothing listens on UDP port 7946",
+        ),
+        ({"error": DeliveryError.CLOSED, "reporter": "192.0.2.9"}, Cause.FIREWALL, "rejected by 192.0.2.9"),
+        (
+            {"error": DeliveryError.FORBIDDEN, "reporter": SEED.host},
+            Cause.FIREWALL,
+            "rejects the datagrams at",
+        ),
+        ({"error": DeliveryError.FORBIDDEN_HERE}, Cause.FIREWALL, "local firewall"),
+        ({"error": DeliveryError.NO_ROUTE}, Cause.ROUTE, "no route to 192.0.2.2"),
+        ({"error": DeliveryError.NO_ROUTE, "address": IPV6}, Cause.FAMILY, "no IPv6 route"),
+        ({"error": DeliveryError.NO_HOST}, Cause.HOST, "192.0.2.2 is unreachable"),
+        ({"tcp": Tcp.UNREACHABLE}, Cause.HOST, "192.0.2.2 is unreachable"),
+        ({"tcp": Tcp.REFUSED}, Cause.KEYS, f"lacks the key(s) {ONE.id}"),
+        ({"tcp": Tcp.ACCEPTED}, Cause.KEYS, f"lacks the key(s) {ONE.id}"),
+        ({"tcp": Tcp.SILENT}, Cause.FIREWALL, "over UDP or TCP"),
+        ({"replies": reply(), "lost": 0.3}, Cause.LOSS, "30%"),
+        (
+            {"replies": reply(), "full_size_ok": False, "max_unfragmented": 972},
+            Cause.MTU,
+            "fragments are lost",
+        ),
+        ({"replies": reply(), "max_unfragmented": 972}, Cause.MTU, "only 1000"),
     ],
 )
-def test_each_cause_is_named(contact: dict[str, Any], cause: Cause, words: str) -> None:
-    findings = list(judge_contact("seed one", Contact(**{"address": SEED, **contact}), ASKER))
-    [wrong] = [each for each in findings if each.level is Level.WRONG]
+def test_probe_results_map_to_causes(contact: dict[str, Any], cause: Cause, expected: str) -> None:
+    findings = list(diagnose_contact("seed one", Contact(**{"address": SEED, **contact}), SETTINGS))
+    [wrong] = [item for item in findings if item.level is Level.WRONG]
     assert wrong.cause is cause
-    assert words in wrong.text
+    assert expected in wrong.text
     assert "seed one" in wrong.text
 
 
-def test_without_keys_the_first_guess_is_that_they_are_missing_here() -> None:
+def test_silent_seed_suggests_missing_local_keys() -> None:
     silent = Contact(address=SEED, tcp=Tcp.REFUSED)
-    [finding] = judge_contact("seed one", silent, Asker(cluster="blue"))
-    assert "name its key file with --keys" in finding.text
+    [finding] = diagnose_contact("seed one", silent, ProbeSettings(cluster="blue"))
+    assert "pass its key file with --keys" in finding.text
     assert Cause.FIREWALL in finding.or_else
 
 
-def test_a_node_that_was_in_the_cluster_is_not_said_to_have_other_keys() -> None:
+def test_silent_former_member_is_diagnosed_as_hung() -> None:
     silent = Contact(address=SEED, tcp=Tcp.REFUSED)
-    [finding] = judge_contact("seed one", silent, Asker(cluster="blue"), is_known=True)
+    [finding] = diagnose_contact("seed one", silent, ProbeSettings(cluster="blue"), is_known=True)
     assert finding.cause is Cause.HANGS
     assert "firewall drops UDP" in finding.text
 
 
-def test_a_slow_answer_is_noted() -> None:
-    findings = list(judge_contact("s", Contact(address=SEED, answers=answer(seconds=0.7)), ASKER))
+def test_slow_reply_is_noted() -> None:
+    findings = list(diagnose_contact("s", Contact(address=SEED, replies=reply(seconds=0.7)), SETTINGS))
     assert (causes(findings), causes(findings, Level.NOTE)) == ([], [Cause.SLOW])
 
 
 contacts = st.builds(
     Contact,
     address=st.sampled_from([SEED, IPV6]),
-    answers=st.dictionaries(st.sampled_from(Ask), st.builds(Answer, st.none(), node_id=st.just(OTHER))),
-    unread_key=st.sampled_from(["", TWO.id]),
-    trouble=st.none() | st.sampled_from(Trouble),
+    replies=st.dictionaries(st.sampled_from(ProbeKind), st.builds(Reply, st.none(), node_id=st.just(OTHER))),
+    unknown_key=st.sampled_from(["", TWO.id]),
+    error=st.none() | st.sampled_from(DeliveryError),
     reporter=st.sampled_from(["", SEED.host, "192.0.2.9"]),
     tcp=st.none() | st.sampled_from(Tcp),
     lost=st.floats(0, 1),
-    takes_full=st.booleans(),
-    largest_whole=st.just(math.inf) | st.integers(0, FILLED_BYTES),
+    full_size_ok=st.booleans(),
+    max_unfragmented=st.just(math.inf) | st.integers(0, FILLED_BYTES),
 )
 
 
-@given(contacts, st.sampled_from([ASKER, Asker(cluster="blue")]))
-def test_whoever_does_not_answer_has_one_cause(contact: Contact, asker: Asker) -> None:
-    assume(asker.key_ids or Ask.OTHER_KEYS not in contact.answers)
-    findings = list(judge_contact("s", contact, asker))
-    if Ask.OURS in contact.answers:
+@given(contacts, st.sampled_from([SETTINGS, ProbeSettings(cluster="blue")]))
+def test_unresponsive_address_gets_exactly_one_cause(contact: Contact, settings: ProbeSettings) -> None:
+    assume(settings.key_ids or ProbeKind.OTHER_KEYS not in contact.replies)
+    findings = list(diagnose_contact("s", contact, settings))
+    if ProbeKind.OURS in contact.replies:
         assert findings[0].level is Level.GOOD
     else:
         assert len(findings) == len(causes(findings)) == 1
-    for finding in (*findings, *judge_lost("s", contact, asker), judge_told(contact, None, is_here=False)):
+    for finding in (
+        *findings,
+        *diagnose_lost("s", contact, settings),
+        diagnose_advertised(contact, None, is_local=False),
+    ):
         assert finding.text.isprintable()
         assert finding.cause not in finding.or_else
 
@@ -196,47 +217,49 @@ def test_whoever_does_not_answer_has_one_cause(contact: Contact, asker: Asker) -
 @pytest.mark.parametrize(
     ("contact", "level", "cause"),
     [
-        ({"trouble": Trouble.CLOSED}, Level.NOTE, Cause.CLOSED),
-        ({"answers": answer(Ask.ANY_CLUSTER)}, Level.NOTE, Cause.CLUSTER),
+        ({"error": DeliveryError.CLOSED}, Level.NOTE, Cause.CLOSED),
+        ({"replies": reply(ProbeKind.ANY_CLUSTER)}, Level.NOTE, Cause.CLUSTER),
         ({"tcp": Tcp.REFUSED}, Level.WRONG, Cause.HANGS),
         ({"tcp": Tcp.SILENT}, Level.WRONG, Cause.FIREWALL),
     ],
 )
-def test_why_a_member_is_lost(contact: dict[str, Any], level: Level, cause: Cause) -> None:
-    [finding] = judge_lost("node 'm'", Contact(address=SEED, **contact), ASKER)
+def test_dead_member_is_diagnosed_from_probe_results(
+    contact: dict[str, Any], level: Level, cause: Cause
+) -> None:
+    [finding] = diagnose_lost("node 'm'", Contact(address=SEED, **contact), SETTINGS)
     assert (finding.level, finding.cause) == (level, cause)
 
 
-def test_a_member_that_answers_again_is_not_mentioned() -> None:
-    assert not list(judge_lost("node 'm'", Contact(address=SEED, answers=answer()), ASKER))
+def test_recovered_member_is_not_reported() -> None:
+    assert not list(diagnose_lost("node 'm'", Contact(address=SEED, replies=reply()), SETTINGS))
 
 
-# The address that others are told.
+# The advertised address.
 
 
 @pytest.mark.parametrize(
-    ("contact", "is_here", "level", "cause"),
+    ("contact", "is_local", "level", "cause"),
     [
-        ({"answers": answer(is_own=True)}, True, Level.GOOD, Cause.ADVERTISE),
-        ({"answers": answer(node_id=ME)}, False, Level.GOOD, Cause.ADVERTISE),
-        ({"answers": answer()}, False, Level.WRONG, Cause.ADVERTISE),
-        ({"trouble": Trouble.CLOSED}, True, Level.WRONG, Cause.ADVERTISE),
-        ({"trouble": Trouble.CLOSED}, False, Level.NOTE, Cause.ADVERTISE),
-        ({"trouble": Trouble.NO_ROUTE}, False, Level.WRONG, Cause.ADVERTISE),
+        ({"replies": reply(is_own=True)}, True, Level.GOOD, Cause.ADVERTISE),
+        ({"replies": reply(node_id=ME)}, False, Level.GOOD, Cause.ADVERTISE),
+        ({"replies": reply()}, False, Level.WRONG, Cause.ADVERTISE),
+        ({"error": DeliveryError.CLOSED}, True, Level.WRONG, Cause.ADVERTISE),
+        ({"error": DeliveryError.CLOSED}, False, Level.NOTE, Cause.ADVERTISE),
+        ({"error": DeliveryError.NO_ROUTE}, False, Level.WRONG, Cause.ADVERTISE),
         ({}, True, Level.WRONG, Cause.FIREWALL),
         ({}, False, Level.NOTE, Cause.ADVERTISE),
     ],
 )
-def test_whether_an_address_leads_here(
-    contact: dict[str, Any], is_here: bool, level: Level, cause: Cause
+def test_advertised_address_reachability_is_classified(
+    contact: dict[str, Any], is_local: bool, level: Level, cause: Cause
 ) -> None:
-    finding = judge_told(Contact(address=HERE, **contact), ME.hex(), is_here=is_here)
+    finding = diagnose_advertised(Contact(address=HERE, **contact), ME.hex(), is_local=is_local)
     assert (finding.level, finding.cause) == (level, cause)
 
 
-# The node that runs here.
+# The local node.
 
-WELL: dict[str, Any] = {
+HEALTHY: dict[str, Any] = {
     "phase": "running",
     "bind": "0.0.0.0:7946",
     "reachable": True,
@@ -262,12 +285,12 @@ def row(node_id: NodeId, **values: Any) -> dict[str, Any]:
     }
 
 
-def running(*rows: dict[str, Any], **state: Any) -> Running:
-    return Running(
+def running(*rows: dict[str, Any], **state: Any) -> NodeReport:
+    return NodeReport(
         name="n",
         node_id=ME.hex(),
         address=str(HERE),
-        state=WELL | state,
+        state=HEALTHY | state,
         nodes=[row(ME, address=str(HERE)), *rows],
         seconds=100.0,
     )
@@ -300,8 +323,8 @@ def dropped(reason: str, count: int = 1, seconds: float = 1.0) -> dict[str, Any]
         (running(dropped=[dropped("for another", 1000)]), []),
     ],
 )
-def test_what_a_running_node_says(node: Running, found: list[Cause]) -> None:
-    assert causes(judge_running(node)) == found
+def test_node_status_problems_are_errors(node: NodeReport, found: list[Cause]) -> None:
+    assert causes(diagnose_running(node)) == found
 
 
 @pytest.mark.parametrize(
@@ -313,24 +336,24 @@ def test_what_a_running_node_says(node: Running, found: list[Cause]) -> None:
         ({"dropped": [dropped("cluster or checksum")]}, [Cause.CLUSTER]),
     ],
 )
-def test_what_is_only_noted_of_it(state: dict[str, Any], found: list[Cause]) -> None:
-    findings = list(judge_running(running(**state)))
+def test_minor_node_status_problems_are_notes(state: dict[str, Any], found: list[Cause]) -> None:
+    findings = list(diagnose_running(running(**state)))
     assert (causes(findings), causes(findings, Level.NOTE)) == ([], found)
 
 
-@pytest.mark.parametrize(("heard", "found"), [(9.0, []), (11.0, [Cause.KEYS]), (None, [Cause.KEYS])])
-def test_what_was_put_right_is_not_wrong(heard: float | None, found: list[Cause]) -> None:
-    node = running(row(OTHER, heard_seconds=heard), dropped=[dropped("unknown key", seconds=10.0)])
-    assert causes(judge_running(node)) == found
+@pytest.mark.parametrize(("last_seen", "found"), [(9.0, []), (11.0, [Cause.KEYS]), (None, [Cause.KEYS])])
+def test_drops_are_ignored_once_the_sender_recovers(last_seen: float | None, found: list[Cause]) -> None:
+    node = running(row(OTHER, heard_seconds=last_seen), dropped=[dropped("unknown key", seconds=10.0)])
+    assert causes(diagnose_running(node)) == found
 
 
-def test_each_reason_that_the_log_explains_has_a_cause() -> None:
+def test_every_logged_drop_reason_has_a_cause() -> None:
     node = running(dropped=[dropped(reason, 100) for reason in SAID])
-    findings = list(judge_running(node))
+    findings = list(diagnose_running(node))
     assert len(causes(findings) + causes(findings, Level.NOTE)) == len(SAID)
 
 
-def test_which_members_are_lost() -> None:
+def test_only_recently_failed_nodes_are_probed() -> None:
     gone: dict[str, Any] = {"status": "dead", "live": False}
     lost = running(
         row(OTHER, **gone),
@@ -344,24 +367,24 @@ def test_which_members_are_lost() -> None:
     assert lost[SEED] == "node 'm' (192.0.2.2:7946, dead for 60 s)"
 
 
-def test_which_addresses_are_known() -> None:
+def test_known_addresses_exclude_nodes_that_left() -> None:
     left = row(OTHER, address="192.0.2.3:1", status="left", live=False)
     node = running(row(OTHER), row(OTHER, address=str(IPV6), status="dead", live=False), left)
     assert node.knows(SEED)
     assert node.knows(IPV6)
-    assert not node.knows(Address("192.0.2.3", 1)), "it may have been started again with keys"
+    assert not node.knows(Address("192.0.2.3", 1)), "it may have restarted with keys"
 
 
-def test_a_process_that_hangs_is_named() -> None:
-    [finding] = judge_silent([4711], 2.0)
+def test_hung_process_is_reported_by_pid() -> None:
+    [finding] = diagnose_silent([4711], 2.0)
     assert (finding.cause, "process 4711" in finding.text) == (Cause.HANGS, True)
 
 
-# The start of a node.
+# Startup options.
 
 
-def start(**values: Any) -> Start:
-    return Start(
+def start(**values: Any) -> Startup:
+    return Startup(
         **{
             "wanted": ANY,
             "bind": ANY,
@@ -374,7 +397,7 @@ def start(**values: Any) -> Start:
 
 
 @pytest.mark.parametrize(
-    ("values", "cause", "words"),
+    ("values", "cause", "expected"),
     [
         ({"error": errno.EADDRINUSE}, Cause.BIND, "UDP port 7946 is in use"),
         ({"error": errno.EADDRNOTAVAIL}, Cause.BIND, "does not have the address"),
@@ -397,39 +420,39 @@ def start(**values: Any) -> Start:
         ({"keys_fault": "key file '/k' cannot be read"}, Cause.KEYS, "'/k' cannot be read"),
     ],
 )
-def test_what_keeps_a_node_from_starting(values: dict[str, Any], cause: Cause, words: str) -> None:
-    [finding] = [each for each in judge_start(start(**values), None) if each.level is Level.WRONG]
-    assert (finding.cause, words in finding.text) == (cause, True), finding.text
+def test_startup_failures_map_to_causes(values: dict[str, Any], cause: Cause, expected: str) -> None:
+    [finding] = [item for item in diagnose_start(start(**values), None) if item.level is Level.WRONG]
+    assert (finding.cause, expected in finding.text) == (cause, True), finding.text
 
 
-def test_nobody_is_missed_while_a_process_hangs() -> None:
-    findings = judge_start(start(seeds={}, has_seeds=False, is_silent=True), None)
-    assert not causes(findings), "the process may have the node"
+def test_hung_process_suppresses_missing_node_error() -> None:
+    findings = diagnose_start(start(seeds={}, has_seeds=False, is_silent=True), None)
+    assert not causes(findings), "the hung process may be running the node"
 
 
-def test_a_start_without_faults() -> None:
-    findings = list(judge_start(start(), None))
-    assert {each.level for each in findings} == {Level.GOOD}
+def test_valid_startup_options_pass() -> None:
+    findings = list(diagnose_start(start(), None))
+    assert {item.level for item in findings} == {Level.GOOD}
     assert start().addresses() == {SEED: "seed one:7946 (192.0.2.2:7946)"}
 
 
 @pytest.mark.parametrize(
-    ("own", "port", "words"),
-    [(7946, 7946, "7946 is that of n"), (7946, 7950, "7950 can be bound"), (0, 0, "")],
+    ("own", "port", "expected"),
+    [(7946, 7946, "7946 is bound by n"), (7946, 7950, "7950 can be bound"), (0, 0, "")],
 )
-def test_whose_port_it_is(own: int, port: int, words: str) -> None:
+def test_bind_check_recognises_the_local_nodes_port(own: int, port: int, expected: str) -> None:
     node = running(bind=f"0.0.0.0:{own}")
-    found = [each.text for each in judge_start(start(bind=Address("0.0.0.0", port)), node)]
-    assert [words in text for text in found if "UDP address" in text] == ([True] if words else [])
+    found = [item.text for item in diagnose_start(start(bind=Address("0.0.0.0", port)), node)]
+    assert [expected in text for text in found if "UDP address" in text] == ([True] if expected else [])
 
 
-def test_seeds_with_ipv6_addresses_only_are_noted() -> None:
-    findings = judge_start(start(bind=Address("::", 7946), seeds={"one:7946": (IPV6,)}), None)
+def test_ipv6_only_seeds_are_noted() -> None:
+    findings = diagnose_start(start(bind=Address("::", 7946), seeds={"one:7946": (IPV6,)}), None)
     assert causes(findings, Level.NOTE) == [Cause.FAMILY]
 
 
 @pytest.mark.parametrize(
-    ("held", "given", "level", "may_ask"),
+    ("node_keys", "given", "level", "can_probe"),
     [
         ([ONE.id], (ONE.id,), None, True),
         ([ONE.id], (TWO.id,), Level.WRONG, True),
@@ -437,22 +460,22 @@ def test_seeds_with_ipv6_addresses_only_are_noted() -> None:
         ([ONE.id], (), Level.NOTE, False),
     ],
 )
-def test_keys_are_compared_with_those_of_the_node(
-    held: list[str], given: tuple[str, ...], level: Level | None, may_ask: bool
+def test_key_file_is_compared_with_running_node(
+    node_keys: list[str], given: tuple[str, ...], level: Level | None, can_probe: bool
 ) -> None:
-    node = replace(running(), nodes=[row(ME, key_ids=held)])
+    node = replace(running(), nodes=[row(ME, key_ids=node_keys)])
     options = start(key_ids=given)
-    found = [each.level for each in judge_start(options, node) if each.cause is Cause.KEYS]
+    found = [item.level for item in diagnose_start(options, node) if item.cause is Cause.KEYS]
     assert found == ([] if level is None else [level])
-    assert options.may_ask(node) == may_ask
+    assert options.can_probe(node) == can_probe
 
 
-# What seeds say.
+# The seeds' views.
 
 
 def view(node_id: NodeId, *others: NodeRegister, tcp: Tcp | None = None) -> View:
     own = NodeRegister(node_id, 0, Status.ALIVE, SEED, "s", key_ids=ONE.packed_id)
-    return View(node_id, Snapshot(registers={each.node_id: each for each in (own, *others)}), tcp)
+    return View(node_id, Snapshot(registers={item.node_id: item for item in (own, *others)}), tcp)
 
 
 def register(node_id: NodeId, status: Status = Status.ALIVE, **values: Any) -> NodeRegister:
@@ -473,17 +496,19 @@ def register(node_id: NodeId, status: Status = Status.ALIVE, **values: Any) -> N
         ({"one": view(OTHER, register(ME, key_ids=TWO.packed_id))}, None, [Cause.KEYS]),
     ],
 )
-def test_what_the_seeds_say(views: dict[str, View], node: Running | None, found: list[Cause]) -> None:
-    assert causes(judge_views(views, node, ASKER)) == found
+def test_seed_views_reveal_cluster_problems(
+    views: dict[str, View], node: NodeReport | None, found: list[Cause]
+) -> None:
+    assert causes(diagnose_views(views, node, SETTINGS)) == found
 
 
-def test_an_address_that_the_network_translates() -> None:
-    seen = replace(view(OTHER), translated=Address("198.51.100.1", 40000))
-    [finding] = judge_views({"one": seen}, None, ASKER, HERE)
+def test_nat_without_advertise_is_reported() -> None:
+    seen = replace(view(OTHER), nat_address=Address("198.51.100.1", 40000))
+    [finding] = diagnose_views({"one": seen}, None, SETTINGS, HERE)
     assert (finding.cause, "at 198.51.100.1" in finding.text) == (Cause.ADVERTISE, True)
-    assert not list(judge_views({"one": seen}, None, ASKER)), "it is named with --advertise"
-    reached = replace(view(OTHER, register(ME)), translated=seen.translated)
-    assert not list(judge_views({"one": reached}, running(), ASKER, HERE)), "others reach it all the same"
+    assert not list(diagnose_views({"one": seen}, None, SETTINGS)), "--advertise was given"
+    reached = replace(view(OTHER, register(ME)), nat_address=seen.nat_address)
+    assert not list(diagnose_views({"one": reached}, running(), SETTINGS, HERE)), "peers reach it despite NAT"
 
 
 @pytest.mark.parametrize(
@@ -494,39 +519,45 @@ def test_an_address_that_the_network_translates() -> None:
         ({"one": view(OTHER, register(ME, protocols=0x11))}, [Cause.VERSION]),
     ],
 )
-def test_what_is_only_noted_of_the_cluster(views: dict[str, View], found: list[Cause]) -> None:
-    findings = list(judge_views(views, None, ASKER))
+def test_blocked_tcp_and_old_releases_are_notes(views: dict[str, View], found: list[Cause]) -> None:
+    findings = list(diagnose_views(views, None, SETTINGS))
     assert (causes(findings), causes(findings, Level.NOTE)) == ([], found)
 
 
 # The machine.
 
-USUAL = Machine(
-    buffer=4 << 20, wanted_buffer=4 << 20, icmp_milliseconds=1000, icmp_mask=6168, icmp_a_second=1000
+DEFAULT_MACHINE = Machine(
+    buffer=4 << 20, wanted_buffer=4 << 20, icmp_milliseconds=1000, icmp_mask=6168, icmp_per_second=1000
 )
 
 
 @pytest.mark.parametrize(
-    ("values", "cause", "words"),
+    ("values", "cause", "expected"),
     [
         ({"buffer": 212_992}, Cause.BUFFER, "208 KiB of the 4096"),
         ({"buffer": 212_992, "overflows": 7}, Cause.BUFFER, "7 datagrams were lost"),
         ({"icmp_milliseconds": 60_000}, Cause.ICMP, "every 60 s"),
-        ({"icmp_a_second": 10}, Cause.ICMP, "only 10 closed ports"),
+        ({"icmp_per_second": 10}, Cause.ICMP, "only 10 closed ports"),
         ({"jumped": -3600.0}, Cause.CLOCK, "-3600.0 s"),
-        ({"paused": 2.0}, Cause.CLOCK, "stood still for 2.0 s"),
+        ({"paused": 2.0}, Cause.CLOCK, "stalled for 2.0 s"),
         ({"slept": 60.0}, Cause.CLOCK, "suspended for 60 s"),
     ],
 )
-def test_what_is_noted_of_a_machine(values: dict[str, Any], cause: Cause, words: str) -> None:
-    [finding] = [each for each in judge_machine(replace(USUAL, **values)) if each.level is Level.NOTE]
-    assert (finding.cause, words in finding.text) == (cause, True), finding.text
+def test_kernel_and_clock_problems_are_notes(values: dict[str, Any], cause: Cause, expected: str) -> None:
+    [finding] = [
+        item for item in diagnose_machine(replace(DEFAULT_MACHINE, **values)) if item.level is Level.NOTE
+    ]
+    assert (finding.cause, expected in finding.text) == (cause, True), finding.text
 
 
 @pytest.mark.parametrize(
     "machine",
-    [USUAL, Machine(buffer=1, wanted_buffer=1), replace(USUAL, icmp_mask=0, icmp_milliseconds=60_000)],
+    [
+        DEFAULT_MACHINE,
+        Machine(buffer=1, wanted_buffer=1),
+        replace(DEFAULT_MACHINE, icmp_mask=0, icmp_milliseconds=60_000),
+    ],
 )
-def test_a_usual_machine_has_no_notes(machine: Machine) -> None:
-    findings: list[Finding] = list(judge_machine(machine))
-    assert [each.level for each in findings] == [Level.GOOD]
+def test_default_machine_settings_produce_no_notes(machine: Machine) -> None:
+    findings: list[Finding] = list(diagnose_machine(machine))
+    assert [item.level for item in findings] == [Level.GOOD]

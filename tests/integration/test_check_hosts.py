@@ -1,6 +1,6 @@
-"""Each cause that `gossipgroups check` names, made between hosts: by networks, names, addresses and keys.
+"""Reproduces each fault that `gossipgroups check` diagnoses, using network namespaces as hosts.
 
-With GOSSIPGROUPS_NETWORKS=required these tests fail, and are not skipped, where no hosts can be made.
+If namespaces are unavailable, these tests are skipped, or fail with GOSSIPGROUPS_NETWORKS=required.
 """
 
 from __future__ import annotations
@@ -27,7 +27,7 @@ DROP_ALL = "add table inet t\nadd chain inet t in {{ type filter hook {} priorit
 
 @pytest.fixture
 def keys(tmp_path: Path) -> tuple[str, str]:
-    """The paths of two key files."""
+    """Create two key files and return their paths."""
     paths = tmp_path / "one", tmp_path / "two"
     for number, path in enumerate(paths, 1):
         path.write_text(b64encode(bytes([number]) * 32).decode())
@@ -36,51 +36,51 @@ def keys(tmp_path: Path) -> tuple[str, str]:
 
 
 def check(host: Host, *options: str, level: str = "wrong") -> dict[str, str]:
-    """Run the command on a host. Returns what is wrong, or another level, by its cause."""
+    """Run `check` on a host and return the messages at `level`, keyed by cause."""
     command = [*host.within, *PROGRAM, "check", "--json", *options]
-    done = subprocess.run(command, capture_output=True, text=True, check=False)
-    answer: dict[str, Any] = json.loads(done.stdout)
-    assert done.returncode == (not answer["ok"]), done.stderr
-    return {each["cause"]: each["text"] for each in answer["findings"] if each["level"] == level}
+    result = subprocess.run(command, capture_output=True, text=True, check=False)
+    report: dict[str, Any] = json.loads(result.stdout)
+    assert result.returncode == (not report["ok"]), result.stderr
+    return {finding["cause"]: finding["text"] for finding in report["findings"] if finding["level"] == level}
 
 
 def two_hosts(lab: Lab, *options: str) -> tuple[Host, Host]:
-    """Two hosts. On the first runs a seed."""
+    """Create two hosts and start a seed on the first."""
     one, other = lab.hosts(2, "10.5.0.{}/24", "fd00::{}/64")
     lab.start(one, "--member-id", "one", *BIND, "--alone", *options).wait_for("Started")
     return one, other
 
 
-def test_nothing_is_wrong(lab: Lab, keys: tuple[str, str]) -> None:
+def test_healthy_cluster_passes(lab: Lab, keys: tuple[str, str]) -> None:
     one, other = two_hosts(lab, "--keys", keys[0])
     assert not check(other, *SEED, *BIND, "--keys", keys[0])
     assert not check(one)
 
 
 @pytest.mark.parametrize("where", [0, 1])
-def test_a_firewall_that_drops_everything(lab: Lab, where: int) -> None:
+def test_dropping_firewall_is_detected(lab: Lab, where: int) -> None:
     hosts = two_hosts(lab)
     hosts[where].nft(DROP_ALL.format("input"))
     assert "firewall" in check(hosts[1], *SEED)
     if where == 0:
-        assert "own firewall" in check(hosts[0])["firewall"]
+        assert "local firewall" in check(hosts[0])["firewall"]
 
 
-def test_firewalls_that_say_so(lab: Lab) -> None:
+def test_rejecting_firewall_is_located(lab: Lab) -> None:
     one, other = two_hosts(lab)
     other.nft(DROP_ALL.format("output"))
-    assert "own firewall does not let it send" in check(other, *SEED)["firewall"]
+    assert "local firewall blocks sending" in check(other, *SEED)["firewall"]
     other.nft("delete table inet t")
     one.nft("add table inet t\nadd chain inet t in { type filter hook input priority 0; }")
     one.nft("add rule inet t in meta l4proto udp reject with icmpx type admin-prohibited")
     assert "rejects the datagrams at 10.5.0.1" in check(other, *SEED)["firewall"]
 
 
-def test_a_wrong_key_a_missing_one_and_one_too_many(lab: Lab, keys: tuple[str, str]) -> None:
+def test_wrong_missing_and_unexpected_keys_are_detected(lab: Lab, keys: tuple[str, str]) -> None:
     one, other = two_hosts(lab, "--keys", keys[0])
-    assert "other keys than" in check(other, *SEED, "--keys", keys[1])["keys"]
+    assert "lacks the key(s)" in check(other, *SEED, "--keys", keys[1])["keys"]
     assert "--keys" in check(other, *SEED)["keys"]
-    assert "10.5.0.2" in check(one)["keys"], "the seed itself knows who has the wrong key"
+    assert "10.5.0.2" in check(one)["keys"], "the seed should identify the sender with the wrong key"
     plain = lab.start(one, "--bind", "0.0.0.0:7947", "--alone", "--cluster", "plain")
     plain.wait_for("Started")
     options = ("--seeds", "10.5.0.1:7947", "--cluster", "plain", "--keys", keys[0])
@@ -88,7 +88,7 @@ def test_a_wrong_key_a_missing_one_and_one_too_many(lab: Lab, keys: tuple[str, s
 
 
 @pytest.mark.parametrize("has_keys", [False, True])
-def test_a_wrong_cluster_name(lab: Lab, keys: tuple[str, str], has_keys: bool) -> None:
+def test_wrong_cluster_name_is_detected(lab: Lab, keys: tuple[str, str], has_keys: bool) -> None:
     options = ("--keys", keys[0]) if has_keys else ()
     one, other = two_hosts(lab, *options)
     assert list(check(other, *SEED, "--cluster", "blue", *options)) == ["cluster"]
@@ -96,18 +96,18 @@ def test_a_wrong_cluster_name(lab: Lab, keys: tuple[str, str], has_keys: bool) -
 
 
 @pytest.mark.parametrize("address", ["10.5.0.2:9", "10.5.0.1:7946", "10.5.0.77:7946"])
-def test_a_wrong_advertise(lab: Lab, address: str) -> None:
+def test_wrong_advertise_option_is_detected(lab: Lab, address: str) -> None:
     _, other = two_hosts(lab)
     assert list(check(other, *SEED, *BIND, "--advertise", address)) == ["advertise"]
 
 
-def test_a_wrong_advertise_of_a_running_node(lab: Lab) -> None:
+def test_running_node_with_wrong_advertised_address_is_detected(lab: Lab) -> None:
     _, other = two_hosts(lab)
     lab.start(other, *BIND, *SEED, "--advertise", "10.5.0.2:9").wait_for("Started")
     assert "10.5.0.2:9" in check(other)["advertise"]
 
 
-def test_a_published_port_is_well(lab: Lab) -> None:
+def test_forwarded_port_passes(lab: Lab) -> None:
     _, other = two_hosts(lab)
     other.nft(
         "add table ip n\n"
@@ -117,9 +117,9 @@ def test_a_published_port_is_well(lab: Lab) -> None:
     assert not check(other, *SEED, *BIND, "--advertise", "10.5.0.2:17946")
 
 
-@pytest.mark.parametrize("sends_back", [True, False])
-def test_a_container_behind_a_translated_address(lab: Lab, sends_back: bool) -> None:
-    """Its network is as containers have it. Others do not reach it there."""
+@pytest.mark.parametrize("hairpin", [True, False])
+def test_container_behind_nat_requires_advertise(lab: Lab, hairpin: bool) -> None:
+    """The container is on a Docker-style bridge network, which other hosts cannot reach."""
     _, other = two_hosts(lab)
     container = lab.host()
     lab.cable(other, "bridge", container, "eth0")
@@ -132,7 +132,7 @@ def test_a_container_behind_a_translated_address(lab: Lab, sends_back: bool) -> 
         "add chain ip n o { type nat hook postrouting priority 100; }\n"
         "add chain ip n p { type nat hook prerouting priority -100; }\n"
         "add rule ip n o ip saddr 172.17.0.0/16 masquerade\n"
-        f"add rule ip n p {'' if sends_back else 'iifname eth0 '}udp dport 17946 dnat to 172.17.0.2:7946"
+        f"add rule ip n p {'' if hairpin else 'iifname eth0 '}udp dport 17946 dnat to 172.17.0.2:7946"
     )
     assert "sees this machine at 10.5.0.2" in check(container, *SEED, *BIND)["advertise"]
     assert not check(container, *SEED, *BIND, "--advertise", "10.5.0.2:17946")
@@ -140,7 +140,7 @@ def test_a_container_behind_a_translated_address(lab: Lab, sends_back: bool) -> 
     assert not check(container)
 
 
-def test_a_seed_with_an_ipv6_address_only(lab: Lab) -> None:
+def test_ipv6_only_seed_requires_ipv6_connectivity(lab: Lab) -> None:
     one, other = lab.hosts(2, "10.5.0.{}/24", "fd00::{}/64")
     other.name_hosts("127.0.0.1 localhost\nfd00::1 one\n")
     lab.start(one, "--bind", "[::]:7946", "--alone").wait_for("Started")
@@ -151,7 +151,7 @@ def test_a_seed_with_an_ipv6_address_only(lab: Lab) -> None:
     assert "IPv6" in check(other, "--seeds", "one")["family"]
 
 
-def test_a_small_mtu(lab: Lab) -> None:
+def test_small_local_mtu_is_detected(lab: Lab) -> None:
     _, other = two_hosts(lab)
     other.ip("link set eth0 mtu 1280")
     assert not check(other, *SEED)
@@ -162,7 +162,7 @@ def test_a_small_mtu(lab: Lab) -> None:
 
 
 @pytest.mark.parametrize("drops_fragments", [False, True])
-def test_a_router_with_a_small_mtu_that_says_nothing(lab: Lab, drops_fragments: bool) -> None:
+def test_path_mtu_black_hole_is_detected(lab: Lab, drops_fragments: bool) -> None:
     one, router, other = lab.host(), lab.host(), lab.host()
     lab.cable(one, "eth0", router, "one")
     lab.cable(router, "other", other, "eth0")
@@ -188,10 +188,10 @@ def test_a_router_with_a_small_mtu_that_says_nothing(lab: Lab, drops_fragments: 
         )
     lab.start(one, *BIND, "--alone").wait_for("Started")
     text = check(other, *SEED)["mtu"]
-    assert ("fragments get lost" in text) == drops_fragments
+    assert ("fragments are lost" in text) == drops_fragments
 
 
-def test_seeds_that_are_not_there(lab: Lab) -> None:
+def test_unreachable_seeds_are_classified_by_cause(lab: Lab) -> None:
     _, other = two_hosts(lab)
     assert list(check(other, "--seeds", "10.5.0.1:7000")) == ["closed"]
     assert list(check(other, "--seeds", "10.5.0.9")) == ["host"]
@@ -199,13 +199,13 @@ def test_seeds_that_are_not_there(lab: Lab) -> None:
     assert list(check(other, "--seeds", "nobody.invalid")) == ["name"]
 
 
-def test_addresses_that_cannot_be_bound(lab: Lab) -> None:
+def test_unusable_bind_addresses_are_detected(lab: Lab) -> None:
     _, other = two_hosts(lab)
     assert "does not have the address" in check(other, *SEED, "--bind", "10.5.0.9:7946")["bind"]
     assert "only this machine" in check(other, *SEED, "--bind", "127.0.0.1:7946")["bind"]
 
 
-def test_members_that_are_lost(lab: Lab) -> None:
+def test_stopped_member_is_reported_until_it_resumes(lab: Lab) -> None:
     one, other = two_hosts(lab)
     member = lab.start(other, "--member-id", "two", *BIND, *SEED)
     member.wait_for("Started")
@@ -216,12 +216,12 @@ def test_members_that_are_lost(lab: Lab) -> None:
         return check(one)
 
     wait_until(lambda: "'two'" in found().get("hangs", ""), found)
-    assert "has not answered for" in check(other, *SEED)["hangs"]
+    assert "did not respond within" in check(other, *SEED)["hangs"]
     os.killpg(group, signal.SIGCONT)
     wait_until(lambda: not found(), found)
 
 
-def test_a_seed_of_a_running_node_that_a_firewall_cuts_off(lab: Lab) -> None:
+def test_firewall_between_running_node_and_seed_is_detected(lab: Lab) -> None:
     _, other = two_hosts(lab)
     lab.start(other, "--member-id", "two", *BIND, *SEED).wait_for("Started")
     other.nft("add table inet t\nadd chain inet t in { type filter hook input priority 0; }")
@@ -229,7 +229,7 @@ def test_a_seed_of_a_running_node_that_a_firewall_cuts_off(lab: Lab) -> None:
     assert "a firewall drops UDP" in check(other)["hangs"]
 
 
-def test_two_seeds_that_do_not_reach_each_other(lab: Lab) -> None:
+def test_partition_between_seeds_is_detected(lab: Lab) -> None:
     one, two, other = lab.hosts(3, "10.5.0.{}/24")
     two.nft("add table inet t\nadd chain inet t in { type filter hook input priority 0; }")
     two.nft("add rule inet t in ip saddr 10.5.0.1 drop")
@@ -238,15 +238,15 @@ def test_two_seeds_that_do_not_reach_each_other(lab: Lab) -> None:
     assert list(check(other, "--seeds", "10.5.0.1,10.5.0.2")) == ["split"]
 
 
-def test_a_kernel_that_hardly_reports_closed_ports(lab: Lab) -> None:
+def test_strict_icmp_rate_limit_is_noted(lab: Lab) -> None:
     (host,) = lab.hosts(1, "10.5.0.{}/24")
     host.sysctl("net.ipv4.icmp_ratelimit=60000")
     assert "only every 60 s" in check(host, "--cluster", "c", level="note")["icmp"]
 
 
-@pytest.mark.parametrize(("rule", "share"), [("numgen inc mod 2 0", "50%"), ("quota over 100 bytes", "100%")])
-def test_lost_datagrams(lab: Lab, rule: str, share: str) -> None:
+@pytest.mark.parametrize(("rule", "loss"), [("numgen inc mod 2 0", "50%"), ("quota over 100 bytes", "100%")])
+def test_packet_loss_is_measured(lab: Lab, rule: str, loss: str) -> None:
     one, other = two_hosts(lab)
     one.nft("add table inet t\nadd chain inet t in { type filter hook input priority 0; }")
     one.nft(f"add rule inet t in meta l4proto udp {rule} drop")
-    assert share in check(other, *SEED)["loss"]
+    assert loss in check(other, *SEED)["loss"]

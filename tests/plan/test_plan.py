@@ -1,4 +1,4 @@
-"""The predictions: their laws, a few beside a short simulation, and the command that prints them."""
+"""Invariants of the predictions, their agreement with the simulator, and the `plan` command."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ from gossipgroups.errors import InvalidValue
 from gossipgroups.plan import LATENCIES, Network, Plan, plan
 from gossipgroups.plan.curve import Curve
 from gossipgroups.plan.detection import Wait
-from gossipgroups.plan.network import MOST_LOSS
+from gossipgroups.plan.network import MAX_LOSS
 from gossipgroups.plan.traffic import IP_BYTES
 from gossipgroups.protocol.groups.limits import LIMITS
 from gossipgroups.protocol.wire.messages import MAX_LIVE
@@ -25,47 +25,50 @@ from gossipgroups.protocol.wire.seal import SEAL_BYTES, TAGGED_BYTES
 from sims.experiments.plan import Case, goal, ratio, run
 
 ROUNDING = 1.1
-"""A curve is a grid, so its quantiles are not exact."""
+"""Tolerance for the discretisation error of quantiles."""
 
 presets = st.sampled_from(sorted(PRESETS))
 sizes = st.sampled_from([2, 3, 4, 5, 7, 8, 9, 33, 128, 1000, MAX_LIVE])
-losses = st.floats(0, MOST_LOSS)
+losses = st.floats(0, MAX_LOSS)
 
 
 def planned(preset: str, nodes: int, loss: float, **changes: float) -> Plan:
     return plan(PRESETS[preset]().but(**changes), Network(LATENCIES[preset], loss), nodes)
 
 
-def times_of(found: Plan) -> list[tuple[float, float]]:
-    return [(each.p50, each.p99) for each in (found.process_crash, found.machine_crash, found.change)]
+def times_of(prediction: Plan) -> list[tuple[float, float]]:
+    return [
+        (value.p50, value.p99)
+        for value in (prediction.process_crash, prediction.machine_crash, prediction.change)
+    ]
 
 
-def rates_of(found: Plan) -> list[tuple[float, float]]:
-    rates = (found.idle, found.idle_sealed, found.change_cost, found.change_cost_sealed)
-    return [(each.datagrams, each.bytes) for each in rates]
+def rates_of(prediction: Plan) -> list[tuple[float, float]]:
+    rates = (prediction.idle, prediction.idle_sealed, prediction.change_cost, prediction.change_cost_sealed)
+    return [(value.datagrams, value.bytes) for value in rates]
 
 
 @pytest.mark.long
 @settings(deadline=None, max_examples=12)
 @given(presets, sizes, losses)
-def test_all_is_positive_and_the_late_are_later(preset: str, nodes: int, loss: float) -> None:
-    found = planned(preset, nodes, loss)
-    for p50, p99 in times_of(found):
+def test_predictions_are_positive_and_quantiles_ordered(preset: str, nodes: int, loss: float) -> None:
+    prediction = planned(preset, nodes, loss)
+    for p50, p99 in times_of(prediction):
         assert 0 < p50 <= p99 < 1000
-    for datagrams, size in rates_of(found):
+    for datagrams, size in rates_of(prediction):
         assert 0 < datagrams * TAGGED_BYTES < size < datagrams * (1400 + IP_BYTES)
-    assert found.false_suspicions >= 0
-    assert found.memory > 0
+    assert prediction.false_suspicions >= 0
+    assert prediction.memory > 0
     config = PRESETS[preset]()
-    assert config.probe_timeout_min <= found.ack_wait <= config.probe_timeout
+    assert config.probe_timeout_min <= prediction.ack_wait <= config.probe_timeout
 
 
 @pytest.mark.long
 @settings(deadline=None, max_examples=10)
 @given(presets, sizes, st.tuples(losses, losses).map(sorted))
-def test_nothing_gets_better_with_loss(preset: str, nodes: int, pair: list[float]) -> None:
+def test_packet_loss_never_improves_predictions(preset: str, nodes: int, pair: list[float]) -> None:
     less, more = (planned(preset, nodes, loss) for loss in pair)
-    # But a closed port is noticed by any datagram, and loss makes more of them: it may even be found sooner.
+    # Except for process crashes: loss causes extra datagrams, any of which can reveal the closed port.
     for before, after in zip(times_of(less)[1:], times_of(more)[1:], strict=True):
         assert all(one <= ROUNDING * other for one, other in zip(before, after, strict=True))
     assert less.false_suspicions <= more.false_suspicions + 1e-9
@@ -74,64 +77,67 @@ def test_nothing_gets_better_with_loss(preset: str, nodes: int, pair: list[float
 @pytest.mark.long
 @pytest.mark.parametrize("preset", PRESETS)
 @pytest.mark.parametrize("loss", [0.0, 0.05])
-def test_more_nodes_take_longer_and_more(preset: str, loss: float) -> None:
+def test_latency_and_cost_grow_with_cluster_size(preset: str, loss: float) -> None:
     for smaller, larger in pairwise(planned(preset, nodes, loss) for nodes in (4, 16, 64, 256, 1024, 8192)):
-        # But small clusters tell a rumour less often, so under loss their latest join may be later.
+        # Small clusters retransmit less, so their p99 may be worse under loss.
         assert smaller.change.p50 <= ROUNDING * larger.change.p50
         assert smaller.machine_crash.p50 <= ROUNDING * larger.machine_crash.p50
         assert smaller.machine_crash.p99 <= ROUNDING * larger.machine_crash.p99
         assert loss or smaller.process_crash.p50 <= ROUNDING * larger.process_crash.p50
         assert loss or smaller.change.p99 <= ROUNDING * larger.change.p99
         assert smaller.idle.datagrams <= larger.idle.datagrams + 1e-9
-        # Where a round has all the others, there is no tree, and each is told several times.
-        round_has_all = smaller.nodes - 1 <= PRESETS[preset]().fanout
-        assert round_has_all or smaller.change_cost.bytes < larger.change_cost.bytes
+        # If the fanout covers all peers, there is no tree and nodes receive duplicates.
+        full_fanout = smaller.nodes - 1 <= PRESETS[preset]().fanout
+        assert full_fanout or smaller.change_cost.bytes < larger.change_cost.bytes
         assert smaller.memory < larger.memory
 
 
 @pytest.mark.usefixtures("untraced_test")
-def test_the_fields_do_what_they_say() -> None:
-    usual = planned("lan", 32, 0.05)
+def test_config_fields_have_the_expected_effects() -> None:
+    baseline = planned("lan", 32, 0.05)
     faster = planned("lan", 32, 0.05, probe_period=0.6)
-    assert faster.machine_crash.p50 < usual.machine_crash.p50
-    assert faster.idle.bytes > usual.idle.bytes
+    assert faster.machine_crash.p50 < baseline.machine_crash.p50
+    assert faster.idle.bytes > baseline.idle.bytes
     assert planned("lan", 32, 0.05, silent_timeout=3.0).machine_crash.p50 == pytest.approx(
-        usual.machine_crash.p50 + 2.2, abs=0.1
+        baseline.machine_crash.p50 + 2.2, abs=0.1
     )
     by_pings = planned("lan", 32, 0.05, connections=0).process_crash.p50
-    assert usual.process_crash.p50 < by_pings / 5
+    assert baseline.process_crash.p50 < by_pings / 5
     assert planned("lan", 32, 0.05, connections=0, refused_timeout=0.5).process_crash.p50 == pytest.approx(
         by_pings + 0.4, abs=0.01
     )
-    assert planned("lan", 32, 0.05, indirect_probes=0).false_suspicions > 50 * usual.false_suspicions
-    assert planned("lan", 32, 0.05, settle_retry=0.01).change.p50 < usual.change.p50
+    assert planned("lan", 32, 0.05, indirect_probes=0).false_suspicions > 50 * baseline.false_suspicions
+    assert planned("lan", 32, 0.05, settle_retry=0.01).change.p50 < baseline.change.p50
     assert planned("lan", 32, 0.05, probe_timeout_min=0.2).ack_wait == 0.2
 
 
-def test_keys_cost_the_difference_of_the_envelopes() -> None:
-    found = planned("lan", 32, 0.0)
-    for open_, sealed in ((found.idle, found.idle_sealed), (found.change_cost, found.change_cost_sealed)):
-        assert open_.datagrams == sealed.datagrams
-        assert sealed.bytes - open_.bytes == pytest.approx(open_.datagrams * (SEAL_BYTES - TAGGED_BYTES))
-    # A ping and an ack, with their headers of IPv4 and UDP: docs/internals/protocol.md has their sizes.
-    assert astuple(found.idle) == pytest.approx((2, 53 + 48 + 2 * 28))
+def test_encryption_adds_only_envelope_overhead() -> None:
+    prediction = planned("lan", 32, 0.0)
+    for plain, sealed in (
+        (prediction.idle, prediction.idle_sealed),
+        (prediction.change_cost, prediction.change_cost_sealed),
+    ):
+        assert plain.datagrams == sealed.datagrams
+        assert sealed.bytes - plain.bytes == pytest.approx(plain.datagrams * (SEAL_BYTES - TAGGED_BYTES))
+    # A ping and an ack plus IPv4 and UDP headers; sizes are from docs/internals/protocol.md.
+    assert astuple(prediction.idle) == pytest.approx((2, 53 + 48 + 2 * 28))
 
 
-def test_rumours_that_are_told_for_ever_are_planned_like_those_told_for_long() -> None:
+def test_prediction_saturates_for_huge_retransmit_multiplier() -> None:
     network = Network(0.0005, 0.1)
-    long, ever = (
+    long, unbounded = (
         plan(Config.lan().but(retransmit_multiplier=times), network, 32) for times in (5_000, 500_000_000)
     )
-    assert ever.change == long.change
+    assert unbounded.change == long.change
 
 
 @pytest.mark.parametrize("nodes", [-1, 0, 1, MAX_LIVE + 1])
-def test_a_cluster_that_cannot_be_is_refused(nodes: int) -> None:
+def test_invalid_cluster_size_is_rejected(nodes: int) -> None:
     with pytest.raises(InvalidValue, match=rf"nodes is {nodes}: .* 2 to 8,192"):
         planned("lan", nodes, 0.0)
 
 
-def test_what_the_limits_do_not_allow_is_refused() -> None:
+def test_out_of_range_arguments_are_rejected() -> None:
     network = Network(0.001)
     with pytest.raises(InvalidValue, match="groups is 65,537"):
         plan(Config(), network, 2, groups=LIMITS.groups + 1, members=1)
@@ -154,7 +160,7 @@ def test_what_the_limits_do_not_allow_is_refused() -> None:
 # The arithmetic of distributions.
 
 
-def test_a_curve_is_a_distribution() -> None:
+def test_curve_operations_match_known_values() -> None:
     curve = Curve(1.0, [0.0, 0.5, 1.0, 1.0, 1.0])
     assert curve.quantile(0.25) == pytest.approx(0.5)
     assert list(curve.later(1.0).values) == [0.0, 0.0, 0.5, 1.0, 1.0]
@@ -168,24 +174,24 @@ def test_a_curve_is_a_distribution() -> None:
     assert sum(p for _, p in curve.distribution(7)) == pytest.approx(1)
 
 
-def test_a_wait_is_a_period_and_a_delay() -> None:
+def test_wait_combines_uniform_period_with_delays() -> None:
     wait = Wait(2.0, ((1.0, 0.5), (5.0, 0.5)))
     assert wait.quantile(0.25) == pytest.approx(2.0, abs=1e-4)
     assert wait.quantile(0.75) == pytest.approx(6.0, abs=1e-4)
     assert wait.quantile(0.99) == pytest.approx(6.96, abs=1e-4)
 
 
-# Beside the simulator.
+# Comparison with the simulator.
 
 
 @pytest.mark.long
 @pytest.mark.parametrize("connections", [0, 3])
-def test_predictions_are_near_a_short_simulation(connections: int, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_predictions_match_a_short_simulation(connections: int, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setitem(PRESETS, "lan", lambda: Config.lan().but(connections=connections))
     rows = run(Case("lan", 8, idle_periods=30, joins=10, crashes=10, seed=5))
-    # What one lost datagram costs is more than all the rest of these.
+    # A single lost datagram dominates these short times.
     quick = ("change", "process crash") if connections else ("change",)
-    off = {
+    ratios = {
         (row["figure"], row["loss"]): ratio(row)
         for row in rows
         if goal(row["figure"]) is not None
@@ -193,15 +199,15 @@ def test_predictions_are_near_a_short_simulation(connections: int, monkeypatch: 
         and not (row["loss"] and str(row["figure"]).startswith(quick))
         and row["figure"] != "change, p99"
     }
-    assert {figure for figure, _ in off} >= {
+    assert {figure for figure, _ in ratios} >= {
         "idle, bytes",
         "change, p50",
         "machine crash, p99",
         "change, bytes",
     }
-    print(off)
-    # Half and double: there are few samples.
-    assert all(each is not None and 0.5 < each < 2 for each in off.values())
+    print(ratios)
+    # Allow a factor of two, because there are few samples.
+    assert all(value is not None and 0.5 < value < 2 for value in ratios.values())
 
 
 # The command.
@@ -211,27 +217,30 @@ def invoke(*arguments: str) -> Result:
     return CliRunner().invoke(commands, ["plan", *arguments])
 
 
-def test_the_command_prints_what_is_planned() -> None:
+def test_json_output_matches_the_plan_api() -> None:
     result = invoke("--nodes", "128", "--loss", "1%", "--preset", "wan", "--latency", "0.08", "--json")
     assert result.exit_code == 0, result.output
-    found = plan(Config.wan(), Network(0.08, 0.01), 128)
-    told = json.loads(result.stdout)
-    assert (told["preset"], told["loss"], told["latency"]) == ("wan", 0.01, 0.08)
-    assert told["machine_crash"] == {"p50": found.machine_crash.p50, "p99": found.machine_crash.p99}
-    assert told["idle_sealed"]["bytes"] == found.idle_sealed.bytes
-    assert told["memory"] == found.memory
-    assert told["config"]["silent_timeout"] == Config.wan().silent_timeout
+    prediction = plan(Config.wan(), Network(0.08, 0.01), 128)
+    report = json.loads(result.stdout)
+    assert (report["preset"], report["loss"], report["latency"]) == ("wan", 0.01, 0.08)
+    assert report["machine_crash"] == {
+        "p50": prediction.machine_crash.p50,
+        "p99": prediction.machine_crash.p99,
+    }
+    assert report["idle_sealed"]["bytes"] == prediction.idle_sealed.bytes
+    assert report["memory"] == prediction.memory
+    assert report["config"]["silent_timeout"] == Config.wan().silent_timeout
 
 
-def test_the_tables_have_every_figure() -> None:
+def test_text_output_includes_every_figure() -> None:
     result = invoke("--nodes", "32", "--groups", "1000", "--members", "4", "--set", "probe_period=2")
     assert result.exit_code == 0, result.output
     for part in (
         "a process crashes",
         "a machine crashes (silence)",
         "a member joins or leaves",
-        "idle, in a second, with keys",
-        "for one change of a group",
+        "idle, per second, encrypted",
+        "per group change",
         "false suspicions",
         "1,000 × 4 members",
         "8,192",
@@ -240,7 +249,7 @@ def test_the_tables_have_every_figure() -> None:
         assert part in result.stdout, part
 
 
-def test_a_field_is_set_as_in_the_config() -> None:
+def test_set_option_overrides_config_fields() -> None:
     result = invoke("--nodes", "9", "--set", "fanout=4", "--set", "silent_timeout=2.5", "--json")
     assert json.loads(result.stdout)["config"] == json.loads(
         json.dumps({**_fields(Config()), "fanout": 4, "silent_timeout": 2.5})
@@ -252,34 +261,34 @@ def _fields(config: Config) -> dict[str, float]:
 
 
 @pytest.mark.parametrize(
-    ("arguments", "said"),
+    ("arguments", "expected"),
     [
         ((), "Missing option '--nodes'"),
         (("--nodes", "1"), "nodes is 1: a cluster has 2 to 8,192 live nodes"),
-        (("--nodes", "9", "--loss", "60%"), "loss is 0.6: it must be a share from 0 to 0.5"),
-        (("--nodes", "9", "--loss", "some"), "'some' is no share: give it as 0.05 or 5%"),
+        (("--nodes", "9", "--loss", "60%"), "loss is 0.6: it must be a fraction from 0 to 0.5"),
+        (("--nodes", "9", "--loss", "some"), "'some' is not a fraction such as 0.05 or 5%"),
         (("--nodes", "9", "--latency", "0"), "latency is 0.0"),
-        (("--nodes", "9", "--set", "fanout"), "give a field and its value"),
+        (("--nodes", "9", "--set", "fanout"), "expected FIELD=VALUE"),
         (("--nodes", "9", "--set", "speed=3"), "Config has no field speed; its fields are probe_period"),
-        (("--nodes", "9", "--set", "fanout=2.5"), "fanout must be a whole number"),
+        (("--nodes", "9", "--set", "fanout=2.5"), "fanout must be an integer"),
         (("--nodes", "9", "--set", "probe_period=soon"), "probe_period must be a number"),
         (("--nodes", "9", "--set", "probe_period=0.1"), "it must be below probe_period"),
         (("--nodes", "9", "--set", "probe_period=nan"), "Config.probe_period is nan"),
     ],
 )
-def test_errors_say_what_was_wrong(arguments: tuple[str, ...], said: str) -> None:
+def test_invalid_options_are_explained(arguments: tuple[str, ...], expected: str) -> None:
     result = invoke(*arguments)
     assert result.exit_code == 2
-    assert said in result.output
+    assert expected in result.output
 
 
-def test_a_network_is_a_value() -> None:
+def test_networks_compare_by_value() -> None:
     assert replace(Network(0.001), loss=0.1) == Network(0.001, 0.1)
 
 
 @pytest.mark.usefixtures("untraced_test")
-@pytest.mark.parametrize(("loss", "said"), [("0", "under 0.001"), ("50%", "2,225")])
-def test_what_is_rare_and_what_is_not_is_said_in_plain_figures(loss: str, said: str) -> None:
+@pytest.mark.parametrize(("loss", "expected"), [("0", "under 0.001"), ("50%", "2,225")])
+def test_extreme_rates_avoid_scientific_notation(loss: str, expected: str) -> None:
     lines = invoke("--nodes", "8192", "--loss", loss).stdout.splitlines()
-    assert f", {loss.rstrip('%')} % of the datagrams lost," in lines[0]
-    assert next(line for line in lines if "false suspicions" in line).endswith(said)
+    assert f", {loss.rstrip('%')}% packet loss," in lines[0]
+    assert next(line for line in lines if "false suspicions" in line).endswith(expected)

@@ -1,6 +1,6 @@
-"""The web application: probes, members, metrics and events, by an ASGI client without sockets.
+"""The web application's routes, tested through ASGI without HTTP sockets.
 
-`test_web_page.py` has the page in a browser, and the server of `gossipgroups node --http`.
+See `test_page.py` for the browser tests and `gossipgroups node --http`.
 """
 
 from __future__ import annotations
@@ -42,7 +42,7 @@ def client_of(app: Any) -> httpx.AsyncClient:
 
 
 async def wait_for(condition: Callable[[], object], what: object = "") -> None:
-    """In trio and in asyncio."""
+    """Poll until `condition` holds. Works under trio and asyncio."""
     with anyio.move_on_after(LIMIT):
         while not condition():
             await anyio.sleep(0.005)
@@ -52,7 +52,7 @@ async def wait_for(condition: Callable[[], object], what: object = "") -> None:
 
 @pytest.fixture(params=["trio", "asyncio"])
 def run(request: pytest.FixtureRequest) -> Callable[[Test], None]:
-    """Runs a test with a coordinator of either kind, in its own event loop, and with its application."""
+    """Return a runner that gives a test a coordinator and its application, under trio or asyncio."""
 
     async def in_trio(test: Test) -> None:
         with trio.fail_after(3 * LIMIT):
@@ -74,30 +74,30 @@ def run(request: pytest.FixtureRequest) -> Callable[[Test], None]:
 # Probes.
 
 
-def test_a_coordinator_that_runs_is_live_and_ready(run: Callable[[Test], None]) -> None:
+def test_running_coordinator_is_live_and_ready(run: Callable[[Test], None]) -> None:
     async def test(coordinator: Any, app: Any) -> None:
         async with client_of(app) as client:
             for path in ("/live", "/ready"):
-                answer = await client.get(path)
-                assert (answer.status_code, answer.text) == (200, "running\n")
+                response = await client.get(path)
+                assert (response.status_code, response.text) == (200, "running\n")
 
     run(test)
 
 
-def test_probes_say_what_a_coordinator_is_doing() -> None:
+def test_endpoints_return_503_unless_coordinator_is_running() -> None:
     async def main() -> None:
         coordinator = gg.get_coordinator("gossip:///phases", "a")
         async with client_of(make_app(coordinator)) as client:
 
-            async def ask() -> list[tuple[int, str]]:
-                answers = [await client.get(path) for path in ("/live", "/ready", "/members", "/metrics")]
-                return [(each.status_code, each.text.strip()) for each in answers]
+            async def fetch_all() -> list[tuple[int, str]]:
+                responses = [await client.get(path) for path in ("/live", "/ready", "/members", "/metrics")]
+                return [(item.status_code, item.text.strip()) for item in responses]
 
-            stopped = (503, "the coordinator does not run")
-            assert await ask() == [stopped] * 4
+            stopped = (503, "the coordinator is not running")
+            assert await fetch_all() == [stopped] * 4
             async with coordinator:
-                assert [status for status, _ in await ask()] == [200] * 4
-            assert await ask() == [stopped] * 4
+                assert [status for status, _ in await fetch_all()] == [200] * 4
+            assert await fetch_all() == [stopped] * 4
 
     asyncio.run(main())
 
@@ -109,19 +109,19 @@ def test_probes_say_what_a_coordinator_is_doing() -> None:
         ("stopping", 200, (503, "the coordinator is leaving the cluster\n")),
     ],
 )
-async def test_probes_while_it_starts_and_stops(
+async def test_starting_or_stopping_coordinator_is_live_but_not_ready(
     phase: str, live: int, ready: tuple[int, str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """`test_stats.py` has when a coordinator is in which phase."""
+    """The phase transitions themselves are tested in `test_stats.py`."""
     coordinator = gg.get_coordinator("gossip:///phases", "a")
     monkeypatch.setattr(gg.BlockingCoordinator, "phase", phase)
     async with client_of(make_app(coordinator)) as client:
         assert (await client.get("/live")).status_code == live
-        answer = await client.get("/ready")
-        assert (answer.status_code, answer.text) == ready
+        response = await client.get("/ready")
+        assert (response.status_code, response.text) == ready
 
 
-def test_nothing_can_be_written(run: Callable[[Test], None]) -> None:
+def test_write_methods_are_rejected(run: Callable[[Test], None]) -> None:
     async def test(coordinator: Any, app: Any) -> None:
         async with client_of(app) as client:
             for route in app.routes:
@@ -131,23 +131,23 @@ def test_nothing_can_be_written(run: Callable[[Test], None]) -> None:
     run(test)
 
 
-def test_only_a_coordinator_is_shown() -> None:
+def test_invalid_coordinator_and_groups_are_rejected() -> None:
     with pytest.raises(gg.InvalidValue, match="must be a Coordinator"):
         make_app("gossip://")  # type: ignore[arg-type]
     with pytest.raises(gg.InvalidValue, match="list of group ids"):
         CoordinatorCollector(gg.get_coordinator("gossip://", "a"), "workers")
 
 
-def test_fastapi_mounts_it_under_a_path() -> None:
+def test_app_can_be_mounted_in_fastapi() -> None:
     coordinator = gg.get_coordinator("gossip:///mounted", "a")
-    program = FastAPI()
-    program.mount("/gossip", make_app(coordinator))
+    host = FastAPI()
+    host.mount("/gossip", make_app(coordinator))
 
     async def main() -> None:
-        async with coordinator, client_of(program) as client:
+        async with coordinator, client_of(host) as client:
             assert (await client.get("/gossip/ready")).status_code == 200
             page = await client.get("/gossip", follow_redirects=True)
-            assert page.url.path == "/gossip/", "so that the page finds its events beside it"
+            assert page.url.path == "/gossip/", "relative URLs need the trailing slash"
             assert "gossipgroups" in page.text
             assert "script-src 'sha256-" in page.headers["content-security-policy"]
 
@@ -157,13 +157,13 @@ def test_fastapi_mounts_it_under_a_path() -> None:
 # Members.
 
 
-def test_members_has_groups_members_and_nodes(run: Callable[[Test], None]) -> None:
+def test_members_endpoint_lists_groups_members_and_nodes(run: Callable[[Test], None]) -> None:
     async def test(coordinator: Any, app: Any) -> None:
         await coordinator.join_group(HTML, {"load": math.nan, "name": HTML, "raw": b"\xff"}, create=True)
         await coordinator.create_group(b"\xff")
         async with client_of(app) as client:
-            answer = await client.get("/members")
-        found = json.loads(answer.text, parse_constant=pytest.fail)
+            response = await client.get("/members")
+        found = json.loads(response.text, parse_constant=pytest.fail)
         node = {"node_id": coordinator.node.node_id.hex(), "address": str(coordinator.node.address)}
         member = {
             "group_id": HTML,
@@ -179,7 +179,7 @@ def test_members_has_groups_members_and_nodes(run: Callable[[Test], None]) -> No
                 node | {"name": "host-1", "status": "alive", "incarnation": 0, "key_ids": [], "live": True}
             ],
         }
-        assert answer.headers["content-type"] == "application/json"
+        assert response.headers["content-type"] == "application/json"
 
     run(test)
 
@@ -188,12 +188,12 @@ def test_members_has_groups_members_and_nodes(run: Callable[[Test], None]) -> No
 
 
 def samples(families: Any) -> dict[tuple[str, ...], float]:
-    """The value of each time series, by its name and labels."""
+    """Return the value of each time series, keyed by name and labels."""
     found: dict[tuple[str, ...], float] = {}
     for family in families:
         for sample in family.samples:
             key = (sample.name.removeprefix("gossipgroups_"), *sample.labels.values())
-            assert key not in found, "Prometheus drops what comes twice"
+            assert key not in found, "Prometheus drops duplicate series"
             found[key] = sample.value
     return found
 
@@ -202,7 +202,7 @@ def samples(families: Any) -> dict[tuple[str, ...], float]:
     ("accept", "parse"),
     [("", parse_text), ("application/openmetrics-text; version=1.0.0", parse_openmetrics)],
 )
-def test_metrics_have_the_figures_of_stats(run: Callable[[Test], None], accept: str, parse: Any) -> None:
+def test_metrics_match_stats(run: Callable[[Test], None], accept: str, parse: Any) -> None:
     async def test(coordinator: Any, app: Any) -> None:
         await coordinator.join_group(HTML, create=True)
         await coordinator.create_group('quoted "\n')
@@ -210,8 +210,8 @@ def test_metrics_have_the_figures_of_stats(run: Callable[[Test], None], accept: 
         async with client_of(app) as client:
             while before != coordinator.stats():  # on a busy machine, a stall may be counted meanwhile
                 before = coordinator.stats()
-                answer = await client.get("/metrics", headers={"accept": accept})
-        found = samples(parse(answer.text))
+                response = await client.get("/metrics", headers={"accept": accept})
+        found = samples(parse(response.text))
         for name, key in {
             "received_datagrams_total": "received",
             "sent_bytes_total": "sent_bytes",
@@ -234,7 +234,7 @@ def test_metrics_have_the_figures_of_stats(run: Callable[[Test], None], accept: 
     run(test)
 
 
-def test_labels_are_bounded(run: Callable[[Test], None]) -> None:
+def test_group_label_cardinality_is_bounded(run: Callable[[Test], None]) -> None:
     async def test(coordinator: Any, app: Any) -> None:
         async with anyio.create_task_group() as group:
             for number in range(MAX_GROUPS + 20):
@@ -256,11 +256,11 @@ def test_labels_are_bounded(run: Callable[[Test], None]) -> None:
     run(test)
 
 
-def test_a_registry_of_the_program_can_have_them_too() -> None:
+def test_collector_works_in_application_registry() -> None:
     coordinator = gg.get_coordinator("gossip:///registry", "a")
     registry = CollectorRegistry()
     registry.register(CoordinatorCollector(coordinator))
-    assert generate_latest(registry) == b"", "it does not run yet"
+    assert generate_latest(registry) == b"", "the coordinator has not started yet"
     with coordinator:
         assert b'gossipgroups_nodes{status="alive"} 1.0' in generate_latest(registry)
 
@@ -269,14 +269,14 @@ def test_a_registry_of_the_program_can_have_them_too() -> None:
 
 
 class Reader:
-    """Reads the events of an application as a server does for a browser. It may be slow."""
+    """A pausable ASGI client for the event stream."""
 
     def __init__(self, app: Any) -> None:
         self._app = app
         self.states: list[dict[str, Any]] = []
         self.is_reading = True
         self.waits = False
-        """Whether the server waits until the reader takes more."""
+        """Whether the application has blocked on this client."""
 
     async def run(self) -> None:
         scope = {"type": "http", "method": "GET", "path": "/events", "headers": [], "query_string": b""}
@@ -291,33 +291,34 @@ class Reader:
                 self.states.append(json.loads(line.removeprefix("data: ")))
 
     def groups(self) -> dict[str, list[str]]:
-        """The groups and members that it was told last."""
+        """Return the groups and members in the latest state received."""
         groups = self.states[-1]["groups"] if self.states else []
-        return {each["group_id"]: [member["member_id"] for member in each["members"]] for each in groups}
+        return {item["group_id"]: [member["member_id"] for member in item["members"]] for item in groups}
 
 
-def test_events_have_each_change(run: Callable[[Test], None]) -> None:
+def test_event_stream_reflects_each_change(run: Callable[[Test], None]) -> None:
     async def test(coordinator: Any, app: Any) -> None:
         reader = Reader(app)
+        started_at = time.time()
         async with anyio.create_task_group() as group:
             group.start_soon(reader.run)
             await coordinator.join_group(HTML, create=True)
             await wait_for(lambda: reader.groups() == {HTML: ["host-1"]}, reader.states)
             await coordinator.leave_group(HTML)
             await wait_for(lambda: reader.groups() == {HTML: []}, reader.states)
-            history = [each["text"] for each in reader.states[-1]["history"]]
+            history = [item["text"] for item in reader.states[-1]["history"]]
             assert history == [
                 f"{HTML}: group created",
                 f"{HTML}: host-1 joined",
                 f"{HTML}: host-1 is gone (left)",
             ]
-            assert all(abs(each["time"] - time.time()) < LIMIT for each in reader.states[-1]["history"])
+            assert all(started_at <= item["time"] <= time.time() for item in reader.states[-1]["history"])
             group.cancel_scope.cancel()
 
     run(test)
 
 
-def test_a_slow_reader_holds_nobody_up_and_gets_the_last_state(run: Callable[[Test], None]) -> None:
+def test_slow_client_skips_states_without_blocking_others(run: Callable[[Test], None]) -> None:
     async def test(coordinator: Any, app: Any) -> None:
         slow, quick = Reader(app), Reader(app)
         async with anyio.create_task_group() as group:
@@ -332,19 +333,21 @@ def test_a_slow_reader_holds_nobody_up_and_gets_the_last_state(run: Callable[[Te
             before = len(slow.states)
             slow.is_reading = True
             await wait_for(lambda: len(slow.groups()) == 3, slow.states)
-            assert len(slow.states) <= before + 2, "the one that waited, and the last"
+            assert len(slow.states) <= before + 2, "expected only the blocked state and the latest one"
             group.cancel_scope.cancel()
 
     run(test)
 
 
-def test_many_readers_share_one_text(run: Callable[[Test], None], monkeypatch: pytest.MonkeyPatch) -> None:
-    made = 0
+def test_clients_share_one_serialised_state(
+    run: Callable[[Test], None], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    renders = 0
     dumps = json.dumps
 
     def count(value: Any) -> str:
-        nonlocal made
-        made += 1
+        nonlocal renders
+        renders += 1
         return dumps(value)
 
     async def test(coordinator: Any, app: Any) -> None:
@@ -352,18 +355,18 @@ def test_many_readers_share_one_text(run: Callable[[Test], None], monkeypatch: p
         async with anyio.create_task_group() as group:
             for reader in readers:
                 group.start_soon(reader.run)
-            await wait_for(lambda: all(each.states for each in readers), "the first state")
+            await wait_for(lambda: all(item.states for item in readers), "the first state")
             monkeypatch.setattr("gossipgroups.web.live.json.dumps", count)
             await coordinator.create_group("workers")
-            await wait_for(lambda: all("workers" in each.groups() for each in readers), "all know it")
+            await wait_for(lambda: all("workers" in item.groups() for item in readers), "all updated")
             monkeypatch.undo()
             group.cancel_scope.cancel()
-        assert 1 <= made < 20, "at most a few, while the change converged"
+        assert 1 <= renders < 20, "at most a few, while the change converged"
 
     run(test)
 
 
-def test_the_state_has_a_bounded_size() -> None:
+def test_state_size_is_bounded() -> None:
     async def main() -> None:
         with trio.fail_after(3 * LIMIT):
             async with gg.open_coordinator("host-1", seeds=(), config=LOCAL) as coordinator:
@@ -381,7 +384,7 @@ def test_the_state_has_a_bounded_size() -> None:
     trio.run(main)
 
 
-def test_a_restarted_process_is_not_shown_as_dead() -> None:
+def test_restarted_process_is_not_shown_as_dead() -> None:
     state = State(an_id(1), 100.0)
     for number, (name, status) in enumerate(
         [
@@ -395,11 +398,11 @@ def test_a_restarted_process_is_not_shown_as_dead() -> None:
         state.merge(NodeRegister(an_id(number), 0, status, an_address(number), name), 0.0)
     found = _nodes(Snapshot().next(state, 0))
     assert found["counts"] == {"alive": 1, "suspect": 1, "dead": 1}
-    assert [each["name"] for each in found["nodes"]] == ["lost", "back", "here"]
-    assert [each["name"] for each in found["gone"]] == ["back", "left"]
+    assert [item["name"] for item in found["nodes"]] == ["lost", "back", "here"]
+    assert [item["name"] for item in found["gone"]] == ["back", "left"]
 
 
-async def test_a_forked_child_has_nothing_to_show(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_forked_child_reports_stopped(monkeypatch: pytest.MonkeyPatch) -> None:
     async with gg.open_coordinator("host-1", seeds=(), config=LOCAL) as coordinator:
         reader = Reader(make_app(coordinator))
         with monkeypatch.context() as patch:

@@ -21,7 +21,7 @@ import gossipgroups as gg
 from gossipgroups.web.server import Server, guard
 from tests.cli.test_commands import ESCAPES, IN_A_TERMINAL, running
 from tests.support.browser import WAIT, chromium, complaints, emulate
-from tests.support.waiting import address_of, wait_until
+from tests.support.waiting import address_of, free_port, wait_until
 
 pytestmark = pytest.mark.usefixtures("untraced")
 
@@ -36,7 +36,7 @@ def a_coordinator(name: str, seed: gg.BlockingCoordinator | None = None) -> gg.B
 
 @contextmanager
 def serving(coordinator: gg.BlockingCoordinator, address: str = "127.0.0.1:0") -> Iterator[str]:
-    """Serve a coordinator. Gives the URL of its page."""
+    """Serve a coordinator and yield the page's URL."""
     server = Server(address)
     server.show(coordinator)
     try:
@@ -58,67 +58,67 @@ def browser(tmp_path_factory: pytest.TempPathFactory) -> Iterator[webdriver.Chro
         yield found
 
 
-def shows(browser: webdriver.Chrome, where: str, *texts: str) -> None:
-    """Wait until a part of the page has these texts, and no other element in their place."""
+def wait_for_text(browser: webdriver.Chrome, where: str, *texts: str) -> None:
+    """Wait until the element with id `where` contains all of `texts`."""
 
     def text() -> str:
         return str(browser.execute_script("return document.getElementById(arguments[0]).textContent", where))
 
     WebDriverWait(browser, WAIT, 0.02).until(
-        lambda _: all(each in text() for each in texts), f"{texts}: {text()}"
+        lambda _: all(item in text() for item in texts), f"{texts}: {text()}"
     )
 
 
-def test_the_page_follows_members(browser: webdriver.Chrome) -> None:
+def test_page_updates_as_members_join_and_leave(browser: webdriver.Chrome) -> None:
     with a_coordinator("host-1") as one, serving(one) as url:
         emulate(browser, 1000, 800)
         browser.get(url)
-        shows(browser, "connection", "live")
-        shows(browser, "groups", "There is no group.")
+        wait_for_text(browser, "connection", "live")
+        wait_for_text(browser, "groups", "No groups.")
         browser.execute_script("window.isTheSamePage = true")
         with a_coordinator("host-2", one) as two:
             two.join_group("workers", {"slots": 4}, create=True).get(WAIT)
-            shows(browser, "groups", "workers", "1 member", "host-2", '{"slots":4}')
-            shows(browser, "nodes", "host-1", "host-2", str(address_of(two)))
-            shows(browser, "history", "workers: host-2 joined")
-            shows(browser, "convergence", "half within")
+            wait_for_text(browser, "groups", "workers", "1 member", "host-2", '{"slots":4}')
+            wait_for_text(browser, "nodes", "host-1", "host-2", str(address_of(two)))
+            wait_for_text(browser, "history", "workers: host-2 joined")
+            wait_for_text(browser, "convergence", "half within")
             assert browser.title == "2 alive – page"
-        shows(browser, "groups", "workers", "0 members")
-        shows(browser, "history", "workers: host-2 is gone (left)", "node host-2 left")
-        shows(browser, "earlier-title", "1 node left")
-        assert browser.execute_script("return window.isTheSamePage"), "it was not loaded again"
+        wait_for_text(browser, "groups", "workers", "0 members")
+        wait_for_text(browser, "history", "workers: host-2 is gone (left)", "node host-2 left")
+        wait_for_text(browser, "earlier-title", "1 node left")
+        assert browser.execute_script("return window.isTheSamePage"), "the page must not reload"
         assert complaints(browser) == []
 
 
-def test_what_users_have_named_stays_text(browser: webdriver.Chrome) -> None:
+def test_html_in_names_is_rendered_as_text(browser: webdriver.Chrome) -> None:
     with a_coordinator(HTML) as one, serving(one) as url:
         one.join_group(HTML, {HTML: HTML}, create=True).get(WAIT)
         browser.get(url)
         for where in ("groups", "nodes", "history", "seen-by"):
-            shows(browser, where, HTML)
+            wait_for_text(browser, where, HTML)
         assert browser.find_elements("css selector", "img, main script") == []
-        assert complaints(browser) == [], "nothing was loaded or run"
+        assert complaints(browser) == [], "injected HTML must not load or run anything"
 
 
-def test_it_says_when_the_connection_is_lost_and_finds_the_server_again(browser: webdriver.Chrome) -> None:
+def test_page_reports_lost_connection_and_reconnects(browser: webdriver.Chrome) -> None:
     with a_coordinator("host-1") as one:
         with serving(one) as url:
             browser.get(url)
-            shows(browser, "connection", "live")
-        shows(browser, "connection", "no connection since")
+            wait_for_text(browser, "connection", "live")
+        wait_for_text(browser, "connection", "no connection since")
         assert browser.title.startswith("no connection")
         one.create_group("later").get(WAIT)
         with serving(one, urlsplit(url).netloc):
-            shows(browser, "connection", "live")
-            shows(browser, "groups", "later")
-    assert all("ERR_" in each for each in complaints(browser)), "only of the server that was gone"
+            wait_for_text(browser, "connection", "live")
+            wait_for_text(browser, "groups", "later")
+    assert all("ERR_" in item for item in complaints(browser)), "expected only network errors"
 
 
 def test_page_renews_its_stream_without_showing_an_outage(browser, monkeypatch):
     monkeypatch.setattr("gossipgroups.web.app.PAGE_STREAM_SECONDS", 0.1)
     with a_coordinator("host-1") as one, serving(one) as url:
         browser.get(url)
-        shows(browser, "connection", "live")
+        wait_for_text(browser, "connection", "live")
         browser.execute_script("""
             const badge = document.getElementById("connection");
             window.states = [];
@@ -129,27 +129,29 @@ def test_page_renews_its_stream_without_showing_an_outage(browser, monkeypatch):
         browser.get("about:blank")
 
 
-def test_it_says_that_the_coordinator_has_stopped(browser: webdriver.Chrome) -> None:
+def test_page_reports_stopped_coordinator(browser: webdriver.Chrome) -> None:
     one = a_coordinator("host-1")
     with serving(one) as url:
         with one:
             browser.get(url)
-            shows(browser, "connection", "live")
+            wait_for_text(browser, "connection", "live")
             assert not browser.find_element("id", "notice").is_displayed()
-        shows(browser, "notice", "This coordinator has stopped.")
+        wait_for_text(browser, "notice", "This coordinator has stopped.")
         assert browser.find_element("id", "notice").is_displayed()
 
 
 @pytest.mark.parametrize("scheme", ["light", "dark"])
 @pytest.mark.parametrize("width", [360, 1200])
-def test_it_fits_the_screen_and_can_be_read(browser: webdriver.Chrome, width: int, scheme: str) -> None:
+def test_page_fits_viewport_and_follows_colour_scheme(
+    browser: webdriver.Chrome, width: int, scheme: str
+) -> None:
     with a_coordinator("host-1-" + "x" * 100) as one, serving(one) as url:
         one.join_group("long-" + "y" * 200, {"url": "http://" + "z" * 200}, create=True).get(WAIT)
         emulate(browser, width, 740, prefers_color_scheme=scheme)
         browser.get(url)
-        shows(browser, "groups", "long-", "host-1")
+        wait_for_text(browser, "groups", "long-", "host-1")
         assert browser.execute_script("return document.documentElement.scrollWidth") <= width
-        ground, text = (
+        background, text = (
             sum(
                 map(
                     int,
@@ -160,14 +162,14 @@ def test_it_fits_the_screen_and_can_be_read(browser: webdriver.Chrome, width: in
             )
             for name in ("backgroundColor", "color")
         )
-        assert (ground > text) == (scheme == "light")
+        assert (background > text) == (scheme == "light")
 
 
 # The server.
 
 
-def test_on_loopback_it_answers_to_local_names_only() -> None:
-    """Otherwise the page of another site, whose name leads to loopback, could read it."""
+def test_loopback_server_rejects_foreign_host_header() -> None:
+    """Otherwise another site could read the data through DNS rebinding."""
     with a_coordinator("host-1") as one, serving(one) as url:
         port = urlsplit(url).port
         for host in (f"localhost:{port}", f"127.0.0.1:{port}", "localhost"):
@@ -176,60 +178,59 @@ def test_on_loopback_it_answers_to_local_names_only() -> None:
 
 
 @pytest.mark.parametrize("address", ["0", ":0", "127.0.0.1:0", "localhost:0"])
-def test_without_a_host_it_is_on_loopback(address: str, caplog: pytest.LogCaptureFixture) -> None:
+def test_server_defaults_to_loopback(address: str, caplog: pytest.LogCaptureFixture) -> None:
     with a_coordinator("host-1") as one, serving(one, address) as url:
         assert urlsplit(url).hostname in ("127.0.0.1", "::1")
         assert get(f"{url}ready").status_code == 200
-    assert not [each for each in caplog.records if each.levelno >= logging.WARNING]
+    assert not [item for item in caplog.records if item.levelno >= logging.WARNING]
 
 
-def test_a_warning_says_that_others_can_read_it(caplog: pytest.LogCaptureFixture) -> None:
+def test_non_loopback_address_logs_a_warning(caplog: pytest.LogCaptureFixture) -> None:
     app = Starlette()
     guard(app, "192.0.2.1", "http://192.0.2.1:8080/")
-    assert "http://192.0.2.1:8080/ shows the names, addresses and capabilities" in caplog.text
-    assert app.user_middleware == [], "it has names that are not known here"
+    assert "http://192.0.2.1:8080/ exposes the names, addresses and capabilities" in caplog.text
+    assert app.user_middleware == [], "its valid host names are unknown, so none can be rejected"
 
 
-def test_node_serves_http_until_it_has_left() -> None:
+def test_node_serves_http_until_shutdown() -> None:
     with running("node", "--alone", "--member-id", "a", "--group", "g", "--http", "0", "--json") as node:
         assert json.loads(node.line())["event"] == "Started"
         url = node.event("Serving")["url"]
         node.event("MemberJoinedGroup")
         assert get(f"{url}live").text == get(f"{url}ready").text == "running\n"
-        assert [each["group_id"] for each in get(f"{url}members").json()["groups"]] == ["g"]
+        assert [item["group_id"] for item in get(f"{url}members").json()["groups"]] == ["g"]
         with socket.create_connection(("127.0.0.1", urlsplit(url).port or 0)) as idle:
-            # It asks for events, and never reads them.
+            # Request the event stream but never read it.
             idle.sendall(b"GET /events HTTP/1.1\r\nHost: localhost\r\n\r\n")
-            wait_until(lambda: idle.recv(1, socket.MSG_PEEK), "the answer begins")
+            wait_until(lambda: idle.recv(1, socket.MSG_PEEK), "the response starts")
             status, output, errors = node.stop(signal.SIGTERM)
         assert (status, errors) == (0, "")
         assert json.loads(output.splitlines()[-1])["event"] == "Stopped"
 
 
-def is_answered(url: str) -> bool:
+def responds(url: str) -> bool:
     try:
         return get(url).is_success
     except httpx.TransportError:
         return False
 
 
-def test_node_answers_probes_before_it_has_joined() -> None:
+def test_node_serves_health_checks_before_joining() -> None:
     with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as silent:
         silent.bind(("127.0.0.1", 0))
-        with socket.create_server(("127.0.0.1", 0)) as free:
-            address = f"127.0.0.1:{free.getsockname()[1]}"
+        address = f"127.0.0.1:{free_port()}"
         seed = f"127.0.0.1:{silent.getsockname()[1]}"
         with running("node", "--seeds", seed, "--join-timeout", "600", "--http", address) as node:
-            wait_until(lambda: is_answered(f"http://{address}/live"), "the server runs")
+            wait_until(lambda: responds(f"http://{address}/live"), "the server runs")
             assert get(f"http://{address}/live").text == "starting\n"
             reason = "the coordinator has not joined the cluster yet\n"
             for path in ("ready", "members", "metrics"):
-                answer = get(f"http://{address}/{path}")
-                assert (answer.status_code, answer.text) == (503, reason)
+                response = get(f"http://{address}/{path}")
+                assert (response.status_code, response.text) == (503, reason)
             assert node.stop(signal.SIGTERM)[0] == 0
 
 
-def test_node_says_why_it_cannot_serve() -> None:
+def test_node_reports_unusable_http_address() -> None:
     with socket.create_server(("127.0.0.1", 0)) as taken:
         address = f"127.0.0.1:{taken.getsockname()[1]}"
         with running("node", "--alone", "--http", address) as node:
@@ -243,13 +244,13 @@ def test_node_says_why_it_cannot_serve() -> None:
 
 
 @pytest.mark.long
-def test_a_page_shows_the_demo_until_ctrl_c() -> None:
+def test_demo_serves_page_until_ctrl_c() -> None:
     with running("demo", "--nodes", "3", "--http", "0", command=IN_A_TERMINAL, TERM="xterm") as demo:
         url = ESCAPES.sub("", demo.line("live page: ")).partition("live page: ")[2].strip()
-        demo.line("The page stays until Ctrl-C")
+        demo.line("serving the page until Ctrl-C")
         (group,) = get(f"{url}members").json()["groups"]
         assert [member["member_id"] for member in group["members"]] == ["node-1", "node-2"]
         demo.say("\x03")
         status, rest, _ = demo.end()
     assert status == 0
-    assert "everything to everybody and in order" in rest
+    assert "all delivered in order" in rest

@@ -39,7 +39,7 @@ def coordinator():
 
 
 @pytest.mark.parametrize(("address", "printed"), [("127.0.1.1:0", "127.0.1.1"), ("[::1]:0", "::1")])
-def test_printed_url_answers(coordinator, address, printed):
+def test_printed_url_is_reachable(coordinator, address, printed):
     require_address(printed)
     with serving(coordinator, address) as url:
         assert urlsplit(url).hostname == printed

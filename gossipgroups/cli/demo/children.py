@@ -1,7 +1,7 @@
-"""The processes of the demo. Each runs `gossipgroups node --json --stdin`.
+"""The demo's child processes. Each runs `gossipgroups node --json --stdin`.
 
 The demo writes operations to the standard input of a child, and reads JSON lines from its standard output.
-A node ends when its standard input ends, so no child goes on running if the demo is killed.
+A node exits at end of input, so killing the demo leaves no orphans.
 """
 
 from __future__ import annotations
@@ -18,28 +18,27 @@ from typing import Any
 import trio
 
 ERROR_LINES = 5
-"""How many of the last lines of a child's standard error are kept, to say why it ended."""
+"""Number of trailing stderr lines kept to explain a child's exit."""
 READ_BYTES = 65_536
 
 
 class Child:
-    """One process with one node.
+    """A child process running one node.
 
-    `report` is called with the child and each line that it prints, and with the child and `None` when it has
-    ended.
+    `report(child, line)` is called for each output line, and with `None` when the process exits.
     """
 
     def __init__(self, member_id: str, report: Callable[[Child, dict[str, Any] | None], None]) -> None:
         self.member_id = member_id
         self.state: str = "starting"
-        """Shown to the user: starting, running, killed, stopped, or ended (if the demo did not end it)."""
+        """Displayed state: starting, running, killed, stopped, or ended (unexpectedly)."""
         self.address: str = ""
         self.nodes: dict[str, str] = {}
         """Names of the nodes that are alive in its view, by node id."""
         self.members: set[str] = set()
         """Members of the group, according to its callbacks."""
         self.opened_at: float = 0.0
-        """When it began to open its coordinator, on the monotonic clock."""
+        """Monotonic time at which the child began opening its coordinator."""
         self.error_lines: deque[str] = deque(maxlen=ERROR_LINES)
         self.process: trio.Process
         self._report = report
@@ -50,7 +49,7 @@ class Child:
         return self.process.poll()
 
     async def start(self, arguments: list[str], nursery: trio.Nursery) -> None:
-        """Start the process, and tasks in the nursery that read its output until it ends."""
+        """Start the process, and spawn tasks in `nursery` to read its output."""
         environment = {key: value for key, value in os.environ.items() if not key.startswith("GOSSIPGROUPS_")}
         self.process = await trio.lowlevel.open_process(
             [sys.executable, "-m", "gossipgroups.cli", "node", "--json", "--stdin", *arguments],
@@ -64,7 +63,7 @@ class Child:
         nursery.start_soon(self._read_errors)
 
     def update(self, line: dict[str, Any], group: str) -> None:
-        """Update the attributes from a line that the node has printed."""
+        """Update the tracked state from an output line."""
         match line["event"]:
             case "Started":
                 self.state, self.address, self.nodes = "running", line["address"], line["nodes"]
@@ -80,7 +79,7 @@ class Child:
                 self.members.discard(line["member_id"])
 
     async def send_operation(self, operation: str) -> None:
-        """Let the node run an operation. Its result is one of the next lines."""
+        """Send an operation to the node. The result appears in its output."""
         assert self.process.stdin is not None  # noqa: S101  (it was opened as a pipe)
         await self.process.stdin.send_all(operation.encode() + b"\n")
 
@@ -90,12 +89,12 @@ class Child:
         self.process.kill()
 
     def stop(self) -> None:
-        """Send SIGTERM: the node leaves its groups, and the process ends."""
+        """Send SIGTERM, which makes the node leave its groups and exit."""
         self.state = "stopped"
         self.process.send_signal(signal.SIGTERM)
 
     async def finish(self, seconds: float) -> None:
-        """Stop the process and wait for its end. Kills it if it takes longer than `seconds`."""
+        """Stop the process and wait for it to exit, killing it after `seconds`."""
         if self.status is None:
             self.stop()
             with trio.move_on_after(seconds):
@@ -118,8 +117,8 @@ class Child:
 async def _split_lines(stream: trio.abc.ReceiveStream | None) -> AsyncIterator[bytes]:
     """Yield the complete lines of a pipe. An incomplete last line, left by a killed process, is dropped."""
     assert stream is not None  # noqa: S101  (it was opened as a pipe)
-    waiting = b""
+    buffer = b""
     while received := await stream.receive_some(READ_BYTES):
-        *lines, waiting = (waiting + received).split(b"\n")
+        *lines, buffer = (buffer + received).split(b"\n")
         for line in lines:
             yield line

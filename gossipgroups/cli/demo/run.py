@@ -1,7 +1,7 @@
 """`gossipgroups demo`: starts processes that form a group, kills one of them, and stops another.
 
-Each step first notes which processes must report a change, then makes the change, and waits until all of them
-have reported it. The demo ends if that takes too long.
+Each step records which processes must report a change, makes the change and waits for their reports. The
+demo fails if a step times out.
 """
 
 from __future__ import annotations
@@ -19,14 +19,14 @@ from gossipgroups.cli.demo.screen import Screen, open_screen
 from gossipgroups.cli.demo.steps import NODES_KNOWN, Report, Step, StepLog
 
 GROUP = "demo"
-START_SECONDS = 20.0
-"""How long the processes may take to start. On small machines each needs up to a second more."""
-STEP_SECONDS = 10.0
-"""How long it may take until all processes have reported a change."""
-FINISH_SECONDS = 4.0
-"""How long a process may take to leave at the end, before it is killed."""
+START_TIMEOUT = 20.0
+"""Seconds allowed for startup. One more is added per process, for slow machines."""
+STEP_TIMEOUT = 10.0
+"""Seconds allowed for all processes to report a change."""
+EXIT_TIMEOUT = 4.0
+"""Seconds allowed for a graceful exit before a process is killed."""
 PAUSE_SECONDS = 4.5
-"""Sum of all pauses between steps, if the demo is shown live in a terminal."""
+"""Total pause between steps when running in a terminal."""
 
 Line = dict[str, Any]
 
@@ -36,15 +36,12 @@ class DemoFailed(Exception):
 
 
 async def run_demo(size: int, preset: str, http: str | None, as_json: bool) -> int:
-    """Run the demo with `size` processes. Returns the exit status.
-
-    `http`: where a page shows it.
-    """
+    """Run the demo with `size` processes and return the exit status. `http` is the live page's address."""
     log = StepLog()
     children: dict[str, Child] = {}
     screen = open_screen(as_json, log, children, size)
     interrupted: list[int] = []
-    began = time.monotonic()
+    started_at = time.monotonic()
     with trio.open_signal_receiver(signal.SIGINT, signal.SIGTERM) as signals:
         async with trio.open_nursery() as nursery:
             demo = Demo(size, preset, http, log, children, screen, nursery)
@@ -62,16 +59,16 @@ async def run_demo(size: int, preset: str, http: str | None, as_json: bool) -> i
                 with trio.CancelScope(shield=True):
                     await demo.clean_up()
             nursery.cancel_scope.cancel()
-    if interrupted and not demo.is_over:
+    if interrupted and not demo.is_finished:
         screen.show_interrupted()
         return 128 + interrupted[0]
     faults = log.find_faults()
-    screen.show_result(faults, time.monotonic() - began)
+    screen.show_result(faults, time.monotonic() - started_at)
     return 1 if faults else 0
 
 
 class Demo:
-    """The steps of the demo, and the lines that its processes print."""
+    """Runs the demo's steps and checks the output of its processes."""
 
     def __init__(
         self,
@@ -94,8 +91,8 @@ class Demo:
         self._started: list[Child] = []
         self._changed = trio.Event()
         self._failure: str | None = None
-        self.is_over: bool = False
-        """Whether all steps have been made."""
+        self.is_finished: bool = False
+        """Whether all steps completed."""
         self._is_ending = False
 
     async def run(self) -> None:
@@ -108,38 +105,36 @@ class Demo:
                 f"{name} joined", name, f"join {GROUP}", Report("MemberJoinedGroup", name)
             )
         await self._kill(first)
-        self._screen.show_action(
-            f"start {first} again, under the same member id, with {self._names[1]} as its seed"
-        )
+        self._screen.show_action(f"restart {first} with the same member id and {self._names[1]} as its seed")
         await self._start(first, seed=self._names[1])
-        await self._wait(lambda: self._sees_all(first), START_SECONDS, f"for {first} to be back")
+        await self._wait(lambda: self._sees_all(first), START_TIMEOUT, f"for {first} to rejoin")
         await self._run_operation(
             f"{first} joined again", first, f"join {GROUP}", Report("MemberJoinedGroup", first)
         )
         await self._stop(last)
-        self.is_over = True
+        self.is_finished = True
 
     async def clean_up(self) -> None:
-        """End every process that was started. Kills those that do not end in time."""
+        """Stop all child processes, killing any that do not exit in time."""
         self._is_ending = True
         async with trio.open_nursery() as nursery:
             for child in self._started:
-                nursery.start_soon(child.finish, FINISH_SECONDS)
+                nursery.start_soon(child.finish, EXIT_TIMEOUT)
 
     # The steps.
 
     async def _start_all(self) -> None:
         first, *others = self._names
         self._log.expect("all found each other", Report(NODES_KNOWN), self._names)
-        self._screen.show_action(f"start {first}, alone, on a port that it draws")
+        self._screen.show_action(f"start {first} alone, on an ephemeral port")
         await self._start(first, seed=None)
-        await self._wait(lambda: self._sees_all(first, 1), START_SECONDS, f"for {first} to start")
+        await self._wait(lambda: self._sees_all(first, 1), START_TIMEOUT, f"for {first} to start")
         self._screen.show_action(f"start {others[0]} to {others[-1]}, with {first} as their seed")
         for name in others:
             await self._start(name, seed=first)
         await self._wait(
             lambda: all(child.state == "running" for child in self._children.values()),
-            START_SECONDS + len(others),
+            START_TIMEOUT + len(others),
             "for all processes to start",
         )
         step = self._log.steps[0]
@@ -152,7 +147,7 @@ class Demo:
         try:
             await self._children[name].send_operation(operation)
         except trio.BrokenResourceError:
-            raise DemoFailed(f"{name} takes no orders any more") from None
+            raise DemoFailed(f"{name} no longer accepts operations") from None
         await self._finish(step)
 
     async def _kill(self, name: str) -> None:
@@ -170,26 +165,26 @@ class Demo:
         step = self._expect_leave(f"{name} stopped (SIGTERM)", name, "left")
         child.stop()
         await self._finish(step)
-        await self._wait(lambda: child.status is not None, STEP_SECONDS, f"for {name} to end")
+        await self._wait(lambda: child.status is not None, STEP_TIMEOUT, f"for {name} to exit")
         if child.status != 0:
-            raise DemoFailed(f"{name} ended with status {child.status} instead of 0{_last_error(child)}")
+            raise DemoFailed(f"{name} exited with status {child.status} instead of 0{_last_error(child)}")
 
     def _expect_leave(self, title: str, name: str, reason: str) -> Step:
-        others = [each for each in self._children if each != name]
+        others = [peer for peer in self._children if peer != name]
         return self._log.expect(title, Report("MemberLeftGroup", name, reason), others, time.monotonic())
 
     async def _finish(self, step: Step) -> None:
-        await self._wait(lambda: step.is_complete, STEP_SECONDS, f"for everybody to be told: {step.title}")
+        await self._wait(lambda: step.is_complete, STEP_TIMEOUT, f"for all nodes to report: {step.title}")
         await self._screen.pause(PAUSE_SECONDS / (len(self._names) + 5))
 
-    async def _wait(self, condition: Callable[[], bool], seconds: float, what: str) -> None:
+    async def _wait(self, condition: Callable[[], bool], seconds: float, description: str) -> None:
         with trio.move_on_after(seconds):
             while not condition():
                 if self._failure is not None:
                     raise DemoFailed(self._failure)
                 await self._changed.wait()
             return
-        raise DemoFailed(f"waited {seconds:g} s {what}")
+        raise DemoFailed(f"waited {seconds:g} s {description}")
 
     # The processes.
 
@@ -217,7 +212,7 @@ class Demo:
         elif child.state in ("starting", "running"):
             child.state = "ended"
             self._failure = (
-                f"{child.member_id} ended by itself with status {child.status}{_last_error(child)}"
+                f"{child.member_id} exited unexpectedly with status {child.status}{_last_error(child)}"
             )
         self._screen.refresh()
         self._changed.set()
@@ -236,7 +231,7 @@ class Demo:
             case "OperationFailed":
                 self._failure = f"{observer} could not {line['operation']}: {line['message']}"
             case "GroupCreated" if any(step.expected.event == "GroupCreated" for step in steps):
-                # A restarted process may report the group again, or not, so only the first process counts.
+                # A restarted process may or may not report the group again, so ignore it.
                 if child is self._started[self._names.index(observer)]:
                     self._log.add_report(observer, Report("GroupCreated"), at, line["converged"])
             case ("MemberJoinedGroup" | "MemberLeftGroup") as event:

@@ -1,7 +1,4 @@
-"""Shows the demo: as tables that change in a terminal, as lines of text elsewhere, or as JSON.
-
-A screen only reads the step log and the children. The demo changes them.
-"""
+"""Demo output: live tables in a terminal, plain lines elsewhere, or JSON. Screens never modify state."""
 
 from __future__ import annotations
 
@@ -24,12 +21,12 @@ from gossipgroups.cli.demo.children import Child
 from gossipgroups.cli.demo.steps import NODES_KNOWN, Step, StepLog
 
 MAX_COLUMNS = 8
-"""If there are more processes, the table of callbacks does not have a column for each of them."""
-STATES = {"starting": "yellow", "running": "green", "killed": "red", "ended": "red", "stopped": "dim"}
+"""Maximum number of processes that get their own column in the callback table."""
+STATE_STYLES = {"starting": "yellow", "running": "green", "killed": "red", "ended": "red", "stopped": "dim"}
 
 
 class Screen:
-    """Prints only a JSON object at the end of the demo. The base class of the other screens."""
+    """Base screen, which prints only a final JSON report."""
 
     def __init__(self, log: StepLog, children: Mapping[str, Child], size: int) -> None:
         self._log = log
@@ -37,34 +34,34 @@ class Screen:
         self._size = size
 
     def show_action(self, text: str) -> None:
-        """Called before the demo does something. `text` says what."""
+        """Announce the demo's next action."""
 
     def refresh(self) -> None:
-        """Called when a process has printed a line, or has ended."""
+        """Handle new output from a process, or its exit."""
 
     def draw(self) -> None:
-        """Called ten times a second."""
+        """Redraw the screen. Called ten times per second."""
 
     async def pause(self, seconds: float) -> None:
-        """Called between steps. Waits if the demo is shown live, so that the user can follow."""
+        """Pause between steps, if interactive, so that the user can follow along."""
         await trio.lowlevel.checkpoint()
 
     def show_page(self, url: str) -> None:
-        """Called when a page shows the demo, too."""
+        """Announce the URL of the live page."""
 
     async def linger(self) -> None:
-        """Called after the last step, if there is a page. Waits for Ctrl-C if the demo is shown live."""
+        """Keep the live page up until Ctrl-C, if interactive."""
         await trio.lowlevel.checkpoint()
 
     def show_result(self, faults: list[str], seconds: float) -> None:
-        """Called at the end. The demo has succeeded if there are no faults."""
+        """Print the final result. The demo succeeded if `faults` is empty."""
         rows = [step.row() for step in self._log.steps]
         result = {"ok": not faults, "seconds": round(seconds, 3), "nodes": self._size}
         print(json.dumps({**result, "steps": rows, "faults": faults}, indent=2))
 
     def show_interrupted(self) -> None:
-        """Called at the end if the demo was interrupted by a signal."""
-        print("interrupted: all processes of the demo were ended", file=sys.stderr)
+        """Report that a signal interrupted the demo."""
+        print("interrupted: stopped all demo processes", file=sys.stderr)
 
     def __enter__(self) -> Self:
         return self
@@ -83,55 +80,53 @@ class PlainScreen(Screen):
         self._console = open_console()
         unicode = self._console.encoding.startswith("utf")
         self._good, self._bad, self._dot = ("✔", "✘", "●") if unicode else ("OK", "FAILED", "*")
-        self._began = time.monotonic()
+        self._started_at = time.monotonic()
         self._running: set[Child] = set()
         self._shown: set[tuple[Step, str]] = set()
 
     def show_action(self, text: str) -> None:
-        """Print the callbacks that are not printed yet, and then the action."""
+        """Print any pending callbacks, then the action."""
         self.refresh()
         self._print(text)
 
     def refresh(self) -> None:
-        """Print which processes have started and which callbacks were called since the last call."""
+        """Print process starts and callbacks since the last call."""
         for child in self._children.values():
             if child.state == "running" and child not in self._running:
                 self._running.add(child)
-                self._print(f"  {child.member_id} runs: process {child.process.pid}, {child.address}")
+                self._print(f"  {child.member_id} started: process {child.process.pid}, {child.address}")
         for step in self._log.steps:
             for observer, latency in step.latencies().items():
                 if (step, observer) not in self._shown:
                     self._shown.add((step, observer))
-                    self._print(f"  {observer} was told: {step.expected}, after {_ms(latency)} ms")
+                    self._print(f"  {observer} received: {step.expected}, after {_ms(latency)} ms")
 
     def show_page(self, url: str) -> None:
         """Print the address of the page."""
-        self._print(f"  a page shows this at {url}")
+        self._print(f"  live page: {url}")
 
     def show_result(self, faults: list[str], seconds: float) -> None:
-        """Print a table of the steps with the first and last callback of each, and then the faults."""
-        columns = ("event", "told", "first", "ms", "last", "ms ")
+        """Print each step's first and last callback, followed by any faults."""
+        columns = ("event", "received", "first", "ms", "last", "ms ")
         self._console.print()
-        self._console.print(table(columns, map(_summary, self._log.steps), numbers=("told", "ms", "ms ")))
+        self._console.print(table(columns, map(_summary, self._log.steps), numbers=("received", "ms", "ms ")))
         self._console.print()
         if not faults:
             changes = [step for step in self._log.steps if step.expected.event != NODES_KNOWN]
             reports = sum(len(step.reported_at) for step in changes)
-            text = f"{len(changes)} changes, told {reports} times, everything to everybody and in order"
+            text = f"{len(changes)} changes, {reports} callbacks, all delivered in order"
             self._console.print(Text(f"{self._good} {text} ({seconds:.1f} s)", style="bold green"))
             return
-        self._console.print(
-            Text(f"{self._bad} not everybody was told everything in order:", style="bold red")
-        )
+        self._console.print(Text(f"{self._bad} some events were missing or out of order:", style="bold red"))
         for fault in faults:
             self._console.print(Text(f"  {fault}", style="red"))
 
     def _print(self, text: str) -> None:
-        print(f"{time.monotonic() - self._began:7.3f} s  {text}", flush=True)
+        print(f"{time.monotonic() - self._started_at:7.3f} s  {text}", flush=True)
 
 
 class LiveScreen(PlainScreen):
-    """Shows two tables that are kept up to date: the processes, and the latency of each callback."""
+    """Shows live tables of the processes and their callback latencies."""
 
     def __init__(self, log: StepLog, children: Mapping[str, Child], size: int) -> None:
         super().__init__(log, children, size)
@@ -148,7 +143,7 @@ class LiveScreen(PlainScreen):
         """Do nothing: the next `draw` shows the change."""
 
     def draw(self) -> None:
-        """Draw the tables again."""
+        """Redraw the tables."""
         if self._live.is_started:
             self._live.refresh()
 
@@ -162,7 +157,7 @@ class LiveScreen(PlainScreen):
 
     async def linger(self) -> None:
         """Wait for Ctrl-C."""
-        self.show_action("that was all. The page stays until Ctrl-C")
+        self.show_action("finished; serving the page until Ctrl-C")
         await trio.sleep_forever()
 
     def __enter__(self) -> Self:
@@ -185,27 +180,27 @@ class LiveScreen(PlainScreen):
         return Group(title, "", self._processes(), "", self._callbacks(), *action)
 
     def _processes(self) -> Table:
-        drawn = _frame()
+        grid = _empty_table()
         names = [f"node-{number}" for number in range(1, self._size + 1)]
-        for column in ("process", "pid", "address", "state", "nodes", "sees in the group"):
-            drawn.add_column(column, justify="right" if column in ("pid", "nodes") else "left", no_wrap=True)
+        for column in ("process", "pid", "address", "state", "nodes", "members seen"):
+            grid.add_column(column, justify="right" if column in ("pid", "nodes") else "left", no_wrap=True)
         for name in names:
             child = self._children.get(name)
             if child is None:
-                drawn.add_row(name, *[""] * 5, style="dim")
+                grid.add_row(name, *[""] * 5, style="dim")
                 continue
             gone = child.state in ("killed", "ended", "stopped")
             members = Text("") if gone else self._members(names, child)
-            drawn.add_row(
+            grid.add_row(
                 name,
                 str(child.process.pid),
                 child.address,
-                Text(child.state, STATES[child.state]),
+                Text(child.state, STATE_STYLES[child.state]),
                 "" if gone else str(len(child.nodes)),
                 members,
                 style="dim" if gone else "",
             )
-        return drawn
+        return grid
 
     def _members(self, names: list[str], child: Child) -> Text:
         if len(names) > 2 * MAX_COLUMNS:
@@ -214,12 +209,12 @@ class LiveScreen(PlainScreen):
         return Text.assemble(*dots)
 
     def _callbacks(self) -> Table:
-        drawn = _frame()
-        drawn.add_column("told after ms", no_wrap=True, min_width=24)
+        grid = _empty_table()
+        grid.add_column("latency (ms)", no_wrap=True, min_width=24)
         wide = self._size > MAX_COLUMNS
         names = [f"node-{number}" for number in range(1, self._size + 1)]
-        for column in ("told", "first", "last") if wide else names:
-            drawn.add_column(column, justify="right", no_wrap=True)
+        for column in ("received", "first", "last") if wide else names:
+            grid.add_column(column, justify="right", no_wrap=True)
         for step in self._log.steps:
             latencies = step.latencies()
             values = list(latencies.values())
@@ -228,8 +223,8 @@ class LiveScreen(PlainScreen):
                 cells += [Text(_ms(value), "green") for value in (values[:1] + values[-1:])]
             else:
                 cells = [_cell(step, name, latencies) for name in names]
-            drawn.add_row(step.title, *cells)
-        return drawn
+            grid.add_row(step.title, *cells)
+        return grid
 
 
 def open_screen(as_json: bool, log: StepLog, children: Mapping[str, Child], size: int) -> Screen:
@@ -241,7 +236,7 @@ def open_screen(as_json: bool, log: StepLog, children: Mapping[str, Child], size
     return (LiveScreen if live else PlainScreen)(log, children, size)
 
 
-def _frame() -> Table:
+def _empty_table() -> Table:
     return Table(box=box.SIMPLE_HEAD, pad_edge=False, show_edge=False, header_style="bold")
 
 

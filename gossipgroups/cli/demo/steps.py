@@ -1,7 +1,6 @@
-"""Which changes the processes of the demo must report, and which they have reported.
+"""Tracks the expected and actual events of the demo.
 
-Each process must report the changes that it is an observer of, once and in order. The demo has succeeded if
-all are reported, nothing else is, and all had converged.
+The demo succeeds if every observer reports exactly the expected changes, in order and converged.
 """
 
 from __future__ import annotations
@@ -10,7 +9,7 @@ from dataclasses import dataclass, field
 from typing import Any
 
 NODES_KNOWN = "NodesKnown"
-"""An event without a callback: the demo adds it when an observer knows all nodes."""
+"""Synthetic event, recorded when an observer has discovered all nodes."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -23,7 +22,7 @@ class Report:
 
     def __str__(self) -> str:
         if self.event == NODES_KNOWN:
-            return "all nodes are there"
+            return "all nodes discovered"
         if self.event == "GroupCreated":
             return "the group was created"
         if self.event == "MemberJoinedGroup":
@@ -47,7 +46,7 @@ class Step:
     @property
     def missing(self) -> tuple[str, ...]:
         """The observers that have not reported the change yet."""
-        return tuple(each for each in self.observers if each not in self.reported_at)
+        return tuple(observer for observer in self.observers if observer not in self.reported_at)
 
     @property
     def is_complete(self) -> bool:
@@ -55,11 +54,13 @@ class Step:
         return self.caused_at is not None and not self.missing
 
     def latencies(self) -> dict[str, float]:
-        """Return the milliseconds from the cause to the callback of each observer, the fastest first."""
+        """Return each observer's callback latency in milliseconds, fastest first."""
         if self.caused_at is None:
             return {}
-        each = {observer: max(0.0, at - self.caused_at) * 1000 for observer, at in self.reported_at.items()}
-        return dict(sorted(each.items(), key=lambda item: item[1]))
+        latencies = {
+            observer: max(0.0, at - self.caused_at) * 1000 for observer, at in self.reported_at.items()
+        }
+        return dict(sorted(latencies.items(), key=lambda item: item[1]))
 
     def row(self) -> dict[str, Any]:
         """Return the step for the JSON output."""
@@ -90,26 +91,26 @@ class StepLog:
     def expect(
         self, title: str, expected: Report, observers: list[str], caused_at: float | None = None
     ) -> Step:
-        """Add a step. Must be called before the change is made, so that no report comes too early."""
+        """Add a step. Call this before making the change, so that no report precedes it."""
         step = Step(title, expected, tuple(observers), caused_at)
         self.steps.append(step)
         return step
 
     def add_report(self, observer: str, report: Report, at: float, converged: bool = True) -> None:
-        """Add what an observer has reported. It is a fault if another report was expected next."""
+        """Record a report, or a fault if it is not the one expected next."""
         step = self._next_step(observer)
         if step is None or step.expected != report:
             due = "nothing" if step is None else f"'{step.expected}'"
-            self.faults.append(f"{observer} was told '{report}' when it was owed {due}")
+            self.faults.append(f"{observer} received '{report}' but expected {due}")
             return
         step.reported_at[observer] = at
         if not converged:
-            self.faults.append(f"{observer} was told '{report}' before it had converged")
+            self.faults.append(f"{observer} received '{report}' before it converged")
 
     def find_faults(self) -> list[str]:
-        """Return all faults, including missing reports. Empty if the demo has succeeded."""
+        """Return all faults, including missing reports. Empty if the demo succeeded."""
         unreported = [
-            f"not told to {', '.join(step.missing)}: {step.title}" for step in self.steps if step.missing
+            f"not received by {', '.join(step.missing)}: {step.title}" for step in self.steps if step.missing
         ]
         return [*self.faults, *unreported]
 

@@ -1,6 +1,6 @@
-"""Operations that `gossipgroups node --stdin` reads, one in each line: `join workers {"slots": 4}`.
+"""Operations for `gossipgroups node --stdin`, one per line: `join workers {"slots": 4}`.
 
-They run one after the other. If one fails, the node prints the error and continues with the next.
+Operations run sequentially. If one fails, the node prints the error and continues.
 """
 
 from __future__ import annotations
@@ -38,7 +38,7 @@ _METHODS: dict[str, Method] = {
     ),
 }
 MAX_QUOTED = 80
-"""Characters of an invalid line that are quoted in the error message."""
+"""Maximum number of characters of an invalid line to quote in an error message."""
 _TAKES_CAPABILITIES = {"join", "update"}
 
 
@@ -62,23 +62,23 @@ def parse_operation(line: str) -> Operation:
         case [str(verb), str(group), capabilities] if verb in _TAKES_CAPABILITIES:
             return Operation(verb, group, capabilities)
     raise InvalidValue(
-        f"line {line[:MAX_QUOTED]!r} is no operation: write create, delete, join, update or leave, then "
-        "GROUP, and for join and update the capabilities as JSON"
+        f"invalid operation in line {line[:MAX_QUOTED]!r}: expected create, delete, join, update or leave, "
+        "then GROUP, then (for join and update) the capabilities as JSON"
     )
 
 
 async def run_operation(coordinator: Coordinator, operation: Operation, printer: Printer) -> None:
-    """Run an operation, and print when it starts and when it is done. Raises `GossipError` if it fails."""
-    about = {"operation": operation.verb, "group_id": operation.group}
-    began = time.monotonic()
-    printer.print_line("OperationStarted", **about)
+    """Run an operation, printing its start and completion. Raises `GossipError` if it fails."""
+    fields = {"operation": operation.verb, "group_id": operation.group}
+    started_at = time.monotonic()
+    printer.print_line("OperationStarted", **fields)
     converged = await _METHODS[operation.verb](coordinator, operation)
-    elapsed = round((time.monotonic() - began) * 1000, 1)
-    printer.print_line("OperationDone", **about, converged=converged, milliseconds=elapsed)
+    elapsed = round((time.monotonic() - started_at) * 1000, 1)
+    printer.print_line("OperationDone", **fields, converged=converged, milliseconds=elapsed)
 
 
 async def run_operation_line(coordinator: Coordinator, line: str, printer: Printer) -> None:
-    """Parse and run an operation. Prints the error if it fails."""
+    """Parse and run an operation, printing any error."""
     try:
         await run_operation(coordinator, parse_operation(line), printer)
     except GossipError as error:

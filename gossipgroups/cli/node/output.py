@@ -1,12 +1,8 @@
-"""The lines that `gossipgroups node` prints: one for each event, as text or as a JSON object.
+"""Output of `gossipgroups node`: one line of text or JSON per event.
 
-Other nodes choose the names in these lines. Control characters in them are escaped, so that nobody can send
-codes to the user's terminal.
-
-Writes lines to standard output in the background.
-
-If the program that reads them is slow, they wait in a queue, so that the node is not held up. If the queue is
-full, lines are dropped and counted.
+Names come from peers, so control characters are escaped to prevent terminal injection. Lines are queued and
+written in the background, so that a slow reader cannot block the node. When the queue is full, lines are
+dropped and counted.
 """
 
 from __future__ import annotations
@@ -29,9 +25,9 @@ from gossipgroups.formatting.rows import Fields, plain
 from gossipgroups.formatting.text import describe
 
 MAX_LINES = 65_536
-"""Size of the queue."""
-FINISH_SECONDS = 1.0
-"""How long the process waits at its end until the queue is written."""
+"""Capacity of the output queue."""
+FLUSH_TIMEOUT = 1.0
+"""Seconds to wait at exit for the queue to drain."""
 STDOUT = 1
 
 
@@ -40,12 +36,12 @@ class Output:
 
     def __init__(self) -> None:
         self.closed: trio.Event = trio.Event()
-        """Set when writing has failed."""
+        """Set when a write fails."""
         self.failure: OSError | None = None
-        """The error, unless the reader has closed the pipe."""
+        """The write error, unless it was a broken pipe."""
         self.describe_lost: Callable[[int], str | None] = lambda count: None
-        """Returns the line that says how many lines were dropped, or `None` for no such line."""
-        self._is_missing = sys.stdout is None  # then descriptor 1 may be that of another file
+        """Formats the notice about dropped lines, or returns `None` to omit it."""
+        self._is_missing = sys.stdout is None  # descriptor 1 may then belong to another file
         self._lines: deque[str] = deque()
         self._lost_count = 0
         self._arrived = trio.Event()
@@ -64,7 +60,7 @@ class Output:
             self._idle = trio.Event()
 
     async def run(self) -> None:
-        """Write the lines of the queue, until an error."""
+        """Write queued lines until a write fails."""
         while not self.closed.is_set():
             self._arrived = trio.Event()
             if not self._lines:
@@ -76,7 +72,7 @@ class Output:
                 lines += [] if notice is None else [notice]
             data = "".join(f"{line}\n" for line in lines).encode("utf-8", "surrogateescape")
             try:
-                # Not to `sys.stdout`: an abandoned thread would hold its lock, and block the exit.
+                # Bypass `sys.stdout`: an abandoned thread would hold its lock and block exit.
                 await trio.to_thread.run_sync(_write, data, abandon_on_cancel=True)
             except OSError as error:
                 self.failure = None if isinstance(error, BrokenPipeError) else error
@@ -84,8 +80,8 @@ class Output:
         self._idle.set()
 
     async def finish(self) -> None:
-        """Wait until the queue is written, but at most `FINISH_SECONDS`."""
-        with trio.move_on_after(FINISH_SECONDS, shield=True):
+        """Wait up to `FLUSH_TIMEOUT` for the queue to drain."""
+        with trio.move_on_after(FLUSH_TIMEOUT, shield=True):
             await self._idle.wait()
 
 
@@ -106,15 +102,15 @@ class Printer:
         output.describe_lost = lambda count: self._line("EventsLost", {"count": count})
 
     def print_line(self, event: str, **values: Any) -> None:
-        """Print a line. `values` are its fields."""
+        """Print an event with the fields `values`."""
         line = self._line(event, values)
         if line is not None:
             self._output.put(line)
 
     def print_event(self, event: Event) -> None:
-        """Print an event of the coordinator. Also serves as a callback for joins and leaves."""
+        """Print a coordinator event. Also used as a join and leave callback."""
         self.print_line(
-            type(event).__name__, **{each.name: getattr(event, each.name) for each in fields(event)}
+            type(event).__name__, **{field.name: getattr(event, field.name) for field in fields(event)}
         )
 
     def _line(self, event: str, values: Fields) -> str | None:

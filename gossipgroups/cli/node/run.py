@@ -1,6 +1,6 @@
 """`gossipgroups node`: runs a coordinator, and prints its events.
 
-On SIGINT, on SIGTERM, and at the end of the input of `--stdin`, the node leaves its groups and ends with
+On SIGINT, SIGTERM or (with `--stdin`) end of input, the node leaves its groups and exits with
 status 0. If the coordinator crashes, the status is 1, so that a supervisor restarts the process.
 """
 
@@ -30,13 +30,13 @@ if TYPE_CHECKING:
     from gossipgroups.web.server import Server
 
 EVENT_BUFFER = 65_536
-"""Events that may wait to be printed."""
+"""Maximum number of events waiting to be printed."""
 READ_BYTES = 65_536
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class NodeSettings:
-    """Options of the command that are not about the connection to the cluster."""
+    """Options of the `node` command other than the connection settings."""
 
     member_id: str
     groups: tuple[str, ...] = ()
@@ -48,19 +48,16 @@ class NodeSettings:
 
 
 async def run_node(settings: NodeSettings, connection: Connection, as_json: bool) -> int:
-    """Run a node until it is stopped. Returns the exit status.
-
-    Raises the errors of `open_coordinator` and `join_group`.
-    """
-    began = time.monotonic()
+    """Run a node until it is stopped and return the exit status. Startup and join errors propagate."""
+    started_at = time.monotonic()
     output = Output()
     printer = Printer(as_json, output)
     with trio.open_signal_receiver(signal.SIGINT, signal.SIGTERM) as signals:
         async with trio.open_nursery() as nursery:
             scope = trio.CancelScope()
-            nursery.start_soon(_end_on_signal, signals, printer, scope)
+            nursery.start_soon(_stop_on_signal, signals, printer, scope)
             nursery.start_soon(output.run)
-            nursery.start_soon(_end_with_output, output, scope)
+            nursery.start_soon(_stop_on_output_error, output, scope)
             with scope:
                 async with (
                     _serve(settings.http, settings.min_nodes) as server,
@@ -69,7 +66,9 @@ async def run_node(settings: NodeSettings, connection: Connection, as_json: bool
                     if server is not None:
                         server.show(coordinator)
                     url = None if server is None else server.url
-                    await _run_coordinator(coordinator, settings, connection.cluster, began, printer, url)
+                    await _run_coordinator(
+                        coordinator, settings, connection.cluster, started_at, printer, url
+                    )
             printer.print_line("Stopped")
             await output.finish()
             nursery.cancel_scope.cancel()
@@ -78,25 +77,25 @@ async def run_node(settings: NodeSettings, connection: Connection, as_json: bool
     return discard_output() if output.closed.is_set() else 0
 
 
-async def _end_on_signal(signals: AsyncIterator[int], printer: Printer, scope: trio.CancelScope) -> None:
-    async for number in signals:  # also later ones: a second signal must not interrupt the leave
+async def _stop_on_signal(signals: AsyncIterator[int], printer: Printer, scope: trio.CancelScope) -> None:
+    async for number in signals:  # keep consuming: a second signal must not interrupt the leave
         if not scope.cancel_called:
             printer.print_line("Stopping", cause=signal.Signals(number).name)
             scope.cancel()
 
 
-async def _end_with_output(output: Output, scope: trio.CancelScope) -> None:
+async def _stop_on_output_error(output: Output, scope: trio.CancelScope) -> None:
     await output.closed.wait()
     scope.cancel()
 
 
 @asynccontextmanager
 async def _serve(address: str | None, min_nodes: int) -> AsyncIterator[Server | None]:
-    """Serve HTTP, if there is an address for it, from before the node joins until it has left."""
+    """Serve HTTP at `address`, if given, from before the node joins until after it leaves."""
     if address is None:
         yield None
         return
-    from gossipgroups.web.server import Server  # noqa: PLC0415  (it needs the extra `web`)
+    from gossipgroups.web.server import Server  # noqa: PLC0415  (optional dependency)
 
     server = Server(address, min_nodes)
     try:
@@ -110,7 +109,7 @@ async def _run_coordinator(
     coordinator: Coordinator,
     settings: NodeSettings,
     cluster: str,
-    began: float,
+    started_at: float,
     printer: Printer,
     url: str | None,
 ) -> None:
@@ -124,8 +123,8 @@ async def _run_coordinator(
             address=node.address,
             cluster=cluster,
             pid=os.getpid(),
-            seconds=time.monotonic() - began,
-            nodes={each.node_id.hex(): each.name for each in coordinator.nodes() if each.status.live},
+            seconds=time.monotonic() - started_at,
+            nodes={peer.node_id.hex(): peer.name for peer in coordinator.nodes() if peer.status.live},
             groups={row["group_id"]: row["member_ids"] for row in group_rows(snapshot_of(coordinator))},
         )
         if url is not None:
@@ -147,19 +146,19 @@ async def _run_coordinator(
 async def _print_events(events: EventStream, watched: frozenset[str], printer: Printer) -> None:
     async for event in events:
         membership = isinstance(event, MemberJoinedGroup | MemberLeftGroup)
-        # With --watch, the callbacks print joins and leaves of the watched groups. Others are not wanted.
+        # With --watch, only the callbacks print joins and leaves.
         if not (watched and membership):
             printer.print_event(event)
 
 
 async def _run_operations(coordinator: Coordinator, printer: Printer) -> None:
-    waiting = b""
+    buffer = b""
     while True:
-        # Not from `sys.stdin`: an abandoned thread would hold its lock, and block the exit of the process.
+        # Bypass `sys.stdin`: an abandoned thread would hold its lock and block exit.
         received = await trio.to_thread.run_sync(os.read, 0, READ_BYTES, abandon_on_cancel=True)
-        *lines, waiting = (waiting + received).split(b"\n")
+        *lines, buffer = (buffer + received).split(b"\n")
         if not received:
-            lines, waiting = [waiting], b""
+            lines, buffer = [buffer], b""
         for line in lines:
             if line.strip():
                 await run_operation_line(coordinator, line.decode("utf-8", "surrogateescape"), printer)

@@ -1,7 +1,7 @@
-"""Asks the running nodes of this user on this machine, at their local sockets.
+"""Queries this user's local nodes through their admin sockets.
 
-This is what most commands do, so it imports neither trio nor the library that runs a node. That would take
-several times as long as the question.
+Most commands take this path, so it avoids importing trio and the node runtime, which would take several times
+longer than the query.
 """
 
 from __future__ import annotations
@@ -22,13 +22,13 @@ if TYPE_CHECKING:
     from gossipgroups.formatting.rows import Fields
 
 ANSWER_SECONDS = 2.0
-"""How long a process may be silent before it counts as one that hangs."""
-HANGS = f"has not answered for {ANSWER_SECONDS:g} s: it is stopped, or too busy"
+"""Seconds without a reply after which a process is considered hung."""
+UNRESPONSIVE = f"did not respond within {ANSWER_SECONDS:g} s: it is stopped or overloaded"
 
 
 @dataclass(frozen=True, slots=True)
 class LocalNode:
-    """A running node of this user on this machine."""
+    """A node that this user runs on this machine."""
 
     path: Path
     node_id: str
@@ -37,58 +37,60 @@ class LocalNode:
     cluster: str
     pid: int
     seconds: float
-    """How long it has been running."""
+    """Uptime."""
 
-    def is_called(self, asked: str | None) -> bool:
-        """Return whether this is the node that is asked for by its name, node id or process id, if one is."""
-        return asked in (None, self.name, self.node_id, str(self.pid))
+    def matches(self, selector: str | None) -> bool:
+        """Return whether `selector` is this node's name, node id or process id. `None` matches any node."""
+        return selector in (None, self.name, self.node_id, str(self.pid))
 
     def __str__(self) -> str:
         return printable(f"{self.name} ({self.address}, process {self.pid})")
 
     def read(self, show: str, group: str | None = None) -> list[Fields]:
-        """Ask the node. Raises `GossipError`, also if it does not answer."""
+        """Query the node. Raises `GossipError` on failure or timeout."""
         try:
-            with _ask(self.path, {"show": show, "node": self.node_id, "group": group}) as connection:
+            with _send_request(self.path, {"show": show, "node": self.node_id, "group": group}) as connection:
                 return _read(connection, group)
         except TimeoutError:
-            raise GossipError(f"{self} {HANGS}") from None
+            raise GossipError(f"{self} {UNRESPONSIVE}") from None
         except OSError as error:
-            raise GossipError(f"{self} does not run any more ({error.strerror or error})") from None
+            raise GossipError(f"{self} is no longer running ({error.strerror or error})") from None
 
 
 def find_nodes() -> tuple[list[LocalNode], list[int]]:
-    """Return the running nodes of this user on this machine, and the ids of processes that do not answer."""
+    """Return this user's local nodes, and the PIDs of unresponsive processes."""
     running: list[LocalNode] = []
     silent: list[int] = []
-    # All are asked before the first answer is read: many that hang then take no longer than one.
+    # Send all requests before reading any reply, so that hung processes time out concurrently.
     with ExitStack() as connections:
-        asked: list[tuple[Path, int, socket.socket]] = []
+        pending: list[tuple[Path, int, socket.socket]] = []
         for path, pid in list_sockets().items():
             try:
-                asked.append((path, pid, connections.enter_context(_ask(path, {"show": "coordinators"}))))
+                pending.append(
+                    (path, pid, connections.enter_context(_send_request(path, {"show": "coordinators"})))
+                )
             except TimeoutError:
                 silent.append(pid)
             except OSError:
-                pass  # it has ended
+                pass  # the process exited
         deadline = time.monotonic() + ANSWER_SECONDS
-        for path, pid, connection in asked:
+        for path, pid, connection in pending:
             try:
                 connection.settimeout(max(0.001, deadline - time.monotonic()))  # 0 would not wait at all
                 connection.recv(1, socket.MSG_PEEK)
-                connection.settimeout(ANSWER_SECONDS)  # who has begun to answer does not hang
+                connection.settimeout(ANSWER_SECONDS)  # it has started replying, so it is not hung
                 rows = _read(connection)
             except TimeoutError:
                 silent.append(pid)
             except (OSError, GossipError):
-                pass  # it has ended, or its release speaks another version
+                pass  # the process exited, or uses another protocol version
             else:
                 keys = ("node_id", "name", "address", "cluster", "pid", "seconds")
                 running.extend(LocalNode(path, *(row[key] for key in keys)) for row in rows)
     return running, sorted(silent)
 
 
-def _ask(path: Path, command: Fields) -> socket.socket:
+def _send_request(path: Path, command: Fields) -> socket.socket:
     """Send a command to a process. Raises `TimeoutError` if it hangs, and `OSError` if it is gone."""
     connection = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM)
     try:
@@ -96,7 +98,7 @@ def _ask(path: Path, command: Fields) -> socket.socket:
         with short_path(path) as short:
             connection.connect(short)
         connection.sendall(json.dumps(command).encode("ascii") + b"\n")
-    except BlockingIOError:  # too many commands wait already
+    except BlockingIOError:  # the listen backlog is full
         connection.close()
         raise TimeoutError from None
     except BaseException:
@@ -106,24 +108,26 @@ def _ask(path: Path, command: Fields) -> socket.socket:
 
 
 def _read(connection: socket.socket, group: str | None = None) -> list[Fields]:
-    """Return the rows of an answer.
+    """Read the rows of a reply.
 
-    Raises `TimeoutError` if the process is silent for too long, `OSError` if it ends, and `GossipError` if it
-    refuses the command.
+    Raises `TimeoutError` if the process hangs, `OSError` if it exits, and `GossipError` if it rejects the
+    request.
     """
     with connection.makefile("rb") as lines:
-        head = _next(lines)
-        if head.get("version") != VERSION:
-            raise GossipError(f"the node answers in version {head.get('version')}: use its release")
-        if head.get("error") == GroupNotCreated.__name__:
+        header = _read_line(lines)
+        if header.get("version") != VERSION:
+            raise GossipError(
+                f"the node uses admin protocol version {header.get('version')}: use a matching CLI"
+            )
+        if header.get("error") == GroupNotCreated.__name__:
             raise GroupNotCreated(str(group))
-        if "error" in head:
-            raise GossipError(head["message"])
-        return [_next(lines) for _ in range(head["rows"])]
+        if "error" in header:
+            raise GossipError(header["message"])
+        return [_read_line(lines) for _ in range(header["rows"])]
 
 
-def _next(lines: IO[bytes]) -> Any:
+def _read_line(lines: IO[bytes]) -> Any:
     line = lines.readline()
     if not line.endswith(b"\n"):
-        raise ConnectionResetError("the answer is not complete")
+        raise ConnectionResetError("incomplete reply")
     return json.loads(line)

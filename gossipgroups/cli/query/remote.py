@@ -1,7 +1,4 @@
-"""Looks at a cluster from afar, where no node runs on this machine or seeds are named.
-
-Looks at a cluster from afar with an `Observer`, which no node takes for a member.
-"""
+"""Queries a cluster over the network with an `Observer`, which does not join it."""
 
 from __future__ import annotations
 
@@ -33,30 +30,27 @@ from gossipgroups.runtime.joining import LOOK_SECONDS
 from gossipgroups.transport.udp.binding import open_datagrams, wildcard_for
 from gossipgroups.transport.udp.interface import Datagrams
 
-REPEAT_SECONDS = 0.25
-"""Time after which a question is repeated."""
+RETRY_INTERVAL = 0.25
+"""Seconds between retransmissions of a request."""
 
 
 @dataclass(frozen=True, slots=True)
-class Seen:
-    """What a seed has said."""
+class Observation:
+    """Cluster state fetched from a seed."""
 
     snapshot: Snapshot
     node: Peer
-    """Which node it is."""
+    """The seed that replied."""
     seen_at: Address | None
-    """The address at which it sees this machine. Nodes of older releases do not say it."""
+    """This machine's address as seen by the seed. Older releases do not report it."""
     gone: int | None
-    """How many nodes it knows to be gone. Known only if that was asked, and not from older releases."""
+    """Number of departed nodes known to the seed. `None` if not requested, or for older releases."""
     sightings: Sightings
-    """Since when the nodes that are gone have been so."""
+    """When each departed node failed or left."""
 
 
-async def observe(connection: Connection, with_gone: bool = False) -> Seen:
-    """Return what a seed says, if wanted also of nodes that are gone.
-
-    Raises `GossipError` if none answers in time.
-    """
+async def observe(connection: Connection, with_gone: bool = False) -> Observation:
+    """Fetch a seed's state, optionally including departed nodes. Raises `GossipError` on timeout."""
     names = None if connection.seeds is None else tuple(map(check_seed, connection.seeds))
     cluster = connection.cluster
     seeds: Seeds = LocalDirectory(cluster) if names is None else NamedSeeds(names, cluster)
@@ -70,27 +64,26 @@ async def observe(connection: Connection, with_gone: bool = False) -> Seen:
             await seeds.withdraw()
     if not observer.is_complete or observer.node is None:
         if names is None:
-            raise GossipError(nobody(cluster))
+            raise GossipError(_not_found_message(cluster))
         raise SeedsUnreachable(seeds.describe(), connection.join_timeout)
     snapshot = Snapshot().next(observer.state, 0)
     sightings = observer.state.sightings.copy({}, observer.state.tombstones.now)
     for node_id in observer.state.live.ids:
-        del sightings.changed_at[node_id]  # an observer knows only since when it has looked
-    return Seen(snapshot, observer.node, observer.seen_at, observer.gone, sightings)
+        del sightings.changed_at[node_id]  # this is only the time of the query
+    return Observation(snapshot, observer.node, observer.seen_at, observer.gone, sightings)
 
 
-def nobody(cluster: str) -> str:
-    """Return what to say if no node was found."""
+def _not_found_message(cluster: str) -> str:
     return (
-        f"no other node of cluster {cluster!r} was found: start one with 'gossipgroups node', or name one "
-        "with --seeds host:port; --keys must be the same there"
+        f"no other node of cluster {cluster!r} was found: start one with 'gossipgroups node', or pass "
+        "--seeds host:port and matching --keys"
     )
 
 
 async def _query(observer: Observer, seeds: Seeds, endpoint: str) -> None:
     """Fetch the state of the first seed that replies. Names are resolved as in a starting coordinator."""
     named = seeds if isinstance(seeds, NamedSeeds) else None
-    first = await (seeds.addresses() if named is None else named.addresses(retry=REPEAT_SECONDS))
+    first = await (seeds.addresses() if named is None else named.addresses(retry=RETRY_INTERVAL))
     bind = await resolve(endpoint)
     if not first or not bind:
         return
@@ -101,8 +94,8 @@ async def _query(observer: Observer, seeds: Seeds, endpoint: str) -> None:
     async with trio.open_nursery() as nursery:
         with closing(await open_datagrams(wildcard_for(bind[0], first), nursery)) as datagrams:
             if named is not None:
-                nursery.start_soon(named.poll, REPEAT_SECONDS)
-            # The directory may name only nodes that have crashed.
+                nursery.start_soon(named.poll, RETRY_INTERVAL)
+            # The directory may contain only stale entries.
             with trio.move_on_after(LOOK_SECONDS if named is None else inf):
                 await _exchange(observer, datagrams, addresses, lambda: observer.node is not None)
             if observer.node is not None:
@@ -114,16 +107,16 @@ async def _exchange(
     observer: Observer,
     datagrams: Datagrams,
     seeds: Callable[[], tuple[Address, ...]],
-    is_over: Callable[[], bool],
+    is_done: Callable[[], bool],
 ) -> None:
-    """Carry datagrams between the observer and the seeds until `is_over`. Repeats what may have been lost."""
-    while not is_over():
+    """Exchange datagrams with the seeds until `is_done()`, retransmitting on timeout."""
+    while not is_done():
         observer.ask(seeds())
-        with trio.move_on_after(REPEAT_SECONDS) as scope:
+        with trio.move_on_after(RETRY_INTERVAL) as scope:
             while True:
                 for datagram, address in observer.datagrams():
                     datagrams.send(datagram, address)
-                if is_over():
+                if is_done():
                     return
                 await datagrams.readable()
                 datagrams.refused()  # the socket stays readable until its error queue is drained
@@ -131,44 +124,49 @@ async def _exchange(
                     try:
                         observer.receive(datagram_untrusted, trio.current_time())
                     except BadPacket:
-                        continue  # from a stranger, or with other keys
-                    scope.deadline = trio.current_time() + REPEAT_SECONDS
+                        continue  # unknown sender or wrong keys
+                    scope.deadline = trio.current_time() + RETRY_INTERVAL
 
 
-class Afar:
-    """The first seed that answers, each time anew."""
+class RemoteSource:
+    """Reads from whichever seed replies first to each query."""
 
     def __init__(self, connection: Connection, *, with_dead: bool) -> None:
         self.cluster = connection.cluster
         self._connection = connection
         self._with_dead = with_dead
         self._node_id = b""
-        """The node that has answered last."""
+        """The node that replied most recently."""
 
     def read(self, show: str, group: str | None = None) -> list[Fields]:
-        """Return what the seed holds. Raises `GossipError`."""
-        seen = trio.run(observe, self._connection, self._with_dead)
-        (node_id, address), registers = seen.node, seen.snapshot.registers
+        """Fetch the requested rows from a seed. Raises `GossipError`."""
+        observation = trio.run(observe, self._connection, self._with_dead)
+        (node_id, address), registers = observation.node, observation.snapshot.registers
         if node_id != self._node_id:
             self._node_id = node_id
             name = registers[node_id].name if node_id in registers else node_id.hex()
-            print(f"asked {printable(name)} ({address}) from afar", file=sys.stderr)
+            print(f"asked {printable(name)} ({address}) over the network", file=sys.stderr)
             if self._with_dead:
-                _say_what_is_missing(seen)
-        return _rows(seen, show, group)
+                _warn_if_incomplete(observation)
+        return _rows(observation, show, group)
 
 
-def _say_what_is_missing(seen: Seen) -> None:
-    told = sum(not each.status.live for each in seen.snapshot.registers.values())
-    if seen.gone is None and not told:
-        print("it runs an older release, which may not say from afar who is gone", file=sys.stderr)
-    elif seen.gone is not None and told < seen.gone:
-        print(f"it has told of the last {told} of {seen.gone} nodes that are gone", file=sys.stderr)
+def _warn_if_incomplete(observation: Observation) -> None:
+    reported = sum(not register.status.live for register in observation.snapshot.registers.values())
+    if observation.gone is None and not reported:
+        print("the seed runs an older release, which may not report departed nodes", file=sys.stderr)
+    elif observation.gone is not None and reported < observation.gone:
+        print(
+            f"the seed reported only the last {reported} of {observation.gone} departed nodes",
+            file=sys.stderr,
+        )
 
 
-def _rows(seen: Seen, show: str, group: str | None) -> list[Fields]:
+def _rows(observation: Observation, show: str, group: str | None) -> list[Fields]:
     if show == "groups":
-        return list(group_rows(seen.snapshot))
+        return list(group_rows(observation.snapshot))
     return list(
-        node_rows(seen.snapshot, seen.sightings) if group is None else member_rows(seen.snapshot, group)
+        node_rows(observation.snapshot, observation.sightings)
+        if group is None
+        else member_rows(observation.snapshot, group)
     )

@@ -1,4 +1,4 @@
-"""`gossipgroups groups`, `members` and `nodes`: print what a node knows of its cluster."""
+"""`gossipgroups groups`, `members` and `nodes`: print a node's view of the cluster."""
 
 from __future__ import annotations
 
@@ -16,29 +16,29 @@ if TYPE_CHECKING:
     from gossipgroups.formatting.rows import Fields
 
 NODE_COLUMNS = ("name", "address", "status", "node", "incarnation", "keys")
-SEEN_COLUMNS = ("since", "heard", "round trip", "accused by")
-"""What only a node that has been running knows."""
+SIGHTING_COLUMNS = ("since", "heard", "round trip", "accused by")
+"""Columns based on the queried node's own observations."""
 
 
-def show_groups(connection: Connection, asked: str | None, as_json: bool) -> int:
+def show_groups(connection: Connection, selector: str | None, as_json: bool) -> int:
     """Print the groups of a cluster."""
-    with open_source(connection, asked) as source:
+    with open_source(connection, selector) as source:
         rows = source.read("groups")
-    shown = [(row["group_id"], str(row["members"]), ", ".join(row["member_ids"])) for row in rows]
-    _print(rows, as_json, ("group", "members", "who"), shown, numbers=("members",))
+    lines = [(row["group_id"], str(row["members"]), ", ".join(row["member_ids"])) for row in rows]
+    _print(rows, as_json, ("group", "members", "who"), lines, numbers=("members",))
     return 0
 
 
-def show_members(connection: Connection, asked: str | None, group: str, as_json: bool) -> int:
+def show_members(connection: Connection, selector: str | None, group: str, as_json: bool) -> int:
     """Print the members of a group. Raises `GossipError` if the group does not exist."""
-    with open_source(connection, asked) as source:
+    with open_source(connection, selector) as source:
         try:
             rows = source.read("members", group)
         except GroupNotCreated:
             groups = tuple(row["group_id"] for row in source.read("groups"))
             known = f"its groups are {some_of(groups)}" if groups else "it has no groups"
             raise GossipError(f"group {group!r} is not in cluster {source.cluster!r}: {known}") from None
-    shown = [
+    lines = [
         (
             row["member_id"],
             row["address"],
@@ -48,27 +48,27 @@ def show_members(connection: Connection, asked: str | None, group: str, as_json:
         )
         for row in rows
     ]
-    _print(rows, as_json, ("member", "address", "status", "node", "capabilities"), shown)
+    _print(rows, as_json, ("member", "address", "status", "node", "capabilities"), lines)
     return 0
 
 
-def show_nodes(connection: Connection, asked: str | None, which: str, as_json: bool) -> int:
-    """Print the nodes of a cluster: those that are "live", those that are "dead" or have left, or "all"."""
-    with open_source(connection, asked, with_dead=which != "live") as source:
+def show_nodes(connection: Connection, selector: str | None, which: str, as_json: bool) -> int:
+    """Print the nodes of a cluster. `which` is "live", "dead" (failed or left) or "all"."""
+    with open_source(connection, selector, with_dead=which != "live") as source:
         rows = source.read("nodes")
-    columns, shown, chosen = node_table(rows, which)
-    _print(chosen, as_json, columns, shown, numbers=("incarnation",))
+    columns, lines, chosen = node_table(rows, which)
+    _print(chosen, as_json, columns, lines, numbers=("incarnation",))
     return 0
 
 
 def node_table(rows: list[Fields], which: str) -> tuple[tuple[str, ...], list[tuple[str, ...]], list[Fields]]:
-    """Return the columns and cells of a table of nodes, and the rows that are in it. See `show_nodes`."""
+    """Return the columns, cells and selected rows of the node table. See `show_nodes` for `which`."""
     chosen = [row for row in rows if which == "all" or row["live"] == (which == "live")]
     if which == "dead":
-        chosen.sort(key=lambda row: row["status_seconds"] or 0.0)  # who has gone last comes first
+        chosen.sort(key=lambda row: row["status_seconds"] or 0.0)  # most recent first
     names = {row["node_id"]: row["name"] for row in rows}
-    has_seen = any(row["status_seconds"] is not None for row in rows)
-    shown = []
+    has_sightings = any(row["status_seconds"] is not None for row in rows)
+    lines = []
     for row in chosen:
         cells = (
             row["name"],
@@ -78,22 +78,22 @@ def node_table(rows: list[Fields], which: str) -> tuple[tuple[str, ...], list[tu
             str(row["incarnation"]),
             " ".join(row["key_ids"]),
         )
-        shown.append(cells + _seen(row, names) if has_seen else cells)
-    return NODE_COLUMNS + SEEN_COLUMNS if has_seen else NODE_COLUMNS, shown, chosen
+        lines.append(cells + _sighting_cells(row, names) if has_sightings else cells)
+    return NODE_COLUMNS + SIGHTING_COLUMNS if has_sightings else NODE_COLUMNS, lines, chosen
 
 
-def _seen(row: Fields, names: dict[str, str]) -> tuple[str, ...]:
-    heard, round_trip = row["heard_seconds"], row["round_trip_seconds"]
+def _sighting_cells(row: Fields, names: dict[str, str]) -> tuple[str, ...]:
+    last_seen, round_trip = row["heard_seconds"], row["round_trip_seconds"]
     return (
         _format_since(row["status_seconds"]),
-        "" if heard is None else f"{_format_seconds(heard)} ago",
+        "" if last_seen is None else f"{_format_seconds(last_seen)} ago",
         "" if round_trip is None else f"{round_trip * 1000:.1f} ms",
         ", ".join(names.get(accuser, accuser) for accuser in row["accusers"]),
     )
 
 
 def _format_since(seconds: float | None) -> str:
-    """Return the local time so many seconds ago, with the date if it was not today."""
+    """Format the local time `seconds` ago, including the date unless it is today."""
     if seconds is None:
         return ""
     now = datetime.now().astimezone()
@@ -109,7 +109,7 @@ def _print(
     rows: list[Fields],
     as_json: bool,
     columns: Sequence[str],
-    shown: Sequence[Sequence[str]],
+    lines: Sequence[Sequence[str]],
     numbers: Sequence[str] = (),
 ) -> None:
     if as_json:
@@ -117,7 +117,7 @@ def _print(
     elif rows:
         from gossipgroups.cli.console import open_console, table  # noqa: PLC0415  (JSON needs no rich)
 
-        open_console().print(table(columns, shown, numbers))
+        open_console().print(table(columns, lines, numbers))
     else:
         print("none")
 

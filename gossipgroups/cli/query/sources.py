@@ -1,7 +1,4 @@
-"""Where `gossipgroups groups`, `members` and `nodes` look: at a running node of this machine, or from afar.
-
-To look changes nothing in the cluster.
-"""
+"""Chooses the data source for read-only queries: a local node or a remote seed."""
 
 from __future__ import annotations
 
@@ -12,7 +9,7 @@ from dataclasses import replace
 from typing import TYPE_CHECKING, Protocol
 
 from gossipgroups.cli.options import Connection
-from gossipgroups.cli.query.local import HANGS, LocalNode, find_nodes
+from gossipgroups.cli.query.local import UNRESPONSIVE, LocalNode, find_nodes
 from gossipgroups.discovery.per_user import trusted_directory
 from gossipgroups.errors import GossipError, some_of
 
@@ -21,7 +18,7 @@ if TYPE_CHECKING:
 
 
 class Source(Protocol):
-    """Something that knows the cluster."""
+    """A source of cluster state."""
 
     @property
     def cluster(self) -> str:
@@ -34,25 +31,25 @@ class Source(Protocol):
 
 
 @contextmanager
-def open_source(connection: Connection, asked: str | None, *, with_dead: bool = False) -> Iterator[Source]:
-    """Find the node to ask, and say on standard error which one it is.
+def open_source(connection: Connection, selector: str | None, *, with_dead: bool = False) -> Iterator[Source]:
+    """Choose the node to query, and identify it on standard error.
 
-    `asked` is the name, node id or process id of one on this machine. `with_dead`: nodes that are gone are
-    wanted too. Raises `GossipError` if there is nobody to ask.
+    `selector` is the name, node id or process id of a local node. `with_dead` also requests departed nodes.
+    Raises `GossipError` if no node is available.
     """
-    if connection.seeds is None or asked is not None:
+    if connection.seeds is None or selector is not None:
         _require_safe_directory()
         running, silent = find_nodes()
         for pid in silent:
-            _say(f"process {pid} {HANGS}")
-        connection = in_cluster_here(connection, running, asked)
-        node = _choose(running, connection.cluster, asked)
+            _print_stderr(f"process {pid} {UNRESPONSIVE}")
+        connection = with_local_cluster(connection, running, selector)
+        node = _choose(running, connection.cluster, selector)
         if node is not None:
             yield node
             return
-    from gossipgroups.cli.query.remote import Afar  # noqa: PLC0415  (a local node is asked without the library)
+    from gossipgroups.cli.query.remote import RemoteSource  # noqa: PLC0415  (slow to import)
 
-    yield Afar(connection, with_dead=with_dead)
+    yield RemoteSource(connection, with_dead=with_dead)
 
 
 def _require_safe_directory() -> None:
@@ -68,35 +65,31 @@ def _require_safe_directory() -> None:
         ) from None
 
 
-def in_cluster_here(connection: Connection, running: list[LocalNode], asked: str | None) -> Connection:
-    """Return the connection, with the cluster of the nodes that run here if no cluster was named.
-
-    If they are of several clusters, the default stays.
-    """
-    clusters = {each.cluster for each in [each for each in running if each.is_called(asked)] or running}
+def with_local_cluster(connection: Connection, running: list[LocalNode], selector: str | None) -> Connection:
+    """Default the connection's cluster name to that of the local nodes, if they all agree."""
+    clusters = {node.cluster for node in [node for node in running if node.matches(selector)] or running}
     if connection.has_cluster or len(clusters) != 1:
         return connection
     return replace(connection, cluster=clusters.pop())
 
 
-def _choose(running: list[LocalNode], cluster: str, asked: str | None) -> LocalNode | None:
-    """Return the node of this machine to ask: the one that is asked for, or that has run for the longest."""
-    here = [each for each in running if each.cluster == cluster]
-    found = [each for each in here if each.is_called(asked)]
+def _choose(running: list[LocalNode], cluster: str, selector: str | None) -> LocalNode | None:
+    """Return the longest-running local node that matches `selector`."""
+    local = [node for node in running if node.cluster == cluster]
+    found = [node for node in local if node.matches(selector)]
     if not found:
-        if asked is None:
+        if selector is None:
             return None
-        names = some_of(tuple(sorted(each.name for each in here))) if here else "none"
+        names = some_of(tuple(sorted(node.name for node in local))) if local else "none"
         raise GossipError(
-            f"--ask {asked}: this node of cluster {cluster!r} does not answer on this machine. "
-            f"Those that do: {names}"
+            f"--ask {selector}: no such local node in cluster {cluster!r}; available nodes: {names}"
         )
-    chosen = max(found, key=lambda each: (each.seconds, each.node_id))
-    others = len(here) - 1
-    hint = f"; --ask NAME asks another of the {len(here)} on this machine" if others and asked is None else ""
-    _say(f"asked {chosen}{hint}")
+    chosen = max(found, key=lambda node: (node.seconds, node.node_id))
+    others = len(local) - 1
+    hint = f"; --ask NAME selects one of the {len(local)} local nodes" if others and selector is None else ""
+    _print_stderr(f"asked {chosen}{hint}")
     return chosen
 
 
-def _say(text: str) -> None:
+def _print_stderr(text: str) -> None:
     print(text, file=sys.stderr)

@@ -1,6 +1,6 @@
-"""`gossipgroups nodes --watch`: a table of the nodes that is kept up to date until Ctrl-C.
+"""`gossipgroups nodes --watch`: refreshes the node table until Ctrl-C.
 
-If standard output is not a terminal, the table is printed again whenever a node has another status.
+If standard output is not a terminal, the table is reprinted whenever a node's status changes.
 """
 
 from __future__ import annotations
@@ -24,33 +24,33 @@ from gossipgroups.formatting.text import printable
 if TYPE_CHECKING:
     from gossipgroups.formatting.rows import Fields
 
-LOOK_SECONDS = 1.0
-"""Time between two looks."""
+POLL_INTERVAL = 1.0
+"""Seconds between queries."""
 
 
-def watch_nodes(connection: Connection, asked: str | None, which: str) -> NoReturn:
+def watch_nodes(connection: Connection, selector: str | None, which: str) -> NoReturn:
     """Show the nodes of a cluster until Ctrl-C. See `show_nodes` for `which`."""
     console = open_console()
     is_live = console.is_terminal and not console.is_dumb_terminal
     rows: list[Fields] = []
     last: object = None
     with (
-        open_source(connection, asked, with_dead=which != "live") as source,
+        open_source(connection, selector, with_dead=which != "live") as source,
         Live(console=console, auto_refresh=False) if is_live else nullcontext(console) as screen,
     ):
         while True:
             fault = ""
             try:
                 rows = source.read("nodes")
-            except GossipError as error:  # it may come back, and what it said last is worth reading
+            except GossipError as error:  # the node may recover, so keep showing its last state
                 fault = printable(str(error))
             columns, cells, chosen = node_table(rows, which)
             caption = Text(f"{datetime.now().astimezone():%H:%M:%S}  {len(chosen)} nodes  ", "dim")
-            drawn = Group(table(columns, cells, ("incarnation",)), caption + Text(fault, "bold red"))
+            frame = Group(table(columns, cells, ("incarnation",)), caption + Text(fault, "bold red"))
             state = (fault, [(row["node_id"], row["status"], row["address"]) for row in chosen])
             if isinstance(screen, Live):
-                screen.update(drawn, refresh=True)
+                screen.update(frame, refresh=True)
             elif state != last:
-                screen.print(drawn)
+                screen.print(frame)
             last = state
-            time.sleep(LOOK_SECONDS)
+            time.sleep(POLL_INTERVAL)
