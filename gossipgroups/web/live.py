@@ -21,8 +21,8 @@ import anyio.to_thread
 
 from gossipgroups.api.base import CoordinatorBase
 from gossipgroups.events import Event
+from gossipgroups.formatting.events import describe
 from gossipgroups.formatting.rows import Fields, member_row, node_row
-from gossipgroups.formatting.text import describe
 from gossipgroups.protocol.snapshot import Snapshot
 from gossipgroups.protocol.status import Status
 from gossipgroups.web.source import Source, handle_of

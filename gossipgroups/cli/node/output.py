@@ -21,8 +21,8 @@ from typing import Any
 import trio
 
 from gossipgroups.events import Event
+from gossipgroups.formatting.events import describe
 from gossipgroups.formatting.rows import Fields, plain
-from gossipgroups.formatting.text import describe
 
 MAX_LINES = 65_536
 """Capacity of the output queue."""
