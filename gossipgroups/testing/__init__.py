@@ -1,6 +1,6 @@
-"""A simulated network in virtual time, to test programs that use coordinators.
+"""A simulated network in virtual time, for testing programs that use coordinators.
 
-    async def test_a_crash_is_a_leave(autojump_clock):
+    async def test_crashed_member_leaves_group(autojump_clock):
         with SimulatedNetwork(seed=1, hosts=["alpha", "beta"]) as network:
             async with trio.open_nursery() as nursery:
                 nursery.start_soon(network.run, "alpha", agent)

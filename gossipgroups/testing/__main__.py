@@ -1,6 +1,6 @@
 """`python -m gossipgroups.testing FILE::TEST`.
 
-The search is a module of its own, as other processes import it by its name.
+The search lives in a separate module because worker processes import it by name.
 """
 
 from gossipgroups.testing.search import main

@@ -1,7 +1,7 @@
-"""TCP connections between simulated processes, on which nothing is ever sent.
+"""Simulated TCP connections, which signal liveness and carry no data.
 
-The kernels of the hosts make and end them, so they stand while a process is paused. What gets lost on the way
-is sent again. A process listens at the TCP port that has the number of its UDP port.
+The hosts' kernels manage the connections, so they stay open while a process is paused. Lost segments are
+retransmitted. A process uses the same port number for TCP and UDP.
 """
 
 from __future__ import annotations
@@ -15,8 +15,8 @@ from gossipgroups.testing.medium import NOWHERE, Medium
 
 SEGMENT_BYTES = 20
 """A TCP header without data."""
-FIRST_RETRY, LAST_RETRY = 0.2, 60.0
-"""Seconds after which a lost segment is sent again. They double up to the last. Then the kernel gives up."""
+INITIAL_RTO, MAX_RTO = 0.2, 60.0
+"""Retransmission timeout in seconds. It doubles on each loss, and the kernel gives up past the maximum."""
 
 Action = Callable[[], None]
 
@@ -24,8 +24,8 @@ Action = Callable[[], None]
 class Tcp:
     """All connections of a simulated network.
 
-    `schedule` calls a function at a virtual time, for the process with an address. `silent` has the hosts
-    that are gone, and so answer nothing.
+    `schedule` calls a function at a virtual time on behalf of the process at an address. `silent` is the set
+    of hosts that are down and never respond.
     """
 
     def __init__(
@@ -36,61 +36,61 @@ class Tcp:
         schedule: Callable[[float, Address, Action], None],
     ) -> None:
         self.processes: dict[Address, SimulatedConnections] = {}
-        """The processes that listen, by address."""
+        """Listening processes, by address."""
         self.silent = silent
         self.blocked: set[str] = set()
-        """Hosts whose firewall lets no TCP pass."""
+        """Hosts whose firewall drops all TCP traffic."""
         self.refusing: set[str] = set()
         """Hosts whose firewall refuses all new connections."""
         self._medium = medium
         self._clock = clock
         self._schedule = schedule
 
-    def open(self, address: Address, chance: Chance) -> SimulatedConnections:
-        """Let the process with this UDP address listen, and connect to others."""
-        self.processes[address] = SimulatedConnections(self, address, chance)
+    def open(self, address: Address, rng: Chance) -> SimulatedConnections:
+        """Open a TCP listener for the process at this UDP address, and return its connections."""
+        self.processes[address] = SimulatedConnections(self, address, rng)
         return self.processes[address]
 
     def move(self, old: Address, new: Address) -> None:
-        """Give a process another address. Its connections stand, but nothing passes on them any more."""
+        """Change a process's address. Its existing connections stay open but become black holes."""
         process = self.processes.pop(old, None)
         if process is not None:
             process.address = new
             self.processes[new] = process
 
     def close(self, address: Address, *, silent: bool) -> None:
-        """End the connections of the process at this address, if there is one."""
+        """Close the connections of the process at `address`, if any."""
         if address in self.processes:
             self.processes[address].close(silent=silent)
 
     def reset(self) -> None:
-        """End all connections, as a router does that has forgotten them."""
+        """Reset all connections, like a router that lost its connection tracking state."""
         for process in self.processes.values():
             process.end_accepted()
 
     def send(
-        self, source: Address, target: Address, chance: Chance, arrived: Action, lost: Action | None = None
+        self, source: Address, target: Address, rng: Chance, arrived: Action, lost: Action | None = None
     ) -> None:
-        """Send a segment, again if it was lost. Calls `arrived`, or at last `lost`."""
-        self._try(source, target, chance, arrived, lost, FIRST_RETRY)
+        """Send a segment with retransmission. Call `arrived` on delivery, or `lost` after the last retry."""
+        self._transmit(source, target, rng, arrived, lost, INITIAL_RTO)
 
-    def _try(
+    def _transmit(
         self,
         source: Address,
         target: Address,
-        chance: Chance,
+        rng: Chance,
         arrived: Action,
         lost: Action | None,
-        wait: float,
+        rto: float,
     ) -> None:
         now, arrivals = self._clock(), NOWHERE
         if target.host not in self.silent and self.blocked.isdisjoint((source.host, target.host)):
-            arrivals = self._medium.carry(source, target, SEGMENT_BYTES, now, chance)
+            arrivals = self._medium.carry(source, target, SEGMENT_BYTES, now, rng)
         if arrivals:
             self._schedule(arrivals[0], source, arrived)
-        elif wait <= LAST_RETRY:
+        elif rto <= MAX_RTO:
             self._schedule(
-                now + wait, source, lambda: self._try(source, target, chance, arrived, lost, 2 * wait)
+                now + rto, source, lambda: self._transmit(source, target, rng, arrived, lost, 2 * rto)
             )
         elif lost is not None:
             lost()
@@ -99,44 +99,44 @@ class Tcp:
 class SimulatedConnections:
     """The connections of one process. See `gossipgroups.transport.tcp.interface.Connections`."""
 
-    def __init__(self, tcp: Tcp, address: Address, chance: Chance) -> None:
+    def __init__(self, tcp: Tcp, address: Address, rng: Chance) -> None:
         self.address = address
         self.port: int = address.port
         self.established: set[Attempt] = set()
         """The outgoing connections that this process considers open."""
         self._tcp = tcp
-        self._chance = chance
-        self._changed: Callable[[], object] = _nothing
+        self._rng = rng
+        self._changed: Callable[[], object] = _noop
         self._wanted: Sequence[Attempt] = ()
-        self._held: set[Attempt] = set()
-        """The attempts that have not ended. What is said of others comes too late."""
+        self._active: set[Attempt] = set()
+        """Attempts that are pending or open. Notifications about any other attempt are stale."""
         self._accepted: list[tuple[SimulatedConnections, Attempt]] = []
-        """The attempts of others that this process has accepted."""
+        """Accepted incoming connections."""
         self._changes: list[tuple[Attempt, Change]] = []
 
     def use(self, changed: Callable[[], object]) -> None:
-        """Begin."""
+        """Register the callback for connection state changes."""
         self._changed = changed
 
     def hold(self, wanted: Sequence[Attempt]) -> None:
-        """Begin the attempts that are new, and end all other connections."""
+        """Start the new attempts in `wanted`, and close connections that are no longer listed."""
         if wanted is self._wanted:
             return
-        new = [each for each in wanted if each not in self._wanted]
+        new = [attempt for attempt in wanted if attempt not in self._wanted]
         self._wanted = wanted
-        self._held = self._held.intersection(wanted).union(new)
-        self.established &= self._held
+        self._active = self._active.intersection(wanted).union(new)
+        self.established &= self._active
         for attempt in new:
             self._connect(attempt)
 
     def changes(self) -> list[tuple[Attempt, Change]]:
-        """Return what has become of the connections since the last call."""
+        """Return the connection state changes since the last call."""
         changes, self._changes = self._changes, []
         return changes
 
     def close(self, *, silent: bool = False) -> None:
-        """End all connections, also those of others to this process. With `silent`, nobody is told."""
-        self._changed = _nothing
+        """Close all outgoing and incoming connections, without notifying peers if `silent`."""
+        self._changed = _noop
         self.hold(())
         if self._tcp.processes.get(self.address) is self:
             del self._tcp.processes[self.address]
@@ -144,10 +144,10 @@ class SimulatedConnections:
                 self.end_accepted()
 
     def end_accepted(self) -> None:
-        """End the connections of others to this process."""
+        """Close all incoming connections."""
         accepted, self._accepted = self._accepted, []
-        for caller, attempt in accepted:
-            caller._tell(attempt, Change.ENDED)
+        for client, attempt in accepted:
+            client._notify(attempt, Change.ENDED)
 
     def _connect(self, attempt: Attempt) -> None:
         def arrived() -> None:
@@ -155,29 +155,27 @@ class SimulatedConnections:
             process = None if is_refused else self._tcp.processes.get(attempt.listener)
             if process is not None:
                 process._accepted.append((self, attempt))
-            self._tell(attempt, Change.REFUSED if process is None else Change.OPENED, lost)
+            self._notify(attempt, Change.REFUSED if process is None else Change.OPENED, lost)
 
         def lost() -> None:
-            self._note(attempt, Change.FAILED)
+            self._record(attempt, Change.FAILED)
 
-        self._tcp.send(self.address, attempt.listener, self._chance, arrived, lost)
+        self._tcp.send(self.address, attempt.listener, self._rng, arrived, lost)
 
-    def _tell(self, attempt: Attempt, change: Change, lost: Action | None = None) -> None:
-        """Let a listener, or the kernel of its host, tell this process of a change."""
-        self._tcp.send(
-            attempt.listener, self.address, self._chance, lambda: self._note(attempt, change), lost
-        )
+    def _notify(self, attempt: Attempt, change: Change, lost: Action | None = None) -> None:
+        """Send a state change from the listener's host back to this process."""
+        self._tcp.send(attempt.listener, self.address, self._rng, lambda: self._record(attempt, change), lost)
 
-    def _note(self, attempt: Attempt, change: Change) -> None:
-        if attempt in self._held:
+    def _record(self, attempt: Attempt, change: Change) -> None:
+        if attempt in self._active:
             if change is Change.OPENED:
                 self.established.add(attempt)
             else:
-                self._held.remove(attempt)
+                self._active.remove(attempt)
                 self.established.discard(attempt)
             self._changes.append((attempt, change))
             self._changed()
 
 
-def _nothing() -> None:
-    """Stands in for `changed` before `use`, and after `close`."""
+def _noop() -> None:
+    pass

@@ -1,4 +1,4 @@
-"""How coordinators without seeds find each other on a simulated network."""
+"""Seedless discovery on a simulated network."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from gossipgroups.testing.sockets import SimulatedUdp
 class SharedDirectory:
     """The addresses of all coordinators of one cluster, on all hosts of a simulated network.
 
-    On a real network, the directory is one for each user and machine.
+    The real directory, by contrast, is per user and per machine.
     """
 
     is_directory = True
@@ -34,7 +34,7 @@ class SharedDirectory:
             self._announced.discard(self._own)
 
     async def addresses(self) -> tuple[Address, ...]:
-        """Return the addresses of the other coordinators, without crashed ones."""
+        """Return the addresses of the other coordinators, excluding crashed ones."""
         await trio.lowlevel.checkpoint()
         return tuple(
             address
@@ -43,5 +43,5 @@ class SharedDirectory:
         )
 
     def describe(self) -> tuple[str, ...]:
-        """Return where coordinators were searched, for error messages."""
+        """Describe this discovery source for error messages."""
         return ("the simulated network",)

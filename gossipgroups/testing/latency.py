@@ -1,6 +1,6 @@
-"""Distributions of latency: how long datagrams are under way.
+"""One-way latency distributions.
 
-A distribution has no state. It draws from the random numbers that it is given, and never returns less than 0.
+Distributions are stateless: they sample from the caller's RNG. Samples are never negative.
 """
 
 from __future__ import annotations
@@ -11,37 +11,37 @@ from typing import Protocol
 
 from gossipgroups.errors import InvalidValue
 
-MOST_SIGMA = 10.0
-"""Largest standard deviation of a logarithm: one in a hundred takes ten thousand million medians there."""
+MAX_SIGMA = 10.0
+"""Upper limit on `LogNormal.sigma`. At this value, the 99th percentile is 10^10 times the median."""
 
 
 class Chance(Protocol):
-    """The part of `random.Random` that a simulated network draws from."""
+    """The subset of `random.Random` that a simulated network uses."""
 
     def random(self) -> float:
-        """A number in 0 … 1, 1 excluded."""
+        """Return a uniform sample from [0, 1)."""
         ...
 
     def expovariate(self, lambd: float, /) -> float:
-        """From the exponential distribution of this rate."""
+        """Return an exponential sample with rate `lambd`."""
         ...
 
     def gauss(self, mu: float, sigma: float, /) -> float:
-        """From the normal distribution."""
+        """Return a normally distributed sample."""
         ...
 
 
 class Latency(Protocol):
-    """Draws the seconds that one datagram is under way."""
+    """A distribution of one-way datagram latencies."""
 
     def draw(self, chance: Chance, /) -> float:
-        """Seconds, 0 or more."""
+        """Return a non-negative latency in seconds."""
         ...
 
 
 @dataclass(frozen=True, slots=True)
 class Constant:
-    """Always the same."""
+    """A fixed latency."""
 
     seconds: float
 
@@ -49,13 +49,13 @@ class Constant:
         _check("seconds", self.seconds)
 
     def draw(self, chance: Chance) -> float:
-        """The same seconds each time."""
+        """Return the fixed latency in seconds."""
         return self.seconds
 
 
 @dataclass(frozen=True, slots=True)
 class Uniform:
-    """Anything between two bounds, alike."""
+    """A latency distributed uniformly between two bounds."""
 
     shortest: float
     longest: float
@@ -65,13 +65,13 @@ class Uniform:
         _check("longest - shortest", self.longest - self.shortest)
 
     def draw(self, chance: Chance) -> float:
-        """Seconds between the bounds."""
+        """Return a latency in seconds, within the bounds."""
         return self.shortest + (self.longest - self.shortest) * chance.random()
 
 
 @dataclass(frozen=True, slots=True)
 class Exponential:
-    """A fixed shortest time, and an exponential rest of the given mean."""
+    """A fixed minimum latency plus an exponentially distributed delay with the given mean."""
 
     mean: float
     shortest: float = 0.0
@@ -81,46 +81,46 @@ class Exponential:
         _check("shortest", self.shortest)
 
     def draw(self, chance: Chance) -> float:
-        """Seconds; the tail has no bound."""
+        """Return a latency in seconds, with no upper bound."""
         return self.shortest + (chance.expovariate(1 / self.mean) if self.mean else 0.0)
 
 
 @dataclass(frozen=True, slots=True)
 class LogNormal:
-    """The heavy tail of real networks: half of the datagrams take less than the median."""
+    """A log-normal latency, which models the heavy tail of real networks."""
 
     median: float
     sigma: float
-    """Standard deviation of the logarithm; at 1.0 one in a hundred takes ten times the median."""
+    """Standard deviation of the logarithm. At 1.0, the 99th percentile is ten times the median."""
 
     def __post_init__(self) -> None:
         _check("median", self.median)
         _check("sigma", self.sigma)
-        if self.sigma > MOST_SIGMA:
-            raise InvalidValue(f"sigma is {self.sigma}: over {MOST_SIGMA} no datagram arrives in any time")
+        if self.sigma > MAX_SIGMA:
+            raise InvalidValue(f"sigma is {self.sigma}: it must not exceed {MAX_SIGMA}")
 
     def draw(self, chance: Chance) -> float:
-        """Seconds; the tail has no bound."""
+        """Return a latency in seconds, with no upper bound."""
         return self.median * exp(chance.gauss(0.0, self.sigma))
 
 
 @dataclass(frozen=True, slots=True)
 class Recorded:
-    """Latencies that were measured, drawn alike and independently."""
+    """Measured latencies, sampled uniformly with replacement."""
 
     samples: tuple[float, ...]
 
     def __post_init__(self) -> None:
         if not self.samples:
-            raise InvalidValue("recorded latencies are empty: give at least one sample, in seconds")
+            raise InvalidValue("recorded latencies are empty: pass at least one sample, in seconds")
         for sample in self.samples:
             _check("sample", sample)
 
     def draw(self, chance: Chance) -> float:
-        """One of the samples."""
+        """Return a randomly chosen sample."""
         return self.samples[int(chance.random() * len(self.samples))]
 
 
-def _check(what: str, value: float) -> None:
+def _check(name: str, value: float) -> None:
     if isinstance(value, bool) or not isinstance(value, int | float) or not 0 <= value < 1e9:
-        raise InvalidValue(f"latency {what} is {value!r}: it must be a number of seconds, 0 or more")
+        raise InvalidValue(f"latency {name} is {value!r}: it must be a non-negative number of seconds")

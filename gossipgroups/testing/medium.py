@@ -1,8 +1,8 @@
-"""Decides what happens to each datagram between simulated hosts: when it arrives, and whether it is lost.
+"""The link model, which decides whether and when each datagram arrives.
 
-A datagram passes three lines with conditions of their own: the egress of its sender, the line between the two
-hosts, and the ingress of its receiver. Cuts and partitions apply to both hosts. Datagrams that are lost are
-counted by the reason. The medium does not keep datagrams: `carry` only returns their times of arrival.
+A datagram crosses three links, each with its own conditions: the sender's egress, the link between the hosts,
+and the receiver's ingress. Cuts and partitions apply per pair of hosts. Drops are counted by reason. The
+medium stores no datagrams: `carry` only returns arrival times.
 """
 
 from __future__ import annotations
@@ -19,39 +19,40 @@ from gossipgroups.testing.latency import Chance, Constant, Latency, Uniform
 HEADER_BYTES = 28
 """IPv4 and UDP headers, which count against bandwidth and MTU."""
 BOOKKEEPING_BYTES = 768
-"""What a kernel counts in a receive buffer for each datagram besides its bytes."""
+"""Per-datagram overhead that the kernel charges to a receive buffer."""
 BUFFER_BYTES = 2 * 212_992
-"""What a socket holds, this bookkeeping included, however much it asks for: the usual `net.core.rmem_max` of
-Linux, which the kernel doubles (socket(7))."""
+"""Receive buffer size including overhead, regardless of the size requested: Linux's default
+`net.core.rmem_max`, which the kernel doubles (socket(7)).
+"""
 REFUSAL_BYTES = 56
-"""An ICMP "port unreachable" with the head of the datagram that it is about."""
-REFUSALS_A_SECOND, REFUSALS_AT_ONCE = 1.0, 6.0
-"""How many of these Linux sends to one host (`icmp_ratelimit`). Its own loopback is exempt."""
+"""Size of an ICMP "port unreachable" error, including the quoted start of the datagram."""
+ICMP_RATE, ICMP_BURST = 1.0, 6.0
+"""Linux's limit on ICMP errors per second and destination (`icmp_ratelimit`). Loopback is exempt."""
 NOWHERE: tuple[float, ...] = ()
 CALM = Uniform(0.0002, 0.002)
-"""The latency of a quiet local network."""
+"""The latency of an idle LAN."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Line:
-    """Conditions of a line. Use `.but(field=value)` for a copy."""
+    """The conditions of a link. Use `.but(field=value)` for a modified copy."""
 
     latency: Latency = CALM
-    """Time under way, seconds; what varies lets datagrams overtake."""
+    """One-way latency in seconds. Jitter can reorder datagrams."""
     loss: float = 0.0
-    """Share of the datagrams that are lost."""
+    """Fraction of datagrams that are lost."""
     duplication: float = 0.0
-    """Share of the datagrams that arrive twice."""
+    """Fraction of datagrams that are delivered twice."""
     reordering: float = 0.0
-    """Share of the datagrams that are held back, for up to `held_back`."""
+    """Fraction of datagrams that get an extra delay of up to `held_back`."""
     held_back: float = 0.1
-    """Longest time that a reordered datagram is held back, seconds."""
+    """Maximum extra delay of a reordered datagram, in seconds."""
     bandwidth: float = float("inf")
-    """Bytes a second, headers included; what is more waits in the queue."""
+    """Bytes per second, including headers. Excess traffic is queued."""
     queue: int = 65_536
-    """Bytes that may wait for bandwidth; what comes then is lost."""
+    """Queue capacity in bytes. Datagrams that do not fit are dropped."""
     mtu: int = 65_535
-    """Bytes of the largest packet, headers included; larger ones are lost, as with fragments filtered."""
+    """Maximum packet size, including headers. Larger packets are dropped, as if fragments were filtered."""
 
     def __post_init__(self) -> None:
         if not callable(getattr(self.latency, "draw", None)):
@@ -59,125 +60,129 @@ class Line:
                 f"Line.latency is {self.latency!r}: it must be a distribution, such as Constant(0.05)"
             )
         for name in ("loss", "duplication", "reordering"):
-            share = getattr(self, name)
-            if isinstance(share, bool) or not isinstance(share, int | float) or not 0 <= share <= 1:
-                raise InvalidValue(f"Line.{name} is {share!r}: it must be a share, 0 to 1")
+            probability = getattr(self, name)
+            if (
+                isinstance(probability, bool)
+                or not isinstance(probability, int | float)
+                or not 0 <= probability <= 1
+            ):
+                raise InvalidValue(f"Line.{name} is {probability!r}: it must be between 0 and 1")
         for name in ("held_back", "bandwidth", "queue", "mtu"):
             value = getattr(self, name)
             if isinstance(value, bool) or not isinstance(value, int | float) or not value > 0:
-                raise InvalidValue(f"Line.{name} is {value!r}: it must be a number over 0")
+                raise InvalidValue(f"Line.{name} is {value!r}: it must be a positive number")
 
     def but(self, **changes: Any) -> Self:
-        """A copy with some conditions changed. Raises `InvalidValue` on an unknown name or a bad value."""
+        """Return a modified copy. Raises `InvalidValue` for an unknown field or an invalid value."""
         unknown = set(changes) - {field.name for field in fields(self)}
         if unknown:
-            raise InvalidValue(f"Line has no condition {', '.join(sorted(unknown))}")
+            raise InvalidValue(f"Line has no field {', '.join(sorted(unknown))}")
         return replace(self, **changes)
 
 
 CLEAR = Line(latency=Constant(0.0))
-"""Adds nothing: what the egress and ingress of a host begin from."""
+"""A link with no delay or loss, to derive egress and ingress conditions from."""
 
 
 class Medium:
-    """All lines of a simulated network. `chance` is its randomness; times are the caller's, in seconds."""
+    """All links of a simulated network. `chance` is the RNG. The caller supplies the time, in seconds."""
 
     def __init__(self, chance: Chance, line: Line = Line()) -> None:
         self.line = line
-        """Between all hosts that have no line of their own."""
+        """Default conditions, for pairs of hosts without an entry in `between`."""
         self.tally: Counter[str] = Counter()
-        """What became of datagrams: lost, cut, too large, no room, duplicated, reordered."""
+        """Datagram counts by outcome: "lost", "cut", "too large", "no room", "duplicated", "reordered"."""
         self.cuts: set[tuple[str, str]] = set()
-        """Pairs (from, to) of hosts between which nothing passes."""
+        """Blocked (source, target) pairs of hosts."""
         self.sides: dict[str, int] = {}
-        """The side of a partition on which a host is; hosts without one are on side 0."""
+        """Each host's side of the partition. Unlisted hosts are on side 0."""
         self.egress: dict[str, Line] = {}
-        """Conditions of all that a host sends."""
+        """Conditions for each host's outgoing traffic."""
         self.ingress: dict[str, Line] = {}
-        """Conditions of all that a host is sent."""
+        """Conditions for each host's incoming traffic."""
         self.between: dict[tuple[str, str], Line] = {}
-        """Lines (from, to) with conditions of their own."""
-        self._chance = chance
+        """Conditions for individual (source, target) links."""
+        self._rng = chance
         self._queues: dict[object, tuple[float, float]] = {}
         self._refusals: dict[tuple[str, str], tuple[float, float]] = {}
-        """What each host may still tell another one of closed ports, and since when."""
+        """ICMP token buckets per pair of hosts: (tokens, last refill time)."""
 
     def cut(self, source: str, target: str, *, both: bool = True) -> None:
-        """Let nothing pass from one host to another; nor back, if `both`."""
+        """Block traffic from `source` to `target`, and in the reverse direction if `both`."""
         self.cuts.add((source, target))
         if both:
             self.cuts.add((target, source))
 
     def partition(self, *sides: Iterable[str]) -> None:
-        """Let nothing pass between these sets of hosts; all others make up a side of their own."""
+        """Block traffic between these sets of hosts. Unlisted hosts form one more side."""
         self.sides = {host: number for number, hosts in enumerate(sides, 1) for host in hosts}
 
     def mend(self) -> None:
-        """Undo all cuts and partitions; conditions stay."""
+        """Heal all cuts and partitions, leaving link conditions unchanged."""
         self.cuts.clear()
         self.sides.clear()
 
     def rename(self, host: str, new: str) -> None:
-        """Give a host another address. Its cuts, its side and its conditions stay."""
+        """Change a host's address, preserving its cuts, partition side and link conditions."""
         self.cuts = {(new if a == host else a, new if b == host else b) for a, b in self.cuts}
         by_host: tuple[dict[str, Any], ...] = (self.sides, self.egress, self.ingress)
-        for each in by_host:
-            if host in each:
-                each[new] = each.pop(host)
+        for table in by_host:
+            if host in table:
+                table[new] = table.pop(host)
 
     def clear(self) -> None:
-        """Undo all cuts, partitions and conditions but those of `line`."""
+        """Remove all cuts, partitions and link conditions, except the default `line`."""
         self.mend()
         self.egress.clear()
         self.ingress.clear()
         self.between.clear()
 
     def passes(self, source: str, target: str) -> bool:
-        """Whether no cut and no partition lies between."""
+        """Return whether the path from `source` to `target` is free of cuts and partitions."""
         if self.cuts and (source, target) in self.cuts:
             return False
         return not self.sides or self.sides.get(source, 0) == self.sides.get(target, 0)
 
     def may_refuse(self, host: str, sender: str, now: float) -> bool:
-        """Whether a host tells a sender, now, that a port is closed."""
+        """Return whether the rate limit lets `host` send an ICMP error to `sender`, consuming a token."""
         if host == sender:
             return True
-        left, since = self._refusals.get((host, sender), (REFUSALS_AT_ONCE, now))
-        left = min(REFUSALS_AT_ONCE, left + max(0.0, now - since) * REFUSALS_A_SECOND)
-        self._refusals[host, sender] = (left - (left >= 1), now)
-        return left >= 1
+        tokens, since = self._refusals.get((host, sender), (ICMP_BURST, now))
+        tokens = min(ICMP_BURST, tokens + max(0.0, now - since) * ICMP_RATE)
+        self._refusals[host, sender] = (tokens - (tokens >= 1), now)
+        return tokens >= 1
 
     def carry(
         self, source: Address, target: Address, size: int, now: float, chance: Chance | None = None
     ) -> tuple[float, ...]:
-        """The times at which a datagram of so many bytes, sent now, arrives.
+        """Return the arrival times of a datagram of `size` bytes that is sent at `now`.
 
-        With a `chance` of its own for each sender, one sender's fortune does not depend on what others send.
+        Pass a per-sender RNG as `chance` to make the result independent of other senders' traffic.
         """
-        chance = chance or self._chance
+        chance = chance or self._rng
         sender, receiver = source.host, target.host
         if not self.passes(sender, receiver):
             self.tally["cut"] += 1
             return NOWHERE
         line = self.between.get((sender, receiver), self.line) if self.between else self.line
-        # Most hosts have no conditions of their own: two look-ups spare two passes.
+        # Fast path: most hosts have no egress or ingress conditions.
         if sender in self.egress:
-            times = self._over(self.egress[sender], (sender, None), size, now, chance)
-            times = self._all_over(line, (sender, receiver), size, times, chance)
+            times = self._traverse(self.egress[sender], (sender, None), size, now, chance)
+            times = self._traverse_all(line, (sender, receiver), size, times, chance)
         else:
-            times = self._over(line, (sender, receiver), size, now, chance)
+            times = self._traverse(line, (sender, receiver), size, now, chance)
         if receiver in self.ingress:
-            times = self._all_over(self.ingress[receiver], (None, receiver), size, times, chance)
+            times = self._traverse_all(self.ingress[receiver], (None, receiver), size, times, chance)
         return times
 
-    def _all_over(
-        self, line: Line, key: object, size: int, times: tuple[float, ...], chance: Chance
+    def _traverse_all(
+        self, line: Line, key: object, size: int, times: tuple[float, ...], rng: Chance
     ) -> tuple[float, ...]:
-        return tuple(arrival for time in times for arrival in self._over(line, key, size, time, chance))
+        return tuple(arrival for time in times for arrival in self._traverse(line, key, size, time, rng))
 
-    def _over(self, line: Line, key: object, size: int, now: float, chance: Chance) -> tuple[float, ...]:
+    def _traverse(self, line: Line, key: object, size: int, now: float, rng: Chance) -> tuple[float, ...]:
         tally = self.tally
-        if line.loss and chance.random() < line.loss:
+        if line.loss and rng.random() < line.loss:
             tally["lost"] += 1
             return NOWHERE
         if size + HEADER_BYTES > line.mtu:
@@ -185,25 +190,25 @@ class Medium:
             return NOWHERE
         at = now
         if line.bandwidth != float("inf"):
-            waits = self._queued(line, key, size + HEADER_BYTES, now)
-            if waits is None:
+            delay = self._enqueue(line, key, size + HEADER_BYTES, now)
+            if delay is None:
                 tally["no room"] += 1
                 return NOWHERE
-            at += waits
-        at += line.latency.draw(chance)
-        if line.reordering and chance.random() < line.reordering:
+            at += delay
+        at += line.latency.draw(rng)
+        if line.reordering and rng.random() < line.reordering:
             tally["reordered"] += 1
-            at += line.held_back * chance.random()
-        if line.duplication and chance.random() < line.duplication:
+            at += line.held_back * rng.random()
+        if line.duplication and rng.random() < line.duplication:
             tally["duplicated"] += 1
-            return at, at + line.held_back * chance.random()
+            return at, at + line.held_back * rng.random()
         return (at,)
 
-    def _queued(self, line: Line, key: object, size: int, now: float) -> float | None:
-        """How long a packet waits in a line's queue and passes, seconds; `None` when there is no room.
+    def _enqueue(self, line: Line, key: object, size: int, now: float) -> float | None:
+        """Return a packet's queueing and transmission delay in seconds, or `None` if the queue is full.
 
-        The queue is kept in bytes, not as a time at which it is free: what comes here was sent in order, but
-        need not arrive so, and an early one must not wait for what is still under way behind it.
+        The queue is tracked in bytes rather than as a busy-until time. Calls come in send order, not arrival
+        order, and an early arrival must not wait for packets that are still in flight.
         """
         queued, since = self._queues.get(key, (0.0, now))
         if now > since:

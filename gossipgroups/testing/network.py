@@ -1,8 +1,8 @@
-"""A simulated network, on which tests run programs that use coordinators.
+"""A simulated network for testing programs that use coordinators.
 
-In the `with` block of a `SimulatedNetwork`, coordinators use it in place of the real network. They run in the
-trio loop of the test, and use no sockets, threads, resolvers or files. Random numbers depend on the seed of
-the network and on the address that uses them, but not on the order in which trio runs tasks.
+Coordinators opened inside the `with` block of a `SimulatedNetwork` use it instead of the real network. They
+run in the test's trio loop and use no sockets, threads, resolvers or files. RNGs are seeded from the
+network's seed and the node's address, so results do not depend on trio's scheduling order.
 """
 
 from __future__ import annotations
@@ -64,10 +64,10 @@ _program: ContextVar[Program | None] = ContextVar("gossipgroups.testing.program"
 
 
 class SimulatedNetwork:
-    """A network of hosts with adjustable conditions and faults. Used in its `with` block.
+    """A network of hosts with adjustable link conditions and faults. Use it as a context manager.
 
-    `hosts` are names: the first has the address 10.0.0.1, the second 10.0.0.2, and so on. Other addresses can
-    be used without a name. All methods accept the name or the numeric address of a host.
+    The names in `hosts` resolve to 10.0.0.1, 10.0.0.2 and so on. Other addresses can be used without a name.
+    All methods accept either a host name or an IP address.
     """
 
     open_to_strangers = False
@@ -76,7 +76,7 @@ class SimulatedNetwork:
         if isinstance(hosts, str):
             raise InvalidValue(f"hosts must be an iterable of names, not {hosts!r}: put it in a list")
         self.seed = seed
-        self._udp = SimulatedUdp(seed, _checked(line))
+        self._udp = SimulatedUdp(seed, _validate_line(line))
         self._names: dict[str, tuple[str, ...]] = {"localhost": (LOOPBACK,)}
         self._programs: list[Program] = []
         self._services: dict[str, tuple[tuple[str, int], ...]] = {}
@@ -84,9 +84,9 @@ class SimulatedNetwork:
         self._token: Token[Network] | None = None
         medium = self._udp.medium
         self.egress: MutableMapping[str, Line] = HostLines(self, medium.egress)
-        """For all that a host sends, in addition to `line`: `network.egress["alpha"] = Line(loss=0.8)`."""
+        """Per-host outgoing conditions, on top of `line`: `network.egress["alpha"] = Line(loss=0.8)`."""
         self.ingress: MutableMapping[str, Line] = HostLines(self, medium.ingress)
-        """For all that a host receives, in addition to `line`."""
+        """Per-host incoming conditions, on top of `line`."""
         for number, name in enumerate(hosts, 1):
             self.name(name, str(ipaddress.IPv4Address("10.0.0.0") + number))
 
@@ -95,7 +95,7 @@ class SimulatedNetwork:
 
     def __enter__(self) -> Self:
         if self._token is not None:
-            raise InvalidValue(f"{self!r} was entered already: use one block, or one network for each")
+            raise InvalidValue(f"{self!r} is already active: use a separate network for each `with` block")
         self._token = current_network.set(self)
         return self
 
@@ -111,124 +111,123 @@ class SimulatedNetwork:
     # Hosts and programs.
 
     def name(self, name: str, *addresses: str) -> None:
-        """Let a name resolve to these numeric addresses from now on. Without addresses, it does not resolve.
+        """Make `name` resolve to these IP addresses, or stop resolving if none are given.
 
-        Capital and small letters are the same in names, as in DNS.
-        Addresses of a service, such as "_gossip._udp.example.com", have the form "host:port".
+        Names are case-insensitive, as in DNS. For an SRV name such as "_gossip._udp.example.com", pass
+        addresses as "host:port".
         """
         if is_service(check_name("host name", name)):
             endpoints = (parse_endpoint(address, what="address") for address in addresses)
             self._services[name.lower()] = tuple(endpoints)
             return
         if numeric_host(check_name("host name", name)) is not None:
-            raise InvalidValue(f"host name {name!r} is an address: only names are given addresses")
+            raise InvalidValue(f"host name {name!r} is an address: pass a DNS name instead")
         numeric = tuple(numeric_host(address) for address in addresses)
         if None in numeric:
             raise InvalidValue(f"addresses {', '.join(map(repr, addresses))} of {name!r} must be numeric")
         self._names[name.lower()] = tuple(filter(None, numeric))
 
     def translate(self, host: str, outer: str, published: Mapping[int, int] | None = None) -> None:
-        """Put a host behind the address `outer`, as a router or a container's host does.
+        """Put a host behind a NAT with the external address `outer`, such as a router or container host.
 
-        Others get its datagrams from ports of `outer` that are drawn. They reach it there, and at the ports
-        of `outer` that are `published`: `{17946: 7946}` leads to its port 7946. Hosts behind one address see
-        each other as they are.
+        Its datagrams appear to come from ephemeral ports on `outer`. Peers can reach it through those ports
+        and through the `published` ones: `{17946: 7946}` forwards external port 17946 to port 7946. Traffic
+        between hosts behind the same NAT is not translated.
         """
-        for each in self._addresses(host):
-            self._udp.translation.add(each, self.address(outer), published or {})
+        for address in self._addresses(host):
+            self._udp.translation.add(address, self.address(outer), published or {})
 
     def move(self, host: str, address: str) -> None:
-        """Give a host another address, as a new lease or the move of a virtual machine does.
+        """Change a host's address, as a new DHCP lease or a VM migration would.
 
-        Its coordinators notice that by themselves and tell the others, except those that were bound to the
-        old address: these are cut off. Names of the host lead to the new address from now on.
+        Its coordinators detect the change and advertise the new address, unless they are explicitly bound to
+        the old one, in which case they become unreachable. The host's names resolve to the new address.
         """
         old, new = self.address(host), numeric_host(address)
         if new is None or (":" in new) != (":" in old):
             raise InvalidValue(f"address {address!r} must be numeric, and of the same IP version as {old}")
-        taken = [each for addresses in self._names.values() for each in addresses]
-        if new in taken or any(each.host == new for each in self._udp.sockets):
+        taken = [existing for addresses in self._names.values() for existing in addresses]
+        if new in taken or any(existing.host == new for existing in self._udp.sockets):
             raise InvalidValue(f"address {new} is in use: choose another one for host {host!r}")
         self._udp.move(old, new)
         for name, addresses in self._names.items():
-            self._names[name] = tuple(new if each == old else each for each in addresses)
+            self._names[name] = tuple(new if existing == old else existing for existing in addresses)
         for program in self._programs:
             if program.host == old:
                 program.host = new
 
     def address(self, host: str) -> str:
-        """Return the numeric address of a host. Raises `InvalidValue` if it is unknown, or has several."""
+        """Return a host's IP address. Raises `InvalidValue` unless it has exactly one."""
         found = self._addresses(host)
         if len(found) != 1:
-            raise InvalidValue(f"host {host!r} has {len(found)} addresses: name one of them")
+            raise InvalidValue(f"host {host!r} has {len(found)} addresses: specify one of them")
         return found[0]
 
     async def run(
         self, host: str, program: Callable[..., Awaitable[T]], *args: Any, **kwargs: Any
     ) -> T | None:
-        """Run an async function on a host. Returns its result, or `None` if `crash` has ended it.
+        """Run an async function on a host and return its result, or `None` if `crash` killed it.
 
-        Coordinators that the function opens have the address of the host, also if they bind to loopback or to
-        all addresses. Use it as in `nursery.start_soon(network.run, "alpha", agent, …)`, or with
-        `nursery.start`.
+        Coordinators that it opens get the host's address, even if they bind to loopback or the wildcard
+        address. Start it with `nursery.start_soon(network.run, "alpha", agent, …)` or `nursery.start`.
         """
         with trio.CancelScope() as scope:
-            here = Program(self, self.address(host), scope)
-            self._programs.append(here)
-            network, before = current_network.set(self), _program.set(here)
+            instance = Program(self, self.address(host), scope)
+            self._programs.append(instance)
+            network_token, program_token = current_network.set(self), _program.set(instance)
             try:
                 return await program(*args, **kwargs)
             finally:
-                _program.reset(before)
-                current_network.reset(network)
-                self._programs.remove(here)
+                _program.reset(program_token)
+                current_network.reset(network_token)
+                self._programs.remove(instance)
         return None
 
     async def run_asyncio(
         self, host: str, program: Callable[..., Coroutine[Any, Any, T]], *args: Any, **kwargs: Any
     ) -> T | None:
-        """Run an asyncio program on a host, as `asyncio.run` does in a process. Otherwise like `run`.
+        """Run an asyncio program on a host. This is the asyncio counterpart of `run`.
 
-        It has an event loop of its own, in virtual time. Its coordinators are entered with `async with`, and
-        `pause` pauses the whole program.
+        The program gets its own virtual-time event loop, and must open coordinators with `async with`.
+        `pause` suspends the entire program.
         """
         with trio.CancelScope() as scope:
             async with trio.open_nursery() as nursery:
                 loop = VirtualLoop()
-                here = Program(self, self.address(host), scope, loop, nursery)
-                self._programs.append(here)
-                network, before = current_network.set(self), _program.set(here)
-                outside = in_asyncio.set(True)
+                instance = Program(self, self.address(host), scope, loop, nursery)
+                self._programs.append(instance)
+                network_token, program_token = current_network.set(self), _program.set(instance)
+                asyncio_token = in_asyncio.set(True)
                 try:
                     return await loop.drive(program(*args, **kwargs))
                 finally:
-                    self._programs.remove(here)
+                    self._programs.remove(instance)
                     with trio.CancelScope(shield=True):
                         await loop.wind_up()
-                    nursery.cancel_scope.cancel()  # coordinators that nobody has stopped end with the process
-                    in_asyncio.reset(outside)
-                    _program.reset(before)
-                    current_network.reset(network)
+                    nursery.cancel_scope.cancel()  # coordinators that are still running exit with the process
+                    in_asyncio.reset(asyncio_token)
+                    _program.reset(program_token)
+                    current_network.reset(network_token)
         return None
 
     # Faults.
 
     @property
     def line(self) -> Line:
-        """Conditions between all hosts. Can be changed at any time: `network.line = Line(loss=0.1)`."""
+        """The conditions of all links. Assign to it at any time: `network.line = Line(loss=0.1)`."""
         return self._udp.medium.line
 
     @line.setter
     def line(self, line: Line) -> None:
-        self._udp.medium.line = _checked(line)
+        self._udp.medium.line = _validate_line(line)
 
     @property
     def tally(self) -> Counter[str]:
-        """Numbers of datagrams that were lost, cut, refused, duplicated, reordered, too large, and so on."""
+        """Datagram counts by outcome: lost, cut, refused, duplicated, reordered, too large and so on."""
         return self._udp.medium.tally
 
     def cut(self, one: str, other: str, *, both: bool = True) -> None:
-        """Drop all datagrams from one host to another. With `both`, also those in the other direction."""
+        """Drop all datagrams from one host to another, and in the reverse direction if `both`."""
         for source in self._addresses(one):
             for target in self._addresses(other):
                 self._udp.medium.cut(source, target, both=both)
@@ -238,24 +237,24 @@ class SimulatedNetwork:
         if any(isinstance(side, str) for side in sides):
             raise InvalidValue(f"sides {sides!r} must be sets of hosts: put each in {{}}")
         numeric = [[address for host in side for address in self._addresses(host)] for side in sides]
-        for address, count in Counter(each for side in numeric for each in set(side)).items():
+        for address, count in Counter(ip for side in numeric for ip in set(side)).items():
             if count > 1:
-                raise InvalidValue(f"host {address} is on {count} sides of the partition: name it once")
+                raise InvalidValue(f"host {address} is on {count} sides of the partition: list it once")
         self._udp.medium.partition(*numeric)
 
     def heal(self) -> None:
-        """End all cuts and partitions. Conditions stay as they are."""
+        """Heal all cuts and partitions, leaving link conditions unchanged."""
         self._udp.medium.mend()
 
     def crash(self, where: str | Address, *, silent: bool = False) -> None:
-        """Crash all processes of a host, or only the one at "host:port".
+        """Crash every process on a host, or only the one at "host:port".
 
-        The host then reports its ports as closed. With `silent`, it does not answer at all.
+        The host then reports the ports as closed or, if `silent`, stops responding altogether.
 
-        Functions that were started with `run` are cancelled. A coordinator that was opened elsewhere stops to
-        run: operations that wait for it do not return, and the end of its block takes `Config.leave_timeout`.
+        Functions started with `run` are cancelled. A coordinator opened elsewhere freezes: its pending
+        operations never return, and exiting its block takes `Config.leave_timeout`.
 
-        Raises `InvalidValue` if nothing runs there.
+        Raises `InvalidValue` if nothing is running there.
         """
         hosts, port = self._parse_target(where)
         sockets = [
@@ -270,7 +269,7 @@ class SimulatedNetwork:
             if program.host in hosts and (port is None or id(program) in owners)
         ]
         if not sockets and all(program.scope.cancel_called for program in programs):
-            raise InvalidValue(f"nothing runs at {where}: {self._describe_running()}")
+            raise InvalidValue(f"nothing to crash at {where}: {self._describe_running()}")
         for socket in sockets:
             socket.crash(silent=silent)
         for program in programs:
@@ -283,16 +282,15 @@ class SimulatedNetwork:
     def pause(self, host: str) -> None:
         """Pause the coordinators on a host, as SIGSTOP does. Datagrams and operations wait until `resume`.
 
-        Programs that `run_asyncio` has started are paused as a whole. The other tasks of trio programs
-        continue, because trio cannot pause them. A coordinator that is closed while it is paused leaves the
-        cluster normally.
+        Programs started with `run_asyncio` are suspended entirely. A trio program's own tasks keep running,
+        because trio cannot suspend them. A coordinator that is closed while paused leaves gracefully.
         """
         self._udp.paused.update(self._addresses(host))
         for loop in self._loops(host):
             loop.pause()
 
     def resume(self, host: str) -> None:
-        """Let the paused coordinators on a host continue."""
+        """Resume the paused coordinators on a host."""
         self._udp.paused.difference_update(self._addresses(host))
         for loop in self._loops(host):
             loop.resume()
@@ -300,24 +298,24 @@ class SimulatedNetwork:
             if address.host in self._addresses(host):
                 self._udp.sockets[address].wake()
 
-    # For coordinators: the methods of `gossipgroups.transport.network.Network`.
+    # Implementation of `gossipgroups.transport.network.Network`.
 
     async def bind(self, bind: Address, nursery: trio.Nursery) -> SimulatedDatagrams:
-        """Open a socket on the host of the program that calls this."""
+        """Open a socket on the calling program's host."""
         await trio.lowlevel.checkpoint()
         program = _program.get()
         if program is not None and program.network is not self:
             program = None
-        here, requested = LOOPBACK if program is None else program.host, ipaddress.ip_address(bind.host)
+        host, requested = LOOPBACK if program is None else program.host, ipaddress.ip_address(bind.host)
         follows_host = requested.is_unspecified or (requested.is_loopback and program is not None)
         if follows_host:
-            bind = Address(here, bind.port)
-        elif program is not None and bind.host != here:
-            raise OSError(errno.EADDRNOTAVAIL, f"cannot bind UDP {bind} on the host at {here}")
+            bind = Address(host, bind.port)
+        elif program is not None and bind.host != host:
+            raise OSError(errno.EADDRNOTAVAIL, f"cannot bind UDP {bind} on the host at {host}")
         return self._udp.bind(bind, program, follows_host=follows_host)
 
     def connections(self, datagrams: Datagrams, config: Config) -> SimulatedConnections | None:
-        """Return the TCP connections of a coordinator, if it is to have any."""
+        """Return a coordinator's TCP connections, or `None` if they are disabled."""
         address = datagrams.address
         return (
             self._udp.tcp.open(address, self._udp.random_numbers("tcp", address))
@@ -326,16 +324,16 @@ class SimulatedNetwork:
         )
 
     def address_finder(self, datagrams: Datagrams, told: Address) -> AddressFinder:
-        """Return what finds the new address of a coordinator whose host has moved."""
+        """Return an `AddressFinder` that detects changes to the host's address."""
         return HostAddress(datagrams, told)
 
     async def look_up(self, name: str) -> Sequence[str]:
-        """Return the addresses of a name, or none if it is unknown."""
+        """Resolve a host name. The result is empty if the name is unknown."""
         await trio.lowlevel.checkpoint()
         return self._names.get(name.lower(), ())
 
     async def look_up_service(self, service: str) -> Sequence[tuple[str, int]]:
-        """Return hosts and ports of a service, or none if it is unknown."""
+        """Resolve an SRV name to (host, port) pairs. The result is empty if the name is unknown."""
         await trio.lowlevel.checkpoint()
         return self._services.get(service.lower(), ())
 
@@ -344,23 +342,23 @@ class SimulatedNetwork:
         return self.neighbours("", cluster)
 
     def neighbours(self, service: str, cluster: str) -> SharedDirectory:
-        """Return the directory of a cluster for one service, which stands for mDNS."""
+        """Return the directory that simulates mDNS for a service and cluster."""
         return SharedDirectory(self._announced.setdefault((service, cluster), set()), self._udp)
 
     def chance(self, address: Address) -> Random:
-        """Return random numbers that depend on the seed, the address, and how often it was bound."""
+        """Return an RNG derived from the seed, the address and the number of times it was bound."""
         return self._udp.random_numbers("node", address)
 
     def entropy(self, address: Address) -> Entropy:
-        """Return a source of random bytes. They are not secret: they depend on the seed and the address."""
+        """Return a deterministic, insecure source of random bytes, derived from the seed and the address."""
         return self._udp.random_numbers("entropy", address).randbytes
 
     def spawn(self, run: Callable[[], Awaitable[None]], abandon: Callable[[Exception], None]) -> None:
-        """Run a coordinator beside the asyncio program that starts it."""
+        """Run a coordinator alongside the calling asyncio program."""
         program = _program.get()
         if program is None or program.nursery is None or program.network is not self:
             raise InvalidValue(
-                "no asyncio program runs here: start yours with SimulatedNetwork.run_asyncio, or use "
+                "not inside an asyncio program: start yours with SimulatedNetwork.run_asyncio, or use "
                 "open_coordinator in trio"
             )
         program.nursery.start_soon(run)
@@ -373,11 +371,10 @@ class SimulatedNetwork:
             return (numeric,)
         if host.lower() not in self._names:
             known = ", ".join(sorted(self._names))
-            raise InvalidValue(f"host {host!r} is unknown: the names are {known}; addresses need none")
+            raise InvalidValue(f"host {host!r} is unknown: use an IP address or one of {known}")
         return self._names[host.lower()]
 
     def _loops(self, host: str) -> list[VirtualLoop]:
-        """The event loops of the asyncio programs on a host."""
         hosts = self._addresses(host)
         return [program.loop for program in self._programs if program.loop and program.host in hosts]
 
@@ -386,34 +383,34 @@ class SimulatedNetwork:
             return self._addresses(where.host), where.port
         if where.lower() in self._names or numeric_host(where) is not None:
             return self._addresses(where), None
-        host, port = parse_endpoint(where, default_port=0, what="place")
+        host, port = parse_endpoint(where, default_port=0, what="crash target")
         return self._addresses(host), port or None
 
     def _describe_running(self) -> str:
         running = ", ".join(map(str, sorted(self._udp.sockets)))
-        return f"there is {running}" if running else "no coordinator runs on this network"
+        return f"coordinators are running at {running}" if running else "no coordinators are running"
 
 
 class HostAddress:
     """The `AddressFinder` of a simulated host."""
 
-    def __init__(self, datagrams: Datagrams, told: Address) -> None:
+    def __init__(self, datagrams: Datagrams, advertised: Address) -> None:
         self._datagrams = datagrams
-        self._told = told
+        self._advertised = advertised
 
     def on_datagram(self, source: Address) -> None:
         """Do nothing: the host knows its address."""
 
     def check(self, others: Iterable[Address], *, is_unreachable: bool, now: float) -> Address | None:
-        """Return the address to tell from now on, or `None` if it stays the same."""
-        if self._datagrams.address == self._told:
+        """Return the new address to advertise, or `None` if it is unchanged."""
+        if self._datagrams.address == self._advertised:
             return None
-        self._told = self._datagrams.address
-        return self._told
+        self._advertised = self._datagrams.address
+        return self._advertised
 
 
 class HostLines(MutableMapping[str, Line]):
-    """The conditions of each host. Keys are names or numeric addresses."""
+    """Per-host link conditions, keyed by host name or IP address."""
 
     def __init__(self, network: SimulatedNetwork, lines: dict[str, Line]) -> None:
         self._network = network
@@ -421,18 +418,18 @@ class HostLines(MutableMapping[str, Line]):
 
     def __setitem__(self, host: str, line: Line) -> None:
         for address in self._network._addresses(host):
-            self._lines[address] = _checked(line)
+            self._lines[address] = _validate_line(line)
 
     def __getitem__(self, host: str) -> Line:
         address = self._network.address(host)
         if address not in self._lines:
-            raise KeyError(f"{host} has no conditions of its own")
+            raise KeyError(f"no link conditions are set for {host}")
         return self._lines[address]
 
     def __delitem__(self, host: str) -> None:
         addresses = [address for address in self._network._addresses(host) if address in self._lines]
         if not addresses:
-            raise KeyError(f"{host} has no conditions of its own")
+            raise KeyError(f"no link conditions are set for {host}")
         for address in addresses:
             del self._lines[address]
 
@@ -443,7 +440,7 @@ class HostLines(MutableMapping[str, Line]):
         return len(self._lines)
 
 
-def _checked(line: object) -> Line:
+def _validate_line(line: object) -> Line:
     if not isinstance(line, Line):
-        raise InvalidValue(f"a line is set to {line!r}: give a Line, such as Line(loss=0.1)")
+        raise InvalidValue(f"invalid link conditions {line!r}: pass a Line, such as Line(loss=0.1)")
     return line

@@ -1,6 +1,6 @@
-"""Schedules of faults: what happens to the hosts of a cluster, as a value that prints as its code.
+"""Fault schedules: reproducible sequences of faults whose `repr` is valid Python.
 
-`gossipgroups.testing.strategies` lets hypothesis look for a schedule that breaks a program.
+`gossipgroups.testing.strategies` generates them with hypothesis.
 """
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ from gossipgroups.testing.steps import Step, Wait
 
 @dataclass(frozen=True)
 class Schedule:
-    """Steps that happen to these hosts, in order. `seed` decides everything that is random."""
+    """A sequence of steps to apply to these hosts. `seed` determines all randomness."""
 
     hosts: tuple[str, ...]
     steps: tuple[Step, ...] = ()
@@ -38,35 +38,35 @@ class Schedule:
         within: float | None = None,
         backend: Literal["trio", "asyncio"] = "trio",
     ) -> None:
-        """Run a program on all hosts in virtual time, and let the steps happen to it.
+        """Run a program on every host in virtual time, and apply the steps.
 
-        `program` is an async function. It gets the name of its host, and is called anew at each start. At the
-        end, all faults end, but hosts whose program has ended stay down.
+        `program` is an async function, called with the host name on every start. After the last step all
+        faults are cleared, but programs that have exited are not restarted.
 
-        - `always` is called every 0.1 s from the first step on, and must always hold.
-        - `after_calm` must come to hold within `within` seconds after the faults have ended. By default, that
-          is the longest time in which coordinators with `Config.lan()` may need to find each other again.
-        - `backend`: what the program is written for.
+        - `always`: an invariant, checked every 0.1 s from the first step onwards.
+        - `after_calm`: a check that must pass within `within` seconds of the faults being cleared. The
+          default is the worst-case recovery time with `Config.lan()`.
+        - `backend`: the async library that the program uses.
 
-        Both checks get the hosts whose program runs. A check holds unless it raises `AssertionError` or
-        returns a false value other than `None`.
+        Both checks receive the set of running hosts. A check fails by raising `AssertionError` or by
+        returning a falsy value other than `None`.
 
-        Raises what a check, the program or a callback raises, with a note of what has happened when.
+        Exceptions from a check, the program or a callback propagate, with the run's history as a note.
         """
         if backend not in ("trio", "asyncio"):
             raise InvalidValue(f"backend {backend!r}: choose 'trio' or 'asyncio'")
-        # Here, as it imports pytest, and simulations import this module without playing schedules.
+        # Imported lazily because it imports pytest, which simulations do not need.
         from trio.testing import MockClock  # noqa: PLC0415
 
         if within is None:
             within = rest_seconds(Config.lan(), len(self.hosts))
-        _order_tasks(self.seed)
+        _seed_scheduler(self.seed)
         played.count += 1
         played.latest = self
         with SimulatedNetwork(self.seed, hosts=self.hosts) as network:
             run = network.run if backend == "trio" else network.run_asyncio
             cluster = Cluster(network, self.hosts, run, program)
-            actions = [each.seconds if isinstance(each, Wait) else each for each in self.steps]
+            actions = [step.seconds if isinstance(step, Wait) else step for step in self.steps]
             play = partial(cluster.play, actions, always=always, after_calm=after_calm, within=within)
             logger, errors = logging.getLogger("gossipgroups"), CallbackErrors(cluster)
             logger.addHandler(errors)
@@ -89,32 +89,32 @@ class Schedule:
         return f"Schedule({', '.join(arguments)}{f', seed={self.seed}' if self.seed else ''})"
 
     def _repr_pretty_(self, printer: Any, cycle: bool) -> None:
-        """Print the code for hypothesis, which prints dataclasses in its own way otherwise."""
-        first, *others = repr(self).split("\n")
+        """Make hypothesis print the `repr` instead of using its own dataclass format."""
+        first, *rest = repr(self).split("\n")
         printer.text(first)
-        for line in others:
+        for line in rest:
             printer.break_()
             printer.text(line)
 
 
 @dataclass(slots=True)
-class Played:
-    """What was played in this process. `gossipgroups.testing.search` asks for it."""
+class PlayStats:
+    """Statistics on the schedules played in this process, for `gossipgroups.testing.search`."""
 
     count: int = 0
     """The number of schedules."""
     latest: Schedule | None = None
-    """After a test that has failed, this is the schedule that hypothesis has shortened."""
+    """After a test failure, this is the schedule as shrunk by hypothesis."""
     happened: Counter[str] = field(default_factory=Counter)
-    """How often each kind of step has happened."""
+    """The number of steps applied, by type."""
 
 
-played = Played()
+played = PlayStats()
 
 
-def _order_tasks(seed: int) -> None:
-    """Let the seed decide the order in which trio runs tasks that are ready at the same moment.
+def _seed_scheduler(seed: int) -> None:
+    """Seed the order in which trio runs tasks that become runnable simultaneously.
 
-    hypothesis makes this order the same in all runs, so some would never be tried.
+    hypothesis otherwise fixes this order, so some interleavings would never be tested.
     """
     trio._core._run._r.seed(seed)

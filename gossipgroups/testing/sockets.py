@@ -1,8 +1,8 @@
-"""The sockets of a simulated network, and the delivery of datagrams between them.
+"""Simulated UDP sockets and datagram delivery.
 
-Datagrams are delivered by their time of arrival. Those that arrive at the same time are sorted by sender, and
-then by the order in which they were sent. So a test with a seed repeats exactly, although trio runs tasks in
-any order. As with a real kernel, the buffer of a socket is limited, and closed ports are reported.
+Datagrams are delivered in order of arrival time, with ties broken by sender and then by send order. Seeded
+tests are therefore reproducible even though trio schedules tasks randomly. As in a real kernel, receive
+buffers are bounded and closed ports produce ICMP errors.
 """
 
 from __future__ import annotations
@@ -25,21 +25,22 @@ from gossipgroups.transport.udp.interface import MAX_BATCH, QUOTED
 
 MAX_DATAGRAM = 65_507
 """Size of the largest UDP datagram over IPv4."""
-TURN = 0.0005
-"""Seconds that a coordinator takes for what it reads at once. What arrives meanwhile is read together, as in
-real processes. Otherwise each datagram would be answered by itself."""
+TURN_DURATION = 0.0005
+"""Seconds that a coordinator spends on one batch. Datagrams that arrive meanwhile form the next batch, as in
+a real process; otherwise each would get a separate reply.
+"""
 FIRST_DYNAMIC_PORT, LAST_PORT = 49_152, 65_535
 
 
 @dataclass(frozen=True, slots=True)
 class Packet:
-    """A datagram in flight, or the report that a port is closed."""
+    """A datagram or an ICMP "port unreachable" error in flight."""
 
     source: Address
     target: Address
     datagram: bytes
     refused: bool = False
-    """Whether this reports that the port at `source` is closed. `datagram` is then what `target` has sent."""
+    """Whether this is an ICMP error for the port at `source`, quoting the `datagram` that `target` sent."""
 
 
 class SimulatedDatagrams:
@@ -49,18 +50,18 @@ class SimulatedDatagrams:
         self,
         udp: SimulatedUdp,
         address: Address,
-        random_numbers: random.Random,
+        rng: random.Random,
         owner: object = None,
         *,
         follows_host: bool = False,
     ) -> None:
         self.address = address
         self.follows_host = follows_host
-        """Whether the address changes with that of the host, as if the socket was bound to all addresses."""
+        """Whether the address follows the host's, as for a socket bound to the wildcard address."""
         self.owner = owner
-        """The program that has opened the socket, which is cancelled when the process crashes."""
+        """The program that opened the socket. It is cancelled when the process crashes."""
         self._udp = udp
-        self._random_numbers = random_numbers
+        self._rng = rng
         self._received: deque[tuple[bytes, Address]] = deque()
         self._waiting_bytes = 0
         self._refused: list[tuple[Address, bytes]] = []
@@ -68,11 +69,11 @@ class SimulatedDatagrams:
         self._is_closed = False
         self._has_crashed = False
         self.busy_until: float = 0.0
-        """When the coordinator has done with what it has read last."""
+        """The time at which the coordinator finishes its current batch."""
 
     @property
     def crashed(self) -> bool:
-        """Whether the program that has opened this has crashed with it."""
+        """Whether the program that owns this socket has crashed."""
         return self._has_crashed and self.owner is not None
 
     @property
@@ -82,39 +83,39 @@ class SimulatedDatagrams:
 
     @property
     def has_waiting(self) -> bool:
-        """Whether something has arrived that was not read."""
+        """Whether there are unread datagrams or ICMP errors."""
         return bool(self._received or self._refused)
 
     def receive(self) -> list[tuple[bytes, Address]]:
-        """Return the waiting datagrams, oldest first, at most `MAX_BATCH`."""
+        """Return up to `MAX_BATCH` buffered datagrams, oldest first."""
         count = 0 if self._is_closed else min(len(self._received), MAX_BATCH)
         batch = [self._received.popleft() for _ in range(count)]
         self._waiting_bytes -= sum(len(datagram) + BOOKKEEPING_BYTES for datagram, _ in batch)
         return batch
 
     def send(self, datagram: bytes, address: Address) -> bool:
-        """Send a datagram. Returns whether that was possible."""
+        """Send a datagram, and return whether the send succeeded."""
         if (
             self._has_crashed
             or len(datagram) > MAX_DATAGRAM
             or self._udp.sockets.get(self.address) is not self
         ):
-            return False  # also if the host has another address now
+            return False  # includes sockets bound to the host's previous address
         if (":" in address.host) != (":" in self.address.host):
             return False
-        self._udp.send(Packet(self.address, address, datagram), len(datagram), self._random_numbers)
+        self._udp.send(Packet(self.address, address, datagram), len(datagram), self._rng)
         return True
 
     def refused(self) -> list[tuple[Address, bytes]]:
-        """Return the closed ports that were reported since the last call, and the start of each datagram."""
+        """Return the ICMP errors since the last call, as (closed address, quoted datagram prefix)."""
         refused, self._refused = self._refused, []
         return refused
 
     async def readable(self) -> None:
-        """Wait until something has arrived and the host is not paused."""
+        """Wait until the socket is readable and the host is not paused."""
         await trio.lowlevel.checkpoint()
         if self._readers:
-            raise trio.BusyResourceError("another task waits for datagrams already")
+            raise trio.BusyResourceError("another task is already waiting on this socket")
         if not self._is_closed and (self.stalled or not self.has_waiting):
             await self._readers.park()
         if self._is_closed:
@@ -129,7 +130,7 @@ class SimulatedDatagrams:
     # For `SimulatedUdp` and `SimulatedNetwork`.
 
     def deliver(self, packet: Packet) -> bool:
-        """Add a packet to the buffer. Returns whether there was room."""
+        """Buffer a packet. Return `False` if the receive buffer is full."""
         if packet.refused:
             if len(self._refused) < MAX_BATCH:
                 self._refused.append((packet.source, packet.datagram[:QUOTED]))
@@ -144,13 +145,13 @@ class SimulatedDatagrams:
         return True
 
     def wake(self) -> None:
-        """Let the task that waits in `readable` check again."""
+        """Wake the task that is blocked in `readable`."""
         self._readers.unpark_all()
 
     def crash(self, *, silent: bool) -> None:
-        """Stop the coordinator of this socket without a message to others, and free the address.
+        """Kill the socket's coordinator without a graceful leave, and release the address.
 
-        Its connections end. With `silent`, nobody is told that.
+        Its TCP connections close too, without notifying peers if `silent`.
         """
         self._has_crashed = True
         self._udp.release(self)
@@ -158,27 +159,27 @@ class SimulatedDatagrams:
 
 
 class SimulatedUdp:
-    """All sockets of a network, and the packets between them. Its task runs as long as there are any."""
+    """A network's sockets and in-flight packets. A delivery task runs for as long as either exist."""
 
     def __init__(self, seed: int, line: Line) -> None:
         self._seed = seed
-        self._refusal_numbers = self._random_numbers("refusals")
-        self.medium: Medium = Medium(self._random_numbers("medium"), line)
+        self._icmp_rng = self._make_rng("refusals")
+        self.medium: Medium = Medium(self._make_rng("medium"), line)
         self.sockets: dict[Address, SimulatedDatagrams] = {}
         self.translation: Translation = Translation()
         self.paused: set[str] = set()
         self.silent: set[str] = set()
-        """Hosts that are gone, and so do not report closed ports."""
+        """Hosts that are down and therefore send no ICMP errors."""
         self.tcp: Tcp = Tcp(self.medium, self.silent, trio.current_time, self._call_at)
         self._bound: Counter[Address] = Counter()
         self._ports_tried: Counter[str] = Counter()
         self._sent: Counter[Address] = Counter()
         self._in_flight: list[tuple[float, Address, int, Packet, Address]] = []
-        """The time of arrival, the sender, its number, the packet, and where it arrives."""
+        """Heap of (arrival time, sender, sequence number, packet, destination)."""
         self._calls: list[tuple[float, Address, int, Action]] = []
-        """The time, the process that it is about, a number, and what to call."""
+        """Heap of (time, process address, sequence number, callback)."""
         self._waking: dict[SimulatedDatagrams, None] = {}
-        """Sockets whose coordinators are busy, and have something to read. They are done in this order."""
+        """Readable sockets whose coordinators are busy, in wake-up order."""
         self._sleep = trio.CancelScope()
         self._token: trio.lowlevel.TrioToken | None = None
 
@@ -188,36 +189,36 @@ class SimulatedUdp:
         """Open a socket. Port 0 takes the next free port. Raises `OSError` if the port is already in use."""
         token = trio.lowlevel.current_trio_token()
         if self._token not in (None, token):
-            raise InvalidValue("this simulated network is in use in another trio run: make one for each")
+            raise InvalidValue("this simulated network is in use in another trio run: create one per run")
         if not address.port:
             address = self._next_free(address.host)
         if address in self.sockets:
             raise OSError(errno.EADDRINUSE, f"cannot bind UDP {address}: {os.strerror(errno.EADDRINUSE)}")
         self._bound[address] += 1
         self.silent.discard(address.host)
-        numbers = self.random_numbers("line", address)
-        socket = SimulatedDatagrams(self, address, numbers, owner, follows_host=follows_host)
+        rng = self.random_numbers("line", address)
+        socket = SimulatedDatagrams(self, address, rng, owner, follows_host=follows_host)
         self.sockets[address] = socket
         if self._token is None:
             self._token = token
             trio.lowlevel.spawn_system_task(self._run)
         return socket
 
-    def random_numbers(self, what: str, address: Address) -> random.Random:
-        """Return random numbers for the socket that was bound last at an address.
+    def random_numbers(self, purpose: str, address: Address) -> random.Random:
+        """Return an RNG for the socket most recently bound to `address`.
 
-        They depend on the address and not on the time of the call, because trio may start tasks in any order.
+        It is seeded from the address rather than by call order, because trio starts tasks in any order.
         """
-        return self._random_numbers(f"{what} {address} {self._bound[address]}")
+        return self._make_rng(f"{purpose} {address} {self._bound[address]}")
 
-    def _random_numbers(self, what: str) -> random.Random:
-        return random.Random(f"{self._seed} {what}")
+    def _make_rng(self, purpose: str) -> random.Random:
+        return random.Random(f"{self._seed} {purpose}")
 
     def wake(self, socket: SimulatedDatagrams) -> None:
-        """Let a coordinator read, at once or when it has done with what it has read before."""
+        """Wake a socket's reader, either immediately or when it finishes its current batch."""
         now = trio.current_time()
         if now >= socket.busy_until:
-            socket.busy_until = now + TURN
+            socket.busy_until = now + TURN_DURATION
             socket.wake()
         elif socket not in self._waking:
             self._waking[socket] = None
@@ -230,8 +231,8 @@ class SimulatedUdp:
             self._sleep.cancel()  # the task ends if this was the last socket
 
     def move(self, host: str, new_host: str) -> None:
-        """Give a host another address. Sockets that are bound to the old one are cut off."""
-        for address in [each for each in self.sockets if each.host == host]:
+        """Change a host's address. Sockets explicitly bound to the old address become unreachable."""
+        for address in [bound for bound in self.sockets if bound.host == host]:
             socket = self.sockets.pop(address)
             if socket.follows_host:
                 socket.address = Address(new_host, address.port)
@@ -248,16 +249,16 @@ class SimulatedUdp:
         self.silent.add(host)
         self.silent.discard(new_host)
 
-    def send(self, packet: Packet, size: int, random_numbers: random.Random) -> None:
+    def send(self, packet: Packet, size: int, rng: random.Random) -> None:
         """Send a packet now. The medium decides whether and when it arrives."""
-        self._schedule(packet, size, trio.current_time(), random_numbers)
+        self._schedule(packet, size, trio.current_time(), rng)
 
-    def _schedule(self, packet: Packet, size: int, now: float, random_numbers: random.Random) -> None:
+    def _schedule(self, packet: Packet, size: int, now: float, rng: random.Random) -> None:
         self._sent[packet.source] += 1
         number = self._sent[packet.source]
         sender = packet.source
         if self.translation:
-            if not packet.refused:  # the report comes from where the datagram went
+            if not packet.refused:  # an ICMP error keeps the original destination as its source
                 packet = replace(packet, source=self.translation.source(sender, packet.target, now))
             destination = self.translation.destination(packet.source, packet.target, now)
             if destination is None:
@@ -265,7 +266,7 @@ class SimulatedUdp:
                 return
         else:
             destination = packet.target
-        for at in self.medium.carry(sender, destination, size, now, random_numbers):
+        for at in self.medium.carry(sender, destination, size, now, rng):
             heappush(self._in_flight, (at, sender, number, packet, destination))
             self._sleep.deadline = min(self._sleep.deadline, at)
 
@@ -300,7 +301,7 @@ class SimulatedUdp:
         while self._waking and (socket := next(iter(self._waking))).busy_until <= now:
             del self._waking[socket]
             if socket.has_waiting and not socket.stalled:
-                socket.busy_until = now + TURN
+                socket.busy_until = now + TURN_DURATION
                 socket.wake()
 
     def _deliver(self, now: float) -> None:
@@ -318,7 +319,7 @@ class SimulatedUdp:
             ):
                 self.medium.tally["refused"] += 1
                 refusal = Packet(packet.target, packet.source, packet.datagram, refused=True)
-                self._schedule(refusal, REFUSAL_BYTES, at, self._refusal_numbers)
+                self._schedule(refusal, REFUSAL_BYTES, at, self._icmp_rng)
 
     def _next_free(self, host: str) -> Address:
         count = LAST_PORT - FIRST_DYNAMIC_PORT + 1

@@ -1,7 +1,7 @@
-"""The steps of a schedule: faults, their ends, and the time between them.
+"""Schedule steps: faults, recoveries and delays.
 
-Each prints as the code that makes it. A step that makes no sense where it comes does nothing, such as the
-crash of a host that is down. So any part of a schedule is a schedule, and a search can shorten it.
+The `repr` of a step is valid Python. An inapplicable step, such as crashing a host that is down, is a no-op.
+Any subsequence of a schedule is therefore valid, which makes shrinking possible.
 """
 
 from __future__ import annotations
@@ -15,35 +15,35 @@ from gossipgroups.testing.medium import Line
 
 @dataclass(frozen=True, repr=False)
 class Step:
-    """Base of all steps. For a step of your own, derive a frozen dataclass with `repr=False`."""
+    """Base class for steps. Define a custom step as a frozen dataclass subclass with `repr=False`."""
 
     def take(self, cluster: Cluster) -> bool | None:
-        """Carry out the step. Returns false if it makes no sense now, and so did nothing."""
+        """Apply the step. Return `False` if it is not applicable and had no effect."""
         raise NotImplementedError
 
     def __repr__(self) -> str:
-        """The code that makes the step, without the values that are left at their defaults."""
+        """Return the constructor call, omitting arguments that have their default value."""
         arguments = [
-            repr(value) if each.default is MISSING else f"{each.name}={value!r}"
-            for each in fields(self)
-            if (value := getattr(self, each.name)) != each.default
+            repr(value) if field.default is MISSING else f"{field.name}={value!r}"
+            for field in fields(self)
+            if (value := getattr(self, field.name)) != field.default
         ]
         return f"{type(self).__name__}({', '.join(arguments)})"
 
 
 @dataclass(frozen=True, repr=False)
 class Wait(Step):
-    """Let so many seconds pass."""
+    """Advance virtual time by `seconds`."""
 
     seconds: float
 
     def take(self, cluster: Cluster) -> bool:  # noqa: D102
-        return False  # `Schedule.play` lets the time pass, and checks what must always hold
+        return False  # `Schedule.play` handles waits, so that it can check invariants during them
 
 
 @dataclass(frozen=True, repr=False)
 class Crash(Step):
-    """Crash the program of a host, as SIGKILL does. With `silent`, the whole machine is gone."""
+    """Kill a host's program, like SIGKILL. With `silent`, the entire machine goes down."""
 
     host: str
     silent: bool = False
@@ -54,7 +54,7 @@ class Crash(Step):
 
 @dataclass(frozen=True, repr=False)
 class Stop(Step):
-    """Cancel the program of a host. Its coordinators leave the cluster."""
+    """Cancel a host's program, so that its coordinators leave gracefully."""
 
     host: str
 
@@ -64,7 +64,7 @@ class Stop(Step):
 
 @dataclass(frozen=True, repr=False)
 class Start(Step):
-    """Start the program again on a host on which it has ended."""
+    """Restart the program on a host where it has exited."""
 
     host: str
 
@@ -74,7 +74,7 @@ class Start(Step):
 
 @dataclass(frozen=True, repr=False)
 class Pause(Step):
-    """Pause the coordinators of a host, and asyncio programs as a whole, as SIGSTOP does."""
+    """Suspend a host's coordinators, like SIGSTOP. An asyncio program is suspended entirely."""
 
     host: str
 
@@ -84,7 +84,7 @@ class Pause(Step):
 
 @dataclass(frozen=True, repr=False)
 class Resume(Step):
-    """Let a paused host go on."""
+    """Resume a paused host."""
 
     host: str
 
@@ -120,7 +120,7 @@ class Cut(Step):
 
 @dataclass(frozen=True, repr=False)
 class Heal(Step):
-    """End all cuts and partitions."""
+    """Heal all cuts and partitions."""
 
     def take(self, cluster: Cluster) -> bool:  # noqa: D102
         cluster.network.heal()
@@ -129,10 +129,7 @@ class Heal(Step):
 
 @dataclass(frozen=True, repr=False)
 class BadLines(Step):
-    """Let the lines between all hosts lose a share of the datagrams, and take so many seconds on average.
-
-    `BadLines()` ends that.
-    """
+    """Set the loss rate and mean latency (in seconds) of all links. `BadLines()` restores the defaults."""
 
     loss: float = 0.0
     latency: float = 0.0

@@ -1,8 +1,8 @@
-"""Runs one function over many cases, here or on other machines, with the same results in the same order.
+"""Maps a function over many cases, locally or on a cluster, with identical results in the same order.
 
-A case holds all that its result depends on, so it does not matter where it runs. Only a few cases for each
-worker are handed out ahead, so a sweep of a million cases needs no memory for them. The first case that fails
-ends the sweep. The error names it, and cases that still run or wait are dropped.
+Cases are self-contained, so they can run anywhere. Only a few per worker are submitted in advance, which
+keeps memory bounded. The first failure aborts the sweep with an error that names the case; running and queued
+cases are discarded.
 """
 
 from __future__ import annotations
@@ -36,37 +36,37 @@ Result = TypeVar("Result")
 Command = TypeVar("Command", bound=Callable[..., Any])
 
 AHEAD = 4
-"""Cases per worker that are handed out before their turn."""
+"""Cases submitted in advance per worker."""
 DASK_WORKERS = 256
-"""Workers that a Dask cluster is assumed to have. So many are kept busy."""
+"""The assumed size of a Dask cluster, which determines how many cases are in flight."""
 DASK_TIMEOUT = 10.0
-"""Seconds in which a scheduler must answer."""
+"""Timeout for connecting to the scheduler, in seconds."""
 
 
 class CaseFailed(Exception):
-    """A case of a sweep raised: `case` says which, and `__cause__` what."""
+    """A sweep case raised an exception. `case` is the case, and `__cause__` is the exception."""
 
     def __init__(self, case: object, error: BaseException) -> None:
         self.case = case
         seed = getattr(case, "seed", None)
-        named = f"{case!r}" if seed is None else f"{case!r}, seed {seed},"
+        label = f"{case!r}" if seed is None else f"{case!r}, seed {seed},"
         if isinstance(error, BrokenExecutor):
-            told = f"the processes of the sweep broke off at {named} or a case beside it"
-            super().__init__(f"{told}: {error} (out of memory? try fewer --jobs)")
+            summary = f"a worker process died while running {label} or a concurrent case"
+            super().__init__(f"{summary}: {error} (out of memory? try fewer --jobs)")
         else:
-            super().__init__(f"the case {named} failed: {type(error).__name__}: {error}")
+            super().__init__(f"the case {label} failed: {type(error).__name__}: {error}")
 
 
 @dataclass(frozen=True, slots=True)
 class Where:
-    """Where a sweep runs: in this process, in others of this machine, or on a Dask cluster."""
+    """Where a sweep runs: in this process, in a local process pool or on a Dask cluster."""
 
     jobs: int = 1
     dask: str | None = None
 
     @contextmanager
     def executor(self) -> Iterator[tuple[Executor | None, int]]:
-        """Any `concurrent.futures` executor, and how many workers to keep busy; none for this process."""
+        """Yield an executor (`None` to run in this process) and the number of workers to keep busy."""
         if self.dask is not None:
             with _dask_executor(self.dask) as pool:
                 yield pool, DASK_WORKERS
@@ -78,14 +78,14 @@ class Where:
 
 
 def options(command: Command) -> Command:
-    """Give a click command `--jobs` and `--dask`, which it gets as `where`."""
+    """Add `--jobs` and `--dask` to a click command, which receives them as `where`."""
 
     @click.option(
         "--jobs",
         type=click.IntRange(1),
         default=os.cpu_count() or 1,
-        show_default="processors",
-        help="Processes of this machine that share the cases.",
+        show_default="CPU count",
+        help="Number of local worker processes.",
     )
     @click.option(
         "--dask",
@@ -104,10 +104,10 @@ def options(command: Command) -> Command:
 def sweep(
     function: Callable[[Case], Result], cases: Sequence[Case], where: Where = Where(), *, label: str = ""
 ) -> Generator[Result, None, None]:
-    """The results of a picklable function for each case, in their order, as they come.
+    """Yield the result of a picklable function for each case, in order.
 
-    With a label, a progress bar is shown on standard error. Raises `CaseFailed`. Close it if you do not read
-    it to its end: that ends the processes.
+    A `label` enables a progress bar on stderr. Raises `CaseFailed` if a case fails. If you stop iterating
+    early, close the generator to terminate the workers.
     """
     with closing(_results(function, cases, where.executor())) as results, _progress(label) as progress:
         task = progress.add_task(label, total=len(cases))
@@ -119,7 +119,7 @@ def sweep(
 def sweep_on(
     pool: Executor, function: Callable[[Case], Result], cases: Sequence[Case]
 ) -> Generator[Result, None, None]:
-    """The same on an executor of the caller's."""
+    """Run a sweep on the caller's executor. See `sweep`."""
     yield from _results(function, cases, nullcontext((pool, os.cpu_count() or 1)))
 
 
@@ -128,23 +128,23 @@ def _results(
     cases: Sequence[Case],
     executor: AbstractContextManager[tuple[Executor | None, int]],
 ) -> Generator[Result, None, None]:
-    waiting: deque[tuple[Case, Future[Result]]] = deque()
+    pending: deque[tuple[Case, Future[Result]]] = deque()
     try:
         with executor as (pool, workers):
             for case in cases:
                 if pool is None:
                     yield _result(case, functools.partial(function, case))
                     continue
-                waiting.append((case, _result(case, functools.partial(pool.submit, function, case))))
-                if len(waiting) >= workers * AHEAD:
-                    first, future = waiting.popleft()
+                pending.append((case, _result(case, functools.partial(pool.submit, function, case))))
+                if len(pending) >= workers * AHEAD:
+                    first, future = pending.popleft()
                     yield _result(first, future.result)
-            while waiting:
-                first, future = waiting.popleft()
+            while pending:
+                first, future = pending.popleft()
                 yield _result(first, future.result)
     finally:
-        # Not before our processes have ended: a pool that breaks cannot handle cancelled futures.
-        for _, future in waiting:
+        # Cancel only after the workers have exited, because a broken pool cannot handle cancelled futures.
+        for _, future in pending:
             future.cancel()
 
 
@@ -157,16 +157,16 @@ def _result(case: Case, get: Callable[[], Result]) -> Result:
 
 @contextmanager
 def _processes(jobs: int) -> Iterator[Executor]:
-    """Processes that end at once with the sweep, whatever ends it; Ctrl-C is left to this one."""
-    others = set(multiprocessing.active_children())
-    # Not forked: the progress bar has a thread of its own here.
+    """Yield a process pool that is terminated on any exception. Workers leave Ctrl-C to the parent."""
+    existing = set(multiprocessing.active_children())
+    # Forking is unsafe because the progress bar runs a thread.
     start = multiprocessing.get_context("spawn")
     workers = ProcessPoolExecutor(jobs, start, signal.signal, (signal.SIGINT, signal.SIG_IGN))
     try:
         yield workers
     except BaseException:
         for process in multiprocessing.active_children():
-            if process not in others:
+            if process not in existing:
                 process.terminate()
         raise
     finally:
@@ -176,21 +176,21 @@ def _processes(jobs: int) -> Iterator[Executor]:
 @contextmanager
 def _dask_executor(address: str) -> Iterator[Executor]:
     try:
-        from distributed import Client  # noqa: PLC0415  (an extra of its own)
+        from distributed import Client  # noqa: PLC0415  (optional dependency)
     except ImportError:
         raise click.ClickException(
-            "--dask needs the Dask client: python -m pip install 'gossipgroups[dask]'"
+            "--dask needs the Dask client: run pip install '.[dask]' in a gossipgroups checkout"
         ) from None
     parts = urlsplit(address)
     if not re.fullmatch("[a-z]+", parts.scheme) or _port(parts) is None:
-        # The client itself would try for long, and complain when it is dropped.
+        # Fail fast: the client would retry for a long time, then warn when it is garbage-collected.
         raise click.ClickException(f"--dask {address!r}: expected an address such as tcp://10.0.0.1:8786")
     try:
         client = Client(address, timeout=DASK_TIMEOUT, set_as_default=False)  # type: ignore[no-untyped-call]
     except (OSError, ValueError) as error:
         raise click.ClickException(
-            f"no Dask scheduler answers at {address}: {error}. Start one with `dask scheduler`, or give the "
-            "address that it prints."
+            f"cannot reach a Dask scheduler at {address}: {error}. Start one with `dask scheduler` "
+            "and pass the address that it prints."
         ) from None
     with client:
         pool: Executor = client.get_executor(pure=False)  # type: ignore[no-untyped-call]

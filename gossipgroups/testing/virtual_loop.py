@@ -1,7 +1,7 @@
-"""An asyncio event loop in virtual time, as a task of a trio run.
+"""A virtual-time asyncio event loop that runs as a trio task.
 
-Tasks, futures, timers, locks, queues and timeouts of asyncio work as usual. There is no input and output, as
-the operating system knows nothing of virtual time: methods that need it raise `NotImplementedError`.
+Tasks, futures, timers, locks, queues and timeouts work as usual. I/O methods raise `NotImplementedError`,
+because the operating system runs in real time.
 """
 
 from __future__ import annotations
@@ -29,11 +29,11 @@ NEED_REAL_TIME = (
     *("sock_connect", "sock_accept", "sock_recv", "sock_recv_into", "sock_recvfrom", "sock_sendall"),
     *("sock_sendto", "sock_sendfile", "sendfile", "start_tls"),
 )
-"""Methods of event loops that wait for the operating system or for other threads."""
+"""Event loop methods that wait on the operating system or on other threads."""
 
 
 class VirtualLoop(asyncio.BaseEventLoop):
-    """The event loop of one program. It runs while `drive` does."""
+    """The event loop of one program. It makes progress only during a call to `drive`."""
 
     def __init__(self) -> None:
         super().__init__()
@@ -42,25 +42,25 @@ class VirtualLoop(asyncio.BaseEventLoop):
         self._thread = threading.get_ident()
         self._ready: list[asyncio.Handle] = []
         self._timers: list[tuple[float, int, asyncio.TimerHandle]] = []
-        self._numbers = count()
+        self._sequence = count()
         self._sleep = trio.CancelScope()
-        self._goes_on = trio.Event()
-        self._goes_on.set()
+        self._unpaused = trio.Event()
+        self._unpaused.set()
 
     def pause(self) -> None:
-        """Let the program stand still, as SIGSTOP does."""
-        if self._goes_on.is_set():
-            self._goes_on = trio.Event()
+        """Suspend the program, like SIGSTOP."""
+        if self._unpaused.is_set():
+            self._unpaused = trio.Event()
 
     def resume(self) -> None:
-        """Let a paused program go on."""
-        self._goes_on.set()
+        """Resume a paused program."""
+        self._unpaused.set()
 
     async def drive(self, main: Coroutine[Any, Any, T]) -> T:
-        """Run a coroutine to its end. If this is cancelled, the loop stands still."""
+        """Run a coroutine to completion. Cancelling this call freezes the loop."""
         task = self.create_task(main)
         while not task.done():
-            await self._goes_on.wait()
+            await self._unpaused.wait()
             self._call_ready()
             if self._ready or task.done():
                 await trio.lowlevel.checkpoint()
@@ -70,22 +70,22 @@ class VirtualLoop(asyncio.BaseEventLoop):
         return task.result()
 
     async def wind_up(self) -> None:
-        """Cancel the tasks that are left, and close the loop, as `asyncio.run` does at its end."""
+        """Cancel the remaining tasks and close the loop, as `asyncio.run` does on exit."""
         self.resume()
-        while left := asyncio.all_tasks(self):
-            for task in left:
+        while remaining := asyncio.all_tasks(self):
+            for task in remaining:
                 task.cancel()
-            await self.drive(_wait_for(left))
+            await self.drive(_wait_for(remaining))
         await self.drive(self.shutdown_asyncgens())
         self.close()
 
     def _call_ready(self) -> None:
-        """Call what is due. What becomes ready meanwhile is called in the next round."""
+        """Run the callbacks that are due. Any that they schedule run in the next iteration."""
         while self._timers and self._timers[0][0] <= self.time():
             self._ready.append(heappop(self._timers)[2])
         ready, self._ready = self._ready, []
         hooks = sys.get_asyncgen_hooks()
-        # `BaseEventLoop.run_forever` sets the same ones. Without them, generators are not closed at the end.
+        # As in `BaseEventLoop.run_forever`. Without these hooks, async generators are never finalised.
         sys.set_asyncgen_hooks(self._asyncgen_firstiter_hook, self._asyncgen_finalizer_hook)  # type: ignore[attr-defined]
         asyncio._set_running_loop(self)
         library, sniffio.thread_local.name = sniffio.thread_local.name, "asyncio"  # for anyio and others
@@ -98,7 +98,7 @@ class VirtualLoop(asyncio.BaseEventLoop):
             asyncio._set_running_loop(None)
             sys.set_asyncgen_hooks(*hooks)
 
-    # What `asyncio.BaseEventLoop` does in real time.
+    # Virtual-time overrides of `asyncio.BaseEventLoop`.
 
     def time(self) -> float:  # noqa: D102
         return self._clock.current_time()
@@ -129,7 +129,7 @@ class VirtualLoop(asyncio.BaseEventLoop):
     ) -> asyncio.TimerHandle:
         self._check_open()
         handle = asyncio.TimerHandle(when, callback, args, self, context)
-        heappush(self._timers, (when, next(self._numbers), handle))
+        heappush(self._timers, (when, next(self._sequence), handle))
         self._sleep.deadline = min(self._sleep.deadline, when)
         return handle
 
@@ -139,7 +139,7 @@ class VirtualLoop(asyncio.BaseEventLoop):
         return self.call_at(self.time() + delay, callback, *args, context=context)
 
     def add_signal_handler(self, sig: int, callback: Callable[[*Ts], object], *args: *Ts) -> None:
-        """Do nothing: nobody sends signals here."""
+        """Do nothing, because simulated programs receive no signals."""
 
     def remove_signal_handler(self, sig: int) -> bool:
         """Do nothing."""
@@ -147,14 +147,14 @@ class VirtualLoop(asyncio.BaseEventLoop):
 
     def _check_open(self) -> None:
         if self.is_closed():
-            raise RuntimeError("the event loop is closed: its program has ended")
+            raise RuntimeError("the event loop is closed: its program has exited")
 
     def _add(self, handle: asyncio.Handle) -> None:
         self._ready.append(handle)
         self._sleep.cancel()
 
     def _timer_handle_cancelled(self, handle: asyncio.TimerHandle) -> None:
-        """Do nothing: the handle is dropped when its time has come."""
+        """Do nothing: a cancelled timer is discarded when it expires."""
 
 
 async def _wait_for(tasks: set[asyncio.Task[Any]]) -> None:
@@ -164,7 +164,7 @@ async def _wait_for(tasks: set[asyncio.Task[Any]]) -> None:
 def _refuse(name: str) -> Callable[..., Any]:
     def refuse(self: VirtualLoop, *args: Any, **kwargs: Any) -> Any:
         raise NotImplementedError(
-            f"{name} needs real time, but this program runs in virtual time: give it a stand-in in the test"
+            f"{name} needs real time, but this program runs in virtual time: mock it in the test"
         )
 
     return refuse

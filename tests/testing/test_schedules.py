@@ -1,4 +1,4 @@
-"""Schedules of faults for users' own programs: played, printed, and searched by hypothesis."""
+"""Playing, printing and generating fault schedules for user programs."""
 
 from __future__ import annotations
 
@@ -44,7 +44,7 @@ BACKENDS: tuple[Backend, ...] = ("trio", "asyncio")
 
 
 class Group:
-    """What the programs of all hosts see of their group."""
+    """A test program that exposes each host's view of a group."""
 
     def __init__(self, backend: Backend) -> None:
         self.program = self.in_trio if backend == "trio" else self.in_asyncio
@@ -63,7 +63,7 @@ class Group:
 
     async def in_asyncio(self, host: str) -> None:
         self.starts += 1
-        seeds = ",".join(f"{each}:7946" for each in HOSTS)
+        seeds = ",".join(f"{seed}:7946" for seed in HOSTS)
         async with get_coordinator(f"gossip://{seeds}?bind=0.0.0.0:7946", host) as coordinator:
             await coordinator.join_group("g", create=True)
             self.seen[host] = lambda: coordinator.get_members("g").get()
@@ -73,7 +73,7 @@ class Group:
                 del self.seen[host]
 
     def everybody_sees_all(self, up: frozenset[str]) -> bool:
-        return self.seen.keys() == up and all(see() == up for see in self.seen.values())
+        return self.seen.keys() == up and all(get_members() == up for get_members in self.seen.values())
 
 
 STEPS = (
@@ -95,7 +95,7 @@ STEPS = (
 
 
 @pytest.mark.parametrize("backend", BACKENDS)
-def test_the_programs_go_through_all_steps_and_find_each_other_again(backend: Backend) -> None:
+def test_cluster_recovers_from_every_step_type(backend: Backend) -> None:
     group = Group(backend)
     Schedule(HOSTS, STEPS, seed=1).play(
         group.program, backend=backend, after_calm=group.everybody_sees_all, within=30
@@ -104,7 +104,7 @@ def test_the_programs_go_through_all_steps_and_find_each_other_again(backend: Ba
 
 
 @pytest.mark.parametrize("backend", BACKENDS)
-def test_what_must_always_hold_is_checked_between_the_steps(backend: Backend) -> None:
+def test_always_check_runs_between_steps(backend: Backend) -> None:
     group = Group(backend)
     with pytest.raises(AssertionError, match="everybody_sees_all does not hold") as caught:
         Schedule(HOSTS, (Wait(1.0), Crash("one", silent=True), Wait(5.0))).play(
@@ -112,21 +112,21 @@ def test_what_must_always_hold_is_checked_between_the_steps(backend: Backend) ->
         )
     history = "\n".join(caught.value.__notes__)
     assert "1.000 s  Crash('one', silent=True)" in history
-    assert "calm" not in history
+    assert "faults cleared" not in history
 
 
-def test_a_check_may_assert() -> None:
+def test_check_can_fail_by_assertion() -> None:
     def two_are_up(up: frozenset[str]) -> None:
         assert len(up) == 2, f"{len(up)} are up"
 
     Schedule(HOSTS, (Crash("one"),)).play(Group("trio").program, after_calm=two_are_up)
     with pytest.raises(AssertionError, match="3 are up") as caught:
         Schedule(HOSTS).play(Group("trio").program, after_calm=two_are_up, within=1)
-    assert "this did not come to hold within 1 s of calm" in caught.value.__notes__
+    assert "the check still failed 1 s after the faults were cleared" in caught.value.__notes__
 
 
 @pytest.mark.parametrize("backend", BACKENDS)
-def test_an_error_of_the_program_or_of_a_callback_fails_the_test(backend: Backend) -> None:
+def test_program_or_callback_exception_fails_the_test(backend: Backend) -> None:
     def fail(event: object) -> None:
         raise KeyError("in a callback")
 
@@ -142,20 +142,20 @@ def test_an_error_of_the_program_or_of_a_callback_fails_the_test(backend: Backen
             await coordinator.join_group("g", create=True)
             await asyncio.Event().wait()
 
-    async def wrong(host: str) -> None:
+    async def failing_program(host: str) -> None:
         raise KeyError("in the program")
 
     with pytest.raises(KeyError, match="in a callback"):
         Schedule(HOSTS).play(in_trio if backend == "trio" else in_asyncio, backend=backend)
     with pytest.raises(KeyError, match="in the program"):
-        Schedule(HOSTS).play(wrong, backend=backend)
+        Schedule(HOSTS).play(failing_program, backend=backend)
     assert not any(
-        "CallbackErrors" in type(each).__name__ for each in logging.getLogger("gossipgroups").handlers
+        "CallbackErrors" in type(handler).__name__ for handler in logging.getLogger("gossipgroups").handlers
     )
 
 
 @pytest.mark.parametrize("paused_after", [1.0, 9.9, 19.9])
-def test_a_program_that_is_paused_amid_its_start_joins_or_says_that_no_seed_answers(
+def test_pause_during_startup_joins_or_raises_seeds_unreachable(
     paused_after: float,
 ) -> None:
     group = Group("asyncio")
@@ -171,14 +171,14 @@ def test_a_program_that_is_paused_amid_its_start_joins_or_says_that_no_seed_answ
     )
 
 
-def test_an_unknown_backend_is_refused() -> None:
+def test_unknown_backend_is_rejected() -> None:
     with pytest.raises(InvalidValue, match="'curio'"):
         Schedule(HOSTS).play(Group("trio").program, backend="curio")  # type: ignore[arg-type]
 
 
 @dataclass(frozen=True, repr=False)
 class Submit(Step):
-    """A step of a user's own."""
+    """A custom step."""
 
     host: str
     urgent: bool = False
@@ -188,23 +188,23 @@ class Submit(Step):
 
 
 @given(schedules(HOSTS, also=st.builds(Submit, st.sampled_from(HOSTS), st.booleans())))
-def test_a_schedule_prints_as_the_code_that_makes_it(schedule: Schedule) -> None:
+def test_schedule_repr_round_trips(schedule: Schedule) -> None:
     names = {**vars(gossipgroups.testing), "Submit": Submit}
     assert eval(repr(schedule), names) == schedule  # noqa: S307
 
 
 @given(schedules(HOSTS, faults=[Crash, Pause], spare=["one"], most=3))
-def test_schedules_have_only_the_faults_that_are_asked_for_and_what_ends_them(schedule: Schedule) -> None:
-    steps = [each for each in schedule.steps if not isinstance(each, Wait)]
-    assert sum(isinstance(each, Crash | Pause) for each in steps) <= 3
+def test_schedules_contain_only_requested_faults_and_recoveries(schedule: Schedule) -> None:
+    steps = [step for step in schedule.steps if not isinstance(step, Wait)]
+    assert sum(isinstance(step, Crash | Pause) for step in steps) <= 3
     for step in steps:
         assert isinstance(step, Crash | Start | Pause | Resume)
         assert step.host != "one"
 
 
-def test_also_short_schedules_have_restarts() -> None:
+def test_single_fault_schedules_can_include_a_restart() -> None:
     found = find(
-        schedules(HOSTS, most=1), lambda schedule: any(isinstance(each, Start) for each in schedule.steps)
+        schedules(HOSTS, most=1), lambda schedule: any(isinstance(step, Start) for step in schedule.steps)
     )
     assert found.steps[1:] == (Start("one"),)
 
@@ -222,17 +222,17 @@ def test_also_short_schedules_have_restarts() -> None:
         ({"hosts": HOSTS, "also": [Wait(1)]}, "a hypothesis strategy"),
     ],
 )
-def test_wrong_arguments_of_schedules_are_named(arguments: dict[str, Any], word: str) -> None:
+def test_schedules_rejects_invalid_arguments(arguments: dict[str, Any], word: str) -> None:
     with pytest.raises(InvalidValue, match=word):
         find(schedules(**arguments), lambda schedule: True)
 
 
-def test_steps_name_hosts_that_there_are() -> None:
+def test_step_with_unknown_host_is_rejected() -> None:
     with pytest.raises(InvalidValue, match="'four' is unknown: the hosts are one, two, three"):
         Schedule(HOSTS, (Crash("four"),)).play(Group("trio").program)
 
 
-def test_checks_and_steps_are_plain_functions() -> None:
+def test_async_checks_and_steps_are_rejected() -> None:
     async def check(up: frozenset[str]) -> bool:
         return False
 
@@ -249,20 +249,20 @@ def test_checks_and_steps_are_plain_functions() -> None:
         Schedule(HOSTS, (Async(),)).play(Group("trio").program)
 
 
-def test_a_program_for_the_other_backend_is_told() -> None:
+def test_wrong_backend_gives_a_helpful_error() -> None:
     with pytest.raises(InvalidValue, match="open_coordinator needs trio"):
         Schedule(HOSTS).play(Group("trio").program, backend="asyncio")
     with pytest.raises(RuntimeError) as caught:
-        Schedule(HOSTS).play(asyncio_alone)
+        Schedule(HOSTS).play(asyncio_program)
     assert 'for an asyncio program, pass backend="asyncio"' in caught.value.__notes__
 
 
-async def asyncio_alone(host: str) -> None:
+async def asyncio_program(host: str) -> None:
     await asyncio.sleep(1)
 
 
 @pytest.mark.parametrize("backend", BACKENDS)
-def test_a_crashed_program_has_ended_when_the_next_step_comes(backend: Backend) -> None:
+def test_crashed_program_exits_before_the_next_step(backend: Backend) -> None:
     group = Group(backend)
 
     def no_crashed_program_is_left(up: frozenset[str]) -> bool:
@@ -279,7 +279,7 @@ def test_a_crashed_program_has_ended_when_the_next_step_comes(backend: Backend) 
 
 
 @pytest.mark.parametrize("backend", BACKENDS)
-def test_a_program_that_is_started_at_once_after_its_stop_gets_its_port(backend: Backend) -> None:
+def test_immediate_restart_can_rebind_the_port(backend: Backend) -> None:
     group = Group(backend)
     steps = (Stop("one"), Start("one"), Stop("one"), Start("one"), Crash("two"), Start("two"))
     Schedule(HOSTS, steps).play(
@@ -302,7 +302,7 @@ print(seen)
 
 
 @pytest.mark.parametrize("backend", BACKENDS)
-def test_a_printed_schedule_repeats_in_any_process(backend: Backend) -> None:
+def test_printed_schedule_is_reproducible_across_processes(backend: Backend) -> None:
     source = PRINTED.format(backend=backend, schedule=repr(Schedule(HOSTS, STEPS, seed=3)))
     outputs = {
         subprocess.run(
@@ -320,7 +320,7 @@ def test_a_printed_schedule_repeats_in_any_process(backend: Backend) -> None:
 
 @pytest.mark.usefixtures("untraced_test")
 @pytest.mark.parametrize("kind", FAULTS)
-def test_hypothesis_removes_every_step_that_does_not_matter(kind: type[Step]) -> None:
+def test_shrinking_removes_irrelevant_steps(kind: type[Step]) -> None:
     found = find(
         schedules(HOSTS),
         lambda schedule: sum(isinstance(step, kind) for step in schedule.steps) >= 2,
@@ -333,9 +333,9 @@ def test_hypothesis_removes_every_step_that_does_not_matter(kind: type[Step]) ->
 @pytest.mark.long
 @pytest.mark.usefixtures("untraced_test")
 @pytest.mark.parametrize("backend", BACKENDS)
-def test_hypothesis_finds_a_defect_and_shortens_it_to_a_few_steps(backend: Backend) -> None:
-    def only_one_is_lost(schedule: Schedule) -> bool:
-        """The defect: the program does not bear the loss of two hosts."""
+def test_hypothesis_finds_and_shrinks_a_bug(backend: Backend) -> None:
+    def triggers_bug(schedule: Schedule) -> bool:
+        """Model a program that cannot tolerate the loss of two hosts."""
         group = Group(backend)
         try:
             schedule.play(group.program, backend=backend, after_calm=lambda up: len(up) > 1, within=1)
@@ -343,6 +343,6 @@ def test_hypothesis_finds_a_defect_and_shortens_it_to_a_few_steps(backend: Backe
             return True
         return False
 
-    found = find(schedules(HOSTS), only_one_is_lost, settings=settings(PATIENT, max_examples=300))
+    found = find(schedules(HOSTS), triggers_bug, settings=settings(PATIENT, max_examples=300))
     assert len(found.steps) <= 4
-    assert all(isinstance(each, Crash | Stop) for each in found.steps)
+    assert all(isinstance(step, Crash | Stop) for step in found.steps)

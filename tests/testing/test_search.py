@@ -1,4 +1,4 @@
-"""The search for schedules outside of pytest: `python -m gossipgroups.testing`."""
+"""The standalone schedule search: `python -m gossipgroups.testing`."""
 
 from __future__ import annotations
 
@@ -57,35 +57,35 @@ def search(where: str, minutes: float = 0.1) -> subprocess.CompletedProcess[str]
 
 
 @pytest.mark.long
-def test_the_shortest_schedule_is_printed_as_an_example(file: Path) -> None:
+def test_shortest_failing_schedule_is_printed_as_an_example(file: Path) -> None:
     result = search(f"{file}::test_breaks", minutes=0.2)
     assert result.returncode == 1, result.stderr
     assert "AssertionError at test_mine.py:" in result.stdout
     assert "two_are_up does not hold" in result.stdout
     example = result.stdout.partition("@example(")[2].partition("\n)")[0]
-    assert example.count("('") == 3, f"the hosts and two steps, not {example}"
-    assert "what has happened:" in result.stdout
+    assert example.count("('") == 3, f"expected the hosts and two steps, got {example}"
+    assert "steps applied:" in result.stdout
 
 
 @pytest.mark.long
-def test_it_ends_on_time_and_says_what_never_happened(file: Path) -> None:
+def test_passing_search_lists_faults_never_applied(file: Path) -> None:
     began = time.monotonic()
     result = search(f"{file}::test_holds")
     assert result.returncode == 0, result.stderr
     assert 6 <= time.monotonic() - began < LIMIT
-    assert "what has never happened: Stop, Partition, Cut, Pause, BadLines" in result.stdout
+    assert "faults never applied: Stop, Partition, Cut, Pause, BadLines" in result.stdout
 
 
 @pytest.mark.parametrize(
     ("where", "word"),
     [
-        ("nowhere.py::test", "there is no file"),
+        ("nowhere.py::test", "no such file"),
         ("{file}::no_property", "no function 'no_property' with"),
-        ("{file}", "give FILE.py::TEST"),
+        ("{file}", "expected FILE.py::TEST"),
         ("{file}::test_with_a_fixture", "needs tmp_path: fixtures"),
     ],
 )
-def test_what_cannot_be_searched_is_refused(file: Path, where: str, word: str) -> None:
+def test_unsupported_test_is_rejected(file: Path, where: str, word: str) -> None:
     result = search(where.format(file=file))
     assert result.returncode == 1
     assert word in result.stderr

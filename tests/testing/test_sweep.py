@@ -1,7 +1,4 @@
-"""Sweeps: wherever the cases run, the results are the same and in order, and an end is an end.
-
-Law: every process that a test starts is waited for with a limit, and ended.
-"""
+"""Sweeps give the same ordered results on every executor, and clean up their workers."""
 
 from __future__ import annotations
 
@@ -35,61 +32,63 @@ CASES = [Case(nodes, seed) for nodes in (2, 3) for seed in range(6)]
 
 
 @pytest.fixture(scope="module")
-def here() -> list[list[Row]]:
-    """What the cases give in this process."""
+def expected() -> list[list[Row]]:
+    """The reference results, computed without a sweep."""
     return [run(case) for case in CASES]
 
 
-def test_this_process(here: list[list[Row]]) -> None:
-    assert list(sweep(run, CASES)) == here
-    assert len({rows[0]["trace"] for rows in here}) == len(CASES), "each seed has a run of its own"
+def test_sweep_in_process(expected: list[list[Row]]) -> None:
+    assert list(sweep(run, CASES)) == expected
+    assert len({rows[0]["trace"] for rows in expected}) == len(CASES), (
+        "different seeds must give different traces"
+    )
 
 
-def test_two_processes(here: list[list[Row]]) -> None:
-    assert list(sweep(run, CASES, Where(jobs=2))) == here
+def test_sweep_in_process_pool(expected: list[list[Row]]) -> None:
+    assert list(sweep(run, CASES, Where(jobs=2))) == expected
 
 
-def test_an_executor_of_the_callers(here: list[list[Row]]) -> None:
+def test_sweep_on_custom_executor(expected: list[list[Row]]) -> None:
     with ThreadPoolExecutor(3) as pool:
-        assert list(sweep_on(pool, run, CASES)) == here
+        assert list(sweep_on(pool, run, CASES)) == expected
 
 
-class Reversed(Executor):
-    """Carries out what it was given last first, and notes how much waits at most."""
+class LifoExecutor(Executor):
+    """Runs tasks in reverse order and records the peak queue length."""
 
     def __init__(self) -> None:
-        self.waiting: list[Callable[[], None]] = []
-        self.most = 0
+        self.pending: list[Callable[[], None]] = []
+        self.max_pending = 0
 
-    def submit(self, function: Callable[..., Any], /, *arguments: Any, **named: Any) -> Future[Any]:
-        future: Wanted = Wanted(self)
-        self.waiting.append(lambda: future.set_result(function(*arguments, **named)))
-        self.most = max(self.most, len(self.waiting))
+    def submit(self, function: Callable[..., Any], /, *arguments: Any, **kwargs: Any) -> Future[Any]:
+        future: LazyFuture = LazyFuture(self)
+        self.pending.append(lambda: future.set_result(function(*arguments, **kwargs)))
+        self.max_pending = max(self.max_pending, len(self.pending))
         return future
 
 
-class Wanted(Future[Any]):
-    """Done when its result is asked for."""
+class LazyFuture(Future[Any]):
+    """A future that completes only when its result is requested."""
 
-    def __init__(self, pool: Reversed) -> None:
+    def __init__(self, pool: LifoExecutor) -> None:
         super().__init__()
         self._pool = pool
 
     def result(self, timeout: float | None = None) -> Any:
         while not self.done():
-            self._pool.waiting.pop()()
+            self._pool.pending.pop()()
         return super().result(timeout)
 
 
-def test_results_come_in_order_and_few_cases_wait(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_results_are_ordered_and_queue_is_bounded(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(os, "cpu_count", lambda: 2)
-    pool = Reversed()
+    pool = LifoExecutor()
     assert list(sweep_on(pool, meet, [Fate("return", seed) for seed in range(100)])) == list(range(100))
-    assert 1 < pool.most <= 2 * sweeping.AHEAD
+    assert 1 < pool.max_pending <= 2 * sweeping.AHEAD
 
 
 @pytest.mark.parametrize("jobs", [1, 2])
-def test_a_failing_case_is_named(jobs: int) -> None:
+def test_error_identifies_the_failing_case(jobs: int) -> None:
     fates = [Fate("return", 0), Fate("return", 1), Fate("raise", 4711), Fate("return", 2)]
     results = sweep(meet, fates, Where(jobs))
     assert [next(results), next(results)] == [0, 1]
@@ -101,12 +100,12 @@ def test_a_failing_case_is_named(jobs: int) -> None:
     assert isinstance(failure.value.__cause__, ValueError)
 
 
-def test_what_waits_behind_a_failing_case_is_cancelled() -> None:
-    begun: list[int] = []
+def test_failure_cancels_queued_cases() -> None:
+    started: list[int] = []
     release = threading.Event()
 
-    def follow(seed: int) -> int:
-        begun.append(seed)
+    def run_case(seed: int) -> int:
+        started.append(seed)
         if seed == 0:
             raise ValueError("first")
         release.wait(LIMIT)
@@ -114,12 +113,12 @@ def test_what_waits_behind_a_failing_case_is_cancelled() -> None:
 
     with ThreadPoolExecutor(1) as pool:
         with pytest.raises(CaseFailed, match="the case 0 failed"):
-            next(sweep_on(pool, follow, range(100)))
+            next(sweep_on(pool, run_case, range(100)))
         release.set()
-    assert begun in ([0], [0, 1]), "at most the next one had begun"
+    assert started in ([0], [0, 1]), "queued cases ran after the failure"
 
 
-def test_a_failing_case_ends_the_processes_that_hang(tmp_path: Path) -> None:
+def test_failure_terminates_hung_workers(tmp_path: Path) -> None:
     before = set(multiprocessing.active_children())
     fates = [Fate("raise", 0), *(Fate("hang", seed, str(tmp_path)) for seed in range(1, 9))]
     with pytest.raises(CaseFailed, match="seed 0"):
@@ -127,7 +126,7 @@ def test_a_failing_case_ends_the_processes_that_hang(tmp_path: Path) -> None:
     wait_until(lambda: set(multiprocessing.active_children()) <= before, "the processes to end")
 
 
-def test_a_sweep_that_is_closed_ends_its_processes(tmp_path: Path) -> None:
+def test_closing_a_sweep_terminates_its_workers(tmp_path: Path) -> None:
     before = set(multiprocessing.active_children())
     results = sweep(
         meet, [Fate("return", 0), *(Fate("hang", seed, str(tmp_path)) for seed in range(9))], Where(jobs=2)
@@ -137,12 +136,12 @@ def test_a_sweep_that_is_closed_ends_its_processes(tmp_path: Path) -> None:
     wait_until(lambda: set(multiprocessing.active_children()) <= before, "the processes to end")
 
 
-def test_a_process_that_dies_is_told() -> None:
-    with pytest.raises(CaseFailed, match=r"broke off at Fate\(.*fewer --jobs"):
+def test_worker_death_is_reported() -> None:
+    with pytest.raises(CaseFailed, match=r"died while running Fate\(.*fewer --jobs"):
         list(sweep(meet, [Fate("return", 0), Fate("die", 1), Fate("return", 2)], Where(jobs=2)))
 
 
-def test_an_interrupt_ends_the_sweep_at_once(tmp_path: Path) -> None:
+def test_sigint_aborts_the_sweep(tmp_path: Path) -> None:
     process = subprocess.Popen(
         [sys.executable, "-m", "tests.support.tiny_experiment", str(tmp_path)],
         cwd=ROOT,
@@ -153,43 +152,43 @@ def test_an_interrupt_ends_the_sweep_at_once(tmp_path: Path) -> None:
     try:
         wait_until(lambda: len(list(tmp_path.iterdir())) == 3, "all cases to begin")
         workers = [int(path.name) for path in tmp_path.iterdir()]
-        # As a terminal does: to all processes of the command.
+        # Signal the entire process group, as a terminal does.
         os.killpg(process.pid, signal.SIGINT)
-        _, told = process.communicate(timeout=LIMIT)
-        assert process.returncode in (-signal.SIGINT, 130), told
-        assert told.count("Traceback") == 1, told
-        wait_until(lambda: not any(map(runs, workers)), f"the end of {workers}")
+        _, stderr = process.communicate(timeout=LIMIT)
+        assert process.returncode in (-signal.SIGINT, 130), stderr
+        assert stderr.count("Traceback") == 1, stderr
+        wait_until(lambda: not any(map(is_running, workers)), f"workers {workers} to exit")
     finally:
         process.kill()
         process.wait(LIMIT)
 
 
-def test_an_interrupt_is_left_to_the_command() -> None:
+def test_workers_ignore_sigint() -> None:
     assert list(sweep(meet, [Fate("deaf", seed) for seed in range(3)], Where(jobs=2))) == [1, 1, 1]
-    assert list(sweep(meet, [Fate("deaf", 0)])) == [0], "here it still does what it did"
+    assert list(sweep(meet, [Fate("deaf", 0)])) == [0], "the parent must still handle SIGINT"
 
 
-def runs(number: int) -> bool:
+def is_running(pid: int) -> bool:
     try:
-        os.kill(number, 0)
+        os.kill(pid, 0)
     except ProcessLookupError:
         return False
     return True
 
 
-def test_the_options() -> None:
+def test_jobs_and_dask_options() -> None:
     @click.command()
     @options
     def command(where: Where) -> None:
         click.echo(repr(where))
 
-    def said(*arguments: str) -> str:
+    def output(*arguments: str) -> str:
         return CliRunner().invoke(command, arguments).output
 
-    assert said("--jobs", "3") == "Where(jobs=3, dask=None)\n"
-    assert said() == f"Where(jobs={os.cpu_count()}, dask=None)\n"
-    assert said("--dask", "tcp://[::1]:9", "--jobs", "1") == "Where(jobs=1, dask='tcp://[::1]:9')\n"
-    assert "0 is not in the range" in said("--jobs", "0")
+    assert output("--jobs", "3") == "Where(jobs=3, dask=None)\n"
+    assert output() == f"Where(jobs={os.cpu_count()}, dask=None)\n"
+    assert output("--dask", "tcp://[::1]:9", "--jobs", "1") == "Where(jobs=1, dask='tcp://[::1]:9')\n"
+    assert "0 is not in the range" in output("--jobs", "0")
 
 
 # On a Dask cluster.
@@ -197,7 +196,7 @@ def test_the_options() -> None:
 
 @pytest.fixture(scope="module")
 def dask_address(tmp_path_factory: pytest.TempPathFactory) -> Iterator[str]:
-    """The address of a real scheduler with two workers, on loopback and on ports that the kernel chose."""
+    """The address of a real scheduler with two workers, on ephemeral loopback ports."""
     pytest.importorskip("distributed", reason="the extra 'dask' is not installed")
     folder = tmp_path_factory.mktemp("dask")
     contact = folder / "scheduler.json"
@@ -240,43 +239,44 @@ def dask_address(tmp_path_factory: pytest.TempPathFactory) -> Iterator[str]:
             process.wait(LIMIT)
 
 
-def test_a_dask_cluster_gives_the_same(dask_address: str, here: list[list[Row]]) -> None:
-    assert list(sweep(run, CASES, Where(dask=dask_address))) == here
+def test_dask_gives_identical_results(dask_address: str, expected: list[list[Row]]) -> None:
+    assert list(sweep(run, CASES, Where(dask=dask_address))) == expected
 
 
-def test_an_experiment_writes_the_same_files_on_dask(dask_address: str, tmp_path: Path) -> None:
+def test_experiment_writes_identical_files_on_dask(dask_address: str, tmp_path: Path) -> None:
     for name, where in (("here", Where()), ("dask", Where(dask=dask_address))):
         EXPERIMENT.carry_out(Scale(quick=True, seed=5), where, tmp_path / name)
     for file in ("rows.csv", "tables.md", "plot.svg"):
         assert (tmp_path / "dask" / file).read_bytes() == (tmp_path / "here" / file).read_bytes(), file
 
 
-def test_a_case_that_fails_on_dask_is_named(dask_address: str) -> None:
+def test_error_identifies_the_failing_case_on_dask(dask_address: str) -> None:
     fates = [Fate("return", 0), Fate("raise", 77), *(Fate("return", seed) for seed in range(8))]
     with pytest.raises(CaseFailed, match=r"seed 77.*that is not right"):
         list(sweep(meet, fates, Where(dask=dask_address)))
 
 
 @pytest.mark.long
-def test_a_search_for_schedules_runs_on_dask(dask_address: str, tmp_path: Path) -> None:
+def test_schedule_search_runs_on_dask(dask_address: str, tmp_path: Path) -> None:
     file = tmp_path / "test_mine.py"
     file.write_text(TEST)
     found = search(f"{file}::test_breaks", 30.0, 0, Where(dask=dask_address))
     assert found.played > 20
-    assert [each.length for each in found.shortest.values()] == [2]
+    assert [result.length for result in found.shortest.values()] == [2]
 
 
-def test_no_scheduler_is_told(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_unreachable_scheduler_is_reported(monkeypatch: pytest.MonkeyPatch) -> None:
     pytest.importorskip("distributed", reason="the extra 'dask' is not installed")
     monkeypatch.setattr(sweeping, "DASK_TIMEOUT", 0.5)
-    with socket.create_server(("127.0.0.1", 0)) as server:
-        port = server.getsockname()[1]
-    with pytest.raises(click.ClickException, match=f"no Dask scheduler answers at tcp://127.0.0.1:{port}"):
-        list(sweep(run, CASES, Where(dask=f"tcp://127.0.0.1:{port}")))
+    with socket.socket() as reserved:  # bound but not listening, so that no server can take the port
+        reserved.bind(("127.0.0.1", 0))
+        address = f"tcp://127.0.0.1:{reserved.getsockname()[1]}"
+        with pytest.raises(click.ClickException, match=f"cannot reach a Dask scheduler at {address}"):
+            list(sweep(run, CASES, Where(dask=address)))
 
 
 @pytest.mark.parametrize("address", ["nonsense", "tcp://127.0.0.1", "127.0.0.1:8786", "tcp://h:port", ""])
-def test_what_is_no_address_is_refused_at_once(address: str) -> None:
+def test_malformed_dask_address_is_rejected(address: str) -> None:
     pytest.importorskip("distributed", reason="the extra 'dask' is not installed")
     with pytest.raises(click.ClickException, match=r"expected an address such as tcp://"):
         list(sweep(run, CASES, Where(dask=address)))
