@@ -1,8 +1,8 @@
-"""Search for a schedule that breaks an invariant: random faults of all kinds, over 2 to 12 nodes or 128.
+"""Search random fault schedules for invariant violations, on clusters of 2 to 12 nodes or 128.
 
     python -m sims.explore --seeds 10000 --jobs 2
 
-Ends with status 1 if an invariant was broken, or if some kind of fault or status never occurred.
+Exits with status 1 on a violation, or if a required fault or status never occurred.
 """
 
 from __future__ import annotations
@@ -24,13 +24,13 @@ from sims.schedules.schedule import begin, finish
 from sims.schedules.shrinking import ATTEMPTS
 from sims.tables import Table
 
-MOST_SHRUNK = 3
-"""Violations that are shrunk and kept as files. Of further ones, only the seeds are printed."""
+MAX_SHRUNK = 3
+"""Violations to shrink and save. For any further ones, only the seed and error are printed."""
 
 
 @dataclass(frozen=True, slots=True)
 class Finding:
-    """What became of one seed."""
+    """The result of one seed."""
 
     seed: int
     broken: str | None
@@ -41,7 +41,7 @@ class Finding:
 
 
 def examine(seed: int, large_share: float = LARGE_SHARE) -> Finding:
-    """Replay the schedule of a seed. What occurred counts also if an invariant was broken."""
+    """Run a seed's schedule. Coverage is counted even if the run fails."""
     schedule = draw(seed, large_share)
     broken = None
     world: World | None = None
@@ -57,7 +57,7 @@ def examine(seed: int, large_share: float = LARGE_SHARE) -> Finding:
 
 @dataclass
 class Campaign:
-    """The sum of what was found."""
+    """The accumulated results of an exploration."""
 
     seeds: int = 0
     broken: int = 0
@@ -68,7 +68,7 @@ class Campaign:
         self.cuts: set[str] = set()
 
     def add(self, finding: Finding) -> None:
-        """Add the finding of one seed."""
+        """Add the result of one seed."""
         self.seeds += 1
         self.broken += finding.broken is not None
         self.seconds += finding.seconds
@@ -77,16 +77,16 @@ class Campaign:
 
     @property
     def complaints(self) -> list[str]:
-        """Why the campaign is not a success."""
-        complaints = [f"{self.broken:,} of {self.seeds:,} seeds broke a promise"] if self.broken else []
+        """The reasons why the campaign failed, if any."""
+        complaints = [f"{self.broken:,} of {self.seeds:,} seeds violated an invariant"] if self.broken else []
         if never := never_occurred(self.tally):
-            complaints.append(f"never occurred: {', '.join(never)}; more seeds may bring it")
+            complaints.append(f"never occurred: {', '.join(never)}; try more seeds")
         if self.seeds >= SEEDS_FOR_CUTS and len(self.cuts) < DISTINCT_CUTS:
-            complaints.append(f"{len(self.cuts)} distinct partitions: at least {DISTINCT_CUTS} are wanted")
+            complaints.append(f"{len(self.cuts)} distinct partitions: at least {DISTINCT_CUTS} are required")
         return complaints
 
     def tables(self) -> list[Table]:
-        """What was done, and what occurred."""
+        """Return the summary and coverage tables."""
         done = (
             ("seeds", self.seeds),
             ("violations", self.broken),
@@ -95,7 +95,7 @@ class Campaign:
             ("hours of virtual time", self.seconds / 3600),
         )
         occurred = tuple(
-            (kind, what, self.tally[what]) for kind, whats in MUST_OCCUR.items() for what in whats
+            (kind, name, self.tally[name]) for kind, names in MUST_OCCUR.items() for name in names
         )
         return [
             Table("Exploration", ("what", "count"), done),
@@ -105,19 +105,19 @@ class Campaign:
 
 @click.command(help=__doc__)
 @click.option("--seeds", type=click.IntRange(1), default=1000, show_default=True, help="Schedules to run.")
-@click.option("--first-seed", type=click.IntRange(0), default=0, show_default=True, help="Where to begin.")
+@click.option("--first-seed", type=click.IntRange(0), default=0, show_default=True, help="Initial seed.")
 @click.option(
     "--large-share",
     type=click.FloatRange(0, 1),
     default=LARGE_SHARE,
     show_default=True,
-    help="Share of the schedules that have 128 nodes.",
+    help="Fraction of schedules that have 128 nodes.",
 )
 @click.option(
     "--out",
     type=click.Path(file_okay=False, path_type=Path),
     default=Path(),
-    help="Folder for the schedules that break a promise, as JSON.",
+    help="Directory in which to save failing schedules as JSON.",
 )
 @options
 def main(seeds: int, first_seed: int, large_share: float, out: Path, where: Where) -> None:
@@ -126,15 +126,15 @@ def main(seeds: int, first_seed: int, large_share: float, out: Path, where: Wher
     console = Console()
     broken: list[int] = []
     cases = range(first_seed, first_seed + seeds)
-    look = partial(examine, large_share=large_share)
-    with closing(sweep(look, cases, where, label="schedules")) as findings:
+    run_seed = partial(examine, large_share=large_share)
+    with closing(sweep(run_seed, cases, where, label="schedules")) as findings:
         for finding in findings:
             campaign.add(finding)
             if finding.broken is not None:
                 broken.append(finding.seed)
                 click.echo(f"seed {finding.seed}: {finding.broken}")
-    for seed in broken[:MOST_SHRUNK]:
-        _show(seed, large_share, out)
+    for seed in broken[:MAX_SHRUNK]:
+        _shrink_and_save(seed, large_share, out)
     for table in campaign.tables():
         console.print(table.rich())
     for complaint in campaign.complaints:
@@ -142,7 +142,7 @@ def main(seeds: int, first_seed: int, large_share: float, out: Path, where: Wher
     sys.exit(1 if campaign.complaints else 0)
 
 
-def _show(seed: int, large_share: float, out: Path) -> None:
+def _shrink_and_save(seed: int, large_share: float, out: Path) -> None:
     schedule = draw(seed, large_share)
     shortest = shrink(schedule, ATTEMPTS * 10 // (10 + schedule.nodes))
     out.mkdir(parents=True, exist_ok=True)

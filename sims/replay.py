@@ -1,10 +1,10 @@
-"""Replay one schedule with a readable trace: a file, or the schedule that a seed of `sims.explore` draws.
+"""Replay a schedule from a file or a `sims.explore` seed, and print its trace.
 
     \b
     python -m sims.replay broken-17.json
     python -m sims.replay --seed 17 --no-datagrams
 
-Ends with status 1 if an invariant is broken.
+Exits with status 1 on an invariant violation.
 """
 
 from __future__ import annotations
@@ -21,17 +21,19 @@ from sims.schedules.schedule import begin, finish
 
 @click.command(help=__doc__)
 @click.argument("file", required=False, type=click.Path(exists=True, dir_okay=False, path_type=Path))
-@click.option("--seed", type=click.IntRange(0), help="Instead of a file: the seed of a schedule.")
+@click.option(
+    "--seed", type=click.IntRange(0), help="Generate the schedule from this seed instead of a file."
+)
 @click.option(
     "--large-share",
     type=click.FloatRange(0, 1),
     default=LARGE_SHARE,
     show_default=True,
-    help="As given to sims.explore.",
+    help="The value that was passed to sims.explore.",
 )
-@click.option("--datagrams/--no-datagrams", default=True, help="A line for each datagram, or only events.")
+@click.option("--datagrams/--no-datagrams", default=True, help="Include datagrams in the trace.")
 def main(file: Path | None, seed: int | None, large_share: float, datagrams: bool) -> None:
-    """Replay, and say how it ended."""
+    """Replay the schedule and print the result."""
     schedule = _schedule(file, seed, large_share)
     try:
         world = begin(schedule, [Trace(sys.stdout, datagrams=datagrams)])

@@ -1,4 +1,4 @@
-"""The former place of `gossipgroups.testing.sweep`, for scripts that import it from here."""
+"""Re-exports `gossipgroups.testing.sweep` for backward compatibility."""
 
 from gossipgroups.testing.sweep import CaseFailed, Where, options, sweep, sweep_on
 

@@ -1,13 +1,7 @@
-"""A discrete-event simulator. It runs real nodes on a simulated network in virtual time.
+"""A discrete-event simulator that runs real nodes on a simulated network in virtual time.
 
-    simulation.py  begin here: starts, stops and disturbs processes, and carries their datagrams
-    process.py     one process: its node, its socket's buffer and its share of a processor
-    clock.py       the clock of a process, which may be wrong, run too fast, or jump
-    agenda.py      the queue of scheduled calls, and the virtual time
-    watching.py    the base class of watchers, which are called for everything that happens
-    trace.py       a watcher that prints a line for everything
-
-The network is `gossipgroups.testing.medium`. Tests of users' own programs run on it too.
+Start with `simulation.py`; README.md lists the other modules. The link model is
+`gossipgroups.testing.medium`, which `SimulatedNetwork` also uses.
 """
 
 from sims.engine.clock import Clock

@@ -1,7 +1,7 @@
-"""The clock of a process. It may begin at any time, run too fast or too slow, and jump.
+"""Per-process clocks with offset, drift and jumps.
 
-A process sleeps until its own clock shows its deadline. `when` computes the true time of that moment. It is
-never too early, so the clock has reached the deadline when the process wakes up.
+A process sleeps until its own clock reaches its deadline. `when` converts that deadline to simulation time,
+rounding up so that the process never wakes early.
 """
 
 from __future__ import annotations
@@ -10,7 +10,7 @@ from math import inf, nextafter
 
 
 class Clock:
-    """Shows `offset + rate · (time − since)` at a true time, in seconds."""
+    """A clock that reads `offset + rate · (time − since)` seconds at a given simulation time."""
 
     __slots__ = ("_offset", "_since", "rate")
 
@@ -20,21 +20,21 @@ class Clock:
         self.rate = rate
 
     def read(self, time: float) -> float:
-        """What the clock shows at this true time."""
+        """Return the clock's reading at this simulation time."""
         return self._offset + self.rate * (time - self._since)
 
     def when(self, reading: float) -> float:
-        """The true time at which the clock will show this reading, if it does not jump before."""
+        """Return the simulation time at which the clock reaches `reading`, assuming no jumps."""
         at = self._since + (reading - self._offset) / self.rate
-        # If it is rounded down, the process wakes up too early, finds nothing due, and sleeps for no time.
+        # Rounding down would wake the process before its deadline and make it spin.
         while self.read(at) < reading:
             at = nextafter(at, inf)
         return at
 
     def jump(self, seconds: float) -> None:
-        """Put the clock forward by so many seconds, or back if they are negative."""
+        """Step the clock by `seconds`, which may be negative."""
         self._offset += seconds
 
     def run(self, rate: float, time: float) -> None:
-        """Run at this rate from `time` on, which is the true time now. A rate of 2 is twice as fast."""
+        """Change the clock's rate at the current simulation `time`. A rate of 2 is twice as fast."""
         self._offset, self._since, self.rate = self.read(time), time, rate

@@ -1,4 +1,4 @@
-"""A simulated process: its node, its socket's buffer, its clock and its share of a processor."""
+"""A simulated process: its node, receive buffer, clock and CPU share."""
 
 from __future__ import annotations
 
@@ -15,14 +15,14 @@ from sims.engine.clock import Clock
 
 @dataclass(frozen=True, slots=True)
 class Cost:
-    """The processor time that a process needs for its work, in seconds."""
+    """The CPU cost of a process's work, in seconds."""
 
     turn: float = 0.0005
-    """For each turn. Datagrams that arrive during a turn are read together in the next one."""
+    """Cost per turn. Datagrams that arrive during a turn are batched into the next one."""
     received: float = 0.0
-    """For each datagram read."""
+    """Cost per datagram received."""
     sent: float = 0.0
-    """For each datagram sent."""
+    """Cost per datagram sent."""
 
 
 @dataclass(eq=False, slots=True)
@@ -30,13 +30,13 @@ class Process:
     """A process that runs one node. Only the simulation changes it."""
 
     number: int
-    """1 for the first process that was started in a simulation, 2 for the second, and so on."""
+    """The process's position in start order, counting from 1."""
     node: Node
     address: Address
     clock: Clock
     cost: Cost
     share: float = 1.0
-    """The share of a processor that it gets. With 0.1, all its work takes ten times as long."""
+    """The fraction of a core available. At 0.1, all work takes ten times as long."""
     buffer_bytes: int = BUFFER_BYTES
     inbox: deque[tuple[bytes, Address]] = field(default_factory=deque)
     inbox_bytes: int = 0
@@ -48,32 +48,32 @@ class Process:
     paused: bool = False
     blocked: bool = False
     held: list[tuple[bytes, Address]] = field(default_factory=list)
-    """Datagrams that the node has sent while the socket was blocked. They leave when it is unblocked."""
+    """Outgoing datagrams that are queued until the socket is unblocked."""
     running: bool = True
     give_up_at: float | None = None
-    """When the process ends even if its leave is not known everywhere. `None` if it is not stopping."""
+    """The deadline for a graceful leave, or `None` if the process is not stopping."""
     operations: dict[int, Command] = field(default_factory=dict)
     """The submitted operations, by number."""
     connections: SimulatedConnections | None = None
-    """Its TCP connections; `None` if its node has none."""
+    """The TCP connections, or `None` if they are disabled."""
 
     @property
     def host(self) -> str:
-        """The IP address of its machine."""
+        """The host's IP address."""
         return self.address.host
 
     @property
     def name(self) -> str:
-        """The name of its node, and its port. A restarted process keeps the name."""
+        """The node name and port, which stay the same across restarts."""
         return f"{self.node.state.own.name}:{self.address.port}"
 
     @property
     def is_up(self) -> bool:
-        """Whether it runs and is not stopping."""
+        """Whether the process is running and not shutting down."""
         return self.running and self.give_up_at is None
 
     def take(self, datagram: bytes, source: Address) -> bool:
-        """Put a datagram into the socket's buffer. Returns false if there is no room."""
+        """Buffer an incoming datagram. Return `False` if the receive buffer is full."""
         size = len(datagram) + BOOKKEEPING_BYTES
         if self.inbox_bytes + size > self.buffer_bytes:
             self.overflows += 1
@@ -83,7 +83,7 @@ class Process:
         return True
 
     def read(self) -> deque[tuple[bytes, Address]]:
-        """Take all datagrams out of the buffer. Returns none while the socket is blocked."""
+        """Drain the receive buffer. Return no datagrams while the socket is blocked."""
         if self.blocked:
             return deque()
         inbox, self.inbox, self.inbox_bytes = self.inbox, deque(), 0

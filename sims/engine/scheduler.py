@@ -1,7 +1,7 @@
-"""The queue of scheduled calls, and the virtual time.
+"""The event queue and virtual clock.
 
-Calls are made in the order of their times. Of two calls at the same time, the one that was scheduled first is
-made first. Virtual time never goes back, and does not pass during a call.
+Calls run in time order, with ties broken first in, first out. Virtual time is monotonic and does not advance
+during a call.
 """
 
 from __future__ import annotations
@@ -15,7 +15,7 @@ Action = tuple[float, int, Callable[..., None], tuple[Any, ...]]
 
 
 class Agenda:
-    """A queue of calls, and the virtual time in seconds, from 0."""
+    """A queue of scheduled calls, with a virtual clock that starts at 0 seconds."""
 
     def __init__(self) -> None:
         self.now = 0.0
@@ -29,15 +29,15 @@ class Agenda:
             heappush(self._actions, (time, self._serial, action, arguments))
 
     def after(self, seconds: float, action: Callable[..., None], *arguments: Any) -> None:
-        """Schedule a call in so many seconds."""
+        """Schedule a call after a delay."""
         self.at(self.now + seconds, action, *arguments)
 
     def advance(self, seconds: float) -> None:
-        """Let so many seconds pass, and make the calls that are due."""
+        """Advance time by `seconds`, running calls as they become due."""
         self.advance_to(self.now + seconds)
 
     def advance_to(self, until: float) -> None:
-        """Let time pass until `until`, and make the calls that are due."""
+        """Advance time to `until`, running calls as they become due."""
         actions = self._actions
         while actions and actions[0][0] <= until:
             self.now, _, action, arguments = heappop(actions)
@@ -45,9 +45,9 @@ class Agenda:
         self.now = max(self.now, until)
 
     def advance_until(self, condition: Callable[[], bool], within: float, every: float = 0.05) -> bool:
-        """Let time pass until a condition is true, for `within` seconds at most.
+        """Advance time until `condition` is true, and return whether that took at most `within` seconds.
 
-        The condition is checked every `every` seconds. Returns whether it became true in time.
+        `every` is the polling interval in seconds.
         """
         until = self.now + within
         while not condition():
@@ -57,10 +57,10 @@ class Agenda:
         return True
 
     def next_of(self, action: Callable[..., None], count: int) -> list[Action]:
-        """The next `count` scheduled calls of this function, soonest first."""
-        return sorted(each for each in self._actions if each[2] == action)[:count]
+        """Return the next `count` scheduled calls to `action`, earliest first."""
+        return sorted(entry for entry in self._actions if entry[2] == action)[:count]
 
     def cancel(self, doomed: list[Action]) -> None:
         """Remove these calls from the queue."""
-        self._actions[:] = [each for each in self._actions if each not in doomed]
+        self._actions[:] = [entry for entry in self._actions if entry not in doomed]
         heapify(self._actions)

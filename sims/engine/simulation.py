@@ -1,12 +1,11 @@
 """Runs real nodes on a simulated network in virtual time.
 
-The same seed sends the same datagrams at the same virtual times, on every machine and with any
-`PYTHONHASHSEED`. So all random numbers must come from generators that are made from the seed, and nothing may
-read a real clock.
+A seed produces the same datagrams at the same virtual times on every machine and with any `PYTHONHASHSEED`.
+Every RNG must therefore derive from the seed, and nothing may read a real clock.
 
-A process takes turns, as on a real socket. In a turn it gives all waiting datagrams to its node, runs the
-node's timers, and sends what the node has to send. Then it sleeps until the node's next deadline or datagram.
-A turn costs processor time (`Cost`). The next turn begins only after that.
+A process runs in turns, as it does on a real socket: it feeds the buffered datagrams to its node, fires the
+node's timers and sends the output. It then sleeps until the next deadline or datagram. Each turn consumes CPU
+time (`Cost`), which delays the next one.
 """
 
 from __future__ import annotations
@@ -35,27 +34,27 @@ from sims.engine.watching import Watcher, takers
 
 BASE_PORT = 1000
 JOIN_TIMEOUT = 5.0
-"""Seconds after which a process runs without its seeds, like a coordinator with `start_alone`."""
+"""Seconds after which a process stops waiting for its seeds, like a coordinator with `start_alone`."""
 CLUSTER = "simulated"
 LAGS = (0.0, 0.0, 0.01, LONGEST_LAG)
-"""Lags of a thread, in seconds."""
+"""Event loop lags to sample from, in seconds."""
 
 _stamp = struct.Struct("<dIH").pack
 
 
 def host_of(place: int) -> str:
-    """The IP address of the machine with this number (0, 1, …)."""
+    """Return the IP address of the host with this zero-based index."""
     number = place + 1
     return f"10.{number >> 16 & 255}.{number >> 8 & 255}.{number & 255}"
 
 
 def address_of(place: int, port: int = BASE_PORT) -> Address:
-    """The address of the first process on the machine with this number."""
+    """Return the address of a process on the host with this index."""
     return Address(host_of(place), port)
 
 
 class Simulation(Agenda):
-    """A network with its processes. Times are in virtual seconds from 0."""
+    """A simulated network and its processes. Times are virtual seconds since the start."""
 
     def __init__(
         self,
@@ -71,13 +70,14 @@ class Simulation(Agenda):
         super().__init__()
         self.seed = seed
         self.random = random.Random(seed)
-        """Random numbers for scenarios. The network and each node have generators of their own."""
+        """The RNG for scenarios. The network and each node have their own."""
         self.config = config
         self.cost = cost
         self.keys = keys
         self.slack = slack
-        """Seconds by which nodes may wake up late. Nodes that share a thread do so to wake up together. Each
-        turn is then told another lag, as that thread may be busy."""
+        """Timer slack in seconds, which nodes that share a thread use to coalesce wake-ups. If it is set,
+        each turn also gets a random lag to model a busy thread.
+        """
         self._lags = random.Random(f"lags {seed}")
         self._salts = random.Random(f"salts {seed}")
         self.medium = Medium(random.Random(self.random.getrandbits(64)), line)
@@ -85,27 +85,27 @@ class Simulation(Agenda):
         self.processes: dict[Address, Process] = {}
         """All running processes, by address."""
         self.silent: set[str] = set()
-        """IP addresses of machines that do not report closed ports, as if the machine were gone."""
+        """Hosts that send no ICMP errors, as if they were down."""
         self.rejecting: set[str] = set()
-        """IP addresses of machines whose firewall reports all UDP ports as closed to others."""
+        """Hosts whose firewall rejects all incoming UDP with "port unreachable"."""
         self.tcp = Tcp(self.medium, self.silent, lambda: self.now, lambda time, _, act: self.at(time, act))
         self.tally: Counter[str] = Counter()
-        """Counts what was done to processes and the network, and effects such as a full socket buffer."""
+        """Counts of injected faults, other actions, and effects such as buffer overflows."""
         self.jumped = 0.0
-        """The sum of all seconds by which clocks have jumped forward."""
+        """The total of all forward clock jumps, in seconds."""
         self.sent = 0
         self.sent_bytes = 0
         self._started = 0
         self._hash = blake2b(digest_size=16)
-        self._last_on: dict[tuple[str, str], int] = {}
+        self._last_delivered: dict[tuple[str, str], int] = {}
         self._watchers = list(watchers)
-        self._closely = any(each.closely for each in watchers)
-        self._called_takers = takers(watchers, "called")
-        self._received_takers = takers(watchers, "received")
-        self._taken_takers = takers(watchers, "taken")
-        self._sent_takers = takers(watchers, "sent")
-        for each in watchers:
-            each.began(self)
+        self._per_datagram = any(watcher.closely for watcher in watchers)
+        self._on_called = takers(watchers, "called")
+        self._on_received = takers(watchers, "received")
+        self._on_taken = takers(watchers, "taken")
+        self._on_sent = takers(watchers, "sent")
+        for watcher in watchers:
+            watcher.began(self)
 
     @property
     def trace_hash(self) -> str:
@@ -147,7 +147,7 @@ class Simulation(Agenda):
     def adopt(
         self, node: Node, address: Address, clock: Clock, *, buffer_bytes: int = BUFFER_BYTES
     ) -> Process:
-        """Run a node that was made elsewhere, on a free address. The node itself may assume another one."""
+        """Run an existing node on a free address, which may differ from the one it advertises."""
         if address in self.processes:
             raise ValueError(f"{address} is in use by {self.processes[address].name}")
         self._started += 1
@@ -156,59 +156,59 @@ class Simulation(Agenda):
             connections = self.tcp.open(address, random.Random(f"tcp {self.seed} {self._started}"))
             connections.use(lambda: self._wake(process, self.now))
             process.connections = connections
-        self._place(process)
-        for each in self._watchers:
-            each.started(process)
+        self._register(process)
+        for watcher in self._watchers:
+            watcher.started(process)
         self._wake(process, self.now)
         return process
 
     def submit(self, process: Process, command: Command) -> int:
-        """Submit an operation to a node. Returns its number, which its outcomes carry too."""
+        """Submit an operation to a node, and return the number that identifies its outcomes."""
         number = process.node.submit(command, process.clock.read(self.now))
         process.operations[number] = command
-        for each in self._watchers:
-            each.did("submit", process, str(command))
+        for watcher in self._watchers:
+            watcher.did("submit", process, str(command))
         self._called(process)
         self._wake(process, self.now)
         return number
 
     def seek(self, process: Process, seeds: Iterable[Address]) -> None:
-        """Let a node look for other nodes at these addresses from now on."""
+        """Replace a node's seed addresses."""
         process.node.seek(tuple(seeds), process.clock.read(self.now))
         self._wake(process, self.now)
 
     def move(self, process: Process, address: Address, *, noticed_after: float = 0.0) -> None:
-        """Give a process another address. Its node learns of that after `noticed_after` seconds."""
+        """Change a process's address. Its node detects the change after `noticed_after` seconds."""
         self.did("move", process, str(address))
         self.tcp.move(process.address, address)
         del self.processes[process.address]
         process.address = address
-        self._place(process)
+        self._register(process)
         if noticed_after:
             self.after(noticed_after, self._notice_move, process, noticed_after)
         else:
             self._notice_move(process)
 
-    def _notice_move(self, process: Process, again_after: float = 0.0) -> None:
+    def _notice_move(self, process: Process, retry_delay: float = 0.0) -> None:
         if process.paused:
-            self.after(again_after, self._notice_move, process, again_after)
+            self.after(retry_delay, self._notice_move, process, retry_delay)
         elif process.running:
             process.node.move(process.address, process.clock.read(self.now))
             self._called(process)
             self._wake(process, self.now)
 
     def translate(self, host: str) -> None:
-        """Put a machine behind a router. Its datagrams then come from other ports than its own."""
+        """Put a host behind a NAT, which rewrites the source ports of its datagrams."""
         self.did("translate", None, host)
         ports = [address.port for address in self.processes if address.host == host]
         self.translation.add(host, host, {port: port for port in ports})
 
     def forget_ports(self) -> None:
-        """Restart all routers. From now on, datagrams from machines behind them come from new ports."""
+        """Flush all NAT mappings, so that hosts behind a NAT get new source ports."""
         self.did("forget ports")
         self.translation.forget_ports()
 
-    def _place(self, process: Process) -> None:
+    def _register(self, process: Process) -> None:
         address = process.address
         self.processes[address] = process
         self.silent.discard(address.host)
@@ -216,14 +216,14 @@ class Simulation(Agenda):
             self.translation.add(address.host, address.host, {address.port: address.port})
 
     def crash(self, process: Process, *, silent: bool = False) -> None:
-        """End a process without a leave. `silent`: its machine is gone too, and reports no closed port."""
+        """Kill a process. If `silent`, its host goes down too and sends no ICMP errors."""
         self._end(process, silent=silent)
         self.did("crash silent" if silent else "crash", process)
         if silent:
             self.silent.add(process.host)
 
     def stop(self, process: Process) -> None:
-        """Stop a process gracefully. It ends when all live nodes know of it, or after `leave_timeout`."""
+        """Stop a process gracefully. It exits once all live nodes acknowledge, or after `leave_timeout`."""
         if process.is_up:
             self.did("stop", process)
             process.give_up_at = self.now + process.node.config.leave_timeout
@@ -232,69 +232,69 @@ class Simulation(Agenda):
             self._wake(process, self.now)
 
     def pause(self, process: Process) -> None:
-        """Suspend a process. Datagrams to it wait in its socket's buffer, and are lost when that is full."""
+        """Suspend a process. Incoming datagrams are buffered until its receive buffer overflows."""
         if not process.paused:
             self.did("pause", process)
             process.paused = True
             process.turn_at = float("inf")
 
     def resume(self, process: Process) -> None:
-        """Let a suspended process go on."""
+        """Resume a suspended process."""
         if process.paused:
             self.did("resume", process)
             process.paused = False
             self._wake(process, self.now)
 
     def block(self, process: Process) -> None:
-        """Block the socket of a process. Nothing is read or sent, but the node's timers go on."""
+        """Block all I/O on a process's socket while the node's timers keep running."""
         if not process.blocked:
             self.did("block", process)
             process.blocked = True
 
     def unblock(self, process: Process) -> None:
-        """Unblock a socket. What the node has sent meanwhile leaves now, and waiting datagrams are read."""
+        """Unblock a socket, flushing the datagrams queued in both directions."""
         if process.blocked:
             self.did("unblock", process)
             process.blocked = False
-            held, process.held = process.held, []
-            for datagram, target in held:
+            queued, process.held = process.held, []
+            for datagram, target in queued:
                 self._send(process, datagram, target, self.now)
             self._wake(process, self.now)
 
     def slow(self, process: Process, share: float) -> None:
-        """Give a process this share of a processor from now on."""
+        """Limit a process to this fraction of a core."""
         self.did("slow" if share < process.share else "quick", process, f"{share:g}")
         process.share = share
 
     def jump(self, process: Process, seconds: float) -> None:
-        """Put the clock of a process forward by so many seconds, or back if they are negative."""
+        """Step a process's clock by `seconds`, which may be negative."""
         self.did("jump", process, f"{seconds:+g}")
         process.clock.jump(seconds)
         self.jumped += max(0.0, seconds)
         self._wake(process, self.now)
 
     def skew(self, process: Process, rate: float) -> None:
-        """Let the clock of a process run at this rate from now on. A rate of 2 is twice as fast."""
+        """Change the rate of a process's clock. A rate of 2 is twice as fast."""
         self.did("skew", process, f"{rate:g}")
         process.clock.run(rate, self.now)
         self._wake(process, self.now)
 
     def did(self, what: str, process: Process | None = None, detail: str = "") -> None:
-        """Count something that was done to a process or to the network, and tell the watchers."""
+        """Count an action on a process or the network, and notify the watchers."""
         self.tally[what] += 1
-        for each in self._watchers:
-            each.did(what, process, detail)
+        for watcher in self._watchers:
+            watcher.did(what, process, detail)
 
-    # Datagrams on their way.
+    # Datagrams in flight.
 
     def lose_in_flight(self, count: int) -> None:
-        """Lose the `count` datagrams that would arrive next."""
-        doomed = self.next_of(self._deliver, count)
-        self.cancel(doomed)
-        self.tally["lost in flight"] += len(doomed)
+        """Drop the next `count` datagrams that are due to arrive."""
+        deliveries = self.next_of(self._deliver, count)
+        self.cancel(deliveries)
+        self.tally["lost in flight"] += len(deliveries)
 
     def repeat_in_flight(self, count: int) -> None:
-        """Let the `count` datagrams that arrive next arrive a second time, up to a second later."""
+        """Duplicate the next `count` datagrams, delivering each copy up to a second later."""
         for time, _, deliver, arguments in self.next_of(self._deliver, count):
             self.tally["repeated in flight"] += 1
             self.at(time + self.random.random(), deliver, *arguments)
@@ -306,8 +306,8 @@ class Simulation(Agenda):
         self._hash.update(_stamp(at, process.number, target.port))
         self._hash.update(target.host.encode())
         self._hash.update(datagram)
-        for each in self._sent_takers:
-            each.sent(process, datagram, target, arrivals)
+        for watcher in self._on_sent:
+            watcher.sent(process, datagram, target, arrivals)
         source = process.address
         if self.translation:
             source = self.translation.source(source, target, at)
@@ -315,17 +315,17 @@ class Simulation(Agenda):
             self.at(arrival, self._deliver, self.sent, datagram, source, target)
 
     def _deliver(self, number: int, datagram: bytes, source: Address, target: Address) -> None:
-        line = (source.host, target.host)
-        last = self._last_on.get(line, 0)
+        link = (source.host, target.host)
+        last = self._last_delivered.get(link, 0)
         if number < last:
             self.tally["overtaken"] += 1
         else:
-            self._last_on[line] = number
+            self._last_delivered[link] = number
         self.arrive(datagram, source, target)
 
     def arrive(self, datagram: bytes, source: Address, target: Address) -> None:
         """Deliver a datagram now. The source address may be forged."""
-        process = self._reached(source, target)
+        process = self._receiver(source, target)
         if process is not None and (target.host not in self.rejecting or source.host == target.host):
             if not process.take(datagram, source):
                 self.tally["overflow"] += 1
@@ -335,15 +335,14 @@ class Simulation(Agenda):
             for arrival in self.medium.carry(target, source, REFUSAL_BYTES, self.now):
                 self.at(arrival, self._refuse, source, target, datagram[:QUOTED])
 
-    def _reached(self, source: Address, target: Address) -> Process | None:
-        """The process that receives what `source` sends to `target`, if there is one."""
+    def _receiver(self, source: Address, target: Address) -> Process | None:
         if self.translation:
             destination = self.translation.destination(source, target, self.now)
             return None if destination is None else self.processes.get(destination)
         return self.processes.get(target)
 
     def _refuse(self, source: Address, target: Address, quoted: bytes) -> None:
-        process = self._reached(target, source)
+        process = self._receiver(target, source)
         if process is not None:
             self.tally["port refused"] += 1
             process.refusals.append((target, quoted))
@@ -353,23 +352,23 @@ class Simulation(Agenda):
 
     def _turn(self, process: Process) -> None:
         if process.turn_at != self.now:
-            return  # the wake-up was moved to another time
+            return  # the wake-up was rescheduled
         node, now = process.node, process.clock.read(self.now)
         process.turn_at = float("inf")
         inbox, refusals = process.read(), process.refusals
         for datagram, source in inbox:
-            for each in self._received_takers:
-                each.received(process, datagram, source)
+            for watcher in self._on_received:
+                watcher.received(process, datagram, source)
             reason = node.receive(datagram, source, now)
-            for each in self._taken_takers:
-                each.taken(process, datagram, source, reason)
-            if self._closely:
+            for watcher in self._on_taken:
+                watcher.taken(process, datagram, source, reason)
+            if self._per_datagram:
                 self._called(process)
         if refusals:
             process.refusals = []
             for address, quoted in refusals:
                 node.refused(address, quoted, now)
-                if self._closely:
+                if self._per_datagram:
                     self._called(process)
         if process.connections is not None:
             for attempt, change in process.connections.changes():
@@ -404,8 +403,8 @@ class Simulation(Agenda):
 
     def _called(self, process: Process) -> None:
         events, outcomes = process.node.events(), process.node.outcomes()
-        for each in self._called_takers:
-            each.called(process, events, outcomes)
+        for watcher in self._on_called:
+            watcher.called(process, events, outcomes)
 
     def _wake(self, process: Process, at: float) -> None:
         at = max(at, self.now, process.busy_until)

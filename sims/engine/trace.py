@@ -1,4 +1,4 @@
-"""Prints what happens in a simulation: a line for each datagram, event, outcome and fault.
+"""Prints a simulation trace, with one line per datagram, event, outcome and fault.
 
 12.043125  10.0.0.2:1000   > 10.0.0.5:1000  Ping Settling            84 bytes, arrives 12.044022
 12.044522  10.0.0.5:1000   MemberJoinedGroup red member-1 converged
@@ -20,7 +20,7 @@ from sims.engine.watching import Watcher
 
 
 class Trace(Watcher):
-    """Writes a line for everything that happens. `datagrams=False` leaves datagrams out."""
+    """Writes a trace to `out`. Pass `datagrams=False` to omit datagrams."""
 
     closely = True
 
@@ -33,27 +33,27 @@ class Trace(Watcher):
         self._simulation = simulation
 
     def called(self, process: Process, events: Sequence[Event], outcomes: Sequence[Outcome]) -> None:
-        for each in (*events, *outcomes):
-            self._line(process, _described(each))
+        for record in (*events, *outcomes):
+            self._line(process, _describe(record))
 
     def sent(self, process: Process, datagram: bytes, target: Address, arrivals: Sequence[float]) -> None:
         if self._datagrams:
             message = process.node.read(datagram)
-            kinds = " ".join(type(each).__name__ for each in message.sections)
-            fate = ", ".join(f"arrives {each:.6f}" for each in arrivals) or "lost"
-            self._line(process, f"> {target!s:<18} {kinds:<30} {len(datagram)} bytes, {fate}")
+            kinds = " ".join(type(section).__name__ for section in message.sections)
+            delivery = ", ".join(f"arrives {time:.6f}" for time in arrivals) or "lost"
+            self._line(process, f"> {target!s:<18} {kinds:<30} {len(datagram)} bytes, {delivery}")
 
     def did(self, what: str, process: Process | None, detail: str = "") -> None:
         self._line(process, f"{what} {detail}".rstrip())
 
     def _line(self, process: Process | None, text: str) -> None:
-        who = "" if process is None else str(process.address)
-        self._out.write(f"{self._simulation.now:12.6f}  {who:<18} {text}\n")
+        address = "" if process is None else str(process.address)
+        self._out.write(f"{self._simulation.now:12.6f}  {address:<18} {text}\n")
 
 
-def _described(each: object) -> str:
+def _describe(record: object) -> str:
     values = " ".join(
         value.hex() if isinstance(value, bytes) else str(value)
-        for value in (getattr(each, field.name) for field in fields(each))  # type: ignore[arg-type]
+        for value in (getattr(record, field.name) for field in fields(record))  # type: ignore[arg-type]
     )
-    return f"{type(each).__name__} {values}"
+    return f"{type(record).__name__} {values}"

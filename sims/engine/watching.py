@@ -15,33 +15,33 @@ if TYPE_CHECKING:
 
 
 class Watcher:
-    """Does nothing. A subclass overrides the methods for what it needs to know."""
+    """Base class for read-only observers of a simulation. Override the hooks that you need."""
 
     closely = False
-    """Whether `called` must follow each datagram that a node gets, and not only the end of its turn."""
+    """Whether to invoke `called` after every received datagram, and not only once per turn."""
 
     def began(self, simulation: Simulation) -> None:
-        """A simulation begins."""
+        """Handle the start of the simulation."""
 
     def started(self, process: Process) -> None:
-        """A process was started; its node has not been called yet."""
+        """Handle a new process, before the first call to its node."""
 
     def called(self, process: Process, events: Sequence[Event], outcomes: Sequence[Outcome]) -> None:
-        """A node was called, and has returned these events and outcomes."""
+        """Handle the events and outcomes that a call to a node produced."""
 
     def received(self, process: Process, datagram: bytes, source: Address) -> None:
-        """A node is about to get a datagram."""
+        """Handle a datagram just before the node receives it."""
 
     def taken(self, process: Process, datagram: bytes, source: Address, reason: str | None) -> None:
-        """A node has accepted a datagram, or rejected it for this reason. `None`: accepted."""
+        """Handle a processed datagram. `reason` says why it was dropped, or is `None` if it was accepted."""
 
     def sent(self, process: Process, datagram: bytes, target: Address, arrivals: Sequence[float]) -> None:
-        """A process has sent a datagram. It arrives at these times: at none if it is lost."""
+        """Handle a sent datagram. `arrivals` lists its arrival times, and is empty if it is lost."""
 
     def did(self, what: str, process: Process | None, detail: str = "") -> None:
-        """Something was done to a process (crash, pause, …) or to the network."""
+        """Handle an action on a process (crash, pause, …) or on the network."""
 
 
 def takers(watchers: Sequence[Watcher], name: str) -> list[Watcher]:
-    """The watchers that override this method. The others need not be called, which saves time."""
-    return [each for each in watchers if getattr(type(each), name) is not getattr(Watcher, name)]
+    """Return the watchers that override a hook, so that hot paths can skip the rest."""
+    return [watcher for watcher in watchers if getattr(type(watcher), name) is not getattr(Watcher, name)]

@@ -1,9 +1,8 @@
-"""Send hostile datagrams to nodes, and check that none does harm.
+"""Fuzz nodes with malformed, forged and replayed datagrams.
 
     python -m sims.fuzz --datagrams 1000000 --jobs 2
 
-`--datagrams` says how many datagrams of each kind there are for nodes with keys. There are as many for nodes
-without. If an invariant is broken, the command prints the datagram that did it, and ends with status 1.
+On an invariant violation, print the offending datagram and exit with status 1.
 """
 
 from __future__ import annotations
@@ -16,7 +15,7 @@ import click
 from rich.console import Console
 
 from gossipgroups.testing.sweep import CaseFailed, Where, options, sweep
-from sims.fuzz.campaign import carry_out, cases
+from sims.fuzz.campaign import cases, run_batch
 from sims.fuzz.target import Tally
 from sims.tables import Table
 
@@ -27,16 +26,16 @@ from sims.tables import Table
     type=click.IntRange(1),
     default=20_000,
     show_default=True,
-    help="Of each kind, for nodes with keys and for nodes without.",
+    help="Datagrams of each kind, sent both with and without encryption.",
 )
-@click.option("--first-seed", type=click.IntRange(0), default=0, show_default=True, help="Where to begin.")
+@click.option("--first-seed", type=click.IntRange(0), default=0, show_default=True, help="Initial seed.")
 @options
 def main(datagrams: int, first_seed: int, where: Where) -> None:
-    """Run all batches, and print what came of them."""
-    begun = time.monotonic()
+    """Run all batches and print a summary."""
+    started_at = time.monotonic()
     tallies: dict[tuple[str, bool], Tally] = {}
     try:
-        with closing(sweep(carry_out, cases(datagrams, first_seed), where, label="datagrams")) as results:
+        with closing(sweep(run_batch, cases(datagrams, first_seed), where, label="datagrams")) as results:
             for case, tally in results:
                 tallies.setdefault((case.kind, case.keyed), Tally()).add(tally)
     except CaseFailed as failed:
@@ -58,10 +57,10 @@ def main(datagrams: int, first_seed: int, where: Where) -> None:
     head = ("kind", "keys", "datagrams", "processed", "refused", "reasons", "slowest, ms", "over 1 ms")
     console = Console()
     if not console.is_terminal:
-        console.width = 120  # a file or pipe has none
+        console.width = 120  # files and pipes have no width
     console.print(Table("Hostile datagrams", head, rows).rich())
     total = sum(tally.datagrams for tally in tallies.values())
-    console.print(f"{total:,} datagrams in {time.monotonic() - begun:,.0f} s: no rule was broken")
+    console.print(f"{total:,} datagrams in {time.monotonic() - started_at:,.0f} s: no violations")
 
 
 if __name__ == "__main__":

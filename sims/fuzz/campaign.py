@@ -1,6 +1,6 @@
-"""Divides the hostile datagrams into batches of one kind, for nodes with keys and without.
+"""Splits a fuzzing run into batches by input kind and encryption setting.
 
-The result of a batch depends only on its `Case`. So several processes can share the work.
+A batch's result depends only on its `Case`, so batches can run in parallel.
 """
 
 from __future__ import annotations
@@ -12,7 +12,7 @@ from sims.fuzz.target import Tally, fuzz, fuzz_forged, fuzz_replayed
 
 FORGED, REPLAYED = "forged", "replayed"
 BATCH = 20_000
-"""How many datagrams a batch has at most."""
+"""Maximum number of datagrams per batch."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -25,8 +25,8 @@ class Case:
     count: int
 
 
-def carry_out(case: Case) -> tuple[Case, Tally]:
-    """Run one batch. Returns it with its result. Raises `Broken`."""
+def run_batch(case: Case) -> tuple[Case, Tally]:
+    """Run one batch and return it with its tally. Raises `Broken`."""
     if case.kind == FORGED:
         return case, fuzz_forged(seed=case.seed, count=case.count)
     if case.kind == REPLAYED:
@@ -35,7 +35,7 @@ def carry_out(case: Case) -> tuple[Case, Tally]:
 
 
 def cases(datagrams: int, first_seed: int) -> list[Case]:
-    """Batches of all kinds, for nodes with and without keys."""
+    """Return batches for every input kind, with and without encryption."""
     kinds = [(kind, keyed) for kind in (*KINDS, REPLAYED) for keyed in (False, True)] + [(FORGED, True)]
     return [
         Case(kind, keyed, first_seed + batch, min(BATCH, datagrams - batch * BATCH))

@@ -1,7 +1,6 @@
-"""Records payloads of real datagrams in the simulator: `python -m sims.fuzz.corpus`.
+"""Records a corpus of real payloads in the simulator: `python -m sims.fuzz.corpus`.
 
-`makers.damaged` changes them to make hostile ones. The simulation always has the same seed, so a new
-recording differs only if the protocol has changed. Of each combination of sections, a few payloads are kept.
+`makers.damaged` mutates them. The seed is fixed, so the corpus changes only when the protocol does.
 """
 
 from __future__ import annotations
@@ -21,9 +20,9 @@ from sims.engine.process import Process
 from sims.engine.simulation import Simulation, address_of
 from sims.engine.watching import Watcher
 
-PLACE = Path(__file__).parents[2] / "tests" / "corpus" / "payloads.txt"
-OF_EACH = 6
-"""How many payloads are kept for each combination of sections."""
+CORPUS_PATH = Path(__file__).parents[2] / "tests" / "corpus" / "payloads.txt"
+SAMPLES_PER_SHAPE = 6
+"""Payloads to keep for each combination of section types."""
 NODES = 7
 
 
@@ -32,34 +31,32 @@ class Recorder(Watcher):
 
     def __init__(self) -> None:
         self.payloads: dict[bytes, str] = {}
-        self._kept: Counter[str] = Counter()
+        self._counts: Counter[str] = Counter()
 
     def sent(self, process: Process, datagram: bytes, target: Address, arrivals: Sequence[float]) -> None:
         message = process.node.read(datagram)
-        kinds = " ".join(type(each).__name__ for each in message.sections)
-        if self._kept[kinds] < OF_EACH:
-            self._kept[kinds] += 1
-            payload = pack_payload([pack_section(each) for each in message.sections])
+        kinds = " ".join(type(section).__name__ for section in message.sections)
+        if self._counts[kinds] < SAMPLES_PER_SHAPE:
+            self._counts[kinds] += 1
+            payload = pack_payload([pack_section(section) for section in message.sections])
             self.payloads[payload] = kinds
 
 
 def record() -> dict[bytes, str]:
-    """Run a small cluster with many kinds of fault. Returns payloads, with the names of their sections."""
+    """Run a small cluster through various faults, and return its payloads with their section names."""
     recorder = Recorder()
     simulation = Simulation(11, line=Line(loss=0.05, duplication=0.02), watchers=[recorder])
     processes: list[Process] = []
-    for place in range(NODES):
-        seeds = [address_of(0)] if place else []
-        processes.append(simulation.start(address_of(place), f"host-{place}", seeds=seeds))
+    for slot in range(NODES):
+        seeds = [address_of(0)] if slot else []
+        processes.append(simulation.start(address_of(slot), f"host-{slot}", seeds=seeds))
         simulation.advance(0.5)
-    for place, process in enumerate(processes):
-        simulation.submit(process, Create(f"group-{place % 3}"))
-        simulation.submit(
-            process, Join(f"group-{place % 3}", f"member-{place}", bytes((place,)), create=True)
-        )
+    for slot, process in enumerate(processes):
+        simulation.submit(process, Create(f"group-{slot % 3}"))
+        simulation.submit(process, Join(f"group-{slot % 3}", f"member-{slot}", bytes((slot,)), create=True))
     simulation.advance(3.0)
     simulation.submit(processes[1], Update("group-1", "member-1", b"\xa5hello"))
-    simulation.medium.partition([each.host for each in processes[:3]])
+    simulation.medium.partition([process.host for process in processes[:3]])
     simulation.submit(processes[2], Leave("group-2", "member-2"))
     simulation.advance(30.0)
     simulation.medium.mend()
@@ -82,17 +79,19 @@ def record() -> dict[bytes, str]:
 
 @lru_cache(maxsize=1)
 def payloads() -> tuple[bytes, ...]:
-    """The payloads in the file."""
-    lines = PLACE.read_text("ascii").splitlines()
+    """Load the recorded payloads."""
+    lines = CORPUS_PATH.read_text("ascii").splitlines()
     return tuple(bytes.fromhex(line.partition("#")[0]) for line in lines if not line.startswith("#"))
 
 
-@click.command(help="Record the corpus anew.")
+@click.command(help="Regenerate the corpus.")
 def main() -> None:
-    """Write the file."""
+    """Write the corpus file."""
     lines = [f"{payload.hex()}  # {kinds}\n" for payload, kinds in record().items()]
-    PLACE.write_text("# Payloads of real traffic: python -m sims.fuzz.corpus\n" + "".join(lines), "ascii")
-    click.echo(f"{len(lines)} payloads in {PLACE}")
+    CORPUS_PATH.write_text(
+        "# Payloads of real traffic: python -m sims.fuzz.corpus\n" + "".join(lines), "ascii"
+    )
+    click.echo(f"{len(lines)} payloads in {CORPUS_PATH}")
 
 
 if __name__ == "__main__":

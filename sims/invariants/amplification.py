@@ -1,10 +1,9 @@
-"""Checks that an attacker cannot make nodes flood others.
+"""Checks that nodes cannot be used for traffic amplification.
 
-- A node sends no more bytes to an address of the stranger than came from there.
-- In a cluster with keys, it sends only cookies there. There is one exception. The stranger may deliver a
-  node's datagram before the node itself does. If the receiver lacks the node's register, it must assume that
-  the node is at the stranger's address.
-- A node of another protocol version gets no answer.
+- A node sends no more bytes to an attacker's address than it received from it.
+- In an encrypted cluster, it sends only cookies there. The exception is a copied datagram that beats the
+  original to a receiver that lacks the sender's register, which must then trust the source address.
+- A node with a different protocol version gets no reply.
 """
 
 from __future__ import annotations
@@ -19,47 +18,45 @@ from sims.invariants.outsiders import Outsiders
 from sims.invariants.replay import header_of
 
 
-class Answered:
-    """Checks what nodes send to outsiders."""
+class AmplificationCheck:
+    """Checks traffic sent to outsiders."""
 
     def __init__(self, outsiders: Outsiders, tally: Counter[str]) -> None:
         self._outsiders = outsiders
         self._tally = tally
-        self._left: Counter[tuple[int, Address]] = Counter()
-        """How many bytes a process may still send to an address."""
-        self._brought: Counter[tuple[int, Address]] = Counter()
-        """How many of these bytes need not be cookies."""
+        self._credit: Counter[tuple[int, Address]] = Counter()
+        """Bytes that a process may still send to an address."""
+        self._raced_credit: Counter[tuple[int, Address]] = Counter()
+        """The part of that credit that may be spent on messages other than cookies."""
 
     def received(self, process: Process, datagram: bytes, source: Address) -> None:
-        """Count the bytes of a datagram from this address."""
+        """Credit an attacker's address with the size of a received datagram."""
         if self._outsiders.get(source) == "stranger":
-            self._left[process.number, source] += len(datagram)
+            self._credit[process.number, source] += len(datagram)
 
     def taken(self, process: Process, datagram: bytes, source: Address, reason: str | None) -> None:
-        """Count a datagram that was accepted from the stranger, as it came before the original."""
+        """Credit an attacker's copy that was accepted because it arrived before the original."""
         if reason is not None or self._outsiders.get(source) != "stranger":
             return
         if header_of(process, datagram).receiver != ANYBODY:
             self._tally["brought by a stranger"] += 1
-            self._brought[process.number, source] += len(datagram)
+            self._raced_credit[process.number, source] += len(datagram)
 
     def sent(self, process: Process, datagram: bytes, target: Address) -> None:
-        """Check a datagram that a process has sent."""
+        """Check an outgoing datagram against the target's credit."""
         kind = self._outsiders.get(target)
         if kind == "other version":
-            raise Broken("answers", f"{process.name} answered a node of another version at {target}")
+            raise Broken("answers", f"{process.name} replied to a node of another version at {target}")
         if kind != "stranger":
             return
         self._tally["stranger answered"] += 1
-        self._left[process.number, target] -= len(datagram)
-        if (left := self._left[process.number, target]) < 0:
-            raise Broken(
-                "answers", f"{process.name} sent {-left} bytes more to {target} than came from there"
-            )
+        self._credit[process.number, target] -= len(datagram)
+        if (credit := self._credit[process.number, target]) < 0:
+            raise Broken("answers", f"{process.name} sent {-credit} more bytes to {target} than it received")
         if process.node.keys is not None:
             sections = process.node.read(datagram).sections
-            if all(isinstance(each, Cookie) for each in sections):
+            if all(isinstance(section, Cookie) for section in sections):
                 return
-            self._brought[process.number, target] -= len(datagram)
-            if self._brought[process.number, target] < 0:
-                raise Broken("answers", f"{process.name} sent {sections} to a stranger at {target}")
+            self._raced_credit[process.number, target] -= len(datagram)
+            if self._raced_credit[process.number, target] < 0:
+                raise Broken("answers", f"{process.name} sent {sections} to an attacker at {target}")

@@ -1,10 +1,10 @@
-"""The error that all checks raise."""
+"""The exception raised by all invariant checks."""
 
 from __future__ import annotations
 
 
 class Broken(AssertionError):
-    """An invariant is broken. `invariant` names it in one word. Errors with the same one count as one bug."""
+    """An invariant violation. Violations with the same one-word `invariant` name count as the same bug."""
 
     def __init__(self, invariant: str, text: str) -> None:
         super().__init__(invariant, text)

@@ -1,4 +1,4 @@
-"""Checks that nodes send no more than their budgets allow. It counts what is spent itself."""
+"""Checks that nodes respect their rate limits, by metering their usage independently."""
 
 from __future__ import annotations
 
@@ -10,32 +10,30 @@ ROUNDING = 1e-3
 
 
 class Meter(Budget):
-    """Replaces a budget. Raises `Broken` if more than `burst + rate · t` is spent in any t seconds."""
+    """A token bucket that raises `Broken` if more than `burst + rate · t` is spent in any t seconds."""
 
-    __slots__ = ("_level", "_metered_at", "_what")
+    __slots__ = ("_label", "_level", "_metered_at")
 
-    def __init__(self, budget: Budget, what: str) -> None:
+    def __init__(self, budget: Budget, label: str) -> None:
         super().__init__(budget.rate, budget.burst)
-        self._what = what
+        self._label = label
         self._level = 0.0
         self._metered_at = 0.0
 
     def spend(self, amount: float, now: float) -> bool:
-        """Take the amount if it is there, and count it. Returns whether it was there."""
+        """Spend and meter `amount` tokens, and return whether they were available."""
         if not super().spend(amount, now):
             return False
         self._level = max(0.0, self._level - (now - self._metered_at) * self.rate) + amount
         self._metered_at = now
         if self._level > self.burst + ROUNDING:
-            raise Broken(
-                "limit", f"{self._what}: {self._level:.1f} spent at once, of a burst of {self.burst:g}"
-            )
+            raise Broken("limit", f"{self._label}: burst of {self._level:.1f} exceeds {self.burst:g}")
         return True
 
 
 def meter(node: Node, name: str) -> None:
-    """Replace the budgets of a node by meters."""
+    """Replace a node's token buckets with metered ones."""
     gossip, reconciler = node._gossip, node._reconciler
-    gossip._news = Meter(gossip._news, f"{name}: the budget of news")
-    gossip._chatter = Meter(gossip._chatter, f"{name}: the budget of chatter")
-    reconciler._budget = Meter(reconciler._budget, f"{name}: the budget of repairs")
+    gossip._news = Meter(gossip._news, f"{name}: rumour rate limit")
+    gossip._chatter = Meter(gossip._chatter, f"{name}: chatter rate limit")
+    reconciler._budget = Meter(reconciler._budget, f"{name}: anti-entropy rate limit")

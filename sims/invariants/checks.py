@@ -1,4 +1,4 @@
-"""Runs all checks, as a watcher of one simulation."""
+"""The watcher that runs all invariant checks on a simulation."""
 
 from __future__ import annotations
 
@@ -9,52 +9,52 @@ from gossipgroups.events import Event
 from gossipgroups.protocol.convergence.operations import Applied, Outcome
 from gossipgroups.protocol.ids import ANYBODY, Address
 from sims.engine import Process, Simulation, Watcher
-from sims.invariants.amplification import Answered
+from sims.invariants.amplification import AmplificationCheck
 from sims.invariants.broken import Broken
 from sims.invariants.budgets import meter
-from sims.invariants.convergence import Settled
+from sims.invariants.convergence import ConvergenceCheck
 from sims.invariants.durability import Kept
-from sims.invariants.holdings import Holdings, is_takeover
+from sims.invariants.holdings import Histories, is_takeover
 from sims.invariants.limits import check_datagram, check_limits
 from sims.invariants.liveness import missing
-from sims.invariants.monotonicity import Forward
+from sims.invariants.monotonicity import MonotonicityCheck
 from sims.invariants.outcomes import Outcomes
 from sims.invariants.outsiders import Outsiders
-from sims.invariants.replay import Admitted, header_of
+from sims.invariants.replay import ReplayCheck, header_of
 from sims.invariants.reports import Reports
 from sims.invariants.statuses import Statuses
 from sims.invariants.views import check_views
 
-FASTEST = 4.0
-"""How fast a clock may run at most. Nodes send the ages of registers, so the fastest clock counts for all."""
-LIMITS_EVERY = 8
-"""Limits are checked after every so many calls into nodes. What has grown too large is still found."""
+MAX_CLOCK_RATE = 4.0
+"""The highest simulated clock rate. It applies to every node, because register ages are gossiped."""
+LIMIT_CHECK_INTERVAL = 8
+"""Node calls between size limit checks. Sampling is enough to catch unbounded growth."""
 
 
 class Checks(Watcher):
-    """Checks a node after each call into it. `tally` counts what has occurred."""
+    """Checks a node after every call. `tally` counts the situations covered."""
 
     closely = True
 
     def __init__(self) -> None:
         self.tally: Counter[str] = Counter()
         self.outsiders: Outsiders = {}
-        """Senders for which the invariants need not hold. Each must be added before it sends anything."""
-        self._holdings = Holdings()
+        """Senders that are exempt from the invariants. Register each before it sends anything."""
+        self._histories = Histories()
         self._statuses = Statuses(self.tally)
-        self._forward = Forward()
-        self._settled = Settled(self._holdings, self.tally)
-        self._reports = Reports(self._holdings, self._settled, self.tally)
+        self._monotonicity = MonotonicityCheck()
+        self._convergence_check = ConvergenceCheck(self._histories, self.tally)
+        self._reports = Reports(self._histories, self._convergence_check, self.tally)
         self._outcomes = Outcomes(self._reports, self.tally)
-        self._kept = Kept(self._holdings, self.tally)
-        self._admitted = Admitted(self.outsiders, self.tally)
-        self._answered = Answered(self.outsiders, self.tally)
+        self._kept = Kept(self._histories, self.tally)
+        self._replay = ReplayCheck(self.outsiders, self.tally)
+        self._amplification = AmplificationCheck(self.outsiders, self.tally)
         self._calls = 0
         self._simulation: Simulation
 
     @property
     def reported(self) -> int:
-        """How many events about groups were reported."""
+        """The number of group events emitted."""
         return self._reports.count
 
     def began(self, simulation: Simulation) -> None:
@@ -63,88 +63,88 @@ class Checks(Watcher):
     def started(self, process: Process) -> None:
         if process.address in self.outsiders:
             if self.outsiders[process.address] == "twin":
-                self._holdings.add_clone(process)
+                self._histories.add_clone(process)
             return
-        self._holdings.add(process)
+        self._histories.add(process)
         meter(process.node, process.name)
         self._statuses.own(process)
 
     def called(self, process: Process, events: Sequence[Event], outcomes: Sequence[Outcome]) -> None:
-        longest = self._simulation.now * FASTEST + self._simulation.jumped
+        max_age = self._simulation.now * MAX_CLOCK_RATE + self._simulation.jumped
         if process.address in self.outsiders:
             if self.outsiders[process.address] == "twin":
                 self._statuses.clone(process)
-                clone = self._holdings.of_clone(process)
-                clone.follow(clone.look(longest))
-                self._settled.look_at_clone(process)
-                if any(isinstance(each, Applied) for each in outcomes):
+                clone = self._histories.of_clone(process)
+                clone.update_marks(clone.poll(max_age))
+                self._convergence_check.poll_clone(process)
+                if any(isinstance(outcome, Applied) for outcome in outcomes):
                     self._kept.clone_acted()
             return
-        holding = self._holdings[process.node.node_id]
+        history = self._histories[process.node.node_id]
         self._statuses.own(process)
-        pairs = holding.look(longest)
-        for register in holding.dropped:
+        pairs = history.poll(max_age)
+        for register in history.dropped:
             self.tally["forgotten"] += 1
-            self._forward.forgotten(register)
-            self._settled.forgotten(process, register)
+            self._monotonicity.forgotten(register)
+            self._convergence_check.forgotten(process, register)
             self._kept.forgotten(process, register)
         if pairs:
             self._statuses.changed(process, pairs)
-            self._forward.changed(process, pairs)
+            self._monotonicity.changed(process, pairs)
             self.tally["member taken over"] += sum(is_takeover(*pair) for pair in pairs)
-            check_views(process, holding.follow(pairs))
-            self._reports.held(process)
+            check_views(process, history.update_marks(pairs))
+            self._reports.record_groups(process)
             self._kept.changed(process, pairs)
-        self._settled.look(process)
+        self._convergence_check.poll(process)
         if events:
-            self._reports.tell(process, events)
+            self._reports.check(process, events)
         if outcomes:
             self._outcomes.check(process, outcomes)
             self._kept.ended(process, pairs, outcomes)
         if events:
             self._kept.reported(process, events)
         self._calls += 1
-        if self._calls % LIMITS_EVERY == 0:
-            check_limits(process, len(self._holdings))
+        if self._calls % LIMIT_CHECK_INTERVAL == 0:
+            check_limits(process, len(self._histories))
 
     def sent(self, process: Process, datagram: bytes, target: Address, arrivals: Sequence[float]) -> None:
         check_datagram(process, datagram)
-        self._admitted.sent(process, datagram)
+        self._replay.sent(process, datagram)
         if process.address not in self.outsiders:
-            self._answered.sent(process, datagram, target)
+            self._amplification.sent(process, datagram, target)
 
     def received(self, process: Process, datagram: bytes, source: Address) -> None:
         if process.address not in self.outsiders:
-            self._admitted.received(process, datagram, source)
-            self._answered.received(process, datagram, source)
+            self._replay.received(process, datagram, source)
+            self._amplification.received(process, datagram, source)
         elif self.outsiders[process.address] == "twin":
-            self._admitted.read_by_clone(process, datagram)
+            self._replay.read_by_clone(process, datagram)
 
     def taken(self, process: Process, datagram: bytes, source: Address, reason: str | None) -> None:
         by_clone = reason is None and self.outsiders.get(source) == "twin"
         if by_clone and header_of(process, datagram).receiver != ANYBODY:
-            self._holdings.clone_accepted(source)
+            self._histories.clone_accepted(source)
         if process.address not in self.outsiders:
-            self._admitted.taken(process, datagram, source, reason)
-            self._answered.taken(process, datagram, source, reason)
+            self._replay.taken(process, datagram, source, reason)
+            self._amplification.taken(process, datagram, source, reason)
 
     def missing(self, processes: Iterable[Process]) -> list[str]:
-        """Why these processes are not at rest; empty if they are. They must be all that run."""
+        """Return the reasons why the cluster is not quiescent, if any. Pass all running processes."""
         return missing(processes, self._reports, self._outcomes)
 
     def unkept(self, processes: Iterable[Process]) -> list[str]:
-        """Which joins and leaves of applications were lost. Call it when `missing` returns nothing."""
+        """Describe any lost joins and leaves. Call this only once `missing` is empty."""
         return self._kept.complaints(processes)
 
-    def all_at_rest(self, processes: Iterable[Process]) -> None:
-        """Check that no join or leave of an application was lost. The processes must be all that run."""
-        if unkept := self.unkept(processes):
-            raise Broken("kept", "; ".join(unkept))
+    def check_durability(self, processes: Iterable[Process]) -> None:
+        """Check that no join or leave was lost. Pass all running processes."""
+        if lost := self.unkept(processes):
+            raise Broken("kept", "; ".join(lost))
         self._kept.count()
 
-    def at_rest(self, process: Process) -> None:
-        """Check the limits of a process at rest, and add the node's own counters to `tally`."""
-        check_limits(process, len(self._holdings))
+    def check_final_limits(self, process: Process) -> None:
+        """Check the size limits of a quiescent process, and add its node's counters to `tally`."""
+        check_limits(process, len(self._histories))
         node = process.node
         self.tally["refutations"] += node.stats.refutations
         self.tally["stalls"] += node.stats.stalls

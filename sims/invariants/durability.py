@@ -1,26 +1,26 @@
-"""Checks that joins and leaves of applications are not lost.
+"""Checks that applications' joins and leaves are not lost.
 
-At rest:
+Once the cluster is quiescent:
 
-- **joins**: a member is in every view under its own node if its application has joined it. This ends when the
-  application leaves, or when another caller takes the member out. That caller must have seen this very join.
-- **leaves**: a member that was taken out in this way, or that has left by itself, is in no view.
-- **updates**: a member has the capabilities that its application gave it last.
-- **one holder**: if several running processes have joined under one member id, one of them is in every view.
-  Each other one knows that it is not: its join was refused, or an event says that its member is gone.
-- **groups**: a group does not exist if it was deleted while empty, and nobody has created it since.
+- **joins**: a joined member is in every view, under its own node, until its application leaves or a caller
+  that observed that particular join removes it.
+- **leaves**: a member that left or was removed in this way is in no view.
+- **updates**: a member has the capabilities that its application set last.
+- **one holder**: if several running processes joined with the same member id, one of them is in every view.
+  The others were notified, by a rejected join or a leave event.
+- **groups**: a group that was deleted while empty stays deleted until it is created again.
 
-The check follows the calls of applications, their outcomes and their events. It reads registers only to find
-out what a caller could see.
+The model follows application calls, outcomes and events. It reads registers only to determine what a caller
+could observe.
 
-In these cases the member may be there or not, and both are right:
+Either result is acceptable in these cases:
 
-- The caller had received the join, but did not see it when it took the member out.
-- The caller has crashed, or has forgotten the leave, before the node of the member received the leave.
-- The node of the member has forgotten registers of the group since. In a longer partition, others may still
-  hold the member, and bring it back.
-- Another process was creating the group when it was deleted, and not all nodes knew of that.
-- Others have accepted datagrams of a clone of the node. It remembers members that have left the node since.
+- The caller had received the join, but it was not visible at the time of the removal.
+- The caller crashed, or its tombstone expired, before the member's node received the removal.
+- The member's node has since garbage-collected registers of the group. After a longer partition, peers may
+  resurrect the member.
+- The deletion of a group was concurrent with a creation that had not converged.
+- Peers accepted datagrams from a clone of the node, which still has members that have since left.
 """
 
 from __future__ import annotations
@@ -35,142 +35,142 @@ from gossipgroups.protocol.groups.rules import Command, Create, Delete, Join, Le
 from gossipgroups.protocol.ids import NodeId
 from gossipgroups.protocol.registers import GroupRegister, PresenceRegister, Register
 from sims.engine import Process
-from sims.invariants.holdings import Holdings, Pair, view_of
+from sims.invariants.holdings import Histories, Pair, view_of
 
-Seat = tuple[str, str]
+MemberKey = tuple[str, str]
 """A group and a member id."""
 
 
 @dataclass(slots=True, eq=False)
 class Removal:
-    """A leave by a caller who saw the join of another process."""
+    """The removal of another process's member, by a caller that observed its join."""
 
     caller: Process
     register: PresenceRegister
-    """The leave that the caller has written."""
+    """The tombstone that the caller wrote."""
     has_arrived: bool = False
-    """Whether the node of the member has held this register."""
-    is_forgotten: bool = False
-    """Whether the caller has dropped registers of this group since."""
+    """Whether the member's node has received the tombstone."""
+    is_expired: bool = False
+    """Whether the caller has since garbage-collected registers of this group."""
 
     @property
     def is_certain(self) -> bool:
-        """Whether the node of the member knows of this leave, or will know of it once all is at rest."""
-        return self.has_arrived or (self.caller.running and not self.is_forgotten)
+        """Whether the member's node has received this removal, or eventually will."""
+        return self.has_arrived or (self.caller.running and not self.is_expired)
 
 
 @dataclass(slots=True, eq=False)
-class Joined:
-    """A join that was not refused, and whose application has not left since."""
+class TrackedJoin:
+    """An accepted join whose application has not left since."""
 
     process: Process
     number: int
-    """The number of the operation."""
+    """The operation number."""
     capabilities: bytes | None
-    """What the application gave the member last. `None` if that was refused after all."""
+    """The most recently set capabilities, or `None` if that update was later rejected."""
     since: int
-    """The clock of the first presence that the join has written. Later ones have higher clocks."""
+    """The clock of the first membership record that this join wrote."""
     known_to: set[NodeId] = field(default_factory=set)
-    """Other nodes that have held this presence."""
+    """The peers that have received this membership record."""
     removals: list[Removal] = field(default_factory=list)
-    is_doubtful: bool = False
-    """Whether the member may be there or not, as both are right."""
+    is_ambiguous: bool = False
+    """Whether the member may legitimately be either present or absent."""
     saw_rival: bool = False
-    """Whether its node has held a presence of another running process under the same member id."""
+    """Whether its node has seen another running process use the same member id."""
     is_reported_gone: bool = False
-    """Whether an event has reported that the member is gone, and none since that it is back."""
+    """Whether the member's most recent join or leave event was a leave."""
 
     @property
-    def is_over(self) -> bool:
-        """Whether somebody who saw this join has ended it."""
-        return any(each.is_certain for each in self.removals)
+    def is_removed(self) -> bool:
+        """Whether a caller that observed this join has definitely removed the member."""
+        return any(removal.is_certain for removal in self.removals)
 
     @property
-    def is_owed(self) -> bool:
-        """Whether the member must be there."""
-        return not self.removals and not self.is_doubtful
+    def is_required(self) -> bool:
+        """Whether the member must be present."""
+        return not self.removals and not self.is_ambiguous
 
 
 class Kept:
     """Checks joins and leaves."""
 
-    def __init__(self, holdings: Holdings, tally: Counter[str]) -> None:
-        self._holdings = holdings
+    def __init__(self, histories: Histories, tally: Counter[str]) -> None:
+        self._histories = histories
         self._tally = tally
-        self._joins: dict[Seat, dict[NodeId, Joined]] = defaultdict(dict)
-        self._joiners: dict[Seat, set[NodeId]] = defaultdict(set)
+        self._joins: dict[MemberKey, dict[NodeId, TrackedJoin]] = defaultdict(dict)
+        self._joiners: dict[MemberKey, set[NodeId]] = defaultdict(set)
         """All nodes that have ever joined."""
         self._epochs: dict[str, int] = {}
-        """The highest epoch of each group that any node has held."""
-        self._making: dict[str, dict[tuple[NodeId, int], Process]] = defaultdict(dict)
-        """The processes that have created a group which not all others know yet, by node and operation."""
+        """The highest epoch of each group on any node."""
+        self._creating: dict[str, dict[tuple[NodeId, int], Process]] = defaultdict(dict)
+        """Processes with an unconverged create of each group, by node id and operation number."""
         self._deleted: dict[str, Process] = {}
-        """Groups that must be gone, and the process that has deleted each."""
-        self._forgetful: set[tuple[NodeId, str]] = set()
-        """Nodes that have forgotten registers of a group."""
+        """Groups that must stay deleted, and the process that deleted each."""
+        self._collected: set[tuple[NodeId, str]] = set()
+        """(node, group) pairs for which the node has garbage-collected registers."""
 
     def changed(self, process: Process, pairs: list[Pair]) -> None:
-        """Record which nodes receive a join, or its end."""
-        me = process.node.node_id
+        """Record which nodes have received each join and removal."""
+        own_id = process.node.node_id
         for _, new in pairs:
             if isinstance(new, PresenceRegister):
                 joins = self._joins.get((new.group, new.member))
                 if not joins:
                     continue
-                mine, theirs = joins.get(me), joins.get(new.node_id)
+                mine, theirs = joins.get(own_id), joins.get(new.node_id)
                 if new.capabilities is None:
                     for removal in mine.removals if mine else ():
                         removal.has_arrived |= removal.register == new
                 elif theirs is not mine:
                     if theirs is not None and new.clock >= theirs.since:
-                        theirs.known_to.add(me)
-                    if mine is not None and self._holdings[new.node_id].process.running:
+                        theirs.known_to.add(own_id)
+                    if mine is not None and self._histories[new.node_id].process.running:
                         mine.saw_rival = True
             elif isinstance(new, GroupRegister):
                 self._epochs[new.group] = max(self._epochs.get(new.group, 0), new.epoch)
 
     def forgotten(self, process: Process, register: Register) -> None:
-        """Record that a node has forgotten a register. Members that it has taken out may then come back."""
+        """Record that a node garbage-collected a register, so members that it removed may reappear."""
         if isinstance(register, GroupRegister | PresenceRegister):
             self._deleted.pop(register.group, None)
-            self._forgetful.add((process.node.node_id, register.group))
-            for joined in self._in(register.group):
+            self._collected.add((process.node.node_id, register.group))
+            for joined in self._joins_of(register.group):
                 for removal in joined.removals:
-                    removal.is_forgotten |= removal.caller is process
+                    removal.is_expired |= removal.caller is process
 
     def clone_acted(self) -> None:
-        """Accept any result for all joins so far, as a clone has carried out an operation of the original.
+        """Mark all joins so far as ambiguous, because a clone applied one of the original's operations.
 
-        It was waiting when the clone was made. What the clone saw in the group is not known.
+        The operation was pending at the time of cloning, and the clone's view of the group is unknown.
         """
         for joins in self._joins.values():
             for joined in joins.values():
-                joined.is_doubtful = True
+                joined.is_ambiguous = True
 
     def reported(self, process: Process, events: Sequence[Event]) -> None:
-        """Record the events that an application gets about its own members."""
-        me = process.node.node_id
+        """Record the events that an application receives about its own members."""
+        own_id = process.node.node_id
         for event in events:
             if isinstance(event, MemberLeftGroup | MemberJoinedGroup):
-                joined = self._joins.get((event.group_id, event.member_id), {}).get(me)
+                joined = self._joins.get((event.group_id, event.member_id), {}).get(own_id)
                 if joined is None:
                     continue
                 if isinstance(event, MemberLeftGroup):
                     joined.is_reported_gone = True
                 elif joined.is_reported_gone:
-                    held = view_of(process.node.state.replica, event.group_id).get(event.member_id)
-                    joined.is_reported_gone = held is None or held.node_id != me
+                    current = view_of(process.node.state.replica, event.group_id).get(event.member_id)
+                    joined.is_reported_gone = current is None or current.node_id != own_id
 
     def ended(self, process: Process, pairs: list[Pair], outcomes: Sequence[Outcome]) -> None:
-        """Record the outcomes of an application's operations. `pairs`: the registers changed in this call."""
-        applied = sum(isinstance(each, Applied) for each in outcomes)
-        shown = _before(pairs) if applied else {}
+        """Record operation outcomes. `pairs` lists the registers that changed in this call."""
+        applied = sum(isinstance(outcome, Applied) for outcome in outcomes)
+        visible = _previous_records(pairs) if applied else {}
         for outcome in outcomes:
             command = process.operations.get(outcome.number)
             if isinstance(outcome, Applied):
-                self._applied(process, command, outcome.number, shown, is_only=applied == 1)
+                self._applied(process, command, outcome.number, visible, is_only=applied == 1)
             elif isinstance(outcome, Done) and isinstance(command, Create):
-                self._making[command.group].pop((process.node.node_id, outcome.number), None)
+                self._creating[command.group].pop((process.node.node_id, outcome.number), None)
             elif isinstance(outcome, Refused) and isinstance(command, Join):
                 joins = self._joins[command.group, command.member]
                 joined = joins.get(process.node.node_id)
@@ -183,32 +183,32 @@ class Kept:
                     joined.capabilities = None
 
     def complaints(self, processes: Iterable[Process]) -> list[str]:
-        """Which joins and leaves were lost. The processes must be at rest, and all that run."""
+        """Describe any lost joins and leaves. Pass all running processes of a quiescent cluster."""
         processes = list(processes)
-        running = {each.node.node_id: each for each in processes}
-        wanting: list[str] = []
+        running = {process.node.node_id: process for process in processes}
+        problems: list[str] = []
         groups = dict.fromkeys([*self._epochs, *(group for group, _ in self._joins)])
         for group in groups:
             for process in processes:
                 view = view_of(process.node.state.replica, group)
-                wanting += self._ghosts(process, group, view, running)
-                wanting += self._missing(process, group, view)
-                if wanting:
-                    return wanting  # the other processes hold the same registers
-        return wanting + list(self._risen(processes))
+                problems += self._unexpected(process, group, view, running)
+                problems += self._missing(process, group, view)
+                if problems:
+                    return problems  # the other processes have identical registers
+        return problems + list(self._resurrected(processes))
 
     def count(self) -> None:
-        """Count the members that must be there."""
+        """Add the number of required members to the tally."""
         for joins in self._joins.values():
             for joined in joins.values():
-                self._tally["join owed at rest"] += joined.process.running and joined.is_owed
+                self._tally["join owed at rest"] += joined.process.running and joined.is_required
 
     def _applied(
         self,
         process: Process,
         command: Command | None,
         number: int,
-        shown: dict[Seat, PresenceRegister | None],
+        visible: dict[MemberKey, PresenceRegister | None],
         *,
         is_only: bool,
     ) -> None:
@@ -219,48 +219,52 @@ class Kept:
                 if joined is not None:
                     joined.capabilities = capabilities
             case Join(group, member, capabilities):
-                seat = (group, member)
-                before, now = shown.get(seat), presences.get(group, {}).get(member)
-                # If one call has applied several operations, only the last register can be seen.
+                key = (group, member)
+                before, now = visible.get(key), presences.get(group, {}).get(member)
+                # If one call applied several operations, only the last register is visible.
                 first = now if is_only else before
                 since = 1 if first is None else first.clock + (not is_only)
-                self._joined(process, seat, number, capabilities, since)
-                shown[seat] = now
+                self._joined(process, key, number, capabilities, since)
+                visible[key] = now
                 self._deleted.pop(group, None)
             case Leave(group, member, own):
-                seat = (group, member)
+                key = (group, member)
                 now = presences.get(group, {}).get(member)
-                seen = shown.get(seat, now)
-                self._left(process, seat, None if own else seen, now)
-                shown[seat] = None
+                seen = visible.get(key, now)
+                self._left(process, key, None if own else seen, now)
+                visible[key] = None
             case LeaveAll(member):
-                for seat in [each for each in self._joins if each[1] == member]:
-                    if process.node.node_id in self._joins[seat]:
-                        self._left(process, seat, None, None)
-                        shown[seat] = None
+                for key in [candidate for candidate in self._joins if candidate[1] == member]:
+                    if process.node.node_id in self._joins[key]:
+                        self._left(process, key, None, None)
+                        visible[key] = None
             case Create(group):
                 self._deleted.pop(group, None)
-                self._making[group][process.node.node_id, number] = process
+                self._creating[group][process.node.node_id, number] = process
             case Delete(group):
-                self._deletes(process, group)
+                self._record_delete(process, group)
 
-    def _joined(self, process: Process, seat: Seat, number: int, capabilities: bytes, since: int) -> None:
-        joins, me = self._joins[seat], process.node.node_id
-        for node_id in [each for each, joined in joins.items() if not joined.process.running]:
+    def _joined(self, process: Process, key: MemberKey, number: int, capabilities: bytes, since: int) -> None:
+        joins, own_id = self._joins[key], process.node.node_id
+        for node_id in [owner for owner, joined in joins.items() if not joined.process.running]:
             del joins[node_id]
-        self._tally["member id of two processes"] += len(joins) > (me in joins)
-        joins[me] = Joined(process, number, capabilities, since)
-        self._joiners[seat].add(me)
+        self._tally["member id of two processes"] += len(joins) > (own_id in joins)
+        joins[own_id] = TrackedJoin(process, number, capabilities, since)
+        self._joiners[key].add(own_id)
 
     def _left(
-        self, process: Process, seat: Seat, seen: PresenceRegister | None, written: PresenceRegister | None
+        self,
+        process: Process,
+        key: MemberKey,
+        seen: PresenceRegister | None,
+        written: PresenceRegister | None,
     ) -> None:
-        """Record that an application has taken out a member, of its own node or of another one.
+        """Record that an application removed a local or remote member.
 
-        If the application has joined under this member id itself, its own join is over.
+        This also ends the application's own join with that member id, if any.
         """
-        joins, me = self._joins[seat], process.node.node_id
-        joins.pop(me, None)
+        joins, own_id = self._joins[key], process.node.node_id
+        joins.pop(own_id, None)
         for node_id, joined in joins.items():
             if (
                 written is not None
@@ -271,88 +275,87 @@ class Kept:
             ):
                 self._tally["member taken out by another"] += joined.process.running
                 joined.removals.append(Removal(process, written))
-            elif me in joined.known_to:
-                joined.is_doubtful = True
+            elif own_id in joined.known_to:
+                joined.is_ambiguous = True
 
-    def _deletes(self, process: Process, group: str) -> None:
-        """Record that an application has deleted a group.
+    def _record_delete(self, process: Process, group: str) -> None:
+        """Record that an application deleted a group.
 
-        It must stay deleted, unless the caller did not know that another process has joined or created it.
+        The group must stay deleted unless another process concurrently joined or created it.
         """
         register = process.node.state.replica.groups[group]
-        standing = (each for each in self._in(group) if each.process.running)
-        unknown = any(not any(removal.has_arrived for removal in each.removals) for each in standing)
-        making = (each is not process and each.running for each in self._making[group].values())
-        if register.epoch == self._epochs.get(group) and not unknown and not any(making):
+        active = (joined for joined in self._joins_of(group) if joined.process.running)
+        unknown = any(not any(removal.has_arrived for removal in joined.removals) for joined in active)
+        creating = (creator is not process and creator.running for creator in self._creating[group].values())
+        if register.epoch == self._epochs.get(group) and not unknown and not any(creating):
             self._deleted[group] = process
 
-    def _in(self, group: str) -> Iterator[Joined]:
-        """All joins of a group."""
+    def _joins_of(self, group: str) -> Iterator[TrackedJoin]:
         for (name, _), joins in self._joins.items():
             if name == group:
                 yield from joins.values()
 
-    def _has_clone(self, seat: Seat) -> bool:
-        """Whether a node that has ever joined here has a clone whose datagrams others have accepted."""
-        return any(len(self._holdings.in_name_of(each)) > 1 for each in self._joiners.get(seat, ()))
+    def _has_clone(self, key: MemberKey) -> bool:
+        """Return whether any node that ever joined with this key has an accepted clone."""
+        return any(len(self._histories.attributed_to(node_id)) > 1 for node_id in self._joiners.get(key, ()))
 
-    def _ghosts(
+    def _unexpected(
         self,
         process: Process,
         group: str,
         view: dict[str, PresenceRegister],
         running: dict[NodeId, Process],
     ) -> Iterator[str]:
-        """Members that are there, but should not be."""
+        """Describe members that should be absent or have the wrong capabilities."""
         for member, presence in view.items():
-            seat, holder = (group, member), running.get(presence.node_id)
-            joined = self._joins.get(seat, {}).get(presence.node_id)
+            key, holder = (group, member), running.get(presence.node_id)
+            joined = self._joins.get(key, {}).get(presence.node_id)
             where = f"{process.name} shows {member} in {group}"
-            forgot = (presence.node_id, group) in self._forgetful
-            if holder is None or forgot or self._has_clone(seat):
+            collected = (presence.node_id, group) in self._collected
+            if holder is None or collected or self._has_clone(key):
                 continue
             if joined is None:
-                yield f"leaves: {where}, but the application of {holder.name} has left it, or was refused"
-            elif joined.is_over and not joined.is_doubtful:
-                callers = ", ".join(each.caller.name for each in joined.removals)
-                yield f"leaves: {where}, but {callers} saw the join of {holder.name} and took it out"
-            elif joined.capabilities not in (None, presence.capabilities) and not joined.is_doubtful:
+                yield f"leaves: {where}, but {holder.name} left or its join was rejected"
+            elif joined.is_removed and not joined.is_ambiguous:
+                callers = ", ".join(removal.caller.name for removal in joined.removals)
+                yield f"leaves: {where}, but {callers} observed the join by {holder.name} and removed it"
+            elif joined.capabilities not in (None, presence.capabilities) and not joined.is_ambiguous:
                 yield (
                     f"updates: {where} with {presence.capabilities!r}, but the application of {holder.name} "
-                    f"has given it {joined.capabilities!r}"
+                    f"last set {joined.capabilities!r}"
                 )
 
     def _missing(self, process: Process, group: str, view: dict[str, PresenceRegister]) -> Iterator[str]:
-        """Members that are not there, but should be."""
-        for seat, joins in self._joins.items():
-            name, member = seat
-            if name != group or self._has_clone(seat):
+        """Describe members that should be present but are absent."""
+        for key, joins in self._joins.items():
+            name, member = key
+            if name != group or self._has_clone(key):
                 continue
             presence = view.get(member)
             holder = presence and presence.node_id
             for node_id, joined in joins.items():
-                if node_id == holder or not joined.process.running or not joined.is_owed:
+                if node_id == holder or not joined.process.running or not joined.is_required:
                     continue
-                asked = f"{joined.process.name} has joined it: {joined.process.operations[joined.number]}"
+                request = f"{joined.process.name} joined: {joined.process.operations[joined.number]}"
                 if holder is None and not (joined.is_reported_gone and joined.saw_rival):
-                    yield f"joins: {process.name} misses {member} in {group}, but {asked}"
+                    yield f"joins: {process.name} is missing {member} in {group}, but {request}"
                 elif not joined.is_reported_gone:
                     where = f"{process.name} shows {member} in {group} under another node"
-                    yield f"one holder: {where}, but {asked}, and was not told"
+                    yield f"one holder: {where}, but {request}, and was not notified"
 
-    def _risen(self, processes: Iterable[Process]) -> Iterator[str]:
-        """Groups that exist, but were deleted."""
+    def _resurrected(self, processes: Iterable[Process]) -> Iterator[str]:
+        """Describe deleted groups that still exist."""
         for group, caller in self._deleted.items():
-            if not caller.running or any(self._has_clone(seat) for seat in self._joiners if seat[0] == group):
+            if not caller.running or any(self._has_clone(key) for key in self._joiners if key[0] == group):
                 continue
             for process in processes:
                 register = process.node.state.replica.groups.get(group)
                 if register is not None and register.epoch % 2:
-                    yield f"groups: {process.name} holds that {group} exists, but {caller.name} deleted it"
+                    yield f"groups: {process.name} still has group {group}, but {caller.name} deleted it"
 
 
-def _before(pairs: list[Pair]) -> dict[Seat, PresenceRegister | None]:
-    """The presences that have changed in a call, as they were before."""
+def _previous_records(pairs: list[Pair]) -> dict[MemberKey, PresenceRegister | None]:
+    """Return the previous values of the membership records that changed in a call."""
     return {
         (new.group, new.member): old if isinstance(old, PresenceRegister) else None
         for old, new in pairs

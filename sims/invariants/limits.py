@@ -1,8 +1,7 @@
 """Checks that the tables and queues of a node stay within their limits.
 
-`LIMITS` lists everything that may grow. A limit is a constant, or follows from the number of registers that
-the node holds. The bytes in a receive buffer and in a datagram are checked here too. `budgets.py` checks how
-much a node sends in a time.
+`LIMITS` lists every collection that can grow. Each limit is either constant or derived from the number of
+registers. Receive buffer and datagram sizes are checked here too; rates are checked in `budgets.py`.
 """
 
 from __future__ import annotations
@@ -32,7 +31,7 @@ def _nodes(node: Node) -> int:
 
 
 def _accusers(node: Node) -> int:
-    return sum(len(each.accusers) for each in node._detector.suspicions.values())
+    return sum(len(suspicion.accusers) for suspicion in node._detector.suspicions.values())
 
 
 def _presences(node: Node) -> int:
@@ -40,39 +39,39 @@ def _presences(node: Node) -> int:
 
 
 def _probes(node: Node, purpose: Purpose) -> int:
-    return sum(1 for each in node._prober._probes.values() if each.purpose is purpose)
+    return sum(1 for probe in node._prober._probes.values() if probe.purpose is purpose)
 
 
 def _overlapping(node: Node) -> int:
-    """How many probes of one target may run at once. A slow probe lasts for several periods."""
+    """Return the maximum number of concurrent probes of one target. A slow probe spans several periods."""
     return 2 + node.config.awareness_limit
 
 
 LIMITS: dict[str, tuple[Measure, Measure]] = {
-    # One for each key, as a newer register replaces the older one.
+    # At most one per key, because a newer register replaces the older one.
     "rumours": (lambda node: len(node._rumours), lambda node: _registers(node) + _accusers(node)),
     "tombstones": (lambda node: len(node.state.tombstones), _registers),
     "relays": (lambda node: len(node._prober.relays), lambda node: RELAYS),
-    "probes of the round": (
+    "periodic probes": (
         lambda node: _probes(node, Purpose.ROUND),
         lambda node: _overlapping(node) * max(1, _nodes(node)),
     ),
-    "probes of challenges": (
+    "challenge probes": (
         lambda node: _probes(node, Purpose.CHALLENGE),
         lambda node: _overlapping(node) * max(1, _nodes(node)),
     ),
-    "probes of doubts": (lambda node: _probes(node, Purpose.DOUBT), _nodes),
-    "doubts": (lambda node: len(node._detector._doubts), _nodes),
+    "verification probes": (lambda node: _probes(node, Purpose.DOUBT), _nodes),
+    "unverified death reports": (lambda node: len(node._detector._doubts), _nodes),
     "suspicions": (
         lambda node: len(node._detector.suspicions),
-        lambda node: sum(each.status is Status.SUSPECT for each in node.state.replica.nodes.values()),
+        lambda node: sum(peer.status is Status.SUSPECT for peer in node.state.replica.nodes.values()),
     ),
     "accusers": (_accusers, lambda node: len(node._detector.suspicions) * max(1, _nodes(node))),
     "awareness": (lambda node: node._prober.awareness.score, lambda node: node.config.awareness_limit),
-    "farewells": (lambda node: len(node._settler._farewells), lambda node: FAREWELLS),
+    "tracked leavers": (lambda node: len(node._settler._farewells), lambda node: FAREWELLS),
     "contacts": (lambda node: len(node._contacts._pending), lambda node: PENDING),
     "catch-ups": (lambda node: node._contacts._catch_ups, lambda node: CATCH_UP + 1),
-    "requests for repair": (lambda node: len(node._reconciler._requests), lambda node: REQUESTS),
+    "repair requests": (lambda node: len(node._reconciler._requests), lambda node: REQUESTS),
     "scopes": (
         lambda node: len(node._convergence._scopes),
         lambda node: len(node.state.replica.groups.keys() | node.state.replica.presences.keys()) + 2,
@@ -81,37 +80,37 @@ LIMITS: dict[str, tuple[Measure, Measure]] = {
         lambda node: len(node._convergence.open),
         lambda node: len(node._convergence._scopes),
     ),
-    # The registers of these members may be forgotten before events tell of them.
-    "members shown and not told": (
+    # These members' registers may expire before their events are emitted.
+    "unreported joins": (
         lambda node: sum(map(len, node._reports._shown.values())),
         lambda node: _presences(node) + sum(map(len, node._reports._touched.values())),
     ),
-    "members told and not shown": (
+    "unreported leaves": (
         lambda node: sum(map(len, node._reports._hidden.values())),
         lambda node: sum(map(len, node._reports._reported.values())),
     ),
 }
-"""What may grow, how much of it a node has, and how much it may have."""
+"""For each collection, functions that return its current size and its limit."""
 
 
 def check_limits(process: Process, started: int) -> None:
     """Check the limits of a process. `started` is the number of nodes that have ever run."""
     node = process.node
-    for what, (has, may_have) in LIMITS.items():
-        if has(node) > may_have(node):
-            raise Broken("limit", f"{process.name} has {has(node)} {what}: at most {may_have(node)}")
+    for name, (size, limit) in LIMITS.items():
+        if size(node) > limit(node):
+            raise Broken("limit", f"{process.name} has {size(node)} {name}; the limit is {limit(node)}")
     if _nodes(node) > started:
-        raise Broken("limit", f"{process.name} holds {_nodes(node)} nodes of {started} that ever ran")
-    # A converged view keeps its bitmap of holders, also when one of these nodes is forgotten.
-    bits = max(each.bits.bit_length() for each in node._convergence._scopes.values())
+        raise Broken("limit", f"{process.name} knows {_nodes(node)} nodes, but only {started} ever ran")
+    # A converged view keeps its acknowledgement bitmap even after one of those nodes expires.
+    bits = max(scope.bits.bit_length() for scope in node._convergence._scopes.values())
     if bits > started:
         raise Broken("limit", f"{process.name} has {bits} bits for {started} nodes that ever ran")
-    waiting = process.inbox_bytes
-    if waiting > process.buffer_bytes:
-        raise Broken("limit", f"{process.name}: {waiting} bytes wait in {process.buffer_bytes} of its socket")
+    buffered = process.inbox_bytes
+    if buffered > process.buffer_bytes:
+        raise Broken("limit", f"{process.name}: {buffered} bytes in a {process.buffer_bytes}-byte buffer")
 
 
 def check_datagram(process: Process, datagram: bytes) -> None:
     """Check the size of a datagram."""
     if len(datagram) > DATAGRAM_BYTES:
-        raise Broken("limit", f"{process.name} sent {len(datagram)} bytes: at most {DATAGRAM_BYTES}")
+        raise Broken("limit", f"{process.name} sent {len(datagram)} bytes; the limit is {DATAGRAM_BYTES}")

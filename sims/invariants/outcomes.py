@@ -1,10 +1,10 @@
 """Checks the outcomes of operations.
 
-- Each operation is refused once, or applied once and then done once.
-- Only a join or an update may be refused after it was applied. Another node has then won the member id, or
-  the group was deleted.
-- If an operation is done and has converged, all live nodes have held its result.
-- A settle is done when everything has been reported that the node held at the call.
+- Each operation is either refused once, or applied once and then completed once.
+- Only a join or an update may be refused after being applied, because another node won the member id or the
+  group was deleted.
+- If an operation completes as converged, all live nodes have seen its result.
+- `Settle` completes only after events have been emitted for the state at the time of the call.
 """
 
 from __future__ import annotations
@@ -21,10 +21,10 @@ from sims.invariants.broken import Broken
 from sims.invariants.holdings import view_of
 from sims.invariants.reports import Reports
 
-Held = dict[str, dict[str, PresenceRegister]]
+Views = dict[str, dict[str, PresenceRegister]]
 
 
-def _held(process: Process, command: Settle) -> Held:
+def _views(process: Process, command: Settle) -> Views:
     replica = process.node.state.replica
     groups = replica.groups if command.group is None else (command.group,)
     return {group: view_of(replica, group) for group in groups}
@@ -37,8 +37,8 @@ class Outcomes:
         self._reports = reports
         self._tally = tally
         self._last: dict[NodeId, dict[int, Outcome]] = defaultdict(dict)
-        self._held: dict[tuple[NodeId, int], Held] = {}
-        """The views that a node held when a settle was applied."""
+        self._views: dict[tuple[NodeId, int], Views] = {}
+        """The node's views at the time that each `Settle` was applied."""
 
     def check(self, process: Process, outcomes: Sequence[Outcome]) -> None:
         """Check the outcomes that a node returns after a call."""
@@ -47,10 +47,10 @@ class Outcomes:
             number = outcome.number
             before = last.get(number)
             command = process.operations.get(number)
-            outdone = isinstance(outcome, Refused) and isinstance(command, Join | Update)
+            superseded = isinstance(outcome, Refused) and isinstance(command, Join | Update)
             if (
                 isinstance(before, Done | Refused)
-                or (isinstance(before, Applied) and not isinstance(outcome, Done) and not outdone)
+                or (isinstance(before, Applied) and not isinstance(outcome, Done) and not superseded)
                 or (isinstance(outcome, Done) and before is None)
             ):
                 raise Broken("outcome", f"{process.name}: {outcome} after {before} for {command}")
@@ -59,34 +59,35 @@ class Outcomes:
                 self._tally[type(outcome.error).__name__] += 1
             elif isinstance(outcome, Applied):
                 if isinstance(command, Settle):
-                    self._held[process.node.node_id, number] = _held(process, command)
+                    self._views[process.node.node_id, number] = _views(process, command)
             elif isinstance(outcome, Done):
                 if isinstance(command, Settle):
-                    self._settled(process, number, command)
+                    self._check_settle(process, number, command)
                 self._tally["done" if outcome.converged else "done unconverged"] += 1
                 if not outcome.converged:
                     continue
                 if isinstance(command, Create | Delete):
-                    self._reports.true_groups(process, command)
+                    self._reports.check_groups_converged(process, command)
                 elif isinstance(command, Leave | Update) or (
                     isinstance(command, Join) and not command.create
                 ):
-                    # A join that creates its group waits for two reports. The view may have changed between.
-                    self._reports.true_view(process, command.group, command)
+                    # A join that creates its group waits for two reports, and the view may change between
+                    # them.
+                    self._reports.check_view_converged(process, command.group, command)
 
-    def _settled(self, process: Process, number: int, command: Settle) -> None:
-        held = self._held.pop((process.node.node_id, number))
+    def _check_settle(self, process: Process, number: int, command: Settle) -> None:
+        views = self._views.pop((process.node.node_id, number))
         reported = self._reports[process.node.node_id].members
-        for group, members in held.items():
-            if _held(process, command).get(group) == members and reported[group] != set(members):
+        for group, members in views.items():
+            if _views(process, command).get(group) == members and reported[group] != set(members):
                 raise Broken(
                     "outcome",
-                    f"{process.name}: {command} is done, but of {group} {sorted(reported[group])} was told "
-                    f"and {sorted(members)} is held",
+                    f"{process.name}: {command} completed, but events show {sorted(reported[group])} "
+                    f"in {group} instead of {sorted(members)}",
                 )
 
     def waiting(self, process: Process) -> list[str]:
-        """The operations of a process that are neither refused nor done."""
+        """Return a process's pending operations."""
         last = self._last[process.node.node_id]
         return [
             str(command)

@@ -1,10 +1,10 @@
-"""Outsiders: senders for which the invariants need not hold.
+"""Outsiders: senders that are exempt from the invariants.
 
-    stranger        an attacker without keys, which is no node
-    twin            a clone of a running node, at another address
-    other version   a node with another version of the protocol, whose datagrams the others cannot read
+- `stranger`: an attacker that has no keys and is not a node.
+- `twin`: a clone of a running node, at a different address.
+- `other version`: a node with an incompatible protocol version.
 
-The checks ignore what outsiders hold and report. All invariants must hold for the other nodes meanwhile.
+Their state and events are ignored, but all invariants must still hold for the other nodes.
 """
 
 from __future__ import annotations

@@ -1,10 +1,10 @@
-"""Checks the node registers that nodes hold of each other.
+"""Checks the node registers in every replica.
 
-- The incarnation never goes back. Nor does the status at one incarnation.
-- No node holds a higher incarnation of another node than that node or its clone has reached itself.
-- A dead node becomes alive again only with a higher incarnation.
-- At one incarnation, all nodes hold the same address, name and protocol versions of a node. If its clone has
-  reached this incarnation too, they may differ.
+- Incarnations never decrease, and a status never regresses within an incarnation.
+- No replica has a higher incarnation for a node than the node itself, or its clone, has reached.
+- A dead node is revived only by a higher incarnation.
+- All replicas agree on a node's address, name and protocol versions at each incarnation, unless a clone has
+  also reached that incarnation.
 """
 
 from __future__ import annotations
@@ -31,17 +31,17 @@ class Statuses:
         self._contents: dict[tuple[NodeId, int], Content] = {}
 
     def own(self, process: Process) -> None:
-        """Record how far a node has raised its own incarnation, and check that it never goes back."""
+        """Record a node's own incarnation, and check that it never decreases."""
         own = process.node.state.own
         before = self._reached.get(own.node_id, 0)
         if own.incarnation < before:
-            raise Broken("incarnation", f"{process.name} went back from {before} to {own.incarnation}")
+            raise Broken("incarnation", f"{process.name} regressed from {before} to {own.incarnation}")
         self._reached[own.node_id] = own.incarnation
         if own.status not in (Status.ALIVE, Status.LEFT):
-            raise Broken("status", f"{process.name} holds itself {own.status.name}")
+            raise Broken("status", f"{process.name} considers itself {own.status.name}")
 
     def clone(self, process: Process) -> None:
-        """Record how far a clone has raised the incarnation. It has the same node id as the original."""
+        """Record a clone's highest incarnation under the node id that it shares with the original."""
         own = process.node.state.own
         self._by_clones[own.node_id] = max(self._by_clones.get(own.node_id, 0), own.incarnation)
 
@@ -53,24 +53,24 @@ class Statuses:
 
     def _check(self, process: Process, old: NodeRegister | None, new: NodeRegister) -> None:
         if new.node_id not in self._reached:
-            raise Broken("incarnation", f"{process.name} holds {new.name}, which never ran: {new}")
+            raise Broken("incarnation", f"{process.name} knows {new.name}, which never ran: {new}")
         if new.incarnation > max(self._reached[new.node_id], self._by_clones.get(new.node_id, 0)):
             raise Broken(
                 "incarnation",
-                f"{process.name} holds incarnation {new.incarnation} of {new.name}, "
+                f"{process.name} has incarnation {new.incarnation} of {new.name}, "
                 f"which itself is at {self._reached[new.node_id]}",
             )
         content = (new.address, new.name, new.protocols)
         known = self._contents.setdefault((new.node_id, new.incarnation), content)
         if known != content and new.incarnation > self._by_clones.get(new.node_id, -1):
-            raise Broken("content", f"{process.name} holds {content} of {new.name}, another held {known}")
+            raise Broken("content", f"{process.name} has {content} for {new.name}, but a peer had {known}")
         self._tally[f"status {new.status.name.lower()}"] += 1
         if old is None:
             return
         if (new.incarnation, new.status) < (old.incarnation, old.status):
             raise Broken(
                 "status",
-                f"{process.name} went back from {old.status.name} at incarnation {old.incarnation} "
+                f"{process.name} regressed from {old.status.name} at incarnation {old.incarnation} "
                 f"to {new.status.name} at {new.incarnation} for {new.name}",
             )
         if is_live(new) and not is_live(old):

@@ -1,7 +1,7 @@
-"""Checks that the members that a node shows in a group are those of its registers.
+"""Checks that a node's group views match its registers.
 
-A member is in a group if its presence has capabilities and the group's current epoch, and its node is live.
-The group must exist, so its epoch must be odd. Only groups are checked that a change may have affected.
+A member is in a group if its record has capabilities and the group's current epoch, its node is live, and the
+group exists (has an odd epoch). Only groups that a change may have affected are checked.
 """
 
 from __future__ import annotations
@@ -14,12 +14,10 @@ from sims.invariants.holdings import view_of
 
 
 def check_views(process: Process, groups: Iterable[str]) -> None:
-    """Compare the views that a node shows with its registers."""
+    """Compare a node's cached views with views recomputed from its registers."""
     state = process.node.state
     for group in groups:
         view = view_of(state.replica, group)
         shown = state.views[group]
         if dict(shown) != view:
-            raise Broken(
-                "view", f"{process.name} shows {sorted(shown)} in {group}, its maps say {sorted(view)}"
-            )
+            raise Broken("view", f"{process.name} shows {sorted(shown)} in {group}, expected {sorted(view)}")

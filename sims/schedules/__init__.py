@@ -1,21 +1,12 @@
-"""Schedules of operations and faults, which run on simulated nodes under all checks.
+"""Schedules of operations and faults, run on simulated nodes with all invariants checked.
 
-A schedule is data. It can be made from a seed, written by hand, replayed and shortened. The same schedule
-always gives the same run. A step that makes no sense when its turn comes is skipped, such as a crash when no
-process runs. So any part of a schedule can run too.
+A schedule is data: it can be generated from a seed, written manually, replayed deterministically and shrunk.
+An inapplicable step, such as a crash when no process is running, is skipped, so any subsequence of a schedule
+is valid.
 
-    steps.py       begin here: the kinds of step
-    operations.py  what applications do
-    faults.py      what goes wrong with processes and their clocks
-    stranger.py    an attacker without keys
-    insiders.py    faulty nodes that have the keys
-    world.py       the simulation that steps act on, with numbered places for processes
-    schedule.py    the schedule, and how it runs
-    drawing.py     makes a random schedule from a seed
-    strategies.py  makes random schedules with hypothesis
-    shrinking.py   shortens a failing schedule
-    document.py    reads and writes schedules as JSON
-    occurred.py    which faults, statuses and events must occur in a search
+Start with `steps.py`. Steps act on a `World` (`world.py`), whose hosts are numbered slots; the saved format
+calls a slot a `place`. `generate.py` and `strategies.py` produce random schedules, and `occurred.py` lists
+the coverage that they must reach.
 """
 
 from sims.schedules.document import BadDocument, dump, load

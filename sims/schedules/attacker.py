@@ -1,20 +1,10 @@
-"""The stranger: an attacker without keys. It records datagrams of the nodes, and sends datagrams to them.
+"""A simulated network attacker that has no keys, but can capture and inject datagrams.
 
-It records a random share of all datagrams, also of those that are lost. It can forge any source address.
-Cuts and partitions do not stop its datagrams. It can do nothing else.
+It captures a random fraction of all datagrams, including lost ones. It can spoof any source address, and is
+unaffected by cuts and partitions. `ATTACKS` lists everything that it can do.
 
-    send again            a recorded datagram as it was, later or repeatedly
-    … from elsewhere      from an address of the stranger
-    … as another          from the address of another node
-    … to another          to another node
-    send back             to the node that has sent it
-    damage                with some bits or bytes changed, cut off or added
-    make up               random bytes, or a message that is sealed with a wrong key
-    knock                 asks which node is there, as anybody may do in a cluster without keys
-    … as another          the same, from the address of a node
-
-It does not record datagrams of clones. If it sent them from the original's address, they could not be told
-from datagrams of the original.
+It does not capture datagrams from clones: replayed from the original's address, they would be
+indistinguishable from the original's own.
 """
 
 from __future__ import annotations
@@ -33,164 +23,164 @@ from sims.engine import Process, Simulation, Watcher, address_of
 from sims.engine.simulation import CLUSTER
 from sims.invariants.outsiders import Outsiders
 
-HOMES = tuple(address_of(60_000 + number) for number in range(4))
-"""The stranger's own addresses. Half of its machines report that the port is closed."""
-KEPT = 4096
-"""How many datagrams it keeps. If there are more, the oldest are dropped."""
-LATEST = 16
-"""Half of the attacks use one of so many last datagrams. It may then arrive before the original."""
+ATTACKER_ADDRESSES = tuple(address_of(60_000 + number) for number in range(4))
+"""The attacker's own addresses. Half of these hosts send ICMP "port unreachable" errors."""
+MAX_CAPTURED = 4096
+"""Capture buffer size, in datagrams. The oldest are evicted first."""
+RECENT_WINDOW = 16
+"""Half of all attacks pick from this many recent datagrams, so that a copy can overtake the original."""
 
-Shot = tuple[bytes, Address, Address]
-"""A datagram, its source address, which may be forged, and its target."""
-
-
-def _is_to_anybody(datagram: bytes) -> bool:
-    """Whether a datagram is for any node, and names no receiver. Its header is not encrypted."""
-    at = 1 + (KEY_ID_BYTES if datagram[0] == SEALED else TAG_BYTES)
-    return datagram[at + NODE_ID_BYTES : at + 2 * NODE_ID_BYTES] == ANYBODY
+Injection = tuple[bytes, Address, Address]
+"""A datagram, its possibly spoofed source, and its target."""
 
 
-class Stranger(Watcher):
-    """Records a share of all datagrams. Sends its own when `work` is called."""
+def _is_discovery_ping(datagram: bytes) -> bool:
+    """Return whether a datagram's plaintext header addresses it to any node."""
+    offset = 1 + (KEY_ID_BYTES if datagram[0] == SEALED else TAG_BYTES)
+    return datagram[offset + NODE_ID_BYTES : offset + 2 * NODE_ID_BYTES] == ANYBODY
 
-    def __init__(self, seed: int, share: float, outsiders: Outsiders) -> None:
-        self._chance = random.Random(f"stranger {seed}")
-        self._share = share
+
+class Attacker(Watcher):
+    """Captures a fraction of all datagrams, and injects datagrams on request."""
+
+    def __init__(self, seed: int, fraction: float, outsiders: Outsiders) -> None:
+        self._rng = random.Random(f"stranger {seed}")
+        self._fraction = fraction
         self._outsiders = outsiders
-        outsiders.update(dict.fromkeys(HOMES, "stranger"))
-        self._recorded: deque[Shot] = deque(maxlen=KEPT)
-        self._questions: deque[Shot] = deque(maxlen=LATEST)
-        """The last recorded datagrams that ask any node."""
+        outsiders.update(dict.fromkeys(ATTACKER_ADDRESSES, "stranger"))
+        self._recorded: deque[Injection] = deque(maxlen=MAX_CAPTURED)
+        self._discovery_pings: deque[Injection] = deque(maxlen=RECENT_WINDOW)
+        """Recently captured discovery pings."""
         self._known: dict[Address, None] = {}
-        self._works = 0
+        self._generation = 0
         self._simulation: Simulation
 
     def began(self, simulation: Simulation) -> None:
         self._simulation = simulation
-        simulation.silent.update(home.host for home in HOMES[::2])
-        key = KeyRing([Key(self._chance.randbytes(32))])
-        self._seals = [make_seal(CLUSTER, ring, self._chance.randbytes) for ring in (None, key)]
+        simulation.silent.update(own_address.host for own_address in ATTACKER_ADDRESSES[::2])
+        key = KeyRing([Key(self._rng.randbytes(32))])
+        self._seals = [make_seal(CLUSTER, ring, self._rng.randbytes) for ring in (None, key)]
 
     def sent(self, process: Process, datagram: bytes, target: Address, arrivals: Sequence[float]) -> None:
-        if self._share and process.address not in self._outsiders and self._chance.random() < self._share:
+        if self._fraction and process.address not in self._outsiders and self._rng.random() < self._fraction:
             self._recorded.append((datagram, process.address, target))
-            if _is_to_anybody(datagram):
-                self._questions.append(self._recorded[-1])
+            if _is_discovery_ping(datagram):
+                self._discovery_pings.append(self._recorded[-1])
             self._known[process.address] = self._known[target] = None
 
-    def work(self, what: str, count: int, seconds: float) -> None:
-        """Send `count` datagrams of a kind at random times within the next seconds."""
+    def inject(self, kind: str, count: int, seconds: float) -> None:
+        """Inject `count` datagrams of one kind at random times within the next `seconds`."""
         for _ in range(count):
             self._simulation.after(
-                self._chance.random() * seconds, self._send, ATTACKS[what], what, self._works
+                self._rng.random() * seconds, self._send, ATTACKS[kind], kind, self._generation
             )
 
     def stop(self) -> None:
-        """Send nothing more until the next call of `work`. Recorded datagrams are kept."""
-        self._works += 1
+        """Cancel all pending injections, keeping the captured datagrams."""
+        self._generation += 1
 
-    def _send(self, attack: Callable[[Stranger], Shot], what: str, works: int) -> None:
-        if works == self._works and self._recorded:
+    def _send(self, attack: Callable[[Attacker], Injection], kind: str, generation: int) -> None:
+        if generation == self._generation and self._recorded:
             datagram, source, target = attack(self)
-            self._simulation.tally[what] += 1
+            self._simulation.tally[kind] += 1
             self._simulation.arrive(datagram, source, target)
 
-    # What it sends.
+    # Attacks.
 
-    def recorded(self) -> Shot:
-        """A recorded datagram. In half of the cases it is one of the last."""
+    def recorded(self) -> Injection:
+        """Pick a captured datagram, restricted to recent ones half of the time."""
         recorded = self._recorded
-        first = max(0, len(recorded) - LATEST) if self._chance.random() < 0.5 else 0
-        return recorded[self._chance.randrange(first, len(recorded))]
+        first = max(0, len(recorded) - RECENT_WINDOW) if self._rng.random() < 0.5 else 0
+        return recorded[self._rng.randrange(first, len(recorded))]
 
-    def anybody(self) -> Address:
-        """The address of a random node that has sent or received a recorded datagram."""
-        return self._chance.choice(list(self._known))
+    def node_address(self) -> Address:
+        """Pick a node address that appears in a captured datagram."""
+        return self._rng.choice(list(self._known))
 
-    def home(self) -> Address:
-        """One of the stranger's own addresses."""
-        return self._chance.choice(HOMES)
+    def own_address(self) -> Address:
+        """Pick one of the attacker's own addresses."""
+        return self._rng.choice(ATTACKER_ADDRESSES)
 
-    def anywhere(self) -> Address:
-        """The address of a random node, or one of the stranger's own."""
-        return self.anybody() if self._chance.random() < 0.5 else self.home()
+    def any_address(self) -> Address:
+        """Pick either a node's address or one of the attacker's."""
+        return self.node_address() if self._rng.random() < 0.5 else self.own_address()
 
-    def again_elsewhere(self) -> Shot:
-        """A recorded datagram, from one of the stranger's own addresses."""
+    def replay_from_own_address(self) -> Injection:
+        """Replay a datagram from one of the attacker's own addresses."""
         datagram, _, target = self.recorded()
-        return datagram, self.home(), target
+        return datagram, self.own_address(), target
 
-    def again_as_another(self) -> Shot:
-        """A recorded datagram, from the address of a random node."""
+    def replay_spoofed(self) -> Injection:
+        """Replay a datagram with a random node's address as its source."""
         datagram, _, target = self.recorded()
-        return datagram, self.anybody(), target
+        return datagram, self.node_address(), target
 
-    def again_to_another(self) -> Shot:
-        """A recorded datagram, to a random node."""
+    def replay_redirected(self) -> Injection:
+        """Replay a datagram to a random node."""
         datagram, source, _ = self.recorded()
-        return datagram, source, self.anybody()
+        return datagram, source, self.node_address()
 
-    def back(self) -> Shot:
-        """A recorded datagram, back to its sender."""
-        # Often a question to any node. A sender that gets it back may take the address it asked for its own.
-        about = self._questions if self._questions and self._chance.random() < 0.5 else None
-        one = self.recorded() if about is None else self._chance.choice(about)
-        datagram, source, target = one
+    def reflect(self) -> Injection:
+        """Reflect a datagram back to its sender."""
+        # Favour discovery pings, whose echo may make the sender mistake the pinged address for its own.
+        pings = self._discovery_pings if self._discovery_pings and self._rng.random() < 0.5 else None
+        captured = self.recorded() if pings is None else self._rng.choice(pings)
+        datagram, source, target = captured
         return datagram, target, source
 
-    def damaged(self) -> Shot:
-        """A recorded datagram with some bits or bytes changed."""
+    def corrupt(self) -> Injection:
+        """Corrupt a datagram by flipping a bit, truncating it, or inserting or overwriting bytes."""
         datagram, source, target = self.recorded()
-        chance, damaged = self._chance, bytearray(datagram)
-        at = chance.randrange(len(damaged))
-        match chance.randrange(4):
+        rng, mutated = self._rng, bytearray(datagram)
+        offset = rng.randrange(len(mutated))
+        match rng.randrange(4):
             case 0:
-                damaged[at] ^= 1 << chance.randrange(8)
+                mutated[offset] ^= 1 << rng.randrange(8)
             case 1:
-                del damaged[at:]
+                del mutated[offset:]
             case 2:
-                damaged[at:at] = chance.randbytes(chance.randint(1, 40))
+                mutated[offset:offset] = rng.randbytes(rng.randint(1, 40))
             case _:
-                damaged[at:] = chance.randbytes(len(damaged) - at)
-        if bytes(damaged) == datagram:
-            damaged[at] ^= 1
-        return bytes(damaged), self._chance.choice((source, self.home())), target
+                mutated[offset:] = rng.randbytes(len(mutated) - offset)
+        if bytes(mutated) == datagram:
+            mutated[offset] ^= 1
+        return bytes(mutated), self._rng.choice((source, self.own_address())), target
 
-    def made_up(self) -> Shot:
-        """Random bytes, or a question to any node that is sealed with the stranger's own key."""
-        if self._chance.random() < 0.5:
-            datagram = self._chance.randbytes(self._chance.choice((0, 1, 30, 60, 400, 1400, 1500)))
+    def forge(self) -> Injection:
+        """Generate random bytes, or a discovery ping encrypted with the wrong key."""
+        if self._rng.random() < 0.5:
+            datagram = self._rng.randbytes(self._rng.choice((0, 1, 30, 60, 400, 1400, 1500)))
         else:
-            datagram = self._question(1)
-        return datagram, self.anywhere(), self.anybody()
+            datagram = self._discovery_ping(1)
+        return datagram, self.any_address(), self.node_address()
 
-    def knock(self) -> Shot:
-        """The question which node is there."""
-        return self._question(0), self.home(), self.anybody()
+    def scan(self) -> Injection:
+        """Generate a discovery ping, which an unencrypted cluster accepts from any sender."""
+        return self._discovery_ping(0), self.own_address(), self.node_address()
 
-    def knock_as_another(self) -> Shot:
-        """The same question, from the address of a random node."""
-        return self._question(0), self.anybody(), self.anybody()
+    def scan_spoofed(self) -> Injection:
+        """Generate a discovery ping with a random node's address as its source."""
+        return self._discovery_ping(0), self.node_address(), self.node_address()
 
-    def _question(self, seal: int) -> bytes:
-        chance = self._chance
-        header = Header(NodeId(chance.randbytes(NODE_ID_BYTES)), ANYBODY, chance.randint(1, 1000)).pack()
-        # A small ping without a proof has fewer bytes than its answer would have.
-        small = chance.random() < 0.5
-        ping = Ping(1, 0, 0) if small else Ping(chance.getrandbits(32), chance.getrandbits(64), 2**48 - 1)
+    def _discovery_ping(self, seal: int) -> bytes:
+        rng = self._rng
+        header = Header(NodeId(rng.randbytes(NODE_ID_BYTES)), ANYBODY, rng.randint(1, 1000)).pack()
+        # A minimal ping without a proof is smaller than its reply, which tests for amplification.
+        small = rng.random() < 0.5
+        ping = Ping(1, 0, 0) if small else Ping(rng.getrandbits(32), rng.getrandbits(64), 2**48 - 1)
         sections: list[Section] = [ping] if small else [Proof(NO_COOKIE), ping]
-        return self._seals[seal].seal(header, pack_payload([pack_section(each) for each in sections]))
+        return self._seals[seal].seal(header, pack_payload([pack_section(section) for section in sections]))
 
 
-ATTACKS: dict[str, Callable[[Stranger], Shot]] = {
-    "send again": Stranger.recorded,
-    "send again from elsewhere": Stranger.again_elsewhere,
-    "send again as another": Stranger.again_as_another,
-    "send again to another": Stranger.again_to_another,
-    "send back": Stranger.back,
-    "damage": Stranger.damaged,
-    "make up": Stranger.made_up,
-    "knock": Stranger.knock,
-    "knock as another": Stranger.knock_as_another,
+ATTACKS: dict[str, Callable[[Attacker], Injection]] = {
+    "send again": Attacker.recorded,
+    "send again from elsewhere": Attacker.replay_from_own_address,
+    "send again as another": Attacker.replay_spoofed,
+    "send again to another": Attacker.replay_redirected,
+    "send back": Attacker.reflect,
+    "damage": Attacker.corrupt,
+    "make up": Attacker.forge,
+    "knock": Attacker.scan,
+    "knock as another": Attacker.scan_spoofed,
 }
-"""All kinds of attack, by the name that schedules use."""
+"""All attacks, by their name in saved schedules."""

@@ -1,7 +1,7 @@
-"""Reads and writes schedules as JSON, so that they can be written by hand.
+"""Serialises schedules as human-editable JSON.
 
-`load(dump(schedule)) == schedule`. `dump` leaves out fields that have their default value. `load` raises an
-error for an unknown name, a missing name and a value of a wrong type. It names the path in the document.
+`load(dump(schedule)) == schedule`. `dump` omits fields that have their default value. `load` rejects unknown
+fields, missing fields and wrong types, and reports the path of the offending value.
 
     {"seed": 1, "nodes": 3, "up": 3, "groups": ["red"], "steps": [
         {"do": "operate", "what": "join or create", "place": 0, "group": "red"},
@@ -22,12 +22,12 @@ from gossipgroups.testing.latency import Constant, Exponential, Latency, LogNorm
 from sims.schedules.schedule import Schedule
 from sims.schedules.steps import STEPS, Step
 
-LATENCIES = {each.__name__.lower(): each for each in (Constant, Uniform, Exponential, LogNormal, Recorded)}
+LATENCIES = {cls.__name__.lower(): cls for cls in (Constant, Uniform, Exponential, LogNormal, Recorded)}
 CHOICES: dict[Any, tuple[str, dict[str, type[Any]]]] = {
     Step: ("do", dict(STEPS)),
     Latency: ("kind", dict(LATENCIES)),
 }
-"""Types that have several kinds. For each: the key that names the kind, and the kinds by name."""
+"""Tagged unions: each type's discriminator key, and its variants by name."""
 
 
 class BadDocument(ValueError):
@@ -35,8 +35,8 @@ class BadDocument(ValueError):
 
 
 def dump(schedule: Schedule) -> str:
-    """Write a schedule as JSON, with one step in each line."""
-    values = _written(schedule)
+    """Serialise a schedule as JSON, one step per line."""
+    values = _encode(schedule)
     steps = values.pop("steps", [])
     head = json.dumps(values)[1:-1]
     lines = ",\n".join("    " + json.dumps(step) for step in steps)
@@ -48,14 +48,14 @@ def load(text: str) -> Schedule:
     try:
         value = json.loads(text)
     except json.JSONDecodeError as error:
-        raise BadDocument(f"no JSON: {error}") from None
-    schedule: Schedule = _read(value, Schedule, "schedule")
+        raise BadDocument(f"invalid JSON: {error}") from None
+    schedule: Schedule = _decode(value, Schedule, "schedule")
     return schedule
 
 
-def _written(value: Any) -> Any:
+def _encode(value: Any) -> Any:
     if isinstance(value, tuple):
-        return [_written(each) for each in value]
+        return [_encode(item) for item in value]
     if not hasattr(value, "__dataclass_fields__"):
         return value
     out: dict[str, Any] = {}
@@ -64,54 +64,54 @@ def _written(value: Any) -> Any:
             if type(value) is kind:
                 out[key] = name
     for field in fields(value):
-        held = getattr(value, field.name)
-        if held != field.default:
-            out[field.name] = _written(held)
+        item = getattr(value, field.name)
+        if item != field.default:
+            out[field.name] = _encode(item)
     return out
 
 
-def _read(value: Any, wanted: Any, path: str) -> Any:
-    """Convert a JSON value to the wanted type. `path` says where it is in the document."""
-    if wanted in CHOICES:
-        key, kinds = CHOICES[wanted]
+def _decode(value: Any, expected: Any, path: str) -> Any:
+    """Convert a JSON value to the expected type. `path` locates it in error messages."""
+    if expected in CHOICES:
+        key, kinds = CHOICES[expected]
         _expect(isinstance(value, dict), path, value, "an object")
         kind = value.get(key)
         known = isinstance(kind, str) and kind in kinds
         _expect(known, f"{path}.{key}", kind, f"one of {', '.join(kinds)}")
-        rest = {name: each for name, each in value.items() if name != key}
-        return _read_object(rest, kinds[kind], path)
-    if hasattr(wanted, "__dataclass_fields__"):
+        rest = {name: item for name, item in value.items() if name != key}
+        return _decode_object(rest, kinds[kind], path)
+    if hasattr(expected, "__dataclass_fields__"):
         _expect(isinstance(value, dict), path, value, "an object")
-        return _read_object(value, wanted, path)
-    origin, arguments = get_origin(wanted), get_args(wanted)
+        return _decode_object(value, expected, path)
+    origin, arguments = get_origin(expected), get_args(expected)
     if origin is tuple:
         _expect(isinstance(value, list), path, value, "a list")
-        return tuple(_read(each, arguments[0], f"{path}[{at}]") for at, each in enumerate(value))
+        return tuple(_decode(item, arguments[0], f"{path}[{index}]") for index, item in enumerate(value))
     if origin is Literal:
         _expect(value in arguments, path, value, f"one of {', '.join(map(str, arguments))}")
         return value
-    assert origin not in (Union, UnionType), wanted
-    names = {bool: "true or false", int: "a whole number", float: "a number", str: "a text"}
-    kinds_allowed = (int, float) if wanted is float else (wanted,)
-    _expect(type(value) in kinds_allowed, path, value, names[wanted])
+    assert origin not in (Union, UnionType), expected
+    names = {bool: "true or false", int: "an integer", float: "a number", str: "a string"}
+    kinds_allowed = (int, float) if expected is float else (expected,)
+    _expect(type(value) in kinds_allowed, path, value, names[expected])
     return value
 
 
-def _read_object(value: dict[str, Any], wanted: type[Any], path: str) -> Any:
-    hints = get_type_hints(wanted)
-    known = {field.name: field for field in fields(wanted) if field.init}
+def _decode_object(value: dict[str, Any], expected: type[Any], path: str) -> Any:
+    hints = get_type_hints(expected)
+    known = {field.name: field for field in fields(expected) if field.init}
     if unknown := [name for name in value if name not in known]:
-        raise BadDocument(f"{path}.{unknown[0]} is no name here: choose from {', '.join(known)}")
+        raise BadDocument(f"{path}.{unknown[0]} is not a known field: choose from {', '.join(known)}")
     for name, field in known.items():
         if name not in value and field.default is MISSING:
-            raise BadDocument(f"{path} has no {name}: it must be given")
-    arguments = {name: _read(each, hints[name], f"{path}.{name}") for name, each in value.items()}
+            raise BadDocument(f"{path} is missing the required field {name}")
+    arguments = {name: _decode(item, hints[name], f"{path}.{name}") for name, item in value.items()}
     try:
-        return wanted(**arguments)
+        return expected(**arguments)
     except InvalidValue as error:
         raise BadDocument(f"{path}: {error}") from None
 
 
-def _expect(right: bool, path: str, value: Any, wanted: str) -> None:
-    if not right:
-        raise BadDocument(f"{path} is {json.dumps(value)}: it must be {wanted}")
+def _expect(condition: bool, path: str, value: Any, expected: str) -> None:
+    if not condition:
+        raise BadDocument(f"{path} is {json.dumps(value)}: it must be {expected}")

@@ -1,7 +1,7 @@
-"""What goes wrong with processes and their clocks, and what ends it.
+"""Process and clock faults, and their recoveries.
 
-A step names a place. The fault happens there, or at the next place where it makes sense. Some faults have an
-amount, such as the seconds by which a clock jumps.
+A fault applies to the slot that its step names, or else to the next slot where it is applicable. Some faults
+take an amount, such as the size of a clock jump.
 """
 
 from __future__ import annotations
@@ -29,119 +29,117 @@ class Amount:
 
 @dataclass(frozen=True, slots=True)
 class Kind:
-    """One kind of fault. A higher `weight` makes it more frequent in random schedules."""
+    """A fault type. `weight` is its relative frequency in random schedules."""
 
     weight: int
-    makes_sense: Callable[[World, int], bool]
+    is_applicable: Callable[[World, int], bool]
     act: Callable[[World, int, float], Any]
     amount: Amount | None = None
 
 
-def _up(world: World, place: int) -> bool:
-    return world.is_up(place)
+def _up(world: World, slot: int) -> bool:
+    return world.is_up(slot)
 
 
-def _can_act(world: World, place: int) -> bool:
-    return world.can_act(place)
+def _can_act(world: World, slot: int) -> bool:
+    return world.can_act(slot)
 
 
-def _free(world: World, place: int) -> bool:
-    return world.is_free(place)
+def _free(world: World, slot: int) -> bool:
+    return world.is_free(slot)
 
 
-def _runs(world: World, place: int) -> bool:
-    return not world.is_free(place)
+def _running(world: World, slot: int) -> bool:
+    return not world.is_free(slot)
 
 
-def _small_buffer(world: World, place: int, amount: float) -> None:
-    process = world.at(place)
+def _small_buffer(world: World, slot: int, amount: float) -> None:
+    process = world.at(slot)
     world.simulation.did("small buffer", process, f"{amount:g}")
-    # Datagrams that already wait in the buffer are kept.
+    # Keep the datagrams that are already buffered.
     process.buffer_bytes = max(int(amount), process.inbox_bytes)
 
 
-def _start_alone(what: str, seeds: Seeds) -> Kind:
-    """A start after which a process does not find the others until `World.calm`."""
+def _start_alone(name: str, seeds: Seeds) -> Kind:
+    """Return a fault that starts a process without usable seeds until `World.calm`."""
 
-    def start(world: World, place: int, _: float) -> None:
-        world.simulation.tally[what] += 1
-        world.start(place, seeds=seeds)
+    def start(world: World, slot: int, _: float) -> None:
+        world.simulation.tally[name] += 1
+        world.start(slot, seeds=seeds)
 
     return Kind(1, _free, start)
 
 
 FAULTS: dict[str, Kind] = {
-    "crash": Kind(1, _up, lambda world, place, _: world.simulation.crash(world.at(place))),
-    "crash silent": Kind(
-        1, _up, lambda world, place, _: world.simulation.crash(world.at(place), silent=True)
-    ),
-    "stop": Kind(1, _can_act, lambda world, place, _: world.simulation.stop(world.at(place))),
-    "start": Kind(3, _free, lambda world, place, _: world.start(place)),
-    "start elsewhere": Kind(1, _free, lambda world, place, _: world.start(place, elsewhere=True)),
+    "crash": Kind(1, _up, lambda world, slot, _: world.simulation.crash(world.at(slot))),
+    "crash silent": Kind(1, _up, lambda world, slot, _: world.simulation.crash(world.at(slot), silent=True)),
+    "stop": Kind(1, _can_act, lambda world, slot, _: world.simulation.stop(world.at(slot))),
+    "start": Kind(3, _free, lambda world, slot, _: world.start(slot)),
+    "start elsewhere": Kind(1, _free, lambda world, slot, _: world.start(slot, elsewhere=True)),
     "start alone": _start_alone("start alone", "none"),
     "start with stale seeds": _start_alone("start with stale seeds", "stale"),
     "start as own seed": _start_alone("start as own seed", "own"),
-    "move": Kind(1, _can_act, lambda world, place, _: world.move(place)),
-    "new lease": Kind(1, _can_act, lambda world, place, _: world.renew_lease(place)),
+    "move": Kind(1, _can_act, lambda world, slot, _: world.move(slot)),
+    "new lease": Kind(1, _can_act, lambda world, slot, _: world.renew_lease(slot)),
     "translate": Kind(
         1,
-        lambda world, place: not world.simulation.translation.includes(world.host(place)),
-        lambda world, place, _: world.simulation.translate(world.host(place)),
+        lambda world, slot: not world.simulation.translation.includes(world.host(slot)),
+        lambda world, slot, _: world.simulation.translate(world.host(slot)),
     ),
     "forget ports": Kind(
         1,
-        lambda world, place: bool(world.simulation.translation),
-        lambda world, place, _: world.simulation.forget_ports(),
+        lambda world, slot: bool(world.simulation.translation),
+        lambda world, slot, _: world.simulation.forget_ports(),
     ),
-    "pause": Kind(1, _can_act, lambda world, place, _: world.simulation.pause(world.at(place))),
+    "pause": Kind(1, _can_act, lambda world, slot, _: world.simulation.pause(world.at(slot))),
     "resume": Kind(
         1,
-        lambda world, place: world.is_paused(place),
-        lambda world, place, _: world.simulation.resume(world.at(place)),
+        lambda world, slot: world.is_paused(slot),
+        lambda world, slot, _: world.simulation.resume(world.at(slot)),
     ),
-    "block": Kind(1, _up, lambda world, place, _: world.simulation.block(world.at(place))),
+    "block": Kind(1, _up, lambda world, slot, _: world.simulation.block(world.at(slot))),
     "unblock": Kind(
         1,
-        lambda world, place: _runs(world, place) and world.at(place).blocked,
-        lambda world, place, _: world.simulation.unblock(world.at(place)),
+        lambda world, slot: _running(world, slot) and world.at(slot).blocked,
+        lambda world, slot, _: world.simulation.unblock(world.at(slot)),
     ),
-    "reject": Kind(1, _up, lambda world, place, _: world.reject(place)),
-    "block TCP": Kind(1, _up, lambda world, place, _: world.block_tcp(place)),
-    "refuse TCP": Kind(1, _up, lambda world, place, _: world.refuse_tcp(place)),
-    "reset TCP": Kind(1, _up, lambda world, place, _: world.reset_tcp()),
+    "reject": Kind(1, _up, lambda world, slot, _: world.reject(slot)),
+    "block TCP": Kind(1, _up, lambda world, slot, _: world.block_tcp(slot)),
+    "refuse TCP": Kind(1, _up, lambda world, slot, _: world.refuse_tcp(slot)),
+    "reset TCP": Kind(1, _up, lambda world, slot, _: world.reset_tcp()),
     "small buffer": Kind(1, _up, _small_buffer, Amount("bytes", 1024, 4 * 2**20, (2048, 8192))),
     "slow": Kind(
         1,
         _up,
-        lambda world, place, share: world.simulation.slow(world.at(place), share),
-        Amount("share of a processor", 0.001, 1.0, (0.005, 0.02, 0.1)),
+        lambda world, slot, share: world.simulation.slow(world.at(slot), share),
+        Amount("fraction of a core", 0.001, 1.0, (0.005, 0.02, 0.1)),
     ),
     "skew": Kind(
         1,
-        _runs,
-        lambda world, place, rate: world.simulation.skew(world.at(place), rate),
+        _running,
+        lambda world, slot, rate: world.simulation.skew(world.at(slot), rate),
         Amount("rate", 0.25, 4.0, (0.5, 0.95, 0.99, 1.01, 1.05, 2.0)),
     ),
     "jump": Kind(
         1,
-        _runs,
-        lambda world, place, seconds: world.jump(place, seconds),
+        _running,
+        lambda world, slot, seconds: world.jump(slot, seconds),
         Amount("seconds", -30.0, 86_400.0, (-3.0, -0.5, -0.05, 0.5, 5.0, 60.0, 3600.0)),
     ),
     "twin": Kind(
         1,
-        lambda world, place: world.can_act(place) and not world.has_clone(place),
-        lambda world, place, _: start_clone(world, place),
+        lambda world, slot: world.can_act(slot) and not world.has_clone(slot),
+        lambda world, slot, _: start_clone(world, slot),
     ),
-    "other version": Kind(1, _up, lambda world, place, _: start_other_version(world)),
+    "other version": Kind(1, _up, lambda world, slot, _: start_other_version(world)),
     "clock ahead": Kind(
         1,
         _can_act,
         put_clock_ahead,
-        # The last amount is just below the clock's highest value, after which it begins again at 0.
+        # The last amount is just below the point where the probe clock wraps around.
         Amount("periods", 1.0, 2.0**40 - 1, (100.0, 1e6, 2.0**40 - 20)),
     ),
-    "flood": Kind(1, _can_act, flood, Amount("changes a second", 1.0, 1000.0, (20.0, 100.0))),
-    "load": Kind(2, _can_act, load, Amount("changes a second", 1.0, 100.0, (2.0, 5.0, 20.0))),
+    "flood": Kind(1, _can_act, flood, Amount("updates per second", 1.0, 1000.0, (20.0, 100.0))),
+    "load": Kind(2, _can_act, load, Amount("updates per second", 1.0, 100.0, (2.0, 5.0, 20.0))),
 }
-"""All kinds of fault, by the name that schedules use."""
+"""All faults, by their name in saved schedules."""

@@ -1,6 +1,6 @@
-"""What must occur when many schedules run.
+"""Coverage requirements for an exploration campaign.
 
-If a fault, a status or an event never occurs, the schedules do not test it. `sims.explore` then fails.
+`sims.explore` fails if a listed fault, status or event never occurs, because it would be untested.
 """
 
 from __future__ import annotations
@@ -13,13 +13,13 @@ from sims.schedules.operations import OPERATIONS
 
 INSIDERS = ("twin", "other version", "clock ahead", "flood", "load")
 DISTINCT_CUTS = 50
-"""How many different partitions must occur when `SEEDS_FOR_CUTS` seeds or more are explored."""
+"""Minimum number of distinct partitions in a campaign of at least `SEEDS_FOR_CUTS` seeds."""
 SEEDS_FOR_CUTS = 1000
 
 MUST_OCCUR: dict[str, tuple[str, ...]] = {
     "operation": (*OPERATIONS, "member taken over"),
     "process": (
-        *(what for what in FAULTS if what not in ("skew", "jump", *INSIDERS)),
+        *(name for name in FAULTS if name not in ("skew", "jump", *INSIDERS)),
         *("quick", "stopped, told", "stopped, not told", "stalls", "port refused", "overflow"),
     ),
     "clock": ("skew", "jump forward", "jump back"),
@@ -56,9 +56,9 @@ MUST_OCCUR: dict[str, tuple[str, ...]] = {
         *("MemberAlreadyJoined", "MemberNotJoined"),
     ),
 }
-"""All that must occur, by class. The names are those under which it is counted."""
+"""The tally keys that must be non-zero, by category."""
 
 
 def never_occurred(tally: Counter[str]) -> list[str]:
-    """What must occur, but has not."""
-    return [what for whats in MUST_OCCUR.values() for what in whats if not tally[what]]
+    """Return the required tally keys that were never counted."""
+    return [name for names in MUST_OCCUR.values() for name in names if not tally[name]]

@@ -1,4 +1,4 @@
-"""A schedule, and how it runs under all checks."""
+"""Defines schedules and runs them with all invariants checked."""
 
 from __future__ import annotations
 
@@ -11,22 +11,22 @@ from sims.engine import Watcher
 from sims.schedules.steps import Step
 from sims.schedules.world import CONFIG, World
 
-MAX_PLACES = 1024
-SOONEST = 10.0
+MAX_SLOTS = 1024
+MIN_FORGET_AFTER = 10.0
 """The shortest `forget_after` that a schedule may have, in seconds."""
 MAX_TOGETHER = 1_000_000
 
 
 @dataclass(frozen=True, slots=True)
 class Schedule:
-    """Everything that a run depends on."""
+    """The complete input of a simulation run."""
 
     seed: int
-    """The seed of all random numbers of the run, such as latencies, losses and node ids."""
+    """The seed for all randomness, such as latencies, losses and node ids."""
     nodes: int
-    """How many places there are. Each has one process at most."""
+    """The number of slots, each of which runs at most one process."""
     up: int
-    """How many processes run at the start."""
+    """The number of processes started initially."""
     head_start: float = 0.0
     """Seconds before the first step. With 0, the nodes do not know each other yet."""
     together: int = CONFIG.settle_together
@@ -34,20 +34,20 @@ class Schedule:
     groups: tuple[str, ...] = ("red",)
     """The groups that steps may name."""
     sealed: bool = False
-    """Whether the cluster has keys."""
+    """Whether the cluster uses encryption."""
     recorded: float = 0.0
-    """The share of all datagrams that the stranger records, an attacker without keys."""
+    """The fraction of datagrams that the attacker captures."""
     forget_after: float = CONFIG.forget_after
     """`Config.forget_after`, in seconds."""
     threads: bool = False
-    """Whether nodes wake up together, as nodes that share a thread do."""
+    """Whether nodes coalesce their wake-ups, as if they shared a thread."""
     steps: tuple[Step, ...] = ()
     connections: bool = False
-    """Whether processes are connected by TCP. Schedules of the first release do not say."""
+    """Whether TCP connections are enabled. Schedules saved by the first release lack this field."""
 
     def __post_init__(self) -> None:
-        if not 1 <= self.nodes <= MAX_PLACES:
-            raise InvalidValue(f"nodes is {self.nodes}: it must be 1 to {MAX_PLACES}")
+        if not 1 <= self.nodes <= MAX_SLOTS:
+            raise InvalidValue(f"nodes is {self.nodes}: it must be 1 to {MAX_SLOTS}")
         if not 0 <= self.up <= self.nodes:
             raise InvalidValue(f"up is {self.up}: it must be 0 to {self.nodes}, the number of nodes")
         if not 0 <= self.head_start <= 3600:
@@ -55,21 +55,21 @@ class Schedule:
         if not 1 <= self.together <= MAX_TOGETHER:
             raise InvalidValue(f"together is {self.together}: it must be 1 to {MAX_TOGETHER} scopes")
         if not 0 <= self.recorded <= 1:
-            raise InvalidValue(f"recorded is {self.recorded}: it must be a share, 0 to 1")
-        if not SOONEST <= self.forget_after <= CONFIG.forget_after:
+            raise InvalidValue(f"recorded is {self.recorded}: it must be between 0 and 1")
+        if not MIN_FORGET_AFTER <= self.forget_after <= CONFIG.forget_after:
             raise InvalidValue(
                 f"forget_after is {self.forget_after}: "
-                f"it must be {SOONEST:g} to {CONFIG.forget_after:g} seconds"
+                f"it must be {MIN_FORGET_AFTER:g} to {CONFIG.forget_after:g} seconds"
             )
         if not self.groups:
             raise InvalidValue("groups is empty: name at least one")
         for name in self.groups:
             check_name("group id", name)
         for number, step in enumerate(self.steps):
-            for place in step.places():
-                if not 0 <= place < self.nodes:
+            for slot in step.places():
+                if not 0 <= slot < self.nodes:
                     raise InvalidValue(
-                        f"step {number} names place {place}: there are {self.nodes} nodes, from 0 up"
+                        f"step {number} names place {slot}: there are {self.nodes} nodes, numbered from 0"
                     )
             group = getattr(step, "group", None)
             if group is not None and group not in self.groups:
@@ -79,7 +79,7 @@ class Schedule:
 
 
 def begin(schedule: Schedule, watchers: Sequence[Watcher] = ()) -> World:
-    """Make the world of a schedule, and start its processes. No step has run yet."""
+    """Create a schedule's world and start its processes, without running any steps."""
     world = World(
         schedule.seed,
         schedule.nodes,
@@ -94,28 +94,28 @@ def begin(schedule: Schedule, watchers: Sequence[Watcher] = ()) -> World:
         threads=schedule.threads,
         watchers=watchers,
     )
-    for place in range(schedule.up):
-        world.start(place)
+    for slot in range(schedule.up):
+        world.start(slot)
     world.simulation.advance(schedule.head_start)
     return world
 
 
 def finish(schedule: Schedule, world: World) -> None:
-    """Run all steps, and wait until the nodes are at rest. Raises `Broken` if an invariant is broken."""
+    """Run all steps and wait for quiescence. Raises `Broken` on an invariant violation."""
     for step in schedule.steps:
         step.take(world)
     world.come_to_rest()
 
 
 def replay(schedule: Schedule, watchers: Sequence[Watcher] = ()) -> World:
-    """Run a whole schedule. Raises `Broken` if it breaks an invariant."""
+    """Run a schedule from start to finish. Raises `Broken` on an invariant violation."""
     world = begin(schedule, watchers)
     finish(schedule, world)
     return world
 
 
 def failure(schedule: Schedule) -> Exception | None:
-    """Run a schedule. Returns the error if it breaks an invariant or the code raises, and else `None`."""
+    """Run a schedule and return the exception that it raised, or `None` if it passed."""
     try:
         replay(schedule)
     except Exception as error:

@@ -1,4 +1,4 @@
-"""The kinds of step. Each is a frozen dataclass that acts on a `World`."""
+"""Step types: frozen dataclasses that act on a `World`."""
 
 from __future__ import annotations
 
@@ -16,24 +16,24 @@ from sims.schedules.faults import FAULTS
 from sims.schedules.operations import OPERATIONS
 from sims.schedules.world import World
 
-MEMBER_OF_ALL = "shared"
+SHARED_MEMBER_ID = "shared"
 
 
 class Step:
-    """Base of all steps."""
+    """Base class for steps."""
 
     def take(self, world: World) -> None:
-        """Carry out the step."""
+        """Apply the step."""
         raise NotImplementedError
 
     def places(self) -> Iterator[int]:
-        """The places that the step names."""
+        """Yield the slots that the step refers to."""
         return iter(())
 
 
 @dataclass(frozen=True, slots=True)
 class Wait(Step):
-    """Let time pass."""
+    """Advance virtual time."""
 
     seconds: float
 
@@ -47,31 +47,32 @@ class Wait(Step):
 
 @dataclass(frozen=True, slots=True)
 class Operate(Step):
-    """Submit an operation at a place. `shared`: for the member id that all places use, not its own one."""
+    """Submit an operation in a slot, using the member id common to all slots if `shared`."""
 
     what: str
     place: int
     group: str
     shared: bool = False
     apt: bool = True
-    """Whether to use another group if the operation makes no sense for this one."""
+    """Whether to fall back to another group if the operation is not applicable to this one."""
 
     def __post_init__(self) -> None:
         if self.what not in OPERATIONS:
-            raise InvalidValue(f"no operation {self.what!r}: choose from {', '.join(OPERATIONS)}")
+            raise InvalidValue(f"unknown operation {self.what!r}: choose from {', '.join(OPERATIONS)}")
 
     def take(self, world: World) -> None:
-        place = world.place(self.place, world.can_act)
-        if place is None:
+        slot = world.place(self.place, world.can_act)
+        if slot is None:
             return
-        process = world.at(place)
+        process = world.at(slot)
         state = process.node.state
-        member = MEMBER_OF_ALL if self.shared else f"member-{place}"
-        _, wanted, command = OPERATIONS[self.what]
+        member = SHARED_MEMBER_ID if self.shared else f"member-{slot}"
+        _, is_applicable, command = OPERATIONS[self.what]
         group = self.group
         if self.apt:
             group = world.group(
-                group, lambda each: wanted(exists(epoch_of(state.replica, each)), state.views[each], member)
+                group,
+                lambda name: is_applicable(exists(epoch_of(state.replica, name)), state.views[name], member),
             )
         world.simulation.tally[self.what] += 1
         world.simulation.submit(process, command(group, member, encode_capabilities(len(process.operations))))
@@ -82,22 +83,22 @@ class Operate(Step):
 
 @dataclass(frozen=True, slots=True)
 class Clear(Step):
-    """Let all members that a node sees in a group leave it. Each leaves at its own node if that is up."""
+    """Remove every member that a node sees in a group, each through its own node if that is up."""
 
     place: int
     group: str
     at_home: bool = True
-    """If false, the node that sees the members takes all of them out itself."""
+    """If false, the observing node removes all members itself."""
 
     def take(self, world: World) -> None:
-        here = world.place(self.place, world.can_act)
-        if here is None:
+        caller = world.place(self.place, world.can_act)
+        if caller is None:
             return
-        homes = {process.node.node_id: place for place, process in world.running.items()}
-        for member, presence in list(world.at(here).node.state.views[self.group].items()):
-            home = homes.get(presence.node_id, here)
-            place = home if self.at_home and world.can_act(home) else here
-            world.simulation.submit(world.at(place), Leave(self.group, member))
+        owners = {process.node.node_id: slot for slot, process in world.running.items()}
+        for member, presence in list(world.at(caller).node.state.views[self.group].items()):
+            owner = owners.get(presence.node_id, caller)
+            slot = owner if self.at_home and world.can_act(owner) else caller
+            world.simulation.submit(world.at(slot), Leave(self.group, member))
 
     def places(self) -> Iterator[int]:
         yield self.place
@@ -105,7 +106,7 @@ class Clear(Step):
 
 @dataclass(frozen=True, slots=True)
 class Fault(Step):
-    """A fault of a process or its clock, or the end of one."""
+    """Inject or clear a process or clock fault."""
 
     what: str
     place: int
@@ -113,10 +114,10 @@ class Fault(Step):
 
     def __post_init__(self) -> None:
         if self.what not in FAULTS:
-            raise InvalidValue(f"no fault {self.what!r}: choose from {', '.join(FAULTS)}")
+            raise InvalidValue(f"unknown fault {self.what!r}: choose from {', '.join(FAULTS)}")
         amount = FAULTS[self.what].amount
         if amount is None and self.amount:
-            raise InvalidValue(f"fault {self.what!r} has no amount, but {self.amount} is given: leave it out")
+            raise InvalidValue(f"fault {self.what!r} takes no amount, but got {self.amount}: omit it")
         if amount is not None and not amount.least <= self.amount <= amount.most:
             raise InvalidValue(
                 f"amount of fault {self.what!r} is {self.amount}: "
@@ -125,9 +126,9 @@ class Fault(Step):
 
     def take(self, world: World) -> None:
         kind = FAULTS[self.what]
-        place = world.place(self.place, lambda each: kind.makes_sense(world, each))
-        if place is not None:
-            kind.act(world, place, self.amount)
+        slot = world.place(self.place, lambda candidate: kind.is_applicable(world, candidate))
+        if slot is not None:
+            kind.act(world, slot, self.amount)
 
     def places(self) -> Iterator[int]:
         yield self.place
@@ -135,7 +136,7 @@ class Fault(Step):
 
 @dataclass(frozen=True, slots=True)
 class Cut(Step):
-    """Let no datagram pass from one place to another. `both`: nor back."""
+    """Block traffic from one slot to another, and in the reverse direction if `both`."""
 
     source: int
     target: int
@@ -143,7 +144,7 @@ class Cut(Step):
 
     def __post_init__(self) -> None:
         if self.source == self.target:
-            raise InvalidValue(f"a cut from place {self.source} to itself: name two places")
+            raise InvalidValue(f"cannot cut the link from place {self.source} to itself: name two places")
 
     def take(self, world: World) -> None:
         world.cut(self.source, self.target, both=self.both)
@@ -154,7 +155,7 @@ class Cut(Step):
 
 @dataclass(frozen=True, slots=True)
 class Partition(Step):
-    """Let no datagram pass between these sets of places. All other places are one more set."""
+    """Block traffic between these sets of slots. Unlisted slots form one more side."""
 
     sides: tuple[tuple[int, ...], ...]
 
@@ -173,7 +174,7 @@ class Partition(Step):
 
 @dataclass(frozen=True, slots=True)
 class Heal(Step):
-    """End all cuts and partitions."""
+    """Heal all cuts and partitions."""
 
     def take(self, world: World) -> None:
         world.mend()
@@ -181,7 +182,7 @@ class Heal(Step):
 
 @dataclass(frozen=True, slots=True)
 class Calm(Step):
-    """End all faults. Crashed processes are not started again, and clocks stay as they are."""
+    """Clear all faults, without restarting crashed processes or correcting clocks."""
 
     def take(self, world: World) -> None:
         world.did("calm")
@@ -190,7 +191,7 @@ class Calm(Step):
 
 @dataclass(frozen=True, slots=True)
 class Weather(Step):
-    """Set the latency, the loss and other conditions of the whole network."""
+    """Set the latency, loss and other conditions of all links."""
 
     line: Line = Line()
 
@@ -204,7 +205,7 @@ Where = Literal["egress", "ingress"]
 
 @dataclass(frozen=True, slots=True)
 class Condition(Step):
-    """Set the conditions of all that one place sends (`egress`) or is sent (`ingress`)."""
+    """Set the conditions of one slot's outgoing (`egress`) or incoming (`ingress`) traffic."""
 
     where: Where
     place: int
@@ -221,7 +222,7 @@ class Condition(Step):
 
 @dataclass(frozen=True, slots=True)
 class InFlight(Step):
-    """Lose or repeat the `count` datagrams that arrive next."""
+    """Drop or duplicate the next `count` datagrams that are due to arrive."""
 
     what: Literal["lose", "repeat"]
     count: int
@@ -238,7 +239,7 @@ class InFlight(Step):
 
 @dataclass(frozen=True, slots=True)
 class Attack(Step):
-    """Let the stranger send `count` datagrams within so many seconds. It must have recorded some before."""
+    """Inject `count` datagrams within `seconds`. This is a no-op until the attacker has captured some."""
 
     what: str
     count: int
@@ -246,19 +247,19 @@ class Attack(Step):
 
     def __post_init__(self) -> None:
         if self.what not in ATTACKS:
-            raise InvalidValue(f"no attack {self.what!r}: choose from {', '.join(ATTACKS)}")
+            raise InvalidValue(f"unknown attack {self.what!r}: choose from {', '.join(ATTACKS)}")
         if not 1 <= self.count <= 10_000:
-            raise InvalidValue(f"{self.count} datagrams of an attack: it must be 1 to 10,000")
+            raise InvalidValue(f"attack count is {self.count}: it must be 1 to 10,000")
         if not 0 <= self.seconds <= 3600:
-            raise InvalidValue(f"an attack of {self.seconds} seconds: it must be 0 to 3600")
+            raise InvalidValue(f"attack duration is {self.seconds} seconds: it must be 0 to 3600")
 
     def take(self, world: World) -> None:
-        world.stranger.work(self.what, self.count, self.seconds)
+        world.attacker.inject(self.what, self.count, self.seconds)
 
 
 STEPS: dict[str, type[Step]] = {
-    each.__name__.lower(): each
-    for each in (
+    cls.__name__.lower(): cls
+    for cls in (
         Wait,
         Operate,
         Clear,
@@ -273,4 +274,4 @@ STEPS: dict[str, type[Step]] = {
         Attack,
     )
 }
-"""All kinds of step, by the name that they have in JSON."""
+"""All step types, by their name in JSON."""

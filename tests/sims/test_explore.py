@@ -1,34 +1,7 @@
-"""The search in short: random schedules under all checks, and each rule broken on purpose is caught.
+"""A short exploration campaign, and mutation tests which show that the invariants can fail.
 
-Law: `tox -e long` runs 200 seeds, from 0 up, and `tox -e explore` many more. A failure prints its seed and
-the shortest schedule that shows it.
-
-What shows that a rule is broken:
-
-    keep_bits                    truth
-    mix_stamps                   truth
-    mix_digests                  truth
-    ignore_digest                truth
-    settle_by_majority           truth
-    settle_what_settled_before   truth: at most some time before
-    settle_requests_at_once      outcome: done, and not told
-    spend_without_end            limit: more than the budget
-    never_refute                 rest: live nodes held dead
-    merge_latest                 status: one went back
-    revive_without_incarnation   status: dead to alive at one incarnation
-    raise_others_incarnation     content: two at one incarnation
-    ignore_epoch                 view: not that of its maps
-    never_repair                 rest: replicas differ
-    members_before_their_group   alternation
-    forget_the_dead              rest: two halves
-    take_in_twice                admission: twice
-    take_in_what_is_for_others   admission: sent to another node
-    open_what_is_damaged         admission: of another version
-    listen_to_twins              admission: a twin, while the original is heard
-    believe_echoes               rest: a newcomer alone
-    ignore_leaves                truth
-    let_joins_go                 kept: a join is missed
-    correct_nobody               rest: replicas differ
+`tox -e long` runs seeds 0 to 199, and `tox -e explore` many more. A failure prints its seed and shrunk
+schedule. Each mutation's docstring names the invariant that typically catches it.
 """
 
 from __future__ import annotations
@@ -72,13 +45,13 @@ from sims.sweep import sweep
 pytestmark = pytest.mark.usefixtures("untraced")
 SEEDS = 200
 CAUGHT_WITHIN = 500
-"""Seeds within which each broken rule must be caught."""
+"""The number of seeds within which each mutation must be caught."""
 small = partial(draw, large_share=0.0)
 
 
 @pytest.mark.long
 @pytest.mark.timeout(1800)
-def test_no_schedule_breaks_a_promise() -> None:
+def test_seeded_schedules_satisfy_all_invariants() -> None:
     campaign = Campaign()
     for finding in sweep(examine, range(SEEDS)):
         if finding.broken:
@@ -91,13 +64,13 @@ def test_no_schedule_breaks_a_promise() -> None:
 
 @settings(max_examples=100, suppress_health_check=[HealthCheck.too_slow, HealthCheck.data_too_large])
 @given(schedules())
-def test_no_schedule_of_hypothesis_breaks_a_promise(schedule: Schedule) -> None:
+def test_hypothesis_schedules_satisfy_all_invariants(schedule: Schedule) -> None:
     replay(schedule)
 
 
-def test_a_counterexample_is_shrunk(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_counterexample_is_shrunk(monkeypatch: pytest.MonkeyPatch) -> None:
     merge_latest(monkeypatch)
-    schedule = next(each for each in map(small, range(CAUGHT_WITHIN)) if failure(each))
+    schedule = next(candidate for candidate in map(small, range(CAUGHT_WITHIN)) if failure(candidate))
     shortest = shrink(schedule)
     assert kind_of(failure(shortest)) == kind_of(failure(schedule))
     assert len(shortest.steps) < len(schedule.steps)
@@ -106,108 +79,110 @@ def test_a_counterexample_is_shrunk(monkeypatch: pytest.MonkeyPatch) -> None:
 
 @pytest.mark.long
 @pytest.mark.timeout(1800)
-def test_a_counterexample_of_hypothesis_is_shrunk(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_hypothesis_counterexample_is_shrunk(monkeypatch: pytest.MonkeyPatch) -> None:
     ignore_leaves(monkeypatch)
-    once = settings(max_examples=500, deadline=None, database=None, derandomize=True)
-    shortest = find(schedules(), lambda schedule: isinstance(failure(schedule), Broken), settings=once)
+    deterministic = settings(max_examples=500, deadline=None, database=None, derandomize=True)
+    shortest = find(
+        schedules(), lambda schedule: isinstance(failure(schedule), Broken), settings=deterministic
+    )
     assert len(shortest.steps) <= 5
     print(dump(shortest))
 
 
-# Mutations: rules broken on purpose.
+# Mutations: deliberately injected protocol bugs.
 
 
-def keep_bits(patch: pytest.MonkeyPatch) -> None:
-    """Bits are kept when the view changes."""
-    rule = Convergence._restart
+def keep_stale_acks(patch: pytest.MonkeyPatch) -> None:
+    """Keep the acknowledgement bitmap when the view changes (`truth`)."""
+    original = Convergence._restart
 
-    def broken(self: Convergence, scope: Scope, now: float, press: bool = True) -> None:
+    def mutant(self: Convergence, scope: Scope, now: float, press: bool = True) -> None:
         bits = self._scopes[scope].bits
-        rule(self, scope, now, press)
+        original(self, scope, now, press)
         self._scopes[scope].bits |= bits & self._all()
 
-    patch.setattr(Convergence, "_restart", broken)
+    patch.setattr(Convergence, "_restart", mutant)
 
 
 def mix_stamps(patch: pytest.MonkeyPatch) -> None:
-    """Bits of different stamps are or-ed."""
-    rule = Convergence.hear
+    """Merge acknowledgement bitmaps across different stamps (`truth`)."""
+    original = Convergence.hear
 
-    def broken(self: Convergence, live: int, entry: Entry, now: float) -> bool | None:
-        held = self._scopes.get(entry.scope)
-        return rule(self, live, entry if held is None else entry._replace(stamp=held.stamp), now)
+    def mutant(self: Convergence, live: int, entry: Entry, now: float) -> bool | None:
+        current = self._scopes.get(entry.scope)
+        return original(self, live, entry if current is None else entry._replace(stamp=current.stamp), now)
 
-    patch.setattr(Convergence, "hear", broken)
+    patch.setattr(Convergence, "hear", mutant)
 
 
 def ignore_digest(patch: pytest.MonkeyPatch) -> None:
-    """Entries about another view are taken for ours."""
-    rule = Convergence.hear
+    """Treat entries for a different view as entries for the local one (`truth`)."""
+    original = Convergence.hear
 
-    def broken(self: Convergence, live: int, entry: Entry, now: float) -> bool | None:
-        held = self._scopes.get(entry.scope)
-        return rule(self, live, entry if held is None else entry._replace(digest=held.digest), now)
+    def mutant(self: Convergence, live: int, entry: Entry, now: float) -> bool | None:
+        current = self._scopes.get(entry.scope)
+        return original(self, live, entry if current is None else entry._replace(digest=current.digest), now)
 
-    patch.setattr(Convergence, "hear", broken)
+    patch.setattr(Convergence, "hear", mutant)
 
 
-def settle_by_majority(patch: pytest.MonkeyPatch) -> None:
-    """More than half of the bits are enough."""
+def converge_by_majority(patch: pytest.MonkeyPatch) -> None:
+    """Require acknowledgements from only a majority (`truth`)."""
 
-    def broken(self: Convergence, settlement: Settlement, required: int) -> bool:
+    def mutant(self: Convergence, settlement: Settlement, required: int) -> bool:
         return 2 * (settlement.bits & required).bit_count() > required.bit_count()
 
-    patch.setattr(Convergence, "_complete", broken)
+    patch.setattr(Convergence, "_complete", mutant)
 
 
-def settle_what_settled_before(patch: pytest.MonkeyPatch) -> None:
-    """A view that has settled once counts as settled when it comes back."""
-    rule = Convergence._complete
+def reuse_past_convergence(patch: pytest.MonkeyPatch) -> None:
+    """Treat a view as converged if it ever converged before (`truth`)."""
+    original = Convergence._complete
     past: set[tuple[int, Scope, int, int]] = set()
 
-    def broken(self: Convergence, settlement: Settlement, required: int) -> bool:
-        scope = next(each for each, held in self._scopes.items() if held is settlement)
+    def mutant(self: Convergence, settlement: Settlement, required: int) -> bool:
+        scope = next(candidate for candidate, current in self._scopes.items() if current is settlement)
         view = (id(self), scope, settlement.digest, settlement.live)
-        if rule(self, settlement, required):
+        if original(self, settlement, required):
             past.add(view)
         return view in past and settlement.live == self._live.digest
 
-    patch.setattr(Convergence, "_complete", broken)
+    patch.setattr(Convergence, "_complete", mutant)
 
 
-def settle_requests_at_once(patch: pytest.MonkeyPatch) -> None:
-    """Who asks to settle is told at once that all was told."""
-    rule = Operations.pending
-    patch.setattr(Operations, "pending", lambda self, scopes: rule(self, lambda _: set()))
+def complete_settle_early(patch: pytest.MonkeyPatch) -> None:
+    """Complete `Settle` without waiting for pending events (`outcome`)."""
+    original = Operations.pending
+    patch.setattr(Operations, "pending", lambda self, scopes: original(self, lambda _: set()))
 
 
-def spend_without_end(patch: pytest.MonkeyPatch) -> None:
-    """Budgets always have what is asked for."""
+def ignore_rate_limits(patch: pytest.MonkeyPatch) -> None:
+    """Make token buckets grant every request (`limit`)."""
     patch.setattr(Budget, "spend", lambda self, amount, now: True)
 
 
 def never_refute(patch: pytest.MonkeyPatch) -> None:
-    """A node that is accused does not clear itself."""
+    """Never refute a suspicion (`rest`)."""
     patch.setattr(StateUpdater, "refute", lambda *_: None)
 
 
 def merge_latest(patch: pytest.MonkeyPatch) -> None:
-    """Merge takes what comes last, not what ranks highest."""
+    """Keep the most recently received register instead of the highest-ranked one (`status`)."""
 
-    def broken(self: Replica, register: Register) -> Change | None:
+    def mutant(self: Replica, register: Register) -> Change | None:
         old = self.find(register)
         if old == register:
             return None
         self._replace(old, register)
         return Change(old, register)
 
-    patch.setattr(Replica, "merge", broken)
+    patch.setattr(Replica, "merge", mutant)
 
 
 def ignore_epoch(patch: pytest.MonkeyPatch) -> None:
-    """Presences outlive the deletion of their group, and are there again when it is created again."""
+    """Resurrect old members when a deleted group is recreated (`view`)."""
 
-    def broken(replica: Replica, presence: PresenceRegister) -> bool:
+    def mutant(replica: Replica, presence: PresenceRegister) -> bool:
         node = replica.nodes.get(presence.node_id)
         return (
             presence.capabilities is not None
@@ -216,44 +191,44 @@ def ignore_epoch(patch: pytest.MonkeyPatch) -> None:
             and exists(epoch_of(replica, presence.group))
         )
 
-    patch.setattr(view, "is_present", broken)
+    patch.setattr(view, "is_present", mutant)
 
 
 def never_repair(patch: pytest.MonkeyPatch) -> None:
-    """What rumours have missed is never repaired."""
+    """Disable anti-entropy repair (`rest`)."""
     patch.setattr(Reconciler, "start", lambda self, address, now: False)
 
 
 def members_before_their_group(patch: pytest.MonkeyPatch) -> None:
-    """A group's members are told as soon as they settle, be the group told or not."""
+    """Emit member events without waiting for the group's creation event (`alternation`)."""
 
     patch.setattr(Reports, "waits_for_root", lambda self, scope: False)
 
 
-def forget_the_dead(patch: pytest.MonkeyPatch) -> None:
-    """Nobody calls those that are held dead."""
+def never_retry_dead_nodes(patch: pytest.MonkeyPatch) -> None:
+    """Never contact nodes that were declared dead (`rest`)."""
     patch.setattr(Contacts, "_due_dead", lambda self: [])
     patch.setattr(Contacts, "_due_seeds", lambda self: [] if self.answered else list(self.seeds))
 
 
 def mix_digests(patch: pytest.MonkeyPatch) -> None:
-    """Bits of equal stamps are or-ed, whatever view they are about."""
-    rule = Convergence.hear
+    """Merge acknowledgement bitmaps with equal stamps, even for different views (`truth`)."""
+    original = Convergence.hear
 
-    def broken(self: Convergence, live: int, entry: Entry, now: float) -> bool | None:
-        held = self._scopes.get(entry.scope)
-        if held is not None and held.stamp == entry.stamp:
-            entry = entry._replace(digest=held.digest)
-        return rule(self, live, entry, now)
+    def mutant(self: Convergence, live: int, entry: Entry, now: float) -> bool | None:
+        current = self._scopes.get(entry.scope)
+        if current is not None and current.stamp == entry.stamp:
+            entry = entry._replace(digest=current.digest)
+        return original(self, live, entry, now)
 
-    patch.setattr(Convergence, "hear", broken)
+    patch.setattr(Convergence, "hear", mutant)
 
 
 def revive_without_incarnation(patch: pytest.MonkeyPatch) -> None:
-    """An ack makes a dead node alive again, at the same incarnation."""
-    rule = Replica.merge
+    """Revive a dead node at the same incarnation (`status`)."""
+    original = Replica.merge
 
-    def broken(self: Replica, register: Register) -> Change | None:
+    def mutant(self: Replica, register: Register) -> Change | None:
         old = self.find(register)
         if (
             isinstance(old, NodeRegister)
@@ -264,90 +239,94 @@ def revive_without_incarnation(patch: pytest.MonkeyPatch) -> None:
         ):
             self._replace(old, register)
             return Change(old, register)
-        return rule(self, register)
+        return original(self, register)
 
-    patch.setattr(Replica, "merge", broken)
+    patch.setattr(Replica, "merge", mutant)
 
 
 def raise_others_incarnation(patch: pytest.MonkeyPatch) -> None:
-    """An accuser raises the incarnation of whom it accuses."""
-    rule = NodeRegister.become
+    """Increment a node's incarnation when suspecting it (`content`)."""
+    original = NodeRegister.become
 
-    def broken(
+    def mutant(
         self: NodeRegister, status: Status, incarnation: int | None = None, **changes: Any
     ) -> NodeRegister:
         if status is Status.SUSPECT:
             incarnation = self.incarnation + 1
-        return rule(self, status, incarnation, **changes)
+        return original(self, status, incarnation, **changes)
 
-    patch.setattr(NodeRegister, "become", broken)
+    patch.setattr(NodeRegister, "become", mutant)
 
 
-def take_in_twice(patch: pytest.MonkeyPatch) -> None:
-    """What was seen is taken in again."""
+def accept_replays(patch: pytest.MonkeyPatch) -> None:
+    """Disable the replay window (`admission`)."""
     patch.setattr(Window, "accept", lambda self, number: True)
     patch.setattr(Window, "has_seen", lambda self, number: False)
 
 
-def take_in_what_is_for_others(patch: pytest.MonkeyPatch) -> None:
-    """Whom a datagram was sent to is not looked at."""
-    rule, at = Receiver.receive, list[NodeId]()
+def ignore_receiver_id(patch: pytest.MonkeyPatch) -> None:
+    """Accept datagrams addressed to other nodes (`admission`)."""
+    original, own_id = Receiver.receive, list[NodeId]()
 
-    def broken(self: Receiver, datagram: bytes, source: Address, now: float) -> str | None:
-        at[:] = [self._me]
-        return rule(self, datagram, source, now)
+    def mutant(self: Receiver, datagram: bytes, source: Address, now: float) -> str | None:
+        own_id[:] = [self._me]
+        return original(self, datagram, source, now)
 
-    patch.setattr(Receiver, "receive", broken)
-    patch.setattr(receiver, "unpack_header", lambda packed: unpack_header(packed)._replace(receiver=at[0]))
+    patch.setattr(Receiver, "receive", mutant)
+    patch.setattr(
+        receiver, "unpack_header", lambda packed: unpack_header(packed)._replace(receiver=own_id[0])
+    )
 
 
-def open_what_is_damaged(patch: pytest.MonkeyPatch) -> None:
-    """The tag is not compared."""
+def skip_tag_check(patch: pytest.MonkeyPatch) -> None:
+    """Skip verification of the integrity tag (`admission`)."""
     patch.setattr(TaggedSeal, "open", lambda self, datagram: (datagram[9:31], datagram[31:]))
 
 
-def listen_to_twins(patch: pytest.MonkeyPatch) -> None:
-    """A sender is heard wherever it speaks."""
+def accept_clones(patch: pytest.MonkeyPatch) -> None:
+    """Accept a sender from any address (`admission`)."""
     patch.setattr(DatagramFilter, "_is_original", lambda *_: True)
 
 
-def believe_echoes(patch: pytest.MonkeyPatch) -> None:
-    """An address from which the own question came back is never asked again."""
-    rule = Contacts._due_seeds
+def trust_reflected_pings(patch: pytest.MonkeyPatch) -> None:
+    """Never retry a seed address that reflected the node's own ping (`rest`)."""
+    original = Contacts._due_seeds
     patch.setattr(
-        Contacts, "_due_seeds", lambda self: [each for each in rule(self) if each not in self._ours]
+        Contacts,
+        "_due_seeds",
+        lambda self: [candidate for candidate in original(self) if candidate not in self._ours],
     )
 
 
 def ignore_leaves(patch: pytest.MonkeyPatch) -> None:
-    """A leave is accepted, and changes nothing."""
-    rule = Rules.registers
+    """Accept a leave without applying it (`truth`)."""
+    original = Rules.registers
 
-    def broken(self: Rules, command: Command, *arguments: Any, **options: Any) -> list[Register]:
-        return [] if isinstance(command, Leave) else rule(self, command, *arguments, **options)
+    def mutant(self: Rules, command: Command, *arguments: Any, **options: Any) -> list[Register]:
+        return [] if isinstance(command, Leave) else original(self, command, *arguments, **options)
 
-    patch.setattr(Rules, "registers", broken)
+    patch.setattr(Rules, "registers", mutant)
 
 
-def let_joins_go(patch: pytest.MonkeyPatch) -> None:
-    """A join that something outranks is not written again."""
+def never_reassert_joins(patch: pytest.MonkeyPatch) -> None:
+    """Never rewrite a join that another register has superseded (`kept`)."""
     patch.setattr(MembershipKeeper, "run", lambda self, now: None)
 
 
-def correct_nobody(patch: pytest.MonkeyPatch) -> None:
-    """Who brings back what is gone is not told."""
+def never_send_corrections(patch: pytest.MonkeyPatch) -> None:
+    """Never send tombstones to a peer that gossips stale registers (`rest`)."""
     patch.setattr(Reconciler, "correct", lambda *_: None)
 
 
 MUTATIONS: dict[Callable[[pytest.MonkeyPatch], None], int] = {
-    keep_bits: 0,
+    keep_stale_acks: 0,
     mix_stamps: 0,
     mix_digests: 2,
     ignore_digest: 0,
-    settle_by_majority: 0,
-    settle_what_settled_before: 5,
-    settle_requests_at_once: 8,
-    spend_without_end: 0,
+    converge_by_majority: 0,
+    reuse_past_convergence: 5,
+    complete_settle_early: 8,
+    ignore_rate_limits: 0,
     never_refute: 5,
     merge_latest: 0,
     revive_without_incarnation: 10,
@@ -355,30 +334,31 @@ MUTATIONS: dict[Callable[[pytest.MonkeyPatch], None], int] = {
     ignore_epoch: 3,
     never_repair: 5,
     members_before_their_group: 0,
-    forget_the_dead: 47,
-    take_in_twice: 0,
-    take_in_what_is_for_others: 5,
-    open_what_is_damaged: 1,
-    listen_to_twins: 6,
-    believe_echoes: 60,
+    never_retry_dead_nodes: 47,
+    accept_replays: 0,
+    ignore_receiver_id: 5,
+    skip_tag_check: 1,
+    accept_clones: 6,
+    trust_reflected_pings: 60,
     ignore_leaves: 0,
-    let_joins_go: 8,
-    correct_nobody: 5,
+    never_reassert_joins: 8,
+    never_send_corrections: 5,
 }
-"""Each with a seed that catches it. It is tried first, as the search takes minutes for some. A change of the
-protocol may move it: then the search finds the next one, which the test prints."""
+"""Each mutation with a seed known to catch it, which is tried first because a search can take minutes. If a
+protocol change invalidates the seed, the test searches for another and prints it.
+"""
 
 
 @pytest.mark.parametrize("mutation", MUTATIONS, ids=lambda mutation: mutation.__name__)
 @pytest.mark.long
 @pytest.mark.timeout(1800)
-def test_a_broken_rule_is_caught(
+def test_mutation_is_caught(
     mutation: Callable[[pytest.MonkeyPatch], None], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     mutation(monkeypatch)
     errors = ((seed, failure(small(seed))) for seed in (MUTATIONS[mutation], *range(CAUGHT_WITHIN)))
     seed, error = next(((seed, error) for seed, error in errors if error), (None, None))
     assert seed is not None, f"{mutation.__name__} was not caught within {CAUGHT_WITHIN} seeds"
-    # Not by an error of the mutation's own.
+    # An invariant must catch it; a crash in the mutant does not count.
     assert isinstance(error, Broken), f"{mutation.__name__}: seed {seed}: {error!r}"
     print(f"{mutation.__name__}: seed {seed}: {error}")

@@ -1,4 +1,4 @@
-"""The checks see each breach: a running cluster is tampered with, and the right invariant is named."""
+"""Tampers with a running cluster and verifies that the checks report the right invariant."""
 
 from __future__ import annotations
 
@@ -40,21 +40,21 @@ from gossipgroups.protocol.wire.messages import Ack, Cookie, Nack, Section
 from sims.engine import Process, Trace, Watcher, address_of
 from sims.invariants import Broken
 from sims.invariants.budgets import Meter
-from sims.invariants.convergence import Settled
+from sims.invariants.convergence import ConvergenceCheck
 from sims.invariants.limits import LIMITS, check_datagram, check_limits
 from sims.schedules import load
-from sims.schedules.attacker import HOMES
+from sims.schedules.attacker import ATTACKER_ADDRESSES
 from sims.schedules.faults import FAULTS
 from sims.schedules.operations import OPERATIONS
 from sims.schedules.schedule import begin, finish
 from sims.schedules.world import CONFIG, World
 
 
-def calm(places: int = 3, **options: Any) -> World:
-    """A settled cluster with a group and a member at place 0."""
-    world = World(1, places, groups=("red",), **options)
-    for place in range(places):
-        world.start(place)
+def converged_world(slots: int = 3, **options: Any) -> World:
+    """Return a converged cluster with one group, and one member in slot 0."""
+    world = World(1, slots, groups=("red",), **options)
+    for slot in range(slots):
+        world.start(slot)
     world.simulation.advance(1)
     world.simulation.submit(world.at(0), Join("red", "a", b"\x01", create=True))
     world.simulation.advance(1)
@@ -62,118 +62,118 @@ def calm(places: int = 3, **options: Any) -> World:
     return world
 
 
-def broken(world: World, invariant: str, pattern: str = ".") -> None:
-    """The next calls into nodes show this breach."""
+def assert_violation(world: World, invariant: str, pattern: str = ".") -> None:
+    """Assert that running the simulation reports a violation of `invariant`."""
     with pytest.raises(Broken, match=pattern) as raised:
         world.simulation.advance(2)
     assert raised.value.invariant == invariant
 
 
-def of(world: World, place: int, subject: int) -> NodeRegister:
-    """What one place holds of the node at another."""
-    return world.at(place).node.state.replica.nodes[world.at(subject).node.node_id]
+def register_of(world: World, slot: int, subject: int) -> NodeRegister:
+    """Return the register that the node in `slot` has for the node in `subject`."""
+    return world.at(slot).node.state.replica.nodes[world.at(subject).node.node_id]
 
 
-def test_a_calm_cluster_breaks_nothing_and_its_settled_reports_are_counted() -> None:
-    world = calm()
+def test_healthy_cluster_passes_and_counts_converged_views() -> None:
+    world = converged_world()
     assert world.checks.tally["settled reports"] >= 6
     assert world.checks.tally["MemberJoinedGroup"] == 3
     world.come_to_rest()
 
 
-def test_only_the_subject_raises_its_incarnation() -> None:
-    world = calm()
-    register = of(world, 0, 1)
+def test_detects_incarnation_raised_by_a_peer() -> None:
+    world = converged_world()
+    register = register_of(world, 0, 1)
     world.at(0).node.state.merge(register.become(Status.ALIVE, 5), 0.0)
-    broken(world, "incarnation", "incarnation 5")
+    assert_violation(world, "incarnation", "incarnation 5")
 
 
-def test_an_incarnation_does_not_go_back() -> None:
-    world = calm()
+def test_detects_decreasing_incarnation() -> None:
+    world = converged_world()
     node = world.at(0).node
     node._updater.refute(0, world.simulation.now)
     world.simulation.advance(1.2)
     node.state.replica._replace(node.state.own, node.state.own.become(Status.ALIVE, 0))
-    broken(world, "incarnation", "went back")
+    assert_violation(world, "incarnation", "regressed")
 
 
-def test_nobody_comes_back_from_dead_at_the_same_incarnation() -> None:
-    world = calm()
-    alive = of(world, 0, 1)
+def test_detects_revival_at_the_same_incarnation() -> None:
+    world = converged_world()
+    alive = register_of(world, 0, 1)
     state = world.at(0).node.state
     world.simulation.pause(world.at(1))
     state.merge(alive.become(Status.DEAD), 0.0)
     world.simulation.advance(1.2)
     state.replica._replace(state.replica.nodes[alive.node_id], alive)
-    broken(world, "status", "DEAD at incarnation 0 to (ALIVE|SUSPECT) at 0")
+    assert_violation(world, "status", "DEAD at incarnation 0 to (ALIVE|SUSPECT) at 0")
 
 
-def test_one_incarnation_has_one_content() -> None:
-    world = calm()
-    register = of(world, 0, 1)
+def test_detects_conflicting_node_registers() -> None:
+    world = converged_world()
+    register = register_of(world, 0, 1)
     world.at(0).node.state.merge(replace(register, name="zzzzzz"), 0.0)
-    broken(world, "content")
+    assert_violation(world, "content")
 
 
-def test_nobody_holds_a_node_that_never_ran() -> None:
-    world = calm()
-    stranger = NodeRegister(NodeId(b"stranger"), 0, Status.ALIVE, address_of(9), "stranger")
-    world.at(0).node.state.merge(stranger, 0.0)
-    broken(world, "incarnation", "never ran")
+def test_detects_node_that_never_ran() -> None:
+    world = converged_world()
+    unknown = NodeRegister(NodeId(b"stranger"), 0, Status.ALIVE, address_of(9), "stranger")
+    world.at(0).node.state.merge(unknown, 0.0)
+    assert_violation(world, "incarnation", "never ran")
 
 
-def test_epochs_and_presences_do_not_go_back() -> None:
-    world = calm()
+def test_detects_regressing_epoch_or_membership_record() -> None:
+    world = converged_world()
     replica = world.at(0).node.state.replica
     replica._replace(replica.groups["red"], GroupRegister("red", 0))
-    broken(world, "epoch")
+    assert_violation(world, "epoch")
 
-    world = calm()
+    world = converged_world()
     replica = world.at(0).node.state.replica
-    held = replica.presences["red"]["a"]
-    replica._replace(held, replace(held, clock=0))
-    broken(world, "presence")
+    record = replica.presences["red"]["a"]
+    replica._replace(record, replace(record, clock=0))
+    assert_violation(world, "presence")
 
 
-def test_one_presence_has_one_content() -> None:
-    world = calm()
+def test_detects_conflicting_membership_records() -> None:
+    world = converged_world()
     replica = world.at(0).node.state.replica
-    held = replica.presences["red"]["a"]
-    replica._replace(held, replace(held, capabilities=b"\x02"))
-    broken(world, "content")
+    record = replica.presences["red"]["a"]
+    replica._replace(record, replace(record, capabilities=b"\x02"))
+    assert_violation(world, "content")
 
 
-def test_a_view_is_that_of_the_maps() -> None:
-    world = calm()
+def test_detects_view_that_differs_from_registers() -> None:
+    world = converged_world()
     state = world.at(0).node.state
     node_id = world.at(0).node.node_id
     state.views._views["red"] = {"ghost": PresenceRegister("red", "ghost", 1, node_id, 1, b"\x01")}
     world.simulation.submit(world.at(1), Join("red", "b", b"\x01"))
-    broken(world, "view", "ghost")
+    assert_violation(world, "view", "ghost")
 
 
-def test_a_register_does_not_vanish() -> None:
-    world = calm()
+def test_detects_lost_register() -> None:
+    world = converged_world()
     replica = world.at(0).node.state.replica
     replica.drop(replica.presences["red"]["a"])
-    broken(world, "maps")
+    assert_violation(world, "maps")
 
 
-def test_a_view_that_others_have_not_held_is_not_settled() -> None:
-    world = calm()
+def test_detects_false_convergence() -> None:
+    world = converged_world()
     node = world.at(0).node
     world.simulation.medium.cut(world.at(0).host, world.at(1).host)
     world.simulation.submit(world.at(0), Join("red", "b", b"\x01"))
     node._convergence["red"].bits = 0b111
     node._convergence.look_again()
-    broken(world, "truth", "never held this view")
+    assert_violation(world, "truth", "never had this view")
 
 
-def test_a_stamp_has_one_view() -> None:
-    world = calm()
+def test_detects_decreasing_stamp() -> None:
+    world = converged_world()
     node = world.at(0).node
     node._convergence["red"].stamp -= 1
-    broken(world, "order")
+    assert_violation(world, "order")
 
 
 ALTERNATIONS: list[list[Event]] = [
@@ -189,23 +189,23 @@ ALTERNATIONS: list[list[Event]] = [
 
 
 @pytest.mark.parametrize("events", ALTERNATIONS, ids=lambda events: type(events[0]).__name__)
-def test_events_alternate(events: list[Event]) -> None:
-    world = calm()
+def test_detects_out_of_order_events(events: list[Event]) -> None:
+    world = converged_world()
     with pytest.raises(Broken) as raised:
         world.checks.called(world.at(0), events, [])
     assert raised.value.invariant == "alternation"
 
 
-def test_events_add_up_to_the_view() -> None:
-    world = calm()
+def test_detects_events_that_differ_from_the_view() -> None:
+    world = converged_world()
     with pytest.raises(Broken) as raised:
         world.checks.called(world.at(0), [MemberJoinedGroup("red", False, "b")], [])
     assert raised.value.invariant == "sum"
 
 
 @pytest.mark.parametrize("outcomes", [[Done(9, True)], [Applied(1)], [Done(1, True)]])
-def test_an_operation_ends_once(outcomes: list[Applied | Done]) -> None:
-    world = calm()
+def test_detects_duplicate_or_unexpected_outcome(outcomes: list[Applied | Done]) -> None:
+    world = converged_world()
     with pytest.raises(Broken) as raised:
         world.checks.called(world.at(0), [], outcomes)
     assert raised.value.invariant == "outcome"
@@ -217,9 +217,9 @@ def _relays(process: Process) -> None:
         process.node._prober.relays[number] = relay
 
 
-def _farewells(process: Process) -> None:
+def _overfill_leavers(process: Process) -> None:
     process.node._settler._farewells.update(
-        {Peer(process.node.node_id, address_of(each)): None for each in range(FAREWELLS + 1)}
+        {Peer(process.node.node_id, address_of(slot)): None for slot in range(FAREWELLS + 1)}
     )
 
 
@@ -235,9 +235,9 @@ def _bits(process: Process) -> None:
     process.node._convergence["red"].bits = 1 << 8
 
 
-@pytest.mark.parametrize("overfill", [_relays, _farewells, _awareness, _tombstones, _bits])
-def test_what_grows_past_its_limit_is_seen(overfill: Callable[[Process], None]) -> None:
-    world = calm()
+@pytest.mark.parametrize("overfill", [_relays, _overfill_leavers, _awareness, _tombstones, _bits])
+def test_detects_collection_over_its_limit(overfill: Callable[[Process], None]) -> None:
+    world = converged_world()
     check_limits(world.at(0), 3)
     overfill(world.at(0))
     with pytest.raises(Broken) as raised:
@@ -245,44 +245,44 @@ def test_what_grows_past_its_limit_is_seen(overfill: Callable[[Process], None]) 
     assert raised.value.invariant == "limit"
 
 
-def test_more_nodes_than_ever_ran_are_seen() -> None:
-    world = calm()
-    with pytest.raises(Broken, match="3 nodes of 2"):
+def test_detects_more_nodes_than_were_started() -> None:
+    world = converged_world()
+    with pytest.raises(Broken, match="3 nodes, but only 2"):
         check_limits(world.at(0), 2)
 
 
-@pytest.mark.parametrize("what", LIMITS)
-def test_a_calm_node_is_far_from_its_limits(what: str) -> None:
-    has, may_have = LIMITS[what]
-    node = calm().at(0).node
-    assert has(node) <= may_have(node)
+@pytest.mark.parametrize("name", LIMITS)
+def test_idle_node_is_within_its_limits(name: str) -> None:
+    size, limit = LIMITS[name]
+    node = converged_world().at(0).node
+    assert size(node) <= limit(node)
 
 
-def test_a_datagram_has_a_limit() -> None:
-    world = calm()
+def test_detects_oversized_datagram() -> None:
+    world = converged_world()
     check_datagram(world.at(0), bytes(DATAGRAM_BYTES))
     with pytest.raises(Broken):
         check_datagram(world.at(0), bytes(DATAGRAM_BYTES + 1))
 
 
-def test_what_is_missing_to_rest_is_named() -> None:
-    world = calm()
+def test_liveness_check_explains_why_cluster_is_not_quiescent() -> None:
+    world = converged_world()
     simulation = world.simulation
     simulation.medium.partition([world.at(0).host])
     simulation.submit(world.at(0), Create("green"))
     simulation.advance(0.1)
     text = "; ".join(world.checks.missing(world.running.values()))
-    assert "has another digest" in text
-    assert "not settled" in text
-    assert "Create(group='green') waits" in text
+    assert "has a different digest" in text
+    assert "not converged" in text
+    assert "Create(group='green') is pending" in text
     simulation.advance(20)
     assert "'node-0': 'dead'" in "; ".join(world.checks.missing(world.running.values()))
     world.come_to_rest()
     assert world.checks.missing(world.running.values()) == []
 
 
-def test_no_rest_is_a_breach(monkeypatch: pytest.MonkeyPatch) -> None:
-    world = calm()
+def test_detects_failure_to_become_quiescent(monkeypatch: pytest.MonkeyPatch) -> None:
+    world = converged_world()
     monkeypatch.setattr(World, "calm", lambda self: None)
     world.partition([[0]])
     with pytest.raises(Broken) as raised:
@@ -290,7 +290,7 @@ def test_no_rest_is_a_breach(monkeypatch: pytest.MonkeyPatch) -> None:
     assert raised.value.invariant == "rest"
 
 
-def test_the_bound_of_rest_grows_with_the_constants() -> None:
+def test_quiescence_timeout_scales_with_config_and_cluster_size() -> None:
     bound = rest_seconds(CONFIG, 8)
     assert rest_seconds(CONFIG.but(probe_period=2.0), 8) > bound
     assert rest_seconds(CONFIG.but(suspicion_multiplier=4.0), 8) > bound
@@ -298,8 +298,8 @@ def test_the_bound_of_rest_grows_with_the_constants() -> None:
     assert rest_seconds(CONFIG, 9) > bound
 
 
-def test_what_may_be_forgotten_may_vanish() -> None:
-    world = calm(config=CONFIG.but(forget_after=20.0))
+def test_only_expired_tombstones_may_be_dropped() -> None:
+    world = converged_world(config=CONFIG.but(forget_after=20.0))
     world.simulation.submit(world.at(1), Create("short"))
     world.simulation.advance(1)
     world.simulation.submit(world.at(1), Delete("short"))
@@ -307,44 +307,44 @@ def test_what_may_be_forgotten_may_vanish() -> None:
     world.simulation.crash(world.at(2))
     world.simulation.advance(60)
     world.come_to_rest()
-    for place in (0, 1):
-        node = world.at(place).node
+    for slot in (0, 1):
+        node = world.at(slot).node
         assert set(node.state.replica.groups) == {"red"}
         assert len(node.state.replica.nodes) == 2
-        assert world.checks._holdings[node.node_id].forgotten == 3
+        assert world.checks._histories[node.node_id].forgotten == 3
     node = world.at(0).node
     node.state.forget(node.state.replica.groups["red"])
-    broken(world, "maps", "before its time")
+    assert_violation(world, "maps", "prematurely")
 
 
-def test_what_is_forgotten_may_be_learnt_anew_in_the_same_call() -> None:
+def test_expired_register_may_be_relearnt_in_the_same_call() -> None:
     for seconds, is_old in ((0, False), (25, True)):
-        world = calm(config=CONFIG.but(forget_after=20.0))
+        world = converged_world(config=CONFIG.but(forget_after=20.0))
         world.simulation.advance(seconds)
         world.simulation.submit(world.at(0), Leave("red", "a"))
         world.simulation.advance(1)
-        here = world.at(1).node
-        held = here.state.replica.presences["red"]["a"]
-        here.state.replica._replace(held, replace(held, clock=0, node_id=here.node_id))
+        observer = world.at(1).node
+        record = observer.state.replica.presences["red"]["a"]
+        observer.state.replica._replace(record, replace(record, clock=0, node_id=observer.node_id))
         if is_old:
             world.simulation.advance(2)
-            assert world.checks._holdings[here.node_id].forgotten == 1
+            assert world.checks._histories[observer.node_id].forgotten == 1
         else:
-            broken(world, "presence", "went back")
+            assert_violation(world, "presence", "regressed")
 
 
-def test_a_group_that_another_makes_while_it_is_deleted_may_stay() -> None:
+def test_concurrently_created_group_may_survive_deletion() -> None:
     world = World(1, 3, groups=("red",))
-    for place in range(3):
-        world.start(place)
+    for slot in range(3):
+        world.start(slot)
     world.simulation.advance(1)
-    for place, command in ((0, Create("red")), (1, Create("red")), (0, Delete("red"))):
-        world.simulation.submit(world.at(place), command)
+    for slot, command in ((0, Create("red")), (1, Create("red")), (0, Delete("red"))):
+        world.simulation.submit(world.at(slot), command)
     world.come_to_rest()
     assert world.at(2).node.state.replica.groups["red"].epoch == 3
 
 
-def test_a_budget_that_gives_too_much_is_seen() -> None:
+def test_detects_exceeded_rate_limit() -> None:
     budget = Meter(Budget(10, 20), "a budget")
     assert all(budget.spend(4, now) for now in (0.0, 0.0, 0.0, 0.0, 0.0, 0.4))
     assert not budget.spend(1, 0.4)
@@ -354,19 +354,19 @@ def test_a_budget_that_gives_too_much_is_seen() -> None:
         budget.spend(5, 0.41)
 
 
-def test_every_operation_of_an_application_is_drawn() -> None:
-    made = {type(make("g", "m", b"")) for _, _, make in OPERATIONS.values()}
-    assert made == set(get_args(Command))
+def test_schedules_cover_every_command_type() -> None:
+    generated = {type(make("g", "m", b"")) for _, _, make in OPERATIONS.values()}
+    assert generated == set(get_args(Command))
 
 
-# Strangers and faulty insiders.
+# Attackers and faulty insiders.
 
 
 def sent_by(
-    world: World, place: int, number: int = 2**40, twin: Process | None = None
+    world: World, slot: int, number: int = 2**40, clone: Process | None = None
 ) -> tuple[bytes, Process]:
-    """A datagram from a place, or a twin, to the next place, as the checks know it, and who gets it."""
-    source, target = twin or world.at(place), world.at(place + 1)
+    """Register a datagram from a slot (or clone) to the next slot, and return it with its receiver."""
+    source, target = clone or world.at(slot), world.at(slot + 1)
     node = source.node
     header = Header(node.node_id, target.node.node_id, number).pack()
     datagram = node._seal.seal(header, pack_payload([pack_section(Nack(1))]))
@@ -374,48 +374,48 @@ def sent_by(
     return datagram, target
 
 
-def test_what_is_taken_in_twice_or_by_another_or_from_nobody_is_seen() -> None:
-    world = calm()
+def test_detects_accepted_replayed_misdirected_or_forged_datagram() -> None:
+    world = converged_world()
     datagram, target = sent_by(world, 0)
-    home = world.at(0).address
-    world.checks.received(target, datagram, home)
-    world.checks.taken(target, datagram, home, None)
+    address = world.at(0).address
+    world.checks.received(target, datagram, address)
+    world.checks.taken(target, datagram, address, None)
     with pytest.raises(Broken, match="twice"):
-        world.checks.taken(target, datagram, home, None)
+        world.checks.taken(target, datagram, address, None)
     with pytest.raises(Broken, match="to another node"):
-        world.checks.taken(world.at(2), datagram, home, None)
-    to_it = Header(NodeId(b"stranger"), target.node.node_id, 1).pack()
-    made_up = target.node._seal.seal(to_it, pack_payload([pack_section(Nack(1))]))
-    with pytest.raises(Broken, match="no node has sent"):
-        world.checks.taken(target, made_up, home, None)
+        world.checks.taken(world.at(2), datagram, address, None)
+    header = Header(NodeId(b"stranger"), target.node.node_id, 1).pack()
+    forged = target.node._seal.seal(header, pack_payload([pack_section(Nack(1))]))
+    with pytest.raises(Broken, match="no node sent"):
+        world.checks.taken(target, forged, address, None)
 
 
-def twin_of(world: World, place: int) -> Process:
-    """A twin of the node at a place, which runs from now on."""
-    FAULTS["twin"].act(world, place, 0.0)
-    return world.clones[world.at(place).node.node_id]
+def start_clone(world: World, slot: int) -> Process:
+    """Start and return a clone of a slot's node."""
+    FAULTS["twin"].act(world, slot, 0.0)
+    return world.clones[world.at(slot).node.node_id]
 
 
-def test_a_number_that_counts_twice_is_seen_whether_the_twin_has_sent_it_or_the_original() -> None:
-    world = calm(sealed=True)
-    twin, home = twin_of(world, 0), world.at(0).address
+def test_detects_sequence_number_reuse_by_original_or_clone() -> None:
+    world = converged_world(sealed=True)
+    clone, address = start_clone(world, 0), world.at(0).address
     own, target = sent_by(world, 0, 7000)
-    twins, _ = sent_by(world, 0, 7000, twin)
-    assert own != twins
-    world.checks.received(target, own, home)
-    world.checks.taken(target, own, home, None)
-    for again in (own, twins):
+    cloned, _ = sent_by(world, 0, 7000, clone)
+    assert own != cloned
+    world.checks.received(target, own, address)
+    world.checks.taken(target, own, address, None)
+    for duplicate in (own, cloned):
         with pytest.raises(Broken, match="twice"):
-            world.checks.taken(target, again, home, None)
+            world.checks.taken(target, duplicate, address, None)
 
 
-def test_who_forgets_a_node_hears_its_twin_once_that_has_counted_past_it_and_takes_in_nothing_again() -> None:
+def test_clone_of_expired_node_needs_higher_sequence_numbers() -> None:
 
     class Recorder(Watcher):
         last = b""
 
         def sent(self, process: Process, datagram: bytes, target: Address, arrivals: Sequence[float]) -> None:
-            if (process, target) == (original, here.address):
+            if (process, target) == (original, observer.address):
                 self.last = datagram
 
     recorder = Recorder()
@@ -424,139 +424,139 @@ def test_who_forgets_a_node_hears_its_twin_once_that_has_counted_past_it_and_tak
     )
     world.start(0)
     world.start(1)
-    here, original = world.at(0), world.at(1)
+    observer, original = world.at(0), world.at(1)
     world.simulation.advance(2)
-    twin = twin_of(world, 1)
-    world.simulation.pause(twin)
+    clone = start_clone(world, 1)
+    world.simulation.pause(clone)
     world.simulation.advance(10)
     world.simulation.crash(original, silent=True)
     world.simulation.advance(40)
-    assert original.node.node_id not in here.node.state.replica.nodes
-    replay = partial(world.simulation.arrive, recorder.last, original.address, here.address)
+    assert original.node.node_id not in observer.node.state.replica.nodes
+    replay = partial(world.simulation.arrive, recorder.last, original.address, observer.address)
     replay()
     world.simulation.advance(1)
     assert world.checks.tally["refused: replayed"] == 1
-    world.simulation.resume(twin)
-    in_its_name = partial(world.checks._holdings.in_name_of, twin.node.node_id)
-    assert len(in_its_name()) == 1
+    world.simulation.resume(clone)
+    histories = partial(world.checks._histories.attributed_to, clone.node.node_id)
+    assert len(histories()) == 1
     world.simulation.advance(1)
     assert world.checks.tally["refused: replayed"] > 1
     assert world.checks.tally["twin taken in"] == 0
     assert world.simulation.advance_until(lambda: world.checks.tally["twin taken in"] > 0, 200.0)
-    assert len(in_its_name()) == 2
+    assert len(histories()) == 2
     replay()
     world.simulation.advance(1)
     world.come_to_rest()
 
 
 @pytest.mark.parametrize(
-    ("listened", "looked_at", "pattern"),
+    ("accepted", "tracked", "pattern"),
     [
         (True, True, None),
-        (False, True, "node-1:1000 never held this view$"),
-        (True, False, "at most some time before"),
+        (False, True, "node-1:1000 never had this view$"),
+        (True, False, "at a stamp other than"),
     ],
 )
-def test_what_a_twin_has_held_counts_once_somebody_has_listened_to_it(
-    listened: bool, looked_at: bool, pattern: str | None, monkeypatch: pytest.MonkeyPatch
+def test_clone_history_counts_only_once_clone_is_accepted(
+    accepted: bool, tracked: bool, pattern: str | None, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    world = calm(2)
-    here, twin = world.at(0), twin_of(world, 1)
-    for each in (world.at(1), twin):
-        world.simulation.medium.cut(here.host, each.host)
-    if not looked_at:
-        monkeypatch.setattr(Settled, "look_at_clone", lambda *_: None)
-    world.simulation.submit(here, Join("red", "b", b"\x01"))
-    twin.node._merge(here.node.state.replica.presences["red"]["b"], twin.node._clock.now)
+    world = converged_world(2)
+    observer, clone = world.at(0), start_clone(world, 1)
+    for process in (world.at(1), clone):
+        world.simulation.medium.cut(observer.host, process.host)
+    if not tracked:
+        monkeypatch.setattr(ConvergenceCheck, "poll_clone", lambda *_: None)
+    world.simulation.submit(observer, Join("red", "b", b"\x01"))
+    clone.node._merge(observer.node.state.replica.presences["red"]["b"], clone.node._clock.now)
     world.simulation.advance(0.1)
-    holdings = world.checks._holdings
-    mark = holdings[here.node.node_id].of("red")
-    assert mark in holdings.of_clone(twin).had["red"]
-    assert mark not in holdings[twin.node.node_id].had["red"]
-    if listened:
-        holdings.clone_accepted(twin.address)
-    here.node._convergence["red"].bits = 0b11  # as if the twin had sent its own
-    here.node._convergence.look_again()
+    histories = world.checks._histories
+    mark = histories[observer.node.node_id].of("red")
+    assert mark in histories.of_clone(clone).past_marks["red"]
+    assert mark not in histories[clone.node.node_id].past_marks["red"]
+    if accepted:
+        histories.clone_accepted(clone.address)
+    observer.node._convergence["red"].bits = 0b11  # as if the clone had acknowledged the view
+    observer.node._convergence.look_again()
     if pattern is None:
         world.simulation.advance(0.1)
-        assert here.node._convergence.is_settled("red")
-        assert world.checks._settled.who_did_not_witness(here, "red") is None
+        assert observer.node._convergence.is_settled("red")
+        assert world.checks._convergence_check.find_non_witness(observer, "red") is None
     else:
-        broken(world, "truth", pattern)
+        assert_violation(world, "truth", pattern)
 
 
-def test_what_is_dropped_and_changes_something_or_without_reason_is_seen() -> None:
-    world = calm()
+def test_detects_unjustified_or_state_changing_drop() -> None:
+    world = converged_world()
     datagram, target = sent_by(world, 0)
-    home = world.at(0).address
-    world.checks.received(target, datagram, home)
-    world.checks.taken(target, datagram, home, "replayed")
+    address = world.at(0).address
+    world.checks.received(target, datagram, address)
+    world.checks.taken(target, datagram, address, "replayed")
     for reason in ("forged", "encoding", "elsewhere"):
-        with pytest.raises(Broken, match=f"refused a datagram of .*{reason}") as raised:
-            world.checks.taken(target, datagram, home, reason)
+        with pytest.raises(Broken, match=f"dropped a datagram from .*{reason}") as raised:
+            world.checks.taken(target, datagram, address, reason)
         assert raised.value.invariant == "datagrams"
     world.checks.taken(target, datagram, address_of(77), "elsewhere")
     target.node.state.merge(GroupRegister("new", 1), 0.0)
-    with pytest.raises(Broken, match="holds something else"):
-        world.checks.taken(target, datagram, home, "replayed")
+    with pytest.raises(Broken, match="its state changed"):
+        world.checks.taken(target, datagram, address, "replayed")
 
 
 @pytest.mark.parametrize("sealed", [False, True])
-def test_who_answers_a_stranger_with_more_than_it_sent_is_seen(sealed: bool) -> None:
-    world = calm(sealed=sealed)
+def test_detects_amplification(sealed: bool) -> None:
+    world = converged_world(sealed=sealed)
     process = world.at(0)
 
-    def answer(number: int, section: Section) -> bytes:
+    def reply(number: int, section: Section) -> bytes:
         header = Header(process.node.node_id, NodeId(b"stranger"), number).pack()
         return process.node._seal.seal(header, pack_payload([pack_section(section)]))
 
-    cookie, ack = answer(2**40, Cookie(1, bytes(8))), answer(2**40 + 1, Ack(1, 0))
-    with pytest.raises(Broken, match="bytes more"):
-        world.checks.sent(process, cookie, HOMES[0], ())
-    world.checks.received(process, bytes(200), HOMES[0])
-    world.checks.sent(process, cookie, HOMES[0], ())
+    cookie, ack = reply(2**40, Cookie(1, bytes(8))), reply(2**40 + 1, Ack(1, 0))
+    with pytest.raises(Broken, match="more bytes"):
+        world.checks.sent(process, cookie, ATTACKER_ADDRESSES[0], ())
+    world.checks.received(process, bytes(200), ATTACKER_ADDRESSES[0])
+    world.checks.sent(process, cookie, ATTACKER_ADDRESSES[0], ())
     if sealed:
-        with pytest.raises(Broken, match="to a stranger"):
-            world.checks.sent(process, ack, HOMES[0], ())
+        with pytest.raises(Broken, match="to an attacker"):
+            world.checks.sent(process, ack, ATTACKER_ADDRESSES[0], ())
     else:
-        world.checks.sent(process, ack, HOMES[0], ())
+        world.checks.sent(process, ack, ATTACKER_ADDRESSES[0], ())
 
 
 @pytest.mark.parametrize("sealed", [False, True])
-def test_a_twin_is_refused_and_its_original_not_suspected(sealed: bool) -> None:
-    world = calm(sealed=sealed)
+def test_clone_is_rejected_without_suspecting_the_original(sealed: bool) -> None:
+    world = converged_world(sealed=sealed)
     world.simulation.advance(5)
     events = world.checks.tally.copy()
-    twin = twin_of(world, 1)
-    assert twin.node.node_id == world.at(1).node.node_id
-    assert twin.node._seal is not world.at(1).node._seal or not sealed
+    clone = start_clone(world, 1)
+    assert clone.node.node_id == world.at(1).node.node_id
+    assert clone.node._seal is not world.at(1).node._seal or not sealed
     world.simulation.advance(60)
     assert world.checks.tally["refused: elsewhere"] > 20
     assert world.checks.tally["twin taken in"] == 0
-    for what in ("status suspect", "status dead", "NodeSuspected", "NodeFailed"):
-        assert world.checks.tally[what] == events[what]
+    for name in ("status suspect", "status dead", "NodeSuspected", "NodeFailed"):
+        assert world.checks.tally[name] == events[name]
     assert not any(process.node.stats.refutations for process in world.running.values())
-    # The twin itself is cut off, and finds that out.
-    assert not any(each.status is Status.ALIVE for each in others(twin))
+    # The clone is isolated, so it declares all of its peers failed.
+    assert not any(peer.status is Status.ALIVE for peer in peers(clone))
     world.come_to_rest()
-    assert not twin.running
+    assert not clone.running
 
 
-def others(process: Process) -> list[NodeRegister]:
+def peers(process: Process) -> list[NodeRegister]:
     node = process.node
-    return [each for each in node.state.replica.nodes.values() if each.node_id != node.node_id]
+    return [peer for peer in node.state.replica.nodes.values() if peer.node_id != node.node_id]
 
 
-def test_who_listens_to_a_twin_is_seen(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_detects_accepted_clone(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(DatagramFilter, "_is_original", lambda *_: True)
-    world = calm()
-    twin_of(world, 1)
-    broken(world, "admission", "listened to the twin")
+    world = converged_world()
+    start_clone(world, 1)
+    assert_violation(world, "admission", "accepted the clone")
 
 
 @pytest.mark.parametrize("periods", FAULTS["clock ahead"].amount.usual)  # type: ignore[union-attr]
-def test_a_clock_that_is_far_ahead_does_no_harm(periods: float) -> None:
-    world = calm(4)
+def test_probe_clock_far_ahead_is_harmless(periods: float) -> None:
+    world = converged_world(4)
     FAULTS["clock ahead"].act(world, 1, periods)
     world.simulation.advance(40)
     assert world.checks.tally["status suspect"] == 0
@@ -567,13 +567,15 @@ def test_a_clock_that_is_far_ahead_does_no_harm(periods: float) -> None:
     world.come_to_rest()
 
 
-def test_who_speaks_another_version_is_counted_and_gets_nothing() -> None:
+def test_incompatible_version_is_counted_and_gets_no_reply() -> None:
     out = io.StringIO()
-    world = calm(watchers=[Trace(out)])
+    world = converged_world(watchers=[Trace(out)])
     FAULTS["other version"].act(world, 0, 0.0)
     world.simulation.advance(10)
     other = next(
-        each for each in world.simulation.processes.values() if each.address in world.checks.outsiders
+        process
+        for process in world.simulation.processes.values()
+        if process.address in world.checks.outsiders
     )
     assert f"{other.address!s:<18} > {world.at(0).address!s:<18} Proof Ping" in out.getvalue()
     ours, target = sent_by(world, 0)
@@ -587,8 +589,8 @@ def test_who_speaks_another_version_is_counted_and_gets_nothing() -> None:
         world.checks.sent(world.at(0), sent_by(world, 0)[0], address_of(88), ())
 
 
-def test_a_flood_of_changes_settles_after_it_stops() -> None:
-    world = calm()
+def test_cluster_converges_after_update_flood() -> None:
+    world = converged_world()
     FAULTS["flood"].act(world, 1, 100.0)
     world.simulation.advance(1)
     assert world.checks.tally["MemberCapabilitiesUpdated"] > 10
@@ -598,7 +600,7 @@ def test_a_flood_of_changes_settles_after_it_stops() -> None:
     assert last == [encode_capabilities([199])] * 3
 
 
-MADE_AGAIN = """
+RECREATED_GROUP = """
 {"seed": 8001185, "nodes": 4, "up": 2, "head_start": 0.5, "together": 1, "groups": ["red"],
  "forget_after": 20.0, "threads": true, "steps": [
     {"do": "weather", "line": {"latency": {"kind": "constant", "seconds": 0.05}, "loss": 0.8, "mtu": 1280}},
@@ -612,15 +614,15 @@ MADE_AGAIN = """
     {"do": "operate", "what": "join or create", "place": 2, "group": "red", "apt": false},
     {"do": "wait", "seconds": 12.0}]}
 """
-"""A node is told of the deletion of a group, forgets it at once with its members, and makes it again."""
+"""A node learns of a group's deletion, immediately garbage-collects it and its members, and recreates it."""
 
 
-def test_a_group_may_be_forgotten_and_made_again_in_one_call() -> None:
-    schedule = load(MADE_AGAIN)
+def test_group_may_expire_and_be_recreated_in_one_call() -> None:
+    schedule = load(RECREATED_GROUP)
     finish(schedule, begin(schedule, []))
 
 
-TWO_VOICES = """
+DIVERGENT_CLONE = """
 {"seed": 20463, "nodes": 3, "up": 3, "head_start": 0.5, "together": 1, "groups": ["red", "green"],
  "recorded": 0.2, "forget_after": 20.0, "steps": [
     {"do": "partition", "sides": [[0]]}, {"do": "fault", "what": "twin", "place": 1},
@@ -630,14 +632,15 @@ TWO_VOICES = """
     {"do": "fault", "what": "start", "place": 0}, {"do": "partition", "sides": [[1]]},
     {"do": "wait", "seconds": 0.5}]}
 """
-"""A node that starts anew listens to the twin of one that has settled with others before. It can do so where
-nodes of version 1 prove that they are there, and do not say where they are at home."""
+"""A restarted node accepts the clone of a node that already converged with other peers. This is possible with
+version 1 nodes, which validate their source address without stating their advertised one.
+"""
 
 
-def test_a_node_and_its_twin_may_witness_two_views_at_one_stamp(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(node, "NO_COOKIE", ANY)  # so that no cookie seems to be one
-    schedule = load(TWO_VOICES)
+def test_node_and_clone_may_witness_different_views(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(node, "NO_COOKIE", ANY)  # make every cookie compare equal to "no cookie"
+    schedule = load(DIVERGENT_CLONE)
     finish(schedule, begin(schedule, []))
-    monkeypatch.setattr(Settled, "_has_one_voice", lambda self, nodes: bool(nodes))
-    with pytest.raises(Broken, match=r"agreement: .* settled root differently"):
+    monkeypatch.setattr(ConvergenceCheck, "_has_uncloned_witness", lambda self, nodes: bool(nodes))
+    with pytest.raises(Broken, match=r"agreement: .* disagree on root"):
         finish(schedule, begin(schedule, []))
