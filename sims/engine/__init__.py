@@ -6,8 +6,7 @@ Start with `simulation.py`; README.md lists the other modules. The link model is
 
 from sims.engine.clock import Clock
 from sims.engine.process import Cost, Process
-from sims.engine.simulation import Simulation, address_of, host_of
+from sims.engine.simulation import Simulation, Watcher, address_of, host_of
 from sims.engine.trace import Trace
-from sims.engine.watching import Watcher
 
 __all__ = ["Clock", "Cost", "Process", "Simulation", "Trace", "Watcher", "address_of", "host_of"]

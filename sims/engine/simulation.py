@@ -17,6 +17,8 @@ from collections.abc import Collection, Iterable, Sequence
 from hashlib import blake2b
 
 from gossipgroups.config import Config
+from gossipgroups.events import Event
+from gossipgroups.protocol.convergence.operations import Outcome
 from gossipgroups.protocol.groups.rules import Command
 from gossipgroups.protocol.ids import Address
 from gossipgroups.protocol.keys import KeyRing
@@ -30,7 +32,6 @@ from gossipgroups.transport.udp.interface import QUOTED
 from sims.engine.clock import Clock
 from sims.engine.process import Cost, Process
 from sims.engine.scheduler import Agenda
-from sims.engine.watching import Watcher, takers
 
 BASE_PORT = 1000
 JOIN_TIMEOUT = 5.0
@@ -51,6 +52,39 @@ def host_of(place: int) -> str:
 def address_of(place: int, port: int = BASE_PORT) -> Address:
     """Return the address of a process on the host with this index."""
     return Address(host_of(place), port)
+
+
+class Watcher:
+    """Base class for read-only observers of a simulation. Override the hooks that you need."""
+
+    closely = False
+    """Whether to invoke `called` after every received datagram, and not only once per turn."""
+
+    def began(self, simulation: Simulation) -> None:
+        """Handle the start of the simulation."""
+
+    def started(self, process: Process) -> None:
+        """Handle a new process, before the first call to its node."""
+
+    def called(self, process: Process, events: Sequence[Event], outcomes: Sequence[Outcome]) -> None:
+        """Handle the events and outcomes that a call to a node produced."""
+
+    def received(self, process: Process, datagram: bytes, source: Address) -> None:
+        """Handle a datagram just before the node receives it."""
+
+    def taken(self, process: Process, datagram: bytes, source: Address, reason: str | None) -> None:
+        """Handle a processed datagram. `reason` says why it was dropped, or is `None` if it was accepted."""
+
+    def sent(self, process: Process, datagram: bytes, target: Address, arrivals: Sequence[float]) -> None:
+        """Handle a sent datagram. `arrivals` lists its arrival times, and is empty if it is lost."""
+
+    def did(self, what: str, process: Process | None, detail: str = "") -> None:
+        """Handle an action on a process (crash, pause, …) or on the network."""
+
+
+def _overriding(watchers: Sequence[Watcher], name: str) -> list[Watcher]:
+    """Return the watchers that override a hook, so that hot paths can skip the rest."""
+    return [watcher for watcher in watchers if getattr(type(watcher), name) is not getattr(Watcher, name)]
 
 
 class Simulation(Agenda):
@@ -100,10 +134,10 @@ class Simulation(Agenda):
         self._last_delivered: dict[tuple[str, str], int] = {}
         self._watchers = list(watchers)
         self._per_datagram = any(watcher.closely for watcher in watchers)
-        self._on_called = takers(watchers, "called")
-        self._on_received = takers(watchers, "received")
-        self._on_taken = takers(watchers, "taken")
-        self._on_sent = takers(watchers, "sent")
+        self._on_called = _overriding(watchers, "called")
+        self._on_received = _overriding(watchers, "received")
+        self._on_taken = _overriding(watchers, "taken")
+        self._on_sent = _overriding(watchers, "sent")
         for watcher in watchers:
             watcher.began(self)
 

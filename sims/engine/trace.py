@@ -15,8 +15,7 @@ from gossipgroups.events import Event
 from gossipgroups.protocol.convergence.operations import Outcome
 from gossipgroups.protocol.ids import Address
 from sims.engine.process import Process
-from sims.engine.simulation import Simulation
-from sims.engine.watching import Watcher
+from sims.engine.simulation import Simulation, Watcher
 
 
 class Trace(Watcher):

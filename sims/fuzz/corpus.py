@@ -17,8 +17,7 @@ from gossipgroups.protocol.ids import Address
 from gossipgroups.protocol.wire.codec import pack_payload, pack_section
 from gossipgroups.testing.medium import Line
 from sims.engine.process import Process
-from sims.engine.simulation import Simulation, address_of
-from sims.engine.watching import Watcher
+from sims.engine.simulation import Simulation, Watcher, address_of
 
 CORPUS_PATH = Path(__file__).parents[2] / "tests" / "corpus" / "payloads.txt"
 SAMPLES_PER_SHAPE = 6
