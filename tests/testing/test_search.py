@@ -4,11 +4,13 @@ from __future__ import annotations
 
 import subprocess
 import sys
-import time
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
+from click.testing import CliRunner
 
+from gossipgroups.testing import search
 from tests.support.waiting import LIMIT
 
 TEST = """
@@ -51,15 +53,38 @@ def file(tmp_path: Path) -> Path:
     return path
 
 
-def search(where: str, minutes: float = 0.1) -> subprocess.CompletedProcess[str]:
-    command = [sys.executable, "-m", "gossipgroups.testing", where, "--minutes", str(minutes), "--jobs", "2"]
-    return subprocess.run(command, capture_output=True, text=True, timeout=LIMIT, check=False)
+def use_case_clock(monkeypatch):
+    """Advance the search's clock by one second per finished case, and return the list of their results.
+
+    With a real deadline, a busy machine may not finish a single case.
+    """
+    finished = []
+    add = search.SearchResults.add
+
+    def record(self, result):
+        finished.append(result)
+        return add(self, result)
+
+    monkeypatch.setattr(search.SearchResults, "add", record)
+    monkeypatch.setattr(search, "time", SimpleNamespace(monotonic=lambda: len(finished)))
+    return finished
+
+
+@pytest.fixture
+def finished_cases(monkeypatch):
+    monkeypatch.setattr(sys, "path", sys.path.copy())  # loading the test file extends it
+    yield use_case_clock(monkeypatch)
+    sys.modules.pop("test_mine", None)
+
+
+def search_for_six_seconds(test):
+    return CliRunner().invoke(search.main, [test, "--minutes", "0.1", "--jobs", "2"], catch_exceptions=False)
 
 
 @pytest.mark.long
-def test_shortest_failing_schedule_is_printed_as_an_example(file: Path) -> None:
-    result = search(f"{file}::test_breaks", minutes=0.2)
-    assert result.returncode == 1, result.stderr
+def test_shortest_failing_schedule_is_printed_as_an_example(file, finished_cases) -> None:
+    result = search_for_six_seconds(f"{file}::test_breaks")
+    assert result.exit_code == 1, result.output
     assert "AssertionError at test_mine.py:" in result.stdout
     assert "two_are_up does not hold" in result.stdout
     example = result.stdout.partition("@example(")[2].partition("\n)")[0]
@@ -68,11 +93,10 @@ def test_shortest_failing_schedule_is_printed_as_an_example(file: Path) -> None:
 
 
 @pytest.mark.long
-def test_passing_search_lists_faults_never_applied(file: Path) -> None:
-    began = time.monotonic()
-    result = search(f"{file}::test_holds")
-    assert result.returncode == 0, result.stderr
-    assert 6 <= time.monotonic() - began < LIMIT
+def test_search_stops_at_deadline_and_lists_unused_faults(file, finished_cases) -> None:
+    result = search_for_six_seconds(f"{file}::test_holds")
+    assert result.exit_code == 0, result.output
+    assert len(finished_cases) in (6, 7)  # both workers may finish in the last poll
     assert "faults never applied: Stop, Partition, Cut, Pause, BadLines" in result.stdout
 
 
@@ -86,6 +110,7 @@ def test_passing_search_lists_faults_never_applied(file: Path) -> None:
     ],
 )
 def test_unsupported_test_is_rejected(file: Path, where: str, word: str) -> None:
-    result = search(where.format(file=file))
+    command = [sys.executable, "-m", "gossipgroups.testing", where.format(file=file)]
+    result = subprocess.run(command, capture_output=True, text=True, timeout=LIMIT, check=False)
     assert result.returncode == 1
     assert word in result.stderr

@@ -25,7 +25,7 @@ from gossipgroups.testing.sweep import CaseFailed, Where, options, sweep, sweep_
 from sims.experiments.experiment import Row, Scale
 from tests.support.tiny_experiment import EXPERIMENT, Case, Fate, meet, run
 from tests.support.waiting import LIMIT, wait_until
-from tests.testing.test_search import TEST
+from tests.testing.test_search import TEST, use_case_clock
 
 ROOT = Path(__file__).parents[2]
 CASES = [Case(nodes, seed) for nodes in (2, 3) for seed in range(6)]
@@ -257,10 +257,11 @@ def test_error_identifies_the_failing_case_on_dask(dask_address: str) -> None:
 
 
 @pytest.mark.long
-def test_schedule_search_runs_on_dask(dask_address: str, tmp_path: Path) -> None:
+def test_schedule_search_runs_on_dask(dask_address, tmp_path, monkeypatch):
+    use_case_clock(monkeypatch)
     file = tmp_path / "test_mine.py"
     file.write_text(TEST)
-    found = search(f"{file}::test_breaks", 30.0, 0, Where(dask=dask_address))
+    found = search(f"{file}::test_breaks", 6.0, 0, Where(dask=dask_address))
     assert found.played > 20
     assert [result.length for result in found.shortest.values()] == [2]
 
