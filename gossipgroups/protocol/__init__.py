@@ -1,1 +1,1 @@
-"""The whole protocol, without a socket, clock, thread or random numbers of its own. Begin with `node.py`."""
+"""The sans-I/O protocol core: no sockets, clocks, threads or global randomness. Start with `node.py`."""

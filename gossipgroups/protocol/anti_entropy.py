@@ -1,16 +1,16 @@
-"""Repair: two nodes find out where their replicas differ, and exchange only those registers.
+"""Anti-entropy repair: two nodes compare their replicas and exchange only the registers that differ.
 
-    A --Buckets-->  B    A's 64 digests, without the empty ones
-    A <--Hashes---  B    B's hashes where they differ; where A holds nothing, the registers at once (Repair)
-    A --Repair--->  B    what B lacks
-    A --Want----->  B    which registers A lacks
-    A <--Repair---  B    these
+    A --Buckets-->  B    A's non-empty bucket digests (up to 64)
+    A <--Hashes---  B    B's hashes in differing buckets, or the registers (Repair) if A's bucket is empty
+    A --Repair--->  B    the registers that B lacks
+    A --Want----->  B    the hashes of the registers that A lacks
+    A <--Repair---  B    the requested registers
 
-Two sets of 64-bit hashes are compared, interval by interval. Any message may be lost: the next digest that
-differs starts another repair, which also finds what an answer had no room for. To start and to answer repairs
-costs a budget, so no node repairs with all others at once.
+The sets of 64-bit hashes are compared interval by interval. Lost and truncated messages are harmless, because
+the next digest mismatch starts another repair. Both requests and replies are rate-limited, so that a node
+never repairs with all of its peers concurrently.
 
-A node joins a cluster in the same way. As it holds only its own register, no hashes need to be compared.
+Joining a cluster uses the same exchange, but skips the hashes because a new node has only its own register.
 """
 
 from __future__ import annotations
@@ -37,34 +37,37 @@ from gossipgroups.protocol.wire.messages import MAX_ENTRIES, Buckets, Hashes, In
 from gossipgroups.protocol.wire.outbox import ROOM, Outbox
 
 CALM = 0.25
-"""A difference is repaired if nothing has changed here for a gossip interval, or if the last repair was this
-many probe periods ago."""
+"""Minimum probe periods between repairs while the replica has changed within the last gossip interval."""
 HASHES_EACH = 120
-"""Hashes in one message: 8 bytes each, with room for the bounds of the intervals."""
+"""Hashes of 8 bytes per message, leaving space for the interval bounds."""
 _BOUNDS = 3
-"""The room that the bounds of an interval take, in hashes."""
+"""Size of an interval's bounds, measured in hashes."""
 REPAIR_ROOM = ROOM - 16
 _LONG_HEADS = 8
-"""The most bytes that the length and the age of a register take in a `Repair`."""
+"""Maximum bytes for a register's length and age in a `Repair`."""
 _SHORT_HEADS = 3
-"""The bytes that they take if the length is below 256 and the age is 0."""
+"""Bytes for a length below 256 and an age of 0."""
 REQUESTS = 1024
-"""Requests that wait to be answered. Further ones are dropped, and their senders must ask again."""
+"""Capacity of the request queue. Excess requests are dropped, and their senders retry."""
 ANSWERS_A_TURN = 8192
-"""Datagrams of answers in one turn, which takes a few tenths of a second. The other requests wait for the
-next turn, so that acks go out in between. This limit does not apply to nodes that have just started."""
+"""Reply datagrams per turn, which take a few tenths of a second to produce.
+
+The remaining requests wait for the next turn, so that acks are not starved. New nodes are exempt.
+"""
 ANSWERS_A_SECOND, ANSWERS_AT_ONCE = 640.0, 65_536.0
-"""Datagrams of answers to all peers together, in a second and at once. One second allows the full answers
-that four nodes may ask for. The burst is for two full answers to each of `REQUESTS` nodes, as when a large
-cluster starts at one seed: while the first are sent, more nodes start."""
+"""Rate limit on reply datagrams across all peers.
+
+The rate allows full replies to four nodes. The burst allows two full replies per queued request, for a large
+cluster that starts from one seed, where more nodes arrive while the first replies are being sent.
+"""
 LISTINGS_A_TURN = 64
-"""Peers whose `Hashes` are compared in one turn."""
+"""Maximum number of peers whose `Hashes` are compared per turn."""
 LOOKS_A_SECOND, LOOKS_AT_ONCE = 400_000.0, 4_000_000.0
-"""Hashes that are looked at to answer others, in a second and at once. This takes 0.1 s and 1 s of work."""
+"""Rate limit on hashes scanned for requests: about 10% of a core, in bursts of up to 1 s."""
 
 
 class Reconciler:
-    """Starts repairs, and answers those of other nodes at the end of the turn. Both have a budget."""
+    """Starts repairs and replies to repair requests at the end of each turn, within rate limits."""
 
     __slots__ = (
         "_age",
@@ -107,19 +110,19 @@ class Reconciler:
         self._sent_in_all = 0
         self._last_repair = now
         self.calm_at: float = now + config.gossip_interval
-        """When all nodes should have what has changed."""
+        """The time by which gossip should have delivered the latest change to every node."""
         self.started: int = 0
-        """How many repairs this node has started."""
+        """Number of repairs started by this node."""
 
     def differs(self, peer: Peer, now: float) -> None:
-        """Repair with a node whose state differs, unless rumours are still on their way."""
+        """Handle a digest mismatch by starting a repair, unless rumours are still in flight."""
         calm = now >= self.calm_at
         due = now - self._last_repair >= CALM * self._config.probe_period
         if (calm or due) and self.start(peer, now):
             self._last_repair = now
 
     def start(self, peer: Peer, now: float) -> bool:
-        """Start a repair. Returns false if the peer's address is not validated, or the budget is used up."""
+        """Start a repair. Return false if the peer's address is unvalidated or the rate limit is hit."""
         if self._outbox.withholds(peer) or not self._budget.spend(1, now):
             return False
         self.started += 1
@@ -127,11 +130,11 @@ class Reconciler:
         return True
 
     def request(self) -> bytes:
-        """The first message of a repair, packed."""
+        """Return the encoded message that starts a repair."""
         return pack_section(Buckets(*self._replica.tree.summary()))
 
     def on_buckets(self, peer: Peer, section_untrusted: Buckets) -> None:
-        """Note a request. `flush` answers it at the end of the turn."""
+        """Queue a repair request for `flush`."""
         mask, digests = section_untrusted
         room = peer in self._requests or len(self._requests) < REQUESTS
         if room and mask.bit_count() * 8 == len(digests):
@@ -139,31 +142,31 @@ class Reconciler:
 
     @property
     def askers(self) -> Collection[Peer]:
-        """The peers whose requests wait for an answer."""
+        """The peers with queued requests."""
         return self._requests
 
     def on_hashes(self, peer: Peer, section_untrusted: Hashes) -> None:
-        """Note which hashes a peer holds. `flush` compares them with all others of the turn."""
+        """Queue a peer's hashes for comparison in `flush`."""
         if peer in self._listings or len(self._listings) < LISTINGS_A_TURN:
             self._listings.setdefault(peer, []).extend(section_untrusted.intervals)
 
     def flush(self, now: float) -> None:
-        """Answer the requests and the `Hashes` of this turn."""
+        """Reply to the requests and `Hashes` queued during this turn."""
         if self._requests or self._listings:
             self._answer_all(now)
         self._sent.clear()
         self._sent_in_all = 0
 
     def on_want(self, peer: Peer, section_untrusted: Want, now: float) -> None:
-        """Send the registers that a peer asks for."""
+        """Send the registers that a peer requested."""
         by_hash = self._replica.by_hash
         wanted = dict.fromkeys(unpack_hashes(section_untrusted.hashes))
         self.push(peer, [by_hash[key] for key in wanted if key in by_hash], now)
 
     def correct(self, peer: Peer, outdated: Iterable[Register], now: float) -> None:
-        """Send a peer the tombstones that outrank these registers, which it has sent.
+        """Send a peer the tombstones that supersede its `outdated` registers.
 
-        Tombstones are not compared, so no repair would bring them.
+        A repair would never deliver them, because tombstones are excluded from the digest.
         """
         held = ((register, self._replica.find(register)) for register in outdated)
         gone = [
@@ -178,9 +181,9 @@ class Reconciler:
         listings = {each: what for each, what in self._listings.items() if self._is_proved(each)}
         self._listings = {}
         if self._answers.ready_at(1, now) > now:
-            self._requests, listings = {}, {}  # no answers are left for now: the peers must ask again
+            self._requests, listings = {}, {}  # rate limit reached: the peers must retry
         if not (self._requests or listings) or not self._looks.spend(self._hashes(), now):
-            return  # the requests wait for a later turn, and all are answered together
+            return  # keep the requests, to process them together in a later turn
         for peer, intervals in listings.items():
             self._compare(peer, intervals, now)
         self._answer_newcomers(now)
@@ -192,9 +195,9 @@ class Reconciler:
             self._answer(peer, self._requests.pop(peer), now)
 
     def _answer_newcomers(self, now: float) -> None:
-        """Send the nodes that have just started as many registers as fit an answer, packed once for all.
+        """Send all new nodes the same reply, encoded once, with as many registers as fit.
 
-        A node that waited for a later turn would meanwhile hear of the others, and ask each of them.
+        If a new node had to wait for a later turn, it would discover its peers and send each a request.
         """
         newcomers = [peer for peer, request in self._requests.items() if self._is_newcomer(peer, request)]
         if newcomers:
@@ -205,28 +208,28 @@ class Reconciler:
                 self._send(peer, messages, now)
 
     def _is_newcomer(self, peer: Peer, request: Buckets) -> bool:
-        """Whether a peer holds only its own register. The hash of that is then its only digest."""
+        """Return whether a peer has only its own register, whose hash is then its only bucket digest."""
         register = self._replica.nodes.get(peer.node_id)
         return register is not None and request.digests == pack_hashes([register.hash])
 
     def deadline(self, now: float) -> float:
-        """When the waiting requests can be answered; infinity without any."""
+        """Return when the queued requests can be served, or infinity if there are none."""
         return self._looks.ready_at(self._hashes(), now) if self._requests else inf
 
     def _is_proved(self, peer: Peer) -> bool:
         return not self._outbox.withholds(peer)
 
     def _hashes(self) -> int:
-        """How many hashes may have to be looked at to answer all requests of a turn."""
+        """Return the worst-case number of hashes scanned for one turn's requests."""
         return sum(map(len, self._replica.compared))
 
     def _compare(self, peer: Peer, intervals: list[Interval], now: float) -> None:
-        """Send what a peer lacks in these intervals, and ask for what this node lacks."""
+        """Send the registers that the peer lacks in these intervals, and request those missing locally."""
         by_hash, mine = self._replica.by_hash, self._replica.compared
         intervals = sorted(set(intervals))
         firsts, lasts = [each.first for each in intervals], [each.last for each in intervals]
         if any(first <= last for first, last in zip(firsts[1:], lasts, strict=False)):
-            return  # with overlapping intervals, the same registers would be sent again and again
+            return  # overlapping intervals would cause the same registers to be sent repeatedly
         buckets = sorted({place for each in intervals for place in buckets_of(each.first, each.last)})
         if not self._looks.spend(sum(len(mine[bucket]) for bucket in buckets), now):
             return
@@ -245,7 +248,7 @@ class Reconciler:
             self._outbox.answer(peer, pack_section(Want(pack_hashes(some))))
 
     def _answer(self, peer: Peer, request: Buckets, now: float) -> None:
-        """Send registers for the buckets that are empty at the peer, and hashes for others that differ."""
+        """Send registers for the peer's empty buckets, and hashes for the other buckets that differ."""
         theirs = read_summary(*request)
         digests = self._replica.tree.buckets
         differing = [bucket for bucket, digest in enumerate(digests) if digest != theirs[bucket]]
@@ -254,17 +257,17 @@ class Reconciler:
         self.push(peer, (each for bucket in empty for each in mine[bucket].values()), now)
         listed = [bucket for bucket in differing if theirs[bucket]]
         room = HASHES_EACH * (self._config.repair_datagrams - self._sent.get(peer, 0))
-        # If not all fit, begin at a random bucket. Otherwise the same ones would be cut off each time.
+        # Start a truncated reply at a random bucket, so that no bucket is starved.
         cut = sum(len(mine[bucket]) + _BOUNDS for bucket in listed) > room
         first = self._random.randrange(len(listed)) if cut else 0
         self._send(peer, chain(_list(listed[first:], mine), _list(listed[:first], mine)), now)
 
     def push(self, peer: Peer, registers: Iterable[Register], now: float) -> None:
-        """Send registers to a peer, as many as the limits allow."""
+        """Send a peer as many of `registers` as the limits allow."""
         self._send(peer, self._pack(registers), now)
 
     def _pack(self, registers: Iterable[Register]) -> Iterator[bytes]:
-        """Yields the messages with these registers. Each fills a datagram."""
+        """Encode registers as datagram-sized `Repair` messages."""
         packed: list[bytes] = []
         ages: list[int] = []
         room = REPAIR_ROOM
@@ -281,7 +284,7 @@ class Reconciler:
             yield pack_section(Repair(packed, ages if any(ages) else []))
 
     def _send(self, peer: Peer, messages: Iterable[bytes], now: float) -> None:
-        """Send messages to a peer, as many as may go to it in this turn."""
+        """Send messages until the peer's per-turn quota or the global rate limit is reached."""
         for message in messages:
             sent = self._sent.get(peer, 0)
             if sent >= self._config.repair_datagrams or not self._answers.spend(1, now):
@@ -292,7 +295,7 @@ class Reconciler:
 
 
 def _list(buckets: Sequence[int], mine: Sequence[Collection[int]]) -> Iterator[bytes]:
-    """Messages with the hashes that are held in these buckets, in ascending order."""
+    """Yield `Hashes` messages that list the contents of `buckets` in ascending order."""
     intervals: list[Interval] = []
     room = HASHES_EACH
     for bucket in buckets:

@@ -1,16 +1,14 @@
-"""Contacts seeds, and dead nodes in case they are only cut off.
+"""Contacts seeds and dead nodes, so that a partition heals even after each side declared the other dead.
 
-A coordinator never stops looking for other nodes. It pings an address without knowing which node is there.
-That node answers with a cookie, and is then pinged by its id.
+Discovery never stops. The first ping goes to an address without naming a node. The node there replies with a
+cookie, and is then pinged by id.
 
-- **Seeds** are pinged often until this node has joined. After that it pings only seeds that are not live
-  nodes, now and then. The waits vary at random.
-- **Live nodes** take the place of seeds that began to answer, but failed before this node has joined.
-- **Dead nodes.** All live nodes together ping each dead node about once per `reach_interval`, unless a live
-  node has its address. A node whose port was closed is pinged a tenth as often: a firewall that rejects looks
-  the same.
-
-So a partition heals even after each side has declared the other dead.
+- **Seeds** are pinged frequently until this node has joined. Afterwards, only seeds that are not live nodes
+  are pinged, at longer intervals. All intervals are jittered.
+- **Live nodes** substitute for seeds that replied but failed before the join completed.
+- **Dead nodes** are each pinged about once per `reach_interval` across the cluster, unless a live node has
+  taken over the address. A node whose port was closed is still pinged at a tenth of that rate, because a
+  rejecting firewall is indistinguishable from a closed port.
 """
 
 from __future__ import annotations
@@ -34,26 +32,26 @@ from gossipgroups.protocol.token_bucket import Budget
 from gossipgroups.protocol.wire.messages import NO_COOKIE, Ack, Cookie, Ping, Section
 
 RARELY = 0.1
-"""How often a dead node whose port was closed is pinged, as a share of the others."""
+"""Ping rate for dead nodes whose port was closed, relative to other dead nodes."""
 PENDING = 2 * MAX_SEED_PINGS
-"""Pings without an answer that are remembered. If there are more, the oldest is dropped."""
+"""Maximum number of outstanding pings. The oldest is evicted first."""
 GREETINGS = 200.0
-"""Cookies a second that are returned to live nodes which this node has not contacted."""
+"""Rate limit, per second, on echoing unsolicited cookies to live nodes."""
 JOIN_GROWTH = 4
-"""The longest wait before a joining node asks its seeds again, as a multiple of the first wait."""
+"""Maximum backoff between join attempts, as a multiple of the initial delay."""
 SEED_TRIES = 8
-"""How often in a row a joining node contacts its seeds in vain, before they have failed. By default this
-takes longer than `join_timeout`, so that lost datagrams do not make a coordinator open early."""
+"""Consecutive unanswered rounds after which a joining node considers its seeds failed.
+
+By default this takes longer than `join_timeout`, so that packet loss cannot make a coordinator open early.
+"""
 TELLINGS = 16
-"""How often the same nodes are told of a new address, before others are chosen. They need the time to probe
-the old address."""
+"""Announcements of a new address to one set of peers, which need time to probe the old address."""
 CATCH_UP = 8
-"""Answers in a row that may change little. After one more this node has joined: what differs is only still on
-its way."""
+"""Consecutive near-empty replies after which a join is complete, apart from changes still in flight."""
 
 
 class Contact(NamedTuple):
-    """A ping to a node that may not know this one, with the cookie that it has sent, or `NO_COOKIE`."""
+    """A ping to a peer that may not know this node, with that peer's cookie or `NO_COOKIE`."""
 
     peer: Peer
     number: int
@@ -61,7 +59,7 @@ class Contact(NamedTuple):
 
 
 class Contacts:
-    """Decides whom to contact and when. `Node` sends what `due` returns."""
+    """Schedules pings to seeds and dead nodes. `Node` sends the pings that `due` returns."""
 
     def __init__(
         self, replica: Replica, live: LiveSet, numbers: Numbers, config: Config, random: Random, own: Address
@@ -72,50 +70,49 @@ class Contacts:
         self._config = config
         self._random = random
         self._pending: dict[int, Address] = {}
-        """Where each ping went that has no answer yet, by its number."""
+        """Destinations of outstanding pings, by ping number."""
         self._dead: dict[NodeId, None] = {}
-        """Dead nodes that may only be cut off, the last one at the end."""
+        """Dead nodes that may merely be partitioned, oldest first."""
         self._closed: dict[NodeId, None] = {}
         """Dead nodes whose port was closed."""
         self._refused: set[Address] = set()
         """Seeds whose port was closed."""
         self._own = own
         self._ours = {own}
-        """The addresses at which this node seems to reach itself."""
+        """Addresses that appear to loop back to this node."""
         self._seed_rounds = 0
         self._pacer = SeedPacer()
         self._seeds_at = inf
         self._answered_seeds: set[Address] = set()
-        """The seeds that have answered before this node has joined. It takes the state from them."""
+        """Seeds that replied during the join, from which this node fetches the state."""
         self._seed_tries = 0
-        """How often the seeds were contacted since one of them has answered."""
+        """Rounds of seed pings since the last reply."""
         self._reach_at = inf
         self._theirs: int | None = None
-        """The digest in an ack of this turn, to compare with that of this node."""
+        """The peer digest from an ack in this turn, to compare with the local digest."""
         self._catch_up: dict[Peer, None] = {}
         """Nodes to contact at the end of this turn."""
         self._greet: dict[Peer, bytes] = {}
-        """Nodes that have sent a cookie, which goes back to them."""
+        """Cookies to echo, by peer."""
         self._greetings = Budget(GREETINGS, GREETINGS)
         self._catch_ups = 0
-        """Answers in a row that have changed little."""
+        """Consecutive replies that contained few changes."""
         self._changes = 0
-        """`Replica.changes` at the last answer."""
+        """`Replica.changes` at the last reply."""
         self._live_seeds: dict[Address, NodeId] = {}
-        """The live node that was found last at the address of each seed."""
+        """The live node last seen at each seed address."""
         self._all_found_at: int | None = None
-        """The digest of the replica with which no seed had to be contacted."""
+        """The replica digest at which no seed needed contacting."""
         self._tell_at = inf
         self._tellings = 0
         self._told: list[NodeId] = []
-        """The nodes that are told of the new address."""
+        """The peers to which the new address is being announced."""
         self.startup: Startup = Startup(config.join_retry)
         self.seeds: tuple[Address, ...] = ()
         self.answered: bool = False
-        """Whether any node has answered."""
+        """Whether any node has replied."""
         self.joined: bool = False
-        """Whether the replica was equal to that of a node whose ack counts, or the last answers changed
-        little."""
+        """Whether the replica has matched an eligible peer's digest, or has nearly stopped changing."""
 
     def seek(self, seeds: tuple[Address, ...], now: float) -> None:
         """Contact these seeds from now on. New ones are contacted immediately while starting or alone."""
@@ -128,7 +125,7 @@ class Contacts:
             self._seeds_at = now
 
     def address_changed(self, own: Address, now: float) -> None:
-        """Note the new address of this node. Other nodes are told until one of them answers."""
+        """Record this node's new address, and announce it until a peer replies."""
         self._own = own
         self._ours.add(own)
         self._all_found_at = None
@@ -136,11 +133,11 @@ class Contacts:
 
     @property
     def is_telling(self) -> bool:
-        """Whether the address of this node has changed and nobody has answered since."""
+        """Whether an address change is still unacknowledged."""
         return self._tell_at < inf
 
     def due(self, now: float) -> list[Contact]:
-        """Whom to ping now."""
+        """Return the pings to send now."""
         if self.startup.is_waiting:
             self._update_startup(now)
         if self.deadline > now:
@@ -167,15 +164,15 @@ class Contacts:
         return [Contact(peer, self._remember(peer.address), cookie) for peer, cookie in peers.items()]
 
     def awaits(self, number: int) -> bool:
-        """Whether the ping with this number waits for an answer."""
+        """Return whether ping `number` is outstanding."""
         return number in self._pending
 
     def pinged(self, number: int) -> Address | None:
-        """Where the ping with this number went; `None` if it does not wait for an answer."""
+        """Return the destination of ping `number`, or `None` if it is not outstanding."""
         return self._pending.get(number)
 
     def on_cookie(self, sender: NodeId, cookie: Cookie, now: float) -> None:
-        """Return a cookie to a node that was contacted, or to any live node."""
+        """Echo a cookie if its sender was contacted or is a live node."""
         address = self._pending.pop(cookie.number, None)
         if address is not None:
             self._answered_at(address)
@@ -184,7 +181,7 @@ class Contacts:
             self._greet[self._replica.nodes[sender].peer] = cookie.cookie
 
     def status_changed(self, node_id: NodeId, status: Status, now: float) -> None:
-        """Begin or stop contacting a node, as its status has changed."""
+        """Start or stop contacting a node after its status changed."""
         self.forget(node_id)
         if status is not Status.DEAD:
             return
@@ -211,9 +208,9 @@ class Contacts:
             self._catch_up = {Peer(sender, address): None}
 
     def on_own(self, sections: Iterable[Section], source: Address) -> None:
-        """Handle a datagram of this node that has come back. Its address may be another one of this node.
+        """Handle a looped-back datagram, whose destination may be an alias of this node.
 
-        The address is still contacted now and then: somebody may have recorded the datagram and sent it back.
+        The address is still contacted occasionally, because an attacker may have replayed the datagram.
         """
         for section in sections:
             if isinstance(section, Ping):
@@ -223,12 +220,12 @@ class Contacts:
                     self._ours.add(address)
 
     def turn_ended(self) -> None:
-        """Compare this node with the one that has answered, after the turn's registers were merged."""
+        """Check whether the join is complete, now that this turn's registers are merged."""
         if self._theirs is None:
             return
         changes = self._replica.changes - self._changes
         self._changes += changes
-        # An answer that was cut off for its length has at least one register in each datagram.
+        # A truncated reply has at least one register per datagram.
         has_more = changes >= self._config.repair_datagrams / 2
         self._catch_ups = 0 if has_more else self._catch_ups + 1
         self.joined = self.joined or self._theirs == self._replica.digest or self._catch_ups > CATCH_UP
@@ -238,7 +235,7 @@ class Contacts:
             self.startup.finish()
 
     def on_refused(self, address: Address) -> None:
-        """The port at this address is closed: contact dead nodes there only rarely."""
+        """Record a closed port, which reduces the ping rate for dead nodes at that address."""
         if address in self.seeds:
             self._refused.add(address)
         for node_id in [each for each in self._dead if self._replica.nodes[each].address == address]:
@@ -256,15 +253,15 @@ class Contacts:
         return not self._ours.isdisjoint(self.seeds)
 
     def forget(self, node_id: NodeId) -> None:
-        """Stop contacting this node: it is not dead, or was dropped from the replica."""
+        """Stop contacting a node that is no longer dead or was removed from the replica."""
         self._dead.pop(node_id, None)
         self._closed.pop(node_id, None)
 
     @property
     def deadline(self) -> float:
-        """When something is due; infinity when nothing is.
+        """The time of the next contact, or infinity.
 
-        While all seeds are live nodes, nothing is due for them until a register changes.
+        While all seeds are live nodes, no seed ping is scheduled until a register changes.
         """
         if self._catch_up or self._greet:
             return 0.0
@@ -289,7 +286,7 @@ class Contacts:
         return backoff(self._seed_rounds, initial=config.join_retry, maximum=JOIN_GROWTH * config.join_retry)
 
     def _due_tellings(self, now: float) -> list[Peer]:
-        """The nodes to tell of this node's new address now."""
+        """Return the peers to notify of this node's new address now."""
         nodes = self._replica.nodes
         if self._tellings % TELLINGS == 0:
             self._told = self._draw_others()
@@ -302,27 +299,27 @@ class Contacts:
         return [nodes[node_id].peer for node_id in self._told if node_id in self._live]
 
     def _ack_counts(self, address: Address) -> bool:
-        """Whether a joining node compares its state with that of the node at this address.
+        """Return whether the digest of the peer at `address` can complete the join.
 
-        Not with every node: another may be joining too, and lack the same part of a seed's answer.
+        An arbitrary peer is unsuitable, because it may be joining too and lack the same part of the state.
         """
         return not self._answered_seeds or address in self._answered_seeds or self._have_seeds_failed
 
     @property
     def _have_seeds_failed(self) -> bool:
-        """Whether seeds began to answer, but are silent now or have closed their ports."""
+        """Whether the seeds that replied have since gone silent or closed their ports."""
         seeds = self._answered_seeds
         return bool(seeds) and (self._seed_tries > SEED_TRIES or seeds <= self._refused)
 
     def _draw_others(self) -> list[NodeId]:
-        """Up to `fanout` other live nodes, at random."""
+        """Return up to `fanout` random live peers."""
         nodes = self._replica.nodes
         others = [node_id for node_id in self._live.ids if nodes[node_id].address != self._own]
         self._random.shuffle(others)
         return others[: self._config.fanout]
 
     def _answered_at(self, address: Address) -> None:
-        """Note that another node has answered at this address."""
+        """Record a reply from another node at `address`."""
         self._refused.discard(address)
         if not self.joined and address in self.seeds:
             self._answered_seeds.add(address)
@@ -338,7 +335,7 @@ class Contacts:
         return number
 
     def _due_seeds(self) -> list[Address]:
-        # A node that has not joined asks live seeds too: their answer may have been lost.
+        # A joining node also retries live seeds, because their reply may have been lost.
         return [
             seed for seed in self.seeds if seed != self._own and not (self.joined and self._is_live(seed))
         ]
@@ -350,7 +347,7 @@ class Contacts:
         return [seed for seed in seeds if seed in exempt] + paced
 
     def _is_live(self, seed: Address) -> bool:
-        """Whether a live node has the address of this seed. Looks first at the node that had it last time."""
+        """Return whether a live node has the address `seed`, checking the previous match first."""
         nodes = self._replica.nodes
         last = nodes.get(self._live_seeds.get(seed, ANYBODY))
         if last is not None and last.status.live and last.address == seed:
@@ -363,14 +360,11 @@ class Contacts:
         return True
 
     def last_dead(self, count: int) -> list[NodeRegister]:
-        """The nodes that died last and may only be cut off."""
+        """Return the most recently failed nodes that may merely be partitioned."""
         return [self._replica.nodes[node_id] for node_id in islice(reversed(self._dead), count)]
 
     def _due_dead(self) -> list[Address]:
-        """Draw a dead node to contact, or none.
-
-        All live nodes together draw each about once per `reach_interval`.
-        """
+        """Pick at most one dead node, so that the cluster pings each about once per `reach_interval`."""
         if not self._dead and not self._closed:
             self._reach_at = inf
             return []

@@ -1,18 +1,17 @@
-"""Decides when rumours are sent, and to which nodes.
+"""Schedules gossip rounds and selects their targets.
 
-A new rumour is sent on at once, as long as a budget allows it. The nodes from which this turn's news came get
-no datagram for it.
+A new rumour is forwarded immediately, subject to a rate limit, except to the peers that supplied this turn's
+updates.
 
-- **A change of a group, or the end of a node,** goes along a tree that the hash of its register selects. So
-  each node gets it about once. Half of the nodes also send it to one more, because a tree may have gaps.
-- **Any other change of a node** goes to a few random nodes.
-- **Many changes at once** go to a few random nodes, too, because one datagram carries them all.
+- **Group changes, failures and leaves** follow a spanning tree selected by the register's hash, so that each
+  node receives about one copy. Half of the nodes send an extra copy to cover gaps in the tree.
+- **Other node changes** go to a few random peers.
+- **Bursts of changes** also go to random peers, because they can share one datagram.
 
-After that, rumours are sent again in each gossip interval to a few random nodes. All other datagrams to live
-nodes are filled up with rumours as well.
+Rumours are then retransmitted to random peers in every gossip interval, and piggybacked on all other
+datagrams to live nodes.
 
-Accusations and refutations have a budget of their own. So nodes that are accused and refute again and again
-cannot keep the others busy.
+Accusations and refutations have a separate rate limit, so that flapping nodes cannot overload the cluster.
 """
 
 from __future__ import annotations
@@ -30,24 +29,20 @@ from gossipgroups.protocol.token_bucket import Budget
 from gossipgroups.protocol.wire.outbox import Outbox
 
 CHATTER_ROUNDS = 5
-"""Rounds of chatter that may be sent at once, before it takes the pace of the gossip interval."""
+"""Burst limit on rounds of accusations and refutations. The sustained rate is one per gossip interval."""
 FEW = 2
-"""Up to this many changes go along trees, each along its own."""
+"""Maximum number of concurrent changes that are each sent along their own tree."""
 BESIDE_TREES = 0.5
-"""Share of the nodes that also send a change to one random node: datagrams get lost, and nodes that hold
-others live have other trees."""
+"""Probability of an extra copy to a random peer, to cover packet loss and differing live sets."""
 
 
 def has_trees(nodes: int, config: Config) -> bool:
-    """Returns whether changes go along trees in a cluster of this size.
-
-    In a small one, a round reaches all others at once.
-    """
+    """Return whether a cluster is too large for one round to reach every node, and so uses trees."""
     return nodes - 1 > config.fanout
 
 
 class Gossip:
-    """The rounds of gossip of one node."""
+    """Runs one node's gossip rounds."""
 
     def __init__(
         self,
@@ -74,19 +69,19 @@ class Gossip:
         self._news_from: set[NodeId] = set()
         self._at = now
         self.lag: float = 0.0
-        """How long a datagram may wait in a socket. The caller sets it."""
+        """Expected queueing delay in a socket, in seconds. Set by the caller."""
 
     @property
     def limit(self) -> int:
-        """How often this node sends a rumour."""
+        """The number of times that this node transmits each rumour."""
         return retransmit_limit(self._config.retransmit_multiplier, len(self._state.live))
 
     def heard_news(self, sender: NodeId) -> None:
-        """Note that a node has sent something new, and so needs no datagram for it in this turn."""
+        """Exclude the sender of an update from this turn's immediate forwarding."""
         self._news_from.add(sender)
 
     def send(self, now: float) -> None:
-        """Let datagrams with rumours go out, if any are due."""
+        """Queue any gossip datagrams that are due."""
         self._rumours.stop_telling(self._config.fanout)
         told = self._news_from
         if told:
@@ -103,7 +98,7 @@ class Gossip:
                 self._outbox.open(peer)
 
     def deadline(self, now: float) -> float:
-        """Returns when the next round is due. Infinity if there are no rumours."""
+        """Return the time of the next round, or infinity if there are no rumours."""
         if not self._has_news():
             return inf
         due = self._next_round
@@ -112,13 +107,13 @@ class Gossip:
         return due
 
     def fill(self, room: int) -> list[bytes]:
-        """Returns sections with rumours that fit into `room` bytes."""
+        """Return rumour sections to piggyback, up to `room` bytes in total."""
         return self._rumours.take(room, self.limit, self._age) if self._rumours else []
 
     def draw(self, count: int, but: Iterable[NodeId] = ()) -> list[Peer]:
-        """Returns up to `count` random live nodes. Half of them are not in doubt, if there are such nodes.
+        """Return up to `count` random live peers, at least half of them presumed healthy if possible.
 
-        If most nodes have died at once, the few that are left must still learn of it from each other.
+        The bias lets the few survivors of a mass failure still reach each other.
         """
         without = {self._me, *but}
         chosen: list[NodeId] = []
@@ -128,12 +123,12 @@ class Gossip:
         return [self._state.replica.nodes[node_id].peer for node_id in chosen]
 
     def _pick(self, count: int, without: Set[NodeId]) -> list[NodeId]:
-        """Draw without a list of all others, which would take most of the time in a large cluster."""
+        """Sample live nodes without building a candidate list, which is slow in a large cluster."""
         live = self._state.live
         excluded = sorted(place for each in without if (place := live.place(each)) is not None)
         left = len(live) - len(excluded)
         moved: dict[int, int] = {}
-        """The last of those left takes the place of each that is drawn."""
+        """Sparse Fisher-Yates shuffle: the last remaining index replaces each sampled one."""
         chosen = []
         for _ in range(min(count, left)):
             drawn = self._random.randrange(left)
@@ -146,7 +141,7 @@ class Gossip:
         return chosen
 
     def _go_along_trees(self, told: Collection[NodeId], now: float) -> None:
-        """Send new changes, if there are few, to the neighbours in their trees."""
+        """Send each new change to this node's neighbours in its tree, unless there are too many."""
         live = self._state.live
         news = self._rumours.tree_news(FEW)
         place = live.place(self._me) if news else None
@@ -166,11 +161,11 @@ class Gossip:
 
     @property
     def _next_round(self) -> float:
-        """When rumours are sent again. In a busy process, they are still on their way for longer."""
+        """The time of the next retransmission, postponed by the queueing delay of a busy process."""
         return self._at + HOPS * self.lag
 
     def _budgets(self) -> list[Budget]:
-        """The budgets for rumours that were never sent, as far as there are such rumours."""
+        """Return the rate limits that apply to the rumours awaiting their first transmission."""
         budgets = [self._news] if self._rumours.fresh_news else []
         return [*budgets, self._chatter] if self._rumours.fresh_chatter else budgets
 

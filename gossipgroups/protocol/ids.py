@@ -13,17 +13,17 @@ from typing import NamedTuple, NewType, Protocol
 from gossipgroups.errors import InvalidValue, LimitExceeded, shortened
 
 NodeId = NewType("NodeId", bytes)
-"""Eight random bytes, drawn when a coordinator starts. So a restarted process is a new node."""
+"""Eight random bytes generated at startup, so that a restarted process is a new node."""
 
 NODE_ID_BYTES = 8
 ANYBODY = NodeId(bytes(NODE_ID_BYTES))
-"""The receiver of a datagram to an address whose node is not known. No node has this id."""
+"""Wildcard receiver for an address whose node is unknown. No node has this id."""
 MAX_NAME = 255
-"""Bytes of UTF-8 in a group id, member id or node name at most: a register must fit one datagram."""
+"""Maximum UTF-8 bytes in a group id, member id or node name, so that a register fits in one datagram."""
 
 
 class Random(Protocol):
-    """The methods of `random.Random` that the protocol uses. The caller always passes the object in."""
+    """The subset of `random.Random` that the protocol uses. The caller always supplies the instance."""
 
     def random(self) -> float: ...
     def getrandbits(self, k: int, /) -> int: ...
@@ -43,7 +43,7 @@ class Address(NamedTuple):
 
 
 class Peer(NamedTuple):
-    """Where a datagram goes: to a node, at an address."""
+    """The destination of a datagram: a node id and an address."""
 
     node_id: NodeId
     address: Address
@@ -69,25 +69,25 @@ def pack_address(address: Address) -> bytes:
 def unpack_address(packed: bytes) -> Address:
     """Unpack the 6 or 18 bytes of an address. Raises `InvalidValue` on any other length."""
     if len(packed) not in (6, 18):
-        raise InvalidValue(f"an address has 6 or 18 bytes, not {len(packed)}")
+        raise InvalidValue(f"a packed address must be 6 or 18 bytes, not {len(packed)}")
     return Address(ipaddress.ip_address(packed[:-2]).compressed, int.from_bytes(packed[-2:], "big"))
 
 
 def encode_name(name: str) -> bytes:
-    """The bytes of a name in a datagram."""
+    """Encode a name for the wire."""
     return name.encode("utf-8", "surrogateescape")
 
 
 def decode_name(packed: bytes) -> str:
-    """The name that these bytes stand for. Every byte string has exactly one."""
+    """Decode a name. Every byte string is valid."""
     return packed.decode("utf-8", "surrogateescape")
 
 
 def check_name(what: str, value: str | bytes) -> str:
-    """Check a group id, member id or cluster name from the application. Returns it as `str`.
+    """Validate a group id, member id or cluster name from the application, and return it as `str`.
 
     Raises `InvalidValue` if it is neither `str` nor `bytes`, is empty or cannot be encoded, and
-    `LimitExceeded` over `MAX_NAME` bytes.
+    `LimitExceeded` if it is longer than `MAX_NAME` bytes.
     """
     if isinstance(value, bytes):
         value = decode_name(value)

@@ -1,12 +1,11 @@
-"""Cluster keys. A program that holds one can take part in the cluster, and read and write all its datagrams.
+"""Cluster keys. Anyone who has one can join the cluster, and can read and forge all of its traffic.
 
-The bytes of a key leave this file only as `Key.secret`, for the seal, and as `Key.text`, for storage. They
+Key material leaves this module only through `Key.secret` (for the cipher) and `Key.text` (for storage). It
 must never appear in a `repr`, an error message or a traceback.
 
-A key ring is never empty. Its first key seals, and all of them open. No two of them have the same id.
+A key ring is never empty, and its key ids are unique. The first (primary) key encrypts, and all keys decrypt.
 
-`PLAIN` stands in a ring for datagrams that are not encrypted. So a cluster without keys gets some as another
-changes its keys: both are added, used and removed in the same way.
+The pseudo-key `PLAIN` represents unencrypted traffic, so enabling encryption is an ordinary key rotation.
 """
 
 from __future__ import annotations
@@ -23,44 +22,44 @@ from gossipgroups.errors import InvalidValue, KeyInUse, LimitExceeded, UnknownKe
 
 KEY_BYTES = 32
 KEY_ID_BYTES = 2
-"""A key's id tells the keys of one ring apart. It is sent in the clear, and says nothing about the key."""
+"""Size of the id that identifies a key within a ring. It is sent in the clear and does not reveal the key."""
 MAX_KEYS = 8
-"""Keys in a ring at most. A rotation needs two."""
+"""Maximum number of keys in a ring. A rotation needs two."""
 
 _TEXT = re.compile(r"[A-Za-z0-9+/]{40,44}={0,2}")
 _BETWEEN = [re.compile(marks) for marks in (r"[\s#]+", r"[\s#:,;@?&'\"()=]+", r"[\s#:,;@?&'\"()=/]+")]
-"""Characters that may surround a key in a text. Some also occur in keys, so each set is tried."""
+"""Delimiters that may surround a key. Some also occur in base64, so each set is tried separately."""
 _ID = re.compile(f"[0-9a-f]{{{2 * KEY_ID_BYTES}}}")
 
 Entropy = Callable[[int], bytes]
-"""Returns this many bytes that nobody can predict: `os.urandom`, or a seeded generator in a simulation."""
+"""A source of unpredictable bytes: `os.urandom`, or a seeded generator in a simulation."""
 
 
 class Key:
-    """One secret of 256 bits. Its `id` is public."""
+    """A 256-bit secret key with a public `id`."""
 
     __slots__ = ("_secret", "id", "packed_id")
 
     def __init__(self, secret: bytes) -> None:
         if type(secret) is not bytes or len(secret) != KEY_BYTES:
             size = f"{len(secret)} bytes" if isinstance(secret, bytes) else type(secret).__name__
-            raise InvalidValue(f"a key is {KEY_BYTES} random bytes, this is {size}: gossipgroups keygen")
+            raise InvalidValue(f"a key must be {KEY_BYTES} random bytes, not {size}; run gossipgroups keygen")
         self._secret = secret
         self.packed_id: bytes = blake2b(secret, digest_size=KEY_ID_BYTES, person=b"gossipgroups id").digest()
         self.id: str = self.packed_id.hex()
 
     @classmethod
     def generate(cls, entropy: Entropy) -> Key:
-        """A new key: `Key.generate(os.urandom)`."""
+        """Generate a key, as in `Key.generate(os.urandom)`."""
         key = cls(entropy(KEY_BYTES))
-        # One of 65,536 keys has the id that nodes tell for `PLAIN`.
+        # One key in 65,536 collides with the id reserved for `PLAIN`.
         return cls.generate(entropy) if key.packed_id == PLAIN.packed_id else key
 
     @classmethod
     def parse(cls, text: str) -> Key:
-        """Decode the base64 text of a key. `plain` is `PLAIN`.
+        """Parse a base64-encoded key, or the word `plain` for `PLAIN`.
 
-        Raises `InvalidValue`, which does not repeat the text.
+        Raises `InvalidValue`, whose message never includes the input.
         """
         if isinstance(text, str) and text.strip() == PLAIN.text:
             return PLAIN
@@ -69,7 +68,7 @@ class Key:
         except (ValueError, binascii.Error, AttributeError):
             # Not chained: the cause would show the text in a traceback.
             raise InvalidValue(
-                "a key is the base64 text of 32 bytes: gossipgroups keygen makes one"
+                "a key must be 32 bytes in base64; generate one with gossipgroups keygen"
             ) from None
         return cls(secret)
 
@@ -93,11 +92,11 @@ class Key:
         return hash(self.packed_id)
 
     def __reduce__(self) -> NoReturn:
-        raise TypeError("a key is not pickled: it would end up in files and queues that others read")
+        raise TypeError("cannot pickle a key, because it could leak through files or queues")
 
 
 class _Plain(Key):
-    """In the place of a key: no encryption."""
+    """The pseudo-key for unencrypted traffic."""
 
     __slots__ = ()
 
@@ -108,42 +107,42 @@ class _Plain(Key):
 
     @property
     def secret(self) -> bytes:
-        """Raises `InvalidValue`: with the bytes that are here, anybody could encrypt."""
+        """Raise `InvalidValue`, so that the empty placeholder is never used for encryption."""
         raise InvalidValue("plain datagrams have no key")
 
     @property
     def text(self) -> str:
-        """The word that stands for it in a key file."""
+        """The keyword that represents this pseudo-key in a key file."""
         return self.id
 
 
 PLAIN: Key = _Plain()
-"""Stands in a ring for datagrams that are not encrypted. Anybody can send them."""
+"""Represents unencrypted, and therefore unauthenticated, traffic in a key ring."""
 
 
 class KeyRing:
-    """The keys of one node: the first seals what it sends, all open what it receives. Immutable."""
+    """An immutable list of keys. The first encrypts outgoing datagrams, and all decrypt incoming ones."""
 
     __slots__ = ("keys",)
 
     def __init__(self, keys: Iterable[Key]) -> None:
         self.keys: tuple[Key, ...] = tuple(keys)
         if not self.keys:
-            raise InvalidValue("there is no key: put at least one there, as gossipgroups keygen makes it")
+            raise InvalidValue("no keys found; generate at least one with gossipgroups keygen")
         if not all(isinstance(key, Key) for key in self.keys):
-            raise InvalidValue("a key ring is made of keys: use Key.parse(text), or KeyRing.parse(lines)")
+            raise InvalidValue("a key ring requires Key objects; use Key.parse(text) or KeyRing.parse(lines)")
         if len(self.keys) > MAX_KEYS:
             raise LimitExceeded("a key ring", len(self.keys), MAX_KEYS, "keys")
         if len({key.packed_id for key in self.keys}) != len(self.keys):
             ids = [key.packed_id.hex() for key in self.keys]
-            twice = next(each for each in ids if ids.count(each) > 1)
-            raise InvalidValue(f"two keys of the ring have the id {twice}: leave one out, or make a new one")
+            duplicate = next(each for each in ids if ids.count(each) > 1)
+            raise InvalidValue(f"two keys have the id {duplicate}; remove or regenerate one of them")
 
     @classmethod
     def parse(cls, text: str) -> KeyRing:
-        """The ring of a key file: one key a line, the first of which seals; `#` begins a comment.
+        """Parse a key file: one key per line, primary key first, with `#` starting a comment.
 
-        Raises `InvalidValue` with the number of the line, `LimitExceeded` over `MAX_KEYS`.
+        Raises `InvalidValue` with the line number, or `LimitExceeded` if there are more than `MAX_KEYS`.
         """
         keys = []
         for number, line in enumerate(text.splitlines(), 1):
@@ -156,35 +155,35 @@ class KeyRing:
 
     @property
     def ids(self) -> tuple[str, ...]:
-        """The ids of the keys, that of the one that seals first."""
+        """The key ids, primary key first."""
         return tuple(key.id for key in self.keys)
 
     @property
     def accepts_plain(self) -> bool:
-        """Whether a node with these keys also accepts datagrams that are not encrypted."""
+        """Whether the ring also accepts unencrypted datagrams."""
         return PLAIN in self.keys
 
     @property
     def packed_ids(self) -> bytes:
-        """The same as bytes, as a node's register tells them."""
+        """The concatenated key ids, as advertised in a node register."""
         return b"".join(key.packed_id for key in self.keys)
 
     @property
     def text(self) -> str:
-        """The lines of a key file."""
+        """The ring in key file format."""
         return "".join(f"{key.text}  # {'not encrypted' if key is PLAIN else key.id}\n" for key in self.keys)
 
     def add(self, key: Key) -> KeyRing:
-        """A ring with one more key, which only opens. Returns the same ring if it has the key."""
+        """Return a ring with `key` added for decryption only, or this ring if it already has the key."""
         return self if key in self.keys else KeyRing((*self.keys, key))
 
     def use(self, key_id: str) -> KeyRing:
-        """A ring that seals with another of its keys. Raises `UnknownKey`."""
+        """Return a ring with `key_id` as its primary key. Raises `UnknownKey`."""
         key = self._find(key_id)
         return KeyRing((key, *(each for each in self.keys if each is not key)))
 
     def remove(self, key_id: str) -> KeyRing:
-        """A ring without this key. Raises `UnknownKey`, or `KeyInUse` for the key that seals."""
+        """Return a ring without `key_id`. Raises `UnknownKey`, or `KeyInUse` for the primary key."""
         key = self._find(key_id)
         if key is self.keys[0]:
             raise KeyInUse(key_id, ())
@@ -208,26 +207,26 @@ class KeyRing:
 
 
 def check_key_id(key_id: str) -> str:
-    """Check a key's id. Raises `InvalidValue`, which does not repeat the text: it may be a key."""
+    """Validate a key id. Raises `InvalidValue` without quoting the input, which might be a secret."""
     if not isinstance(key_id, str) or not (_ID.fullmatch(key_id) or key_id == PLAIN.id):
         raise InvalidValue(
-            f"a key's id is {2 * KEY_ID_BYTES} hexadecimal digits, as `gossipgroups keys list` shows it"
+            f"a key id must be {2 * KEY_ID_BYTES} hexadecimal digits, as shown by `gossipgroups keys list`"
         )
     return key_id
 
 
 def looks_like_key(text: str) -> bool:
-    """Whether a text may contain a key by mistake, where only the place of the key belongs."""
-    # In a URL, "+" becomes a blank, and other characters may be escaped. Padding gets lost in copying.
+    """Return whether `text`, which should only name a key's location, appears to contain a key."""
+    # URL decoding turns "+" into a space, other characters may be escaped, and padding is often lost.
     plain = unquote(text)
     words = {plain.replace(" ", "+").strip()}
     for between in _BETWEEN:
         words.update(between.split(plain))
-    # A text in lower case is a digest: hardly any key has no capital letter.
+    # An all-lower-case match is probably a hex digest, because nearly every key contains a capital.
     return any(_TEXT.fullmatch(word.strip("/")) and word.lower() != word for word in words)
 
 
 def unpack_key_ids(packed: bytes) -> tuple[str, ...]:
-    """The ids in a node's register, first that of the key that it seals with."""
+    """Decode the key ids in a node register, primary key first."""
     ids = (packed[at : at + KEY_ID_BYTES] for at in range(0, len(packed), KEY_ID_BYTES))
     return tuple(PLAIN.id if each == PLAIN.packed_id else each.hex() for each in ids)

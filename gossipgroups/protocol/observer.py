@@ -1,13 +1,12 @@
-"""Reads the state of a cluster from one of its nodes, without being a node.
+"""Reads a cluster's state from one of its nodes without joining.
 
-    observer --Ping to anybody-->           node
-    observer <--Cookie---                   node    its id, and a proof of the observer's address
-    observer --Proof, Ping, Buckets-->      node    the first message of a repair, from an empty replica
-    observer <--Ack, Repair, Hashes---      node    until the digests are equal
+    observer --Ping to ANYBODY-->           node
+    observer <--Cookie---                   node    the node's id, and an address validation cookie
+    observer --Proof, Ping, Buckets-->      node    a repair request from an empty replica
+    observer <--Ack, Repair, Hashes---      node    repeated until the digests match
 
-A node answers repairs of whoever has proved its address. An observer never sends a register, so no node takes
-it for one, and there is no event. `AskGone` comes at the end: a node sends only so much in one turn, and the
-groups and the live nodes must come first.
+A node serves repairs to any validated address. An observer never sends a register, so it causes no membership
+events. `AskGone` is sent last, because replies are limited per turn and groups and live nodes take priority.
 """
 
 from __future__ import annotations
@@ -41,27 +40,27 @@ from gossipgroups.protocol.wire.outbox import Outbox
 from gossipgroups.protocol.wire.seal import Seal
 
 ENOUGH = 4
-"""Answers in a row without news after which the state counts as complete. What differs is on its way."""
+"""Consecutive replies without changes after which any remaining difference is assumed to be in flight."""
 WANTED_EACH = 120
 """Hashes in one `Want`: 8 bytes each."""
 FOREVER = 1e9
 
 
 class Observer:
-    """One look at a cluster. Times are in seconds on any clock that only moves forward."""
+    """A one-off query of a cluster's state. Times are in seconds on any monotonic clock."""
 
     def __init__(self, seal: Seal, random: Random, with_gone: bool = False) -> None:
         self._with_gone = with_gone
         self._asks_gone = False
-        """Whether all else is known, and nodes that are gone are asked for."""
+        """Whether the query has reached its last phase, which fetches dead and departed nodes."""
         self._me = NodeId(random.randbytes(NODE_ID_BYTES))
         self._seal = seal
         self._outbox = Outbox(self._me, seal)
         self._numbers = Numbers(random)
         self._asked: dict[int, Address] = {}
-        """Where the pings to anybody went, by their numbers."""
+        """Destinations of the wildcard pings, by ping number."""
         self.node: Peer | None = None
-        """The node that is read: the first one that has answered."""
+        """The node being queried, which is the first to reply."""
         self._cookie = NO_COOKIE
         self._theirs: int | None = None
         """The digest in the last ack."""
@@ -69,17 +68,17 @@ class Observer:
         """Whether an ack was received since the last `datagrams`."""
         self._changes = 0
         self._idle = 0
-        """Answers in a row without news."""
+        """Consecutive replies without changes."""
         self.state: State = State(self._me, FOREVER)
-        """What the node has sent so far."""
+        """The state received so far."""
         self.is_complete: bool = False
         self.seen_at: Address | None = None
-        """The address at which the node sees this observer. Nodes of older releases do not say it."""
+        """The observer's address as seen by the node. Older releases do not report it."""
         self.gone: int | None = None
-        """How many nodes are gone. `state` has the last `MAX_GONE`. Nodes of older releases do not say it."""
+        """Number of dead and departed nodes, if reported. `state` contains the latest `MAX_GONE`."""
 
     def ask(self, seeds: tuple[Address, ...]) -> None:
-        """Begin the look, or repeat what may have been lost. `datagrams` returns what to send."""
+        """Start or retry the query. Call `datagrams` for the output."""
         if self.node is not None:
             self._request(self.node)
             return
@@ -105,7 +104,7 @@ class Observer:
                 self._handle(section, self.node, now)
 
     def datagrams(self) -> list[tuple[bytes, Address]]:
-        """Returns what to send after all datagrams that wait were received."""
+        """Return the datagrams to send. Call this after receiving all queued datagrams."""
         if self.node is not None:
             is_acked, self._is_acked = self._is_acked, False
             if is_acked:
@@ -122,7 +121,7 @@ class Observer:
         return self._outbox.drain(lambda room: [], lambda peer: b"")
 
     def _has_all(self) -> bool:
-        """Whether the node has no more to tell of what it is asked for."""
+        """Return whether the current phase of the query is complete."""
         if self._asks_gone:
             held = len(self.state.replica.nodes) - len(self.state.live)
             return self.gone is not None and held >= min(self.gone, MAX_GONE)

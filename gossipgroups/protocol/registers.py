@@ -1,17 +1,15 @@
-"""The replicated values: three kinds of register, each with its total order and its bytes.
+"""The replicated state: three kinds of CRDT register, each with a total order and a canonical encoding.
 
-A register never changes, and has exactly one encoding. Of two registers with one key, the one with the higher
-`rank` wins. So merge is `max`, which is commutative, associative and idempotent: any subset of the registers
-may be lost, repeated or reordered.
+Registers are immutable. For a given key, the register with the higher `rank` wins. Merge is therefore `max`,
+which is commutative, associative and idempotent, and tolerates loss, duplication and reordering.
 
     node      id              -> (incarnation, status)   written by the node; status also by its accusers
     group     name            -> epoch                   causal length, odd = exists (Yu & Rostad, PaPoC 2020)
-    presence  group, member   -> (epoch, clock, node id) capabilities, or none when the member has left
+    presence  group, member   -> (epoch, clock, node id) membership record: capabilities, none after a leave
 
-A presence of a later epoch wins whatever its clock: the earlier one ended when the group was deleted.
-
-Each rank ends with the encoding. So all nodes keep the same register even if two were written with one rank,
-which should not happen.
+A membership record from a later epoch wins regardless of its clock, because deleting the group ended the
+earlier one. The encoding is the final tie-breaker, so that replicas converge even if two writes unexpectedly
+have the same version.
 """
 
 from __future__ import annotations
@@ -41,14 +39,13 @@ from gossipgroups.protocol.packing import pack
 from gossipgroups.protocol.status import Status
 
 MAX_COUNTER = 2**48 - 1
-"""The largest incarnation, epoch or clock: enough for 280 million million changes. Counters do not wrap."""
+"""The largest incarnation, epoch or clock (about 2.8e14). Counters do not wrap."""
 MAX_CAPABILITIES = 512
-"""Bytes of encoded capabilities at most. With two names of 255 bytes, a presence still fits one datagram."""
+"""Maximum encoded size of capabilities, so that a record with two 255-byte names fits in one datagram."""
 PROTOCOLS = 0x13
-"""The versions of the protocol that this node speaks: lowest in the high four bits, highest in the low
-four."""
+"""Supported protocol versions: the minimum in the high nibble, and the maximum in the low nibble."""
 REGISTER_CACHE = 16_384
-"""Decoded registers that are cached by their bytes, so that all nodes of a process share one object."""
+"""Size of the cache of decoded registers, which lets all nodes in a process share the same objects."""
 
 _MAX_MEASURED_BYTES = 16_384
 """Capabilities up to this size are encoded before they are refused, so that the error has the exact size."""
@@ -56,7 +53,7 @@ _KEY_IDS_SIZES = range(KEY_ID_BYTES, KEY_ID_BYTES * MAX_KEYS + 1, KEY_ID_BYTES)
 
 
 def hash_bytes(data: bytes) -> int:
-    """The 64-bit hash that digests are made of (BLAKE2b), equal on every machine."""
+    """Return the platform-independent 64-bit BLAKE2b hash used in digests."""
     return int.from_bytes(blake2b(data, digest_size=8).digest(), "big")
 
 
@@ -82,7 +79,7 @@ class _Register:
 
 @dataclass(frozen=True, slots=True, eq=False)
 class NodeRegister(_Register):
-    """What is held of one node. Takes 25 bytes and the name with IPv4, and 4 to 18 more with keys."""
+    """A node's replicated state. With IPv4 it takes 25 bytes plus the name, and 4 to 18 more with keys."""
 
     KIND: ClassVar[int] = 0
     node_id: NodeId
@@ -92,9 +89,8 @@ class NodeRegister(_Register):
     name: str
     protocols: int = PROTOCOLS
     key_ids: bytes = b""
-    """Ids of the keys that the node holds, first that of the key that it seals with. Empty without keys."""
+    """The node's key ids, primary key first. Empty without encryption."""
     peer: Peer = field(init=False, repr=False)
-    """Where datagrams for the node go."""
 
     def __post_init__(self) -> None:
         object.__setattr__(self, "peer", Peer(self.node_id, self.address))
@@ -116,15 +112,15 @@ class NodeRegister(_Register):
 
     @property
     def speaks_only_version_1(self) -> bool:
-        """Whether this node runs the first release.
+        """Whether the node runs the first release.
 
-        Such a node compares tombstones with others, and its leaves do not say which join they end.
+        Such a node includes tombstones in its digest, and its leaves do not identify the join that they end.
         """
         return self.protocols & 15 < 2
 
     @property
     def listener(self) -> Address | None:
-        """Where the process of this node accepts TCP connections, if it does. All its nodes say the same."""
+        """The address of the TCP listener, if any, which is shared by all nodes in the process."""
         port = int.from_bytes(self.node_id[-2:], "big") if self.protocols & 15 >= 3 else 0
         return Address(self.address.host, port) if port else None
 
@@ -136,7 +132,7 @@ class NodeRegister(_Register):
         address: Address | None = None,
         key_ids: bytes | None = None,
     ) -> NodeRegister:
-        """A copy with another status. The incarnation, address and keys change only if given."""
+        """Return a copy with a new status and, if given, a new incarnation, address or key ids."""
         return NodeRegister(
             self.node_id,
             self.incarnation if incarnation is None else incarnation,
@@ -150,7 +146,7 @@ class NodeRegister(_Register):
 
 @dataclass(frozen=True, slots=True, eq=False)
 class GroupRegister(_Register):
-    """Whether a group exists, and how often that has changed."""
+    """A group's epoch, which counts its creations and deletions."""
 
     KIND: ClassVar[int] = 1
     group: str
@@ -166,7 +162,7 @@ class GroupRegister(_Register):
 
 @dataclass(frozen=True, slots=True, eq=False)
 class PresenceRegister(_Register):
-    """A member of a group: its node, and its capabilities, which are `None` after a leave."""
+    """A membership record: a member's node and capabilities. The capabilities are `None` after a leave."""
 
     KIND: ClassVar[int] = 2
     group: str
@@ -197,16 +193,16 @@ Register = NodeRegister | GroupRegister | PresenceRegister
 
 
 def successor(counter: int, what: str) -> int:
-    """The next value of a counter. Raises `LimitExceeded` if other nodes would refuse it as too large."""
+    """Increment a counter. Raises `LimitExceeded` if peers would reject the result as too large."""
     if counter >= MAX_COUNTER:
         raise LimitExceeded(what, counter + 1, MAX_COUNTER, "changes")
     return counter + 1
 
 
 def encode_capabilities(capabilities: object) -> bytes:
-    """Encode the capabilities of a member. `None` is a value like others.
+    """Encode a member's capabilities. `None` is an ordinary value.
 
-    Raises `InvalidValue` if msgpack cannot encode them, and `LimitExceeded` over `MAX_CAPABILITIES` bytes.
+    Raises `InvalidValue` if msgpack cannot encode them, and `LimitExceeded` above `MAX_CAPABILITIES` bytes.
     """
     try:
         _check_expansion(capabilities)
@@ -263,10 +259,7 @@ def _minimum_content_size(value: object) -> int:
 
 
 def decode_capabilities(packed_untrusted: bytes) -> Any:
-    """Decode the capabilities of a presence, into a new object each time.
-
-    Bytes that cannot be decoded are returned as they are.
-    """
+    """Decode capabilities into a new object. Undecodable bytes are returned unchanged."""
     try:
         return msgpack.unpackb(packed_untrusted, strict_map_key=False)
     except (ValueError, TypeError, msgpack.UnpackException):
@@ -343,9 +336,9 @@ _SHAPES: dict[int, tuple[Any, tuple[Any, ...]]] = {
 
 @lru_cache(maxsize=REGISTER_CACHE)
 def decode_register(packed_untrusted: bytes) -> Register | None:
-    """Decode a register. Returns `None` for a kind that only a later version knows.
+    """Decode a register, or return `None` for an unknown kind from a later protocol version.
 
-    Raises `BadPacket` unless the bytes are exactly the register's one encoding.
+    Raises `BadPacket` unless the encoding is canonical.
     """
     try:
         values = msgpack.unpackb(packed_untrusted, raw=False, max_map_len=0, max_str_len=0, max_ext_len=0)
@@ -356,7 +349,7 @@ def decode_register(packed_untrusted: bytes) -> Register | None:
     if values[0] not in _SHAPES:
         return None
     shape, checks = _SHAPES[values[0]]
-    least = len(checks) - (shape is NodeRegister)  # the last field, `key_ids`, is left out without keys
+    least = len(checks) - (shape is NodeRegister)  # `key_ids`, the last field, is optional
     if not least < len(values) <= len(checks) + 1:
         raise BadPacket("register shape")
     register: Register = shape(*(check(value) for check, value in zip(checks, values[1:], strict=False)))

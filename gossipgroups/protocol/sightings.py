@@ -1,4 +1,4 @@
-"""What a node has seen of the others itself, for people who ask it. The protocol decides nothing by it."""
+"""A node's direct observations of its peers. They are for diagnostics and do not affect the protocol."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from gossipgroups.protocol.ids import NodeId
 
 
 class Sightings:
-    """Times and durations by node id, in seconds on the node's clock, until a node is forgotten."""
+    """Per-node timings in seconds of node time, kept until the node's register is removed."""
 
     __slots__ = ("accusers", "changed_at", "heard_at", "now", "round_trips")
 
@@ -16,16 +16,16 @@ class Sightings:
         self.now: float = 0.0
         """When `copy` was called."""
         self.changed_at: dict[NodeId, float] = {}
-        """Since when each node has had its status here."""
+        """When each node's status last changed locally."""
         self.heard_at: dict[NodeId, float] = {}
-        """When the last datagram came from each node while it was live."""
+        """When each node last sent a datagram while it was live."""
         self.round_trips: dict[NodeId, float] = {}
-        """How long each node took to answer its last ping."""
+        """The latest RTT to each node."""
         self.accusers: Mapping[NodeId, tuple[NodeId, ...]] = {}
-        """Who has probed each suspect in vain. Only a copy has them."""
+        """The nodes whose probes of each suspect failed. Set only on copies."""
 
     def copy(self, accusers: Mapping[NodeId, tuple[NodeId, ...]], now: float) -> Sightings:
-        """Returns a copy that does not change any more, so that another thread may read it."""
+        """Return a detached copy that another thread can read safely."""
         copied = Sightings()
         copied.now, copied.accusers = now, accusers
         copied.changed_at = self.changed_at.copy()
@@ -34,6 +34,6 @@ class Sightings:
         return copied
 
     def forget(self, node_id: NodeId) -> None:
-        """Drop what is known of a node."""
+        """Remove all observations of a node."""
         for each in (self.changed_at, self.heard_at, self.round_trips):
             each.pop(node_id, None)

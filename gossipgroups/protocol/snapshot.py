@@ -1,7 +1,7 @@
-"""What a coordinator holds at one moment, in frozen values that any thread may read.
+"""Immutable, thread-safe snapshots of a coordinator's state.
 
-A snapshot never changes. The gossip loop publishes a new one before it reports a change. So a snapshot that
-is read after an operation, an event or a callback includes the change that this was about.
+The gossip loop publishes a new snapshot before it reports a change, so a snapshot read after an operation,
+event or callback always includes the corresponding change.
 """
 
 from __future__ import annotations
@@ -27,14 +27,13 @@ from gossipgroups.protocol.status import Status
 View = Mapping[str, PresenceRegister]
 
 PIECES = 128
-"""Parts of the map of all groups. A change copies one of them."""
+"""Number of shards in the map of groups. A change copies only one shard."""
 
 
 class Pieces(Mapping[str, View]):
-    """The views of all groups, in a mapping that never changes.
+    """An immutable, sharded mapping from groups to their views.
 
-    A changed copy shares all pieces without changes. To copy everything takes longer than the change itself
-    when there are thousands of groups.
+    Copies share unchanged shards, because a full copy would dominate the cost with thousands of groups.
     """
 
     __slots__ = ("_pieces",)
@@ -52,7 +51,7 @@ class Pieces(Mapping[str, View]):
         return sum(map(len, self._pieces.values()))
 
     def but(self, changes: Mapping[str, View | None]) -> Pieces:
-        """Returns a copy with other views of some groups. `None` stands for a group that is gone."""
+        """Return a copy with `changes` applied. A value of `None` removes the group."""
         changed: dict[int, dict[str, View]] = {}
         for group, view in changes.items():
             place = hash(group) % PIECES
@@ -67,7 +66,7 @@ class Pieces(Mapping[str, View]):
 
 @dataclass(frozen=True, slots=True)
 class NodeInfo:
-    """A node as this coordinator holds it."""
+    """A node as seen by this coordinator."""
 
     node_id: NodeId
     name: str
@@ -75,11 +74,11 @@ class NodeInfo:
     status: Status
     incarnation: int
     key_ids: tuple[str, ...] = ()
-    """Ids of the keys that the node holds, first that of the key that it seals with. Empty without keys."""
+    """The node's key ids, primary key first. Empty without encryption."""
 
     @classmethod
     def of(cls, register: NodeRegister) -> NodeInfo:
-        """What a node's register says."""
+        """Create an instance from a node register."""
         return cls(
             register.node_id,
             register.name,
@@ -91,7 +90,7 @@ class NodeInfo:
 
 
 _info_of = lru_cache(maxsize=REGISTER_CACHE)(NodeInfo.of)
-"""`NodeInfo.of`, computed once for all coordinators of a process."""
+"""`NodeInfo.of`, cached across all coordinators in the process."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -108,61 +107,61 @@ class MemberInfo:
 
 @dataclass(frozen=True, slots=True)
 class Snapshot:
-    """Groups with their current views, and nodes. `sequence` counts the events that came before it."""
+    """The groups, views and nodes at one instant. `sequence` is the number of preceding events."""
 
     views: Pieces = field(default_factory=Pieces)
     registers: Mapping[NodeId, NodeRegister] = field(default_factory=dict)
     sequence: int = 0
 
     def groups(self) -> frozenset[str]:
-        """The groups that exist."""
+        """Return the groups that exist."""
         return frozenset(self.views)
 
     def view(self, group: str) -> View:
-        """The members of a group. Raises `GroupNotCreated`."""
+        """Return the members of a group. Raises `GroupNotCreated`."""
         try:
             return self.views[group]
         except KeyError:
             raise GroupNotCreated(group) from None
 
     def capabilities(self, group: str, member: str) -> Any:
-        """A fresh copy of a member's capabilities. Raises `GroupNotCreated`, `MemberNotJoined`."""
+        """Return a fresh copy of a member's capabilities. Raises `GroupNotCreated`, `MemberNotJoined`."""
         return capabilities_of(self._presence(group, member))
 
     def members(self, group: str) -> dict[str, Any]:
-        """The members of a group, each with a fresh copy of its capabilities. Raises `GroupNotCreated`."""
+        """Return a group's members with fresh copies of their capabilities. Raises `GroupNotCreated`."""
         return {member: self.capabilities(group, member) for member in self.view(group)}
 
     def member(self, group: str, member: str) -> MemberInfo:
-        """Everything that is known of a member. Raises `GroupNotCreated`, `MemberNotJoined`."""
+        """Return a member's details. Raises `GroupNotCreated` or `MemberNotJoined`."""
         presence = self._presence(group, member)
         node = self.registers[presence.node_id]
         capabilities = self.capabilities(group, member)
         return MemberInfo(group, member, capabilities, node.node_id, node.name, node.address)
 
     def nodes(self) -> tuple[NodeInfo, ...]:
-        """All nodes, sorted by name. Dead and departed nodes are included until they are forgotten."""
+        """Return all nodes sorted by name, including dead and departed nodes that have not expired."""
         infos = map(_info_of, self.registers.values())
         return tuple(sorted(infos, key=attrgetter("name", "node_id")))
 
     def count_nodes(self) -> dict[str, int]:
-        """How many nodes have each status."""
+        """Return the number of nodes with each status."""
         found = Counter(each.status for each in self.registers.values())
         return {str(status): found[status] for status in Status}
 
     def without_key(self, key_id: str) -> tuple[str, ...]:
-        """The names of live nodes that do not hold a key."""
+        """Return the names of the live nodes that lack a key."""
         return self._live_names(lambda node: _told(key_id) not in _held(node))
 
     def sealing_with(self, key_id: str) -> tuple[str, ...]:
-        """The names of live nodes that seal with a key."""
+        """Return the names of the live nodes that encrypt with a key."""
         return self._live_names(lambda node: _held(node)[0] == _told(key_id))
 
     def _live_names(self, which: Callable[[NodeInfo], bool]) -> tuple[str, ...]:
         return tuple(node.name for node in self.nodes() if node.status.live and which(node))
 
     def next(self, state: State, sequence: int) -> Snapshot:
-        """Make the next snapshot from the changes that `state` has noted, and clear these there."""
+        """Build the next snapshot, consuming the changes recorded in `state`."""
         views = self.views
         registers: Mapping[NodeId, NodeRegister] = self.registers
         if state.changed_groups:
@@ -188,10 +187,10 @@ class Snapshot:
 
 
 def _held(node: NodeInfo) -> tuple[str, ...]:
-    """The ids of a node's keys. Without any, it sends and accepts plain datagrams."""
+    """Return a node's key ids, treating a node without keys as having only `PLAIN`."""
     return node.key_ids or (PLAIN.id,)
 
 
 def _told(key_id: str) -> str:
-    """The id of a key as nodes tell it. An old key may have the one that stands for plain datagrams."""
+    """Return a key id as nodes advertise it. An old key's id may collide with that of `PLAIN`."""
     return PLAIN.id if key_id == PLAIN.packed_id.hex() else key_id

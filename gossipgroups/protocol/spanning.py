@@ -1,9 +1,9 @@
-"""Trees over the live nodes, along which rumours and the bits of settling travel.
+"""Spanning trees over the live nodes, for rumours and acknowledgement bitmaps.
 
-All nodes with the same live set and the same suspects compute the same tree. A digest picks its root, so each
-view and each register burdens other nodes. To tell all n nodes something takes n - 1 datagrams, and at most
-twice as many hops as the tree is deep. To collect something from all nodes and then tell them the result
-takes twice as many datagrams. Excused nodes are passed over, upwards and downwards.
+Nodes with the same live set and suspects compute the same tree. A digest selects the root, which balances the
+load across views and registers. A broadcast to n nodes takes n - 1 datagrams and at most twice the tree's
+depth in hops. Aggregating and then broadcasting takes twice as many datagrams. Excluded nodes are bypassed in
+both directions.
 """
 
 from __future__ import annotations
@@ -14,26 +14,23 @@ from functools import lru_cache
 from gossipgroups.protocol.swim.live import LiveSet
 
 BRANCHES = 16
-"""Children of a node. With more, there are fewer hops, but more datagrams at once at the nodes that have
-children."""
+"""Branching factor. A higher value means fewer hops, but larger bursts at interior nodes."""
 HOPS = 8
-"""How many datagrams follow on each other until a change has settled in a large cluster: the register goes
-through one tree, and the bits go up and down another."""
+"""Hops to converge in a large cluster: the register crosses one tree, and acks go up and down another."""
 
 
 def tree_of(live: LiveSet, digest: int) -> SpanningTree:
-    """The tree over the live nodes whose root this digest picks. Suspects are excused."""
+    """Return the tree over the live nodes whose root `digest` selects, with suspects excluded."""
     return _tree(digest, len(live.ids), live.suspect_mask() if live.suspects else 0)
 
 
 @lru_cache(maxsize=64)
 def _tree(digest: int, size: int, excused: int) -> SpanningTree:
-    """A tree, made once for all nodes of a process and all steps of a change."""
     return SpanningTree(digest, size, excused)
 
 
 class SpanningTree:
-    """A tree over the places 0 … `size` - 1. `excused` is a bitmap of places."""
+    """A tree over the indices in `range(size)`. `excluded` is a bitmap of the indices to bypass."""
 
     __slots__ = ("_excused", "_size", "root")
 
@@ -48,23 +45,23 @@ class SpanningTree:
         self._excused = excused
 
     def parent(self, place: int) -> int | None:
-        """The next place above that is not excused; `None` for the root."""
+        """Return the nearest ancestor that is not excluded, or `None` for the root."""
         for above in self.next_above(place):
             if not self._excused >> above & 1:
                 return above
         return None
 
     def children(self, place: int) -> Iterator[int]:
-        """The next places below that are not excused."""
+        """Return the nearest descendants that are not excluded."""
         return (below for below in self.next_below(place) if not self._excused >> below & 1)
 
     def neighbours(self, place: int) -> Iterator[int]:
-        """The next places above and below."""
+        """Yield the adjacent indices in both directions."""
         yield from self.next_above(place)
         yield from self.next_below(place)
 
     def next_above(self, place: int) -> Iterator[int]:
-        """The next places above, up to the first that is not excused."""
+        """Yield the ancestors, up to and including the first that is not excluded."""
         rank = self._rank(place)
         while rank:
             rank = (rank - 1) // BRANCHES
@@ -74,7 +71,7 @@ class SpanningTree:
                 return
 
     def next_below(self, place: int) -> Iterator[int]:
-        """The next places below. Behind an excused place, those that follow it are included too."""
+        """Yield the children and, recursively, the children of any that are excluded."""
         first = self._rank(place) * BRANCHES + 1
         for each in range(first, min(first + BRANCHES, self._size)):
             below = self._place(each)
@@ -83,17 +80,17 @@ class SpanningTree:
                 yield from self.next_below(below)
 
     def height(self, place: int) -> int:
-        """How many levels there are below a place."""
+        """Return the number of levels below `index`."""
         rank, height = self._rank(place), 0
         while (rank := rank * BRANCHES + 1) < self._size:
             height += 1
         return height
 
     def below(self, place: int) -> int:
-        """A bitmap of this place and all places below it, without the excused ones."""
+        """Return a bitmap of the subtree rooted at `index`, without the excluded indices."""
         first = last = self._rank(place)
         if first * BRANCHES + 1 >= self._size:
-            return 1 << place & ~self._excused  # a leaf, as most places are
+            return 1 << place & ~self._excused  # fast path for leaves
         mask = 0
         while first < self._size:
             last = min(last, self._size - 1)
@@ -103,7 +100,7 @@ class SpanningTree:
         return (mask | mask >> self._size) & ((1 << self._size) - 1) & ~self._excused
 
     def _rank(self, place: int) -> int:
-        """The number of a place in the tree, counted level by level. The root has 0."""
+        """Return the breadth-first position of `index`, starting with 0 at the root."""
         return (place - self.root) % self._size
 
     def _place(self, rank: int) -> int:

@@ -1,7 +1,7 @@
-"""The state of one node: the replica, and everything that is computed from it.
+"""A node's replica and all state derived from it.
 
-`merge` and `forget` are the only ways to change it. After each of them, the views, the live set, the
-tombstones and `epochs_digest` fit the registers that are held.
+Every change goes through `merge`, `add_nodes` or `forget`, which keep the views, the live set, the tombstones
+and `epochs_digest` consistent with the stored registers.
 """
 
 from __future__ import annotations
@@ -40,7 +40,7 @@ from gossipgroups.protocol.swim.live import LiveSet
 
 
 class State:
-    """Replica, views, live set, tombstones and own memberships of one node."""
+    """One node's replica, views, live set, tombstones and local memberships."""
 
     def __init__(self, me: NodeId, forget_after: float, limits: Limits = LIMITS) -> None:
         self.me = me
@@ -50,18 +50,16 @@ class State:
         self.memberships: Memberships = Memberships(me)
         self.tombstones: Tombstones = Tombstones(self.replica, forget_after)
         self.epochs_digest: int = 0
-        """The digest of the groups that exist. With the live set, they are the view of the root."""
+        """Digest of the existing groups. Together with the live set, they form the root scope."""
         self.events: list[Event] = []
         self.changed_groups: set[str] = set()
-        """Groups whose register has changed since the last `Snapshot`, which clears this. `Settler` adds
-        those whose view has changed."""
+        """Groups whose register or view changed. Cleared by the next `Snapshot`."""
         self.unreported_groups: dict[str, None] = {}
-        """Groups whose register has changed since the root was reported last, in the order of their last
-        changes. `Reports` clears this."""
+        """Groups whose register changed since the last root report, oldest first. Cleared by `Reports`."""
         self._version_1_nodes = 0
-        """How many live nodes speak only version 1 of the protocol."""
+        """Number of live nodes that support only protocol version 1."""
         self.nodes_changed: bool = False
-        """Whether any node's register has changed since the last `Snapshot`, which clears this."""
+        """Whether any node register changed. Cleared by the next `Snapshot`."""
         self.sightings: Sightings = Sightings()
 
     @property
@@ -70,14 +68,14 @@ class State:
         return self.replica.nodes[self.me]
 
     def unwritten(self, group: str, member: str) -> bytes | None:
-        """The capabilities that a member of this node is to have, if its register has others."""
+        """Return a local member's pending capabilities if they differ from its register, else `None`."""
         shown, wanted = self.views[group].get(member), self.memberships.get(group, member)
         if shown is None or wanted is None or shown.node_id != self.me:
             return None
         return wanted.capabilities if wanted.capabilities != shown.capabilities else None
 
     def shown(self, group: str) -> dict[str, PresenceRegister]:
-        """The view of a group as the application sees it, with the updates that wait for the next batch."""
+        """Return a group's view as the application sees it, including updates that await a batch."""
         view = self.views.copy(group)
         for member in self.memberships.updated.get(group, ()):
             if (capabilities := self.unwritten(group, member)) is not None:
@@ -87,9 +85,9 @@ class State:
     def merge(
         self, register: Register, now: float, age: float = 0.0, accuser: NodeId | None = None
     ) -> Change | None:
-        """Merge a register. Returns the change, or `None` if there is nothing new.
+        """Merge a register and return the change, or `None` if it had no effect.
 
-        If the register is a tombstone, it has been one for `age` seconds. `accuser`: who suspects its node.
+        `age` is the age of a tombstone in seconds. `accuser` is the node that raised a suspicion.
         """
         if self.tombstones.refuses(register, age) or self._is_useless(register):
             return None
@@ -106,10 +104,9 @@ class State:
         return change
 
     def add_nodes(self, registers: Sequence[Register]) -> list[NodeRegister]:
-        """Merge these registers up to the first that is not of a new, live node. Returns the merged ones.
+        """Merge and return the leading registers that describe new, live nodes. Keys must be distinct.
 
-        No two may have the same key. When many nodes start, each merges the registers of all others. So this
-        leaves out all steps of `merge` that find nothing to do then.
+        This is a fast path for cluster startup, when every node merges the register of every other node.
         """
         nodes, held_by, alive = self.replica.nodes, self.replica.held_by, Status.ALIVE
         new: list[NodeRegister] = []
@@ -129,15 +126,15 @@ class State:
         return new
 
     def crowded(self, register: Register) -> Crowded | None:
-        """The limit that leaves no room for this register; `None` if it has room.
+        """Return the limit that prevents storing `register`, or `None` if it fits.
 
-        It also has room if its key is held already, or if an old tombstone can be forgotten for it.
+        A register also fits if its key is already stored or an old tombstone can be evicted.
         """
         crowded = None if self.replica.find(register) else self.replica.crowded(register)
         return None if crowded is None or self._oldest_tombstone(crowded, register) else crowded
 
     def tombstone_to_forget_for(self, register: Register, age: float) -> Register | None:
-        """The tombstone to forget before this register is merged; `None` if there is no need, or none."""
+        """Return the tombstone to evict for `register`, or `None` if none is needed or eligible."""
         if self.replica.has_room:
             return None
         crowded = None if self.replica.find(register) else self.replica.crowded(register)
@@ -146,10 +143,10 @@ class State:
         return self._oldest_tombstone(crowded, register)
 
     def _is_useless(self, register: Register) -> bool:
-        """Whether this is a new tombstone, and another register would have to go for it."""
+        """Return whether `register` is a new tombstone that would evict another register."""
         return (
             not self.replica.has_room
-            and not self.tombstones.are_compared  # otherwise all nodes must hold the same ones
+            and not self.tombstones.are_compared  # otherwise all nodes must store the same tombstones
             and self.replica.find(register) is None
             and self.replica.crowded(register) is not None
             and is_tombstone(self.replica, register)
@@ -161,7 +158,7 @@ class State:
         return self.tombstones.oldest(crowded.name)
 
     def forget(self, register: Register) -> bool:
-        """Drop a register. Returns false if it is not held any more."""
+        """Remove a register, and return whether it was still stored."""
         change = self.replica.drop(register)
         if change is not None:
             self.tombstones.drop(register)
@@ -169,12 +166,12 @@ class State:
         return change is not None
 
     def name_of(self, node_id: NodeId | None) -> str | None:
-        """The name of a node; `None` if it is not known."""
+        """Return a node's name, or `None` if the node is unknown."""
         register = None if node_id is None else self.replica.nodes.get(node_id)
         return None if register is None else register.name
 
     def _follow(self, change: Change, accuser: NodeId | None = None) -> None:
-        """Update everything that depends on a register that has changed."""
+        """Update the state derived from a changed register."""
         register = change.new or change.old
         if isinstance(register, GroupRegister):
             for each in (change.old, change.new):
@@ -197,7 +194,7 @@ class State:
         if new is None:
             self.sightings.forget(node_id)
         elif new is not old:
-            # A node that is gone may have been so before this one heard of it.
+            # Backdate by the tombstone's age, because the report may have arrived late.
             self.sightings.changed_at[node_id] = self.tombstones.now - self.tombstones.age(register)
         was_live = old is not None and old.live
         is_live = new is not None and new.live
@@ -218,7 +215,7 @@ class State:
             self._tell(NodeLeft if new is Status.LEFT else NodeFailed, register)
 
     def tell_of_own(self, event: type[AddressUnreachable | Isolated | Reconnected]) -> None:
-        """Report an event of this node itself."""
+        """Emit an event about the local node."""
         self.events.append(event(self.me, self.own.name, self.own.address))
 
     def _tell_suspected(self, register: NodeRegister, accuser: NodeId | None) -> None:
@@ -233,5 +230,4 @@ class State:
 
 @lru_cache(maxsize=REGISTER_CACHE)
 def _event_of(event: Callable[[NodeId, str, Address], Event], register: NodeRegister) -> Event:
-    """An event about a node, made once for all coordinators of a process."""
     return event(register.node_id, register.name, register.address)

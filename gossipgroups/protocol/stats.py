@@ -1,4 +1,4 @@
-"""Counters of one node: what it has received and sent, and what it has dropped and why."""
+"""Per-node counters for traffic, drops and protocol events."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from dataclasses import dataclass, field
 from gossipgroups.protocol.ids import Address
 
 CONVERGENCE_BOUNDS = (0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 5.0, 10.0)
-"""Upper bounds in seconds of the classes in which times to converge are counted."""
+"""Upper bounds, in seconds, of the buckets in the convergence time histogram."""
 
 DROP_REASONS = (
     *("size", "version", "cluster or checksum", "sealed", "not sealed", "unknown key", "forged"),
@@ -28,17 +28,17 @@ LIMIT_NAMES = ("nodes", "groups", "members", "presences")
 
 @dataclass(slots=True)
 class ConvergenceTimes:
-    """How long changes took from when this node saw them until it reported them."""
+    """Histogram of the time from first seeing a change to reporting it."""
 
     counts: list[int] = field(default_factory=lambda: [0] * (len(CONVERGENCE_BOUNDS) + 1))
-    """Changes in each class. The last one has those that took longer than any bound, or had not converged."""
+    """Changes per bucket. The last bucket counts those that exceeded every bound or did not converge."""
     late: int = 0
     """Changes that were reported because `Config.convergence_deadline` had passed."""
     seconds: float = 0.0
-    """All these times together."""
+    """The sum of all recorded times."""
 
     def add(self, seconds: float, converged: bool) -> None:
-        """Count a change that was reported."""
+        """Record a reported change."""
         self.counts[bisect_left(CONVERGENCE_BOUNDS, seconds) if converged else -1] += 1
         self.late += not converged
         self.seconds += seconds
@@ -46,30 +46,28 @@ class ConvergenceTimes:
 
 @dataclass(slots=True)
 class Stats:
-    """Running totals since the start of the node."""
+    """Running totals since the node started."""
 
     received: int = 0
     received_bytes: int = 0
     sent: int = 0
     sent_bytes: int = 0
     unsent: int = 0
-    """Datagrams, counted in `sent`, that the system did not take: a full buffer, or no route."""
+    """Datagrams included in `sent` that the kernel rejected because of a full buffer or a missing route."""
     refused: Counter[str] = field(default_factory=Counter)
     """Datagrams dropped unprocessed, by reason."""
     refused_last: dict[str, tuple[Address, float]] = field(default_factory=dict)
-    """For each of these reasons, where the last such datagram came from, and when on the node's clock."""
+    """The source and node time of the latest drop, by reason."""
     disbelieved: Counter[str] = field(default_factory=Counter)
-    """Reports of closed ports that were not believed, by reason: `unquoted` (the report quotes no datagram
-    that this node has sent there lately), `too many`."""
+    """Ignored closed-port reports, by reason: `unquoted` (matches no recent datagram) or `too many`."""
     over_limit: Counter[str] = field(default_factory=Counter)
-    """Registers that were refused or evicted because a limit was reached, by the limit: nodes, groups,
-    members (of one group), presences."""
+    """Registers rejected or evicted, by limit: `nodes`, `groups`, `members` (per group) or `presences`."""
     stalls: int = 0
-    """Wake-ups that came too late by more than `Config.stall_tolerance`."""
+    """Wake-ups that were more than `Config.stall_tolerance` late."""
     refutations: int = 0
-    """How often this node has refuted that it is suspect or dead."""
+    """Number of times that this node refuted a suspicion or death report."""
     suspicions: int = 0
-    """How often another node became suspect here."""
+    """Number of times that this node marked a peer as suspect."""
     is_reachable: bool = True
-    """Whether others reach this node at the address that it tells them, as far as it knows."""
+    """Whether peers can reach this node's advertised address, as far as it knows."""
     convergence: ConvergenceTimes = field(default_factory=ConvergenceTimes)

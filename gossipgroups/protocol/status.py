@@ -1,8 +1,8 @@
-"""The status of a node.
+"""Node status.
 
-Nodes may disagree on the status of another node at one incarnation. Then the highest status counts: alive <
-suspect < dead < left (SWIM, DSN 2002, section 4.2, which has no `left`). Only a higher incarnation leads back
-to a lower status, and only the node itself can raise it.
+Within one incarnation, the highest status wins: alive < suspect < dead < left (SWIM, DSN 2002, section 4.2,
+extended with `left`). Returning to a lower status requires a higher incarnation, which only the node itself
+can issue.
 """
 
 from __future__ import annotations
@@ -11,10 +11,10 @@ from enum import IntEnum
 
 
 class Status(IntEnum):
-    """What one node holds of another. At equal incarnation the higher value wins."""
+    """A node's status as seen by a peer. Within one incarnation, the higher value wins."""
 
     live: bool
-    """Whether a node of this status belongs to the live set: it is alive, or only suspected."""
+    """Whether a node with this status belongs to the live set, meaning that it is alive or suspect."""
 
     ALIVE = 0
     SUSPECT = 1
@@ -22,10 +22,10 @@ class Status(IntEnum):
     LEFT = 3
 
     def __str__(self) -> str:
-        """The name in lower case, as on the command line."""
+        """Return the name in lower case, as on the command line."""
         return self.name.lower()
 
 
 for _status in Status:
-    # Not a property, as it is read for each register. mypyc cannot compile an enumeration with `__init__`.
+    # A property is too slow for this hot path, and mypyc cannot compile an enum with `__init__`.
     _status.live = _status < Status.DEAD

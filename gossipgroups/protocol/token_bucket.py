@@ -1,18 +1,15 @@
-"""A token bucket: a budget per second, which may be saved up to a burst.
-
-Over any span of t seconds, at most `burst + rate · t` is spent.
-"""
+"""A token bucket rate limiter, which allows at most `burst + rate * t` tokens in any t seconds."""
 
 from __future__ import annotations
 
 from math import inf, nextafter
 
 _ROUNDING = 1e-6
-"""Allows for rounding errors: at the time that `ready_at` returns, the amount must be there."""
+"""Tolerance for rounding errors, so that the tokens are available at the time that `ready_at` returns."""
 
 
 class Budget:
-    """A token bucket. The caller passes the time in, in seconds."""
+    """A token bucket. The caller supplies the time, in seconds."""
 
     __slots__ = ("_at", "_left", "burst", "rate")
 
@@ -23,7 +20,7 @@ class Budget:
         self._at = 0.0
 
     def spend(self, amount: float, now: float) -> bool:
-        """Take the amount if it is there. Returns whether it was."""
+        """Consume `amount` tokens if they are available, and return whether they were."""
         self._refill(now)
         if self._left < amount - _ROUNDING:
             return False
@@ -31,13 +28,13 @@ class Budget:
         return True
 
     def has(self, amount: float, now: float) -> bool:
-        """Whether the amount is there."""
+        """Return whether `amount` tokens are available."""
         if self._left < amount - _ROUNDING:
             self._refill(now)
         return self._left >= amount - _ROUNDING
 
     def ready_at(self, amount: float, now: float) -> float:
-        """When the amount will be there."""
+        """Return the time at which `amount` tokens will be available."""
         self._refill(now)
         if self._left >= amount - _ROUNDING:
             return now

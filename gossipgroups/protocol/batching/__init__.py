@@ -1,1 +1,1 @@
-"""Makes many capability updates together, so that they cost little and hold nothing else up."""
+"""Batches frequent capability updates, to reduce their cost and avoid delaying other changes."""

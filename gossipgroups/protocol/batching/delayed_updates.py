@@ -1,7 +1,7 @@
-"""Capability updates that the application has made, and that wait for the next batch.
+"""Local capability updates that are waiting for the next batch.
 
-The application sees its update at once: `Memberships` has the capabilities that it wants. Of several updates
-of a member, only the last is written.
+The application reads its own updates immediately, through `Memberships`. Successive updates of one member are
+coalesced, so that only the last is written.
 """
 
 from __future__ import annotations
@@ -12,47 +12,47 @@ from math import inf
 from gossipgroups.protocol.batching.schedule import BatchSchedule
 
 PATIENCE = 5
-"""For how many intervals updates wait at most because their group has not settled."""
+"""Maximum number of batch intervals for which an update waits for its group to converge."""
 
 Member = tuple[str, str]
 """A group and a member id."""
 
 
 class DelayedUpdates:
-    """The members whose capabilities are to be written, with the numbers of the operations that want it."""
+    """Tracks the members with unwritten capabilities, and the operations that are waiting for them."""
 
     def __init__(self, schedule: BatchSchedule, is_settled: Callable[[str], bool]) -> None:
         self._schedule = schedule
         self._is_settled = is_settled
         self._numbers: dict[Member, list[int]] = {}
         self._since: dict[str, float] = {}
-        """For each group, since when its first update has waited."""
+        """The time of each group's oldest queued update."""
         self.deadline: float = inf
-        """When the next batch is made; infinity if no update waits."""
+        """The time of the next batch, or infinity if no update is queued."""
         self.made: int = 0
-        """How many batches this node has made."""
+        """Number of batches written by this node."""
 
     def delays(self, now: float) -> bool:
-        """Whether an update that is made now must wait."""
+        """Return whether a new update must wait for a batch."""
         return self._schedule.is_on(now)
 
     def add(self, group: str, member: str, number: int, now: float) -> None:
-        """Let an update wait."""
+        """Queue an update for the next batch."""
         if not self._numbers:
             self.deadline = self._schedule.next(now)
         self._since.setdefault(group, now)
         self._numbers.setdefault((group, member), []).append(number)
 
     def has(self, group: str | None, before: int) -> bool:
-        """Whether an update of a member of this group, or of any group, waits since an earlier operation."""
+        """Return whether `group`, or any group if `None`, has an update older than operation `before`."""
         return any(
             group in (None, each) and numbers[0] < before for (each, _), numbers in self._numbers.items()
         )
 
     def take(self, now: float) -> dict[Member, list[int]]:
-        """Remove and return the updates to write now, if it is time for a batch.
+        """Remove and return the updates that are due.
 
-        Those of a group that has not settled wait for a later one, up to a limit.
+        Updates to a group that has not converged are deferred for a limited number of batches.
         """
         if self.deadline > now:
             return {}
@@ -66,14 +66,14 @@ class DelayedUpdates:
         return taken
 
     def remove(self, group: str, member: str) -> list[int]:
-        """Remove the updates of one member. Returns the numbers of their operations."""
+        """Remove one member's updates, and return their operation numbers."""
         numbers = self._numbers.pop((group, member), [])
         if not self._numbers:
             self._since, self.deadline = {}, inf
         return numbers
 
     def clear(self) -> list[int]:
-        """Remove all updates. Returns the numbers of their operations."""
+        """Remove all updates, and return their operation numbers."""
         numbers = [number for some in self._numbers.values() for number in some]
         self._numbers, self._since, self.deadline = {}, {}, inf
         return numbers

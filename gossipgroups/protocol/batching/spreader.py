@@ -1,9 +1,8 @@
-"""Passes on a batch of capability updates: up a tree and down again, in as few datagrams as possible.
+"""Aggregates a batch of capability updates up a spanning tree, then broadcasts it down.
 
-Each node waits until it has the updates of all nodes below it, or should have them, and sends them up. The
-root sends everything down again. What comes from above is passed on at once, with what the node has itself.
-No node gets back what it has sent. What is lost on the way is left to repair: to tell each of so many updates
-again, just in case, costs too much.
+Each node sends upwards once it has its subtree's updates or times out. Updates from the parent are forwarded
+immediately, together with the local ones, and no update is echoed to its sender. Anti-entropy repairs any
+losses, because retransmitting this many updates would be too expensive.
 """
 
 from __future__ import annotations
@@ -21,18 +20,18 @@ from gossipgroups.protocol.wire.codec import pack_registers
 from gossipgroups.protocol.wire.outbox import Outbox
 
 Updates = dict[tuple[str, str], tuple[PresenceRegister, NodeId]]
-"""The last update of each member, and the node that has sent it."""
+"""Each member's latest update, with its sender."""
 
 
 class Pause(Protocol):
-    """Lets a group wait with settling."""
+    """Callback that postpones convergence detection for a group."""
 
     def __call__(self, group: str, until: float, now: float) -> None:
-        """Let it wait until this time, on the node's clock."""
+        """Pause the group until node time `until`."""
 
 
 class BatchSpreader:
-    """The updates that one node has to pass on."""
+    """Buffers and forwards one node's part of a batch."""
 
     def __init__(self, state: State, schedule: BatchSchedule, pause: Pause, outbox: Outbox) -> None:
         self._state = state
@@ -40,27 +39,26 @@ class BatchSpreader:
         self._pause = pause
         self._outbox = outbox
         self._new: dict[str, set[NodeId]] = {}
-        """The groups with updates since the last `send`, and the nodes that have sent these."""
+        """Groups updated since the last `send`, with the senders of the updates."""
         self._to_send_up: Updates = {}
         self._send_up_at = inf
         self._to_send_down: Updates = {}
         self._send_down_at = inf
-        """When to send down even if nothing comes from above. The datagram may be lost, or was not needed, as
-        the nodes above have nothing to add."""
+        """Timeout for the parent's datagram, which may be lost, or omitted if it has nothing to add."""
 
     def add(self, update: PresenceRegister, sender: NodeId) -> None:
-        """Pass on an update that this node has made or received."""
+        """Queue a local or received update for forwarding."""
         key = update.group, update.member
         self._to_send_up[key] = self._to_send_down[key] = update, sender
         self._new.setdefault(update.group, set()).add(sender)
 
     @property
     def deadline(self) -> float:
-        """When `send` has something to do without new updates."""
+        """The time of the next timeout in `send`."""
         return min(self._send_up_at, self._send_down_at)
 
     def send(self, now: float) -> None:
-        """Send what is due, and let the groups wait with settling until all of a batch should be there."""
+        """Send the updates that are due, and pause convergence until the batch should be complete."""
         if not self._new and self.deadline > now:
             return
         place = self._state.live.place(self._state.me)
@@ -85,7 +83,7 @@ class BatchSpreader:
                 self._send_down_at = min(self._send_down_at, now + level * (levels + 1))
         self._new = {}
         if {sender for _, sender in self._to_send_up.values()}.issuperset((self._state.me, *below)):
-            self._send_up_at = min(self._send_up_at, now)  # nobody else can add anything
+            self._send_up_at = min(self._send_up_at, now)  # the whole subtree has reported
         if self._send_up_at <= now:
             self._send_up_at = inf
             self._send(above, self._to_send_up)
@@ -106,7 +104,7 @@ class BatchSpreader:
         self._send_up_at = self._send_down_at = inf
 
     def _send(self, targets: Collection[NodeId], updates: Updates) -> None:
-        """Send updates to these nodes, but to none what it has sent."""
+        """Send each target the updates that did not come from it."""
         find = self._state.replica.find
         current = [each for each in updates.values() if targets and find(each[0]) is each[0]]
         senders = {sender for _, sender in current}

@@ -1,1 +1,1 @@
-"""Carries out operations, finds out when all live nodes hold the same view, and reports the changes."""
+"""Executes operations, detects when all live nodes have the same view, and reports the changes."""

@@ -1,7 +1,7 @@
-"""Settles the state of a node: compares views, exchanges entries, and reports what has settled.
+"""Drives convergence: tracks view changes, exchanges acknowledgements and reports converged scopes.
 
-Views are compared with an entry only after all registers of its datagram were merged. A change that is
-reported as converged is settled at that moment. An operation ends when its changes are reported.
+An entry is compared with the local view only after all registers in its datagram are merged. A change is
+reported as converged only if that is true at the time of the report, which also completes its operation.
 """
 
 from __future__ import annotations
@@ -22,11 +22,11 @@ from gossipgroups.protocol.wire.messages import ROOT, AskSettling, Entry, Rumour
 from gossipgroups.protocol.wire.outbox import Outbox
 
 FAREWELLS = 16
-"""How many leaving nodes are remembered, to be told when all have seen them leave."""
+"""Maximum number of leaving nodes that are notified when their leave converges."""
 
 
 class Settler:
-    """Connects the state, the convergence, the reports and the operations of one node."""
+    """Connects a node's state, convergence tracker, reports and operations."""
 
     def __init__(
         self,
@@ -50,10 +50,10 @@ class Settler:
         self._root_seen = (0, 0)
         """`State.epochs_digest` and the version of the live set at the last comparison."""
         self._farewells: dict[Peer, None] = {}
-        """Leaving nodes that wait until the root has settled."""
+        """Leaving nodes that are waiting for the root scope to converge."""
 
     def end_turn(self, now: float) -> None:
-        """Carry out operations, and report what has settled or is overdue."""
+        """Execute operations, and report the scopes that have converged or are overdue."""
         self._operations.run(now)
         self.compare_views(now)
         if not (self._convergence.open or self._reports.pending or self._operations.waiting):
@@ -61,12 +61,12 @@ class Settler:
         self._operations.pending(
             lambda settle: self._reports.scopes_for(settle.group, now, reopen=settle.reopen)
         )
-        # Groups may have waited for the report of the root, so look again after each round.
+        # Repeat, because reporting the root can unblock groups.
         while settled := self._convergence.settled(self._reports.waits_for_root):
             for scope in settled:
                 self._report(scope, now, converged=True)
             self._rumours.settled(settled)
-        # A node that never knew a deleted group does not send bits for it.
+        # A node that never knew a deleted group does not acknowledge it.
         for scope in self._convergence.close_implied(self._reports.is_deleted):
             self._report(scope, now, converged=True)
         for scope in self._reports.overdue(now):
@@ -75,7 +75,7 @@ class Settler:
                 self._convergence.look_again()
         for scope in sorted(self._operations.newly_awaited(), key=str):
             if scope not in self._reports.pending:
-                # It has changed and changed back within the turn, so there is nothing to report.
+                # The change was reverted within the turn, so there is nothing to report.
                 self._operations.reported(scope, converged=True)
 
     def _is_compared(self) -> bool:
@@ -83,7 +83,7 @@ class Settler:
         return not state.views.touched and self._root_seen == (state.epochs_digest, state.live.version)
 
     def compare_views(self, now: float) -> None:
-        """Begin to settle the scopes that have changed since the last comparison."""
+        """Restart convergence for the scopes that changed since the last call."""
         if self._is_compared():
             return
         self._operations.keeper.run(now)
@@ -104,7 +104,7 @@ class Settler:
             state.views.touched.clear()
 
     def send(self, now: float) -> None:
-        """Send the entries that are due, and tell leaving nodes when the root has settled."""
+        """Send the entries that are due, and notify leaving nodes once the root scope has converged."""
         if not self._convergence.quiet:
             self._send_due(Settling, self._convergence.pushes(now))
             self._send_due(AskSettling, self._convergence.asks(now))
@@ -119,7 +119,7 @@ class Settler:
         last: list[Entry] = []
         sections: list[bytes] = []
         for target, entries in targets:
-            if entries != last:  # all children get the same
+            if entries != last:  # encode once for all children
                 last, sections = entries, list(self._packed(shape, entries))
                 if shape is AskSettling and self._state.own.status is Status.LEFT:
                     # The rumour's retransmissions may all have gone to peers that have exited.
@@ -130,13 +130,13 @@ class Settler:
             self._outbox.open(peer)
 
     def say_farewell(self) -> None:
-        """Ask a few nodes whether all have seen this node leave."""
+        """Ask a few peers to confirm when this node's leave has converged."""
         for peer in self._gossip.draw(self._config.fanout):
             self._send_entries(AskSettling, peer, [self._convergence.entry(ROOT)])
             self._outbox.open(peer)
 
     def hear(self, peer: Peer, section: Settling | AskSettling, now: float) -> bool:
-        """Handle entries, and answer them. Returns whether the sender asks about a view that differs."""
+        """Process and reply to entries. Return whether the sender asked about a different view."""
         self.compare_views(now)
         asked = isinstance(section, AskSettling)
         differs = False
@@ -155,7 +155,7 @@ class Settler:
         return asked and differs
 
     def _waits_for_farewell(self, peer: Peer) -> bool:
-        """Whether a node is held gone, and has validated the address in its register."""
+        """Return whether a peer is gone, has validated its advertised address, and can still be tracked."""
         register = self._state.replica.nodes.get(peer.node_id)
         left = register is not None and not register.status.live and register.address == peer.address
         return left and len(self._farewells) < FAREWELLS and not self._outbox.withholds(peer)

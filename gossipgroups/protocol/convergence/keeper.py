@@ -1,12 +1,12 @@
-"""Keeps the members of this node in their groups for as long as the application wants them there.
+"""Restores local memberships that were overwritten by concurrent changes.
 
-Registers of other nodes can take such a member out of the view without knowing that it has joined: the leave
-of a process that ran before, the deletion of a group by the other side of a partition, or a presence that
-another node wrote under the same member id. The keeper notices this before the views are compared with those
-of others, and writes the presence again. If another node has taken the member id, the keeper first probes it.
+A remote register can remove a local member from the view without having observed its join. Examples are a
+previous process's leave, a group deletion across a partition, and another node's record for the same member
+id. The keeper detects this before views are compared, and rewrites the record. If another node has taken the
+member id, the keeper probes that node first.
 
-It does the same for a group that is being created. A process that has just started does not know which groups
-were deleted before, and so which epochs are used up. It hears of that when it has created such a group.
+Pending group creations are restored too, because a new process has no tombstones and discovers only
+afterwards that it reused an old epoch.
 """
 
 from __future__ import annotations
@@ -23,14 +23,14 @@ from gossipgroups.protocol.swim.holder_checks import HolderChecks
 
 
 class Merge(Protocol):
-    """Merges a register into the state of the node."""
+    """Callback that merges a register into the node's state."""
 
     def __call__(self, register: Register, now: float) -> object:
-        """Merge it at this time, on the node's clock."""
+        """Merge `register` at node time `now`."""
 
 
 class MembershipKeeper:
-    """Compares the memberships of one node with the views, and corrects what the views show."""
+    """Reconciles the views with the memberships that the application requested."""
 
     def __init__(
         self,
@@ -47,20 +47,20 @@ class MembershipKeeper:
         self._holders = holders
         self._merge = merge
         self.being_created: dict[str, None] = {}
-        """Groups that the application creates, and that some nodes may not hold yet."""
+        """Groups whose creation by this node has not converged yet."""
         self._unchecked_groups: dict[str, None] = {}
-        """Those of them that may have been deleted or evicted."""
+        """Groups in `being_created` that may have been deleted or evicted."""
         self._unchecked: dict[tuple[str, str], None] = {}
-        """Members of this node that the views may not show as they should."""
+        """Local members whose view entries may be wrong."""
 
     def write(self, register: Register, now: float) -> None:
-        """Merge a register that this node has written."""
+        """Merge a locally written register."""
         self._merge(register, now)
         if isinstance(register, PresenceRegister) and register.node_id == self._me:
             self._memberships.written(register)
 
     def end_received(self, end: PresenceRegister, now: float) -> None:
-        """Another node says that a membership of this node is over. The view may not show that."""
+        """Acknowledge a removal marker for a local member, whose removal the view may not reflect."""
         if end.epoch != NO_EPOCH or end.capabilities is not None:
             return
         self._merge(answer_to(end), now)
@@ -68,7 +68,7 @@ class MembershipKeeper:
             self._unchecked[end.group, member] = None
 
     def run(self, now: float) -> None:
-        """Correct what the views show of this node's members, as far as that can be decided now."""
+        """Correct the view entries of local members, except those that depend on a pending probe."""
         if self._unchecked_groups or self._unchecked or self._views.touched:
             self._correct(now)
         self._holders.turn_ended()
@@ -80,27 +80,27 @@ class MembershipKeeper:
             else:
                 self._carry_out(Create(group), now)
         if self._correct_views(now):
-            self._correct_views(now)  # a group that was made again has lost the other members of this node
+            self._correct_views(now)  # recreating a group drops its other local members
 
     def group_changed(self, group: str) -> None:
-        """Note that a group may have been deleted."""
+        """Schedule a check of a group that may have been deleted."""
         if group in self.being_created:
             self._unchecked_groups[group] = None
 
     def group_evicted(self, group: str) -> None:
-        """Give up the members of a group that was evicted for a limit. Other nodes evict it too."""
+        """Abandon the memberships in an evicted group, because peers evict it too."""
         self.group_changed(group)
         for member in self._memberships.members(group):
             self._memberships.discard(group, member)
 
     def is_undecided(self, group: str, member: str) -> bool:
-        """Whether another node has taken the id of this node's member, and may be alive or dead."""
+        """Return whether a local member's id was taken by a node whose liveness is still unknown."""
         return (group, member) in self._memberships and self._is_taken(group, member)
 
     def has_kept(self, group: str, member: str) -> bool:
-        """Returns whether a member that has joined is still in the view.
+        """Return whether a member is still in the view after its join.
 
-        Raises `MemberAlreadyJoined` when another living node has joined under the same member id.
+        Raises `MemberAlreadyJoined` if another live node joined with the same member id.
         """
         if self._is_taken(group, member):
             raise MemberAlreadyJoined(group, member)
@@ -111,7 +111,7 @@ class MembershipKeeper:
         return holder is not None and holder.node_id != self._me
 
     def _correct_views(self, now: float) -> bool:
-        """Returns whether anything had to be corrected."""
+        """Apply the necessary corrections, and return whether there were any."""
         is_corrected = False
         for group, members in self._views.touched.items():
             for member in members:
@@ -125,18 +125,18 @@ class MembershipKeeper:
         return is_corrected
 
     def _correction(self, group: str, member: str, now: float) -> Join | Leave | None:
-        """The operation that makes the view show a member as it should; `None` if there is none yet."""
+        """Return the operation that corrects a member's view entry, or `None` if none is needed yet."""
         is_shown = self._is_shown(group, member)
         membership = self._memberships.get(group, member)
         if membership is None or self._memberships.has_ended(group, member, self._replica):
             del self._unchecked[group, member]
             self._memberships.discard(group, member)
-            # An update outranked the leave, or a node that was long away has brought the presence back.
+            # An update superseded the leave, or a long-partitioned node resurrected the record.
             return Leave(group, member) if is_shown else None
         holder = None if is_shown else self._views[group].get(member)
         is_alive = None if holder is None else self._holders.ask(holder.node_id, now)
         if holder is not None and is_alive is None:
-            return None  # it may still answer
+            return None  # the probe is still pending
         del self._unchecked[group, member]
         if is_alive:
             self._memberships.replaced(group, member)
@@ -145,7 +145,7 @@ class MembershipKeeper:
         return Join(group, member, membership.capabilities, create=True)
 
     def _carry_out(self, command: Create | Join | Leave, now: float) -> None:
-        """Carry out an operation of this node again, unless there is no room for it."""
+        """Reapply a local operation, unless it would exceed a limit."""
         try:
             registers = self._rules.registers(command, took_over=True)
         except GossipError:

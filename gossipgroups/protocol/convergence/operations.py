@@ -1,11 +1,10 @@
-"""The operations of one coordinator: a queue, and those whose changes are not reported yet.
+"""Queues a coordinator's operations and tracks them to completion.
 
-Operations are carried out in the order in which they were called. Each is accepted or refused, once. An
-accepted operation is done when each scope that it has changed or waits for was reported. Its outcome says
-whether all of them had converged, or a deadline has passed.
+Operations execute in submission order, and each is accepted or refused exactly once. An accepted operation
+completes when every scope that it changed or awaits has been reported. Its outcome states whether they all
+converged before their deadlines.
 
-An accepted join is refused after all if another node has won the member id by then, unless the application
-has left since.
+An accepted join still fails if another node wins the member id first, unless the application has since left.
 """
 
 from __future__ import annotations
@@ -37,14 +36,14 @@ from gossipgroups.protocol.wire.messages import ROOT, Scope
 
 @dataclass(frozen=True, slots=True)
 class Applied:
-    """The operation was accepted, and is part of this node's state."""
+    """The operation was accepted and applied to the local state."""
 
     number: int
 
 
 @dataclass(frozen=True, slots=True)
 class Done:
-    """The operation's changes were reported. `converged` is false if a deadline has passed before."""
+    """The operation's changes were reported. `converged` is false if a deadline expired first."""
 
     number: int
     converged: bool
@@ -52,7 +51,7 @@ class Done:
 
 @dataclass(frozen=True, slots=True)
 class Refused:
-    """The operation has changed nothing, or a join has lost its member id to another node."""
+    """The operation failed without effect, or a join lost its member id to another node."""
 
     number: int
     error: GossipError
@@ -63,23 +62,23 @@ Outcome = Applied | Done | Refused
 
 @dataclass(slots=True)
 class _Carried:
-    """An operation that was carried out and is not done yet."""
+    """An operation that has been applied but has not completed."""
 
     waits: int = 0
-    """How many scopes must still be reported."""
+    """Number of scopes still to be reported."""
     converged: bool = True
     joined: PresenceRegister | None = None
-    """The presence that a join has written, unless the application has left since."""
+    """The record written by a join, unless the application has since left."""
     created: str | None = None
-    """The group that a `Create` has made."""
+    """The group written by a `Create`."""
 
 
 class Operations:
-    """The queue of operations, and those that wait for their changes to be reported.
+    """Tracks queued and in-flight operations.
 
-    - `merge`: merges a register that an operation has written.
-    - `challenges`: finds out whether another node still holds a member id that a join wants.
-    - `defences`: the same for an id that another node has taken from a member of this one.
+    - `merge`: merges a register written by an operation.
+    - `challenges`: probes the current owner of a member id that a join requests.
+    - `defences`: probes a node that has taken over a local member's id.
     """
 
     def __init__(
@@ -99,40 +98,40 @@ class Operations:
         self._queue: deque[tuple[int, Command]] = deque()
         self._carried: dict[int, _Carried] = {}
         self._by_scope: dict[Scope, list[int]] = {}
-        """The operations that wait for the report of each scope."""
+        """The operations waiting for each scope's report."""
         self._newly_awaited: set[Scope] = set()
         self._joins: dict[tuple[Any, ...], _Carried] = {}
-        """Joins that are not done yet, by the keys of their presences."""
+        """In-flight joins, by register key."""
         self._undecided: list[int] = []
-        """Joins whose member id another node has taken. That node may be dead."""
+        """Joins whose member id was taken by another node, which may be dead."""
         self._settling: list[tuple[int, Settle]] = []
-        """Accepted `Settle` operations that do not know yet which scopes they wait for."""
+        """Accepted `Settle` operations whose scopes have not been determined yet."""
         self._last = 0
         self.outcomes: list[Outcome] = []
 
     @property
     def idle(self) -> bool:
-        """Whether every operation was accepted or refused."""
+        """Whether every operation has been accepted or refused."""
         return not self._queue
 
     @property
     def waiting(self) -> bool:
-        """Whether any operation was carried out and is not done yet."""
+        """Whether any operation is in flight."""
         return bool(self._carried)
 
     def newly_awaited(self) -> set[Scope]:
-        """The scopes for whose reports operations have begun to wait since the last call."""
+        """Return the scopes that operations started waiting for since the last call."""
         scopes, self._newly_awaited = self._newly_awaited, set()
         return scopes
 
     def submit(self, command: Command) -> int:
-        """Queue an operation. Returns its number, which its outcomes carry too."""
+        """Queue an operation, and return the number that identifies its outcomes."""
         self._last += 1
         self._queue.append((self._last, command))
         return self._last
 
     def run(self, now: float) -> None:
-        """Carry out the operations that can be carried out now."""
+        """Execute queued operations until one blocks."""
         self.keeper.run(now)
         self._write_delayed(now)
         undecided, self._undecided = self._undecided, []
@@ -149,7 +148,7 @@ class Operations:
         self._challenges.turn_ended()
 
     def refuse_all(self, error: GossipError) -> None:
-        """Refuse all queued operations, and give up all memberships, because the node leaves."""
+        """Refuse all queued operations and abandon all memberships when the node leaves."""
         self._memberships.clear()
         self._refuse(self._delayed.clear(), error)
         while self._queue:
@@ -166,7 +165,7 @@ class Operations:
                 self._await(number, scopes_of(settle))
 
     def reported(self, scope: Scope, converged: bool) -> None:
-        """Note that the changes of a scope were reported to the application."""
+        """Advance the operations that were waiting for a scope to be reported."""
         for number in self._by_scope.pop(scope, ()):
             carried = self._carried[number]
             carried.waits -= 1
@@ -209,7 +208,7 @@ class Operations:
             self._await(number, {_scope(register) for register in registers})
 
     def _write_delayed(self, now: float) -> None:
-        """Write the updates that have waited for this batch."""
+        """Write the updates that are due in this batch."""
         for (group, member), numbers in self._delayed.take(now).items():
             if self.keeper.is_undecided(group, member):
                 for number in numbers:
@@ -224,9 +223,9 @@ class Operations:
                 self._await(number, {group})
 
     def _write(self, group: str, member: str, now: float) -> None:
-        """Write the capabilities that a member is to have. Raises the `GossipError` that forbids it."""
+        """Write a member's pending capabilities. Raises `GossipError` if the update is now invalid."""
         membership = self._memberships.get(group, member)
-        if membership is None:  # another node has taken the member out, or has taken over its id
+        if membership is None:  # another node removed the member or took over its id
             is_held_by_another = self._memberships.is_contested(group, member)
             raise MemberNotJoined(group, member, is_held_by_another=is_held_by_another)
         try:
@@ -241,23 +240,23 @@ class Operations:
             self.keeper.write(register, now)
 
     def _refuse(self, numbers: Iterable[int], error: GossipError) -> None:
-        """Refuse operations that were accepted, but whose registers were not written yet."""
+        """Fail accepted operations whose registers have not been written."""
         for number in numbers:
             del self._carried[number]
             self.outcomes.append(Refused(number, error))
 
     def _withdraw(self, groups: Iterable[str], member: str) -> None:
-        """Note that the application has taken a member out of these groups, whichever node holds its id."""
+        """Record that the application removed a member from `groups`, whichever node owns its id."""
         for group in groups:
             self._memberships.discard(group, member)
             for number in self._delayed.remove(group, member):
-                self._await(number, {group})  # which the leave changes
+                self._await(number, {group})  # completes together with the leave
             join = self._joins.pop((PresenceRegister.KIND, group, member), None)
             if join is not None:
                 join.joined = None
 
     def _await(self, number: int, scopes: set[Scope]) -> None:
-        """Let an operation wait until these scopes are reported."""
+        """Complete an operation once all `scopes` have been reported."""
         self._carried[number].waits = len(scopes)
         for scope in scopes:
             self._by_scope.setdefault(scope, []).append(number)
@@ -269,7 +268,7 @@ class Operations:
         carried = self._carried[number]
         joined = carried.joined
         if joined is not None and self.keeper.is_undecided(joined.group, joined.member):
-            carried.converged = False  # if the member comes back, not all other nodes hold it yet
+            carried.converged = False  # even if the member is restored, some peers will not have it yet
             self._undecided.append(number)
             return
         del self._carried[number]

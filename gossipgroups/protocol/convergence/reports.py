@@ -1,8 +1,8 @@
-"""Makes events: the differences between the view that was reported last and the one that is reported now.
+"""Generates events by diffing each view against the one last reported.
 
-For each group, all events so far add up to the view that was reported last. Each report is later than the one
-before. A change that has not settled by its deadline is reported with `converged=False`. The creation of a
-group is reported before its members, and its deletion after they are gone.
+Replaying a group's events yields its last reported view, and reports never go back in time. A change that
+misses its deadline is reported with `converged=False`. A group's creation is reported before its members
+join, and its deletion after they leave.
 """
 
 from __future__ import annotations
@@ -32,7 +32,7 @@ from gossipgroups.protocol.wire.messages import ROOT, Scope
 
 
 class Reports:
-    """What one node has reported to its application about groups."""
+    """Tracks the group state that has been reported to the application."""
 
     def __init__(self, state: State, config: Config) -> None:
         self._me = state.me
@@ -42,38 +42,38 @@ class Reports:
         self._unreported_groups = state.unreported_groups
         self._deadline = config.convergence_deadline
         self._epochs: dict[str, int] = {}
-        """The epoch of each group that was reported last."""
+        """The last reported epoch of each group."""
         self._reported: dict[str, dict[str, PresenceRegister]] = {}
-        """The view of each group that was reported last."""
+        """The last reported view of each group."""
         self._since: dict[Scope, float] = {}
-        """The scopes with changes that are not reported yet, and since when."""
+        """The time of each scope's oldest unreported change."""
         self._queue: list[tuple[float, int, Scope]] = []
-        """The same as a heap. Entries of scopes that were reported are outdated, and removed at its top."""
+        """`_since` as a heap. Entries for reported scopes are removed lazily."""
         self._number = count()
         self._timed_out: set[Scope] = set()
         """Scopes that were reported at their deadline and have not converged since."""
         self._timed_out_epochs: set[str] = set()
-        """Groups whose creation or deletion was part of such a report of the root."""
+        """Groups whose creation or deletion was reported at the root scope's deadline."""
         self._touched: dict[str, dict[str, None]] = {}
-        """Members in which a view may differ from the one reported last."""
+        """Members that may have changed since the last report."""
         self._shown: dict[str, dict[str, PresenceRegister]] = {}
         """Members that the application may have seen before they were reported."""
         self._hidden: dict[str, dict[str, Reason]] = {}
-        """Reported members that the application may have seen missing, and why they were."""
+        """Reported members that were absent from a snapshot, with the reason."""
         self.events: list[Event] = []
         self.times: ConvergenceTimes = ConvergenceTimes()
 
     def changed(self, scope: Scope, now: float) -> None:
-        """Note that a scope differs from what was reported. Its deadline begins now."""
+        """Record an unreported change, starting the scope's deadline unless it is already running."""
         if scope not in self._since:
             self._wait(scope, now)
 
     def shown(self, group: str, members: Iterable[str]) -> None:
-        """Note that these members of a group have changed, and that the application may see it in a snapshot.
+        """Record member changes that the application can now observe in a snapshot.
 
-        It may see a member that is gone again before it was reported. Such a member is reported to have
-        joined and left, both not converged. Otherwise an application that has seen it would keep it for ever.
-        In the same way, a reported member that was missing for a while is reported to have left and joined.
+        A member that disappears before being reported produces an unconverged join and leave, because an
+        application that saw it would otherwise keep it forever. Likewise, a reported member that is
+        temporarily absent produces a leave and a join.
         """
         view, reported = self._views[group], self.reported(group)
         touched = self._touched.setdefault(group, {})
@@ -86,7 +86,7 @@ class Reports:
 
     @property
     def pending(self) -> Collection[Scope]:
-        """The scopes with changes that are not reported yet."""
+        """The scopes with unreported changes."""
         return self._since.keys()
 
     def scopes_for(self, group: str | None, now: float, *, reopen: bool) -> set[Scope]:
@@ -108,14 +108,13 @@ class Reports:
         return scopes
 
     def changed_at(self, scope: Scope) -> float | None:
-        """When a scope began to differ from what was reported; `None` if it does not differ."""
+        """Return the time of a scope's oldest unreported change, or `None`."""
         return self._since.get(scope)
 
     def waits_for_root(self, scope: Scope) -> bool:
-        """Whether a scope is a group whose creation is not reported yet. Its members are reported after it.
+        """Return whether a scope is a group whose creation must still be reported before its members.
 
-        Until then its scope must stay open, because other nodes may be live by then, and must hold the view
-        too.
+        The scope must stay open until then, because nodes that join meanwhile must also acknowledge the view.
         """
         register = self._replica.groups.get(scope) if isinstance(scope, str) else None
         return (
@@ -125,11 +124,11 @@ class Reports:
         )
 
     def is_deleted(self, scope: Scope) -> bool:
-        """Whether a scope is a group that does not exist."""
+        """Return whether a scope is a group that does not exist."""
         return isinstance(scope, str) and not exists(epoch_of(self._replica, scope))
 
     def overdue(self, now: float) -> list[Scope]:
-        """The scopes whose deadline has passed, the root first."""
+        """Return the scopes whose deadline has passed, the root first."""
         if now < self.deadline:
             return []
         late: dict[Scope, tuple[float, int, Scope]] = {}
@@ -142,7 +141,7 @@ class Reports:
 
     @property
     def deadline(self) -> float:
-        """When the first deadline passes; infinity if there is none."""
+        """The earliest convergence deadline, or infinity."""
         while self._queue:
             since, _, scope = self._queue[0]
             if self._since.get(scope) == since:
@@ -151,9 +150,9 @@ class Reports:
         return inf
 
     def report(self, scope: Scope, converged: bool) -> bool:
-        """Make the events of a scope. Returns false if they must wait until the root is reported."""
+        """Emit a scope's events. Return false if they must wait for the root scope's report."""
         if not converged and self.waits_for_root(scope) and ROOT in self._since:
-            self._wait(scope, self._since[ROOT])  # overdue again together with the root
+            self._wait(scope, self._since[ROOT])  # adopt the root scope's deadline
             return False
         self._since.pop(scope, None)
         if converged:
@@ -167,11 +166,11 @@ class Reports:
         return True
 
     def reported(self, group: str) -> Mapping[str, PresenceRegister]:
-        """The view of a group that was reported last."""
+        """Return a group's last reported view."""
         return self._reported.get(group, {})
 
     def forget(self, group: str) -> None:
-        """Drop a group that the replica has dropped. Its end is reported now, if it was not before."""
+        """Stop tracking a group that left the replica, first reporting its deletion if necessary."""
         if exists(self._epochs.get(group, 0)):
             self._tell_members(group, {}, converged=False)
             self.events.append(GroupDeleted(group, converged=False))
@@ -186,7 +185,6 @@ class Reports:
         self._hidden.pop(group, None)
 
     def _wait(self, scope: Scope, since: float) -> None:
-        """Let a scope wait for its report since this time."""
         self._since[scope] = since
         heappush(self._queue, (since, next(self._number), scope))
 
@@ -210,7 +208,7 @@ class Reports:
             self._epochs[group] = epoch
 
     def _tell_missed(self, group: str, epoch: int) -> None:
-        """Report earlier epochs of a group that ended unreported, if their members were shown."""
+        """Report a group's earlier, unreported epochs if their members were visible in a snapshot."""
         shown = self._shown.get(group, {})
         missed = sorted((each.epoch, member) for member, each in shown.items() if each.epoch < epoch)
         for _, members in groupby(missed, itemgetter(0)):
@@ -220,7 +218,7 @@ class Reports:
             self.events.append(GroupDeleted(group, converged=False))
 
     def _tell_passing(self, presence: PresenceRegister) -> None:
-        """Report a member that has come and gone before it was reported."""
+        """Emit a join and a leave for a member that disappeared before it was reported."""
         group, member = presence.group, presence.member
         self._tell_join(presence, converged=False)
         self.events.append(MemberLeftGroup(group, False, member, self._reason(presence)))
@@ -270,7 +268,7 @@ class Reports:
             self._reported.pop(group, None)
 
     def _reason(self, presence: PresenceRegister) -> Reason:
-        """Why a reported member is gone."""
+        """Return the reason why a reported member left the view."""
         group = self._replica.groups.get(presence.group)
         if group is None or group.epoch != presence.epoch:
             return "deleted"
@@ -279,6 +277,6 @@ class Reports:
             return "left"
         if presence.node_id == self._me and self._memberships.is_contested(presence.group, presence.member):
             return "replaced"
-        # Another node has taken the id over. From a node that answers, it can do so only after a leave.
+        # Another node took over the id. If the previous owner is responsive, it must have left first.
         node = self._replica.nodes.get(presence.node_id)
         return "left" if node is not None and node.status in (Status.ALIVE, Status.LEFT) else "failed"

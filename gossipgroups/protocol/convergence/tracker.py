@@ -1,25 +1,21 @@
-"""Finds out which views are settled: all nodes that this one takes to be alive have had the same view.
+"""Detects convergence: a view has converged once every node considered alive has acknowledged it.
 
-Applications are told that such a change has *converged*.
+Convergence is tracked per *scope*: one group, the root (the sets of groups and live nodes), or the whole
+state. For each scope, a node keeps a *stamp* (a round number) and an acknowledgement bitmap over the sorted
+live ids. Nodes exchange these as *entries*. With D as the view's digest and L as the live set's:
 
-This is done for each scope: a group, the root, or everything at once. A node keeps a bitmap over its sorted
-live ids, and a stamp. The bits say which nodes have held the view at this stamp. D is the digest of this
-node's view of the scope, and L that of its live set.
+    D or L changes                      increment the stamp, and reset the bitmap to the local bit
+    entry with the same D and L         higher stamp: adopt it and its bitmap, and add the local bit
+                                        equal stamp: take the union of the bitmaps
+                                        lower stamp: ignore it
+    entry with a different D or L       buffer it in case the view catches up; possibly start a repair
+    D or L changes and reverts          no effect if both happen between two comparisons
+    every *alive* node's bit is set     the scope has converged
 
-    D or L changes                      stamp + 1, and only this node's own bit
-    an entry with the same D and L      its stamp is higher: take its bits over, and add the own one
-                                        its stamp is equal: add its bits
-                                        its stamp is lower: ignore it
-    an entry with another D or L        keep it for a moment, as D and L may become the same; at most repair
-    D and L change, and change back     nothing, if this was between two comparisons
-    all nodes held *alive*              the scope is settled
-    have their bits
+A node thus publishes only one D and L per stamp, so an acknowledgement never counts for another view.
 
-So at one stamp a node holds only one D and L, and a bit never counts for another view.
-
-The bits travel up and down a tree (`spanning.py`). A node that has waited too long asks others. It first asks
-nodes below it whose bits are missing. If there are none, it asks its parent, whose bits may have been lost.
-Later it also asks nodes at random.
+Bitmaps travel up and down a spanning tree (`spanning.py`). After a timeout, a node polls the descendants
+whose acknowledgements are missing, or else its parent. Later retries also poll random peers.
 """
 
 from __future__ import annotations
@@ -37,42 +33,45 @@ from gossipgroups.protocol.swim.live import LiveSet
 from gossipgroups.protocol.wire.messages import ROOT, WHOLE, Entry, Scope
 
 IMPATIENCE = 0.1
-"""How long a node waits before it asks for bits from below, as a share of the other waits."""
+"""Delay before polling descendants, as a fraction of the normal retry delay."""
 ASKED = 3
-"""How many nodes below are asked at once for missing bits."""
+"""Number of descendants polled concurrently for missing acknowledgements."""
 RETRY_GROWTH = 1.4
-"""Each wait before asking again, as a multiple of the one before."""
+"""Backoff factor between retries."""
 LONGEST_RETRY = 10
-"""The longest wait before asking again, as a multiple of the first."""
+"""Maximum retry delay, as a multiple of the initial delay."""
 
 
 @dataclass(slots=True)
 class Settlement:
-    """How far one scope has settled."""
+    """The convergence state of one scope."""
 
     digest: int = 0
     """The digest of this node's view."""
     stamp: int = 0
     bits: int = 0
     held: int = 0
-    """The digest of the view that the bits are about."""
+    """The view digest that the bitmap refers to."""
     live: int = 0
-    """The digest of the live set that the bits are about."""
+    """The live set digest that the bitmap refers to."""
     told_up: bool = False
     told_down: bool = False
-    """Whether the parent, and the children, were sent the entry at this stamp."""
+    """Whether the entry for this stamp was sent to the parent and to the children, respectively."""
     retry_at: float = 0.0
-    """When to ask other nodes."""
+    """When to poll peers."""
     wait: float = 0.0
     is_used: bool = True
-    """Whether an entry with this stamp was sent, or the scope has settled at it. If not, the next view gets
-    the same stamp, so that a burst of changes leaves all nodes at equal stamps."""
+    """Whether this stamp has been sent or has converged.
+
+    An unused stamp is reused for the next view, so that a burst of changes leaves all nodes with equal
+    stamps.
+    """
     paused_until: float = 0.0
-    """Until when more changes are on their way."""
+    """The time until which further changes are expected."""
 
 
 class Convergence:
-    """All scopes of one node. The caller reports changes, and sends and receives the entries."""
+    """Tracks the convergence of all scopes. The caller supplies changes and transports the entries."""
 
     __slots__ = (
         *("_config", "_dirty", "_early", "_live", "_me", "_paced_until", "_random", "_required_before"),
@@ -86,37 +85,36 @@ class Convergence:
         self._random = random
         self._scopes: dict[Scope, Settlement] = {ROOT: Settlement(), WHOLE: Settlement()}
         self._seen: tuple[int, int | None] = (-1, None)
-        """A version of the live set, and this node's own place in it."""
+        """Cached live set version, and this node's index in that version."""
         self._early = EarlyBits(config.settle_retry)
         self._dirty: dict[Scope, None] = {}
         """Scopes whose entries may have to be sent."""
         self._paced_until = 0.0
-        """Until when no entry is sent at a new stamp."""
+        """The earliest time for sending an entry with a new stamp."""
         self.lag: float = 0.0
-        """How long a datagram may wait in a socket. The caller sets it."""
+        """Expected queueing delay in a socket, in seconds. Set by the caller."""
         self.open: dict[Scope, None] = {}
-        """Scopes that are not settled, or whose bits have changed since."""
+        """Scopes that have not converged, or whose bitmap changed afterwards."""
         self._unchecked: dict[Scope, None] = {}
-        """Open scopes that may be closed by now. To look at all open scopes after each change would take
-        longest of all when thousands of groups change at once."""
+        """Open scopes that may have converged. This avoids rescanning thousands of scopes per change."""
         self._required_before = 0
-        """The nodes that had to hold a view when `settled` was called last."""
+        """Bitmap of the nodes whose acknowledgement was required at the last check."""
 
     def __getitem__(self, scope: Scope) -> Settlement:
         return self._scopes[scope]
 
     def add(self, group: str) -> None:
-        """Add the scope of a group, or look at it again, as the group was created or deleted."""
+        """Add or recheck a group's scope after the group was created or deleted."""
         self._scopes.setdefault(group, Settlement())
         if group in self.open:
             self._unchecked[group] = None
 
     def look_again(self) -> None:
-        """Look at all open scopes: when the root is reported, some have waited for it, or follow from it."""
+        """Recheck all open scopes, because reporting the root scope can unblock or imply them."""
         self._unchecked = dict(self.open)
 
     def forget(self, group: str) -> None:
-        """Drop the scope of a group."""
+        """Remove a group's scope."""
         if group in self._scopes:
             self._scopes[WHOLE].digest ^= self._scopes.pop(group).digest
             self.open.pop(group, None)
@@ -124,10 +122,10 @@ class Convergence:
             self._dirty.pop(group, None)
 
     def update(self, scope: Scope, digest: int, now: float) -> bool:
-        """Set the digest of this node's view of a scope. Returns whether it has changed."""
+        """Set the digest of a scope's local view, and return whether it changed."""
         settlement = self._scopes.get(scope)
         if digest == (0 if settlement is None else settlement.digest):
-            return False  # also for a group that was just forgotten: it would be kept for ever
+            return False  # also avoids leaking a scope for a group that just expired
         if settlement is None:
             settlement = self._scopes[scope] = Settlement()
         whole = self._scopes[WHOLE]
@@ -138,7 +136,7 @@ class Convergence:
         return True
 
     def pause(self, group: str, until: float, now: float) -> None:
-        """Send no entry about a new view of a group before this time, as more changes are on their way."""
+        """Delay a group's new entries until time `until`, because more changes are in flight."""
         for scope in (group, WHOLE):
             if scope in self._scopes:  # the group itself may not be known yet
                 self._scopes[scope].paused_until = until
@@ -146,13 +144,13 @@ class Convergence:
                     self._press(scope, now)
 
     def live_changed(self, unreported: Iterable[Scope], now: float) -> None:
-        """Begin anew for scopes that are open or not reported yet, as the live set has changed."""
+        """Restart the open and unreported scopes after the live set changed."""
         for scope in dict.fromkeys((ROOT, *self.open, *unreported)):
             self._restart(scope, now)
         self._restart(WHOLE, now, press=WHOLE in self.open)
 
     def hear(self, live: int, entry: Entry, now: float) -> bool | None:
-        """Handle an entry. Returns `None` if its view is another, or else whether this node knows more."""
+        """Merge an entry. Return whether this node is ahead of the sender, or `None` if views differ."""
         settlement = self._scopes.get(entry.scope)
         bits = int.from_bytes(entry.bits, "big")
         if settlement is None or live != self._live.digest or entry.digest != settlement.digest:
@@ -166,10 +164,7 @@ class Convergence:
         return entry.stamp < settlement.stamp or bool(settlement.bits & ~bits)
 
     def settled(self, waits: Callable[[Scope], bool] = lambda scope: False) -> list[Scope]:
-        """Close the open scopes that are complete, but for those that `waits` holds back.
-
-        Returns them, the root first.
-        """
+        """Close and return the converged scopes, root first, except those for which `waits` is true."""
         if not self.open:
             return []
         required = self._required()
@@ -181,7 +176,7 @@ class Convergence:
             return []
         self._dirty.update(dict.fromkeys(done))
         if WHOLE in done:
-            done = list(self.open)  # `WHOLE` covers all of them, and the others hear of it alone
+            done = list(self.open)  # `WHOLE` covers every scope, so only its entry is sent
         for scope in done:
             self._close(scope)
         if ROOT in done:
@@ -189,10 +184,9 @@ class Convergence:
         return sorted(done, key=lambda scope: (isinstance(scope, str), scope))
 
     def close_implied(self, is_implied: Callable[[Scope], bool]) -> list[Scope]:
-        """Close scopes whose view follows from the root, once the root has settled.
+        """Close and return the open scopes that are implied by a converged root scope.
 
-        Returns those that were open. Call this after `settled`: neither looks again at scopes that stay open,
-        until something changes.
+        Call this after closing the converged scopes, because the rest are not rechecked until they change.
         """
         done = [] if ROOT in self.open else [scope for scope in self._unchecked if is_implied(scope)]
         for scope in done:
@@ -202,15 +196,15 @@ class Convergence:
 
     @property
     def quiet(self) -> bool:
-        """Whether there is nothing to send and nothing to ask for."""
+        """Whether there are no entries to send or request."""
         return not (self._dirty or self.open)
 
     def is_settled(self, scope: Scope) -> bool:
-        """Whether a scope is not open."""
+        """Return whether a scope has converged."""
         return scope not in self.open
 
     def pushes(self, now: float) -> Iterable[tuple[NodeId, list[Entry]]]:
-        """The entries that are due to go up or down the tree, by the node that gets them."""
+        """Return the entries to send up or down the tree now, grouped by recipient."""
         if not self._dirty:
             return ()
         size = len(self._live.ids)
@@ -225,10 +219,10 @@ class Convergence:
         for scope in self._dirty:
             settlement = self._scopes[scope]
             if settlement.live != self._live.digest:
-                continue  # settled and reported under an earlier live set
+                continue  # converged and reported under an earlier live set
             if together and scope in self.open and scope is not WHOLE:
                 continue
-            # Wait a little with new stamps, so that a burst of changes settles together.
+            # Delay new stamps briefly, so that a burst of changes converges in one round.
             waits = is_paced or now < settlement.paused_until
             if waits and not (settlement.told_up or settlement.told_down):
                 held_back[scope] = None
@@ -243,7 +237,7 @@ class Convergence:
         return targets.items()
 
     def asks(self, now: float) -> Iterable[tuple[NodeId, list[Entry]]]:
-        """The entries of scopes that have waited too long, by the node to ask about them."""
+        """Return the entries whose retry timer expired, grouped by the peer to poll."""
         if not self.open:
             return ()
         self._together(now)
@@ -260,7 +254,7 @@ class Convergence:
         return targets.items()
 
     def entry(self, scope: Scope) -> Entry:
-        """What this node knows of a scope, as it is sent."""
+        """Return a scope's entry for transmission, and mark its stamp as used."""
         settlement = self._scopes[scope]
         settlement.is_used = True
         width = (len(self._live.ids) + 7) // 8
@@ -268,7 +262,7 @@ class Convergence:
 
     @property
     def deadline(self) -> float:
-        """When something is due even if no datagram comes; infinity when nothing is."""
+        """The time of the next send or retry, or infinity."""
         if self.quiet:
             return inf
         due = inf
@@ -279,16 +273,16 @@ class Convergence:
         return due
 
     def _ask_at(self, scope: Scope) -> float:
-        """When to ask for the missing holders of a scope. Until then, word of them may be on its way."""
+        """Return when to poll for missing acknowledgements, allowing for those still in flight."""
         return self._scopes[scope].retry_at + HOPS * self.lag
 
     @property
     def _crowded(self) -> bool:
-        """Whether so many scopes are open that they settle as one."""
+        """Whether enough scopes are open to track them together as `WHOLE`."""
         return len(self.open) - (WHOLE in self.open) > self._config.settle_together
 
     def _together(self, now: float) -> bool:
-        """Whether many open scopes settle as one. If so, opens `WHOLE`."""
+        """Open `WHOLE` if too many scopes are open, and return whether that is the case."""
         is_crowded = self._crowded
         if is_crowded and WHOLE not in self.open:
             self._press(WHOLE, now)
@@ -298,7 +292,7 @@ class Convergence:
         return (WHOLE,) if WHOLE in self.open and self._crowded else self.open
 
     def _restart(self, scope: Scope, now: float, press: bool = True) -> None:
-        """Begin anew with this node's own bit, if the bits are about another view or live set."""
+        """Reset the bitmap to the local bit if the view or the live set changed."""
         settlement = self._scopes[scope]
         if (settlement.held, settlement.live) != (settlement.digest, self._live.digest):
             settlement.held, settlement.live = settlement.digest, self._live.digest
@@ -313,7 +307,7 @@ class Convergence:
             self._press(scope, now)
 
     def _take(self, settlement: Settlement, stamp: int, bits: int) -> bool:
-        """Add received bits about this node's own view. Returns whether any was new."""
+        """Merge a received bitmap for the local view, and return whether anything changed."""
         before = settlement.stamp, settlement.bits
         settlement.stamp, bits = joined(*before, stamp, bits)
         settlement.bits = bits & self._all() | self._own()
@@ -322,7 +316,7 @@ class Convergence:
         return before != (settlement.stamp, settlement.bits)
 
     def _press(self, scope: Scope, now: float) -> None:
-        """Open a scope, and begin its waits anew."""
+        """Open a scope and reset its retry backoff."""
         settlement = self._scopes[scope]
         self.open[scope] = self._unchecked[scope] = None
         settlement.wait = self._config.settle_retry
@@ -331,7 +325,7 @@ class Convergence:
         self._dirty[scope] = None
 
     def _close(self, scope: Scope) -> None:
-        """Note that a scope has settled."""
+        """Mark a scope as converged."""
         del self.open[scope]
         if not self.open:
             self.open.clear()  # an emptied dict is still as slow to iterate over as the full one was
@@ -339,13 +333,13 @@ class Convergence:
         self._scopes[scope].is_used = True
 
     def _place(self) -> int | None:
-        """This node's own place; `None` once it has left."""
+        """Return this node's index in the live set, or `None` after it has left."""
         if self._seen[0] != self._live.version:
             self._seen = (self._live.version, self._live.place(self._me))
         return self._seen[1]
 
     def _own(self) -> int:
-        """This node's own bit; 0 once it has left."""
+        """Return this node's bit, or 0 after it has left."""
         place = self._place()
         return 0 if place is None else 1 << place
 
@@ -353,7 +347,7 @@ class Convergence:
         return (1 << len(self._live.ids)) - 1
 
     def _required(self) -> int:
-        """The bits of all nodes that must hold a view. Suspects need not."""
+        """Return a bitmap of the nodes that must acknowledge a view, which excludes suspects."""
         return self._all() & ~self._live.suspect_mask()
 
     def _is_complete(self, scope: Scope) -> bool:
@@ -366,7 +360,7 @@ class Convergence:
         return tree_of(self._live, settlement.digest)
 
     def _whom_to_tell(self, settlement: Settlement, place: int) -> list[int]:
-        """The places that get the entry now. Each gets it once at each stamp."""
+        """Return the indices to send the entry to now. Each receives it once per stamp."""
         tree = self._tree(settlement)
         targets: list[int] = []
         if not settlement.told_up and not tree.below(place) & ~settlement.bits:
@@ -379,10 +373,7 @@ class Convergence:
         return targets
 
     def _patience(self, settlement: Settlement) -> float:
-        """The factor for the wait before this node asks.
-
-        A node that lacks bits from below asks first, because the nodes above wait for it.
-        """
+        """Return the retry delay factor. An incomplete subtree retries sooner, since it blocks the rest."""
         place = self._place()
         lacks = place is not None and self._tree(settlement).below(place) & ~settlement.bits
         return IMPATIENCE if lacks else 1.0
@@ -405,6 +396,6 @@ class Convergence:
         return [ids[each] for each in dict.fromkeys(asked)]
 
     def _some_of(self, mask: int, count: int) -> list[int]:
-        """Up to `count` of the places in a bitmap, at random."""
+        """Return up to `count` random indices from a bitmap."""
         places = [place for place in range(mask.bit_length()) if mask >> place & 1]
         return [places.pop(self._random.randrange(len(places))) for _ in range(min(count, len(places)))]

@@ -1,1 +1,1 @@
-"""Groups: the replica, the views that are computed from it, and what operations may change."""
+"""Group state: the CRDT replica, the views derived from it, and the rules for operations."""

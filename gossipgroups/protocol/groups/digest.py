@@ -1,7 +1,7 @@
-"""The digest of a replica: a hash tree of fixed shape over the 64-bit hashes of its registers.
+"""The replica digest: a fixed two-level hash tree over 64-bit register hashes.
 
-A bucket is the exclusive or of all hashes that begin with its six bits. The root is the exclusive or of all
-buckets. So two replicas with the same registers have the same root, whatever the order in which these came.
+Each bucket is the XOR of the hashes with its six-bit prefix, and the root is the XOR of all buckets. The root
+is therefore independent of the order in which registers arrive.
 """
 
 from __future__ import annotations
@@ -11,11 +11,11 @@ from collections.abc import Sequence
 
 BUCKETS = 64
 BUCKET_SHIFT = 58
-"""A hash without its last 58 bits is its bucket. Each bucket is one of 64 equal intervals."""
+"""Shift that maps a hash to its bucket, which is one of 64 equal intervals."""
 
 
 class DigestTree:
-    """The root and the buckets. A change costs two exclusive ors."""
+    """The root and bucket digests. An update costs two XORs."""
 
     __slots__ = ("buckets", "root")
 
@@ -24,18 +24,18 @@ class DigestTree:
         self.buckets: list[int] = [0] * BUCKETS
 
     def toggle(self, register_hash: int) -> None:
-        """Add the hash of a register, or remove it if it was added before."""
+        """Add a register's hash, or remove it if it is already present."""
         self.root ^= register_hash
         self.buckets[register_hash >> BUCKET_SHIFT] ^= register_hash
 
     def summary(self) -> tuple[int, bytes]:
-        """The non-empty buckets: a mask of 64 bits, and their 8-byte digests in order."""
+        """Return a 64-bit mask of the non-empty buckets, and their 8-byte digests in order."""
         mask = sum(1 << index for index, digest in enumerate(self.buckets) if digest)
         return mask, pack_hashes([digest for digest in self.buckets if digest])
 
 
 def read_summary(mask: int, digests: bytes) -> list[int]:
-    """The 64 buckets of a `summary`. The caller must check that the mask fits the number of digests."""
+    """Expand a `summary` to 64 buckets. The caller must check that the mask matches the digest count."""
     held = iter(unpack_hashes(digests))
     return [next(held) if mask >> index & 1 else 0 for index in range(BUCKETS)]
 
@@ -51,15 +51,15 @@ def unpack_hashes(packed: bytes) -> Sequence[int]:
 
 
 def bucket_of(register_hash: int) -> int:
-    """The bucket of a hash."""
+    """Return the bucket of a hash."""
     return register_hash >> BUCKET_SHIFT
 
 
 def buckets_of(first: int, last: int) -> range:
-    """The buckets of the hashes from `first` to `last`."""
+    """Return the buckets of the hashes from `first` to `last`."""
     return range(bucket_of(first), bucket_of(last) + 1)
 
 
 def interval(bucket: int) -> tuple[int, int]:
-    """The first and last hash of a bucket."""
+    """Return the first and last hash of a bucket."""
     return bucket << BUCKET_SHIFT, (bucket + 1 << BUCKET_SHIFT) - 1

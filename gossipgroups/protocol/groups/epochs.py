@@ -1,7 +1,7 @@
-"""The epoch of a group, which says whether the group exists: a causal length (Yu & Rostad, PaPoC 2020).
+"""Group existence, modelled as a causal length CRDT (Yu & Rostad, PaPoC 2020).
 
-An epoch only grows, and the group exists while it is odd. So two concurrent creations are one creation. A
-deletion ends every presence of its epoch, concurrent ones too.
+The epoch only increases, and the group exists while it is odd, so concurrent creations merge into one. A
+deletion ends every membership in its epoch, including concurrent joins.
 """
 
 from __future__ import annotations
@@ -11,19 +11,19 @@ from gossipgroups.protocol.registers import GroupRegister, successor
 
 
 def epoch_of(replica: Replica, group: str) -> int:
-    """The epoch of a group; 0 if the group is unknown."""
+    """Return the epoch of a group, or 0 if the group is unknown."""
     register = replica.groups.get(group)
     return register.epoch if register else 0
 
 
 def exists(epoch: int) -> bool:
-    """Whether a group with this epoch exists."""
+    """Return whether a group with this epoch exists."""
     return epoch % 2 == 1
 
 
 def flipped(replica: Replica, group: str) -> GroupRegister:
-    """The register that creates a group if it does not exist, and deletes it if it does.
+    """Return the register that creates a missing group or deletes an existing one.
 
-    Raises `LimitExceeded` if the epochs of the group are used up.
+    Raises `LimitExceeded` if the group's epoch counter is exhausted.
     """
     return GroupRegister(group, successor(epoch_of(replica, group), f"the epoch of group {group!r}"))

@@ -1,15 +1,13 @@
-"""How many registers a replica holds at most, and which: those whose keys have the lowest places.
+"""Replica size limits and deterministic eviction.
 
-The place of a key is a hash. In ascending order of places, a key is kept unless one of its limits is reached
-already. So what is kept depends only on the set of keys, not on the order in which they came, on their
-writers or on their values. Replicas that have received the same keys hold the same ones. Tombstones count
-too, but old ones make room first (`State.merge`).
+A key's eviction priority is its hash. Keys are kept in ascending order of priority until a limit is reached.
+The result depends only on the set of keys, not on their arrival order, writers or values, so full replicas
+still converge. Tombstones count towards the limits, but old ones are evicted first.
 
-All nodes of a cluster must have the same limits, so these are not part of the configuration.
+The limits are not configurable, because they must be identical on all nodes.
 
-A presence falls under two limits: that of its group, and that of all presences. The first lies inside the
-second, and both use one order. So an evicted key can be forgotten: whatever comes later, it would not be
-taken in again.
+A membership record counts towards both a per-group and a global limit. These are nested and use the same
+order, so an evicted key need not be remembered: no later arrival can make it eligible again.
 """
 
 from __future__ import annotations
@@ -25,26 +23,25 @@ from gossipgroups.protocol.packing import pack
 from gossipgroups.protocol.registers import GroupRegister, NodeRegister, Register
 
 MAX_NODES = 131_072
-"""Nodes, including dead and departed ones until they are forgotten. 8,192 can be live at once."""
+"""Maximum number of nodes, including tombstones. Up to 8,192 can be live simultaneously."""
 MAX_GROUPS = 65_536
-"""Groups, including deleted ones until they are forgotten."""
+"""Maximum number of groups, including tombstones."""
 MAX_MEMBERS = 65_536
-"""Presences in one group, including those of members that have left until they are forgotten. This is eight
-for each live node."""
+"""Maximum membership records per group, including tombstones: eight per live node."""
 MAX_PRESENCES = 262_144
-"""Presences in all groups together. The limits of the groups alone would allow 4 thousand million."""
+"""Maximum membership records in total. The per-group limit alone would allow 4 billion."""
 PLACE_BYTES = 16
-"""Bytes of a key's place: so many that nobody can find two keys with the same place."""
+"""Size of an eviction priority, large enough to make finding a collision infeasible."""
 
 _STALE = 2
-"""A heap is built anew when it has this many times as many entries as its limit."""
+"""A heap is rebuilt when its size exceeds this multiple of its limit."""
 
 Key = tuple[Any, ...]
 
 
 @dataclass(frozen=True, slots=True)
 class Limits:
-    """How many registers of each kind may be held. Only tests use other values than these."""
+    """The maximum number of registers of each kind. Only tests override the defaults."""
 
     nodes: int = MAX_NODES
     groups: int = MAX_GROUPS
@@ -53,11 +50,10 @@ class Limits:
 
 
 LIMITS = Limits()
-"""The limits of the protocol."""
 
 
 def place(register: Register) -> int:
-    """The place of a register's key in the order by which keys are kept."""
+    """Return the eviction priority of a register's key. The highest is evicted first."""
     key: tuple[int | bytes, ...]
     if isinstance(register, NodeRegister):
         key = (register.KIND, register.node_id)
@@ -69,10 +65,9 @@ def place(register: Register) -> int:
 
 
 class Crowd:
-    """The keys under one limit. Finds the one with the highest place.
+    """A max-heap of the keys under one limit, ordered by eviction priority.
 
-    The keys are put into a heap when `highest` is called first. Keys that are no longer held are removed from
-    the heap when they come to its top.
+    The heap is built on the first call to `highest`, and stale keys are removed lazily.
     """
 
     __slots__ = ("_heap", "limit")
@@ -82,7 +77,7 @@ class Crowd:
         self._heap: list[tuple[int, Key]] | None = None
 
     def add(self, *registers: Register) -> None:
-        """Add the keys of registers."""
+        """Track the keys of newly stored registers."""
         if self._heap is not None:
             for register in registers:
                 heapq.heappush(self._heap, (-place(register), register.key))
@@ -92,7 +87,7 @@ class Crowd:
     def highest(
         self, held: Iterable[Register], find: Callable[[Key], Register | None]
     ) -> tuple[int, Register]:
-        """The highest place, and its register. `held` are all registers under this limit, at least one."""
+        """Return the highest priority and its register among `stored`, which must not be empty."""
         if self._heap is None:
             self._heap = [(-place(register), register.key) for register in held]
             heapq.heapify(self._heap)

@@ -1,16 +1,14 @@
-"""The memberships that this node's application has asked for, and what ends them.
+"""The memberships that the local application requested, with observed-remove semantics.
 
-A membership is over when the application leaves the group, or when another node takes the member out and has
-seen it join. Nothing else ends it. The leave of a process that ran before, or the deletion of the group by
-the other side of a partition, may outrank the member's presence without knowing of it. `MembershipKeeper`
-then writes the presence again.
+A membership ends only when the application leaves, or when a node that observed the join removes the member.
+Other registers can supersede its record without having observed it, such as a previous process's leave or a
+group deletion across a partition. `MembershipKeeper` then rewrites the record.
 
-So a node that takes out the member of another must say which join is over. It writes two registers:
+A node that removes a remote member must therefore identify the join. It writes two registers:
 
-- the *leave*, in the name of the node that holds the member. It takes effect at once.
-- the *end*, under a key that no other register has. The leave may be outranked on its way, by an update of
-  the member's own node or by what a dead process has left behind. No other register can outrank the end. All
-  nodes keep it until the member's node has answered it, and bring it to those that lack it.
+- A *leave*, on behalf of the member's node, which takes effect immediately.
+- A *removal marker*, under a separate key. Unlike the leave, it cannot be superseded by a concurrent update
+  or by a dead process's record. All nodes replicate it until the member's node acknowledges it.
 """
 
 from __future__ import annotations
@@ -22,18 +20,18 @@ from gossipgroups.protocol.ids import NodeId, decode_name, encode_name
 from gossipgroups.protocol.registers import MAX_COUNTER, NodeRegister, PresenceRegister, hash_bytes, successor
 
 NO_EPOCH = 0
-"""The epoch of ends. A group has no member in this epoch, so no end is ever in a view."""
+"""The epoch of removal markers. No group exists in this epoch, so markers never appear in a view."""
 
 
 @dataclass(slots=True)
 class Membership:
-    """One member of this node in one group."""
+    """A local member's state in one group."""
 
     capabilities: bytes
     joined_at: int
-    """The clock at which the join was first written. A leave or an end below it was about an earlier join."""
+    """The clock of the original join. A leave or removal marker below it refers to an earlier join."""
     clock: int
-    """The clock of the presence that was written last."""
+    """The clock of the most recently written record."""
 
 
 class Memberships:
@@ -46,37 +44,37 @@ class Memberships:
         self._by_group: dict[str, dict[str, Membership]] = {}
         self._highest_clock = 0
         self._replaced: set[tuple[str, str]] = set()
-        """Members whose id another living node has taken."""
+        """Members whose id was taken over by another live node."""
         self.updated: dict[str, dict[str, None]] = {}
-        """By group, the members whose capabilities were updated here, and not written yet."""
+        """Members with unwritten capability updates, by group."""
 
     def __contains__(self, key: tuple[str, str]) -> bool:
         group, member = key
         return member in self._by_group.get(group, ())
 
     def get(self, group: str, member: str) -> Membership | None:
-        """The membership of a member in a group; `None` if there is none."""
+        """Return a local member's state in a group, or `None` if it has not joined."""
         return self._by_group.get(group, {}).get(member)
 
     def members(self, group: str) -> list[str]:
-        """The members of this node in a group."""
+        """Return the local members of a group."""
         return list(self._by_group.get(group, ()))
 
     def groups(self, member: str) -> list[str]:
-        """The groups in which this node has a member with this id."""
+        """Return the groups that a local member has joined."""
         return [group for group, members in self._by_group.items() if member in members]
 
     def next_clock(self, held: int, what: str) -> int:
-        """The clock for the next presence that this node writes, in place of one with the clock `held`.
+        """Return the clock for a record that supersedes one with clock `stored`. Raises `LimitExceeded`.
 
-        It is above all clocks that this node has used. Otherwise the end of an earlier join could end a later
-        one, when some nodes have forgotten the member's presence and others have not. Raises `LimitExceeded`.
+        The result exceeds every clock that this node has used. Otherwise an old removal marker could end a
+        later join after the member's record had expired on only some nodes.
         """
         return successor(max(held, self._highest_clock), what)
 
     def written(self, presence: PresenceRegister) -> None:
-        """Note a join, update or leave that this node has written in its own name."""
-        # A forged clock in one group must not use up those of all others.
+        """Record a join, update or leave that this node wrote for a local member."""
+        # A forged clock in one group must not exhaust the counter for all groups.
         if presence.clock < MAX_COUNTER // 2:
             self._highest_clock = max(self._highest_clock, presence.clock)
         self._replaced.discard((presence.group, presence.member))
@@ -89,7 +87,7 @@ class Memberships:
         membership.capabilities, membership.clock = presence.capabilities, presence.clock
 
     def update(self, group: str, member: str, capabilities: bytes) -> bool:
-        """Note the capabilities that a member is to have. Returns false if it is no member of this node."""
+        """Set a member's pending capabilities. Return false if the member is not local."""
         membership = self.get(group, member)
         if membership is not None:
             membership.capabilities = capabilities
@@ -104,16 +102,16 @@ class Memberships:
             del self._by_group[group]
 
     def replaced(self, group: str, member: str) -> None:
-        """End a membership, because another living node has joined under the same member id."""
+        """End a membership because another live node joined with the same member id."""
         self.discard(group, member)
         self._replaced.add((group, member))
 
     def is_contested(self, group: str, member: str) -> bool:
-        """Whether the application has joined and not left, so that only another node can have its place."""
+        """Return whether the application joined and never left, so that an absence implies a takeover."""
         return (group, member) in self or (group, member) in self._replaced
 
     def clear(self) -> None:
-        """End all memberships, because the node leaves the cluster."""
+        """End all memberships when the node leaves the cluster."""
         self._by_group.clear()
         self._replaced.clear()
         self.updated.clear()
@@ -124,7 +122,7 @@ class Memberships:
             del self.updated[group]
 
     def has_ended(self, group: str, member: str, replica: Replica) -> bool:
-        """Whether another node has taken the member out and has seen it join."""
+        """Return whether a node that observed the join has removed the member."""
         membership = self._by_group[group][member]
         presences = replica.presences.get(group, {})
         end = presences.get(_end_key(member, self._me))
@@ -138,9 +136,9 @@ class Memberships:
     def _is_leave_of_old_node(
         self, leave: PresenceRegister, membership: Membership, replica: Replica
     ) -> bool:
-        """Whether a leave comes from a node that cannot say which join it ends, but may have seen this one.
+        """Return whether a leave is from a version 1 node that may have observed this join.
 
-        Needed for as long as nodes that speak only version 1 may be in the cluster.
+        Version 1 has no removal markers, so this is needed for as long as mixed clusters are supported.
         """
         node = replica.nodes.get(leave.node_id)
         is_from_old_node = node is not None and node.status.live and node.speaks_only_version_1
@@ -148,7 +146,7 @@ class Memberships:
 
 
 def registers_to_take_out(presence: PresenceRegister) -> tuple[PresenceRegister, PresenceRegister]:
-    """The end and the leave that take out the member of another node. Raises `LimitExceeded`."""
+    """Return the removal marker and the leave that remove a remote member. Raises `LimitExceeded`."""
     group, member, holder = presence.group, presence.member, presence.node_id
     clock = successor(presence.clock, f"the clock of member {member!r} in group {group!r}")
     return (
@@ -158,16 +156,16 @@ def registers_to_take_out(presence: PresenceRegister) -> tuple[PresenceRegister,
 
 
 def is_open_end(presence: PresenceRegister, holder: NodeRegister | None) -> bool:
-    """Whether this is an end that `holder`, the member's node, has not answered and still can answer."""
+    """Return whether the record is an unacknowledged removal marker whose node, `holder`, is live."""
     is_end = presence.epoch == NO_EPOCH
     return is_end and presence.capabilities is None and holder is not None and holder.status.live
 
 
 def answer_to(end: PresenceRegister) -> PresenceRegister:
-    """The answer of the member's node. It outranks this end, but not the end of a later join."""
+    """Return an acknowledgement that supersedes this removal marker, but not one for a later join."""
     return replace(end, capabilities=b"")
 
 
 def _end_key(member: str, holder: NodeId) -> str:
-    """The key of an end. It begins with a zero byte, as no member id does that people use."""
+    """Return a removal marker's key. The leading NUL byte avoids collisions with ordinary member ids."""
     return decode_name(b"\0" + hash_bytes(encode_name(member) + holder).to_bytes(8, "big"))

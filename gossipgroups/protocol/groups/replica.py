@@ -1,14 +1,11 @@
-"""The replica: all registers that one node holds, and the digest by which replicas are compared.
+"""The CRDT replica: a node's registers and their digest. All views are derived from it.
 
-Of two registers with one key, the one with the higher rank is kept. If there are more keys than a limit
-allows, those with the lowest places are kept (`limits.py`). All views are computed from these registers.
+For each key, the register with the highest rank is kept. At a size limit, keys are evicted deterministically
+(`limits.py`). Tombstones (`tombstones.py`) are excluded from the digest, so that a new node need not download
+thousands of them.
 
-Nodes compare only registers that say what is there. Tombstones (`forgetting.py`) are not compared, so that a
-node that starts need not be sent thousands of them.
-
-A node's own register may be beyond the limit of nodes. The node then keeps it *aside*: it stays in `nodes`,
-but is not compared, as the others do not hold it. So no node has to do without its own register, and replicas
-can still be equal.
+If a node's own register would be evicted, the node sets it *aside*: the register stays in `nodes` but leaves
+the digest. The node can therefore keep running while its digest still matches those of its peers.
 """
 
 from __future__ import annotations
@@ -25,9 +22,9 @@ from gossipgroups.protocol.registers import GroupRegister, NodeRegister, Presenc
 
 
 class Change(NamedTuple):
-    """A change of one key: its old and its new register. `None` stands for a key that is new, or is dropped.
+    """The old and new register for one key. `old` is `None` for an insertion, and `new` for a removal.
 
-    `evicted` is the register of another key that had to make room.
+    `evicted` is the register, if any, that was evicted to free capacity.
     """
 
     old: Register | None
@@ -36,7 +33,7 @@ class Change(NamedTuple):
 
 
 class Crowded(NamedTuple):
-    """A limit that is reached: its name, its keys, and the registers held under it."""
+    """A limit that has been reached, with its eviction heap and the registers that count towards it."""
 
     name: str
     crowd: Crowd
@@ -44,7 +41,7 @@ class Crowded(NamedTuple):
 
 
 class Replica:
-    """The registers that one node holds. `own` is the id of the node itself."""
+    """The registers stored by one node. `own` is that node's id."""
 
     __slots__ = (
         "_crowds",
@@ -69,23 +66,23 @@ class Replica:
         self.nodes: dict[NodeId, NodeRegister] = {}
         self.groups: dict[str, GroupRegister] = {}
         self.presences: dict[str, dict[str, PresenceRegister]] = {}
-        """By group and member."""
+        """Membership records by group and member."""
         self.held_by: dict[NodeId, dict[tuple[str, str], None]] = {}
         """The groups and members of each node."""
         self.by_hash: dict[int, Register] = {}
-        """All registers, except one that is aside."""
+        """All registers, except the local node's while it is set aside."""
         self.compared: list[dict[int, Register]] = [{} for _ in range(BUCKETS)]
-        """The registers in the digest, which repairs bring to other nodes, by bucket and hash."""
+        """The registers covered by the digest and by anti-entropy, by bucket and hash."""
         self.tree: DigestTree = DigestTree()
         self.changes: int = 0
-        """How many registers were added, replaced or dropped so far."""
+        """Total number of registers added, replaced or removed."""
         self.limits: Limits = limits
         self.aside: bool = False
-        """Whether the node's own register is beyond the limit of nodes, so that no other node holds it."""
+        """Whether the local node's register exceeds the node limit, so that no peer stores it."""
         self.over_limit: Counter[str] = Counter()
-        """How many registers were refused or evicted for each limit."""
+        """Number of registers rejected or evicted, by limit."""
         self.last_over_limit: dict[str, Register] = {}
-        """The last one for each limit."""
+        """The latest register rejected or evicted, by limit."""
         self._own = own
         self._presence_count = 0
         self._crowds = (Crowd(limits.nodes), Crowd(limits.groups), Crowd(limits.presences))
@@ -93,26 +90,26 @@ class Replica:
 
     @property
     def digest(self) -> int:
-        """The digest that pings and acks carry. It has 8 bytes."""
+        """The 64-bit digest carried by pings and acks."""
         return self.tree.root
 
     def include(self, register: Register) -> None:
-        """Compare a register with other nodes from now on, if it is held."""
+        """Include a register in the digest, if it is stored."""
         if register.hash in self.by_hash and not self.is_compared(register):
             self.compared[bucket_of(register.hash)][register.hash] = register
             self.tree.toggle(register.hash)
 
     def exclude(self, register: Register) -> None:
-        """Stop comparing a register with other nodes."""
+        """Exclude a register from the digest."""
         if self.compared[bucket_of(register.hash)].pop(register.hash, None) is not None:
             self.tree.toggle(register.hash)
 
     def is_compared(self, register: Register) -> bool:
-        """Whether a register is compared with other nodes."""
+        """Return whether a register is included in the digest."""
         return register.hash in self.compared[bucket_of(register.hash)]
 
     def find(self, register: Register) -> Register | None:
-        """The register that is held under the key of this one; `None` if there is none."""
+        """Return the stored register with the same key, or `None`."""
         if isinstance(register, NodeRegister):
             return self.nodes.get(register.node_id)
         if isinstance(register, GroupRegister):
@@ -120,7 +117,7 @@ class Replica:
         return self.presences.get(register.group, {}).get(register.member)
 
     def merge(self, register: Register) -> Change | None:
-        """Keep a register if it has room and outranks the one held under its key; `None` if not."""
+        """Store a register if it fits and supersedes the current one. Return the change, or `None`."""
         old = self.find(register)
         if old is not None:
             if old is register or old.rank >= register.rank:
@@ -134,7 +131,7 @@ class Replica:
         return Change(None, register)
 
     def add_nodes(self, registers: Sequence[NodeRegister]) -> None:
-        """Keep the registers of live nodes. Nothing may be held of these nodes, and there must be room."""
+        """Store the registers of live nodes, which must be unknown and fit within the node limit."""
         nodes, by_hash, compared, toggle = self.nodes, self.by_hash, self.compared, self.tree.toggle
         for register in registers:
             key = register.hash
@@ -144,7 +141,7 @@ class Replica:
         self.changes += len(registers)
 
     def drop(self, register: Register) -> Change | None:
-        """Drop a register. Returns `None` if it is not held any more."""
+        """Remove a register and return the change, or `None` if it is no longer stored."""
         if self.find(register) != register:
             return None
         self._replace(register, None)
@@ -155,7 +152,7 @@ class Replica:
         return Change(register, None)
 
     def crowded(self, register: Register) -> Crowded | None:
-        """The limit that this register would exceed, if its key is new; `None` if there is room."""
+        """Return the limit that `register` would exceed as a new key, or `None` if it fits."""
         nodes, groups, presences = self._crowds
         if isinstance(register, NodeRegister):
             if len(self.nodes) - self.aside >= nodes.limit:
@@ -173,7 +170,7 @@ class Replica:
 
     @property
     def has_room(self) -> bool:
-        """Whether no limit is reached, whatever the key. This is quicker than to ask for each register."""
+        """Whether a new key of any kind would fit. This is faster than checking each register."""
         limits, presences = self.limits, self._presence_count
         return (
             presences < limits.members
@@ -183,7 +180,7 @@ class Replica:
         )
 
     def _crowd(self, crowded: Crowded, register: Register) -> Change | None:
-        """Merge a new key although a limit is reached: the key with the highest place must go."""
+        """Merge a new key at a limit by evicting the key with the highest eviction priority."""
         highest, loser = crowded.crowd.highest(crowded.held, self._counted)
         if place(register) > highest:
             loser = register
@@ -191,7 +188,7 @@ class Replica:
         self.last_over_limit[crowded.name] = loser
         evicted = None
         if self.is_own(loser):
-            # The other nodes do without this node's register, but the node itself keeps it.
+            # Peers evict this register, but the node itself needs it.
             if loser is not register:
                 self._toggle_out(loser)
             self.aside = True
@@ -204,22 +201,22 @@ class Replica:
         return Change(None, register, evicted)
 
     def _take_back(self) -> None:
-        """Compare the node's own register again, as there is room for it."""
+        """Restore the local node's register to the digest once it fits."""
         self.aside = False
         register = self.nodes[self._own]
         self._toggle_in(register)
         self._crowds[0].add(register)
 
     def is_own(self, register: Register) -> bool:
-        """Whether this is the register of the node itself."""
+        """Return whether `register` describes the local node."""
         return isinstance(register, NodeRegister) and register.node_id == self._own
 
     def _counts(self, register: Register) -> bool:
-        """Whether a held register counts for the limits: all do, except one that is aside."""
+        """Return whether a stored register counts towards the limits, which it does unless set aside."""
         return not (self.aside and self.is_own(register))
 
     def _counted(self, key: Key) -> Register | None:
-        """The register held under a key, if it counts for the limits."""
+        """Return the register stored under `key` if it counts towards the limits."""
         kind, name, *rest = key
         register: Register | None
         if kind == NodeRegister.KIND:
@@ -246,7 +243,6 @@ class Replica:
             self._key_went(old)
 
     def _key_came(self, register: Register) -> None:
-        """Note that a new key is held."""
         self._crowds[register.KIND].add(register)
         if isinstance(register, PresenceRegister):
             self._presence_count += 1
@@ -254,7 +250,6 @@ class Replica:
                 crowd.add(register)
 
     def _key_went(self, register: Register) -> None:
-        """Note that a key is not held any more."""
         if isinstance(register, PresenceRegister):
             self._presence_count -= 1
             if register.group not in self.presences:

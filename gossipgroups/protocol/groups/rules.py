@@ -1,11 +1,9 @@
-"""The rules for operations on groups: which registers carry an operation out, or which error refuses it.
+"""Validates group operations and translates them into registers.
 
-An operation is checked against what this node holds. On the two sides of a partition, operations may be
-accepted that contradict each other. The registers are merged later. Nothing is sent before an operation was
-accepted.
+An operation is validated against the local replica before anything is sent. The two sides of a partition may
+therefore accept conflicting operations, which the merge resolves later.
 
-An operation never evicts a register. If there is no room within the limits it is refused, even if its key
-would win.
+An operation never evicts a register: at a limit it is refused, even if its key would win.
 """
 
 from __future__ import annotations
@@ -46,7 +44,7 @@ class Delete:
 
 @dataclass(frozen=True, slots=True)
 class Join:
-    """Add a member of this node to a group. `create` makes the group if it does not exist."""
+    """Add a local member to a group. With `create`, create the group if it does not exist."""
 
     group: str
     member: str
@@ -56,7 +54,7 @@ class Join:
 
 @dataclass(frozen=True, slots=True)
 class Leave:
-    """Take a member out of a group. With `own`, only if it is a member of this node."""
+    """Remove a member from a group. With `own`, the member must be local."""
 
     group: str
     member: str
@@ -65,14 +63,14 @@ class Leave:
 
 @dataclass(frozen=True, slots=True)
 class LeaveAll:
-    """Take a member of this node out of all its groups."""
+    """Remove a local member from all of its groups."""
 
     member: str
 
 
 @dataclass(frozen=True, slots=True)
 class Update:
-    """Change the capabilities of a member of this node."""
+    """Update a local member's capabilities."""
 
     group: str
     member: str
@@ -81,7 +79,7 @@ class Update:
 
 @dataclass(frozen=True, slots=True)
 class Settle:
-    """Change nothing. Done when everything that is held of a group, or of all groups, was reported."""
+    """A barrier that completes once all known changes to a group, or to all groups, have been reported."""
 
     group: str | None = None
     reopen: bool = True
@@ -89,10 +87,10 @@ class Settle:
 
 
 _ADVICE = {
-    "nodes": "this one is beyond it, so others would not see its members; stop nodes that are not needed",
-    "groups": "delete those that nobody needs",
-    "members": "use another group, or have those leave that are not needed",
-    "presences": "have those leave that are not needed",
+    "nodes": "this node is over the limit, so peers would not see its members; stop unused nodes",
+    "groups": "delete unused groups",
+    "members": "use another group, or remove unused members",
+    "presences": "remove unused members",
 }
 _UNITS = {"members": "members", "presences": "members in all its groups"}
 
@@ -100,7 +98,7 @@ Command = Create | Delete | Join | Leave | LeaveAll | Update | Settle
 
 
 class Rules:
-    """The rules for one node. `crowded` returns the limit that leaves no room for a register."""
+    """Validates one node's operations. `exceeded_limit` returns the limit that a register would exceed."""
 
     __slots__ = ("_crowded", "_me", "_memberships", "_replica", "_views")
 
@@ -119,14 +117,14 @@ class Rules:
         self._memberships = memberships
 
     def holder(self, command: Command) -> NodeId | None:
-        """The other node that holds the member id of a join. It must be dead for the join to be accepted."""
+        """Return the peer that owns a join's member id, if any. The join succeeds only if it is dead."""
         if not isinstance(command, Join):
             return None
         presence = self._views[command.group].get(command.member)
         return presence.node_id if presence is not None and presence.node_id != self._me else None
 
     def registers(self, command: Command, took_over: bool = False) -> list[Register]:
-        """The registers that carry out a command. Raises the `GossipError` that refuses it."""
+        """Return the registers that implement a command. Raises `GossipError` if the command is invalid."""
         registers = self._made(command, took_over)
         for register in registers:
             self._check_room(register)
@@ -177,7 +175,7 @@ class Rules:
             raise MemberAlreadyJoined(group, member)
         known = epoch_of(self._replica, group)
         held = self._replica.presences.get(group, {}).get(member)
-        # The presence held may be of a later epoch, whose group register has not arrived or was lost.
+        # The stored record may belong to a later epoch whose group register has not arrived.
         epoch = max(known, held.epoch if held else 0)
         if not exists(epoch):
             epoch = successor(epoch, f"the epoch of group {group!r}")
@@ -193,14 +191,14 @@ class Rules:
             if own:
                 raise MemberNotJoined(group, member, is_held_by_another=True)
         if shown is None or own:
-            return []  # another node has taken the member id, and its member stays
+            return []  # another node took over the member id, so its member stays
         end, leave = registers_to_take_out(shown)
-        # Without room for the end, only the leave is written.
+        # If the removal marker does not fit, write only the leave.
         return [leave] if self._crowded(end) else [end, leave]
 
     def _leave_all(self, member: str) -> Iterator[Register]:
         for group in self._memberships.groups(member):
-            with suppress(LimitExceeded):  # a clock that is used up must not keep it in other groups
+            with suppress(LimitExceeded):  # one exhausted clock must not block the other leaves
                 yield from self._leave(group, member, own=True)
 
     def _exists(self, group: str) -> bool:

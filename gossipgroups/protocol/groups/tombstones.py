@@ -1,20 +1,17 @@
-"""Tombstones: registers that only say that something is gone.
+"""Tracks and garbage-collects tombstones.
 
-A node that was cut off may still hold a group, a member or another node that is long gone. Without tombstones
-it would bring them back. So each node keeps the tombstones that it has seen come about:
+Tombstones prevent a partitioned node from resurrecting removed state. These registers are tombstones:
 
 - a node that is dead or has left;
-- a group that was deleted;
-- a presence whose member has left, whose node is gone, or whose epoch is over.
+- a deleted group;
+- a membership record whose member left, whose node is gone, or whose epoch has ended.
 
-Tombstones are not compared with other nodes, and not sent to nodes that start. Instead, a node that brings an
-older state of a key is sent the tombstone (`Reconciler.correct`). So a restart costs nothing, even with
-thousands of them.
+Tombstones are excluded from the digest and from the initial state transfer, so that even thousands of them do
+not slow a restart. A peer that sends a stale register gets the tombstone in reply (`Reconciler.correct`).
 
-A tombstone is forgotten `forget_after` seconds after it has come about. It is sent with its age, so that no
-node keeps it for longer, and one that is too old is not taken in again. Of dead nodes only the last
-`MAX_DEAD_NODES` are kept. If a node that was cut off for all that time brings an older one back, the failure
-detector finds it dead again.
+A tombstone expires `forget_after` seconds after its creation. It is transmitted with its age, so that
+forwarding neither extends its life nor restores it after expiry. Only the latest `MAX_DEAD_NODES` node
+tombstones are kept. If an older node is resurrected, the failure detector declares it dead again.
 """
 
 from __future__ import annotations
@@ -31,19 +28,17 @@ from gossipgroups.protocol.groups.view import is_present
 from gossipgroups.protocol.registers import GroupRegister, NodeRegister, Register
 
 MAX_DEAD_NODES = 8_192
-"""Tombstones of nodes: as many as can be live at once, so that there is room for either side of a
-partition."""
+"""Maximum node tombstones. This equals the live node limit, so that either side of a partition fits."""
 FORGOTTEN_A_TURN = 100
-"""How many tombstones beyond that limit are dropped in one turn. There may be many when the last node that
-speaks only version 1 has gone."""
+"""Excess node tombstones removed per turn. There may be many after the last version 1 node leaves."""
 YOUNG = 60.0
-"""Seconds for which a tombstone makes no room for others: an older register of its key may still arrive."""
+"""Seconds for which a tombstone cannot be evicted, because older versions may still be in flight."""
 SLACK = 64
-"""How many outdated entries the queue may have, besides as many as are valid."""
+"""Margin by which stale heap entries may outnumber valid ones before the heap is rebuilt."""
 
 
 def is_tombstone(replica: Replica, register: Register) -> bool:
-    """Whether a register only says that something is gone."""
+    """Return whether a register only records a removal."""
     if isinstance(register, NodeRegister):
         return not register.status.live
     if isinstance(register, GroupRegister):
@@ -59,24 +54,23 @@ class Tombstones:
         self._replica = replica
         self._forget_after = forget_after
         self.are_compared: bool = False
-        """Whether tombstones are compared with other nodes."""
+        """Whether tombstones are included in the digest."""
         self.now: float = 0.0
-        """The node's clock."""
+        """The current node time."""
         self._by_limit: dict[tuple[str, str], dict[int, None]] = {}
-        """The hashes of the tombstones under each limit, in the order in which this node got them."""
+        """Tombstone hashes under each limit, in arrival order."""
         self._since: dict[int, float] = {}
-        """When each tombstone has come about, by its hash."""
+        """Creation time of each tombstone, by hash."""
         self._queue: list[tuple[float, int]] = []
-        """When each tombstone has come about, and its hash: a heap. Some entries are outdated."""
+        """Heap of creation times and hashes, which may contain stale entries."""
 
     def __len__(self) -> int:
         return len(self._since)
 
     def set_compared(self, are_compared: bool) -> None:
-        """Set whether tombstones are compared with other nodes.
+        """Set whether tombstones are included in the digest.
 
-        They must be while nodes that speak only version 1 are live. Those compare them, and would repair for
-        ever.
+        Version 1 nodes always include them, so excluding them in a mixed cluster would cause endless repairs.
         """
         if are_compared != self.are_compared:
             self.are_compared = are_compared
@@ -86,7 +80,7 @@ class Tombstones:
                     change(register)
 
     def changed(self, old: Register | None, new: Register, now: float, age: float) -> None:
-        """Note a merged register. If it is a tombstone, it has been one for `age` seconds."""
+        """Record a merged register. If it is a tombstone, `age` is its age in seconds."""
         if old is not None:
             self.drop(old)
         self._judge([new], now, age)
@@ -95,25 +89,25 @@ class Tombstones:
             self._judge(self._dependents(new), now, age)
 
     def evicted(self, register: Register, now: float) -> None:
-        """Note that a register was evicted. The presences of its node or group are tombstones from now on."""
+        """Record an eviction, which turns the node's or group's membership records into tombstones."""
         self.drop(register)
         self._judge(self._dependents(register), now, 0.0)
 
     def refuses(self, register: Register, age: float) -> bool:
-        """Whether a register is a tombstone that other nodes have forgotten already."""
+        """Return whether a register is an expired tombstone for a key that is not stored."""
         old = age >= self._forget_after
         return old and self._replica.find(register) is None and is_tombstone(self._replica, register)
 
     def age(self, register: Register) -> int:
-        """The age of a tombstone in whole seconds; 0 for other registers."""
+        """Return the age of a tombstone in whole seconds, or 0 for other registers."""
         since = self._since.get(register.hash)
         return 0 if since is None else max(0, round(self.now - since))
 
     def oldest(self, limit: str, group: str = "") -> Register | None:
-        """The tombstone to drop first where a limit of the replica is reached.
+        """Return the first tombstone to evict at a replica limit.
 
-        `limit` is "nodes", "groups", "presences", or "members" for the presences of one group. Returns `None`
-        if there is no tombstone, if it is young, or if other nodes would bring it back.
+        `limit` is "nodes", "groups", "presences", or "members" for the records of one group. Returns `None`
+        if there is no tombstone, it is too recent, or anti-entropy would restore it.
         """
         keys = self._by_limit.get((limit, group))
         if self.are_compared or not keys:
@@ -123,11 +117,11 @@ class Tombstones:
 
     @property
     def node_count(self) -> int:
-        """How many nodes are dead or have left."""
+        """The number of dead and departed nodes."""
         return len(self._by_limit.get(("nodes", ""), ()))
 
     def last_nodes(self, count: int) -> list[Register]:
-        """The nodes that were lost last."""
+        """Return the `count` most recent node tombstones."""
         return [
             self._replica.by_hash[key]
             for key in islice(reversed(self._by_limit.get(("nodes", ""), {})), count)
@@ -135,11 +129,11 @@ class Tombstones:
 
     @property
     def deadline(self) -> float:
-        """When a tombstone may have to be forgotten; infinity if there are none."""
+        """The earliest time at which a tombstone can expire, or infinity."""
         return self._queue[0][0] + self._forget_after if self._queue else inf
 
     def expired(self, now: float) -> list[Register]:
-        """The tombstones to forget now."""
+        """Return the tombstones to garbage-collect now."""
         nodes = self._by_limit.get(("nodes", ""), {})
         if len(nodes) <= MAX_DEAD_NODES and now < self.deadline:
             return []
@@ -152,7 +146,7 @@ class Tombstones:
         return [self._replica.by_hash[key] for key in old if key in self._replica.by_hash]
 
     def _dependents(self, register: Register) -> Iterable[Register]:
-        """The presences that may become tombstones, or stop being some, when this register changes."""
+        """Return the membership records whose tombstone status depends on `register`."""
         if isinstance(register, NodeRegister):
             held = self._replica.held_by.get(register.node_id, ())
             return [self._replica.presences[group][member] for group, member in held]
@@ -161,7 +155,7 @@ class Tombstones:
         return ()
 
     def _judge(self, registers: Iterable[Register], now: float, age: float) -> None:
-        """Find out which of these registers are tombstones."""
+        """Re-evaluate which of `registers` are tombstones."""
         for register in registers:
             if not is_tombstone(self._replica, register):
                 if register.hash in self._since:
@@ -170,7 +164,7 @@ class Tombstones:
             elif register.hash not in self._since and register.hash in self._replica.by_hash:
                 self._since[register.hash] = now - age
                 heappush(self._queue, (now - age, register.hash))
-                if not self._replica.is_own(register):  # a node that has left keeps its own to the end
+                if not self._replica.is_own(register):  # a departed node must keep its own register
                     for limit in limits_of(register):
                         self._by_limit.setdefault(limit, {})[register.hash] = None
                 if not self.are_compared:
@@ -180,7 +174,7 @@ class Tombstones:
             heapify(self._queue)
 
     def drop(self, register: Register) -> None:
-        """Note that a register is no tombstone any more, or is no longer held."""
+        """Stop tracking a register that was removed or is no longer a tombstone."""
         if self._since.pop(register.hash, None) is None:
             return
         for limit in limits_of(register):
@@ -191,7 +185,7 @@ class Tombstones:
 
 
 def limits_of(register: Register) -> tuple[tuple[str, str], ...]:
-    """The limits of the replica that a register counts under, each with its group if it has one."""
+    """Return the limits that a register counts towards, as (name, group) pairs."""
     if isinstance(register, NodeRegister):
         return (("nodes", ""),)
     if isinstance(register, GroupRegister):

@@ -1,11 +1,11 @@
-"""The view of a group: its members, as far as this node knows.
+"""Group views: each group's members according to the local replica.
 
-A member is in the view if its presence has capabilities and carries the group's current odd epoch, and its
-node is live. So the view depends only on the registers that are held, not on the order in which they came.
-`view_of` computes it from all of them, and `Views` keeps the same result up to date.
+A member is in the view if its record has capabilities, belongs to the group's current odd epoch, and names a
+live node. A view is thus a pure function of the stored registers. `view_of` computes it from scratch, and
+`Views` maintains it incrementally.
 
-The failure detector never changes a presence. The members of a dead node vanish from all views, and come back
-unchanged if the node refutes.
+The failure detector never modifies membership records. A dead node's members disappear from all views, and
+reappear unchanged if the node refutes its death.
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ from gossipgroups.protocol.registers import GroupRegister, NodeRegister, Presenc
 
 
 def is_present(replica: Replica, presence: PresenceRegister) -> bool:
-    """Whether a presence is in the view of its group."""
+    """Return whether a membership record belongs in its group's view."""
     node = replica.nodes.get(presence.node_id)
     return (
         presence.capabilities is not None
@@ -38,7 +38,7 @@ def view_of(replica: Replica, group: str) -> dict[str, PresenceRegister]:
 
 
 def joined(presence: PresenceRegister, node: NodeRegister | None, *, converged: bool) -> MemberJoinedGroup:
-    """Returns the event that a member has joined. `node` is its node, if that is known."""
+    """Build the join event for a member. `node` is the member's node, if known."""
     return MemberJoinedGroup(
         presence.group,
         converged,
@@ -49,7 +49,7 @@ def joined(presence: PresenceRegister, node: NodeRegister | None, *, converged: 
 
 
 def capabilities_of(presence: PresenceRegister) -> Any:
-    """Returns the capabilities of a member as a new object, or `None` if it has left."""
+    """Return the capabilities of a member as a new object, or `None` if it has left."""
     return None if presence.capabilities is None else decode_capabilities(presence.capabilities)
 
 
@@ -63,17 +63,17 @@ class Views:
         self._views: dict[str, dict[str, PresenceRegister]] = {}
         self.digests: dict[str, int] = {}
         self.touched: dict[str, dict[str, None]] = {}
-        """Groups whose view has changed since `Settler` compared them last, with the members that did."""
+        """Members that changed since the last `compare_views`, by group."""
 
     def __getitem__(self, group: str) -> Mapping[str, PresenceRegister]:
         return self._views.get(group, {})
 
     def copy(self, group: str) -> dict[str, PresenceRegister]:
-        """Returns a copy of a view. Once a member has left, `dict(view)` would take several times as long."""
+        """Return a copy of a view. After a deletion, this is several times faster than `dict(view)`."""
         return self._views.get(group, {}).copy()
 
     def apply(self, change: Change) -> None:
-        """Update the views after a change of the replica."""
+        """Update the views after a change to the replica."""
         for register in (change.old, change.new):
             if isinstance(register, PresenceRegister):
                 self._check(register.group, register.member)
@@ -87,7 +87,7 @@ class Views:
                 break
 
     def _check(self, group: str, member: str) -> None:
-        """Add a member to its view or remove it, as its registers say."""
+        """Add, update or remove a member so that the view matches the replica."""
         view = self._views.setdefault(group, {})
         old = view.get(member)
         presence = self._replica.presences.get(group, {}).get(member)

@@ -1,1 +1,1 @@
-"""What happens to a received datagram: whether it counts, and which parts of the node get its contents."""
+"""The receive path: validates incoming datagrams and dispatches their contents."""

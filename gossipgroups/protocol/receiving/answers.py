@@ -1,7 +1,7 @@
-"""Recognizes datagrams that answer pings of this node.
+"""Matches incoming datagrams to outstanding pings.
 
-The number of a ping is drawn at random, and one answer to it counts. So a sender that answers has read the
-ping: it is there now, and receives what is sent to that address.
+Ping numbers are random and accepted only once, so a reply proves both freshness and that the sender receives
+traffic at the pinged address.
 """
 
 from __future__ import annotations
@@ -14,7 +14,7 @@ from gossipgroups.protocol.wire.messages import Ack, Cookie, Nack, NotMe
 
 
 class Answers:
-    """Compares datagrams with the pings of one node that wait for an answer."""
+    """Matches datagrams to the outstanding pings of the prober and of `Contacts`."""
 
     __slots__ = ("_contacts", "_prober")
 
@@ -23,19 +23,19 @@ class Answers:
         self._contacts = contacts
 
     def is_answer(self, message: Message) -> bool:
-        """Whether the datagram answers a ping that was sent to its sender or through it."""
+        """Return whether a datagram replies to a ping sent to, or relayed by, its sender."""
         for section in message.sections:
             match section:
                 case Ack(number) | Nack(number) | Cookie(number):
                     if self._contacts.awaits(number) or self._prober.expects_answer(message.sender, number):
                         return True
-                case NotMe(number):  # comes from another node than the one that was pinged
+                case NotMe(number):  # sent by a node other than the ping's target
                     if self._prober.is_waiting(number):
                         return True
         return False
 
     def pinged_at(self, message: Message) -> Address | None:
-        """The address at which the sender was pinged, if it answers that ping; `None` otherwise."""
+        """Return the destination of the ping that a datagram replies to, or `None`."""
         for section in message.sections:
             if isinstance(section, Ack | Cookie):
                 number = section.number
@@ -45,5 +45,5 @@ class Answers:
         return None
 
     def ping_again(self, number: int, now: float) -> bytes:
-        """The ping with this number once more, packed. What answers it can be recognized as well."""
+        """Encode a retransmission of ping `number`, whose reply will also match."""
         return self._prober.make_ping(number, now)

@@ -1,21 +1,21 @@
-"""Replay protection and address validation: which received datagrams may take effect.
+"""Replay protection and address validation for incoming datagrams.
 
-A datagram takes effect at most once, at the node that it was sent to. Its header decides:
+A datagram takes effect at most once, and only at its intended receiver. The header determines the action:
 
-    receiver       sender             decision
-    this node      accepted before    accept, if its number is new and it comes from the sender's address
-    this node      new                accept, but see `_needs_proof`
-    anybody        any                send a cookie, and ignore the rest
-    another node   known              reject; the caller may answer "not me" once
+    receiver       sender             action
+    this node      accepted before    accept if the sequence number is new and the source address matches
+    this node      new                accept, subject to `_needs_proof`
+    wildcard       any                reply with a cookie, and ignore the contents
+    another node   known              reject; the caller may reply with `NotMe` once
 
-**Replays.** Each sender numbers its datagrams, and a window remembers the numbers seen. Node ids are drawn at
-each start, so a recording for an earlier run of this node has the wrong receiver. No clocks are compared.
+**Replays.** A sliding window tracks each sender's sequence numbers. Node ids change on every start, so a
+datagram captured during an earlier run has the wrong receiver. No clock synchronisation is required.
 
-**Cookies.** Whoever returns a cookie receives what is sent to its address, and is there now (as in DTLS,
-RFC 9147, section 5.1). Cookies are computed and not stored, so whoever asks for one costs no memory.
+**Cookies.** Echoing a cookie proves freshness and return routability, as in DTLS (RFC 9147, section 5.1).
+Cookies are stateless, so requests for them consume no memory.
 
-**Clones.** A copy of a running virtual machine has the node id and the keys of the original. Only one of them
-receives what is sent to the address in the node's register, its *registered address*. That one is accepted.
+**Clones.** A clone of a running virtual machine has the original's node id and keys. Only the instance that
+receives traffic at the advertised address, which is the one in the node's register, is accepted.
 """
 
 from __future__ import annotations
@@ -35,43 +35,43 @@ from gossipgroups.protocol.wire.outbox import Outbox
 from gossipgroups.protocol.wire.window import Window
 
 FOR_ANOTHER, UNPROVED, ELSEWHERE, REPLAYED = "for another", "unproved", "elsewhere", "replayed"
-"""Why a datagram is rejected, as counted in `Coordinator.stats()`."""
+"""Drop reasons, as counted in `Coordinator.stats()`."""
 UNKNOWN_SENDERS = 1024
-"""Senders without a register that are remembered. If there are more, the oldest is dropped."""
+"""Maximum number of tracked senders without a register. The oldest is evicted first."""
 COOKIES_A_SECOND = 2000.0
-"""Cookies sent in a second at most. A sender that gets none asks again."""
+"""Maximum cookies sent per second. A sender that receives none retries."""
 CHALLENGE_INTERVAL = 1.0
-"""Seconds between two cookies to the registered address of one sender, and between two that it gets back."""
+"""Minimum seconds between challenges to one sender, and between echoes of its cookies."""
 
 
 class Answers(Protocol):
-    """Compares datagrams with the pings that wait for an answer."""
+    """Matches datagrams to outstanding pings."""
 
     def is_answer(self, message: Message) -> bool:
-        """Whether the datagram answers a ping that was sent to its sender or through it."""
+        """Return whether a datagram replies to a ping sent to, or relayed by, its sender."""
         ...
 
     def pinged_at(self, message: Message) -> Address | None:
-        """The address of the ping that the datagram answers; `None` if it answers none."""
+        """Return the destination of the ping that a datagram replies to, or `None`."""
         ...
 
     def ping_again(self, number: int, now: float) -> bytes:
-        """The ping with this number once more, packed."""
+        """Encode a retransmission of ping `number`."""
 
 
 class _Sender(Window):
-    """What is remembered of one sender, with the numbers of its datagrams."""
+    """A sender's replay window and known addresses."""
 
     __slots__ = ("first_address", "other_address", "validated")
 
     def __init__(self) -> None:
         super().__init__()
         self.first_address: Address | None = None
-        """Where the datagrams came from that were accepted before the sender had a register."""
+        """The source address accepted before the sender had a register."""
         self.other_address: Address | None = None
-        """Where its datagrams come from if not from the registered address, as from behind a NAT."""
+        """The source address if it differs from the advertised one, for example behind a NAT."""
         self.validated: Address | None = None
-        """The last address at which the sender has returned a cookie or answered a ping."""
+        """The address most recently validated by a cookie or a ping."""
 
 
 class DatagramFilter:
@@ -94,7 +94,7 @@ class DatagramFilter:
         self._answers = answers
         self._moves = moves
         self.sealed: bool = sealed
-        """Whether only holders of a key are heard. Without that, anybody can make up senders."""
+        """Whether all datagrams are authenticated. If not, sender ids can be forged."""
         self._cookies = Cookies(random)
         self._budget = Budget(COOKIES_A_SECOND, COOKIES_A_SECOND)
         self._senders: dict[NodeId, _Sender] = {}
@@ -103,17 +103,17 @@ class DatagramFilter:
         self._has_dropped = False
         """Whether any sender was ever dropped from `_senders`."""
         self._dropped_numbers: dict[NodeId, int] = {}
-        """The highest number seen of the senders dropped last."""
+        """The highest sequence number of each recently evicted sender."""
         self._done_at: dict[NodeId | Peer, float] = {}
-        """When each node was challenged last, and when each peer got its cookie back."""
+        """The time of the last challenge to each node, and of the last cookie echo to each peer."""
 
     def __len__(self) -> int:
         return len(self._senders)
 
     def check_replay(self, header: Header) -> None:
-        """Raise `BadPacket` if the datagram's number was seen.
+        """Raise `BadPacket` if the datagram is a replay.
 
-        This early check needs no decoding and records nothing. `accept` checks again, and records the number.
+        This check runs before decoding and changes no state. `accept` repeats it and records the number.
         """
         sender = self._senders.get(header.sender)
         if sender is None:
@@ -129,8 +129,8 @@ class DatagramFilter:
     ) -> None:
         """Accept a datagram of `size` bytes, or raise `BadPacket` with the reason.
 
-        `new_address` is where the sender says that it has moved to, if it does. Also returns for datagrams to
-        anybody or to another node: the caller must look at the receiver.
+        `new_address` is the address, if any, to which the sender claims to have moved. The caller must still
+        check the receiver, because wildcard and misdirected datagrams can also pass.
         """
         sender = self._senders.get(message.sender)
         registered = self._registered_address(message.sender)
@@ -154,7 +154,7 @@ class DatagramFilter:
             elif new_address is None and not self._return_cookie(message, registered, now):
                 self._challenge(message, registered, now)
                 if validated is not None and self._is_due(validated, now):
-                    # If it is the original, and its clone has ended, only it can outrank this register.
+                    # If the sender is the original and its clone has exited, it must refute this register.
                     held = self._replica.nodes[message.sender]
                     self._outbox.add(validated, pack_section(Rumours([held.packed])))
             raise BadPacket(ELSEWHERE)
@@ -162,7 +162,7 @@ class DatagramFilter:
         if sender is None:
             sender = self._add(message.sender)
             if self._has_dropped:
-                # This sender may be one that was dropped: lower numbers may have been accepted then.
+                # The sender may have been evicted earlier, so lower numbers could be replays.
                 sender.begin_at(message.number)
         if not sender.accept(message.number):
             raise BadPacket(REPLAYED)
@@ -175,23 +175,23 @@ class DatagramFilter:
             self.set_validated(validated)
 
     def make_cookie(self, peer: Peer, now: float) -> bytes:
-        """A packed section that asks a peer to validate its address."""
+        """Return an encoded section that asks a peer to validate its address."""
         return pack_section(Cookie(0, self._cookies.make(peer, now)))
 
     def set_validated(self, peer: Peer) -> None:
-        """Record that a node receives what is sent to this address. Answers to it may now be large."""
+        """Mark a peer's address as validated, which lifts the anti-amplification limit."""
         sender = self._senders.get(peer.node_id)
         if sender is not None:
             sender.validated = peer.address
             self._outbox.unlimit(peer)
 
     def is_validated(self, peer: Peer) -> bool:
-        """Whether the node is known to receive what is sent to this address."""
+        """Return whether a peer has proved that it receives traffic at its address."""
         sender = self._senders.get(peer.node_id)
         return sender is not None and sender.validated == peer.address
 
     def forget(self, node_id: NodeId) -> None:
-        """Drop a sender whose register was removed. Cookies that were sent before are void."""
+        """Drop a sender whose register was removed, and invalidate all outstanding cookies."""
         self._unknown.pop(node_id, None)
         if self._drop(node_id):
             self._cookies.renew()
@@ -201,16 +201,16 @@ class DatagramFilter:
         return None if register is None else register.address
 
     def _needs_proof(self, message: Message) -> bool:
-        """Whether a new sender must return a cookie before it is accepted."""
+        """Return whether a new sender must echo a cookie before it is accepted."""
         if self._answers.is_answer(message):
-            return False  # it has read our ping, so it is there now
-        # Old datagrams of a sender that was dropped look new. And without keys, anybody can make up a sender.
+            return False  # replying to a ping proves freshness
+        # Replays from an evicted sender look fresh, and without keys a sender id can be forged.
         return self._has_dropped or (not self.sealed and message.sender not in self._replica.nodes)
 
     def _validated_by_cookie(
         self, message: Message, addresses: tuple[Address | None, ...], now: float
     ) -> Peer | None:
-        """The sender, at the one of these addresses to which the cookie in this datagram was sent, if any."""
+        """Return the sender with whichever of `addresses` its echoed cookie validates, or `None`."""
         for section in message.sections:
             if isinstance(section, Proof):
                 for address in dict.fromkeys(addresses):
@@ -228,10 +228,10 @@ class DatagramFilter:
         registered: Address | None,
         validated: Peer | None,
     ) -> bool:
-        """Whether a datagram comes from the node itself, and not from a clone of its machine."""
+        """Return whether a datagram comes from the original node rather than a clone."""
         if registered is None:
-            # Nobody knows the right address yet. The first one counts, and any that answers: a seed behind a
-            # forwarder is pinged at the forwarder's address, and may answer from its own.
+            # The advertised address is still unknown, so trust the first source and any that replies to a
+            # ping: a seed behind a port forwarder may reply from its own address.
             first = None if sender is None else sender.first_address
             return first in (None, source) or validated is not None or self._answers.is_answer(message)
         if source == registered or (sender is not None and source == sender.other_address):
@@ -243,22 +243,22 @@ class DatagramFilter:
     def _accept_for_another(
         self, sender: _Sender | None, message: Message, source: Address, registered: Address | None
     ) -> None:
-        """Return if "not me" may be the answer: once for each datagram, and only to the sender's address."""
+        """Raise `BadPacket` unless a `NotMe` reply is allowed: once per datagram, to a known address."""
         known = () if sender is None else (sender.first_address, sender.other_address)
         if source != registered and source not in known:
             raise BadPacket(FOR_ANOTHER)
         if sender is None:
-            if self._has_dropped:  # a new sender must prove itself first
+            if self._has_dropped:  # a new sender must prove freshness first
                 raise BadPacket(FOR_ANOTHER)
             sender = self._add(message.sender)
         if not sender.accept(message.number):
             raise BadPacket(REPLAYED)
 
     def _send_cookie(self, peer: Peer, message: Message, size: int, now: float) -> None:
-        """Answer a datagram with a cookie that is no larger, so that this node cannot amplify an attack."""
+        """Reply with a cookie unless it is larger than the request, to prevent amplification attacks."""
         ping_number = _ping_number(message)
         if not ping_number and any(isinstance(each, Cookie) for each in message.sections):
-            return  # two nodes that answer cookies with cookies would never stop
+            return  # replying to a cookie with a cookie could loop forever
         cookie = pack_section(Cookie(ping_number, self._cookies.make(peer, now)))
         if self._outbox.size_of(cookie) <= size and self._budget.spend(1, now):
             self._outbox.add(peer, cookie)
@@ -266,7 +266,7 @@ class DatagramFilter:
     def _has_moved(
         self, message: Message, new_address: Address | None, validated: Peer | None, size: int, now: float
     ) -> bool:
-        """Whether the sender is at the new address that it tells, and no longer at its registered one."""
+        """Return whether the sender is reachable at its claimed new address and has left the old one."""
         if new_address is None:
             return False
         peer = Peer(message.sender, new_address)
@@ -276,20 +276,18 @@ class DatagramFilter:
         return self._moves.has_moved_away(self._replica.nodes[message.sender].peer, now)
 
     def _return_cookie(self, message: Message, registered: Address | None, now: float) -> bool:
-        """Return the cookie in a datagram that is rejected, to the registered address of its sender.
+        """Echo the cookie in a rejected datagram if allowed, and return whether there was one.
 
-        Returns whether there is a cookie, also if it is not returned.
-
-        Two nodes whose addresses are translated reject each other's datagrams, even those with cookies. So
-        one of them must return a cookie from a rejected datagram. If both have moved, the sender is only
-        where this node has just pinged it. It then asks for proof of this node's new address, too. The ping
-        is repeated so that this question answers it, and is recognized.
+        Two nodes behind NAT reject each other's datagrams, including those with cookies, so one must break
+        the deadlock. The echo normally goes to the advertised address. If both nodes moved, the sender is
+        reachable only where it was just pinged, and will challenge this node's new address in turn. Repeating
+        the ping lets this node recognise that challenge as a reply.
         """
         cookie = next((each for each in message.sections if isinstance(each, Cookie)), None)
         if cookie is None or registered is None:
             return False
         pinged_at = self._answers.pinged_at(message)
-        # One that answers no ping may be a recording that is sent again and again.
+        # An unsolicited cookie may be a replay, so its echoes are rate-limited.
         may_return = pinged_at is not None or self._is_due(Peer(message.sender, registered), now)
         if may_return and self._budget.spend(1, now):
             peer = Peer(message.sender, pinged_at or registered)
@@ -300,9 +298,9 @@ class DatagramFilter:
         return True
 
     def _challenge(self, message: Message, registered: Address | None, now: float) -> None:
-        """Send a cookie to the registered address: the node itself gets it there, its clone does not.
+        """Send a cookie to the advertised address, where the original receives it but a clone does not.
 
-        It has the number of the ping, if it was one. So the sender repeats that, and gets its ack.
+        The cookie carries the number of the rejected ping, if any, so that the sender can retry that ping.
         """
         if registered is not None and self._is_due(message.sender, now) and self._budget.spend(1, now):
             peer = Peer(message.sender, registered)
@@ -310,7 +308,7 @@ class DatagramFilter:
             self._outbox.add(peer, pack_section(cookie))
 
     def _is_due(self, what: NodeId | Peer, now: float) -> bool:
-        """Whether this was not done for `CHALLENGE_INTERVAL`. It is as good as done then."""
+        """Return whether `CHALLENGE_INTERVAL` has elapsed for `key`, and restart the interval if so."""
         if now - self._done_at.get(what, -CHALLENGE_INTERVAL) < CHALLENGE_INTERVAL:
             return False
         self._done_at.pop(what, None)  # so that it moves to the end
@@ -331,12 +329,12 @@ class DatagramFilter:
     def _drop_oldest_unknown(self) -> None:
         oldest = next(iter(self._unknown))
         del self._unknown[oldest]
-        # Without keys, anybody can make up senders, and so could void all cookies. The numbers must do there.
+        # Without keys, rely on sequence numbers alone: forged senders could otherwise invalidate all cookies.
         if oldest not in self._replica.nodes and self._drop(oldest) and self.sealed:
             self._cookies.renew()
 
     def _drop(self, node_id: NodeId) -> bool:
-        """Forget all about a sender but its highest number. Returns false if it was not remembered."""
+        """Evict a sender, keeping only its highest sequence number. Return whether it was tracked."""
         sender = self._senders.pop(node_id, None)
         if sender is None:
             return False
@@ -348,5 +346,5 @@ class DatagramFilter:
 
 
 def _ping_number(message: Message) -> int:
-    """The number of the ping in a datagram, 0 without one."""
+    """Return the number of the ping in a datagram, or 0 if there is none."""
     return next((each.number for each in message.sections if isinstance(each, Ping)), 0)

@@ -1,9 +1,8 @@
-"""Limits how many useless datagrams of a host are looked at.
+"""Flood protection: rate limits on invalid and wildcard datagrams.
 
-Each datagram that is rejected, or is addressed to anybody, is charged to the host that it came from, and to
-all hosts together. Datagrams from a host that has used up its share are dropped after a look into a table of
-limited size. The addresses of live nodes are exempt: their datagrams must be accepted whatever else is sent
-in their name.
+Each such datagram is charged to both a per-host and a global token bucket. Once a bucket is empty, a datagram
+costs only a lookup in a bounded table. The addresses of live nodes are exempt, so that spoofed traffic cannot
+silence them.
 """
 
 from __future__ import annotations
@@ -18,19 +17,19 @@ from gossipgroups.protocol.state import State
 from gossipgroups.protocol.token_bucket import Budget
 
 FLOOD = "flood"
-"""Why a datagram is dropped here, as counted in `Stats.refused`."""
+"""The drop reason, as counted in `Stats.refused`."""
 HOST_RATE = 2000.0
-"""Datagrams of one host that may be charged in a second, and at once."""
+"""Per-host rate (datagrams per second) and burst size."""
 STRANGERS_RATE = 10_000.0
-"""The same, for all hosts together."""
+"""Rate and burst size across all hosts."""
 HOSTS = 1024
-"""Hosts that are remembered. If there are more, one of them is dropped."""
+"""Maximum number of tracked hosts."""
 LOOKED_AT = 2
-"""Hosts that are checked whenever one is added. They are dropped if they have a full share again."""
+"""Number of hosts checked for expiry on each insertion."""
 
 
 class HostLimits:
-    """The shares of the hosts that datagrams come from. Times are in seconds on the node's clock."""
+    """Token buckets by source host. Times are in seconds on the node's clock."""
 
     __slots__ = ("_all", "_hosts", "_members", "_state", "_version")
 
@@ -43,7 +42,7 @@ class HostLimits:
         self._version = -1
 
     def admit(self, source: Address, now: float) -> None:
-        """Raise `BadPacket` if a datagram from this address must not be looked at."""
+        """Raise `BadPacket` if `source` is over its rate limit."""
         if not self._hosts:
             return
         host = self._hosts.get(_host(source.host))
@@ -52,7 +51,7 @@ class HostLimits:
             raise BadPacket(FLOOD)
 
     def charge(self, source: Address, now: float) -> None:
-        """Charge a useless datagram to the host that it came from."""
+        """Charge an invalid or wildcard datagram to its source host."""
         host = _host(source.host)
         budget = self._hosts.get(host)
         if budget is None:
@@ -62,7 +61,7 @@ class HostLimits:
         self._all.spend(1, now)
 
     def _make_room(self, now: float) -> None:
-        """Drop hosts that have a full share again. Each call checks the next few, in turn."""
+        """Check a few hosts round-robin, and evict those whose bucket has refilled."""
         for host in list(islice(self._hosts, LOOKED_AT)):
             budget = self._hosts.pop(host)
             if not budget.has(HOST_RATE, now):
@@ -71,7 +70,7 @@ class HostLimits:
             del self._hosts[next(iter(self._hosts))]
 
     def _knows(self, source: Address) -> bool:
-        """Whether a live node has this address. The addresses are collected only during a flood."""
+        """Return whether `source` belongs to a live node. The address set is built only during a flood."""
         live = self._state.live
         if self._version != live.version:
             self._version = live.version
@@ -81,5 +80,5 @@ class HostLimits:
 
 @lru_cache(maxsize=HOSTS)
 def _host(host: str) -> str | bytes:
-    """The addresses that one sender may have: one IPv4 address, or all that share 64 bits of IPv6."""
+    """Return a host's rate limit key: its IPv4 address or IPv6 /64 prefix."""
     return ipaddress.ip_address(host).packed[:8] if ":" in host else host

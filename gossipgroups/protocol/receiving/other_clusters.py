@@ -1,14 +1,13 @@
-"""Answers who asks whether any node of any cluster listens here.
+"""Replies to diagnostic probes that ask whether a node of any cluster is listening.
 
-    somebody --Ping to anybody, sealed for `ANY_CLUSTER`-->   node
-    somebody <--Nack, sealed for `ANY_CLUSTER`---             node
+    client --Ping to ANYBODY, sealed for `ANY_CLUSTER`-->   node
+    client <--Nack, sealed for `ANY_CLUSTER`---             node
 
-Datagrams of other clusters are dropped without a word. To an operator, a wrong cluster name would look the
-same as a firewall. With keys, only who has a key gets this answer. Without keys, everybody does who can send
-to the port. The answer is smaller than the question, and does not say what the cluster is called.
+Datagrams for other clusters are dropped silently, so without this probe a wrong cluster name would look like
+a firewall. An encrypted cluster replies only to clients that have a key; an unencrypted one replies to
+anyone. The reply is smaller than the request and does not reveal the cluster name.
 
-These questions are counted under a reason of their own. Otherwise who looks for a fault would find their own
-questions, as datagrams with a wrong cluster name or without keys.
+Probes have their own drop reason, so that operators do not mistake them for traffic from misconfigured nodes.
 """
 
 from __future__ import annotations
@@ -23,15 +22,15 @@ from gossipgroups.protocol.wire.outbox import Outbox
 from gossipgroups.protocol.wire.seal import ANY_CLUSTER, NOT_SEALED, Seal, TaggedSeal, for_any_cluster
 
 OF_ANOTHER = ("cluster or checksum", "forged", NOT_SEALED)
-"""Why a seal rejects what was sealed for another cluster, or without keys."""
+"""Drop reasons for datagrams that belong to another cluster or are unencrypted."""
 QUESTION = "any cluster"
-"""The reason under which such a question is counted."""
+"""The drop reason under which diagnostic probes are counted."""
 LOOKS_A_SECOND = 20.0
-"""Datagrams that are looked at in a second, and at once. It takes as long as to open them."""
+"""Rate (per second) and burst size for inspecting rejected datagrams, which costs a second decryption."""
 
 
 class OtherClusters:
-    """Looks at datagrams that were sealed for another cluster. Times are in seconds on the node's clock."""
+    """Detects diagnostic probes among rejected datagrams. Times are in seconds on the node's clock."""
 
     __slots__ = ("_budget", "_outbox")
 
@@ -42,9 +41,9 @@ class OtherClusters:
     def receive(
         self, datagram_untrusted: bytes, source: Address, seal: Seal, reason: str, now: float
     ) -> bool:
-        """Return whether a datagram that the node's own `seal` has rejected for `reason` is such a question.
+        """Return whether a datagram that `seal` rejected for `reason` is a diagnostic probe.
 
-        Answers it, unless it lacks the keys that the node has.
+        Replies to the probe, unless it is unencrypted and the node requires encryption.
         """
         if not self._budget.spend(1, now):
             return False
@@ -60,7 +59,7 @@ class OtherClusters:
             return False
         if reason != NOT_SEALED:
             answer = pack_section(Nack(ping.number))
-            # While the cluster gets its first keys, it would encrypt the answer to a shorter, plain question.
+            # While encryption is being enabled, an encrypted reply can be larger than a plaintext request.
             if seal.overhead + 1 + len(answer) <= len(datagram_untrusted):
                 self._outbox.add_sealed(seal, Peer(header.sender, source), answer)
         return True

@@ -1,7 +1,6 @@
-"""Decodes the payload of a datagram, with the registers in it.
+"""Decodes a datagram's payload and the registers that it contains.
 
-The same payload often arrives many times: a change and the word that it has settled go to all nodes of a
-process. So the last payloads are decoded only once, and nobody may change what is returned.
+Recent results are cached across all nodes in the process, so callers must not modify them.
 """
 
 from __future__ import annotations
@@ -14,15 +13,12 @@ from gossipgroups.protocol.wire.codec import unpack_payload
 from gossipgroups.protocol.wire.messages import Repair, Rumours, Section
 
 Heard = tuple[Register, float, bool]
-"""A register, its age in seconds as a tombstone, and whether it came in a `Repair`."""
+"""A register, its tombstone age in seconds, and whether it arrived in a `Repair`."""
 
 
 @lru_cache(maxsize=64)
 def decode_payload(payload_untrusted: bytes) -> tuple[list[Section], list[Heard]]:
-    """Returns the sections and the registers, except kinds that only later versions know.
-
-    Raises `BadPacket`.
-    """
+    """Return the sections and registers, skipping kinds from later versions. Raises `BadPacket`."""
     sections = unpack_payload(payload_untrusted)
     heard: list[Heard] = []
     for section in sections:

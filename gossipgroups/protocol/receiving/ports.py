@@ -1,14 +1,13 @@
-"""Closed ports: which reports of the kernel are believed, that nobody listens at an address.
+"""Validates ICMP port unreachable reports.
 
-Behind such a report is an ICMP message, which anybody can forge. So it must quote a datagram that this node
-has sent lately. In the quoted header
+ICMP is easy to forge, so a report must quote the header of a recently sent datagram, in which:
 
 - the sender is this node;
-- the number was not reported before;
-- the receiver is a node whose registered address is the reported one, or `ANYBODY`.
+- the sequence number has not been reported before;
+- the receiver is `ANYBODY` or a node that advertises the reported address.
 
-A report that quotes less counts for nothing. At most `REPORTS_A_SECOND` are believed. To reject one costs a
-look at its header.
+Reports with a shorter quote are ignored, and valid ones are rate-limited. Rejection costs only a header
+check.
 """
 
 from __future__ import annotations
@@ -23,13 +22,13 @@ from gossipgroups.protocol.wire.seal import quoted_header
 from gossipgroups.protocol.wire.window import WINDOW, Window
 
 REPORTS_A_SECOND = 200.0
-"""Reports that are believed in a second, and at once. For each, all nodes are looked through."""
+"""Rate (per second) and burst size for accepted reports, each of which triggers a scan of all nodes."""
 UNQUOTED, TOO_MANY = "unquoted", "too many"
-"""Why a report is not believed."""
+"""Reasons for ignoring a report."""
 
 
 class ClosedPorts:
-    """Checks the reports that one node gets. Times are in seconds on the node's clock."""
+    """Filters one node's closed-port reports. Times are in seconds on the node's clock."""
 
     __slots__ = ("_budget", "_me", "_outbox", "_replica", "_reported", "_stats", "_told")
 
@@ -39,15 +38,15 @@ class ClosedPorts:
         self._outbox = outbox
         self._stats = stats
         self._reported = Window()
-        """The numbers of datagrams that were reported."""
+        """Sequence numbers that have already been reported."""
         self._told: set[tuple[Address, NodeId]] = set()
         """The addresses and receivers that were reported in this turn."""
         self._budget = Budget(REPORTS_A_SECOND, REPORTS_A_SECOND)
 
     def receiver(self, address: Address, quoted_untrusted: bytes, now: float) -> NodeId | None:
-        """The receiver of the refused datagram, maybe `ANYBODY`; `None` if the report does not count.
+        """Return the quoted datagram's receiver, possibly `ANYBODY`, or `None` to ignore the report.
 
-        Of several reports about one address and receiver, only the first in a turn counts.
+        Reports for the same address and receiver are deduplicated within a turn.
         """
         header = quoted_header(quoted_untrusted)
         receiver = None if header is None else self._sent_to(address, *unpack_header(header))
@@ -63,11 +62,11 @@ class ClosedPorts:
         return receiver
 
     def turn_ended(self) -> None:
-        """Let reports about the same addresses count again."""
+        """Reset the per-turn deduplication."""
         self._told.clear()
 
     def _sent_to(self, address: Address, sender: NodeId, receiver: NodeId, number: int) -> NodeId | None:
-        """The quoted receiver, if this node has probably sent the datagram there; `None` otherwise."""
+        """Return `receiver` if this node plausibly sent the quoted datagram to `address`, else `None`."""
         if sender != self._me or not 0 <= self._outbox.number - number < WINDOW:
             return None
         if receiver != ANYBODY:

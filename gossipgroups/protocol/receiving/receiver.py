@@ -1,7 +1,7 @@
-"""Processes a received datagram, from its first byte to the last of its sections.
+"""Decodes, validates and dispatches incoming datagrams.
 
-A datagram is processed as a whole, or dropped as a whole and counted under one reason. All checks come before
-the first change. The datagram's registers are merged before its other sections are handled.
+Processing is atomic: all checks precede the first state change, and a dropped datagram is counted under
+exactly one reason. Registers are merged before the other sections are handled.
 """
 
 from __future__ import annotations
@@ -49,18 +49,16 @@ from gossipgroups.protocol.wire.outbox import Outbox
 from gossipgroups.protocol.wire.seal import Seal
 
 UNREACHABLE_COOKIES, UNREACHABLE_SECONDS = 6, 3.0
-"""Other nodes do not reach this one if this many cookies arrive without an ack between them, over at least
-this many seconds."""
+"""A node considers itself unreachable after this many cookies, over this many seconds, without an ack."""
 INTRODUCED = 64
-"""A joining node is told of up to this many dead nodes that may only be cut off, and of as many nodes that
-were lost last."""
+"""Maximum numbers of possibly partitioned nodes, and of recent node tombstones, sent to a joining node."""
 
 News = dict[tuple[Any, ...], Heard]
-"""New registers by their keys."""
+"""New registers by key."""
 
 
 class Receiver:
-    """Receives the datagrams of one node. Times are in seconds on the node's clock."""
+    """Processes one node's incoming datagrams. Times are in seconds on the node's clock."""
 
     def __init__(self, seal: Seal, outbox: Outbox, updater: StateUpdater, settler: Settler) -> None:
         self._me = updater.state.me
@@ -78,19 +76,18 @@ class Receiver:
         self._host_limits = HostLimits(updater.state)
         self._other_clusters = OtherClusters(outbox)
         self._heard: dict[Peer, None] = {}
-        """The live nodes that have sent something since the last call of `members_heard`."""
         self.has_only_probes: bool = True
-        """Whether only pings and acks of regular probes have come since the caller has set this."""
+        """Whether only regular pings and acks have arrived since the caller last set this flag."""
         self._greetings: list[tuple[Peer, int]] = []
         """Senders and ping numbers of this turn's greetings, while this node is itself starting."""
         self._cookies_since_ack = 0
-        """If only cookies arrive, no answer reaches this node at the address in its register."""
+        """Cookies without acks indicate that replies to the advertised address are being lost."""
         self._first_cookie_at = 0.0
         self._last_cookie_at = 0.0
-        """When the first and the last of these cookies came."""
+        """Arrival times of the first and latest cookie since the last ack."""
 
     def members_heard(self) -> Collection[Peer]:
-        """The live nodes that have sent something since the last call."""
+        """Return the live peers that sent a datagram since the last call."""
         heard, self._heard = self._heard, {}
         return heard
 
@@ -109,14 +106,14 @@ class Receiver:
         return Message(*unpack_header(header), unpack_payload(payload))
 
     def receive(self, datagram_untrusted: bytes, source: Address, now: float) -> str | None:
-        """Process a datagram. If it is dropped instead, counts it and returns the reason."""
+        """Process a datagram. If it is dropped, count the drop and return the reason."""
         self._stats.received += 1
         self._stats.received_bytes += len(datagram_untrusted)
         try:
             self._host_limits.admit(source, now)
             packed, payload = self._seal.open(datagram_untrusted)
-            # As if it were sealed as the answer will be. Otherwise a node that does not encrypt yet would get
-            # no cookie from one that does: that would be a few bytes longer than the question.
+            # Use the reply's overhead. Otherwise a peer that does not encrypt yet would never get a cookie,
+            # because the encrypted reply is a few bytes larger than its request.
             size = len(payload) + self._seal.overhead
             header = unpack_header(packed)
             if header.sender == ANYBODY:
@@ -171,7 +168,7 @@ class Receiver:
     def _answer_news(
         self, message: Message, news: News, before: NodeRegister | None, peer: Peer, now: float
     ) -> None:
-        """Tell the sender of new registers what it lacks itself. `before`: its own register until then."""
+        """Reply to new registers with the state that the sender lacks. `before` is its previous register."""
         self.has_only_probes = False
         held = self._state.replica.by_hash
         refused = [
@@ -183,12 +180,12 @@ class Receiver:
             self._reconciler.correct(peer, refused, now)
         if (NodeRegister.KIND, message.sender) in news:
             if before is not None and before.status is Status.DEAD and message.sender in self._state.live:
-                # It may have refuted a suspicion only, and not know that it was held dead since.
+                # The sender may have refuted only a suspicion, unaware that it was later declared dead.
                 self._outbox.answer(peer, pack_section(Rumours([before.packed])))
             self._introduce(message, peer, now)
 
     def _new_address(self, sender: NodeId, news: News) -> Address | None:
-        """The address to which the sender says that it has moved, if it does."""
+        """Return the address to which the sender claims to have moved, or `None`."""
         held = self._state.replica.nodes.get(sender)
         register = news[NodeRegister.KIND, sender][0] if (NodeRegister.KIND, sender) in news else None
         if held is None or not isinstance(register, NodeRegister):
@@ -198,10 +195,10 @@ class Receiver:
         return register.address if is_newer and register.address != held.address else None
 
     def _introduce(self, message: Message, peer: Peer, now: float) -> None:
-        """Tell a joining node which nodes were lost last. It gets no other tombstones.
+        """Send a joining node the most recent node tombstones, which are the only ones that it receives.
 
-        Some of them may only be cut off, and the joining node must look for them too. When the network heals,
-        all nodes that were there when it split may have been restarted.
+        Those nodes may merely be partitioned, so the joiner must contact them too: by the time the partition
+        heals, every node that witnessed it may have restarted.
         """
         is_joining = any(isinstance(section, Buckets) for section in message.sections)
         if is_joining and not self._outbox.withholds(peer):
@@ -209,10 +206,7 @@ class Receiver:
             self._reconciler.push(peer, dict.fromkeys(gone), now)
 
     def _news(self, registers: list[Heard]) -> News:
-        """The registers that are not held, and of each key only the highest.
-
-        So a datagram with many versions of one register costs no more than one.
-        """
+        """Return the unknown registers, keeping only the highest version of each key to bound the cost."""
         known = self._state.replica.by_hash
         highest: News = {}
         for heard in registers:
@@ -224,9 +218,9 @@ class Receiver:
         return highest
 
     def _peer(self, sender: NodeId, source: Address, size: int) -> Peer:
-        """The peer to which answers go. Limits their size if its address is not validated."""
+        """Return the destination for replies, limiting their size if the address is unvalidated."""
         register = self._state.replica.nodes.get(sender)
-        # With keys a registered address can be trusted, but a recorded datagram may come from anywhere.
+        # With keys the advertised address is authentic, whereas a replay can come from any source.
         if register is not None and (self._filter.sealed or self._filter.is_validated(register.peer)):
             return register.peer
         here = Peer(sender, source)
@@ -237,7 +231,7 @@ class Receiver:
         return peer
 
     def _on_stray(self, message: Message, source: Address, size: int) -> None:
-        """Handle a datagram for another node, which may have had this node's address before."""
+        """Handle a datagram for another node, such as a previous owner of this address."""
         peer = self._peer(message.sender, source, size)
         for section in message.sections:
             if isinstance(section, Ping):
@@ -294,17 +288,17 @@ class Receiver:
 
     @property
     def is_unreachable(self) -> bool:
-        """Whether others receive from this node, but do not reach it at the address in its register."""
+        """Whether peers receive this node's datagrams but cannot reach its advertised address."""
         seconds = self._last_cookie_at - self._first_cookie_at
         return self._cookies_since_ack >= UNREACHABLE_COOKIES and seconds >= UNREACHABLE_SECONDS
 
     def address_changed(self) -> None:
-        """Forget that others may not reach this node: it has another address, or has got an answer."""
+        """Reset unreachability detection after an address change or an ack."""
         self._cookies_since_ack = 0
         self._stats.is_reachable = True
 
     def _tell_if_dead(self, peer: Peer) -> None:
-        """Tell a node that it is held dead. It may not know, and only it can refute that."""
+        """Notify a peer that has been declared dead, so that it can refute the report."""
         register = self._state.replica.nodes.get(peer.node_id)
         if register is not None and register.status is Status.DEAD:
             self._outbox.answer(peer, pack_section(Rumours([register.packed])))
@@ -314,7 +308,7 @@ class Receiver:
             if accusation.subject != self._me:
                 self._detector.on_accusation(accusation, now)
             elif accusation.incarnation == self._state.own.incarnation:
-                # A higher one is forged: only this node raises it. To refute that could use up the counter.
+                # A higher incarnation must be forged, and refuting it could exhaust the counter.
                 self._updater.refute(accusation.incarnation, now, accusation.accuser)
 
     def _on_settling(self, message: Message, peer: Peer, section: Settling | AskSettling, now: float) -> None:
@@ -331,7 +325,7 @@ class Receiver:
             self._reconciler.push(peer, tombstones.last_nodes(MAX_GONE), now)
 
     def _differs(self, message: Message, peer: Peer, now: float) -> None:
-        """Start a repair with a node whose state differs, unless it has begun one or this node has left."""
+        """Start a repair after a digest mismatch, unless the peer started one or this node has left."""
         self.has_only_probes = False
         begun = any(isinstance(section, Buckets) for section in message.sections)
         leaving = self._state.own.status is Status.LEFT
@@ -340,10 +334,10 @@ class Receiver:
 
 
 def _is_from_writer(register: Register, sender: NodeId) -> bool:
-    """Whether the sender may have written this register itself, without knowing of a tombstone.
+    """Return whether the sender may have written `register` while unaware of a tombstone.
 
-    A process that has just started has no tombstones, so it joins with a low clock. It must learn soon that
-    what its predecessor has left behind outranks that.
+    A new process has no tombstones, so it joins with a low clock. It must learn promptly that its
+    predecessor's record supersedes the join.
     """
     if isinstance(register, PresenceRegister):
         return register.node_id == sender
@@ -367,4 +361,4 @@ _HANDLERS: dict[type[Any], Handler] = {
     Want: lambda self, message, peer, section, now: self._reconciler.on_want(peer, section, now),
     Cookie: Receiver._on_cookie,
 }
-"""What is done with each kind of section, after all registers were merged."""
+"""Handlers by section type, called after the datagram's registers are merged."""

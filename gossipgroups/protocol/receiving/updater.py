@@ -1,8 +1,7 @@
-"""Merges registers, and updates all parts of the node that depend on them.
+"""Merges registers and propagates each change to the components that depend on it.
 
-These are probes, contacts, the datagram filter, settling and rumours. They are updated in the same call,
-whether a register was received, forgotten or evicted. Before a reported death is merged, the node in question
-is pinged. A node never merges what others say of itself: it refutes that.
+Dependent components are updated synchronously, whether a register is merged, expired or evicted. A death
+report is verified with a ping before it is merged. Reports about the local node are refuted, never merged.
 """
 
 from __future__ import annotations
@@ -42,12 +41,12 @@ from gossipgroups.protocol.swim.dissemination import RumourQueue
 from gossipgroups.protocol.swim.findings import Finding
 
 ISOLATION_PERIODS = 2
-"""After so many probe periods without a datagram, a node that takes others for suspect is isolated itself."""
+"""Probe periods without any datagram after which a node that suspects its peers reports isolation."""
 
 
 @dataclass(slots=True, eq=False)
 class StateUpdater:
-    """Changes the state of a node. Nothing else does. Times are in seconds on the node's clock."""
+    """The only writer of a node's state. Times are in seconds on the node's clock."""
 
     state: State
     awareness: Awareness
@@ -66,10 +65,10 @@ class StateUpdater:
     stats: Stats
     config: Config
     died_at: int = -1
-    """The last incarnation at which others have held this node dead."""
+    """The latest incarnation at which peers declared this node dead."""
 
     def receive_all(self, news: Iterable[Heard], sender: NodeId, now: float) -> None:
-        """Handle the new registers of a datagram, in their order. No two may have the same key."""
+        """Handle a datagram's new registers in order. Their keys must be distinct."""
         for (age, repaired), some in groupby(news, itemgetter(1, 2)):
             registers = [each[0] for each in some]
             at = 0
@@ -85,13 +84,13 @@ class StateUpdater:
                     at += 1
 
     def _passes_on(self, repaired: bool) -> bool:
-        """Whether a received register is passed on. The others have what a joining node gets by repair."""
+        """Return whether to gossip a received register. Peers already have a joiner's initial state."""
         return not repaired or self.contacts.joined
 
     def receive(self, register: Register, sender: NodeId, age: float, repaired: bool, now: float) -> None:
-        """Handle a received register: merge it, refute it, or first verify the death that it reports.
+        """Merge or refute a received register, or first verify the death that it reports.
 
-        `age`: for how many seconds it has been a tombstone. `repaired`: whether it came in a `Repair`.
+        `age` is its tombstone age in seconds, and `repaired` is whether it arrived in a `Repair`.
         """
         if isinstance(register, NodeRegister):
             if register.node_id == self.state.me:
@@ -100,7 +99,7 @@ class StateUpdater:
                 if register.rank > self.state.own.rank:
                     self.refute(register.incarnation, now, sender)
                     if register.address != self.state.own.address:
-                        # Some nodes may have believed the wrong address, and send to it now.
+                        # Some peers may have adopted the wrong address.
                         self.contacts.address_changed(self.state.own.address, now)
                 return
             if self.detector.doubts(register, now):
@@ -126,9 +125,9 @@ class StateUpdater:
         accuser: NodeId | None = None,
         why: str = "",
     ) -> bool:
-        """Merge a register. Returns whether it was news. `tell` spreads it, but not to its sender.
+        """Merge a register, and return whether it changed the state. With `tell`, also gossip it.
 
-        `accuser`: who suspects its node. `why`: why that is dead, if not for its suspicion.
+        `accuser` is the node that raised a suspicion. `why` explains a death other than a suspicion timeout.
         """
         if gone := self.state.tombstone_to_forget_for(register, age):
             self.forget(gone)
@@ -165,25 +164,25 @@ class StateUpdater:
         return True
 
     def _merged(self, registers: Sequence[Register], now: float, *, tell: bool, repaired: bool) -> None:
-        """Note that the nodes are about to pass on registers, this node too if `tell`."""
+        """Postpone anti-entropy while the registers spread and, with `tell`, queue them as rumours."""
         self.reconciler.calm_at = max(self.reconciler.calm_at, now + self.config.gossip_interval)
         if tell:
-            # Most other nodes know what a repair has brought. So it is told only `fanout` times.
+            # Most peers already have a repaired register, so transmit it only `fanout` times.
             told = max(0, self.gossip.limit - self.config.fanout) if repaired else 0
             for register in registers:
                 self.rumours.add(register, told)
 
     def _is_in_batch(self, old: Register | None, new: Register, now: float) -> bool:
-        """Whether a change is one of many capability updates that are on their way."""
+        """Record a change if it is a capability update, and return whether it belongs to a batch."""
         if not isinstance(new, PresenceRegister) or not _is_update(old, new):
             return False
         self.schedule.updated(new.group, new.member, now)
         return self.schedule.is_on(now) and self.schedule.is_spreading(now)
 
     def _declared_dead(self, register: NodeRegister, sender: NodeId) -> None:
-        """Report that others hold this node dead, once for each of its incarnations.
+        """Emit `DeclaredDead` once per incarnation.
 
-        It may have refuted that by now: a suspicion of the same incarnation often comes first.
+        The incarnation may already be refuted, because the suspicion often arrives first.
         """
         if self.state.own.status.live and register.incarnation > self.died_at:
             self.died_at = register.incarnation
@@ -192,42 +191,42 @@ class StateUpdater:
             self.state.events.append(DeclaredDead(own.node_id, own.name, own.address, told_by))
 
     def _check_isolation(self, now: float) -> None:
-        """Report it if this node takes others for suspect or dead, and hears from none."""
-        # A node hears an answer in each of its probe periods, so that one lost datagram is no isolation.
+        """Emit `Isolated` if this node suspects its peers while receiving nothing from any of them."""
+        # A healthy node gets an ack in every probe period, so this tolerates one lost datagram.
         if self.detector.connectivity.isolates(ISOLATION_PERIODS * self.config.probe_period, now):
             self.state.tell_of_own(Isolated)
 
     def _explain(self, register: NodeRegister, was_suspect: bool, sender: NodeId | None, why: str) -> None:
-        """Note for the log why a node is dead, or no suspect any more."""
+        """Record, for logging, why a node is dead or no longer suspect."""
         findings, status = self.detector.findings, register.status
         if status is Status.SUSPECT or not findings.are_wanted():
-            return  # the detector notes who has accused it
+            return  # the detector records accusations itself
         by: tuple[str | None, ...] = ()
         if sender is not None:
-            why, by = ("it has refuted that" if status.live else "reported"), (self.state.name_of(sender),)
+            why, by = ("suspicion refuted" if status.live else "reported"), (self.state.name_of(sender),)
         elif not why and was_suspect:
-            why = "it has not refuted in time"
+            why = "suspicion timed out"
             suspicion = self.detector.suspicions.get(register.node_id)
             by = () if suspicion is None else tuple(map(self.state.name_of, suspicion.accusers))
         findings.found.append(Finding(register, why, tuple(each for each in by if each is not None)))
 
     def refute(self, incarnation: int, now: float, accuser: NodeId | None = None) -> None:
-        """Declare this node alive at the incarnation after this one. Does nothing if it has left.
+        """Declare this node alive at `incarnation + 1`, unless it has left.
 
-        `accuser`: who holds it suspect or dead, or has told it.
+        `accuser` is the node that raised or relayed the accusation.
         """
         own = self.state.own
         if own.status is not Status.LEFT:
             if self.detector.findings.are_wanted():
                 by = self.state.name_of(accuser)
-                why = "it refutes what others hold it for"
+                why = "refuting an accusation"
                 self.detector.findings.found.append(Finding(own, why, () if by is None else (by,)))
             self.stats.refutations += 1
             self.awareness.note(REFUTED)
             self.merge(own.become(Status.ALIVE, min(incarnation + 1, MAX_COUNTER)), now)
 
     def forget(self, register: Register) -> None:
-        """Drop a tombstone, unless it is this node's own or is not held any more."""
+        """Garbage-collect a tombstone, unless it is the local node's or has been replaced."""
         if register.key != self.state.own.key and self.state.forget(register):
             self.rumours.drop(register.key)
             if isinstance(register, NodeRegister):
@@ -239,7 +238,7 @@ class StateUpdater:
                 self.operations.reported(register.group, converged=True)
 
     def clean_up_evicted(self, register: Register, now: float) -> None:
-        """Clean up after a register that was evicted for a limit. Its node or group may still be active."""
+        """Release the state of an evicted register, whose node or group may still be active."""
         self.rumours.drop(register.key)
         if isinstance(register, NodeRegister):
             left = register.become(Status.LEFT)
@@ -249,14 +248,14 @@ class StateUpdater:
             self.datagram_filter.forget(register.node_id)
         elif isinstance(register, GroupRegister):
             self.operations.keeper.group_evicted(register.group)
-            self.convergence.update(register.group, 0, now)  # so that `WHOLE` settles again
+            self.convergence.update(register.group, 0, now)  # restarts convergence of `WHOLE`
             self.convergence.forget(register.group)
             self.reports.forget(register.group)
             self.operations.reported(register.group, converged=False)
 
 
 def _is_update(old: Register | None, new: PresenceRegister) -> bool:
-    """Whether a member that was and is in its group has only changed its capabilities."""
+    """Return whether the change affects only an existing member's capabilities."""
     return (
         isinstance(old, PresenceRegister)
         and old.capabilities is not None
