@@ -1,4 +1,4 @@
-"""Operations: judged once, in call order, after the holder of a wanted member id; done when all was told."""
+"""Operations execute in order, wait for member id probes, and complete when their scopes are reported."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ def among(pending):
 
 
 class Queue:
-    """The operations of one node, and the challenges that they asked for."""
+    """One node's operation queue, with a record of the probes that it requested."""
 
     def __init__(self, *held: Register) -> None:
         self.state = State(an_id(ME), 100.0)
@@ -55,7 +55,7 @@ class Queue:
 EXISTS = GroupRegister("g", 1)
 
 
-def test_an_operation_is_applied_and_done_when_its_scope_was_told() -> None:
+def test_operation_completes_when_its_scope_is_reported() -> None:
     queue = Queue()
     number = queue.operations.submit(Create("g"))
     assert not queue.operations.idle
@@ -69,10 +69,10 @@ def test_an_operation_is_applied_and_done_when_its_scope_was_told() -> None:
     assert queue.outcomes() == []
 
 
-def test_a_holder_whose_fate_is_known_at_once_holds_nothing_up() -> None:
+def test_synchronous_probe_result_does_not_block_the_queue() -> None:
     queue = Queue(EXISTS, a_presence("g", "a", OTHER))
 
-    def judge(holder: NodeId, purpose: Purpose, now: float) -> None:  # as of a node that had our own address
+    def judge(holder: NodeId, purpose: Purpose, now: float) -> None:  # as if it had this node's address
         queue.learn(a_node(OTHER, 0, Status.DEAD))
         queue.holders.answered(holder, False)
 
@@ -81,7 +81,7 @@ def test_a_holder_whose_fate_is_known_at_once_holds_nothing_up() -> None:
     assert queue.run() == [Applied(number)]
 
 
-def test_an_operation_on_several_scopes_is_done_with_the_last_and_converged_only_if_all_were() -> None:
+def test_multi_scope_operation_converges_only_if_every_scope_does() -> None:
     for first, second in ((True, True), (True, False), (False, True)):
         queue = Queue()
         number = queue.operations.submit(Join("g", "a", NOTHING, create=True))
@@ -92,7 +92,7 @@ def test_an_operation_on_several_scopes_is_done_with_the_last_and_converged_only
         assert queue.outcomes() == [Done(number, first and second)]
 
 
-def test_operations_are_judged_in_call_order() -> None:
+def test_operations_execute_in_submission_order() -> None:
     queue = Queue()
     for command in (Create("g"), Create("g"), Join("g", "a", NOTHING), Leave("g", "a"), Delete("g")):
         queue.operations.submit(command)
@@ -105,7 +105,7 @@ def test_operations_are_judged_in_call_order() -> None:
     assert queue.state.replica.groups["g"].epoch == 2
 
 
-def test_one_report_can_finish_several() -> None:
+def test_one_report_completes_several_operations() -> None:
     queue = Queue(EXISTS)
     for member in "ab":
         queue.operations.submit(Join("g", member, NOTHING))
@@ -114,7 +114,7 @@ def test_one_report_can_finish_several() -> None:
     assert queue.outcomes() == [Done(1, False), Done(2, False)]
 
 
-def test_a_wanted_member_id_waits_for_its_holder_and_all_that_follows_waits_too() -> None:
+def test_contested_join_blocks_the_queue_until_owner_replies() -> None:
     queue = Queue(EXISTS, a_presence("g", "a", OTHER))
     queue.operations.submit(Join("g", "a", NOTHING))
     queue.operations.submit(Create("h"))
@@ -127,7 +127,7 @@ def test_a_wanted_member_id_waits_for_its_holder_and_all_that_follows_waits_too(
     assert applied == Applied(2)
 
 
-def test_a_silent_holder_is_taken_over() -> None:
+def test_join_takes_over_id_from_unresponsive_owner() -> None:
     queue = Queue(EXISTS, a_presence("g", "a", OTHER, clock=4))
     queue.operations.submit(Join("g", "a", NOTHING))
     queue.run()
@@ -136,7 +136,7 @@ def test_a_silent_holder_is_taken_over() -> None:
     assert queue.state.views["g"]["a"] == a_presence("g", "a", ME, clock=5)
 
 
-def test_a_join_that_loses_to_another_of_the_same_moment_is_refused() -> None:
+def test_losing_concurrent_join_is_refused() -> None:
     queue = Queue(EXISTS)
     queue.operations.submit(Join("g", "a", NOTHING))
     assert queue.run() == [Applied(1)]
@@ -150,7 +150,7 @@ def test_a_join_that_loses_to_another_of_the_same_moment_is_refused() -> None:
     assert isinstance(refused.error, MemberAlreadyJoined)
 
 
-def test_a_join_that_was_taken_back_is_not_refused_for_who_joined_since() -> None:
+def test_withdrawn_join_does_not_conflict_with_later_owner() -> None:
     queue = Queue(EXISTS)
     queue.operations.submit(Join("g", "a", NOTHING))
     queue.operations.submit(Leave("g", "a", own=True))
@@ -160,7 +160,7 @@ def test_a_join_that_was_taken_back_is_not_refused_for_who_joined_since() -> Non
     assert queue.outcomes() == [Done(1, True), Done(2, True)]
 
 
-def test_a_join_that_another_node_has_ended_is_not_called_converged() -> None:
+def test_remotely_removed_join_completes_as_unconverged() -> None:
     queue = Queue(EXISTS)
     queue.operations.submit(Join("g", "a", NOTHING))
     queue.run()
@@ -170,7 +170,7 @@ def test_a_join_that_another_node_has_ended_is_not_called_converged() -> None:
     assert queue.outcomes() == [Done(1, False)]
 
 
-def test_each_of_two_joins_of_one_member_has_its_own_fate() -> None:
+def test_repeated_joins_of_one_member_each_get_an_outcome() -> None:
     queue = Queue(EXISTS)
     queue.operations.submit(Join("g", "a", NOTHING))
     queue.run()
@@ -185,7 +185,7 @@ def test_each_of_two_joins_of_one_member_has_its_own_fate() -> None:
     assert [type(each) for each in queue.outcomes()] == [Refused, Refused]
 
 
-def test_a_verdict_counts_for_one_operation_and_for_the_node_it_is_about() -> None:
+def test_probe_result_applies_to_one_operation_and_one_node() -> None:
     queue = Queue(EXISTS, a_presence("g", "a", OTHER))
     queue.holders.answered(an_id(OTHER), False)
     queue.operations.submit(Join("g", "a", NOTHING))
@@ -199,7 +199,7 @@ def test_a_verdict_counts_for_one_operation_and_for_the_node_it_is_about() -> No
     assert queue.challenges == [an_id(OTHER)] * 2
 
 
-def test_a_holder_that_dies_meanwhile_needs_no_verdict() -> None:
+def test_owner_death_unblocks_contested_join() -> None:
     queue = Queue(EXISTS, a_presence("g", "a", OTHER))
     queue.operations.submit(Join("g", "a", NOTHING))
     assert queue.run() == []
@@ -207,7 +207,7 @@ def test_a_holder_that_dies_meanwhile_needs_no_verdict() -> None:
     assert queue.run() == [Applied(1)]
 
 
-def test_a_new_holder_meanwhile_is_asked_in_its_turn() -> None:
+def test_owner_change_triggers_a_new_probe() -> None:
     queue = Queue(EXISTS, a_presence("g", "a", OTHER))
     queue.operations.submit(Join("g", "a", NOTHING))
     queue.run()
@@ -220,12 +220,12 @@ def test_a_new_holder_meanwhile_is_asked_in_its_turn() -> None:
     assert queue.run() == [Applied(1)]
 
 
-def test_all_that_was_not_carried_out_is_refused_at_once() -> None:
+def test_refuse_all_fails_every_queued_operation() -> None:
     queue = Queue(EXISTS, a_presence("g", "a", OTHER))
     applied = queue.operations.submit(Create("i"))
     waiting = [queue.operations.submit(each) for each in (Join("g", "a", NOTHING), Create("h"))]
     assert queue.run() == [Applied(applied)]
-    error = CoordinatorClosed("it leaves")
+    error = CoordinatorClosed("shutting down")
     queue.operations.refuse_all(error)
     assert queue.outcomes() == [Refused(number, error) for number in waiting]
     assert queue.operations.idle
@@ -235,7 +235,7 @@ def test_all_that_was_not_carried_out_is_refused_at_once() -> None:
 
 
 @pytest.mark.parametrize("group", [None, "g"])
-def test_settling_is_done_at_once_when_nothing_is_pending(group: str | None) -> None:
+def test_settle_completes_immediately_when_nothing_is_pending(group: str | None) -> None:
     queue = Queue(EXISTS)
     before = dict(queue.state.replica.by_hash)
     number = queue.operations.submit(Settle(group))
@@ -244,10 +244,10 @@ def test_settling_is_done_at_once_when_nothing_is_pending(group: str | None) -> 
     queue.operations.pending(among([]))
     assert queue.outcomes() == [Done(number, True)]
     assert queue.operations.newly_awaited() == set()
-    assert queue.state.replica.by_hash == before, "it changes nothing"
+    assert queue.state.replica.by_hash == before, "Settle must not change the replica"
 
 
-def test_settling_waits_for_all_that_is_pending_and_converged_only_if_all_were() -> None:
+def test_settle_converges_only_if_every_pending_scope_does() -> None:
     for converged in ((True, True, True), (True, False, True), (False, True, True), (True, True, False)):
         queue = Queue(EXISTS)
         number = queue.operations.submit(Settle())
@@ -262,7 +262,7 @@ def test_settling_waits_for_all_that_is_pending_and_converged_only_if_all_were()
 
 
 @pytest.mark.parametrize("converged", [True, False])
-def test_settling_one_group_waits_for_no_other(converged: bool) -> None:
+def test_settle_for_one_group_ignores_other_scopes(converged: bool) -> None:
     queue = Queue(EXISTS)
     one, other = (queue.operations.submit(Settle(group)) for group in ("g", "h"))
     queue.run()
@@ -275,7 +275,7 @@ def test_settling_one_group_waits_for_no_other(converged: bool) -> None:
     assert queue.outcomes() == [Done(one, converged)]
 
 
-def test_settling_waits_for_what_was_pending_then_and_not_for_what_comes_later() -> None:
+def test_settle_ignores_later_changes() -> None:
     queue = Queue(EXISTS)
     number = queue.operations.submit(Settle())
     queue.run()
@@ -287,7 +287,7 @@ def test_settling_waits_for_what_was_pending_then_and_not_for_what_comes_later()
     assert queue.outcomes() == [Done(number, True)]
 
 
-def test_settling_is_judged_after_the_operations_before_it_in_the_same_run() -> None:
+def test_settle_runs_after_earlier_operations_in_the_same_turn() -> None:
     queue = Queue(EXISTS)
     join, refused, settle, late = (
         queue.operations.submit(each)
@@ -302,12 +302,12 @@ def test_settling_is_judged_after_the_operations_before_it_in_the_same_run() -> 
     assert queue.outcomes() == [Done(join, False), Done(late, False), Done(settle, False)]
 
 
-def test_settling_waits_behind_a_wanted_member_id() -> None:
+def test_settle_queues_behind_a_contested_join() -> None:
     queue = Queue(EXISTS, a_presence("g", "a", OTHER))
     join, settle = (queue.operations.submit(each) for each in (Join("g", "a", NOTHING), Settle()))
     assert queue.run() == []
     queue.operations.pending(among([]))
-    assert queue.outcomes() == [], "it is not its turn yet"
+    assert queue.outcomes() == [], "Settle must wait for the join"
     queue.holders.answered(an_id(OTHER), False)
     assert queue.run() == [Applied(join), Applied(settle)]
     queue.operations.pending(among(["g"]))
@@ -315,7 +315,7 @@ def test_settling_waits_behind_a_wanted_member_id() -> None:
     assert queue.outcomes() == [Done(join, True), Done(settle, True)]
 
 
-def test_a_verdict_counts_only_for_as_long_as_that_node_holds_the_member_id() -> None:
+def test_probe_result_is_discarded_when_owner_changes() -> None:
     queue = Queue(EXISTS, a_presence("g", "a", OTHER))
     number = queue.operations.submit(Join("g", "a", NOTHING))
     assert queue.run() == []
@@ -324,38 +324,38 @@ def test_a_verdict_counts_only_for_as_long_as_that_node_holds_the_member_id() ->
     queue.state.merge(a_presence("g", "a", OTHER + 1, clock=5), 0.0)
     assert queue.run() == []
     queue.state.merge(a_presence("g", "a", OTHER, clock=6), 0.0)
-    assert queue.run() == [], "it is back, and asked again"
+    assert queue.run() == [], "the returning owner must be probed again"
     queue.holders.answered(an_id(OTHER), True)
     (refused,) = queue.run()
     assert isinstance(refused, Refused)
     assert refused.number == number
 
 
-def test_settling_that_waits_its_turn_is_refused_with_the_others() -> None:
+def test_refuse_all_fails_a_queued_settle() -> None:
     queue = Queue(EXISTS, a_presence("g", "a", OTHER))
     numbers = [queue.operations.submit(each) for each in (Join("g", "a", NOTHING), Settle())]
     queue.run()
-    error = CoordinatorClosed("it leaves")
+    error = CoordinatorClosed("shutting down")
     queue.operations.refuse_all(error)
     queue.operations.pending(among(["g"]))
     assert queue.outcomes() == [Refused(number, error) for number in numbers]
 
 
-def test_a_join_brings_the_group_register_along_that_is_still_on_its_way() -> None:
+def test_join_advances_group_to_epoch_of_stored_record() -> None:
     queue = Queue(EXISTS, a_presence("g", "a", OTHER, clock=4, epoch=3, capabilities=None))
     queue.operations.submit(Join("g", "a", NOTHING))
     queue.run()
     assert list(queue.state.views["g"]) == ["a"]
 
 
-def test_a_group_that_is_made_anew_is_no_earlier_than_what_is_held_of_its_members() -> None:
+def test_recreated_group_adopts_epoch_of_stored_record() -> None:
     queue = Queue(a_presence("g", "a", OTHER, clock=4, epoch=3, capabilities=None))
     queue.operations.submit(Join("g", "a", NOTHING, create=True))
     queue.run()
     assert list(queue.state.views["g"]) == ["a"]
 
 
-def test_a_clock_that_is_used_up_keeps_the_member_in_no_other_group() -> None:
+def test_exhausted_clock_does_not_block_leaving_other_groups() -> None:
     queue = Queue(*(GroupRegister(group, 1) for group in "gh"))
     for command in (Join("h", "a", NOTHING), Join("g", "a", NOTHING)):
         queue.operations.submit(command)
@@ -366,7 +366,7 @@ def test_a_clock_that_is_used_up_keeps_the_member_in_no_other_group() -> None:
     assert {group: list(queue.state.views[group]) for group in "gh"} == {"g": ["a"], "h": []}
 
 
-def test_leaving_all_takes_the_member_out_where_it_lives_here_and_nowhere_else() -> None:
+def test_leave_all_removes_only_the_local_member() -> None:
     queue = Queue(*(GroupRegister(group, 1) for group in "ghij"), a_presence("h", "a", OTHER))
     for command in (Join("g", "a", NOTHING), Join("i", "b", NOTHING), Join("j", "a", NOTHING)):
         queue.operations.submit(command)

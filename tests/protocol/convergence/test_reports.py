@@ -1,4 +1,4 @@
-"""Reports: the events told for a group sum up to the view told last, in order and with their reasons."""
+"""A group's events are ordered, carry the correct reasons, and reproduce its last reported view."""
 
 from __future__ import annotations
 
@@ -30,7 +30,7 @@ DEADLINE = CONFIG.convergence_deadline
 
 
 class Desk:
-    """A state and what is told of it."""
+    """A node's state and its event reports."""
 
     def __init__(self, *held: Register) -> None:
         self.state = State(an_id(0), 100.0)
@@ -38,7 +38,7 @@ class Desk:
         self.learn(*held)
 
     def learn(self, *held: Register, now: float = 0.0) -> None:
-        """What one turn brings."""
+        """Merge registers as a single turn."""
         for register in held:
             before = self.state.epochs_digest
             self.state.merge(register, now)
@@ -60,7 +60,7 @@ GROUP = GroupRegister("g", 1)
 NODES = (a_node(0), a_node(1), a_node(2))
 
 
-def test_members_wait_until_their_group_was_told() -> None:
+def test_members_are_reported_after_group_creation() -> None:
     desk = Desk(*NODES, GROUP, a_presence("g", "a", 1))
     assert desk.reports.waits_for_root("g")
     assert not desk.reports.waits_for_root(ROOT)
@@ -70,7 +70,7 @@ def test_members_wait_until_their_group_was_told() -> None:
     assert desk.tell("g") == [MemberJoinedGroup("g", True, "a")]
 
 
-def test_whether_a_scope_was_told_is_returned() -> None:
+def test_report_returns_false_while_blocked_on_root() -> None:
     desk = Desk(*NODES, GROUP, a_presence("g", "a", 1))
     assert desk.reports.report("g", False) is False
     assert desk.reports.report(ROOT, True) is True
@@ -79,7 +79,7 @@ def test_whether_a_scope_was_told_is_returned() -> None:
     assert not desk.reports.pending
 
 
-def test_members_that_wait_are_overdue_with_their_root() -> None:
+def test_blocked_group_adopts_the_root_deadline() -> None:
     desk = Desk(*NODES)
     desk.reports.changed("g", 0.0)
     desk.learn(GROUP, a_presence("g", "a", 1), now=5.0)
@@ -89,7 +89,7 @@ def test_members_that_wait_are_overdue_with_their_root() -> None:
     assert desk.reports.overdue(5.0 + DEADLINE) == [ROOT, "g"]
 
 
-def test_a_deletion_is_told_after_its_members_are_gone() -> None:
+def test_deletion_is_reported_after_member_leaves() -> None:
     desk = Desk(*NODES, GROUP, a_presence("g", "a", 1))
     desk.tell(ROOT)
     desk.tell("g")
@@ -98,7 +98,7 @@ def test_a_deletion_is_told_after_its_members_are_gone() -> None:
     assert desk.tell("g") == []
 
 
-def test_a_group_deleted_and_created_anew_is_told_as_both() -> None:
+def test_recreated_group_emits_deletion_and_creation() -> None:
     desk = Desk(*NODES, GROUP, a_presence("g", "a", 1))
     desk.tell(ROOT)
     desk.tell("g")
@@ -111,7 +111,7 @@ def test_a_group_deleted_and_created_anew_is_told_as_both() -> None:
     assert desk.tell("g") == [MemberJoinedGroup("g", True, "a")]
 
 
-def test_a_group_that_came_and_went_unseen_is_not_told() -> None:
+def test_transient_empty_group_emits_no_events() -> None:
     desk = Desk(GROUP, GroupRegister("g", 2))
     assert desk.tell(ROOT) == []
 
@@ -134,27 +134,27 @@ def _joined(*more: Register) -> Desk:
         ([a_node(1, 0, Status.DEAD), GroupRegister("g", 2)], "deleted"),
     ],
 )
-def test_why_a_member_is_gone(then: list[Register], reason: Reason) -> None:
+def test_leave_event_has_the_correct_reason(then: list[Register], reason: Reason) -> None:
     desk = _joined()
     desk.learn(*then)
     assert desk.tell("g") == [MemberLeftGroup("g", True, "a", reason)]
 
 
 @pytest.mark.parametrize("status", [Status.DEAD, Status.LEFT])
-def test_a_member_id_that_moves_to_another_node_leaves_and_joins(status: Status) -> None:
+def test_member_id_takeover_emits_leave_and_join(status: Status) -> None:
     desk = _joined()
     desk.learn(a_node(1, 0, status), a_presence("g", "a", 2, clock=2))
     reason: Reason = "failed" if status is Status.DEAD else "left"
     assert desk.tell("g") == [MemberLeftGroup("g", True, "a", reason), MemberJoinedGroup("g", True, "a")]
 
 
-def test_a_member_id_handed_over_by_a_live_node_has_not_failed() -> None:
+def test_handover_by_live_node_is_reported_as_left() -> None:
     desk = _joined()
     desk.learn(a_presence("g", "a", 1, clock=2, capabilities=None), a_presence("g", "a", 2, clock=3))
     assert desk.tell("g")[0] == MemberLeftGroup("g", True, "a", "left")
 
 
-def test_other_capabilities_are_an_update_and_equal_ones_are_nothing() -> None:
+def test_only_changed_capabilities_emit_an_update() -> None:
     desk = _joined()
     desk.learn(a_presence("g", "a", 1, clock=2, capabilities=b"\x05"))
     assert desk.tell("g") == [MemberCapabilitiesUpdated("g", True, "a")]
@@ -162,7 +162,7 @@ def test_other_capabilities_are_an_update_and_equal_ones_are_nothing() -> None:
     assert desk.tell("g") == []
 
 
-def test_a_deadline_runs_from_the_first_change_and_is_told_unconverged() -> None:
+def test_deadline_starts_at_first_unreported_change() -> None:
     desk = Desk(*NODES)
     assert desk.reports.deadline == inf
     desk.learn(GROUP, now=5.0)
@@ -181,7 +181,7 @@ def test_a_deadline_runs_from_the_first_change_and_is_told_unconverged() -> None
     assert desk.reports.deadline == inf
 
 
-def test_a_forgotten_group_owes_no_report() -> None:
+def test_expired_group_has_no_pending_deadline() -> None:
     desk = Desk(*NODES, GROUP)
     desk.learn(a_presence("g", "a", 1))
     desk.tell(ROOT)
@@ -189,7 +189,7 @@ def test_a_forgotten_group_owes_no_report() -> None:
     assert desk.reports.deadline == inf
 
 
-def test_of_a_forgotten_group_it_is_told_who_was_shown_and_then_its_end() -> None:
+def test_expired_group_reports_visible_members_before_deletion() -> None:
     desk = Desk(*NODES, GROUP)
     desk.tell(ROOT)
     desk.learn(a_presence("g", "a", 1))
@@ -202,7 +202,7 @@ def test_of_a_forgotten_group_it_is_told_who_was_shown_and_then_its_end() -> Non
 
 
 @pytest.mark.parametrize("forgotten", [False, True])
-def test_who_was_shown_in_a_group_that_came_and_went_untold_is_told_with_it(forgotten: bool) -> None:
+def test_transient_group_with_visible_members_is_reported(forgotten: bool) -> None:
     desk = Desk(*NODES, GROUP)
     desk.learn(a_presence("g", "b", 1), a_presence("g", "a", 1))
     desk.learn(GroupRegister("g", 2))
@@ -223,7 +223,7 @@ def test_who_was_shown_in_a_group_that_came_and_went_untold_is_told_with_it(forg
     st.lists(registers | st.sampled_from([ROOT, "g", "h"]), max_size=60),
     st.booleans(),
 )
-def test_events_alternate_and_sum_up_to_the_view_told_last(
+def test_replayed_events_reproduce_the_last_reported_view(
     steps: list[Register | Scope], converged: bool
 ) -> None:
     desk = Desk(*NODES)
@@ -257,13 +257,13 @@ def test_events_alternate_and_sum_up_to_the_view_told_last(
             assert members[step] == set(desk.reports.reported(step))
     epochs = {group: register.epoch for group, register in desk.state.replica.groups.items()}
     assert groups == {group for group, epoch in epochs.items() if epoch % 2}
-    assert shown == joined, "whoever was seen is told to have joined"
+    assert shown == joined, "every visible member must have a join event"
     for group in ("g", "h"):
         assert members[group] == set(desk.state.views[group])
         assert desk.reports.reported(group) == desk.state.views[group]
 
 
-def test_a_member_that_was_shown_and_is_gone_before_it_was_reported_is_told_as_both() -> None:
+def test_transient_member_emits_join_and_leave() -> None:
     desk = Desk(*NODES, GROUP)
     desk.tell(ROOT)
     desk.learn(a_presence("g", "a", 1))
@@ -272,14 +272,14 @@ def test_a_member_that_was_shown_and_is_gone_before_it_was_reported_is_told_as_b
     assert desk.tell("g") == []
 
 
-def test_a_member_that_was_shown_and_is_reported_is_told_once() -> None:
+def test_visible_member_emits_one_join() -> None:
     desk = Desk(*NODES, GROUP)
     desk.tell(ROOT)
     desk.learn(a_presence("g", "a", 1))
     assert desk.tell("g") == [MemberJoinedGroup("g", True, "a")]
 
 
-def test_a_member_that_was_reported_seen_to_be_gone_and_is_back_is_told_as_both() -> None:
+def test_temporarily_absent_member_emits_leave_and_join() -> None:
     desk = _joined()
     desk.learn(a_node(1, 0, Status.DEAD))
     desk.learn(a_node(1, 1))
@@ -288,7 +288,7 @@ def test_a_member_that_was_reported_seen_to_be_gone_and_is_back_is_told_as_both(
     assert desk.tell("g") == []
 
 
-def test_a_member_that_was_reported_and_seen_to_be_gone_is_told_once() -> None:
+def test_failed_member_emits_one_leave() -> None:
     desk = _joined()
     desk.learn(a_node(1, 0, Status.DEAD))
     assert desk.tell("g") == [MemberLeftGroup("g", True, "a", "failed")]

@@ -1,4 +1,4 @@
-"""Settling, rule by rule: stamps and bits, the tree, asking, excuse of suspects, many scopes at once."""
+"""Convergence tracking: stamps, bitmaps, tree aggregation, retries, suspects and combined scopes."""
 
 from __future__ import annotations
 
@@ -26,11 +26,11 @@ from tests.support.nodes import a_live_set, an_id, number_of
 
 CONFIG = Config.lan()
 Letter = tuple[int, int, Entry]
-"""Target, digest of the sender's live set, entry."""
+"""The target's index, the sender's live set digest, and an entry."""
 
 
 class Ring:
-    """n nodes, each with its own live set, that hand each other entries."""
+    """Convergence trackers that have separate live sets and exchange entries directly."""
 
     def __init__(self, size: int, config: Config = CONFIG) -> None:
         self.live: list[LiveSet] = [a_live_set(*range(size)) for _ in range(size)]
@@ -61,13 +61,13 @@ class Ring:
         return [self.nodes[target].hear(live, entry, self.now) for target, live, entry in letters]
 
     def hop(self) -> Counter[int]:
-        """All send what is due, then all of it arrives; how many entries each has sent."""
+        """Run one synchronous round, and return the number of entries that each node sent."""
         letters = [(place, letter) for place in range(len(self.nodes)) for letter in self.pushes(place)]
         self.deliver([letter for _, letter in letters])
         return Counter(place for place, _ in letters)
 
     def settle(self) -> None:
-        """Bring everybody to the end, and take what has settled."""
+        """Run enough rounds to converge, and close all scopes."""
         for _ in range(20):
             self.now += 1
             self.hop()
@@ -76,10 +76,10 @@ class Ring:
             assert not node.open
 
 
-# The rules, one by one.
+# Merge rules.
 
 
-def test_my_view_changes_stamp_plus_one_and_only_my_bit() -> None:
+def test_view_change_increments_stamp_and_resets_bitmap() -> None:
     ring = Ring(3)
     node = ring.nodes[1]
     before = node.entry(ROOT).stamp
@@ -90,7 +90,7 @@ def test_my_view_changes_stamp_plus_one_and_only_my_bit() -> None:
     assert node[ROOT].stamp == before + 1
 
 
-def test_a_stamp_that_nobody_was_sent_also_serves_the_next_view() -> None:
+def test_unsent_stamp_is_reused_for_the_next_view() -> None:
     ring = Ring(3)
     node = ring.nodes[1]
     for digest in (5, 6, 7):
@@ -100,7 +100,7 @@ def test_a_stamp_that_nobody_was_sent_also_serves_the_next_view() -> None:
     assert node["g"].stamp == 2
 
 
-def test_a_stamp_at_which_a_view_has_settled_serves_no_other() -> None:
+def test_converged_stamp_is_not_reused() -> None:
     ring = Ring(1)
     node = ring.nodes[0]
     node.update("g", 5, 0.0)
@@ -110,11 +110,11 @@ def test_a_stamp_at_which_a_view_has_settled_serves_no_other() -> None:
     assert node["g"].stamp == stamp + 1
 
 
-def test_my_live_set_changes_and_all_that_is_open_starts_anew_and_the_settled_stays() -> None:
+def test_live_set_change_restarts_only_open_scopes() -> None:
     ring = Ring(3)
     ring.update("g", 5)
     ring.settle()
-    ring.update("h", 7)  # whose root is at place 1
+    ring.update("h", 7)  # the tree's root is node 1
     ring.hop()
     node = ring.nodes[1]
     stamps = {scope: node.entry(scope).stamp for scope in (ROOT, "g", "h")}
@@ -127,7 +127,7 @@ def test_my_live_set_changes_and_all_that_is_open_starts_anew_and_the_settled_st
     assert set(node.open) == {ROOT, "h"}
 
 
-def test_what_has_settled_but_was_not_reported_starts_anew_with_the_live_set() -> None:
+def test_live_set_change_restarts_unreported_scopes() -> None:
     ring = Ring(3)
     ring.update("g", 5)
     ring.settle()
@@ -143,7 +143,7 @@ def _entry(node: Convergence, scope: Scope, stamp: int, bits: int) -> Entry:
     return Entry(scope, node[scope].stamp + stamp, node[scope].digest, bytes((bits,)))
 
 
-def test_a_higher_stamp_is_adopted_with_its_bits_and_mine() -> None:
+def test_higher_stamp_replaces_bitmap_but_keeps_local_bit() -> None:
     ring = Ring(4)
     ring.update("g", 5)
     node = ring.nodes[0]
@@ -153,7 +153,7 @@ def test_a_higher_stamp_is_adopted_with_its_bits_and_mine() -> None:
     assert (node["g"].stamp, node["g"].bits) == (stamp + 3, 0b1001)
 
 
-def test_an_equal_stamp_adds_its_bits() -> None:
+def test_equal_stamp_merges_bitmaps() -> None:
     ring = Ring(4)
     ring.update("g", 5)
     node = ring.nodes[0]
@@ -162,7 +162,7 @@ def test_an_equal_stamp_adds_its_bits() -> None:
     assert node.hear(ring.live[0].digest, _entry(node, "g", 0, 0b1011), 0.0) is False
 
 
-def test_a_lower_stamp_is_ignored_and_the_sender_has_something_to_hear() -> None:
+def test_lower_stamp_is_ignored_and_warrants_a_reply() -> None:
     ring = Ring(4)
     ring.update("g", 5)
     node = ring.nodes[0]
@@ -171,7 +171,7 @@ def test_a_lower_stamp_is_ignored_and_the_sender_has_something_to_hear() -> None
     assert "g" not in node.settled()
 
 
-def test_another_view_another_live_set_or_an_unknown_scope_is_not_mine() -> None:
+def test_entry_with_mismatched_digest_or_scope_is_not_merged() -> None:
     ring = Ring(4)
     ring.update("g", 5)
     node = ring.nodes[0]
@@ -182,22 +182,22 @@ def test_another_view_another_live_set_or_an_unknown_scope_is_not_mine() -> None
     assert node.entry("g") == before
 
 
-def test_what_is_heard_of_a_view_before_it_is_mine_counts_once_it_is() -> None:
+def test_early_entry_applies_once_the_view_catches_up() -> None:
     ring = Ring(4)
     ring.update("g", 5)
     node, stamp = ring.nodes[0], ring.nodes[0]["g"].stamp
-    ring.live[1].add(an_id(9))  # as it will be here, too
+    ring.live[1].add(an_id(9))  # node 0's future live set
     soon = ring.live[1].digest
     assert node.hear(soon, Entry("g", stamp + 2, 6, b"\x06"), 0.0) is None
     assert node.hear(soon, Entry("g", stamp + 2, 6, b"\xe8"), 0.0) is None
     node.update("g", 6, 0.0)
-    assert node["g"].bits == 0b1, "under the old live set it is another view"
+    assert node["g"].bits == 0b1, "the entry must not apply to the old live set"
     ring.live[0].add(an_id(9))
     node.live_changed((), 0.0)
     assert (node["g"].stamp, node["g"].bits) == (stamp + 2, 0b01111)
 
 
-def test_what_was_heard_early_outlives_a_change_of_both_view_and_live_set_in_one_turn() -> None:
+def test_early_entry_survives_simultaneous_view_and_live_set_changes() -> None:
     ring = Ring(4)
     ring.update("g", 5)
     node = ring.nodes[0]
@@ -213,7 +213,7 @@ def test_what_was_heard_early_outlives_a_change_of_both_view_and_live_set_in_one
     assert (node[WHOLE].stamp, node[WHOLE].bits) == (50, 0b11111)
 
 
-def test_a_live_set_that_changed_and_changed_back_unseen_has_not_changed() -> None:
+def test_reverted_live_set_change_keeps_the_bitmap() -> None:
     ring = Ring(3)
     ring.update("g", 5)
     node = ring.nodes[0]
@@ -226,7 +226,7 @@ def test_a_live_set_that_changed_and_changed_back_unseen_has_not_changed() -> No
     assert not node.is_settled("g")
 
 
-def test_also_at_the_highest_stamp_changes_settle() -> None:
+def test_changes_converge_at_the_maximum_stamp() -> None:
     ring = Ring(2)
     ring.update("g", 5)
     for node in ring.nodes:
@@ -236,7 +236,7 @@ def test_also_at_the_highest_stamp_changes_settle() -> None:
         ring.settle()
 
 
-def test_what_is_heard_too_early_or_at_a_lower_stamp_does_not_count() -> None:
+def test_expired_or_stale_early_entry_is_ignored() -> None:
     ring = Ring(4)
     node, live = ring.nodes[0], ring.live[0].digest
     node.hear(live, Entry("g", 1, 5, b"\x0e"), 0.0)
@@ -247,7 +247,7 @@ def test_what_is_heard_too_early_or_at_a_lower_stamp_does_not_count() -> None:
     assert (node["g"].stamp, node["g"].bits) == (2, 0b1)
 
 
-def test_bits_beyond_the_live_set_mean_nothing() -> None:
+def test_bits_beyond_the_live_set_are_ignored() -> None:
     ring = Ring(2)
     ring.update("g", 5)
     node = ring.nodes[0]
@@ -255,7 +255,7 @@ def test_bits_beyond_the_live_set_mean_nothing() -> None:
     assert node["g"].bits == 0b11
 
 
-def test_settled_when_every_live_node_has_its_bit_and_told_once_the_root_first() -> None:
+def test_converged_scopes_are_returned_once_with_root_first() -> None:
     ring = Ring(2)
     node = ring.nodes[0]
     for scope in ("g", ROOT, "a"):
@@ -268,7 +268,7 @@ def test_settled_when_every_live_node_has_its_bit_and_told_once_the_root_first()
     assert all(node.is_settled(scope) for scope in (ROOT, "a", "g"))
 
 
-def test_a_view_settled_under_an_older_live_set_starts_anew_when_heard_of_under_the_new_one() -> None:
+def test_entry_for_new_live_set_restarts_converged_scope() -> None:
     ring = Ring(3)
     ring.update("g", 5)
     ring.settle()
@@ -278,14 +278,14 @@ def test_a_view_settled_under_an_older_live_set_starts_anew_when_heard_of_under_
     node.live_changed((), ring.now)
     assert node.hear(live.digest, Entry("g", 1, 5, b"\x08"), ring.now) is True
     assert (node["g"].stamp, node["g"].bits) == (stamp + 1, 0b0001)
-    # A lower stamp brings nothing new, so there is nothing to settle again.
+    # A lower stamp adds no information, so the scope stays closed.
     assert node.is_settled("g")
     node.hear(live.digest, Entry("g", stamp + 5, 5, b"\x08"), ring.now)
     assert node["g"].bits == 0b1001
     assert not node.is_settled("g")
 
 
-def test_suspects_are_excused_but_not_shut_out() -> None:
+def test_convergence_does_not_wait_for_suspects() -> None:
     ring = Ring(3)
     node = ring.nodes[0]
     node.update("g", 5, 0.0)
@@ -295,7 +295,7 @@ def test_suspects_are_excused_but_not_shut_out() -> None:
     assert "g" in node.settled()
 
 
-def test_a_node_alone_settles_at_once_and_a_node_that_has_left_needs_only_the_others() -> None:
+def test_lone_and_departed_nodes_wait_only_for_live_peers() -> None:
     ring = Ring(1)
     ring.update("g", 5)
     assert ring.nodes[0].settled() == [ROOT, "g"]
@@ -310,11 +310,11 @@ def test_a_node_alone_settles_at_once_and_a_node_that_has_left_needs_only_the_ot
     assert node.settled() == [ROOT]
 
 
-# How the bits travel.
+# Bitmap propagation.
 
 
 @pytest.mark.parametrize("size", [*range(2, 20), 31, 100, 273, 274])
-def test_the_tree_settles_with_two_datagrams_for_each_node(size: int) -> None:
+def test_tree_converges_with_two_datagrams_per_node(size: int) -> None:
     ring = Ring(size)
     ring.settle()
     ring.update(ROOT, 5)
@@ -331,7 +331,7 @@ def test_the_tree_settles_with_two_datagrams_for_each_node(size: int) -> None:
 
 
 @pytest.mark.parametrize("size", [3, 8, 13])
-def test_a_silent_suspect_delays_the_others_but_does_not_stop_them(size: int) -> None:
+def test_silent_suspect_does_not_prevent_convergence(size: int) -> None:
     ring = Ring(size)
     ring.settle()
     ring.update(ROOT, 5, *range(1, size))
@@ -349,7 +349,7 @@ def test_a_silent_suspect_delays_the_others_but_does_not_stop_them(size: int) ->
     assert settled == set(range(1, size))
 
 
-def test_bursts_are_paced_but_not_forgotten() -> None:
+def test_paced_entries_are_sent_after_the_delay() -> None:
     ring = Ring(4)
     ring.settle()
     ring.update("g", 1)
@@ -361,10 +361,10 @@ def test_bursts_are_paced_but_not_forgotten() -> None:
     assert [letter[2].scope for letter in ring.pushes(0)] == ["h"]
 
 
-def test_who_waits_too_long_asks_its_parent_and_then_also_others() -> None:
+def test_retries_poll_parent_then_random_peers() -> None:
     ring = Ring(6)
     ring.settle()
-    ring.update("g", 1)  # whose root is at place 1
+    ring.update("g", 1)  # the tree's root is node 1
     node = ring.nodes[0]
     node.hear(ring.live[0].digest, _entry(node, "g", 0, 0b011110), ring.now)
     ring.pushes(0)
@@ -382,11 +382,11 @@ def test_who_waits_too_long_asks_its_parent_and_then_also_others() -> None:
     assert targets == {1, 2, 3, 4, 5}
 
 
-def test_who_lacks_bits_from_below_asks_sooner_and_there() -> None:
+def test_missing_descendants_are_polled_early() -> None:
     ring = Ring(8)
     ring.settle()
     ring.update("g", 0)
-    ring.update("g", 8)  # whose root is at place 0
+    ring.update("g", 8)  # the tree's root is node 0
     node = ring.nodes[0]
     node.hear(ring.live[0].digest, _entry(node, "g", 0, 0b00001111), ring.now)
     assert node["g"].retry_at == pytest.approx(ring.now + IMPATIENCE * CONFIG.settle_retry)
@@ -396,7 +396,7 @@ def test_who_lacks_bits_from_below_asks_sooner_and_there() -> None:
     assert asked <= {4, 5, 6, 7}
 
 
-def test_the_waits_grow_up_to_a_limit_and_start_anew_with_progress() -> None:
+def test_retry_backoff_is_capped_and_resets_on_progress() -> None:
     ring = Ring(6)
     ring.settle()
     ring.update("g", 1)
@@ -413,14 +413,14 @@ def test_the_waits_grow_up_to_a_limit_and_start_anew_with_progress() -> None:
     assert node["g"].retry_at == pytest.approx(ring.now + CONFIG.settle_retry)
 
 
-def test_alone_there_is_nobody_to_ask() -> None:
+def test_lone_node_sends_no_polls() -> None:
     ring = Ring(1)
     ring.update("g", 1)
     ring.now = 100.0
     assert ring.asks(0) == []
 
 
-def test_lost_pushes_are_made_up_by_asking() -> None:
+def test_polling_recovers_from_lost_pushes() -> None:
     ring = Ring(9)
     ring.settle()
     ring.update("g", 1)
@@ -445,7 +445,7 @@ def test_lost_pushes_are_made_up_by_asking() -> None:
 MANY = [f"g{number}" for number in range(CONFIG.settle_together + 1)]
 
 
-def test_many_scopes_settle_together_as_one() -> None:
+def test_many_scopes_converge_as_one() -> None:
     ring = Ring(8)
     ring.settle()
     for number, group in enumerate(MANY):
@@ -457,7 +457,7 @@ def test_many_scopes_settle_together_as_one() -> None:
     assert all(node.settled() == [WHOLE, *MANY] for node in ring.nodes)
 
 
-def test_scopes_that_settle_together_wake_nobody_each_for_itself() -> None:
+def test_combined_scopes_share_one_retry_timer() -> None:
     ring = Ring(8)
     ring.settle()
     for number, group in enumerate(MANY):
@@ -469,16 +469,16 @@ def test_scopes_that_settle_together_wake_nobody_each_for_itself() -> None:
         assert {entry.scope for _, _, entry in ring.asks(0)} == {WHOLE}
 
 
-def test_few_scopes_settle_each_for_itself() -> None:
+def test_few_scopes_converge_separately() -> None:
     ring = Ring(8)
     ring.settle()
     for number, group in enumerate(MANY[1:]):
-        ring.update(group, 8 * number + 1)  # all with their root at place 1
+        ring.update(group, 8 * number + 1)  # every tree's root is node 1
     letters = ring.pushes(0)
     assert {letter[2].scope for letter in letters} == set(MANY[1:])
 
 
-def test_the_whole_does_not_settle_while_any_scope_differs() -> None:
+def test_whole_scope_does_not_converge_while_any_scope_differs() -> None:
     ring = Ring(2)
     ring.settle()
     for number, group in enumerate(MANY):
@@ -489,7 +489,7 @@ def test_the_whole_does_not_settle_while_any_scope_differs() -> None:
     assert [node.settled() for node in ring.nodes] == [[], []]
 
 
-def test_the_digest_of_the_whole_is_that_of_all_scopes_in_any_order() -> None:
+def test_whole_digest_is_independent_of_update_order() -> None:
     one, other = Ring(1), Ring(1)
     for scope, digest in ((ROOT, 3), ("g", 5), ("h", 6)):
         one.update(scope, digest)
@@ -501,7 +501,7 @@ def test_the_digest_of_the_whole_is_that_of_all_scopes_in_any_order() -> None:
     assert "x" not in other.nodes[0].open
 
 
-def test_a_group_heard_of_without_members_can_be_settled_with_those_who_know_more() -> None:
+def test_empty_group_accepts_entries_from_peers() -> None:
     node = Ring(2).nodes[0]
     node.add("g")
     node.add("g")
@@ -510,7 +510,7 @@ def test_a_group_heard_of_without_members_can_be_settled_with_those_who_know_mor
     assert (node["g"].stamp, node["g"].bits) == (4, 0b11)
 
 
-def test_the_whole_starts_anew_when_the_live_set_changes() -> None:
+def test_live_set_change_restarts_the_whole_scope() -> None:
     ring = Ring(9)
     ring.settle()
     node = ring.nodes[8]
@@ -528,8 +528,8 @@ def test_the_whole_starts_anew_when_the_live_set_changes() -> None:
 
 @settings(max_examples=60)
 @given(st.integers(0, 2**32), st.integers(2, 5), st.floats(0, 0.5))
-def test_what_is_reported_settled_was_held_by_every_live_node(seed: int, size: int, lost: float) -> None:
-    """Truth, whatever is lost, delayed, repeated or reordered while views and live sets change."""
+def test_converged_view_was_seen_by_every_live_node(seed: int, size: int, lost: float) -> None:
+    """Safety holds under loss, delay, duplication and reordering while views and live sets change."""
     chance = random.Random(seed)
     config = CONFIG.but(settle_together=1) if seed % 2 else CONFIG
     ring = Ring(size, config)

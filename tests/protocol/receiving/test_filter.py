@@ -1,4 +1,4 @@
-"""The datagram filter: a datagram takes effect once at most, at the node and in the run that it was for."""
+"""A datagram takes effect at most once, and only at the node instance that it was addressed to."""
 
 from __future__ import annotations
 
@@ -68,11 +68,11 @@ from tests.support.nodes import (
 ME = an_id(0)
 
 
-# The window.
+# The replay window.
 
 
 @given(st.lists(st.integers(0, 3 * WINDOW), max_size=60))
-def test_no_number_is_accepted_twice_and_none_that_is_new_is_refused(numbers: list[int]) -> None:
+def test_window_accepts_each_fresh_number_exactly_once(numbers: list[int]) -> None:
     window, seen, highest = Window(), set[int](), 0
     for number in numbers:
         fresh = number not in seen and number > 0 and highest - number < WINDOW
@@ -82,7 +82,7 @@ def test_no_number_is_accepted_twice_and_none_that_is_new_is_refused(numbers: li
             highest = max(highest, number)
 
 
-def test_what_is_overtaken_by_a_window_is_refused() -> None:
+def test_window_rejects_numbers_that_are_too_old() -> None:
     window = Window()
     assert window.accept(1)
     assert window.accept(WINDOW + 1)
@@ -93,7 +93,7 @@ def test_what_is_overtaken_by_a_window_is_refused() -> None:
 
 
 @given(st.integers(1, 2**48 - 1), st.integers(0, 2 * WINDOW))
-def test_a_window_that_begins_at_a_number_accepts_none_below_it(first: int, below: int) -> None:
+def test_window_rejects_numbers_below_its_start(first: int, below: int) -> None:
     window = Window()
     window.begin_at(first)
     assert not window.accept(max(0, first - 1 - below))
@@ -105,7 +105,7 @@ def test_a_window_that_begins_at_a_number_accepts_none_below_it(first: int, belo
 # Cookies.
 
 
-def test_a_cookie_is_good_for_one_node_at_one_address_for_a_while() -> None:
+def test_cookie_is_bound_to_node_address_and_time() -> None:
     cookies = Cookies(random.Random(1))
     cookie = cookies.make(a_peer(1), 10.0)
     assert cookies.good(a_peer(1), cookie, 10.0)
@@ -117,11 +117,11 @@ def test_a_cookie_is_good_for_one_node_at_one_address_for_a_while() -> None:
     assert not Cookies(random.Random(2)).good(a_peer(1), cookie, 10.0)
 
 
-# The rule.
+# The filter in isolation.
 
 
 class Rig:
-    """The datagram filter of node 0, which knows nodes 1 and 2 by their registers."""
+    """The datagram filter of node 0, which has the registers of nodes 1 and 2."""
 
     def __init__(self, *, sealed: bool = True) -> None:
         self.replica = Replica()
@@ -130,7 +130,7 @@ class Rig:
         self.outbox = Outbox(ME, TaggedSeal(CLUSTER))
         self.awaited: set[int] = set()
         self.went: Address | None = None
-        """Where the pings of these numbers went, if not home."""
+        """The destination of the awaited pings, if it is not the advertised address."""
         self.probed_at_home: list[NodeId] = []
         self.moves = Moves(lambda node_id, purpose, now: self.probed_at_home.append(node_id))
         self.filter = DatagramFilter(
@@ -152,7 +152,7 @@ class Rig:
         return pack_section(Ping(number, 0, 0))
 
     def asked(self) -> list[Peer]:
-        """Who was asked for proof since the last look."""
+        """Return the peers that were sent a cookie since the last call."""
         return [
             Peer(opened(datagram).receiver, address)
             for datagram, address in self.outbox.drain(lambda room: [], lambda peer: b"")
@@ -170,7 +170,7 @@ class Rig:
         now: float = 0.0,
         new_address: Address | None = None,
     ) -> str | None:
-        """Why it was refused."""
+        """Pass a datagram to the filter, and return the drop reason or `None`."""
         if number is None:
             self.numbers[sender] += 1
             number = self.numbers[sender]
@@ -183,7 +183,7 @@ class Rig:
         return None
 
 
-def test_each_number_of_a_sender_is_taken_in_once() -> None:
+def test_sequence_numbers_are_accepted_once_per_sender() -> None:
     rig = Rig()
     assert rig.give(1, number=5) is None
     assert rig.give(1, number=5) == "replayed"
@@ -192,22 +192,22 @@ def test_each_number_of_a_sender_is_taken_in_once() -> None:
     assert rig.give(1, number=4) == "replayed"
 
 
-def test_what_was_for_another_is_not_taken_in_of_whom_was_never_heard() -> None:
+def test_misdirected_datagram_from_unknown_sender_is_rejected() -> None:
     rig = Rig()
     assert rig.give(7, to=an_id(2)) == FOR_ANOTHER
     assert len(rig.filter) == 0
 
 
-def test_a_sender_is_heard_from_home_and_from_elsewhere_with_proof_from_home_only() -> None:
+def test_new_source_requires_cookie_sent_to_advertised_address() -> None:
     rig = Rig()
     assert rig.give(1, source=an_address(50), now=0.0) == "elsewhere"
-    assert rig.asked() == [a_peer(1)], "it is asked at home, where a twin is not"
-    assert len(rig.filter) == 0, "what is refused opens no window"
+    assert rig.asked() == [a_peer(1)], "the challenge must go to the advertised address"
+    assert len(rig.filter) == 0, "a rejected datagram must not create a replay window"
     assert rig.give(1, source=an_address(1), now=1.0) is None
     assert rig.give(1, source=an_address(50), now=1.0) == "elsewhere"
     assert rig.asked() == [a_peer(1)]
     assert rig.give(1, source=an_address(50), now=1.5) == "elsewhere"
-    assert rig.asked() == [], "once a second"
+    assert rig.asked() == [], "at most one challenge per second"
     assert rig.give(1, source=an_address(1), now=2.0) is None
     elsewhere = rig.filter._cookies.make(Peer(an_id(1), an_address(50)), 2.0)
     assert rig.give(1, Proof(elsewhere), source=an_address(50), now=2.0) == "elsewhere"
@@ -220,7 +220,7 @@ def test_a_sender_is_heard_from_home_and_from_elsewhere_with_proof_from_home_onl
     assert rig.give(1, source=an_address(1), now=1e6) is None
 
 
-def test_who_rejects_a_cookie_from_elsewhere_returns_it_to_the_registered_address() -> None:
+def test_rejected_cookie_is_echoed_to_advertised_address() -> None:
     rig = Rig()
     assert rig.give(1, Cookie(0, b"12345678"), source=an_address(50)) == "elsewhere"
     ((datagram, address),) = rig.outbox.drain(lambda room: [], lambda peer: b"")
@@ -228,12 +228,12 @@ def test_who_rejects_a_cookie_from_elsewhere_returns_it_to_the_registered_addres
     assert opened(datagram).sections == [Proof(b"12345678")]
 
 
-def test_a_new_address_counts_when_the_sender_is_there_and_not_at_the_old_one() -> None:
+def test_move_requires_validated_new_address_and_vacated_old_one() -> None:
     rig = Rig()
     new = an_address(50)
     assert rig.give(1) is None
     assert rig.give(1, source=new, new_address=new) == "elsewhere"
-    assert rig.asked() == [Peer(an_id(1), new)], "it must show that it is there"
+    assert rig.asked() == [Peer(an_id(1), new)], "the new address must be challenged"
     assert rig.probed_at_home == []
     proof = Proof(rig.filter._cookies.make(Peer(an_id(1), new), 0.0))
     assert rig.give(1, proof, source=new, new_address=new) == "elsewhere"
@@ -243,34 +243,34 @@ def test_a_new_address_counts_when_the_sender_is_there_and_not_at_the_old_one() 
     assert rig.probed_at_home == [an_id(1)] * 2
     rig.moves.answered(an_id(1), is_there=False)
     assert rig.give(1, proof, source=new, new_address=new) is None
-    assert rig.give(1, source=new, now=1.0) == "elsewhere", "the caller has not learnt the new address"
+    assert rig.give(1, source=new, now=1.0) == "elsewhere", "the new register has not been merged"
 
 
-def test_a_seed_that_no_register_names_yet_may_answer_from_another_address() -> None:
+def test_unknown_seed_may_reply_from_another_address() -> None:
     rig = Rig()
     assert rig.give(7, source=an_address(50)) is None
     assert rig.give(7, source=an_address(51)) == "elsewhere"
-    assert rig.asked() == [Peer(an_id(7), an_address(51))], "it may be at home there"
+    assert rig.asked() == [Peer(an_id(7), an_address(51))], "this may be the advertised address"
     rig.awaited = {5}
     assert rig.give(7, Ack(5, 0), source=an_address(51)) is None
 
 
-def test_what_was_for_another_does_not_move_its_sender_and_is_seen() -> None:
+def test_misdirected_datagram_consumes_number_but_keeps_sender_address() -> None:
     rig = Rig()
     cookie = Proof(rig.filter._cookies.make(a_peer(1), 0.0))
     assert rig.give(1, cookie, source=an_address(50)) is None
-    assert rig.give(1, number=9, to=an_id(2)) is None, "the node answers that it is another"
+    assert rig.give(1, number=9, to=an_id(2)) is None, "a NotMe reply is allowed"
     assert rig.give(1, number=9, to=an_id(2)) == "replayed"
     assert rig.give(1, number=9) == "replayed"
-    assert rig.give(1, number=10, source=an_address(50)) is None, "it was not moved"
-    assert rig.give(2, number=4, to=an_id(1)) is None, "a register names it"
+    assert rig.give(1, number=10, source=an_address(50)) is None, "the source address must stay valid"
+    assert rig.give(2, number=4, to=an_id(1)) is None, "the sender has a register"
     assert rig.give(2, number=4) == "replayed"
     assert rig.give(7, to=an_id(1)) == FOR_ANOTHER
     rig.filter.forget(an_id(2))
-    assert rig.give(2, number=5, to=an_id(1)) == FOR_ANOTHER, "it would open a window without proof"
+    assert rig.give(2, number=5, to=an_id(1)) == FOR_ANOTHER, "an evicted sender must prove freshness"
 
 
-def test_a_question_to_anybody_is_answered_once_to_who_was_heard() -> None:
+def test_wildcard_ping_from_known_sender_gets_one_reply() -> None:
     rig = Rig()
     assert rig.give(1) is None
     assert rig.give(1, Ping(3, 0, 0), number=5, to=ANYBODY) is None
@@ -279,7 +279,7 @@ def test_a_question_to_anybody_is_answered_once_to_who_was_heard() -> None:
         rig.filter.check_replay(Header(an_id(1), ANYBODY, 5))
 
 
-def test_a_question_smaller_than_the_cookie_gets_none_and_so_does_the_one_over_the_budget() -> None:
+def test_cookie_replies_are_limited_by_size_and_rate() -> None:
     rig = Rig()
     message = Message(an_id(9), ANYBODY, 1, [Ping(2**31, 0, 0)])
     rig.filter.accept(message, an_address(9), 48, 0.0)
@@ -291,7 +291,7 @@ def test_a_question_smaller_than_the_cookie_gets_none_and_so_does_the_one_over_t
     assert rig.asked() == [a_peer(9)]
 
 
-def test_once_a_sender_was_forgotten_whoever_is_new_must_prove_to_be_fresh() -> None:
+def test_new_senders_must_prove_freshness_after_an_eviction() -> None:
     rig = Rig()
     assert rig.give(1, number=7) is None
     rig.filter.forget(an_id(2))
@@ -300,21 +300,21 @@ def test_once_a_sender_was_forgotten_whoever_is_new_must_prove_to_be_fresh() -> 
     rig.filter.forget(an_id(1))
     assert rig.give(1, Ping(3, 0, 0), number=8) == "replayed"
     assert rig.give(1, Ping(3, 0, 0), number=9) == UNPROVED
-    assert rig.give(1, Proof(before), number=9, now=5.0) == UNPROVED, "it was recorded, maybe"
+    assert rig.give(1, Proof(before), number=9, now=5.0) == UNPROVED, "an old cookie may be a replay"
     cookie = rig.filter._cookies.make(a_peer(1), 5.0)
     assert rig.give(1, Proof(bytes(8)), number=9, now=5.0) == UNPROVED
     assert rig.give(2, Proof(cookie), now=5.0) == UNPROVED
     assert rig.give(1, Proof(cookie), number=9, now=5.0 + 2 * COOKIE_SECONDS) == UNPROVED
     assert rig.give(1, Proof(cookie), number=10, now=5.0) is None
     assert rig.give(1, number=10, now=5.0) == "replayed"
-    assert rig.give(1, number=9, now=5.0) == "replayed", "it may have been taken in before"
+    assert rig.give(1, number=9, now=5.0) == "replayed", "a lower number may be a replay"
     assert rig.give(1, number=11, now=5.0) is None
     rig.awaited = {77}
     assert rig.give(2, Ack(76, 0)) == UNPROVED
     assert rig.give(2, Ack(77, 0)) is None
 
 
-def test_a_twin_that_is_heard_after_the_node_was_forgotten_brings_back_none_of_its_numbers() -> None:
+def test_clone_of_expired_node_cannot_reuse_its_sequence_numbers() -> None:
     rig = Rig()
     assert rig.give(1, number=90) is None
     assert rig.give(1, number=100) is None
@@ -324,13 +324,13 @@ def test_a_twin_that_is_heard_after_the_node_was_forgotten_brings_back_none_of_i
     proof = Proof(rig.filter._cookies.make(there, 5.0))
     assert rig.give(1, proof, number=20, source=there.address, now=5.0) == "replayed"
     assert rig.give(1, number=100, now=5.0) == "replayed"
-    assert rig.give(1, proof, number=101, source=there.address, now=5.0) is None, "it has counted past"
+    assert rig.give(1, proof, number=101, source=there.address, now=5.0) is None, "a higher number is fresh"
     assert rig.give(1, number=100, source=there.address, now=5.0) == "replayed"
     assert rig.give(1, number=102, source=there.address, now=5.0) is None
 
 
 @pytest.mark.parametrize("sealed", [True, False], ids=["with keys", "without keys"])
-def test_what_a_sender_that_was_dropped_for_others_has_sent_counts_once(sealed: bool) -> None:
+def test_replay_from_evicted_sender_is_rejected(sealed: bool) -> None:
     rig = Rig(sealed=sealed)
     rig.give(1)
     rig.filter.forget(an_id(1))
@@ -344,13 +344,13 @@ def test_what_a_sender_that_was_dropped_for_others_has_sent_counts_once(sealed: 
         assert prove(sender, 1) is None
     assert len(rig.filter) == UNKNOWN_SENDERS
     assert rig.give(3, cookie, number=5) == "replayed"
-    assert rig.give(3, cookie, number=6) == (UNPROVED if sealed else None), "strangers void no cookies"
+    assert rig.give(3, cookie, number=6) == (UNPROVED if sealed else None), "forged ids must not expire cookies"
     for sender in range(2000, 2000 + 3 * UNKNOWN_SENDERS):
         assert prove(sender, 1) is None
     assert len(rig.filter._dropped_numbers) == UNKNOWN_SENDERS
 
 
-def test_no_sender_has_sent_a_number_0() -> None:
+def test_sequence_number_zero_is_rejected() -> None:
     rig = Rig()
     assert rig.give(1, number=0) == "replayed"
     assert rig.give(7, number=0) == "replayed"
@@ -360,7 +360,7 @@ def test_no_sender_has_sent_a_number_0() -> None:
     assert rig.give(7, Proof(rig.filter._cookies.make(a_peer(7), 0.0)), number=0) == "replayed"
 
 
-def test_without_keys_whom_no_register_names_must_prove_to_be_fresh() -> None:
+def test_unknown_sender_must_prove_freshness_without_encryption() -> None:
     rig = Rig(sealed=False)
     assert rig.give(1) is None
     assert rig.give(5) == UNPROVED
@@ -368,7 +368,7 @@ def test_without_keys_whom_no_register_names_must_prove_to_be_fresh() -> None:
     assert rig.give(5) is None
 
 
-def test_a_question_is_not_answered_by_another() -> None:
+def test_cookie_does_not_trigger_a_cookie_reply() -> None:
     rig = Rig(sealed=False)
     assert rig.give(8, Cookie(0, bytes(8))) == "unproved"
     assert rig.asked() == []
@@ -377,7 +377,7 @@ def test_a_question_is_not_answered_by_another() -> None:
     assert len(rig.asked()) == 2
 
 
-def test_whoever_is_to_prove_itself_is_asked_at_home_once_a_second_though_it_was_never_heard() -> None:
+def test_challenges_to_advertised_address_are_rate_limited() -> None:
     rig = Rig(sealed=False)
     for now in (0.0, 0.5, 0.9, 1.1):
         for _ in range(3):
@@ -385,18 +385,18 @@ def test_whoever_is_to_prove_itself_is_asked_at_home_once_a_second_though_it_was
     assert rig.asked() == [a_node(1).peer] * 2
 
 
-def test_an_answer_from_elsewhere_to_a_ping_that_went_home_is_heard() -> None:
+def test_ack_validates_a_new_source_address() -> None:
     rig = Rig()
     away = an_address(9)
     assert rig.give(1, Ack(5, 0), source=away) == "elsewhere"
     rig.awaited.add(5)
     assert rig.give(1, Ack(5, 0), source=away) is None
     rig.awaited.clear()
-    assert rig.give(1, Nack(1), source=away) is None, "that is its place now"
+    assert rig.give(1, Nack(1), source=away) is None, "the new source must be remembered"
 
 
 class Moved(Wire):
-    """Some nodes send from another address than that of their register."""
+    """A network in which some nodes' source addresses differ from their advertised addresses."""
 
     def __init__(self) -> None:
         super().__init__(0)
@@ -406,7 +406,7 @@ class Moved(Wire):
         super()._push(at, node, datagram, self.sends_from.get(address, address))
 
 
-def test_who_sends_from_elsewhere_and_must_have_proof_of_all_hears_who_joins_and_is_heard() -> None:
+def test_node_behind_nat_and_joiner_validate_each_other() -> None:
     wire = Moved()
     seed = wire.add()
     one = wire.add(seeds=[seed])
@@ -422,7 +422,7 @@ def test_who_sends_from_elsewhere_and_must_have_proof_of_all_hears_who_joins_and
     assert [len(node.state.live) for node in (one, other)] == [2, 2]
 
 
-def test_two_that_have_forgotten_each_other_do_not_question_each_other_for_ever() -> None:
+def test_unknown_peers_do_not_exchange_cookies_forever() -> None:
     wire = Wire(0)
     one, other = wire.add(), wire.add()
     wire.run(1)
@@ -436,7 +436,7 @@ def test_two_that_have_forgotten_each_other_do_not_question_each_other_for_ever(
     assert one.stats.sent + other.stats.sent - before <= 2
 
 
-def test_senders_that_no_register_names_are_bounded_and_the_first_goes_first() -> None:
+def test_unknown_sender_table_evicts_oldest_entry() -> None:
     rig = Rig()
     assert rig.give(1) is None
     for sender in range(3, 3 + UNKNOWN_SENDERS):
@@ -445,11 +445,11 @@ def test_senders_that_no_register_names_are_bounded_and_the_first_goes_first() -
     assert rig.give(UNKNOWN_SENDERS + 5) is None
     assert len(rig.filter) == UNKNOWN_SENDERS + 1
     assert rig.give(3) == UNPROVED
-    assert rig.give(1) is None, "it has a register"
+    assert rig.give(1) is None, "known senders must not be evicted"
     assert rig.give(4) is None
 
 
-# A whole node.
+# The filter within a node.
 
 
 def a_lone_node(ring: KeyRing | None = None, number: int = 0) -> Node:
@@ -481,8 +481,8 @@ QUESTIONS: list[list[Section]] = [
 
 
 @pytest.mark.parametrize("to_anybody", [True, False], ids=["to anybody", "to the node"])
-@pytest.mark.parametrize("sections", QUESTIONS, ids=[f"question {n}" for n in range(len(QUESTIONS))])
-def test_without_keys_nobody_gets_more_bytes_than_he_sent_before_he_proved_his_address(
+@pytest.mark.parametrize("sections", QUESTIONS, ids=[f"request {n}" for n in range(len(QUESTIONS))])
+def test_no_amplification_before_address_validation_without_encryption(
     sections: list[Section], to_anybody: bool
 ) -> None:
     node = a_lone_node()
@@ -502,7 +502,7 @@ def test_without_keys_nobody_gets_more_bytes_than_he_sent_before_he_proved_his_a
 
 
 def _one_of_many(node: Node, count: int = 300) -> None:
-    """Let a node hold many live nodes, and node 9, which has left."""
+    """Give a node many live peers, and a departed peer with number 9."""
     for number in range(20, 20 + count):
         node._merge(a_node(number), 0.0)
     node._merge(a_node(9, 0, Status.LEFT), 0.0)
@@ -511,20 +511,20 @@ def _one_of_many(node: Node, count: int = 300) -> None:
         node.datagrams(now)
 
 
-def test_a_leaver_gets_no_more_bytes_than_it_sent_before_it_proved_its_address_in_later_turns() -> None:
+def test_unvalidated_leaver_causes_no_amplification_in_later_turns() -> None:
     node = a_lone_node()
     _one_of_many(node)
     assert ROOT in node._convergence.open
     datagram = sealed(9, node.node_id, AskSettling(0, []))
     got = told(node, datagram)
-    node._convergence.open.clear()  # the root settles
+    node._convergence.open.clear()  # the root scope converges
     for now in (2.0, 3.0, 4.0):
         node.tick(now)
         got += [sent for sent, address in node.datagrams(now) if address == an_address(9)]
     assert sum(map(len, got)) <= len(datagram)
 
 
-def test_who_has_not_proved_its_address_has_nobody_pinged_in_its_place() -> None:
+def test_ping_req_from_dead_node_requires_validated_address() -> None:
     node = a_lone_node()
     for register in (a_node(9, 0, Status.DEAD), a_node(20)):
         node._merge(register, 0.0)
@@ -536,7 +536,7 @@ def test_who_has_not_proved_its_address_has_nobody_pinged_in_its_place() -> None
     assert node._prober.relays
 
 
-def test_a_leaver_that_has_proved_its_address_is_told_when_its_leave_has_settled() -> None:
+def test_validated_leaver_is_notified_when_its_leave_converges() -> None:
     node = a_lone_node()
     _one_of_many(node)
     meet(node, 9, 1.0)
@@ -548,7 +548,7 @@ def test_a_leaver_that_has_proved_its_address_is_told_when_its_leave_has_settled
 
 
 @pytest.mark.parametrize("proved", [False, True])
-def test_who_has_not_proved_its_address_is_not_told_who_holds_a_view_either(proved: bool) -> None:
+def test_convergence_reply_to_unvalidated_address_is_size_limited(proved: bool) -> None:
     node = a_lone_node()
     _one_of_many(node)
     if proved:
@@ -562,13 +562,13 @@ def test_who_has_not_proved_its_address_is_not_told_who_holds_a_view_either(prov
         if isinstance(section, Settling)
         for each in section.entries
     ]
-    assert len(told_of) == 1, "each scope once"
+    assert len(told_of) == 1, "expected one entry per scope"
     one = sealed(25, node.node_id, AskSettling(node.state.live.digest, [entry]))
     got = told(node, one, an_address(25))
     assert (sum(map(len, got)) > len(one)) == proved
 
 
-def test_who_sends_the_cookie_back_is_answered_in_full() -> None:
+def test_echoed_cookie_lifts_the_reply_size_limit() -> None:
     node = a_lone_node()
     for number in range(100):
         node._merge(a_node(number + 20), 0.0)
@@ -582,7 +582,7 @@ def test_who_sends_the_cookie_back_is_answered_in_full() -> None:
     assert sum(map(len, answers)) > 2000
 
 
-def test_a_question_to_anybody_changes_nothing_at_all() -> None:
+def test_wildcard_ping_changes_no_state() -> None:
     node = a_lone_node()
     node.datagrams(0.0)
     before = (node.state.replica.digest, len(node._filter), node.next_deadline())
@@ -591,8 +591,8 @@ def test_a_question_to_anybody_changes_nothing_at_all() -> None:
     assert (node.state.replica.digest, len(node._filter), node.next_deadline()) == before
 
 
-def test_a_pinged_node_that_asks_for_proof_is_pinged_again_and_not_suspected() -> None:
-    """A forgets B for long enough to ask it for proof; B's probe of A succeeds all the same."""
+def test_challenged_probe_is_retried_without_suspicion() -> None:
+    """A probe succeeds even if its target has evicted the sender and demands a cookie."""
     wire = Wire(3)
     wire.run(5)
     asker, *others = wire.nodes
@@ -610,7 +610,7 @@ def test_a_pinged_node_that_asks_for_proof_is_pinged_again_and_not_suspected() -
 
 
 class Recorder(Watcher):
-    """Every datagram that was sent, and where to; and those that were refused when they first came."""
+    """Records all sent datagrams, and which of them were rejected on first delivery."""
 
     def __init__(self) -> None:
         self.sent_to: list[tuple[bytes, Address, Address]] = []
@@ -625,8 +625,8 @@ class Recorder(Watcher):
 
 
 @pytest.mark.parametrize("keys", [None, KeyRing([Key(bytes(range(32)))])], ids=["without keys", "with keys"])
-def test_a_datagram_is_taken_in_once_whatever_is_sent_again(keys: KeyRing | None) -> None:
-    """All traffic of a small cluster's life, sent again to everybody, from home and from elsewhere."""
+def test_replayed_traffic_has_no_effect(keys: KeyRing | None) -> None:
+    """Replay a cluster's entire traffic to every node, from both the original and a different address."""
     recorder = Recorder()
     simulation = Simulation(3, keys=keys, watchers=[recorder])
     processes = [simulation.start(address_of(at), seeds=[address_of(0)] if at else []) for at in range(4)]
@@ -663,7 +663,7 @@ def test_a_datagram_is_taken_in_once_whatever_is_sent_again(keys: KeyRing | None
     assert not any(process.node.stats.refutations for process in running)
 
 
-def test_an_answer_that_is_sent_again_does_not_keep_a_dead_node_alive() -> None:
+def test_replayed_acks_do_not_keep_a_dead_node_alive() -> None:
     wire = Wire(3)
     wire.run(5)
     victim = wire.nodes[2]
@@ -680,8 +680,8 @@ def test_an_answer_that_is_sent_again_does_not_keep_a_dead_node_alive() -> None:
         assert not node.state.replica.nodes[victim.node_id].status.live
 
 
-def test_a_twin_is_named_and_not_listened_to() -> None:
-    """A machine was cloned while it ran: the same id and numbers, at another address."""
+def test_clone_traffic_is_rejected_and_counted() -> None:
+    """A clone of a running machine has the same node id but a different address."""
     wire = Wire(3)
     wire.run(5)
     node, original = wire.nodes[0], wire.nodes[1]
@@ -692,10 +692,10 @@ def test_a_twin_is_named_and_not_listened_to() -> None:
     assert node.stats.refused == {"elsewhere": 1}
 
 
-# How much of strangers.
+# Flood protection.
 
 
-def test_a_flood_from_one_host_takes_no_more_than_its_share() -> None:
+def test_flood_from_one_host_is_rate_limited() -> None:
     node = a_lone_node(KeyRing([Key(bytes(range(32)))]))
     spam = [node.receive(b"spam", Address("10.9.9.9", port), 0.0) for port in range(10_000)]
     assert spam.count("flood") == 10_000 - HOST_RATE
@@ -704,7 +704,7 @@ def test_a_flood_from_one_host_takes_no_more_than_its_share() -> None:
     assert node.stats.refused["flood"] == spam.count("flood")
 
 
-def test_who_sends_in_the_name_of_a_member_does_not_silence_it() -> None:
+def test_spoofed_flood_does_not_silence_a_live_node() -> None:
     wire = Wire(3)
     wire.run(3)
     node, other = wire.nodes[:2]
@@ -714,7 +714,7 @@ def test_who_sends_in_the_name_of_a_member_does_not_silence_it() -> None:
     assert not any(each.state.live.suspects or each.stats.refutations for each in wire.nodes)
 
 
-def test_strangers_have_a_share_together_and_the_hosts_noted_are_bounded() -> None:
+def test_unknown_hosts_share_a_global_limit_and_bounded_table() -> None:
     state = State(ME, 1000.0)
     state.merge(a_node(0), 0.0)
     state.merge(a_node(1), 0.0)
@@ -728,7 +728,7 @@ def test_strangers_have_a_share_together_and_the_hosts_noted_are_bounded() -> No
     limits.admit(Address("10.77.77.77", 1), 0.01)
 
 
-def test_a_host_that_owes_nothing_any_more_is_not_kept() -> None:
+def test_host_is_evicted_once_its_bucket_refills() -> None:
     limits = HostLimits(State(ME, 1000.0))
     for number in range(100):
         limits.charge(Address(f"10.0.0.{number}", 1), 0.0)
@@ -741,7 +741,7 @@ def test_a_host_that_owes_nothing_any_more_is_not_kept() -> None:
     assert flood.host in limits._hosts
 
 
-def test_of_an_ipv6_host_half_the_address_counts() -> None:
+def test_ipv6_hosts_are_limited_by_64_bit_prefix() -> None:
     limits = HostLimits(State(ME, 1000.0))
     for number in range(int(HOST_RATE)):
         limits.charge(Address(f"fd00::{number:x}", 1), 0.0)
@@ -750,8 +750,8 @@ def test_of_an_ipv6_host_half_the_address_counts() -> None:
     limits.admit(Address("fd00:0:0:1::1", 1), 0.0)
 
 
-def test_with_keys_a_sender_that_no_register_names_is_sent_no_more_bytes_than_came() -> None:
-    """A stranger brings what it has recorded before the sender itself does, from an address of its own."""
+def test_no_amplification_for_unknown_sender_with_encryption() -> None:
+    """An attacker delivers captured datagrams from its own address before the originals arrive."""
     ring = KeyRing([Key(bytes(range(32)))])
     node = a_lone_node(ring)
     for number in range(300):

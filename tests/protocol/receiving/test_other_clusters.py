@@ -1,4 +1,4 @@
-"""A node tells that it is of another cluster: whom, and that this harms nobody."""
+"""Replies to cross-cluster diagnostic probes are authenticated and limited in size and rate."""
 
 from __future__ import annotations
 
@@ -46,7 +46,7 @@ def answers(node: Node, question: bytes, now: float = 101.0) -> list[bytes]:
 
 
 @pytest.mark.parametrize("ring", [None, ONE], ids=["without keys", "with keys"])
-def test_who_could_take_part_is_told(ring: KeyRing | None) -> None:
+def test_probe_with_matching_keys_gets_a_reply(ring: KeyRing | None) -> None:
     seal = make_seal(ANY_CLUSTER, ring, random.Random(3).randbytes)
     question = a_question(seal)
     (answer,) = answers(a_node(ring), question)
@@ -57,34 +57,34 @@ def test_who_could_take_part_is_told(ring: KeyRing | None) -> None:
 
 
 @pytest.mark.parametrize("ring", [None, OTHER], ids=["without keys", "with another key"])
-def test_a_node_with_keys_is_silent_to_who_has_none_of_them(ring: KeyRing | None) -> None:
+def test_encrypted_node_ignores_probe_without_its_key(ring: KeyRing | None) -> None:
     assert not answers(a_node(ONE), a_question(make_seal(ANY_CLUSTER, ring, random.Random(3).randbytes)))
 
 
 @pytest.mark.parametrize("ring", [None, ONE], ids=["without keys", "with keys"])
-def test_nothing_else_is_answered(ring: KeyRing | None) -> None:
+def test_only_wildcard_probes_get_a_reply(ring: KeyRing | None) -> None:
     node = a_node(ring)
     anywhere = make_seal(ANY_CLUSTER, ring, random.Random(3).randbytes)
     green = make_seal("green", ring, random.Random(3).randbytes)
-    assert not answers(node, a_question(green)), "another cluster, which must not learn more than before"
-    assert not answers(node, a_question(anywhere, Nack(7))), "two nodes would never stop"
+    assert not answers(node, a_question(green)), "other clusters must get no reply"
+    assert not answers(node, a_question(anywhere, Nack(7))), "replying to a reply could loop forever"
     assert not answers(node, a_question(anywhere, receiver=node.node_id))
 
 
-def test_a_node_that_encrypts_but_accepts_plain_datagrams_sends_no_more_than_it_got() -> None:
+def test_no_amplification_while_encryption_is_being_enabled() -> None:
     question = a_question(make_seal(ANY_CLUSTER, None, random.Random(3).randbytes))
     assert len(answers(a_node(KeyRing([PLAIN, *ONE.keys])), question)) == 1
     assert not answers(a_node(KeyRing([*ONE.keys, PLAIN])), question)
 
 
-def test_a_flood_is_not_answered() -> None:
+def test_probe_replies_are_rate_limited() -> None:
     node, seal = a_node(None), make_seal(ANY_CLUSTER, None, random.Random(3).randbytes)
     assert sum(len(answers(node, a_question(seal))) for _ in range(1000)) == LOOKS_A_SECOND
     assert len(answers(node, a_question(seal), now=103.0)) == 1
 
 
 @pytest.mark.parametrize("ring", [None, ONE], ids=["without keys", "with keys"])
-def test_a_question_is_not_counted_as_a_mistake_of_its_sender(ring: KeyRing | None) -> None:
+def test_probes_have_their_own_drop_reason(ring: KeyRing | None) -> None:
     node, entropy = a_node(ring), random.Random(3).randbytes
     for keys in {None, ring}:
         answers(node, a_question(make_seal(ANY_CLUSTER, keys, entropy)))

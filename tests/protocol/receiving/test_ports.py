@@ -1,4 +1,4 @@
-"""The kernel's word that a port is closed: what is believed of it, and what a forger of ICMP achieves."""
+"""Validation of genuine and forged ICMP port unreachable reports."""
 
 from __future__ import annotations
 
@@ -21,14 +21,14 @@ KEYED = KeyedSeal(CLUSTER, KeyRing([Key(bytes(32))]), random.Random(1).randbytes
 
 
 @pytest.mark.parametrize("seal", [TaggedSeal(CLUSTER), KEYED], ids=["tagged", "sealed"])
-def test_a_header_is_found_in_a_quote_that_is_long_enough(seal: Seal) -> None:
+def test_header_is_extracted_only_from_a_long_enough_quote(seal: Seal) -> None:
     header = Header(an_id(1), an_id(2), 3)
     datagram = seal.seal(header.pack(), b"payload" * 9)
     at = datagram.index(header.pack())
     for size in range(QUOTED + 1):
         found = quoted_header(datagram[:size])
         assert found == (header.pack() if size >= at + HEADER_BYTES else None)
-    assert at + HEADER_BYTES <= QUOTED, "all that is handed up"
+    assert at + HEADER_BYTES <= QUOTED, "the header must fit in the quoted bytes"
     assert quoted_header(b"\x07" + datagram[1:]) is None
 
 
@@ -45,7 +45,7 @@ def _refused(wire: Wire, node: Node, target: Node, quoted: bytes) -> None:
     wire.turn(node)
 
 
-def test_forged_reports_have_nobody_accused() -> None:
+def test_forged_reports_cause_no_suspicion() -> None:
     wire, asker, target, other = _three()
     true = unpack_header(quoted_header(wire.last_sent(asker, target)) or b"")
     wire.sent.clear()
@@ -64,7 +64,7 @@ def test_forged_reports_have_nobody_accused() -> None:
     for _ in range(2):
         for quoted in forged:
             _refused(wire, asker, target, quoted)
-    assert wire.sent == [], "not even probed"
+    assert wire.sent == [], "a forged report must not trigger a probe"
     assert target.node_id not in asker.state.live.suspects
     wire.run(3)
     assert target.stats.refutations == 0
@@ -72,18 +72,18 @@ def test_forged_reports_have_nobody_accused() -> None:
     assert asker.stats.disbelieved == {UNQUOTED: 2 * len(forged) - 1}
 
 
-def test_a_true_report_is_believed_once() -> None:
+def test_genuine_report_is_accepted_once() -> None:
     wire, asker, target, _ = _three()
     quoted = wire.last_sent(asker, target)
     for _ in range(3):
         _refused(wire, asker, target, quoted)
-    assert target.node_id not in asker.state.live.suspects, "it was probed, and has not answered yet"
+    assert target.node_id not in asker.state.live.suspects, "the probe is still pending"
     _refused(wire, asker, target, wire.last_sent(asker, target))
     assert target.node_id in asker.state.live.suspects, "the probe was refused too"
     assert asker.stats.disbelieved == {UNQUOTED: 2}
 
 
-def test_several_reports_of_one_turn_are_one() -> None:
+def test_reports_are_deduplicated_within_a_turn() -> None:
     wire, asker, target, _ = _three()
     true = unpack_header(quoted_header(wire.last_sent(asker, target)) or b"")
     for number in (true.number, true.number - 1):
@@ -92,7 +92,7 @@ def test_several_reports_of_one_turn_are_one() -> None:
     assert asker.stats.disbelieved == {}
 
 
-def test_what_was_sent_long_ago_is_not_believed_to_be_refused_now() -> None:
+def test_report_for_an_old_datagram_is_ignored() -> None:
     wire, asker, target, _ = _three()
     quoted = wire.last_sent(asker, target)
     number = unpack_header(quoted_header(quoted) or b"").number
@@ -101,7 +101,7 @@ def test_what_was_sent_long_ago_is_not_believed_to_be_refused_now() -> None:
     assert asker.stats.disbelieved == {UNQUOTED: 1}
 
 
-def test_more_reports_than_the_budget_has_are_counted_and_not_heard() -> None:
+def test_reports_over_the_rate_limit_are_counted_and_ignored() -> None:
     wire, asker, target, _ = _three()
     true = unpack_header(quoted_header(wire.last_sent(asker, target)) or b"")
     asker._outbox._number = 5000
@@ -110,7 +110,7 @@ def test_more_reports_than_the_budget_has_are_counted_and_not_heard() -> None:
     assert asker.stats.disbelieved[TOO_MANY] == 500 - REPORTS_A_SECOND
 
 
-def test_a_seed_that_refuses_is_no_reason_to_wait() -> None:
+def test_node_is_alone_when_seed_port_is_closed() -> None:
     wire = Wire()
     wire.closed_ports_answer = True
     node = wire.add()
