@@ -36,16 +36,16 @@ from gossipgroups.protocol.wire.codec import pack_section
 from gossipgroups.protocol.wire.messages import MAX_ENTRIES, Buckets, Hashes, Interval, Repair, Want
 from gossipgroups.protocol.wire.outbox import ROOM, Outbox
 
-CALM = 0.25
+MIN_REPAIR_PERIODS = 0.25
 """Minimum probe periods between repairs while the replica has changed within the last gossip interval."""
-HASHES_EACH = 120
+HASHES_PER_MESSAGE = 120
 """Hashes of 8 bytes per message, leaving space for the interval bounds."""
-_BOUNDS = 3
+_INTERVAL_OVERHEAD = 3
 """Size of an interval's bounds, measured in hashes."""
-REPAIR_ROOM = ROOM - 16
-_LONG_HEADS = 8
+REPAIR_CAPACITY = ROOM - 16
+_MAX_REGISTER_OVERHEAD = 8
 """Maximum bytes for a register's length and age in a `Repair`."""
-_SHORT_HEADS = 3
+_MIN_REGISTER_OVERHEAD = 3
 """Bytes for a length below 256 and an age of 0."""
 REQUESTS = 1024
 """Capacity of the request queue. Excess requests are dropped, and their senders retry."""
@@ -60,7 +60,7 @@ ANSWERS_A_SECOND, ANSWERS_AT_ONCE = 640.0, 65_536.0
 The rate allows full replies to four nodes. The burst allows two full replies per queued request, for a large
 cluster that starts from one seed, where more nodes arrive while the first replies are being sent.
 """
-LISTINGS_A_TURN = 64
+LISTINGS_PER_TURN = 64
 """Maximum number of peers whose `Hashes` are compared per turn."""
 LOOKS_A_SECOND, LOOKS_AT_ONCE = 400_000.0, 4_000_000.0
 """Rate limit on hashes scanned for requests: about 10% of a core, in bursts of up to 1 s."""
@@ -82,8 +82,8 @@ class Reconciler:
         "_replica",
         "_requests",
         "_sent",
-        "_sent_in_all",
-        "calm_at",
+        "_total_sent",
+        "quiescent_at",
         "started",
     )
 
@@ -107,18 +107,18 @@ class Reconciler:
         self._requests: dict[Peer, Buckets] = {}
         self._listings: dict[Peer, list[Interval]] = {}
         self._sent: dict[Peer, int] = {}
-        self._sent_in_all = 0
+        self._total_sent = 0
         self._last_repair = now
-        self.calm_at: float = now + config.gossip_interval
+        self.quiescent_at: float = now + config.gossip_interval
         """The time by which gossip should have delivered the latest change to every node."""
         self.started: int = 0
         """Number of repairs started by this node."""
 
     def differs(self, peer: Peer, now: float) -> None:
         """Handle a digest mismatch by starting a repair, unless rumours are still in flight."""
-        calm = now >= self.calm_at
-        due = now - self._last_repair >= CALM * self._config.probe_period
-        if (calm or due) and self.start(peer, now):
+        is_quiescent = now >= self.quiescent_at
+        due = now - self._last_repair >= MIN_REPAIR_PERIODS * self._config.probe_period
+        if (is_quiescent or due) and self.start(peer, now):
             self._last_repair = now
 
     def start(self, peer: Peer, now: float) -> bool:
@@ -136,26 +136,26 @@ class Reconciler:
     def on_buckets(self, peer: Peer, section_untrusted: Buckets) -> None:
         """Queue a repair request for `flush`."""
         mask, digests = section_untrusted
-        room = peer in self._requests or len(self._requests) < REQUESTS
-        if room and mask.bit_count() * 8 == len(digests):
+        capacity = peer in self._requests or len(self._requests) < REQUESTS
+        if capacity and mask.bit_count() * 8 == len(digests):
             self._requests[peer] = section_untrusted
 
     @property
-    def askers(self) -> Collection[Peer]:
+    def requesters(self) -> Collection[Peer]:
         """The peers with queued requests."""
         return self._requests
 
     def on_hashes(self, peer: Peer, section_untrusted: Hashes) -> None:
         """Queue a peer's hashes for comparison in `flush`."""
-        if peer in self._listings or len(self._listings) < LISTINGS_A_TURN:
+        if peer in self._listings or len(self._listings) < LISTINGS_PER_TURN:
             self._listings.setdefault(peer, []).extend(section_untrusted.intervals)
 
     def flush(self, now: float) -> None:
         """Reply to the requests and `Hashes` queued during this turn."""
         if self._requests or self._listings:
-            self._answer_all(now)
+            self._serve_requests(now)
         self._sent.clear()
-        self._sent_in_all = 0
+        self._total_sent = 0
 
     def on_want(self, peer: Peer, section_untrusted: Want, now: float) -> None:
         """Send the registers that a peer requested."""
@@ -168,33 +168,33 @@ class Reconciler:
 
         A repair would never deliver them, because tombstones are excluded from the digest.
         """
-        held = ((register, self._replica.find(register)) for register in outdated)
+        stored = ((register, self._replica.find(register)) for register in outdated)
         gone = [
             tombstone
-            for register, tombstone in held
+            for register, tombstone in stored
             if tombstone and tombstone != register and not self._replica.is_compared(tombstone)
         ]
         self.push(peer, gone, now)
 
-    def _answer_all(self, now: float) -> None:
-        self._requests = {each: what for each, what in self._requests.items() if self._is_proved(each)}
-        listings = {each: what for each, what in self._listings.items() if self._is_proved(each)}
+    def _serve_requests(self, now: float) -> None:
+        self._requests = {peer: request for peer, request in self._requests.items() if self._is_proved(peer)}
+        listings = {peer: request for peer, request in self._listings.items() if self._is_proved(peer)}
         self._listings = {}
         if self._answers.ready_at(1, now) > now:
             self._requests, listings = {}, {}  # rate limit reached: the peers must retry
-        if not (self._requests or listings) or not self._looks.spend(self._hashes(), now):
+        if not (self._requests or listings) or not self._looks.spend(self._scan_cost(), now):
             return  # keep the requests, to process them together in a later turn
         for peer, intervals in listings.items():
             self._compare(peer, intervals, now)
-        self._answer_newcomers(now)
-        while self._requests and self._sent_in_all < ANSWERS_A_TURN:
+        self._serve_newcomers(now)
+        while self._requests and self._total_sent < ANSWERS_A_TURN:
             if self._answers.ready_at(1, now) > now:
                 self._requests = {}
                 return
             peer = next(iter(self._requests))
             self._answer(peer, self._requests.pop(peer), now)
 
-    def _answer_newcomers(self, now: float) -> None:
+    def _serve_newcomers(self, now: float) -> None:
         """Send all new nodes the same reply, encoded once, with as many registers as fit.
 
         If a new node had to wait for a later turn, it would discover its peers and send each a request.
@@ -214,53 +214,55 @@ class Reconciler:
 
     def deadline(self, now: float) -> float:
         """Return when the queued requests can be served, or infinity if there are none."""
-        return self._looks.ready_at(self._hashes(), now) if self._requests else inf
+        return self._looks.ready_at(self._scan_cost(), now) if self._requests else inf
 
     def _is_proved(self, peer: Peer) -> bool:
         return not self._outbox.withholds(peer)
 
-    def _hashes(self) -> int:
+    def _scan_cost(self) -> int:
         """Return the worst-case number of hashes scanned for one turn's requests."""
         return sum(map(len, self._replica.compared))
 
     def _compare(self, peer: Peer, intervals: list[Interval], now: float) -> None:
         """Send the registers that the peer lacks in these intervals, and request those missing locally."""
-        by_hash, mine = self._replica.by_hash, self._replica.compared
+        by_hash, local = self._replica.by_hash, self._replica.compared
         intervals = sorted(set(intervals))
-        firsts, lasts = [each.first for each in intervals], [each.last for each in intervals]
+        firsts, lasts = [span.first for span in intervals], [span.last for span in intervals]
         if any(first <= last for first, last in zip(firsts[1:], lasts, strict=False)):
             return  # overlapping intervals would cause the same registers to be sent repeatedly
-        buckets = sorted({place for each in intervals for place in buckets_of(each.first, each.last)})
-        if not self._looks.spend(sum(len(mine[bucket]) for bucket in buckets), now):
+        buckets = sorted({index for span in intervals for index in buckets_of(span.first, span.last)})
+        if not self._looks.spend(sum(len(local[bucket]) for bucket in buckets), now):
             return
-        theirs: set[int] = set()
+        remote: set[int] = set()
         for first, last, packed in intervals:
-            theirs.update(key for key in unpack_hashes(packed) if first <= key <= last)
-        lacked = (
+            remote.update(key for key in unpack_hashes(packed) if first <= key <= last)
+        missing = (
             by_hash[key]
             for bucket in buckets
-            for key in mine[bucket]
-            if (place := bisect_right(firsts, key)) and key <= lasts[place - 1] and key not in theirs
+            for key in local[bucket]
+            if (index := bisect_right(firsts, key)) and key <= lasts[index - 1] and key not in remote
         )
-        self.push(peer, lacked, now)
-        wanted = [key for key in sorted(theirs) if key not in by_hash]
-        for some in _chunks(wanted, HASHES_EACH):
-            self._outbox.answer(peer, pack_section(Want(pack_hashes(some))))
+        self.push(peer, missing, now)
+        wanted = [key for key in sorted(remote) if key not in by_hash]
+        for chunk in _chunks(wanted, HASHES_PER_MESSAGE):
+            self._outbox.answer(peer, pack_section(Want(pack_hashes(chunk))))
 
     def _answer(self, peer: Peer, request: Buckets, now: float) -> None:
         """Send registers for the peer's empty buckets, and hashes for the other buckets that differ."""
-        theirs = read_summary(*request)
+        remote = read_summary(*request)
         digests = self._replica.tree.buckets
-        differing = [bucket for bucket, digest in enumerate(digests) if digest != theirs[bucket]]
-        mine = self._replica.compared
-        empty = [bucket for bucket in differing if not theirs[bucket]]
-        self.push(peer, (each for bucket in empty for each in mine[bucket].values()), now)
-        listed = [bucket for bucket in differing if theirs[bucket]]
-        room = HASHES_EACH * (self._config.repair_datagrams - self._sent.get(peer, 0))
+        differing = [bucket for bucket, digest in enumerate(digests) if digest != remote[bucket]]
+        local = self._replica.compared
+        empty = [bucket for bucket in differing if not remote[bucket]]
+        self.push(peer, (register for bucket in empty for register in local[bucket].values()), now)
+        listed = [bucket for bucket in differing if remote[bucket]]
+        capacity = HASHES_PER_MESSAGE * (self._config.repair_datagrams - self._sent.get(peer, 0))
         # Start a truncated reply at a random bucket, so that no bucket is starved.
-        cut = sum(len(mine[bucket]) + _BOUNDS for bucket in listed) > room
-        first = self._random.randrange(len(listed)) if cut else 0
-        self._send(peer, chain(_list(listed[first:], mine), _list(listed[:first], mine)), now)
+        is_truncated = sum(len(local[bucket]) + _INTERVAL_OVERHEAD for bucket in listed) > capacity
+        first = self._random.randrange(len(listed)) if is_truncated else 0
+        self._send(
+            peer, chain(_pack_listings(listed[first:], local), _pack_listings(listed[:first], local)), now
+        )
 
     def push(self, peer: Peer, registers: Iterable[Register], now: float) -> None:
         """Send a peer as many of `registers` as the limits allow."""
@@ -270,16 +272,16 @@ class Reconciler:
         """Encode registers as datagram-sized `Repair` messages."""
         packed: list[bytes] = []
         ages: list[int] = []
-        room = REPAIR_ROOM
+        capacity = REPAIR_CAPACITY
         for register in registers:
             size, age = len(register.packed), self._age(register)
-            size += _LONG_HEADS if age or size > 0xFF else _SHORT_HEADS
-            if packed and (size > room or len(packed) >= MAX_ENTRIES):
+            size += _MAX_REGISTER_OVERHEAD if age or size > 0xFF else _MIN_REGISTER_OVERHEAD
+            if packed and (size > capacity or len(packed) >= MAX_ENTRIES):
                 yield pack_section(Repair(packed, ages if any(ages) else []))
-                packed, ages, room = [], [], REPAIR_ROOM
+                packed, ages, capacity = [], [], REPAIR_CAPACITY
             packed.append(register.packed)
             ages.append(age)
-            room -= size
+            capacity -= size
         if packed:
             yield pack_section(Repair(packed, ages if any(ages) else []))
 
@@ -290,24 +292,24 @@ class Reconciler:
             if sent >= self._config.repair_datagrams or not self._answers.spend(1, now):
                 return
             self._sent[peer] = sent + 1
-            self._sent_in_all += 1
+            self._total_sent += 1
             self._outbox.answer(peer, message)
 
 
-def _list(buckets: Sequence[int], mine: Sequence[Collection[int]]) -> Iterator[bytes]:
+def _pack_listings(buckets: Sequence[int], local: Sequence[Collection[int]]) -> Iterator[bytes]:
     """Yield `Hashes` messages that list the contents of `buckets` in ascending order."""
     intervals: list[Interval] = []
-    room = HASHES_EACH
+    capacity = HASHES_PER_MESSAGE
     for bucket in buckets:
-        hashes = sorted(mine[bucket])
+        hashes = sorted(local[bucket])
         first, last = interval(bucket)
-        for some in _chunks(hashes, HASHES_EACH - _BOUNDS) or [[]]:
-            until = last if not hashes or some[-1] == hashes[-1] else some[-1]
-            if len(some) + _BOUNDS > room or len(intervals) >= MAX_ENTRIES:
+        for chunk in _chunks(hashes, HASHES_PER_MESSAGE - _INTERVAL_OVERHEAD) or [[]]:
+            until = last if not hashes or chunk[-1] == hashes[-1] else chunk[-1]
+            if len(chunk) + _INTERVAL_OVERHEAD > capacity or len(intervals) >= MAX_ENTRIES:
                 yield pack_section(Hashes(intervals))
-                intervals, room = [], HASHES_EACH
-            intervals.append(Interval(first, until, pack_hashes(some)))
-            room -= len(some) + _BOUNDS
+                intervals, capacity = [], HASHES_PER_MESSAGE
+            intervals.append(Interval(first, until, pack_hashes(chunk)))
+            capacity -= len(chunk) + _INTERVAL_OVERHEAD
             first = until + 1
     if intervals:
         yield pack_section(Hashes(intervals))

@@ -14,14 +14,14 @@ from math import ceil, inf, nan, nextafter
 FAR = 2.5
 """Only wake-ups beyond this multiple of the slack are coalesced. Nearer ones serve work in progress."""
 
-NOTHING = (nan, 0.0)
+NO_REQUEST = (nan, 0.0)
 """Sentinel that invalidates the cached wake-up, because NaN compares unequal to every time."""
 
 
 class StallClock:
     """Derives node time (`now`) from caller time and the requested wake-ups. Times are in seconds."""
 
-    __slots__ = ("_asked", "_awaited", "_stalled", "_tolerance", "now", "read_at")
+    __slots__ = ("_awaited", "_last_request", "_stalled", "_tolerance", "now", "read_at")
 
     def __init__(self, now: float, tolerance: float) -> None:
         self.now: float = now
@@ -32,7 +32,7 @@ class StallClock:
         """Total duration of all stalls."""
         self._awaited = inf
         """Caller time after which a wake-up is late."""
-        self._asked = (inf, 0.0)
+        self._last_request = (inf, 0.0)
         """The arguments of the last `await_until`."""
 
     def read(self, now: float) -> float:
@@ -42,7 +42,7 @@ class StallClock:
         if late > 0.0:
             # Time until the next `await_until` also counts as late, because a stall can follow this call. The
             # wake-up must be recomputed, because rounding may have left node time just short of it.
-            self._awaited, self._asked = now, NOTHING
+            self._awaited, self._last_request = now, NO_REQUEST
         if late <= self._tolerance:
             late = 0.0
         self._stalled += late
@@ -55,7 +55,7 @@ class StallClock:
         A distant wake-up is rounded up to a multiple of `slack` seconds, so that nodes that share a clock
         wake together. This delay does not count as a stall.
         """
-        if (due, slack) == self._asked:
+        if (due, slack) == self._last_request:
             return self._awaited  # keep the coalesced wake-up, even if it is now near
         at = max(due, self.now) + self._stalled
         # Rounding down to just before `due` would make the caller spin.
@@ -63,5 +63,5 @@ class StallClock:
             at = nextafter(at, inf)
         if slack and FAR * slack < at - self.read_at < inf:
             at = max(at, ceil(at / slack) * slack)
-        self._awaited, self._asked = at, (due, slack)
+        self._awaited, self._last_request = at, (due, slack)
         return at

@@ -31,11 +31,11 @@ from gossipgroups.protocol.swim.probe import Numbers
 from gossipgroups.protocol.token_bucket import Budget
 from gossipgroups.protocol.wire.messages import NO_COOKIE, Ack, Cookie, Ping, Section
 
-RARELY = 0.1
+CLOSED_PORT_WEIGHT = 0.1
 """Ping rate for dead nodes whose port was closed, relative to other dead nodes."""
 PENDING = 2 * MAX_SEED_PINGS
 """Maximum number of outstanding pings. The oldest is evicted first."""
-GREETINGS = 200.0
+COOKIE_ECHO_RATE = 200.0
 """Rate limit, per second, on echoing unsolicited cookies to live nodes."""
 JOIN_GROWTH = 4
 """Maximum backoff between join attempts, as a multiple of the initial delay."""
@@ -44,7 +44,7 @@ SEED_TRIES = 8
 
 By default this takes longer than `join_timeout`, so that packet loss cannot make a coordinator open early.
 """
-TELLINGS = 16
+ANNOUNCEMENTS_PER_PEER = 16
 """Announcements of a new address to one set of peers, which need time to probe the old address."""
 CATCH_UP = 8
 """Consecutive near-empty replies after which a join is complete, apart from changes still in flight."""
@@ -88,13 +88,13 @@ class Contacts:
         self._seed_tries = 0
         """Rounds of seed pings since the last reply."""
         self._reach_at = inf
-        self._theirs: int | None = None
+        self._peer_digest: int | None = None
         """The peer digest from an ack in this turn, to compare with the local digest."""
         self._catch_up: dict[Peer, None] = {}
         """Nodes to contact at the end of this turn."""
         self._greet: dict[Peer, bytes] = {}
         """Cookies to echo, by peer."""
-        self._greetings = Budget(GREETINGS, GREETINGS)
+        self._greetings = Budget(COOKIE_ECHO_RATE, COOKIE_ECHO_RATE)
         self._catch_ups = 0
         """Consecutive replies that contained few changes."""
         self._changes = 0
@@ -103,9 +103,9 @@ class Contacts:
         """The live node last seen at each seed address."""
         self._all_found_at: int | None = None
         """The replica digest at which no seed needed contacting."""
-        self._tell_at = inf
-        self._tellings = 0
-        self._told: list[NodeId] = []
+        self._announce_at = inf
+        self._announcements = 0
+        self._announce_to: list[NodeId] = []
         """The peers to which the new address is being announced."""
         self.startup: Startup = Startup(config.join_retry)
         self.seeds: tuple[Address, ...] = ()
@@ -129,12 +129,12 @@ class Contacts:
         self._own = own
         self._ours.add(own)
         self._all_found_at = None
-        self._tell_at, self._tellings = now, 0
+        self._announce_at, self._announcements = now, 0
 
     @property
-    def is_telling(self) -> bool:
+    def is_announcing(self) -> bool:
         """Whether an address change is still unacknowledged."""
-        return self._tell_at < inf
+        return self._announce_at < inf
 
     def due(self, now: float) -> list[Contact]:
         """Return the pings to send now."""
@@ -142,8 +142,8 @@ class Contacts:
             self._update_startup(now)
         if self.deadline > now:
             return []
-        if self._tell_at <= now:
-            self._catch_up |= dict.fromkeys(self._due_tellings(now))
+        if self._announce_at <= now:
+            self._catch_up |= dict.fromkeys(self._due_announcements(now))
             self._seeds_at = min(self._seeds_at, now)  # the other nodes may have moved too
         addresses: list[Address] = []
         if self._seeds_at <= now:
@@ -151,7 +151,9 @@ class Contacts:
             addresses += self._pace(seeds, now)
             self._seed_tries += 1
             if not self.joined and self._have_seeds_failed:
-                self._catch_up |= {self._replica.nodes[each].peer: None for each in self._draw_others()}
+                self._catch_up |= {
+                    self._replica.nodes[node_id].peer: None for node_id in self._sample_peers()
+                }
             self._all_found_at = None if seeds else self._replica.digest
             self._seeds_at = now + self._seed_delay() * (0.75 + self._random.random() / 2)
             self._seed_rounds += 1
@@ -194,7 +196,7 @@ class Contacts:
         address = self._pending.pop(ack.number, None)
         if address is None:
             return
-        self._tell_at = inf
+        self._announce_at = inf
         self._answered_at(address)
         if self.startup.is_waiting:
             if address in self.seeds:
@@ -204,7 +206,7 @@ class Contacts:
                 return
         self.answered = True
         if not self.joined and self._ack_counts(address):
-            self._theirs = ack.digest
+            self._peer_digest = ack.digest
             self._catch_up = {Peer(sender, address): None}
 
     def on_own(self, sections: Iterable[Section], source: Address) -> None:
@@ -221,15 +223,15 @@ class Contacts:
 
     def turn_ended(self) -> None:
         """Check whether the join is complete, now that this turn's registers are merged."""
-        if self._theirs is None:
+        if self._peer_digest is None:
             return
         changes = self._replica.changes - self._changes
         self._changes += changes
         # A truncated reply has at least one register per datagram.
         has_more = changes >= self._config.repair_datagrams / 2
         self._catch_ups = 0 if has_more else self._catch_ups + 1
-        self.joined = self.joined or self._theirs == self._replica.digest or self._catch_ups > CATCH_UP
-        self._theirs = None
+        self.joined = self.joined or self._peer_digest == self._replica.digest or self._catch_ups > CATCH_UP
+        self._peer_digest = None
         if self.joined:
             self._catch_up = {}
             self.startup.finish()
@@ -238,7 +240,7 @@ class Contacts:
         """Record a closed port, which reduces the ping rate for dead nodes at that address."""
         if address in self.seeds:
             self._refused.add(address)
-        for node_id in [each for each in self._dead if self._replica.nodes[each].address == address]:
+        for node_id in [dead for dead in self._dead if self._replica.nodes[dead].address == address]:
             del self._dead[node_id]
             self._closed[node_id] = None
 
@@ -265,7 +267,7 @@ class Contacts:
         """
         if self._catch_up or self._greet:
             return 0.0
-        due = min(self._reach_at, self._tell_at, self.startup.deadline)
+        due = min(self._reach_at, self._announce_at, self.startup.deadline)
         return due if self._all_found_at == self._replica.digest else min(self._seeds_at, due)
 
     @property
@@ -285,18 +287,18 @@ class Contacts:
             return config.seed_interval
         return backoff(self._seed_rounds, initial=config.join_retry, maximum=JOIN_GROWTH * config.join_retry)
 
-    def _due_tellings(self, now: float) -> list[Peer]:
+    def _due_announcements(self, now: float) -> list[Peer]:
         """Return the peers to notify of this node's new address now."""
         nodes = self._replica.nodes
-        if self._tellings % TELLINGS == 0:
-            self._told = self._draw_others()
-        self._tell_at = now + backoff(
-            self._tellings // TELLINGS,
+        if self._announcements % ANNOUNCEMENTS_PER_PEER == 0:
+            self._announce_to = self._sample_peers()
+        self._announce_at = now + backoff(
+            self._announcements // ANNOUNCEMENTS_PER_PEER,
             initial=self._config.probe_timeout_min,
             maximum=self._config.seed_interval,
         )
-        self._tellings += 1
-        return [nodes[node_id].peer for node_id in self._told if node_id in self._live]
+        self._announcements += 1
+        return [nodes[node_id].peer for node_id in self._announce_to if node_id in self._live]
 
     def _ack_counts(self, address: Address) -> bool:
         """Return whether the digest of the peer at `address` can complete the join.
@@ -311,7 +313,7 @@ class Contacts:
         seeds = self._answered_seeds
         return bool(seeds) and (self._seed_tries > SEED_TRIES or seeds <= self._refused)
 
-    def _draw_others(self) -> list[NodeId]:
+    def _sample_peers(self) -> list[NodeId]:
         """Return up to `fanout` random live peers."""
         nodes = self._replica.nodes
         others = [node_id for node_id in self._live.ids if nodes[node_id].address != self._own]
@@ -368,15 +370,15 @@ class Contacts:
         if not self._dead and not self._closed:
             self._reach_at = inf
             return []
-        calls = len(self._dead) + RARELY * len(self._closed)
-        drawn = self._random.random() * max(len(self._live), calls)
-        if drawn >= calls:
+        weight = len(self._dead) + CLOSED_PORT_WEIGHT * len(self._closed)
+        drawn = self._random.random() * max(len(self._live), weight)
+        if drawn >= weight:
             return []
-        those = self._dead if drawn < len(self._dead) else self._closed
+        candidates = self._dead if drawn < len(self._dead) else self._closed
         nodes = self._replica.nodes
-        node_id = list(those)[self._random.randrange(len(those))]
+        node_id = list(candidates)[self._random.randrange(len(candidates))]
         address = nodes[node_id].address
-        if address == self._own or any(nodes[each].address == address for each in self._live.ids):
-            del those[node_id]  # a live node has its address now
+        if address == self._own or any(nodes[live].address == address for live in self._live.ids):
+            del candidates[node_id]  # a live node has its address now
             return []
         return [address]

@@ -30,7 +30,7 @@ from gossipgroups.protocol.wire.outbox import Outbox
 
 CHATTER_ROUNDS = 5
 """Burst limit on rounds of accusations and refutations. The sustained rate is one per gossip interval."""
-FEW = 2
+MAX_TREE_RUMOURS = 2
 """Maximum number of concurrent changes that are each sent along their own tree."""
 BESIDE_TREES = 0.5
 """Probability of an extra copy to a random peer, to cover packet loss and differing live sets."""
@@ -66,7 +66,7 @@ class Gossip:
         self._news = Budget(config.news_rate, max(config.news_rate / 4, config.fanout))
         rate = config.fanout / config.gossip_interval
         self._chatter = Budget(rate, CHATTER_ROUNDS * config.fanout)
-        self._news_from: set[NodeId] = set()
+        self._update_senders: set[NodeId] = set()
         self._at = now
         self.lag: float = 0.0
         """Expected queueing delay in a socket, in seconds. Set by the caller."""
@@ -76,56 +76,56 @@ class Gossip:
         """The number of times that this node transmits each rumour."""
         return retransmit_limit(self._config.retransmit_multiplier, len(self._state.live))
 
-    def heard_news(self, sender: NodeId) -> None:
+    def update_received(self, sender: NodeId) -> None:
         """Exclude the sender of an update from this turn's immediate forwarding."""
-        self._news_from.add(sender)
+        self._update_senders.add(sender)
 
     def send(self, now: float) -> None:
         """Queue any gossip datagrams that are due."""
         self._rumours.stop_telling(self._config.fanout)
-        told = self._news_from
-        if told:
-            self._news_from = set()
-        if not self._has_news():
+        senders = self._update_senders
+        if senders:
+            self._update_senders = set()
+        if not self._has_rumours():
             return
-        self._go_along_trees(told, now)
-        at_once = False
-        for budget in self._budgets():
-            at_once = at_once or budget.spend(self._config.fanout, now)
-        if at_once or self._next_round <= now:
+        self._send_along_trees(senders, now)
+        is_immediate = False
+        for limit in self._rate_limits():
+            is_immediate = is_immediate or limit.spend(self._config.fanout, now)
+        if is_immediate or self._next_round <= now:
             self._at = now + self._config.gossip_interval
-            for peer in self.draw(self._config.fanout, told if at_once else ()):
+            for peer in self.draw(self._config.fanout, senders if is_immediate else ()):
                 self._outbox.open(peer)
 
     def deadline(self, now: float) -> float:
         """Return the time of the next round, or infinity if there are no rumours."""
-        if not self._has_news():
+        if not self._has_rumours():
             return inf
         due = self._next_round
-        for budget in self._budgets():
-            due = min(due, budget.ready_at(self._config.fanout, now))
+        for limit in self._rate_limits():
+            due = min(due, limit.ready_at(self._config.fanout, now))
         return due
 
     def fill(self, room: int) -> list[bytes]:
         """Return rumour sections to piggyback, up to `room` bytes in total."""
         return self._rumours.take(room, self.limit, self._age) if self._rumours else []
 
-    def draw(self, count: int, but: Iterable[NodeId] = ()) -> list[Peer]:
+    def draw(self, count: int, exclude: Iterable[NodeId] = ()) -> list[Peer]:
         """Return up to `count` random live peers, at least half of them presumed healthy if possible.
 
         The bias lets the few survivors of a mass failure still reach each other.
         """
-        without = {self._me, *but}
+        without = {self._me, *exclude}
         chosen: list[NodeId] = []
-        if doubted := self._prober.in_doubt:
-            chosen = self._pick((count + 1) // 2, without | doubted)
+        if unresponsive := self._prober.in_doubt:
+            chosen = self._pick((count + 1) // 2, without | unresponsive)
         chosen += self._pick(count - len(chosen), without.union(chosen))
         return [self._state.replica.nodes[node_id].peer for node_id in chosen]
 
     def _pick(self, count: int, without: Set[NodeId]) -> list[NodeId]:
         """Sample live nodes without building a candidate list, which is slow in a large cluster."""
         live = self._state.live
-        excluded = sorted(place for each in without if (place := live.place(each)) is not None)
+        excluded = sorted(index for node_id in without if (index := live.place(node_id)) is not None)
         left = len(live) - len(excluded)
         moved: dict[int, int] = {}
         """Sparse Fisher-Yates shuffle: the last remaining index replaces each sampled one."""
@@ -133,30 +133,30 @@ class Gossip:
         for _ in range(min(count, left)):
             drawn = self._random.randrange(left)
             left -= 1
-            place = moved.get(drawn, drawn)
+            index = moved.get(drawn, drawn)
             moved[drawn] = moved.get(left, left)
-            for each in excluded:
-                place += each <= place
-            chosen.append(live.ids[place])
+            for skipped in excluded:
+                index += skipped <= index
+            chosen.append(live.ids[index])
         return chosen
 
-    def _go_along_trees(self, told: Collection[NodeId], now: float) -> None:
+    def _send_along_trees(self, senders: Collection[NodeId], now: float) -> None:
         """Send each new change to this node's neighbours in its tree, unless there are too many."""
         live = self._state.live
-        news = self._rumours.tree_news(FEW)
-        place = live.place(self._me) if news else None
-        if place is None or not has_trees(len(live), self._config):
+        updates = self._rumours.tree_news(MAX_TREE_RUMOURS)
+        index = live.place(self._me) if updates else None
+        if index is None or not has_trees(len(live), self._config):
             return
-        trees = [tree_of(live, register.hash) for register in news]
-        targets = {live.ids[each]: None for tree in trees for each in tree.neighbours(place)}
-        beside = self.draw(1, {*targets, *told}) if self._random.random() < BESIDE_TREES else []
-        peers = [self._state.replica.nodes[each].peer for each in targets if each not in told]
-        if not self._news.spend(len(peers) + len(beside), now):
+        trees = [tree_of(live, register.hash) for register in updates]
+        targets = {live.ids[neighbour]: None for tree in trees for neighbour in tree.neighbours(index)}
+        extra = self.draw(1, {*targets, *senders}) if self._random.random() < BESIDE_TREES else []
+        peers = [self._state.replica.nodes[node_id].peer for node_id in targets if node_id not in senders]
+        if not self._news.spend(len(peers) + len(extra), now):
             return
-        if len(news) == len(self._rumours):
+        if len(updates) == len(self._rumours):
             self._at = now + self._config.gossip_interval
-        self._rumours.start_telling(news)
-        for peer in peers + beside:
+        self._rumours.start_telling(updates)
+        for peer in peers + extra:
             self._outbox.open(peer)
 
     @property
@@ -164,10 +164,10 @@ class Gossip:
         """The time of the next retransmission, postponed by the queueing delay of a busy process."""
         return self._at + HOPS * self.lag
 
-    def _budgets(self) -> list[Budget]:
+    def _rate_limits(self) -> list[Budget]:
         """Return the rate limits that apply to the rumours awaiting their first transmission."""
-        budgets = [self._news] if self._rumours.fresh_news else []
-        return [*budgets, self._chatter] if self._rumours.fresh_chatter else budgets
+        limits = [self._news] if self._rumours.fresh_news else []
+        return [*limits, self._chatter] if self._rumours.fresh_chatter else limits
 
-    def _has_news(self) -> bool:
+    def _has_rumours(self) -> bool:
         return bool(self._rumours) and len(self._state.live) > self._state.own.status.live

@@ -27,7 +27,7 @@ MAX_KEYS = 8
 """Maximum number of keys in a ring. A rotation needs two."""
 
 _TEXT = re.compile(r"[A-Za-z0-9+/]{40,44}={0,2}")
-_BETWEEN = [re.compile(marks) for marks in (r"[\s#]+", r"[\s#:,;@?&'\"()=]+", r"[\s#:,;@?&'\"()=/]+")]
+_DELIMITERS = [re.compile(marks) for marks in (r"[\s#]+", r"[\s#:,;@?&'\"()=]+", r"[\s#:,;@?&'\"()=/]+")]
 """Delimiters that may surround a key. Some also occur in base64, so each set is tried separately."""
 _ID = re.compile(f"[0-9a-f]{{{2 * KEY_ID_BYTES}}}")
 
@@ -135,7 +135,7 @@ class KeyRing:
             raise LimitExceeded("a key ring", len(self.keys), MAX_KEYS, "keys")
         if len({key.packed_id for key in self.keys}) != len(self.keys):
             ids = [key.packed_id.hex() for key in self.keys]
-            duplicate = next(each for each in ids if ids.count(each) > 1)
+            duplicate = next(key_id for key_id in ids if ids.count(key_id) > 1)
             raise InvalidValue(f"two keys have the id {duplicate}; remove or regenerate one of them")
 
     @classmethod
@@ -180,14 +180,14 @@ class KeyRing:
     def use(self, key_id: str) -> KeyRing:
         """Return a ring with `key_id` as its primary key. Raises `UnknownKey`."""
         key = self._find(key_id)
-        return KeyRing((key, *(each for each in self.keys if each is not key)))
+        return KeyRing((key, *(other for other in self.keys if other is not key)))
 
     def remove(self, key_id: str) -> KeyRing:
         """Return a ring without `key_id`. Raises `UnknownKey`, or `KeyInUse` for the primary key."""
         key = self._find(key_id)
         if key is self.keys[0]:
             raise KeyInUse(key_id, ())
-        return KeyRing(each for each in self.keys if each is not key)
+        return KeyRing(other for other in self.keys if other is not key)
 
     def _find(self, key_id: str) -> Key:
         check_key_id(key_id)
@@ -220,8 +220,8 @@ def looks_like_key(text: str) -> bool:
     # URL decoding turns "+" into a space, other characters may be escaped, and padding is often lost.
     plain = unquote(text)
     words = {plain.replace(" ", "+").strip()}
-    for between in _BETWEEN:
-        words.update(between.split(plain))
+    for delimiter in _DELIMITERS:
+        words.update(delimiter.split(plain))
     # An all-lower-case match is probably a hex digest, because nearly every key contains a capital.
     return any(_TEXT.fullmatch(word.strip("/")) and word.lower() != word for word in words)
 
@@ -229,4 +229,4 @@ def looks_like_key(text: str) -> bool:
 def unpack_key_ids(packed: bytes) -> tuple[str, ...]:
     """Decode the key ids in a node register, primary key first."""
     ids = (packed[at : at + KEY_ID_BYTES] for at in range(0, len(packed), KEY_ID_BYTES))
-    return tuple(PLAIN.id if each == PLAIN.packed_id else each.hex() for each in ids)
+    return tuple(PLAIN.id if packed_id == PLAIN.packed_id else packed_id.hex() for packed_id in ids)

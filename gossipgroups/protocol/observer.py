@@ -39,9 +39,9 @@ from gossipgroups.protocol.wire.messages import (
 from gossipgroups.protocol.wire.outbox import Outbox
 from gossipgroups.protocol.wire.seal import Seal
 
-ENOUGH = 4
+MAX_IDLE_REPLIES = 4
 """Consecutive replies without changes after which any remaining difference is assumed to be in flight."""
-WANTED_EACH = 120
+HASHES_PER_WANT = 120
 """Hashes in one `Want`: 8 bytes each."""
 FOREVER = 1e9
 
@@ -57,12 +57,12 @@ class Observer:
         self._seal = seal
         self._outbox = Outbox(self._me, seal)
         self._numbers = Numbers(random)
-        self._asked: dict[int, Address] = {}
+        self._pings: dict[int, Address] = {}
         """Destinations of the wildcard pings, by ping number."""
         self.node: Peer | None = None
         """The node being queried, which is the first to reply."""
         self._cookie = NO_COOKIE
-        self._theirs: int | None = None
+        self._peer_digest: int | None = None
         """The digest in the last ack."""
         self._is_acked = False
         """Whether an ack was received since the last `datagrams`."""
@@ -84,7 +84,7 @@ class Observer:
             return
         for address in seeds:
             number = self._numbers.draw()
-            self._asked[number] = address
+            self._pings[number] = address
             self._outbox.add(Peer(ANYBODY, address), pack_section(Proof(NO_COOKIE)))
             self._outbox.add(Peer(ANYBODY, address), pack_section(Ping(number, 0, 0)))
 
@@ -96,8 +96,8 @@ class Observer:
         if header.receiver != self._me:
             raise BadPacket("for another")
         for section in unpack_payload(payload):
-            if isinstance(section, Cookie) and section.number in self._asked and self.node is None:
-                self.node = Peer(header.sender, self._asked[section.number])
+            if isinstance(section, Cookie) and section.number in self._pings and self.node is None:
+                self.node = Peer(header.sender, self._pings[section.number])
                 self._cookie = section.cookie
                 self._request(self.node)
             elif self.node is not None and header.sender == self.node.node_id:
@@ -111,7 +111,7 @@ class Observer:
                 changes = self.state.replica.changes
                 self._idle = self._idle + 1 if changes == self._changes else 0
                 self._changes = changes
-            has_all = self._has_all() or self._idle > ENOUGH
+            has_all = self._has_all() or self._idle > MAX_IDLE_REPLIES
             self.is_complete = has_all and self._asks_gone == self._with_gone
             if has_all and not self.is_complete:
                 self._asks_gone, self._idle = True, 0
@@ -123,13 +123,13 @@ class Observer:
     def _has_all(self) -> bool:
         """Return whether the current phase of the query is complete."""
         if self._asks_gone:
-            held = len(self.state.replica.nodes) - len(self.state.live)
-            return self.gone is not None and held >= min(self.gone, MAX_GONE)
-        return self._theirs == self.state.replica.digest
+            stored = len(self.state.replica.nodes) - len(self.state.live)
+            return self.gone is not None and stored >= min(self.gone, MAX_GONE)
+        return self._peer_digest == self.state.replica.digest
 
     def _handle(self, section: Section, node: Peer, now: float) -> None:
         if isinstance(section, Ack):
-            self._theirs, self._is_acked = section.digest, True
+            self._peer_digest, self._is_acked = section.digest, True
         elif isinstance(section, YourAddress):
             self.seen_at = unpack_address(section.address)
         elif isinstance(section, Gone):
@@ -141,12 +141,12 @@ class Observer:
                 if register is not None:
                     self.state.merge(register, now, age)
         elif isinstance(section, Hashes):
-            held = self.state.replica.by_hash
-            theirs = (each for interval in section.intervals for each in unpack_hashes(interval.hashes))
-            wanted = [each for each in theirs if each not in held]
-            for first in range(0, len(wanted), WANTED_EACH):
-                some = wanted[first : first + WANTED_EACH]
-                self._outbox.add(node, pack_section(Want(pack_hashes(some))))
+            stored = self.state.replica.by_hash
+            remote = (key for interval in section.intervals for key in unpack_hashes(interval.hashes))
+            wanted = [key for key in remote if key not in stored]
+            for first in range(0, len(wanted), HASHES_PER_WANT):
+                chunk = wanted[first : first + HASHES_PER_WANT]
+                self._outbox.add(node, pack_section(Want(pack_hashes(chunk))))
 
     def _request(self, node: Peer) -> None:
         replica = self.state.replica

@@ -308,7 +308,7 @@ def _key_ids(value: object) -> bytes:
     return value
 
 
-def _somebody(value: object) -> NodeId:
+def _specific_node_id(value: object) -> NodeId:
     node_id = _node_id(value)
     if node_id == ANYBODY:
         raise BadPacket("register node id")
@@ -324,7 +324,7 @@ def _capabilities(value: object) -> bytes | None:
 _SHAPES: dict[int, tuple[Any, tuple[Any, ...]]] = {
     NodeRegister.KIND: (
         NodeRegister,
-        (_somebody, _count, _status, _address, _name, _protocols, _key_ids),
+        (_specific_node_id, _count, _status, _address, _name, _protocols, _key_ids),
     ),
     GroupRegister.KIND: (GroupRegister, (_name, _count)),
     PresenceRegister.KIND: (

@@ -35,5 +35,5 @@ class Sightings:
 
     def forget(self, node_id: NodeId) -> None:
         """Remove all observations of a node."""
-        for each in (self.changed_at, self.heard_at, self.round_trips):
-            each.pop(node_id, None)
+        for table in (self.changed_at, self.heard_at, self.round_trips):
+            table.pop(node_id, None)

@@ -26,7 +26,7 @@ from gossipgroups.protocol.status import Status
 
 View = Mapping[str, PresenceRegister]
 
-PIECES = 128
+SHARD_COUNT = 128
 """Number of shards in the map of groups. A change copies only one shard."""
 
 
@@ -36,32 +36,32 @@ class Pieces(Mapping[str, View]):
     Copies share unchanged shards, because a full copy would dominate the cost with thousands of groups.
     """
 
-    __slots__ = ("_pieces",)
+    __slots__ = ("_shards",)
 
-    def __init__(self, pieces: Mapping[int, Mapping[str, View]] = MappingProxyType({})) -> None:
-        self._pieces = pieces
+    def __init__(self, shards: Mapping[int, Mapping[str, View]] = MappingProxyType({})) -> None:
+        self._shards = shards
 
     def __getitem__(self, group: str) -> View:
-        return self._pieces[hash(group) % PIECES][group]
+        return self._shards[hash(group) % SHARD_COUNT][group]
 
     def __iter__(self) -> Iterator[str]:
-        return chain.from_iterable(self._pieces.values())
+        return chain.from_iterable(self._shards.values())
 
     def __len__(self) -> int:
-        return sum(map(len, self._pieces.values()))
+        return sum(map(len, self._shards.values()))
 
     def but(self, changes: Mapping[str, View | None]) -> Pieces:
         """Return a copy with `changes` applied. A value of `None` removes the group."""
         changed: dict[int, dict[str, View]] = {}
         for group, view in changes.items():
-            place = hash(group) % PIECES
-            if place not in changed:
-                changed[place] = dict(self._pieces.get(place, {}))
+            index = hash(group) % SHARD_COUNT
+            if index not in changed:
+                changed[index] = dict(self._shards.get(index, {}))
             if view is None:
-                changed[place].pop(group, None)
+                changed[index].pop(group, None)
             else:
-                changed[place][group] = view
-        return Pieces({**self._pieces, **changed})
+                changed[index][group] = view
+        return Pieces({**self._shards, **changed})
 
 
 @dataclass(frozen=True, slots=True)
@@ -146,16 +146,16 @@ class Snapshot:
 
     def count_nodes(self) -> dict[str, int]:
         """Return the number of nodes with each status."""
-        found = Counter(each.status for each in self.registers.values())
+        found = Counter(node.status for node in self.registers.values())
         return {str(status): found[status] for status in Status}
 
     def without_key(self, key_id: str) -> tuple[str, ...]:
         """Return the names of the live nodes that lack a key."""
-        return self._live_names(lambda node: _told(key_id) not in _held(node))
+        return self._live_names(lambda node: _advertised_id(key_id) not in _key_ids(node))
 
     def sealing_with(self, key_id: str) -> tuple[str, ...]:
         """Return the names of the live nodes that encrypt with a key."""
-        return self._live_names(lambda node: _held(node)[0] == _told(key_id))
+        return self._live_names(lambda node: _key_ids(node)[0] == _advertised_id(key_id))
 
     def _live_names(self, which: Callable[[NodeInfo], bool]) -> tuple[str, ...]:
         return tuple(node.name for node in self.nodes() if node.status.live and which(node))
@@ -186,11 +186,11 @@ class Snapshot:
         return presence
 
 
-def _held(node: NodeInfo) -> tuple[str, ...]:
+def _key_ids(node: NodeInfo) -> tuple[str, ...]:
     """Return a node's key ids, treating a node without keys as having only `PLAIN`."""
     return node.key_ids or (PLAIN.id,)
 
 
-def _told(key_id: str) -> str:
+def _advertised_id(key_id: str) -> str:
     """Return a key id as nodes advertise it. An old key's id may collide with that of `PLAIN`."""
     return PLAIN.id if key_id == PLAIN.packed_id.hex() else key_id

@@ -25,83 +25,83 @@ def tree_of(live: LiveSet, digest: int) -> SpanningTree:
 
 
 @lru_cache(maxsize=64)
-def _tree(digest: int, size: int, excused: int) -> SpanningTree:
-    return SpanningTree(digest, size, excused)
+def _tree(digest: int, size: int, excluded: int) -> SpanningTree:
+    return SpanningTree(digest, size, excluded)
 
 
 class SpanningTree:
     """A tree over the indices in `range(size)`. `excluded` is a bitmap of the indices to bypass."""
 
-    __slots__ = ("_excused", "_size", "root")
+    __slots__ = ("_excluded", "_size", "root")
 
-    def __init__(self, digest: int, size: int, excused: int) -> None:
+    def __init__(self, digest: int, size: int, excluded: int) -> None:
         root = digest % size
         for _ in range(size):
-            if not excused >> root & 1:
+            if not excluded >> root & 1:
                 break
             root = (root + 1) % size
         self.root = root
         self._size = size
-        self._excused = excused
+        self._excluded = excluded
 
-    def parent(self, place: int) -> int | None:
+    def parent(self, index: int) -> int | None:
         """Return the nearest ancestor that is not excluded, or `None` for the root."""
-        for above in self.next_above(place):
-            if not self._excused >> above & 1:
+        for above in self.next_above(index):
+            if not self._excluded >> above & 1:
                 return above
         return None
 
-    def children(self, place: int) -> Iterator[int]:
+    def children(self, index: int) -> Iterator[int]:
         """Return the nearest descendants that are not excluded."""
-        return (below for below in self.next_below(place) if not self._excused >> below & 1)
+        return (below for below in self.next_below(index) if not self._excluded >> below & 1)
 
-    def neighbours(self, place: int) -> Iterator[int]:
+    def neighbours(self, index: int) -> Iterator[int]:
         """Yield the adjacent indices in both directions."""
-        yield from self.next_above(place)
-        yield from self.next_below(place)
+        yield from self.next_above(index)
+        yield from self.next_below(index)
 
-    def next_above(self, place: int) -> Iterator[int]:
+    def next_above(self, index: int) -> Iterator[int]:
         """Yield the ancestors, up to and including the first that is not excluded."""
-        rank = self._rank(place)
+        rank = self._rank(index)
         while rank:
             rank = (rank - 1) // BRANCHES
-            above = self._place(rank)
+            above = self._index(rank)
             yield above
-            if not self._excused >> above & 1:
+            if not self._excluded >> above & 1:
                 return
 
-    def next_below(self, place: int) -> Iterator[int]:
+    def next_below(self, index: int) -> Iterator[int]:
         """Yield the children and, recursively, the children of any that are excluded."""
-        first = self._rank(place) * BRANCHES + 1
-        for each in range(first, min(first + BRANCHES, self._size)):
-            below = self._place(each)
+        first = self._rank(index) * BRANCHES + 1
+        for rank in range(first, min(first + BRANCHES, self._size)):
+            below = self._index(rank)
             yield below
-            if self._excused >> below & 1:
+            if self._excluded >> below & 1:
                 yield from self.next_below(below)
 
-    def height(self, place: int) -> int:
+    def height(self, index: int) -> int:
         """Return the number of levels below `index`."""
-        rank, height = self._rank(place), 0
+        rank, height = self._rank(index), 0
         while (rank := rank * BRANCHES + 1) < self._size:
             height += 1
         return height
 
-    def below(self, place: int) -> int:
+    def below(self, index: int) -> int:
         """Return a bitmap of the subtree rooted at `index`, without the excluded indices."""
-        first = last = self._rank(place)
+        first = last = self._rank(index)
         if first * BRANCHES + 1 >= self._size:
-            return 1 << place & ~self._excused  # fast path for leaves
+            return 1 << index & ~self._excluded  # fast path for leaves
         mask = 0
         while first < self._size:
             last = min(last, self._size - 1)
             mask |= (1 << last + 1) - (1 << first)
             first, last = first * BRANCHES + 1, last * BRANCHES + BRANCHES
         mask <<= self.root
-        return (mask | mask >> self._size) & ((1 << self._size) - 1) & ~self._excused
+        return (mask | mask >> self._size) & ((1 << self._size) - 1) & ~self._excluded
 
-    def _rank(self, place: int) -> int:
+    def _rank(self, index: int) -> int:
         """Return the breadth-first position of `index`, starting with 0 at the root."""
-        return (place - self.root) % self._size
+        return (index - self.root) % self._size
 
-    def _place(self, rank: int) -> int:
+    def _index(self, rank: int) -> int:
         return (rank + self.root) % self._size

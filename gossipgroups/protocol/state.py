@@ -95,12 +95,12 @@ class State:
         if change is not None:
             if change.evicted is not None:
                 self.tombstones.evicted(change.evicted, now)
-                self._follow(Change(change.evicted, None))
+                self._update_derived(Change(change.evicted, None))
                 if isinstance(change.evicted, GroupRegister):
                     # `StateUpdater.clean_up_evicted` ends the group, so its view need not be compared.
                     self.views.touched.pop(change.evicted.group, None)
             self.tombstones.changed(change.old, register, now, age)
-            self._follow(change, accuser)
+            self._update_derived(change, accuser)
         return change
 
     def add_nodes(self, registers: Sequence[Register]) -> list[NodeRegister]:
@@ -110,19 +110,23 @@ class State:
         """
         nodes, held_by, alive = self.replica.nodes, self.replica.held_by, Status.ALIVE
         new: list[NodeRegister] = []
-        for each in registers[: max(0, self.replica.limits.nodes - len(nodes))]:
-            if not isinstance(each, NodeRegister) or each.status is not alive or each.speaks_only_version_1:
+        for register in registers[: max(0, self.replica.limits.nodes - len(nodes))]:
+            if (
+                not isinstance(register, NodeRegister)
+                or register.status is not alive
+                or register.speaks_only_version_1
+            ):
                 break
-            if each.node_id in nodes or each.node_id in held_by or each.node_id == self.me:
+            if register.node_id in nodes or register.node_id in held_by or register.node_id == self.me:
                 break
-            new.append(each)
+            new.append(register)
         if new:
-            node_ids = [each.node_id for each in new]
+            node_ids = [register.node_id for register in new]
             self.replica.add_nodes(new)
             self.live.add(*node_ids)
             self.sightings.changed_at.update(dict.fromkeys(node_ids, self.tombstones.now))
             self.nodes_changed = True
-            self.events += [_event_of(NodeJoined, each) for each in new]
+            self.events += [_event_of(NodeJoined, register) for register in new]
         return new
 
     def crowded(self, register: Register) -> Crowded | None:
@@ -135,7 +139,7 @@ class State:
 
     def tombstone_to_forget_for(self, register: Register, age: float) -> Register | None:
         """Return the tombstone to evict for `register`, or `None` if none is needed or eligible."""
-        if self.replica.has_room:
+        if self.replica.has_capacity:
             return None
         crowded = None if self.replica.find(register) else self.replica.crowded(register)
         if crowded is None or self.tombstones.refuses(register, age):
@@ -145,7 +149,7 @@ class State:
     def _is_useless(self, register: Register) -> bool:
         """Return whether `register` is a new tombstone that would evict another register."""
         return (
-            not self.replica.has_room
+            not self.replica.has_capacity
             and not self.tombstones.are_compared  # otherwise all nodes must store the same tombstones
             and self.replica.find(register) is None
             and self.replica.crowded(register) is not None
@@ -162,7 +166,7 @@ class State:
         change = self.replica.drop(register)
         if change is not None:
             self.tombstones.drop(register)
-            self._follow(change)
+            self._update_derived(change)
         return change is not None
 
     def name_of(self, node_id: NodeId | None) -> str | None:
@@ -170,13 +174,13 @@ class State:
         register = None if node_id is None else self.replica.nodes.get(node_id)
         return None if register is None else register.name
 
-    def _follow(self, change: Change, accuser: NodeId | None = None) -> None:
+    def _update_derived(self, change: Change, accuser: NodeId | None = None) -> None:
         """Update the state derived from a changed register."""
         register = change.new or change.old
         if isinstance(register, GroupRegister):
-            for each in (change.old, change.new):
-                if isinstance(each, GroupRegister) and exists(each.epoch):
-                    self.epochs_digest ^= each.hash
+            for version in (change.old, change.new):
+                if isinstance(version, GroupRegister) and exists(version.epoch):
+                    self.epochs_digest ^= version.hash
             self.changed_groups.add(register.group)
             self.unreported_groups.pop(register.group, None)
             self.unreported_groups[register.group] = None
@@ -203,27 +207,27 @@ class State:
             self.tombstones.set_compared(self._version_1_nodes > 0)
         if is_live and not was_live:
             self.live.add(node_id)
-            self._tell(NodeJoined, register)
+            self._emit(NodeJoined, register)
         if new is Status.SUSPECT:
             self.live.suspects.add(node_id)
             if old is not Status.SUSPECT:
-                self._tell_suspected(register, accuser)
+                self._emit_suspected(register, accuser)
         elif old is Status.SUSPECT:
             self.live.suspects.discard(node_id)
         if was_live and not is_live:
             self.live.remove(node_id)
-            self._tell(NodeLeft if new is Status.LEFT else NodeFailed, register)
+            self._emit(NodeLeft if new is Status.LEFT else NodeFailed, register)
 
-    def tell_of_own(self, event: type[AddressUnreachable | Isolated | Reconnected]) -> None:
+    def emit_local_event(self, event: type[AddressUnreachable | Isolated | Reconnected]) -> None:
         """Emit an event about the local node."""
         self.events.append(event(self.me, self.own.name, self.own.address))
 
-    def _tell_suspected(self, register: NodeRegister, accuser: NodeId | None) -> None:
+    def _emit_suspected(self, register: NodeRegister, accuser: NodeId | None) -> None:
         if register.node_id != self.me:
-            told = NodeSuspected(register.node_id, register.name, register.address, self.name_of(accuser))
-            self.events.append(told)
+            event = NodeSuspected(register.node_id, register.name, register.address, self.name_of(accuser))
+            self.events.append(event)
 
-    def _tell(self, event: Callable[[NodeId, str, Address], Event], register: NodeRegister) -> None:
+    def _emit(self, event: Callable[[NodeId, str, Address], Event], register: NodeRegister) -> None:
         if register.node_id != self.me:
             self.events.append(_event_of(event, register))
 

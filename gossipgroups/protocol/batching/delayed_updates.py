@@ -23,7 +23,7 @@ class DelayedUpdates:
 
     def __init__(self, schedule: BatchSchedule, is_settled: Callable[[str], bool]) -> None:
         self._schedule = schedule
-        self._is_settled = is_settled
+        self._has_converged = is_settled
         self._numbers: dict[Member, list[int]] = {}
         self._since: dict[str, float] = {}
         """The time of each group's oldest queued update."""
@@ -46,7 +46,8 @@ class DelayedUpdates:
     def has(self, group: str | None, before: int) -> bool:
         """Return whether `group`, or any group if `None`, has an update older than operation `before`."""
         return any(
-            group in (None, each) and numbers[0] < before for (each, _), numbers in self._numbers.items()
+            group in (None, queued_group) and numbers[0] < before
+            for (queued_group, _), numbers in self._numbers.items()
         )
 
     def take(self, now: float) -> dict[Member, list[int]]:
@@ -57,7 +58,7 @@ class DelayedUpdates:
         if self.deadline > now:
             return {}
         latest = now - PATIENCE * self._schedule.interval
-        due = {group for group, since in self._since.items() if since <= latest or self._is_settled(group)}
+        due = {group for group, since in self._since.items() if since <= latest or self._has_converged(group)}
         taken = {member: numbers for member, numbers in self._numbers.items() if member[0] in due}
         self._numbers = {member: numbers for member, numbers in self._numbers.items() if member not in taken}
         self._since = {group: since for group, since in self._since.items() if group not in due}
@@ -74,6 +75,6 @@ class DelayedUpdates:
 
     def clear(self) -> list[int]:
         """Remove all updates, and return their operation numbers."""
-        numbers = [number for some in self._numbers.values() for number in some]
+        numbers = [number for queued in self._numbers.values() for number in queued]
         self._numbers, self._since, self.deadline = {}, {}, inf
         return numbers

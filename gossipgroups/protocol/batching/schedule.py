@@ -19,17 +19,17 @@ from gossipgroups.protocol.swim.order import ProbeOrder
 from gossipgroups.protocol.swim.shuffled import ShuffledOrder
 from gossipgroups.protocol.token_bucket import Budget
 
-FREE_RATE, FREE_BURST = 10.0, 10.0
+UNBATCHED_RATE, UNBATCHED_BURST = 10.0, 10.0
 """Cluster-wide rate (per second) and burst of updates that are written without batching."""
-MEMORY = 2.0
+COOLDOWN = 2.0
 """Maximum seconds for which batching continues after a burst, while the token bucket refills."""
 UPDATE_RATE = 300.0
 """Cluster-wide limit on updates per second. Above it, batches become less frequent and coalesce more."""
 FURTHEST = 2.0
 """Maximum seconds by which load postpones a batch. A short `convergence_deadline` reduces this."""
-LEVEL = 0.2
+LEVEL_TIME_FRACTION = 0.2
 """Time allowed for a batch to cross one tree level, as a fraction of `settle_retry`."""
-SMALL = 3
+SMALL_CLUSTER_SPEEDUP = 3
 """Batch frequency multiplier for a cluster whose tree has a single level below the root."""
 ROUNDING = 0.01
 """Minimum lead time of the next batch, as a fraction of the interval, to absorb rounding errors."""
@@ -38,25 +38,27 @@ ROUNDING = 0.01
 class BatchSchedule:
     """Computes batch times from the cluster-wide probe clock in `order`."""
 
-    __slots__ = ("_config", "_free", "_furthest", "_last", "_live", "_order", "_paid_until", "level")
+    __slots__ = ("_config", "_free", "_last", "_live", "_max_delay", "_order", "_throttled_until", "level")
 
     def __init__(self, order: ProbeOrder | ShuffledOrder, live: LiveSet, config: Config) -> None:
         self._order = order
         self._live = live
         self._config = config
-        self._free = Budget(FREE_RATE, FREE_BURST + MEMORY * FREE_RATE)
+        self._free = Budget(UNBATCHED_RATE, UNBATCHED_BURST + COOLDOWN * UNBATCHED_RATE)
         self._last: tuple[str, str] | None = None
         """The group and member of the latest update."""
-        self._paid_until = 0.0
+        self._throttled_until = 0.0
         """The earliest time for the next batch under `UPDATE_RATE`."""
-        self._furthest = min(FURTHEST, config.convergence_deadline / 4)
-        self.level: float = LEVEL * config.settle_retry
+        self._max_delay = min(FURTHEST, config.convergence_deadline / 4)
+        self.level: float = LEVEL_TIME_FRACTION * config.settle_retry
         """Time allowed for a batch to cross one tree level, which is also the tolerated clock skew."""
 
     @property
     def interval(self) -> float:
         """The time between two batches."""
-        return self._config.gossip_interval / (SMALL if len(self._live) <= BRANCHES + 1 else 1)
+        return self._config.gossip_interval / (
+            SMALL_CLUSTER_SPEEDUP if len(self._live) <= BRANCHES + 1 else 1
+        )
 
     @property
     def spreading(self) -> float:
@@ -71,15 +73,15 @@ class BatchSchedule:
         if self._last != (group, member):
             self._last = group, member
             self._free.spend(1, now)
-        self._paid_until = min(max(self._paid_until, now) + 1 / UPDATE_RATE, now + self._furthest)
+        self._throttled_until = min(max(self._throttled_until, now) + 1 / UPDATE_RATE, now + self._max_delay)
 
     def is_on(self, now: float) -> bool:
         """Return whether the update rate is high enough for batching."""
-        return not self._free.has(MEMORY * FREE_RATE, now)
+        return not self._free.has(COOLDOWN * UNBATCHED_RATE, now)
 
     def next(self, now: float) -> float:
         """Return the time of the next batch."""
-        earliest, interval = max(now, self._paid_until), self.interval
+        earliest, interval = max(now, self._throttled_until), self.interval
         clock = self._order.seconds(earliest)
         return earliest + (floor(clock / interval + ROUNDING) + 1) * interval - clock
 

@@ -61,15 +61,15 @@ class BatchSpreader:
         """Send the updates that are due, and pause convergence until the batch should be complete."""
         if not self._new and self.deadline > now:
             return
-        place = self._state.live.place(self._state.me)
-        if place is None:  # this node has left
+        index = self._state.live.place(self._state.me)
+        if index is None:  # this node has left
             self._new = {}
             self._end_batch()
             return
         ids = self._state.live.ids
         tree = tree_of(self._state.live, self._schedule.root(now))
-        above = [ids[each] for each in tree.next_above(place)]
-        below = [ids[each] for each in tree.next_below(place)]
+        above = [ids[neighbour] for neighbour in tree.next_above(index)]
+        below = [ids[neighbour] for neighbour in tree.next_below(index)]
         level, levels = self._schedule.level, tree.height(tree.root)
         comes_from_above = False
         for group, senders in self._new.items():
@@ -79,7 +79,7 @@ class BatchSpreader:
             else:
                 self._pause(group, now + level * (levels + 1.5), now)
             if not senders.issubset(above):
-                self._send_up_at = min(self._send_up_at, now + level * tree.height(place))
+                self._send_up_at = min(self._send_up_at, now + level * tree.height(index))
                 self._send_down_at = min(self._send_down_at, now + level * (levels + 1))
         self._new = {}
         if {sender for _, sender in self._to_send_up.values()}.issuperset((self._state.me, *below)):
@@ -106,7 +106,7 @@ class BatchSpreader:
     def _send(self, targets: Collection[NodeId], updates: Updates) -> None:
         """Send each target the updates that did not come from it."""
         find = self._state.replica.find
-        current = [each for each in updates.values() if targets and find(each[0]) is each[0]]
+        current = [item for item in updates.values() if targets and find(item[0]) is item[0]]
         senders = {sender for _, sender in current}
         everything = pack_registers(update.packed for update, _ in current)
         for target in targets:

@@ -8,45 +8,45 @@ from __future__ import annotations
 
 from gossipgroups.protocol.wire.messages import Scope
 
-MOST = 16
+MAX_BUFFERED_VIEWS = 16
 """Maximum number of buffered views. The oldest is evicted first."""
 
 View = tuple[Scope, int, int]
 """A scope, and the digests of its view and of the live set."""
 
 
-def joined(stamp: int, bits: int, other_stamp: int, other_bits: int) -> tuple[int, int]:
+def merge_acks(stamp: int, bits: int, other_stamp: int, other_bits: int) -> tuple[int, int]:
     """Merge two stamped bitmaps: the higher stamp wins, and equal stamps yield the union."""
     if stamp == other_stamp:
         return stamp, bits | other_bits
     return (stamp, bits) if stamp > other_stamp else (other_stamp, other_bits)
 
 
-class EarlyBits:
+class EarlyAcks:
     """Buffers bitmaps for views that differ from the local one, for up to `seconds`."""
 
-    __slots__ = ("_kept", "_seconds")
+    __slots__ = ("_buffered", "_seconds")
 
     def __init__(self, seconds: float) -> None:
         self._seconds = seconds
-        self._kept: dict[View, tuple[float, int, int]] = {}
+        self._buffered: dict[View, tuple[float, int, int]] = {}
         """The expiry time, stamp and bitmap of each view, in order of expiry."""
 
     def __len__(self) -> int:
-        return len(self._kept)
+        return len(self._buffered)
 
     def keep(self, view: View, stamp: int, bits: int, now: float) -> None:
         """Buffer a bitmap, merging it with any already buffered for the same view."""
-        if kept := self.take(view, now):
-            stamp, bits = joined(stamp, bits, *kept)
-        while self._kept:
-            oldest = next(iter(self._kept))
-            if len(self._kept) < MOST and self._kept[oldest][0] > now:
+        if buffered := self.take(view, now):
+            stamp, bits = merge_acks(stamp, bits, *buffered)
+        while self._buffered:
+            oldest = next(iter(self._buffered))
+            if len(self._buffered) < MAX_BUFFERED_VIEWS and self._buffered[oldest][0] > now:
                 break
-            del self._kept[oldest]
-        self._kept[view] = (now + self._seconds, stamp, bits)
+            del self._buffered[oldest]
+        self._buffered[view] = (now + self._seconds, stamp, bits)
 
     def take(self, view: View, now: float) -> tuple[int, int] | None:
         """Remove and return a view's stamp and bitmap, or `None` if they are missing or expired."""
-        kept = self._kept.pop(view, None)
-        return None if kept is None or kept[0] <= now else kept[1:]
+        buffered = self._buffered.pop(view, None)
+        return None if buffered is None or buffered[0] <= now else buffered[1:]

@@ -114,14 +114,14 @@ class Settler:
             self._farewells.clear()
 
     def _send_due(
-        self, shape: type[Settling | AskSettling], targets: Iterable[tuple[NodeId, list[Entry]]]
+        self, section_type: type[Settling | AskSettling], targets: Iterable[tuple[NodeId, list[Entry]]]
     ) -> None:
         last: list[Entry] = []
         sections: list[bytes] = []
         for target, entries in targets:
             if entries != last:  # encode once for all children
-                last, sections = entries, list(self._packed(shape, entries))
-                if shape is AskSettling and self._state.own.status is Status.LEFT:
+                last, sections = entries, list(self._packed(section_type, entries))
+                if section_type is AskSettling and self._state.own.status is Status.LEFT:
                     # The rumour's retransmissions may all have gone to peers that have exited.
                     sections.insert(0, pack_section(Rumours([self._state.own.packed])))
             peer = self._state.replica.nodes[target].peer
@@ -129,7 +129,7 @@ class Settler:
                 self._outbox.add(peer, section)
             self._outbox.open(peer)
 
-    def say_farewell(self) -> None:
+    def request_leave_confirmation(self) -> None:
         """Ask a few peers to confirm when this node's leave has converged."""
         for peer in self._gossip.draw(self._config.fanout):
             self._send_entries(AskSettling, peer, [self._convergence.entry(ROOT)])
@@ -140,21 +140,21 @@ class Settler:
         self.compare_views(now)
         asked = isinstance(section, AskSettling)
         differs = False
-        answers: dict[Scope, Entry] = {}
+        replies: dict[Scope, Entry] = {}
         for entry in section.entries:
-            more = self._convergence.hear(section.live, entry, now)
-            if more is None:
+            is_ahead = self._convergence.hear(section.live, entry, now)
+            if is_ahead is None:
                 differs = True
-            elif more and (asked or entry.stamp < self._convergence[entry.scope].stamp):
-                answers[entry.scope] = self._convergence.entry(entry.scope)
-        if answers:
-            for some in self._packed(Settling, list(answers.values())):
-                self._outbox.answer(peer, some)
-        if asked and self._waits_for_farewell(peer):
+            elif is_ahead and (asked or entry.stamp < self._convergence[entry.scope].stamp):
+                replies[entry.scope] = self._convergence.entry(entry.scope)
+        if replies:
+            for chunk in self._packed(Settling, list(replies.values())):
+                self._outbox.answer(peer, chunk)
+        if asked and self._should_track_leaver(peer):
             self._farewells[peer] = None
         return asked and differs
 
-    def _waits_for_farewell(self, peer: Peer) -> bool:
+    def _should_track_leaver(self, peer: Peer) -> bool:
         """Return whether a peer is gone, has validated its advertised address, and can still be tracked."""
         register = self._state.replica.nodes.get(peer.node_id)
         left = register is not None and not register.status.live and register.address == peer.address
@@ -169,11 +169,13 @@ class Settler:
         self._state.events += self._reports.events
         self._reports.events.clear()
 
-    def _send_entries(self, shape: type[Settling | AskSettling], peer: Peer, entries: list[Entry]) -> None:
-        for some in self._packed(shape, entries):
-            self._outbox.add(peer, some)
+    def _send_entries(
+        self, section_type: type[Settling | AskSettling], peer: Peer, entries: list[Entry]
+    ) -> None:
+        for chunk in self._packed(section_type, entries):
+            self._outbox.add(peer, chunk)
 
-    def _packed(self, shape: type[Settling | AskSettling], entries: list[Entry]) -> Iterator[bytes]:
+    def _packed(self, section_type: type[Settling | AskSettling], entries: list[Entry]) -> Iterator[bytes]:
         """Pack entries into sections that each fit one datagram."""
-        for some in split_entries(entries):
-            yield pack_section(shape(self._state.live.digest, some))
+        for chunk in split_entries(entries):
+            yield pack_section(section_type(self._state.live.digest, chunk))

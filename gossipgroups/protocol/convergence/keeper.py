@@ -59,13 +59,13 @@ class MembershipKeeper:
         if isinstance(register, PresenceRegister) and register.node_id == self._me:
             self._memberships.written(register)
 
-    def end_received(self, end: PresenceRegister, now: float) -> None:
+    def end_received(self, marker: PresenceRegister, now: float) -> None:
         """Acknowledge a removal marker for a local member, whose removal the view may not reflect."""
-        if end.epoch != NO_EPOCH or end.capabilities is not None:
+        if marker.epoch != NO_EPOCH or marker.capabilities is not None:
             return
-        self._merge(answer_to(end), now)
-        for member in self._memberships.members(end.group):
-            self._unchecked[end.group, member] = None
+        self._merge(answer_to(marker), now)
+        for member in self._memberships.members(marker.group):
+            self._unchecked[marker.group, member] = None
 
     def run(self, now: float) -> None:
         """Correct the view entries of local members, except those that depend on a pending probe."""
@@ -78,7 +78,7 @@ class MembershipKeeper:
             if group not in self.being_created or exists(epoch_of(self._replica, group)):
                 del self._unchecked_groups[group]
             else:
-                self._carry_out(Create(group), now)
+                self._execute(Create(group), now)
         if self._correct_views(now):
             self._correct_views(now)  # recreating a group drops its other local members
 
@@ -120,7 +120,7 @@ class MembershipKeeper:
         for key in list(self._unchecked):
             command = self._correction(*key, now)
             if command is not None:
-                self._carry_out(command, now)
+                self._execute(command, now)
                 is_corrected = True
         return is_corrected
 
@@ -144,7 +144,7 @@ class MembershipKeeper:
             return None
         return Join(group, member, membership.capabilities, create=True)
 
-    def _carry_out(self, command: Create | Join | Leave, now: float) -> None:
+    def _execute(self, command: Create | Join | Leave, now: float) -> None:
         """Reapply a local operation, unless it would exceed a limit."""
         try:
             registers = self._rules.registers(command, took_over=True)

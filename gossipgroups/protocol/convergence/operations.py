@@ -61,7 +61,7 @@ Outcome = Applied | Done | Refused
 
 
 @dataclass(slots=True)
-class _Carried:
+class _InFlight:
     """An operation that has been applied but has not completed."""
 
     waits: int = 0
@@ -96,11 +96,11 @@ class Operations:
         self._challenges = challenges
         self.keeper: MembershipKeeper = MembershipKeeper(state, self._rules, defences, merge)
         self._queue: deque[tuple[int, Command]] = deque()
-        self._carried: dict[int, _Carried] = {}
+        self._in_flight: dict[int, _InFlight] = {}
         self._by_scope: dict[Scope, list[int]] = {}
         """The operations waiting for each scope's report."""
         self._newly_awaited: set[Scope] = set()
-        self._joins: dict[tuple[Any, ...], _Carried] = {}
+        self._joins: dict[tuple[Any, ...], _InFlight] = {}
         """In-flight joins, by register key."""
         self._undecided: list[int] = []
         """Joins whose member id was taken by another node, which may be dead."""
@@ -117,7 +117,7 @@ class Operations:
     @property
     def waiting(self) -> bool:
         """Whether any operation is in flight."""
-        return bool(self._carried)
+        return bool(self._in_flight)
 
     def newly_awaited(self) -> set[Scope]:
         """Return the scopes that operations started waiting for since the last call."""
@@ -144,7 +144,7 @@ class Operations:
             if is_alive is None:
                 break  # the probe is under way, and later operations must not overtake this one
             self._queue.popleft()
-            self._carry_out(number, command, now, took_over=holder is not None and not is_alive)
+            self._execute(number, command, now, took_over=holder is not None and not is_alive)
         self._challenges.turn_ended()
 
     def refuse_all(self, error: GossipError) -> None:
@@ -167,26 +167,26 @@ class Operations:
     def reported(self, scope: Scope, converged: bool) -> None:
         """Advance the operations that were waiting for a scope to be reported."""
         for number in self._by_scope.pop(scope, ()):
-            carried = self._carried[number]
-            carried.waits -= 1
-            carried.converged &= converged
-            if not carried.waits:
+            operation = self._in_flight[number]
+            operation.waits -= 1
+            operation.converged &= converged
+            if not operation.waits:
                 self._finish(number)
 
-    def _carry_out(self, number: int, command: Command, now: float, *, took_over: bool) -> None:
+    def _execute(self, number: int, command: Command, now: float, *, took_over: bool) -> None:
         try:
             registers = self._rules.registers(command, took_over)
         except GossipError as error:
             self.outcomes.append(Refused(number, error))
             return
-        carried = self._carried[number] = _Carried()
+        operation = self._in_flight[number] = _InFlight()
         match command:
             case Leave(group, member):
                 self._withdraw([group], member)
             case LeaveAll(member):
                 self._withdraw(self._memberships.groups(member), member)
             case Create(group):
-                carried.created = group
+                operation.created = group
                 self.keeper.being_created[group] = None
             case Update(group, member, capabilities) if self._delayed.delays(now):
                 if self._memberships.update(group, member, capabilities):
@@ -199,8 +199,8 @@ class Operations:
         for register in registers:
             self.keeper.write(register, now)
             if isinstance(command, Join) and isinstance(register, PresenceRegister):
-                carried.joined = register
-                self._joins[register.key] = carried
+                operation.joined = register
+                self._joins[register.key] = operation
         self.outcomes.append(Applied(number))
         if isinstance(command, Settle):
             self._settling.append((number, command))
@@ -242,7 +242,7 @@ class Operations:
     def _refuse(self, numbers: Iterable[int], error: GossipError) -> None:
         """Fail accepted operations whose registers have not been written."""
         for number in numbers:
-            del self._carried[number]
+            del self._in_flight[number]
             self.outcomes.append(Refused(number, error))
 
     def _withdraw(self, groups: Iterable[str], member: str) -> None:
@@ -257,7 +257,7 @@ class Operations:
 
     def _await(self, number: int, scopes: set[Scope]) -> None:
         """Complete an operation once all `scopes` have been reported."""
-        self._carried[number].waits = len(scopes)
+        self._in_flight[number].waits = len(scopes)
         for scope in scopes:
             self._by_scope.setdefault(scope, []).append(number)
         self._newly_awaited |= scopes
@@ -265,24 +265,24 @@ class Operations:
             self._finish(number)
 
     def _finish(self, number: int) -> None:
-        carried = self._carried[number]
-        joined = carried.joined
+        operation = self._in_flight[number]
+        joined = operation.joined
         if joined is not None and self.keeper.is_undecided(joined.group, joined.member):
-            carried.converged = False  # even if the member is restored, some peers will not have it yet
+            operation.converged = False  # even if the member is restored, some peers will not have it yet
             self._undecided.append(number)
             return
-        del self._carried[number]
-        if carried.created is not None:
-            self.keeper.being_created.pop(carried.created, None)
+        del self._in_flight[number]
+        if operation.created is not None:
+            self.keeper.being_created.pop(operation.created, None)
         if joined is not None:
-            if self._joins.get(joined.key) is carried:
+            if self._joins.get(joined.key) is operation:
                 del self._joins[joined.key]
             try:
-                carried.converged &= self.keeper.has_kept(joined.group, joined.member)
+                operation.converged &= self.keeper.has_kept(joined.group, joined.member)
             except GossipError as error:
                 self.outcomes.append(Refused(number, error))
                 return
-        self.outcomes.append(Done(number, carried.converged))
+        self.outcomes.append(Done(number, operation.converged))
 
 
 def _scope(register: Register) -> Scope:

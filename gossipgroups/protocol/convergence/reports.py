@@ -160,9 +160,9 @@ class Reports:
         else:
             self._timed_out.add(scope)
         if isinstance(scope, str):
-            self._tell_members(scope, self._views[scope], converged)
+            self._emit_members(scope, self._views[scope], converged)
         elif scope == ROOT:
-            self._tell_groups(converged)
+            self._emit_groups(converged)
         return True
 
     def reported(self, group: str) -> Mapping[str, PresenceRegister]:
@@ -172,9 +172,9 @@ class Reports:
     def forget(self, group: str) -> None:
         """Stop tracking a group that left the replica, first reporting its deletion if necessary."""
         if exists(self._epochs.get(group, 0)):
-            self._tell_members(group, {}, converged=False)
+            self._emit_members(group, {}, converged=False)
             self.events.append(GroupDeleted(group, converged=False))
-        self._tell_missed(group, MAX_COUNTER + 1)
+        self._emit_missed_epochs(group, MAX_COUNTER + 1)
         self._epochs.pop(group, None)
         self._unreported_groups.pop(group, None)
         self._since.pop(group, None)
@@ -188,7 +188,7 @@ class Reports:
         self._since[scope] = since
         heappush(self._queue, (since, next(self._number), scope))
 
-    def _tell_groups(self, converged: bool) -> None:
+    def _emit_groups(self, converged: bool) -> None:
         groups = list(self._unreported_groups)
         self._unreported_groups.clear()
         if converged:
@@ -200,34 +200,34 @@ class Reports:
             if epoch == before:
                 continue
             if exists(before):
-                self._tell_members(group, {}, converged)
+                self._emit_members(group, {}, converged)
                 self.events.append(GroupDeleted(group, converged))
-            self._tell_missed(group, epoch)
+            self._emit_missed_epochs(group, epoch)
             if exists(epoch):
                 self.events.append(GroupCreated(group, converged))
             self._epochs[group] = epoch
 
-    def _tell_missed(self, group: str, epoch: int) -> None:
+    def _emit_missed_epochs(self, group: str, epoch: int) -> None:
         """Report a group's earlier, unreported epochs if their members were visible in a snapshot."""
         shown = self._shown.get(group, {})
-        missed = sorted((each.epoch, member) for member, each in shown.items() if each.epoch < epoch)
+        missed = sorted((record.epoch, member) for member, record in shown.items() if record.epoch < epoch)
         for _, members in groupby(missed, itemgetter(0)):
             self.events.append(GroupCreated(group, converged=False))
             for _, member in members:
-                self._tell_passing(shown.pop(member))
+                self._emit_transient(shown.pop(member))
             self.events.append(GroupDeleted(group, converged=False))
 
-    def _tell_passing(self, presence: PresenceRegister) -> None:
+    def _emit_transient(self, presence: PresenceRegister) -> None:
         """Emit a join and a leave for a member that disappeared before it was reported."""
         group, member = presence.group, presence.member
-        self._tell_join(presence, converged=False)
+        self._emit_join(presence, converged=False)
         self.events.append(MemberLeftGroup(group, False, member, self._reason(presence)))
 
-    def _tell_join(self, presence: PresenceRegister, converged: bool) -> None:
+    def _emit_join(self, presence: PresenceRegister, converged: bool) -> None:
         node = self._replica.nodes.get(presence.node_id)
         self.events.append(joined(presence, node, converged=converged))
 
-    def _tell_members(self, group: str, view: Mapping[str, PresenceRegister], converged: bool) -> None:
+    def _emit_members(self, group: str, view: Mapping[str, PresenceRegister], converged: bool) -> None:
         before = self._reported.get(group, {})
         touched = self._touched.pop(group, {})
         epoch = self._epochs.get(group, 0)
@@ -236,14 +236,14 @@ class Reports:
             if presence.epoch > epoch:
                 self._shown.setdefault(group, {})[member] = presence  # its group is not reported yet
             elif member not in before and member not in view and presence.epoch == epoch:
-                self._tell_passing(presence)
+                self._emit_transient(presence)
         # If either is empty, all members of the other differ.
         differing = touched if before and view else {**before, **view}
         for member in sorted({*differing, *hidden}):
             old, new = before.get(member), view.get(member)
             if old is not None and new is not None and member in hidden:
                 self.events.append(MemberLeftGroup(group, False, member, hidden[member]))
-                self._tell_join(new, converged)
+                self._emit_join(new, converged)
                 continue
             if old is new:
                 continue
@@ -256,7 +256,7 @@ class Reports:
             if old is not None:
                 self.events.append(MemberLeftGroup(group, converged, member, self._reason(old)))
             if new is not None:
-                self._tell_join(new, converged)
+                self._emit_join(new, converged)
         for member in differing:
             if member in view:
                 before[member] = view[member]
@@ -272,8 +272,8 @@ class Reports:
         group = self._replica.groups.get(presence.group)
         if group is None or group.epoch != presence.epoch:
             return "deleted"
-        held = self._replica.presences.get(presence.group, {}).get(presence.member)
-        if held is not None and held.capabilities is None:
+        stored = self._replica.presences.get(presence.group, {}).get(presence.member)
+        if stored is not None and stored.capabilities is None:
             return "left"
         if presence.node_id == self._me and self._memberships.is_contested(presence.group, presence.member):
             return "replaced"

@@ -25,7 +25,7 @@ from dataclasses import dataclass
 from math import inf
 
 from gossipgroups.config import Config
-from gossipgroups.protocol.convergence.early import EarlyBits, joined
+from gossipgroups.protocol.convergence.early import EarlyAcks, merge_acks
 from gossipgroups.protocol.ids import NodeId, Random
 from gossipgroups.protocol.registers import MAX_COUNTER
 from gossipgroups.protocol.spanning import HOPS, SpanningTree, tree_of
@@ -50,12 +50,12 @@ class Settlement:
     """The digest of this node's view."""
     stamp: int = 0
     bits: int = 0
-    held: int = 0
+    view_digest: int = 0
     """The view digest that the bitmap refers to."""
     live: int = 0
     """The live set digest that the bitmap refers to."""
-    told_up: bool = False
-    told_down: bool = False
+    sent_up: bool = False
+    sent_down: bool = False
     """Whether the entry for this stamp was sent to the parent and to the children, respectively."""
     retry_at: float = 0.0
     """When to poll peers."""
@@ -86,7 +86,7 @@ class Convergence:
         self._scopes: dict[Scope, Settlement] = {ROOT: Settlement(), WHOLE: Settlement()}
         self._seen: tuple[int, int | None] = (-1, None)
         """Cached live set version, and this node's index in that version."""
-        self._early = EarlyBits(config.settle_retry)
+        self._early = EarlyAcks(config.settle_retry)
         self._dirty: dict[Scope, None] = {}
         """Scopes whose entries may have to be sent."""
         self._paced_until = 0.0
@@ -123,14 +123,14 @@ class Convergence:
 
     def update(self, scope: Scope, digest: int, now: float) -> bool:
         """Set the digest of a scope's local view, and return whether it changed."""
-        settlement = self._scopes.get(scope)
-        if digest == (0 if settlement is None else settlement.digest):
+        progress = self._scopes.get(scope)
+        if digest == (0 if progress is None else progress.digest):
             return False  # also avoids leaking a scope for a group that just expired
-        if settlement is None:
-            settlement = self._scopes[scope] = Settlement()
+        if progress is None:
+            progress = self._scopes[scope] = Settlement()
         whole = self._scopes[WHOLE]
-        whole.digest ^= settlement.digest ^ digest
-        settlement.digest = digest
+        whole.digest ^= progress.digest ^ digest
+        progress.digest = digest
         self._restart(scope, now)
         self._restart(WHOLE, now, press=WHOLE in self.open)
         return True
@@ -141,7 +141,7 @@ class Convergence:
             if scope in self._scopes:  # the group itself may not be known yet
                 self._scopes[scope].paused_until = until
                 if scope in self.open:
-                    self._press(scope, now)
+                    self._open_scope(scope, now)
 
     def live_changed(self, unreported: Iterable[Scope], now: float) -> None:
         """Restart the open and unreported scopes after the live set changed."""
@@ -151,17 +151,17 @@ class Convergence:
 
     def hear(self, live: int, entry: Entry, now: float) -> bool | None:
         """Merge an entry. Return whether this node is ahead of the sender, or `None` if views differ."""
-        settlement = self._scopes.get(entry.scope)
+        progress = self._scopes.get(entry.scope)
         bits = int.from_bytes(entry.bits, "big")
-        if settlement is None or live != self._live.digest or entry.digest != settlement.digest:
+        if progress is None or live != self._live.digest or entry.digest != progress.digest:
             self._early.keep((entry.scope, entry.digest, live), entry.stamp, bits, now)
             return None
-        if settlement.live != live:
+        if progress.live != live:
             self._restart(entry.scope, now, press=False)
         bits &= self._all()
-        if self._take(settlement, entry.stamp, bits):
-            self._press(entry.scope, now)
-        return entry.stamp < settlement.stamp or bool(settlement.bits & ~bits)
+        if self._merge_acks(progress, entry.stamp, bits):
+            self._open_scope(entry.scope, now)
+        return entry.stamp < progress.stamp or bool(progress.bits & ~bits)
 
     def settled(self, waits: Callable[[Scope], bool] = lambda scope: False) -> list[Scope]:
         """Close and return the converged scopes, root first, except those for which `waits` is true."""
@@ -208,28 +208,28 @@ class Convergence:
         if not self._dirty:
             return ()
         size = len(self._live.ids)
-        place = self._place()
-        if place is None or size < 2:
+        index = self._index()
+        if index is None or size < 2:
             self._dirty.clear()
             return ()
-        together = self._together(now)
+        together = self._combine_scopes(now)
         targets: dict[NodeId, list[Entry]] = {}
         held_back: dict[Scope, None] = {}
         is_paced = now < self._paced_until
         for scope in self._dirty:
-            settlement = self._scopes[scope]
-            if settlement.live != self._live.digest:
+            progress = self._scopes[scope]
+            if progress.live != self._live.digest:
                 continue  # converged and reported under an earlier live set
             if together and scope in self.open and scope is not WHOLE:
                 continue
             # Delay new stamps briefly, so that a burst of changes converges in one round.
-            waits = is_paced or now < settlement.paused_until
-            if waits and not (settlement.told_up or settlement.told_down):
+            waits = is_paced or now < progress.paused_until
+            if waits and not (progress.sent_up or progress.sent_down):
                 held_back[scope] = None
                 continue
-            if places := self._whom_to_tell(settlement, place):
+            if indices := self._push_targets(progress, index):
                 entry = self.entry(scope)
-                for target in places:
+                for target in indices:
                     targets.setdefault(self._live.ids[target], []).append(entry)
         if targets and not (is_paced and held_back):
             self._paced_until = now + self._config.settle_pace + self.lag
@@ -240,25 +240,25 @@ class Convergence:
         """Return the entries whose retry timer expired, grouped by the peer to poll."""
         if not self.open:
             return ()
-        self._together(now)
+        self._combine_scopes(now)
         targets: dict[NodeId, list[Entry]] = {}
-        late = [scope for scope in self._asked_about() if self._ask_at(scope) <= now]
+        late = [scope for scope in self._polled_scopes() if self._poll_at(scope) <= now]
         for scope in sorted(late, key=str):
-            settlement = self._scopes[scope]
-            first = settlement.wait <= self._config.settle_retry
-            settlement.wait = min(settlement.wait * RETRY_GROWTH, self._config.settle_retry * LONGEST_RETRY)
-            wait = settlement.wait * (0.75 + self._random.random() / 2)
-            settlement.retry_at = now + wait * self._patience(settlement)
-            for target in self._whom_to_ask(settlement, first):
+            progress = self._scopes[scope]
+            first = progress.wait <= self._config.settle_retry
+            progress.wait = min(progress.wait * RETRY_GROWTH, self._config.settle_retry * LONGEST_RETRY)
+            wait = progress.wait * (0.75 + self._random.random() / 2)
+            progress.retry_at = now + wait * self._retry_factor(progress)
+            for target in self._poll_targets(progress, first):
                 targets.setdefault(target, []).append(self.entry(scope))
         return targets.items()
 
     def entry(self, scope: Scope) -> Entry:
         """Return a scope's entry for transmission, and mark its stamp as used."""
-        settlement = self._scopes[scope]
-        settlement.is_used = True
+        progress = self._scopes[scope]
+        progress.is_used = True
         width = (len(self._live.ids) + 7) // 8
-        return Entry(scope, settlement.stamp, settlement.digest, settlement.bits.to_bytes(width, "big"))
+        return Entry(scope, progress.stamp, progress.digest, progress.bits.to_bytes(width, "big"))
 
     @property
     def deadline(self) -> float:
@@ -268,60 +268,60 @@ class Convergence:
         due = inf
         for scope in self._dirty:
             due = min(due, max(self._paced_until, self._scopes[scope].paused_until))
-        for scope in self._asked_about():
-            due = min(due, self._ask_at(scope))
+        for scope in self._polled_scopes():
+            due = min(due, self._poll_at(scope))
         return due
 
-    def _ask_at(self, scope: Scope) -> float:
+    def _poll_at(self, scope: Scope) -> float:
         """Return when to poll for missing acknowledgements, allowing for those still in flight."""
         return self._scopes[scope].retry_at + HOPS * self.lag
 
     @property
-    def _crowded(self) -> bool:
+    def _has_many_open(self) -> bool:
         """Whether enough scopes are open to track them together as `WHOLE`."""
         return len(self.open) - (WHOLE in self.open) > self._config.settle_together
 
-    def _together(self, now: float) -> bool:
+    def _combine_scopes(self, now: float) -> bool:
         """Open `WHOLE` if too many scopes are open, and return whether that is the case."""
-        is_crowded = self._crowded
-        if is_crowded and WHOLE not in self.open:
-            self._press(WHOLE, now)
-        return is_crowded
+        has_many_open = self._has_many_open
+        if has_many_open and WHOLE not in self.open:
+            self._open_scope(WHOLE, now)
+        return has_many_open
 
-    def _asked_about(self) -> Iterable[Scope]:
-        return (WHOLE,) if WHOLE in self.open and self._crowded else self.open
+    def _polled_scopes(self) -> Iterable[Scope]:
+        return (WHOLE,) if WHOLE in self.open and self._has_many_open else self.open
 
     def _restart(self, scope: Scope, now: float, press: bool = True) -> None:
         """Reset the bitmap to the local bit if the view or the live set changed."""
-        settlement = self._scopes[scope]
-        if (settlement.held, settlement.live) != (settlement.digest, self._live.digest):
-            settlement.held, settlement.live = settlement.digest, self._live.digest
-            if settlement.is_used:
-                settlement.stamp = min(settlement.stamp + 1, MAX_COUNTER)
-            settlement.is_used = False
-            settlement.bits = self._own()
-            settlement.told_up = settlement.told_down = False
-            if early := self._early.take((scope, settlement.digest, settlement.live), now):
-                self._take(settlement, *early)
+        progress = self._scopes[scope]
+        if (progress.view_digest, progress.live) != (progress.digest, self._live.digest):
+            progress.view_digest, progress.live = progress.digest, self._live.digest
+            if progress.is_used:
+                progress.stamp = min(progress.stamp + 1, MAX_COUNTER)
+            progress.is_used = False
+            progress.bits = self._own()
+            progress.sent_up = progress.sent_down = False
+            if early := self._early.take((scope, progress.digest, progress.live), now):
+                self._merge_acks(progress, *early)
         if press:
-            self._press(scope, now)
+            self._open_scope(scope, now)
 
-    def _take(self, settlement: Settlement, stamp: int, bits: int) -> bool:
+    def _merge_acks(self, progress: Settlement, stamp: int, bits: int) -> bool:
         """Merge a received bitmap for the local view, and return whether anything changed."""
-        before = settlement.stamp, settlement.bits
-        settlement.stamp, bits = joined(*before, stamp, bits)
-        settlement.bits = bits & self._all() | self._own()
-        if settlement.stamp > before[0]:
-            settlement.told_up = settlement.told_down = False
-        return before != (settlement.stamp, settlement.bits)
+        before = progress.stamp, progress.bits
+        progress.stamp, bits = merge_acks(*before, stamp, bits)
+        progress.bits = bits & self._all() | self._own()
+        if progress.stamp > before[0]:
+            progress.sent_up = progress.sent_down = False
+        return before != (progress.stamp, progress.bits)
 
-    def _press(self, scope: Scope, now: float) -> None:
+    def _open_scope(self, scope: Scope, now: float) -> None:
         """Open a scope and reset its retry backoff."""
-        settlement = self._scopes[scope]
+        progress = self._scopes[scope]
         self.open[scope] = self._unchecked[scope] = None
-        settlement.wait = self._config.settle_retry
-        begin = max(now, settlement.paused_until)
-        settlement.retry_at = begin + settlement.wait * self._patience(settlement)
+        progress.wait = self._config.settle_retry
+        begin = max(now, progress.paused_until)
+        progress.retry_at = begin + progress.wait * self._retry_factor(progress)
         self._dirty[scope] = None
 
     def _close(self, scope: Scope) -> None:
@@ -332,7 +332,7 @@ class Convergence:
         self._unchecked.pop(scope, None)
         self._scopes[scope].is_used = True
 
-    def _place(self) -> int | None:
+    def _index(self) -> int | None:
         """Return this node's index in the live set, or `None` after it has left."""
         if self._seen[0] != self._live.version:
             self._seen = (self._live.version, self._live.place(self._me))
@@ -340,8 +340,8 @@ class Convergence:
 
     def _own(self) -> int:
         """Return this node's bit, or 0 after it has left."""
-        place = self._place()
-        return 0 if place is None else 1 << place
+        index = self._index()
+        return 0 if index is None else 1 << index
 
     def _all(self) -> int:
         return (1 << len(self._live.ids)) - 1
@@ -353,49 +353,49 @@ class Convergence:
     def _is_complete(self, scope: Scope) -> bool:
         return self._complete(self._scopes[scope], self._required_before)
 
-    def _complete(self, settlement: Settlement, required: int) -> bool:
-        return settlement.live == self._live.digest and settlement.bits & required == required
+    def _complete(self, progress: Settlement, required: int) -> bool:
+        return progress.live == self._live.digest and progress.bits & required == required
 
-    def _tree(self, settlement: Settlement) -> SpanningTree:
-        return tree_of(self._live, settlement.digest)
+    def _tree(self, progress: Settlement) -> SpanningTree:
+        return tree_of(self._live, progress.digest)
 
-    def _whom_to_tell(self, settlement: Settlement, place: int) -> list[int]:
+    def _push_targets(self, progress: Settlement, index: int) -> list[int]:
         """Return the indices to send the entry to now. Each receives it once per stamp."""
-        tree = self._tree(settlement)
+        tree = self._tree(progress)
         targets: list[int] = []
-        if not settlement.told_up and not tree.below(place) & ~settlement.bits:
-            settlement.told_up = True
-            parent = tree.parent(place)
+        if not progress.sent_up and not tree.below(index) & ~progress.bits:
+            progress.sent_up = True
+            parent = tree.parent(index)
             targets += [] if parent is None else [parent]
-        if not settlement.told_down and self._complete(settlement, self._required()):
-            settlement.told_down = True
-            targets += tree.children(place)
+        if not progress.sent_down and self._complete(progress, self._required()):
+            progress.sent_down = True
+            targets += tree.children(index)
         return targets
 
-    def _patience(self, settlement: Settlement) -> float:
+    def _retry_factor(self, progress: Settlement) -> float:
         """Return the retry delay factor. An incomplete subtree retries sooner, since it blocks the rest."""
-        place = self._place()
-        lacks = place is not None and self._tree(settlement).below(place) & ~settlement.bits
-        return IMPATIENCE if lacks else 1.0
+        index = self._index()
+        is_incomplete = index is not None and self._tree(progress).below(index) & ~progress.bits
+        return IMPATIENCE if is_incomplete else 1.0
 
-    def _whom_to_ask(self, settlement: Settlement, first: bool) -> list[NodeId]:
+    def _poll_targets(self, progress: Settlement, first: bool) -> list[NodeId]:
         ids = self._live.ids
-        place = self._place()
-        asked: list[int] = []
-        if place is not None and len(ids) > 1:
-            tree = self._tree(settlement)
-            missing = tree.below(place) & ~settlement.bits
-            parent = tree.parent(place)
+        index = self._index()
+        targets: list[int] = []
+        if index is not None and len(ids) > 1:
+            tree = self._tree(progress)
+            missing = tree.below(index) & ~progress.bits
+            parent = tree.parent(index)
             if missing:
-                asked += self._some_of(missing, ASKED)
+                targets += self._sample(missing, ASKED)
             elif parent is not None:
-                asked.append(parent)
-        if not first or not asked:
+                targets.append(parent)
+        if not first or not targets:
             others = self._all() & ~self._own()
-            asked += self._some_of(others, 1) + self._some_of(others & ~settlement.bits, 1)
-        return [ids[each] for each in dict.fromkeys(asked)]
+            targets += self._sample(others, 1) + self._sample(others & ~progress.bits, 1)
+        return [ids[target] for target in dict.fromkeys(targets)]
 
-    def _some_of(self, mask: int, count: int) -> list[int]:
+    def _sample(self, mask: int, count: int) -> list[int]:
         """Return up to `count` random indices from a bitmap."""
-        places = [place for place in range(mask.bit_length()) if mask >> place & 1]
-        return [places.pop(self._random.randrange(len(places))) for _ in range(min(count, len(places)))]
+        indices = [index for index in range(mask.bit_length()) if mask >> index & 1]
+        return [indices.pop(self._random.randrange(len(indices))) for _ in range(min(count, len(indices)))]

@@ -36,8 +36,8 @@ class DigestTree:
 
 def read_summary(mask: int, digests: bytes) -> list[int]:
     """Expand a `summary` to 64 buckets. The caller must check that the mask matches the digest count."""
-    held = iter(unpack_hashes(digests))
-    return [next(held) if mask >> index & 1 else 0 for index in range(BUCKETS)]
+    values = iter(unpack_hashes(digests))
+    return [next(values) if mask >> index & 1 else 0 for index in range(BUCKETS)]
 
 
 def pack_hashes(hashes: Sequence[int]) -> bytes:

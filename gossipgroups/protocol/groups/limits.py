@@ -30,7 +30,7 @@ MAX_MEMBERS = 65_536
 """Maximum membership records per group, including tombstones: eight per live node."""
 MAX_PRESENCES = 262_144
 """Maximum membership records in total. The per-group limit alone would allow 4 billion."""
-PLACE_BYTES = 16
+PRIORITY_BYTES = 16
 """Size of an eviction priority, large enough to make finding a collision infeasible."""
 
 _STALE = 2
@@ -61,10 +61,10 @@ def place(register: Register) -> int:
         key = (register.KIND, encode_name(register.group))
     else:
         key = (register.KIND, encode_name(register.group), encode_name(register.member))
-    return int.from_bytes(blake2b(pack(key), digest_size=PLACE_BYTES).digest(), "big")
+    return int.from_bytes(blake2b(pack(key), digest_size=PRIORITY_BYTES).digest(), "big")
 
 
-class Crowd:
+class EvictionHeap:
     """A max-heap of the keys under one limit, ordered by eviction priority.
 
     The heap is built on the first call to `highest`, and stale keys are removed lazily.
@@ -85,11 +85,11 @@ class Crowd:
                 self._heap = None
 
     def highest(
-        self, held: Iterable[Register], find: Callable[[Key], Register | None]
+        self, stored: Iterable[Register], find: Callable[[Key], Register | None]
     ) -> tuple[int, Register]:
         """Return the highest priority and its register among `stored`, which must not be empty."""
         if self._heap is None:
-            self._heap = [(-place(register), register.key) for register in held]
+            self._heap = [(-place(register), register.key) for register in stored]
             heapq.heapify(self._heap)
         while True:
             negative, key = self._heap[0]

@@ -64,13 +64,13 @@ class Memberships:
         """Return the groups that a local member has joined."""
         return [group for group, members in self._by_group.items() if member in members]
 
-    def next_clock(self, held: int, what: str) -> int:
+    def next_clock(self, stored: int, what: str) -> int:
         """Return the clock for a record that supersedes one with clock `stored`. Raises `LimitExceeded`.
 
         The result exceeds every clock that this node has used. Otherwise an old removal marker could end a
         later join after the member's record had expired on only some nodes.
         """
-        return successor(max(held, self._highest_clock), what)
+        return successor(max(stored, self._highest_clock), what)
 
     def written(self, presence: PresenceRegister) -> None:
         """Record a join, update or leave that this node wrote for a local member."""
@@ -125,13 +125,13 @@ class Memberships:
         """Return whether a node that observed the join has removed the member."""
         membership = self._by_group[group][member]
         presences = replica.presences.get(group, {})
-        end = presences.get(_end_key(member, self._me))
-        if end is not None and end.clock >= membership.joined_at:
+        marker = presences.get(_removal_key(member, self._me))
+        if marker is not None and marker.clock >= membership.joined_at:
             return True
-        held = presences.get(member)
-        if held is None or held.capabilities is not None or held.clock <= membership.joined_at:
+        stored = presences.get(member)
+        if stored is None or stored.capabilities is not None or stored.clock <= membership.joined_at:
             return False
-        return held.node_id == self._me or self._is_leave_of_old_node(held, membership, replica)
+        return stored.node_id == self._me or self._is_leave_of_old_node(stored, membership, replica)
 
     def _is_leave_of_old_node(
         self, leave: PresenceRegister, membership: Membership, replica: Replica
@@ -150,7 +150,7 @@ def registers_to_take_out(presence: PresenceRegister) -> tuple[PresenceRegister,
     group, member, holder = presence.group, presence.member, presence.node_id
     clock = successor(presence.clock, f"the clock of member {member!r} in group {group!r}")
     return (
-        PresenceRegister(group, _end_key(member, holder), presence.clock, holder, NO_EPOCH, None),
+        PresenceRegister(group, _removal_key(member, holder), presence.clock, holder, NO_EPOCH, None),
         PresenceRegister(group, member, clock, holder, presence.epoch, None),
     )
 
@@ -161,11 +161,11 @@ def is_open_end(presence: PresenceRegister, holder: NodeRegister | None) -> bool
     return is_end and presence.capabilities is None and holder is not None and holder.status.live
 
 
-def answer_to(end: PresenceRegister) -> PresenceRegister:
+def answer_to(marker: PresenceRegister) -> PresenceRegister:
     """Return an acknowledgement that supersedes this removal marker, but not one for a later join."""
-    return replace(end, capabilities=b"")
+    return replace(marker, capabilities=b"")
 
 
-def _end_key(member: str, holder: NodeId) -> str:
+def _removal_key(member: str, holder: NodeId) -> str:
     """Return a removal marker's key. The leading NUL byte avoids collisions with ordinary member ids."""
     return decode_name(b"\0" + hash_bytes(encode_name(member) + holder).to_bytes(8, "big"))

@@ -16,7 +16,7 @@ from itertools import chain
 from typing import NamedTuple
 
 from gossipgroups.protocol.groups.digest import BUCKET_SHIFT, BUCKETS, DigestTree, bucket_of
-from gossipgroups.protocol.groups.limits import LIMITS, Crowd, Key, Limits, place
+from gossipgroups.protocol.groups.limits import LIMITS, EvictionHeap, Key, Limits, place
 from gossipgroups.protocol.ids import ANYBODY, NodeId
 from gossipgroups.protocol.registers import GroupRegister, NodeRegister, PresenceRegister, Register
 
@@ -36,8 +36,8 @@ class Crowded(NamedTuple):
     """A limit that has been reached, with its eviction heap and the registers that count towards it."""
 
     name: str
-    crowd: Crowd
-    held: Iterable[Register]
+    heap: EvictionHeap
+    stored: Iterable[Register]
 
 
 class Replica:
@@ -85,8 +85,12 @@ class Replica:
         """The latest register rejected or evicted, by limit."""
         self._own = own
         self._presence_count = 0
-        self._crowds = (Crowd(limits.nodes), Crowd(limits.groups), Crowd(limits.presences))
-        self._group_crowds: dict[str, Crowd] = {}
+        self._crowds = (
+            EvictionHeap(limits.nodes),
+            EvictionHeap(limits.groups),
+            EvictionHeap(limits.presences),
+        )
+        self._group_crowds: dict[str, EvictionHeap] = {}
 
     @property
     def digest(self) -> int:
@@ -126,7 +130,7 @@ class Replica:
             return Change(old, register)
         crowded = self.crowded(register)
         if crowded is not None:
-            return self._crowd(crowded, register)
+            return self._merge_at_limit(crowded, register)
         self._replace(None, register)
         return Change(None, register)
 
@@ -148,7 +152,7 @@ class Replica:
         if self.is_own(register):
             self.aside = False
         elif self.aside and len(self.nodes) <= self.limits.nodes:
-            self._take_back()
+            self._restore_own()
         return Change(register, None)
 
     def crowded(self, register: Register) -> Crowded | None:
@@ -161,15 +165,15 @@ class Replica:
             if len(self.groups) >= groups.limit:
                 return Crowded("groups", groups, self.groups.values())
         elif len(members := self.presences.get(register.group, {})) >= self.limits.members:
-            crowd = self._group_crowds.setdefault(register.group, Crowd(self.limits.members))
-            return Crowded("members", crowd, members.values())
+            heap = self._group_crowds.setdefault(register.group, EvictionHeap(self.limits.members))
+            return Crowded("members", heap, members.values())
         elif self._presence_count >= presences.limit:
-            held = chain.from_iterable(members.values() for members in self.presences.values())
-            return Crowded("presences", presences, held)
+            stored = chain.from_iterable(members.values() for members in self.presences.values())
+            return Crowded("presences", presences, stored)
         return None
 
     @property
-    def has_room(self) -> bool:
+    def has_capacity(self) -> bool:
         """Whether a new key of any kind would fit. This is faster than checking each register."""
         limits, presences = self.limits, self._presence_count
         return (
@@ -179,9 +183,9 @@ class Replica:
             and len(self.nodes) < limits.nodes
         )
 
-    def _crowd(self, crowded: Crowded, register: Register) -> Change | None:
+    def _merge_at_limit(self, crowded: Crowded, register: Register) -> Change | None:
         """Merge a new key at a limit by evicting the key with the highest eviction priority."""
-        highest, loser = crowded.crowd.highest(crowded.held, self._counted)
+        highest, loser = crowded.heap.highest(crowded.stored, self._counted)
         if place(register) > highest:
             loser = register
         self.over_limit[crowded.name] += 1
@@ -200,7 +204,7 @@ class Replica:
         self._replace(None, register)
         return Change(None, register, evicted)
 
-    def _take_back(self) -> None:
+    def _restore_own(self) -> None:
         """Restore the local node's register to the digest once it fits."""
         self.aside = False
         register = self.nodes[self._own]
@@ -232,24 +236,24 @@ class Replica:
         if old is not None:
             if self._counts(old):
                 self._toggle_out(old)
-            self._take_out(old)
+            self._remove(old)
         if new is not None:
             if self._counts(new):
                 self._toggle_in(new)
-            self._put_in(new)
+            self._insert(new)
         if old is None and new is not None:
-            self._key_came(new)
+            self._key_added(new)
         elif new is None and old is not None:
-            self._key_went(old)
+            self._key_removed(old)
 
-    def _key_came(self, register: Register) -> None:
+    def _key_added(self, register: Register) -> None:
         self._crowds[register.KIND].add(register)
         if isinstance(register, PresenceRegister):
             self._presence_count += 1
-            if crowd := self._group_crowds.get(register.group):
-                crowd.add(register)
+            if heap := self._group_crowds.get(register.group):
+                heap.add(register)
 
-    def _key_went(self, register: Register) -> None:
+    def _key_removed(self, register: Register) -> None:
         if isinstance(register, PresenceRegister):
             self._presence_count -= 1
             if register.group not in self.presences:
@@ -263,7 +267,7 @@ class Replica:
         self.exclude(register)
         self.by_hash.pop(register.hash, None)
 
-    def _put_in(self, register: Register) -> None:
+    def _insert(self, register: Register) -> None:
         if isinstance(register, NodeRegister):
             self.nodes[register.node_id] = register
         elif isinstance(register, GroupRegister):
@@ -272,7 +276,7 @@ class Replica:
             self.presences.setdefault(register.group, {})[register.member] = register
             self.held_by.setdefault(register.node_id, {})[register.group, register.member] = None
 
-    def _take_out(self, register: Register) -> None:
+    def _remove(self, register: Register) -> None:
         if isinstance(register, NodeRegister):
             del self.nodes[register.node_id]
         elif isinstance(register, GroupRegister):
@@ -282,7 +286,7 @@ class Replica:
             del members[register.member]
             if not members:
                 del self.presences[register.group]
-            held = self.held_by[register.node_id]
-            held.pop((register.group, register.member), None)
-            if not held:
+            stored = self.held_by[register.node_id]
+            stored.pop((register.group, register.member), None)
+            if not stored:
                 del self.held_by[register.node_id]

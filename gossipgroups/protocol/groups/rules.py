@@ -125,23 +125,23 @@ class Rules:
 
     def registers(self, command: Command, took_over: bool = False) -> list[Register]:
         """Return the registers that implement a command. Raises `GossipError` if the command is invalid."""
-        registers = self._made(command, took_over)
+        registers = self._build(command, took_over)
         for register in registers:
-            self._check_room(register)
+            self._check_capacity(register)
         return registers
 
-    def _check_room(self, register: Register) -> None:
+    def _check_capacity(self, register: Register) -> None:
         replica = self._replica
         if isinstance(register, PresenceRegister) and register.capabilities is not None and replica.aside:
-            raise _over("nodes", "the cluster", replica.limits.nodes)
+            raise _limit_error("nodes", "the cluster", replica.limits.nodes)
         crowded = self._crowded(register)
         if crowded is not None:
             what = "the cluster"
             if isinstance(register, PresenceRegister) and crowded.name == "members":
                 what = f"group {register.group!r}"
-            raise _over(crowded.name, what, crowded.crowd.limit)
+            raise _limit_error(crowded.name, what, crowded.heap.limit)
 
-    def _made(self, command: Command, took_over: bool) -> list[Register]:
+    def _build(self, command: Command, took_over: bool) -> list[Register]:
         match command:
             case Create(group):
                 if self._exists(group):
@@ -174,9 +174,9 @@ class Rules:
         if member in self._views[group] and not took_over:
             raise MemberAlreadyJoined(group, member)
         known = epoch_of(self._replica, group)
-        held = self._replica.presences.get(group, {}).get(member)
+        stored = self._replica.presences.get(group, {}).get(member)
         # The stored record may belong to a later epoch whose group register has not arrived.
-        epoch = max(known, held.epoch if held else 0)
+        epoch = max(known, stored.epoch if stored else 0)
         if not exists(epoch):
             epoch = successor(epoch, f"the epoch of group {group!r}")
         created = [GroupRegister(group, epoch)] if epoch > known else []
@@ -192,9 +192,9 @@ class Rules:
                 raise MemberNotJoined(group, member, is_held_by_another=True)
         if shown is None or own:
             return []  # another node took over the member id, so its member stays
-        end, leave = registers_to_take_out(shown)
+        marker, leave = registers_to_take_out(shown)
         # If the removal marker does not fit, write only the leave.
-        return [leave] if self._crowded(end) else [end, leave]
+        return [leave] if self._crowded(marker) else [marker, leave]
 
     def _leave_all(self, member: str) -> Iterator[Register]:
         for group in self._memberships.groups(member):
@@ -216,11 +216,11 @@ class Rules:
         return presence
 
     def _presence(self, group: str, member: str, capabilities: bytes | None, epoch: int) -> PresenceRegister:
-        held = self._replica.presences.get(group, {}).get(member)
+        stored = self._replica.presences.get(group, {}).get(member)
         what = f"the clock of member {member!r} in group {group!r}"
-        clock = self._memberships.next_clock(held.clock if held else 0, what)
+        clock = self._memberships.next_clock(stored.clock if stored else 0, what)
         return PresenceRegister(group, member, clock, self._me, epoch, capabilities)
 
 
-def _over(name: str, what: str, limit: int) -> LimitExceeded:
+def _limit_error(name: str, what: str, limit: int) -> LimitExceeded:
     return LimitExceeded(what, limit + 1, limit, _UNITS.get(name, name), _ADVICE[name])

@@ -29,7 +29,7 @@ from gossipgroups.protocol.registers import GroupRegister, NodeRegister, Registe
 
 MAX_DEAD_NODES = 8_192
 """Maximum node tombstones. This equals the live node limit, so that either side of a partition fits."""
-FORGOTTEN_A_TURN = 100
+MAX_EVICTIONS_PER_TURN = 100
 """Excess node tombstones removed per turn. There may be many after the last version 1 node leaves."""
 YOUNG = 60.0
 """Seconds for which a tombstone cannot be evicted, because older versions may still be in flight."""
@@ -83,15 +83,15 @@ class Tombstones:
         """Record a merged register. If it is a tombstone, `age` is its age in seconds."""
         if old is not None:
             self.drop(old)
-        self._judge([new], now, age)
+        self._classify([new], now, age)
         was = old.status.live if isinstance(old, NodeRegister) else None
         if not isinstance(new, NodeRegister) or new.status.live != was:
-            self._judge(self._dependents(new), now, age)
+            self._classify(self._dependents(new), now, age)
 
     def evicted(self, register: Register, now: float) -> None:
         """Record an eviction, which turns the node's or group's membership records into tombstones."""
         self.drop(register)
-        self._judge(self._dependents(register), now, 0.0)
+        self._classify(self._dependents(register), now, 0.0)
 
     def refuses(self, register: Register, age: float) -> bool:
         """Return whether a register is an expired tombstone for a key that is not stored."""
@@ -138,7 +138,7 @@ class Tombstones:
         if len(nodes) <= MAX_DEAD_NODES and now < self.deadline:
             return []
         excess = 0 if self.are_compared else max(0, len(nodes) - MAX_DEAD_NODES)
-        old = dict.fromkeys(islice(nodes, min(excess, FORGOTTEN_A_TURN)))
+        old = dict.fromkeys(islice(nodes, min(excess, MAX_EVICTIONS_PER_TURN)))
         while self.deadline <= now:
             since, key = heappop(self._queue)
             if self._since.get(key) == since:
@@ -148,13 +148,13 @@ class Tombstones:
     def _dependents(self, register: Register) -> Iterable[Register]:
         """Return the membership records whose tombstone status depends on `register`."""
         if isinstance(register, NodeRegister):
-            held = self._replica.held_by.get(register.node_id, ())
-            return [self._replica.presences[group][member] for group, member in held]
+            stored = self._replica.held_by.get(register.node_id, ())
+            return [self._replica.presences[group][member] for group, member in stored]
         if isinstance(register, GroupRegister):
             return self._replica.presences.get(register.group, {}).values()
         return ()
 
-    def _judge(self, registers: Iterable[Register], now: float, age: float) -> None:
+    def _classify(self, registers: Iterable[Register], now: float, age: float) -> None:
         """Re-evaluate which of `registers` are tombstones."""
         for register in registers:
             if not is_tombstone(self._replica, register):

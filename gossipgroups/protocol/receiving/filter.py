@@ -38,7 +38,7 @@ FOR_ANOTHER, UNPROVED, ELSEWHERE, REPLAYED = "for another", "unproved", "elsewhe
 """Drop reasons, as counted in `Coordinator.stats()`."""
 UNKNOWN_SENDERS = 1024
 """Maximum number of tracked senders without a register. The oldest is evicted first."""
-COOKIES_A_SECOND = 2000.0
+COOKIE_RATE = 2000.0
 """Maximum cookies sent per second. A sender that receives none retries."""
 CHALLENGE_INTERVAL = 1.0
 """Minimum seconds between challenges to one sender, and between echoes of its cookies."""
@@ -96,7 +96,7 @@ class DatagramFilter:
         self.sealed: bool = sealed
         """Whether all datagrams are authenticated. If not, sender ids can be forged."""
         self._cookies = Cookies(random)
-        self._budget = Budget(COOKIES_A_SECOND, COOKIES_A_SECOND)
+        self._budget = Budget(COOKIE_RATE, COOKIE_RATE)
         self._senders: dict[NodeId, _Sender] = {}
         self._unknown: dict[NodeId, None] = {}
         """Senders without a register when they were added, oldest first."""
@@ -155,8 +155,8 @@ class DatagramFilter:
                 self._challenge(message, registered, now)
                 if validated is not None and self._is_due(validated, now):
                     # If the sender is the original and its clone has exited, it must refute this register.
-                    held = self._replica.nodes[message.sender]
-                    self._outbox.add(validated, pack_section(Rumours([held.packed])))
+                    stored = self._replica.nodes[message.sender]
+                    self._outbox.add(validated, pack_section(Rumours([stored.packed])))
             raise BadPacket(ELSEWHERE)
 
         if sender is None:
@@ -257,7 +257,7 @@ class DatagramFilter:
     def _send_cookie(self, peer: Peer, message: Message, size: int, now: float) -> None:
         """Reply with a cookie unless it is larger than the request, to prevent amplification attacks."""
         ping_number = _ping_number(message)
-        if not ping_number and any(isinstance(each, Cookie) for each in message.sections):
+        if not ping_number and any(isinstance(section, Cookie) for section in message.sections):
             return  # replying to a cookie with a cookie could loop forever
         cookie = pack_section(Cookie(ping_number, self._cookies.make(peer, now)))
         if self._outbox.size_of(cookie) <= size and self._budget.spend(1, now):
@@ -283,7 +283,7 @@ class DatagramFilter:
         reachable only where it was just pinged, and will challenge this node's new address in turn. Repeating
         the ping lets this node recognise that challenge as a reply.
         """
-        cookie = next((each for each in message.sections if isinstance(each, Cookie)), None)
+        cookie = next((section for section in message.sections if isinstance(section, Cookie)), None)
         if cookie is None or registered is None:
             return False
         pinged_at = self._answers.pinged_at(message)
@@ -307,12 +307,12 @@ class DatagramFilter:
             cookie = Cookie(_ping_number(message), self._cookies.make(peer, now))
             self._outbox.add(peer, pack_section(cookie))
 
-    def _is_due(self, what: NodeId | Peer, now: float) -> bool:
+    def _is_due(self, key: NodeId | Peer, now: float) -> bool:
         """Return whether `CHALLENGE_INTERVAL` has elapsed for `key`, and restart the interval if so."""
-        if now - self._done_at.get(what, -CHALLENGE_INTERVAL) < CHALLENGE_INTERVAL:
+        if now - self._done_at.get(key, -CHALLENGE_INTERVAL) < CHALLENGE_INTERVAL:
             return False
-        self._done_at.pop(what, None)  # so that it moves to the end
-        self._done_at[what] = now
+        self._done_at.pop(key, None)  # so that it moves to the end
+        self._done_at[key] = now
         if len(self._done_at) > UNKNOWN_SENDERS:
             del self._done_at[next(iter(self._done_at))]
         return True
@@ -347,4 +347,4 @@ class DatagramFilter:
 
 def _ping_number(message: Message) -> int:
     """Return the number of the ping in a datagram, or 0 if there is none."""
-    return next((each.number for each in message.sections if isinstance(each, Ping)), 0)
+    return next((section.number for section in message.sections if isinstance(section, Ping)), 0)

@@ -20,11 +20,11 @@ FLOOD = "flood"
 """The drop reason, as counted in `Stats.refused`."""
 HOST_RATE = 2000.0
 """Per-host rate (datagrams per second) and burst size."""
-STRANGERS_RATE = 10_000.0
+GLOBAL_RATE = 10_000.0
 """Rate and burst size across all hosts."""
-HOSTS = 1024
+MAX_TRACKED_HOSTS = 1024
 """Maximum number of tracked hosts."""
-LOOKED_AT = 2
+EXPIRY_CHECKS = 2
 """Number of hosts checked for expiry on each insertion."""
 
 
@@ -36,7 +36,7 @@ class HostLimits:
     def __init__(self, state: State) -> None:
         self._state = state
         self._hosts: dict[str | bytes, Budget] = {}
-        self._all = Budget(STRANGERS_RATE, STRANGERS_RATE)
+        self._all = Budget(GLOBAL_RATE, GLOBAL_RATE)
         self._members: set[Address] = set()
         """The addresses of the live nodes, at `_version` of the live set."""
         self._version = -1
@@ -46,30 +46,30 @@ class HostLimits:
         if not self._hosts:
             return
         host = self._hosts.get(_host(source.host))
-        looked_at = self._all.has(1, now) and (host is None or host.has(1, now))
-        if not looked_at and not self._knows(source):
+        is_allowed = self._all.has(1, now) and (host is None or host.has(1, now))
+        if not is_allowed and not self._is_live_address(source):
             raise BadPacket(FLOOD)
 
     def charge(self, source: Address, now: float) -> None:
         """Charge an invalid or wildcard datagram to its source host."""
         host = _host(source.host)
-        budget = self._hosts.get(host)
-        if budget is None:
-            self._make_room(now)
-            budget = self._hosts[host] = Budget(HOST_RATE, HOST_RATE)
-        budget.spend(1, now)
+        bucket = self._hosts.get(host)
+        if bucket is None:
+            self._evict_hosts(now)
+            bucket = self._hosts[host] = Budget(HOST_RATE, HOST_RATE)
+        bucket.spend(1, now)
         self._all.spend(1, now)
 
-    def _make_room(self, now: float) -> None:
+    def _evict_hosts(self, now: float) -> None:
         """Check a few hosts round-robin, and evict those whose bucket has refilled."""
-        for host in list(islice(self._hosts, LOOKED_AT)):
-            budget = self._hosts.pop(host)
-            if not budget.has(HOST_RATE, now):
-                self._hosts[host] = budget
-        if len(self._hosts) >= HOSTS:
+        for host in list(islice(self._hosts, EXPIRY_CHECKS)):
+            bucket = self._hosts.pop(host)
+            if not bucket.has(HOST_RATE, now):
+                self._hosts[host] = bucket
+        if len(self._hosts) >= MAX_TRACKED_HOSTS:
             del self._hosts[next(iter(self._hosts))]
 
-    def _knows(self, source: Address) -> bool:
+    def _is_live_address(self, source: Address) -> bool:
         """Return whether `source` belongs to a live node. The address set is built only during a flood."""
         live = self._state.live
         if self._version != live.version:
@@ -78,7 +78,7 @@ class HostLimits:
         return source in self._members
 
 
-@lru_cache(maxsize=HOSTS)
+@lru_cache(maxsize=MAX_TRACKED_HOSTS)
 def _host(host: str) -> str | bytes:
     """Return a host's rate limit key: its IPv4 address or IPv6 /64 prefix."""
     return ipaddress.ip_address(host).packed[:8] if ":" in host else host

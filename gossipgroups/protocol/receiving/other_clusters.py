@@ -21,11 +21,11 @@ from gossipgroups.protocol.wire.messages import Nack, Ping
 from gossipgroups.protocol.wire.outbox import Outbox
 from gossipgroups.protocol.wire.seal import ANY_CLUSTER, NOT_SEALED, Seal, TaggedSeal, for_any_cluster
 
-OF_ANOTHER = ("cluster or checksum", "forged", NOT_SEALED)
+FOREIGN_REASONS = ("cluster or checksum", "forged", NOT_SEALED)
 """Drop reasons for datagrams that belong to another cluster or are unencrypted."""
-QUESTION = "any cluster"
+DIAGNOSTIC_PROBE = "any cluster"
 """The drop reason under which diagnostic probes are counted."""
-LOOKS_A_SECOND = 20.0
+INSPECTION_RATE = 20.0
 """Rate (per second) and burst size for inspecting rejected datagrams, which costs a second decryption."""
 
 
@@ -36,7 +36,7 @@ class OtherClusters:
 
     def __init__(self, outbox: Outbox) -> None:
         self._outbox = outbox
-        self._budget = Budget(LOOKS_A_SECOND, LOOKS_A_SECOND)
+        self._budget = Budget(INSPECTION_RATE, INSPECTION_RATE)
 
     def receive(
         self, datagram_untrusted: bytes, source: Address, seal: Seal, reason: str, now: float
@@ -54,12 +54,12 @@ class OtherClusters:
         except BadPacket:
             return False
         header = unpack_header(packed)
-        ping = next((each for each in sections if isinstance(each, Ping)), None)
+        ping = next((section for section in sections if isinstance(section, Ping)), None)
         if ping is None or header.receiver != ANYBODY or header.sender == ANYBODY:
             return False
         if reason != NOT_SEALED:
-            answer = pack_section(Nack(ping.number))
+            reply = pack_section(Nack(ping.number))
             # While encryption is being enabled, an encrypted reply can be larger than a plaintext request.
-            if seal.overhead + 1 + len(answer) <= len(datagram_untrusted):
-                self._outbox.add_sealed(seal, Peer(header.sender, source), answer)
+            if seal.overhead + 1 + len(reply) <= len(datagram_untrusted):
+                self._outbox.add_sealed(seal, Peer(header.sender, source), reply)
         return True

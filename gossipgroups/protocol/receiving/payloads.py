@@ -12,23 +12,23 @@ from gossipgroups.protocol.registers import Register, decode_register
 from gossipgroups.protocol.wire.codec import unpack_payload
 from gossipgroups.protocol.wire.messages import Repair, Rumours, Section
 
-Heard = tuple[Register, float, bool]
+ReceivedRegister = tuple[Register, float, bool]
 """A register, its tombstone age in seconds, and whether it arrived in a `Repair`."""
 
 
 @lru_cache(maxsize=64)
-def decode_payload(payload_untrusted: bytes) -> tuple[list[Section], list[Heard]]:
+def decode_payload(payload_untrusted: bytes) -> tuple[list[Section], list[ReceivedRegister]]:
     """Return the sections and registers, skipping kinds from later versions. Raises `BadPacket`."""
     sections = unpack_payload(payload_untrusted)
-    heard: list[Heard] = []
+    received: list[ReceivedRegister] = []
     for section in sections:
         if isinstance(section, Rumours):
             registers = map(decode_register, section.registers)
-            heard += [(each, 0.0, False) for each in registers if each is not None]
+            received += [(register, 0.0, False) for register in registers if register is not None]
         elif isinstance(section, Repair):
             ages = section.ages or [0] * len(section.registers)
             if len(ages) != len(section.registers):
                 raise BadPacket("ages")
             aged = zip(map(decode_register, section.registers), ages, strict=True)
-            heard += [(each, float(age), True) for each, age in aged if each is not None]
-    return sections, heard
+            received += [(register, float(age), True) for register, age in aged if register is not None]
+    return sections, received

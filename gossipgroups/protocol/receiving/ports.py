@@ -21,7 +21,7 @@ from gossipgroups.protocol.wire.outbox import Outbox
 from gossipgroups.protocol.wire.seal import quoted_header
 from gossipgroups.protocol.wire.window import WINDOW, Window
 
-REPORTS_A_SECOND = 200.0
+REPORT_RATE = 200.0
 """Rate (per second) and burst size for accepted reports, each of which triggers a scan of all nodes."""
 UNQUOTED, TOO_MANY = "unquoted", "too many"
 """Reasons for ignoring a report."""
@@ -30,7 +30,7 @@ UNQUOTED, TOO_MANY = "unquoted", "too many"
 class ClosedPorts:
     """Filters one node's closed-port reports. Times are in seconds on the node's clock."""
 
-    __slots__ = ("_budget", "_me", "_outbox", "_replica", "_reported", "_stats", "_told")
+    __slots__ = ("_budget", "_me", "_outbox", "_replica", "_reported", "_seen_this_turn", "_stats")
 
     def __init__(self, me: NodeId, replica: Replica, outbox: Outbox, stats: Stats) -> None:
         self._me = me
@@ -39,9 +39,9 @@ class ClosedPorts:
         self._stats = stats
         self._reported = Window()
         """Sequence numbers that have already been reported."""
-        self._told: set[tuple[Address, NodeId]] = set()
+        self._seen_this_turn: set[tuple[Address, NodeId]] = set()
         """The addresses and receivers that were reported in this turn."""
-        self._budget = Budget(REPORTS_A_SECOND, REPORTS_A_SECOND)
+        self._budget = Budget(REPORT_RATE, REPORT_RATE)
 
     def receiver(self, address: Address, quoted_untrusted: bytes, now: float) -> NodeId | None:
         """Return the quoted datagram's receiver, possibly `ANYBODY`, or `None` to ignore the report.
@@ -52,18 +52,18 @@ class ClosedPorts:
         receiver = None if header is None else self._sent_to(address, *unpack_header(header))
         if receiver is None:
             self._stats.disbelieved[UNQUOTED] += 1
-        elif (address, receiver) in self._told:
+        elif (address, receiver) in self._seen_this_turn:
             return None
         elif not self._budget.spend(1, now):
             self._stats.disbelieved[TOO_MANY] += 1
             return None
         else:
-            self._told.add((address, receiver))
+            self._seen_this_turn.add((address, receiver))
         return receiver
 
     def turn_ended(self) -> None:
         """Reset the per-turn deduplication."""
-        self._told.clear()
+        self._seen_this_turn.clear()
 
     def _sent_to(self, address: Address, sender: NodeId, receiver: NodeId, number: int) -> NodeId | None:
         """Return `receiver` if this node plausibly sent the quoted datagram to `address`, else `None`."""

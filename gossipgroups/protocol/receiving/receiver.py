@@ -15,8 +15,8 @@ from gossipgroups.protocol.convergence.exchange import Settler
 from gossipgroups.protocol.ids import ANYBODY, Address, NodeId, Peer, pack_address
 from gossipgroups.protocol.receiving.filter import FOR_ANOTHER
 from gossipgroups.protocol.receiving.host_limits import FLOOD, HostLimits
-from gossipgroups.protocol.receiving.other_clusters import OF_ANOTHER, QUESTION, OtherClusters
-from gossipgroups.protocol.receiving.payloads import Heard, decode_payload
+from gossipgroups.protocol.receiving.other_clusters import DIAGNOSTIC_PROBE, FOREIGN_REASONS, OtherClusters
+from gossipgroups.protocol.receiving.payloads import ReceivedRegister, decode_payload
 from gossipgroups.protocol.receiving.updater import StateUpdater
 from gossipgroups.protocol.registers import GroupRegister, NodeRegister, PresenceRegister, Register
 from gossipgroups.protocol.status import Status
@@ -53,7 +53,7 @@ UNREACHABLE_COOKIES, UNREACHABLE_SECONDS = 6, 3.0
 INTRODUCED = 64
 """Maximum numbers of possibly partitioned nodes, and of recent node tombstones, sent to a joining node."""
 
-News = dict[tuple[Any, ...], Heard]
+NewRegisters = dict[tuple[Any, ...], ReceivedRegister]
 """New registers by key."""
 
 
@@ -75,7 +75,7 @@ class Receiver:
         self._updater = updater
         self._host_limits = HostLimits(updater.state)
         self._other_clusters = OtherClusters(outbox)
-        self._heard: dict[Peer, None] = {}
+        self._live_senders: dict[Peer, None] = {}
         self.has_only_probes: bool = True
         """Whether only regular pings and acks have arrived since the caller last set this flag."""
         self._greetings: list[tuple[Peer, int]] = []
@@ -86,10 +86,10 @@ class Receiver:
         self._last_cookie_at = 0.0
         """Arrival times of the first and latest cookie since the last ack."""
 
-    def members_heard(self) -> Collection[Peer]:
+    def take_live_senders(self) -> Collection[Peer]:
         """Return the live peers that sent a datagram since the last call."""
-        heard, self._heard = self._heard, {}
-        return heard
+        received, self._live_senders = self._live_senders, {}
+        return received
 
     def ack_greetings(self) -> None:
         """Ack the greetings that arrived during startup, marking the acks if the state is still missing."""
@@ -124,8 +124,8 @@ class Receiver:
             if message.sender == self._me:
                 self._contacts.on_own(message.sections, source)
                 raise BadPacket("own datagram")
-            news = self._news(registers) if registers else {}
-            new_address = self._new_address(message.sender, news) if news else None
+            updates = self._new_registers(registers) if registers else {}
+            new_address = self._new_address(message.sender, updates) if updates else None
             self._filter.accept(message, source, size, now, new_address)
             if message.receiver not in (self._me, ANYBODY):
                 self._on_stray(message, source, size)
@@ -134,22 +134,22 @@ class Receiver:
             reason = error.reason
             if reason != FLOOD:
                 self._host_limits.charge(source, now)
-            if reason in OF_ANOTHER and self._other_clusters.receive(
+            if reason in FOREIGN_REASONS and self._other_clusters.receive(
                 datagram_untrusted, source, self._seal, reason, now
             ):
-                reason = QUESTION
+                reason = DIAGNOSTIC_PROBE
             self._stats.refused[reason] += 1
             self._stats.refused_last[reason] = (source, now)
             return reason
         if message.receiver == ANYBODY:
             self._host_limits.charge(source, now)
             return None
-        before = self._state.replica.nodes.get(message.sender) if news else None
-        if news:
-            self._updater.receive_all(news.values(), message.sender, now)
+        before = self._state.replica.nodes.get(message.sender) if updates else None
+        if updates:
+            self._updater.receive_all(updates.values(), message.sender, now)
         peer = self._peer(message.sender, source, size)
-        if news:
-            self._answer_news(message, news, before, peer, now)
+        if updates:
+            self._reply_to_updates(message, updates, before, peer, now)
         for section in message.sections:
             kind = type(section)
             handler = _HANDLERS.get(kind)
@@ -157,42 +157,42 @@ class Receiver:
                 if kind is not Ping and kind is not Ack:
                     self.has_only_probes = False
                 handler(self, message, peer, section, now)
-        held = self._state.replica.nodes.get(message.sender)
-        if held is not None and held.status.live:
+        stored = self._state.replica.nodes.get(message.sender)
+        if stored is not None and stored.status.live:
             if self._detector.connectivity.received(now):
-                self._state.tell_of_own(Reconnected)
-            self._heard[peer] = None
+                self._state.emit_local_event(Reconnected)
+            self._live_senders[peer] = None
             self._state.sightings.heard_at[message.sender] = now
         return None
 
-    def _answer_news(
-        self, message: Message, news: News, before: NodeRegister | None, peer: Peer, now: float
+    def _reply_to_updates(
+        self, message: Message, updates: NewRegisters, before: NodeRegister | None, peer: Peer, now: float
     ) -> None:
         """Reply to new registers with the state that the sender lacks. `before` is its previous register."""
         self.has_only_probes = False
-        held = self._state.replica.by_hash
+        stored = self._state.replica.by_hash
         refused = [
-            each
-            for each, _, repaired in news.values()
-            if each.hash not in held and (repaired or _is_from_writer(each, message.sender))
+            register
+            for register, _, repaired in updates.values()
+            if register.hash not in stored and (repaired or _is_from_writer(register, message.sender))
         ]
         if refused:
             self._reconciler.correct(peer, refused, now)
-        if (NodeRegister.KIND, message.sender) in news:
+        if (NodeRegister.KIND, message.sender) in updates:
             if before is not None and before.status is Status.DEAD and message.sender in self._state.live:
                 # The sender may have refuted only a suspicion, unaware that it was later declared dead.
                 self._outbox.answer(peer, pack_section(Rumours([before.packed])))
             self._introduce(message, peer, now)
 
-    def _new_address(self, sender: NodeId, news: News) -> Address | None:
+    def _new_address(self, sender: NodeId, updates: NewRegisters) -> Address | None:
         """Return the address to which the sender claims to have moved, or `None`."""
-        held = self._state.replica.nodes.get(sender)
-        register = news[NodeRegister.KIND, sender][0] if (NodeRegister.KIND, sender) in news else None
-        if held is None or not isinstance(register, NodeRegister):
+        stored = self._state.replica.nodes.get(sender)
+        register = updates[NodeRegister.KIND, sender][0] if (NodeRegister.KIND, sender) in updates else None
+        if stored is None or not isinstance(register, NodeRegister):
             return None
         # Only the node itself raises its incarnation.
-        is_newer = register.incarnation > held.incarnation and register.status is Status.ALIVE
-        return register.address if is_newer and register.address != held.address else None
+        is_newer = register.incarnation > stored.incarnation and register.status is Status.ALIVE
+        return register.address if is_newer and register.address != stored.address else None
 
     def _introduce(self, message: Message, peer: Peer, now: float) -> None:
         """Send a joining node the most recent node tombstones, which are the only ones that it receives.
@@ -205,16 +205,16 @@ class Receiver:
             gone = [*self._contacts.last_dead(INTRODUCED), *self._state.tombstones.last_nodes(INTRODUCED)]
             self._reconciler.push(peer, dict.fromkeys(gone), now)
 
-    def _news(self, registers: list[Heard]) -> News:
+    def _new_registers(self, registers: list[ReceivedRegister]) -> NewRegisters:
         """Return the unknown registers, keeping only the highest version of each key to bound the cost."""
         known = self._state.replica.by_hash
-        highest: News = {}
-        for heard in registers:
-            register = heard[0]
+        highest: NewRegisters = {}
+        for received in registers:
+            register = received[0]
             if register.hash not in known:
                 key = register.key
                 if key not in highest or register.rank > highest[key][0].rank:
-                    highest[key] = heard
+                    highest[key] = received
         return highest
 
     def _peer(self, sender: NodeId, source: Address, size: int) -> Peer:
@@ -244,7 +244,7 @@ class Receiver:
             self._greetings.append((peer, section.number))
         else:
             self._prober.on_ping(peer, section, now)
-        self._tell_if_dead(peer)
+        self._notify_if_dead(peer)
         if section.digest != self._state.replica.digest:
             self._differs(message, peer, now)
 
@@ -267,7 +267,7 @@ class Receiver:
         if self._contacts.awaits(number):
             hops = next((part.hops for part in message.sections if isinstance(part, Joining)), None)
             self._contacts.on_ack(message.sender, section, hops)
-        self._tell_if_dead(peer)
+        self._notify_if_dead(peer)
         if section.digest != self._state.replica.digest:
             self._differs(message, peer, now)
 
@@ -284,7 +284,7 @@ class Receiver:
         self._last_cookie_at = now
         if self.is_unreachable and not was_unreachable:
             self._stats.is_reachable = False
-            self._state.tell_of_own(AddressUnreachable)
+            self._state.emit_local_event(AddressUnreachable)
 
     @property
     def is_unreachable(self) -> bool:
@@ -297,7 +297,7 @@ class Receiver:
         self._cookies_since_ack = 0
         self._stats.is_reachable = True
 
-    def _tell_if_dead(self, peer: Peer) -> None:
+    def _notify_if_dead(self, peer: Peer) -> None:
         """Notify a peer that has been declared dead, so that it can refute the report."""
         register = self._state.replica.nodes.get(peer.node_id)
         if register is not None and register.status is Status.DEAD:

@@ -24,7 +24,7 @@ from gossipgroups.protocol.convergence.tracker import Convergence
 from gossipgroups.protocol.gossip import Gossip
 from gossipgroups.protocol.ids import NodeId
 from gossipgroups.protocol.receiving.filter import DatagramFilter
-from gossipgroups.protocol.receiving.payloads import Heard
+from gossipgroups.protocol.receiving.payloads import ReceivedRegister
 from gossipgroups.protocol.registers import (
     MAX_COUNTER,
     GroupRegister,
@@ -67,23 +67,23 @@ class StateUpdater:
     died_at: int = -1
     """The latest incarnation at which peers declared this node dead."""
 
-    def receive_all(self, news: Iterable[Heard], sender: NodeId, now: float) -> None:
+    def receive_all(self, updates: Iterable[ReceivedRegister], sender: NodeId, now: float) -> None:
         """Handle a datagram's new registers in order. Their keys must be distinct."""
-        for (age, repaired), some in groupby(news, itemgetter(1, 2)):
-            registers = [each[0] for each in some]
+        for (age, repaired), chunk in groupby(updates, itemgetter(1, 2)):
+            registers = [item[0] for item in chunk]
             at = 0
             while at < len(registers):
                 if isinstance(registers[at], NodeRegister) and (new := self.state.add_nodes(registers[at:])):
                     for register in new:
                         self.detector.connections.node_changed(None, register)
-                    self._merged(new, now, tell=self._passes_on(repaired), repaired=repaired)
-                    self.gossip.heard_news(sender)
+                    self._merged(new, now, tell=self._should_gossip(repaired), repaired=repaired)
+                    self.gossip.update_received(sender)
                     at += len(new)
                 else:
                     self.receive(registers[at], sender, age, repaired, now)
                     at += 1
 
-    def _passes_on(self, repaired: bool) -> bool:
+    def _should_gossip(self, repaired: bool) -> bool:
         """Return whether to gossip a received register. Peers already have a joiner's initial state."""
         return not repaired or self.contacts.joined
 
@@ -107,9 +107,9 @@ class StateUpdater:
             if register.node_id != sender:
                 self.detector.address_told(register)
         if self.merge(
-            register, now, age=age, tell=self._passes_on(repaired), repaired=repaired, sender=sender
+            register, now, age=age, tell=self._should_gossip(repaired), repaired=repaired, sender=sender
         ):
-            self.gossip.heard_news(sender)
+            self.gossip.update_received(sender)
             if isinstance(register, PresenceRegister) and register.node_id == self.state.me:
                 self.operations.keeper.end_received(register, now)
 
@@ -153,7 +153,7 @@ class StateUpdater:
             self.convergence.add(register.group)
             self.operations.keeper.group_changed(register.group)
         elif not repaired and self._is_in_batch(change.old, register, now):
-            self.reconciler.calm_at = max(self.reconciler.calm_at, now + self.schedule.spreading)
+            self.reconciler.quiescent_at = max(self.reconciler.quiescent_at, now + self.schedule.spreading)
             self.rumours.drop(register.key)
             if tell:
                 self.spreader.add(register, sender or self.state.me)
@@ -165,12 +165,12 @@ class StateUpdater:
 
     def _merged(self, registers: Sequence[Register], now: float, *, tell: bool, repaired: bool) -> None:
         """Postpone anti-entropy while the registers spread and, with `tell`, queue them as rumours."""
-        self.reconciler.calm_at = max(self.reconciler.calm_at, now + self.config.gossip_interval)
+        self.reconciler.quiescent_at = max(self.reconciler.quiescent_at, now + self.config.gossip_interval)
         if tell:
             # Most peers already have a repaired register, so transmit it only `fanout` times.
-            told = max(0, self.gossip.limit - self.config.fanout) if repaired else 0
+            transmissions = max(0, self.gossip.limit - self.config.fanout) if repaired else 0
             for register in registers:
-                self.rumours.add(register, told)
+                self.rumours.add(register, transmissions)
 
     def _is_in_batch(self, old: Register | None, new: Register, now: float) -> bool:
         """Record a change if it is a capability update, and return whether it belongs to a batch."""
@@ -187,14 +187,14 @@ class StateUpdater:
         if self.state.own.status.live and register.incarnation > self.died_at:
             self.died_at = register.incarnation
             own = self.state.own
-            told_by = self.state.name_of(sender)
-            self.state.events.append(DeclaredDead(own.node_id, own.name, own.address, told_by))
+            reporter = self.state.name_of(sender)
+            self.state.events.append(DeclaredDead(own.node_id, own.name, own.address, reporter))
 
     def _check_isolation(self, now: float) -> None:
         """Emit `Isolated` if this node suspects its peers while receiving nothing from any of them."""
         # A healthy node gets an ack in every probe period, so this tolerates one lost datagram.
         if self.detector.connectivity.isolates(ISOLATION_PERIODS * self.config.probe_period, now):
-            self.state.tell_of_own(Isolated)
+            self.state.emit_local_event(Isolated)
 
     def _explain(self, register: NodeRegister, was_suspect: bool, sender: NodeId | None, why: str) -> None:
         """Record, for logging, why a node is dead or no longer suspect."""
@@ -208,7 +208,7 @@ class StateUpdater:
             why = "suspicion timed out"
             suspicion = self.detector.suspicions.get(register.node_id)
             by = () if suspicion is None else tuple(map(self.state.name_of, suspicion.accusers))
-        findings.found.append(Finding(register, why, tuple(each for each in by if each is not None)))
+        findings.found.append(Finding(register, why, tuple(name for name in by if name is not None)))
 
     def refute(self, incarnation: int, now: float, accuser: NodeId | None = None) -> None:
         """Declare this node alive at `incarnation + 1`, unless it has left.

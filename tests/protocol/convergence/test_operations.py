@@ -27,20 +27,20 @@ def among(pending):
 class Queue:
     """One node's operation queue, with a record of the probes that it requested."""
 
-    def __init__(self, *held: Register) -> None:
+    def __init__(self, *stored: Register) -> None:
         self.state = State(an_id(ME), 100.0)
         self.challenges: list[NodeId] = []
         self.holders = HolderChecks(self.probe, Purpose.CHALLENGE)
         self.own_ids = HolderChecks(self.probe, Purpose.DEFEND)
-        self.operations = Operations(self.state, self.learn, self.holders, self.own_ids, delayed_updates(ME))
-        for register in (a_node(ME), a_node(OTHER), a_node(THIRD), *held):
-            self.learn(register)
+        self.operations = Operations(self.state, self.merge, self.holders, self.own_ids, delayed_updates(ME))
+        for register in (a_node(ME), a_node(OTHER), a_node(THIRD), *stored):
+            self.merge(register)
 
     def probe(self, holder: NodeId, purpose: Purpose, now: float) -> None:
         if purpose is Purpose.CHALLENGE:
             self.challenges.append(holder)
 
-    def learn(self, register: Register, now: float = 0.0) -> None:
+    def merge(self, register: Register, now: float = 0.0) -> None:
         self.state.merge(register, 0.0)
 
     def run(self) -> list[Outcome]:
@@ -72,11 +72,11 @@ def test_operation_completes_when_its_scope_is_reported() -> None:
 def test_synchronous_probe_result_does_not_block_the_queue() -> None:
     queue = Queue(EXISTS, a_presence("g", "a", OTHER))
 
-    def judge(holder: NodeId, purpose: Purpose, now: float) -> None:  # as if it had this node's address
-        queue.learn(a_node(OTHER, 0, Status.DEAD))
+    def probe(holder: NodeId, purpose: Purpose, now: float) -> None:  # as if it had this node's address
+        queue.merge(a_node(OTHER, 0, Status.DEAD))
         queue.holders.answered(holder, False)
 
-    queue.holders._probe = judge
+    queue.holders._probe = probe
     number = queue.operations.submit(Join("g", "a", NOTHING))
     assert queue.run() == [Applied(number)]
 
@@ -140,7 +140,7 @@ def test_losing_concurrent_join_is_refused() -> None:
     queue = Queue(EXISTS)
     queue.operations.submit(Join("g", "a", NOTHING))
     assert queue.run() == [Applied(1)]
-    queue.learn(a_presence("g", "a", OTHER, clock=2))
+    queue.merge(a_presence("g", "a", OTHER, clock=2))
     queue.run()
     queue.own_ids.answered(an_id(OTHER), True)
     queue.run()
@@ -155,7 +155,7 @@ def test_withdrawn_join_does_not_conflict_with_later_owner() -> None:
     queue.operations.submit(Join("g", "a", NOTHING))
     queue.operations.submit(Leave("g", "a", own=True))
     queue.run()
-    queue.learn(a_presence("g", "a", OTHER, clock=3))
+    queue.merge(a_presence("g", "a", OTHER, clock=3))
     queue.operations.reported("g", True)
     assert queue.outcomes() == [Done(1, True), Done(2, True)]
 
@@ -164,7 +164,7 @@ def test_remotely_removed_join_completes_as_unconverged() -> None:
     queue = Queue(EXISTS)
     queue.operations.submit(Join("g", "a", NOTHING))
     queue.run()
-    queue.learn(a_presence("g", "a", ME, clock=2, capabilities=None))
+    queue.merge(a_presence("g", "a", ME, clock=2, capabilities=None))
     queue.run()
     queue.operations.reported("g", True)
     assert queue.outcomes() == [Done(1, False)]
@@ -174,15 +174,15 @@ def test_repeated_joins_of_one_member_each_get_an_outcome() -> None:
     queue = Queue(EXISTS)
     queue.operations.submit(Join("g", "a", NOTHING))
     queue.run()
-    queue.learn(a_presence("g", "a", ME, clock=2, capabilities=None))
+    queue.merge(a_presence("g", "a", ME, clock=2, capabilities=None))
     queue.operations.submit(Join("g", "a", NOTHING))
     queue.run()
-    queue.learn(a_presence("g", "a", OTHER, clock=4))
+    queue.merge(a_presence("g", "a", OTHER, clock=4))
     queue.run()
     queue.own_ids.answered(an_id(OTHER), True)
     queue.run()
     queue.operations.reported("g", True)
-    assert [type(each) for each in queue.outcomes()] == [Refused, Refused]
+    assert [type(outcome) for outcome in queue.outcomes()] == [Refused, Refused]
 
 
 def test_probe_result_applies_to_one_operation_and_one_node() -> None:
@@ -203,7 +203,7 @@ def test_owner_death_unblocks_contested_join() -> None:
     queue = Queue(EXISTS, a_presence("g", "a", OTHER))
     queue.operations.submit(Join("g", "a", NOTHING))
     assert queue.run() == []
-    queue.learn(a_node(OTHER, 0, Status.DEAD))
+    queue.merge(a_node(OTHER, 0, Status.DEAD))
     assert queue.run() == [Applied(1)]
 
 
@@ -211,7 +211,7 @@ def test_owner_change_triggers_a_new_probe() -> None:
     queue = Queue(EXISTS, a_presence("g", "a", OTHER))
     queue.operations.submit(Join("g", "a", NOTHING))
     queue.run()
-    queue.learn(a_presence("g", "a", THIRD, clock=2))
+    queue.merge(a_presence("g", "a", THIRD, clock=2))
     assert queue.run() == []
     assert queue.challenges == [an_id(OTHER), an_id(THIRD)]
     queue.holders.answered(an_id(OTHER), False)
@@ -223,7 +223,7 @@ def test_owner_change_triggers_a_new_probe() -> None:
 def test_refuse_all_fails_every_queued_operation() -> None:
     queue = Queue(EXISTS, a_presence("g", "a", OTHER))
     applied = queue.operations.submit(Create("i"))
-    waiting = [queue.operations.submit(each) for each in (Join("g", "a", NOTHING), Create("h"))]
+    waiting = [queue.operations.submit(command) for command in (Join("g", "a", NOTHING), Create("h"))]
     assert queue.run() == [Applied(applied)]
     error = CoordinatorClosed("shutting down")
     queue.operations.refuse_all(error)
@@ -290,8 +290,8 @@ def test_settle_ignores_later_changes() -> None:
 def test_settle_runs_after_earlier_operations_in_the_same_turn() -> None:
     queue = Queue(EXISTS)
     join, refused, settle, late = (
-        queue.operations.submit(each)
-        for each in (Join("g", "a", NOTHING), Create("g"), Settle("g"), Leave("g", "a"))
+        queue.operations.submit(command)
+        for command in (Join("g", "a", NOTHING), Create("g"), Settle("g"), Leave("g", "a"))
     )
     applied, error, *rest = queue.run()
     assert (applied, rest) == (Applied(join), [Applied(settle), Applied(late)])
@@ -304,7 +304,7 @@ def test_settle_runs_after_earlier_operations_in_the_same_turn() -> None:
 
 def test_settle_queues_behind_a_contested_join() -> None:
     queue = Queue(EXISTS, a_presence("g", "a", OTHER))
-    join, settle = (queue.operations.submit(each) for each in (Join("g", "a", NOTHING), Settle()))
+    join, settle = (queue.operations.submit(command) for command in (Join("g", "a", NOTHING), Settle()))
     assert queue.run() == []
     queue.operations.pending(among([]))
     assert queue.outcomes() == [], "Settle must wait for the join"
@@ -333,7 +333,7 @@ def test_probe_result_is_discarded_when_owner_changes() -> None:
 
 def test_refuse_all_fails_a_queued_settle() -> None:
     queue = Queue(EXISTS, a_presence("g", "a", OTHER))
-    numbers = [queue.operations.submit(each) for each in (Join("g", "a", NOTHING), Settle())]
+    numbers = [queue.operations.submit(command) for command in (Join("g", "a", NOTHING), Settle())]
     queue.run()
     error = CoordinatorClosed("shutting down")
     queue.operations.refuse_all(error)
@@ -360,7 +360,7 @@ def test_exhausted_clock_does_not_block_leaving_other_groups() -> None:
     for command in (Join("h", "a", NOTHING), Join("g", "a", NOTHING)):
         queue.operations.submit(command)
     queue.run()
-    queue.learn(a_presence("g", "a", ME, clock=MAX_COUNTER))
+    queue.merge(a_presence("g", "a", ME, clock=MAX_COUNTER))
     queue.operations.submit(LeaveAll("a"))
     queue.run()
     assert {group: list(queue.state.views[group]) for group in "gh"} == {"g": ["a"], "h": []}

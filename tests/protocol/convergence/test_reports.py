@@ -29,17 +29,17 @@ CONFIG = Config.lan()
 DEADLINE = CONFIG.convergence_deadline
 
 
-class Desk:
+class Reporter:
     """A node's state and its event reports."""
 
-    def __init__(self, *held: Register) -> None:
+    def __init__(self, *stored: Register) -> None:
         self.state = State(an_id(0), 100.0)
         self.reports = Reports(self.state, CONFIG)
-        self.learn(*held)
+        self.merge(*stored)
 
-    def learn(self, *held: Register, now: float = 0.0) -> None:
+    def merge(self, *stored: Register, now: float = 0.0) -> None:
         """Merge registers as a single turn."""
-        for register in held:
+        for register in stored:
             before = self.state.epochs_digest
             self.state.merge(register, now)
             if self.state.epochs_digest != before:
@@ -49,7 +49,7 @@ class Desk:
             self.reports.changed(group, now)
         self.state.views.touched.clear()
 
-    def tell(self, scope: Scope, *, converged: bool = True) -> list[Event]:
+    def report(self, scope: Scope, *, converged: bool = True) -> list[Event]:
         self.reports.report(scope, converged)
         events = list(self.reports.events)
         self.reports.events.clear()
@@ -61,66 +61,66 @@ NODES = (a_node(0), a_node(1), a_node(2))
 
 
 def test_members_are_reported_after_group_creation() -> None:
-    desk = Desk(*NODES, GROUP, a_presence("g", "a", 1))
-    assert desk.reports.waits_for_root("g")
-    assert not desk.reports.waits_for_root(ROOT)
-    assert desk.tell("g", converged=False) == []
-    assert desk.tell(ROOT) == [GroupCreated("g", True)]
-    assert not desk.reports.waits_for_root("g")
-    assert desk.tell("g") == [MemberJoinedGroup("g", True, "a")]
+    reporter = Reporter(*NODES, GROUP, a_presence("g", "a", 1))
+    assert reporter.reports.waits_for_root("g")
+    assert not reporter.reports.waits_for_root(ROOT)
+    assert reporter.report("g", converged=False) == []
+    assert reporter.report(ROOT) == [GroupCreated("g", True)]
+    assert not reporter.reports.waits_for_root("g")
+    assert reporter.report("g") == [MemberJoinedGroup("g", True, "a")]
 
 
 def test_report_returns_false_while_blocked_on_root() -> None:
-    desk = Desk(*NODES, GROUP, a_presence("g", "a", 1))
-    assert desk.reports.report("g", False) is False
-    assert desk.reports.report(ROOT, True) is True
-    assert desk.reports.report("g", True) is True
-    assert desk.reports.report(WHOLE, True) is True
-    assert not desk.reports.pending
+    reporter = Reporter(*NODES, GROUP, a_presence("g", "a", 1))
+    assert reporter.reports.report("g", False) is False
+    assert reporter.reports.report(ROOT, True) is True
+    assert reporter.reports.report("g", True) is True
+    assert reporter.reports.report(WHOLE, True) is True
+    assert not reporter.reports.pending
 
 
 def test_blocked_group_adopts_the_root_deadline() -> None:
-    desk = Desk(*NODES)
-    desk.reports.changed("g", 0.0)
-    desk.learn(GROUP, a_presence("g", "a", 1), now=5.0)
-    assert desk.reports.overdue(DEADLINE) == ["g"]
-    assert desk.tell("g", converged=False) == []
-    assert desk.reports.overdue(DEADLINE) == []
-    assert desk.reports.overdue(5.0 + DEADLINE) == [ROOT, "g"]
+    reporter = Reporter(*NODES)
+    reporter.reports.changed("g", 0.0)
+    reporter.merge(GROUP, a_presence("g", "a", 1), now=5.0)
+    assert reporter.reports.overdue(DEADLINE) == ["g"]
+    assert reporter.report("g", converged=False) == []
+    assert reporter.reports.overdue(DEADLINE) == []
+    assert reporter.reports.overdue(5.0 + DEADLINE) == [ROOT, "g"]
 
 
 def test_deletion_is_reported_after_member_leaves() -> None:
-    desk = Desk(*NODES, GROUP, a_presence("g", "a", 1))
-    desk.tell(ROOT)
-    desk.tell("g")
-    desk.learn(GroupRegister("g", 2))
-    assert desk.tell(ROOT) == [MemberLeftGroup("g", True, "a", "deleted"), GroupDeleted("g", True)]
-    assert desk.tell("g") == []
+    reporter = Reporter(*NODES, GROUP, a_presence("g", "a", 1))
+    reporter.report(ROOT)
+    reporter.report("g")
+    reporter.merge(GroupRegister("g", 2))
+    assert reporter.report(ROOT) == [MemberLeftGroup("g", True, "a", "deleted"), GroupDeleted("g", True)]
+    assert reporter.report("g") == []
 
 
 def test_recreated_group_emits_deletion_and_creation() -> None:
-    desk = Desk(*NODES, GROUP, a_presence("g", "a", 1))
-    desk.tell(ROOT)
-    desk.tell("g")
-    desk.learn(GroupRegister("g", 3), a_presence("g", "a", 1, clock=2, epoch=3))
-    assert desk.tell(ROOT) == [
+    reporter = Reporter(*NODES, GROUP, a_presence("g", "a", 1))
+    reporter.report(ROOT)
+    reporter.report("g")
+    reporter.merge(GroupRegister("g", 3), a_presence("g", "a", 1, clock=2, epoch=3))
+    assert reporter.report(ROOT) == [
         MemberLeftGroup("g", True, "a", "deleted"),
         GroupDeleted("g", True),
         GroupCreated("g", True),
     ]
-    assert desk.tell("g") == [MemberJoinedGroup("g", True, "a")]
+    assert reporter.report("g") == [MemberJoinedGroup("g", True, "a")]
 
 
 def test_transient_empty_group_emits_no_events() -> None:
-    desk = Desk(GROUP, GroupRegister("g", 2))
-    assert desk.tell(ROOT) == []
+    reporter = Reporter(GROUP, GroupRegister("g", 2))
+    assert reporter.report(ROOT) == []
 
 
-def _joined(*more: Register) -> Desk:
-    desk = Desk(*NODES, GROUP, a_presence("g", "a", 1), *more)
-    desk.tell(ROOT)
-    assert desk.tell("g")
-    return desk
+def _joined(*more: Register) -> Reporter:
+    reporter = Reporter(*NODES, GROUP, a_presence("g", "a", 1), *more)
+    reporter.report(ROOT)
+    assert reporter.report("g")
+    return reporter
 
 
 @pytest.mark.parametrize(
@@ -135,66 +135,69 @@ def _joined(*more: Register) -> Desk:
     ],
 )
 def test_leave_event_has_the_correct_reason(then: list[Register], reason: Reason) -> None:
-    desk = _joined()
-    desk.learn(*then)
-    assert desk.tell("g") == [MemberLeftGroup("g", True, "a", reason)]
+    reporter = _joined()
+    reporter.merge(*then)
+    assert reporter.report("g") == [MemberLeftGroup("g", True, "a", reason)]
 
 
 @pytest.mark.parametrize("status", [Status.DEAD, Status.LEFT])
 def test_member_id_takeover_emits_leave_and_join(status: Status) -> None:
-    desk = _joined()
-    desk.learn(a_node(1, 0, status), a_presence("g", "a", 2, clock=2))
+    reporter = _joined()
+    reporter.merge(a_node(1, 0, status), a_presence("g", "a", 2, clock=2))
     reason: Reason = "failed" if status is Status.DEAD else "left"
-    assert desk.tell("g") == [MemberLeftGroup("g", True, "a", reason), MemberJoinedGroup("g", True, "a")]
+    assert reporter.report("g") == [
+        MemberLeftGroup("g", True, "a", reason),
+        MemberJoinedGroup("g", True, "a"),
+    ]
 
 
 def test_handover_by_live_node_is_reported_as_left() -> None:
-    desk = _joined()
-    desk.learn(a_presence("g", "a", 1, clock=2, capabilities=None), a_presence("g", "a", 2, clock=3))
-    assert desk.tell("g")[0] == MemberLeftGroup("g", True, "a", "left")
+    reporter = _joined()
+    reporter.merge(a_presence("g", "a", 1, clock=2, capabilities=None), a_presence("g", "a", 2, clock=3))
+    assert reporter.report("g")[0] == MemberLeftGroup("g", True, "a", "left")
 
 
 def test_only_changed_capabilities_emit_an_update() -> None:
-    desk = _joined()
-    desk.learn(a_presence("g", "a", 1, clock=2, capabilities=b"\x05"))
-    assert desk.tell("g") == [MemberCapabilitiesUpdated("g", True, "a")]
-    desk.learn(a_presence("g", "a", 1, clock=3, capabilities=b"\x05"))
-    assert desk.tell("g") == []
+    reporter = _joined()
+    reporter.merge(a_presence("g", "a", 1, clock=2, capabilities=b"\x05"))
+    assert reporter.report("g") == [MemberCapabilitiesUpdated("g", True, "a")]
+    reporter.merge(a_presence("g", "a", 1, clock=3, capabilities=b"\x05"))
+    assert reporter.report("g") == []
 
 
 def test_deadline_starts_at_first_unreported_change() -> None:
-    desk = Desk(*NODES)
-    assert desk.reports.deadline == inf
-    desk.learn(GROUP, now=5.0)
-    desk.learn(a_presence("g", "a", 1), now=6.0)
-    desk.learn(a_presence("g", "b", 1), now=7.0)
-    assert desk.reports.deadline == 5.0 + DEADLINE
-    assert desk.reports.overdue(5.0 + DEADLINE - 0.1) == []
-    assert desk.reports.overdue(5.0 + DEADLINE) == [ROOT]
-    assert desk.reports.overdue(6.0 + DEADLINE) == [ROOT, "g"]
-    assert desk.tell(ROOT, converged=False) == [GroupCreated("g", False)]
-    assert desk.reports.deadline == 6.0 + DEADLINE
-    assert desk.tell("g", converged=False) == [
+    reporter = Reporter(*NODES)
+    assert reporter.reports.deadline == inf
+    reporter.merge(GROUP, now=5.0)
+    reporter.merge(a_presence("g", "a", 1), now=6.0)
+    reporter.merge(a_presence("g", "b", 1), now=7.0)
+    assert reporter.reports.deadline == 5.0 + DEADLINE
+    assert reporter.reports.overdue(5.0 + DEADLINE - 0.1) == []
+    assert reporter.reports.overdue(5.0 + DEADLINE) == [ROOT]
+    assert reporter.reports.overdue(6.0 + DEADLINE) == [ROOT, "g"]
+    assert reporter.report(ROOT, converged=False) == [GroupCreated("g", False)]
+    assert reporter.reports.deadline == 6.0 + DEADLINE
+    assert reporter.report("g", converged=False) == [
         MemberJoinedGroup("g", False, "a"),
         MemberJoinedGroup("g", False, "b"),
     ]
-    assert desk.reports.deadline == inf
+    assert reporter.reports.deadline == inf
 
 
 def test_expired_group_has_no_pending_deadline() -> None:
-    desk = Desk(*NODES, GROUP)
-    desk.learn(a_presence("g", "a", 1))
-    desk.tell(ROOT)
-    desk.reports.forget("g")
-    assert desk.reports.deadline == inf
+    reporter = Reporter(*NODES, GROUP)
+    reporter.merge(a_presence("g", "a", 1))
+    reporter.report(ROOT)
+    reporter.reports.forget("g")
+    assert reporter.reports.deadline == inf
 
 
 def test_expired_group_reports_visible_members_before_deletion() -> None:
-    desk = Desk(*NODES, GROUP)
-    desk.tell(ROOT)
-    desk.learn(a_presence("g", "a", 1))
-    desk.reports.forget("g")
-    assert desk.reports.events == [
+    reporter = Reporter(*NODES, GROUP)
+    reporter.report(ROOT)
+    reporter.merge(a_presence("g", "a", 1))
+    reporter.reports.forget("g")
+    assert reporter.reports.events == [
         MemberJoinedGroup("g", False, "a"),
         MemberLeftGroup("g", False, "a", "left"),
         GroupDeleted("g", False),
@@ -203,12 +206,12 @@ def test_expired_group_reports_visible_members_before_deletion() -> None:
 
 @pytest.mark.parametrize("forgotten", [False, True])
 def test_transient_group_with_visible_members_is_reported(forgotten: bool) -> None:
-    desk = Desk(*NODES, GROUP)
-    desk.learn(a_presence("g", "b", 1), a_presence("g", "a", 1))
-    desk.learn(GroupRegister("g", 2))
+    reporter = Reporter(*NODES, GROUP)
+    reporter.merge(a_presence("g", "b", 1), a_presence("g", "a", 1))
+    reporter.merge(GroupRegister("g", 2))
     if forgotten:
-        desk.reports.forget("g")
-    assert desk.tell(WHOLE if forgotten else ROOT) == [
+        reporter.reports.forget("g")
+    assert reporter.report(WHOLE if forgotten else ROOT) == [
         GroupCreated("g", False),
         MemberJoinedGroup("g", False, "a"),
         MemberLeftGroup("g", False, "a", "deleted"),
@@ -216,7 +219,7 @@ def test_transient_group_with_visible_members_is_reported(forgotten: bool) -> No
         MemberLeftGroup("g", False, "b", "deleted"),
         GroupDeleted("g", False),
     ]
-    assert desk.tell("g") == []
+    assert reporter.report("g") == []
 
 
 @given(
@@ -226,17 +229,17 @@ def test_transient_group_with_visible_members_is_reported(forgotten: bool) -> No
 def test_replayed_events_reproduce_the_last_reported_view(
     steps: list[Register | Scope], converged: bool
 ) -> None:
-    desk = Desk(*NODES)
+    reporter = Reporter(*NODES)
     groups: set[str] = set()
     members: dict[str, set[str]] = {"g": set(), "h": set()}
     shown: set[tuple[str, str]] = set()
     joined: set[tuple[str, str]] = set()
     for step in [*steps, ROOT, "g", "h"]:
         if not isinstance(step, int | str):
-            desk.learn(step)
-            shown |= {(group, member) for group in members for member in desk.state.views[group]}
+            reporter.merge(step)
+            shown |= {(group, member) for group in members for member in reporter.state.views[group]}
             continue
-        for event in desk.tell(step, converged=converged):
+        for event in reporter.report(step, converged=converged):
             match event:
                 case GroupCreated(group):
                     assert group not in groups
@@ -244,8 +247,8 @@ def test_replayed_events_reproduce_the_last_reported_view(
                 case GroupDeleted(group):
                     assert not members[group]
                     groups.remove(group)
-                case MemberJoinedGroup(group, told, member):
-                    assert converged or not told
+                case MemberJoinedGroup(group, is_converged, member):
+                    assert converged or not is_converged
                     assert member not in members[group]
                     members[group].add(member)
                     joined.add((group, member))
@@ -254,43 +257,46 @@ def test_replayed_events_reproduce_the_last_reported_view(
                 case MemberCapabilitiesUpdated(group, _, member):
                     assert member in members[group]
         if isinstance(step, str):
-            assert members[step] == set(desk.reports.reported(step))
-    epochs = {group: register.epoch for group, register in desk.state.replica.groups.items()}
+            assert members[step] == set(reporter.reports.reported(step))
+    epochs = {group: register.epoch for group, register in reporter.state.replica.groups.items()}
     assert groups == {group for group, epoch in epochs.items() if epoch % 2}
     assert shown == joined, "every visible member must have a join event"
     for group in ("g", "h"):
-        assert members[group] == set(desk.state.views[group])
-        assert desk.reports.reported(group) == desk.state.views[group]
+        assert members[group] == set(reporter.state.views[group])
+        assert reporter.reports.reported(group) == reporter.state.views[group]
 
 
 def test_transient_member_emits_join_and_leave() -> None:
-    desk = Desk(*NODES, GROUP)
-    desk.tell(ROOT)
-    desk.learn(a_presence("g", "a", 1))
-    desk.learn(a_presence("g", "a", 1, clock=2, capabilities=None))
-    assert desk.tell("g") == [MemberJoinedGroup("g", False, "a"), MemberLeftGroup("g", False, "a", "left")]
-    assert desk.tell("g") == []
+    reporter = Reporter(*NODES, GROUP)
+    reporter.report(ROOT)
+    reporter.merge(a_presence("g", "a", 1))
+    reporter.merge(a_presence("g", "a", 1, clock=2, capabilities=None))
+    assert reporter.report("g") == [
+        MemberJoinedGroup("g", False, "a"),
+        MemberLeftGroup("g", False, "a", "left"),
+    ]
+    assert reporter.report("g") == []
 
 
 def test_visible_member_emits_one_join() -> None:
-    desk = Desk(*NODES, GROUP)
-    desk.tell(ROOT)
-    desk.learn(a_presence("g", "a", 1))
-    assert desk.tell("g") == [MemberJoinedGroup("g", True, "a")]
+    reporter = Reporter(*NODES, GROUP)
+    reporter.report(ROOT)
+    reporter.merge(a_presence("g", "a", 1))
+    assert reporter.report("g") == [MemberJoinedGroup("g", True, "a")]
 
 
 def test_temporarily_absent_member_emits_leave_and_join() -> None:
-    desk = _joined()
-    desk.learn(a_node(1, 0, Status.DEAD))
-    desk.learn(a_node(1, 1))
+    reporter = _joined()
+    reporter.merge(a_node(1, 0, Status.DEAD))
+    reporter.merge(a_node(1, 1))
     expected = [MemberLeftGroup("g", False, "a", "failed"), MemberJoinedGroup("g", True, "a")]
-    assert desk.tell("g") == expected
-    assert desk.tell("g") == []
+    assert reporter.report("g") == expected
+    assert reporter.report("g") == []
 
 
 def test_failed_member_emits_one_leave() -> None:
-    desk = _joined()
-    desk.learn(a_node(1, 0, Status.DEAD))
-    assert desk.tell("g") == [MemberLeftGroup("g", True, "a", "failed")]
-    desk.learn(a_node(1, 1))
-    assert desk.tell("g") == [MemberJoinedGroup("g", True, "a")]
+    reporter = _joined()
+    reporter.merge(a_node(1, 0, Status.DEAD))
+    assert reporter.report("g") == [MemberLeftGroup("g", True, "a", "failed")]
+    reporter.merge(a_node(1, 1))
+    assert reporter.report("g") == [MemberJoinedGroup("g", True, "a")]

@@ -16,13 +16,19 @@ from gossipgroups.protocol.ids import ANYBODY, Address, NodeId, Peer
 from gossipgroups.protocol.keys import Key, KeyRing
 from gossipgroups.protocol.node import Node
 from gossipgroups.protocol.receiving.filter import (
-    COOKIES_A_SECOND,
+    COOKIE_RATE,
     FOR_ANOTHER,
     UNKNOWN_SENDERS,
     UNPROVED,
     DatagramFilter,
 )
-from gossipgroups.protocol.receiving.host_limits import FLOOD, HOST_RATE, HOSTS, STRANGERS_RATE, HostLimits
+from gossipgroups.protocol.receiving.host_limits import (
+    FLOOD,
+    GLOBAL_RATE,
+    HOST_RATE,
+    MAX_TRACKED_HOSTS,
+    HostLimits,
+)
 from gossipgroups.protocol.state import State
 from gossipgroups.protocol.status import Status
 from gossipgroups.protocol.swim.moves import Moves
@@ -129,10 +135,10 @@ class Rig:
             self.replica.merge(a_node(number))
         self.outbox = Outbox(ME, TaggedSeal(CLUSTER))
         self.awaited: set[int] = set()
-        self.went: Address | None = None
+        self.ping_target: Address | None = None
         """The destination of the awaited pings, if it is not the advertised address."""
-        self.probed_at_home: list[NodeId] = []
-        self.moves = Moves(lambda node_id, purpose, now: self.probed_at_home.append(node_id))
+        self.old_address_probes: list[NodeId] = []
+        self.moves = Moves(lambda node_id, purpose, now: self.old_address_probes.append(node_id))
         self.filter = DatagramFilter(
             ME, self.replica, self.outbox, random.Random(1), self, self.moves, sealed=sealed
         )
@@ -140,18 +146,19 @@ class Rig:
 
     def is_answer(self, message: Message) -> bool:
         return any(
-            isinstance(each, Ack | Cookie) and each.number in self.awaited for each in message.sections
+            isinstance(section, Ack | Cookie) and section.number in self.awaited
+            for section in message.sections
         )
 
     def pinged_at(self, message: Message) -> Address | None:
-        home = self.replica.nodes.get(message.sender)
-        at = self.went or (None if home is None else home.address)
+        register = self.replica.nodes.get(message.sender)
+        at = self.ping_target or (None if register is None else register.address)
         return at if self.is_answer(message) else None
 
     def ping_again(self, number: int, now: float) -> bytes:
         return pack_section(Ping(number, 0, 0))
 
-    def asked(self) -> list[Peer]:
+    def challenged(self) -> list[Peer]:
         """Return the peers that were sent a cookie since the last call."""
         return [
             Peer(opened(datagram).receiver, address)
@@ -160,7 +167,7 @@ class Rig:
             if isinstance(section, Cookie)
         ]
 
-    def give(
+    def deliver(
         self,
         sender: int,
         *sections: Section,
@@ -185,44 +192,44 @@ class Rig:
 
 def test_sequence_numbers_are_accepted_once_per_sender() -> None:
     rig = Rig()
-    assert rig.give(1, number=5) is None
-    assert rig.give(1, number=5) == "replayed"
-    assert rig.give(2, number=5) is None
-    assert rig.give(1, number=4) is None
-    assert rig.give(1, number=4) == "replayed"
+    assert rig.deliver(1, number=5) is None
+    assert rig.deliver(1, number=5) == "replayed"
+    assert rig.deliver(2, number=5) is None
+    assert rig.deliver(1, number=4) is None
+    assert rig.deliver(1, number=4) == "replayed"
 
 
 def test_misdirected_datagram_from_unknown_sender_is_rejected() -> None:
     rig = Rig()
-    assert rig.give(7, to=an_id(2)) == FOR_ANOTHER
+    assert rig.deliver(7, to=an_id(2)) == FOR_ANOTHER
     assert len(rig.filter) == 0
 
 
 def test_new_source_requires_cookie_sent_to_advertised_address() -> None:
     rig = Rig()
-    assert rig.give(1, source=an_address(50), now=0.0) == "elsewhere"
-    assert rig.asked() == [a_peer(1)], "the challenge must go to the advertised address"
+    assert rig.deliver(1, source=an_address(50), now=0.0) == "elsewhere"
+    assert rig.challenged() == [a_peer(1)], "the challenge must go to the advertised address"
     assert len(rig.filter) == 0, "a rejected datagram must not create a replay window"
-    assert rig.give(1, source=an_address(1), now=1.0) is None
-    assert rig.give(1, source=an_address(50), now=1.0) == "elsewhere"
-    assert rig.asked() == [a_peer(1)]
-    assert rig.give(1, source=an_address(50), now=1.5) == "elsewhere"
-    assert rig.asked() == [], "at most one challenge per second"
-    assert rig.give(1, source=an_address(1), now=2.0) is None
+    assert rig.deliver(1, source=an_address(1), now=1.0) is None
+    assert rig.deliver(1, source=an_address(50), now=1.0) == "elsewhere"
+    assert rig.challenged() == [a_peer(1)]
+    assert rig.deliver(1, source=an_address(50), now=1.5) == "elsewhere"
+    assert rig.challenged() == [], "at most one challenge per second"
+    assert rig.deliver(1, source=an_address(1), now=2.0) is None
     elsewhere = rig.filter._cookies.make(Peer(an_id(1), an_address(50)), 2.0)
-    assert rig.give(1, Proof(elsewhere), source=an_address(50), now=2.0) == "elsewhere"
-    rig.awaited, rig.went = {5}, an_address(50)
-    assert rig.give(1, Ack(5, 0), source=an_address(50), now=2.0) == "elsewhere"
+    assert rig.deliver(1, Proof(elsewhere), source=an_address(50), now=2.0) == "elsewhere"
+    rig.awaited, rig.ping_target = {5}, an_address(50)
+    assert rig.deliver(1, Ack(5, 0), source=an_address(50), now=2.0) == "elsewhere"
     cookie = rig.filter._cookies.make(a_peer(1), 2.0)
-    assert rig.give(1, Proof(cookie), source=an_address(50), now=2.0) is None
-    assert rig.give(1, source=an_address(50), now=1e6) is None
-    assert rig.give(1, source=an_address(51), now=1e6) == "elsewhere"
-    assert rig.give(1, source=an_address(1), now=1e6) is None
+    assert rig.deliver(1, Proof(cookie), source=an_address(50), now=2.0) is None
+    assert rig.deliver(1, source=an_address(50), now=1e6) is None
+    assert rig.deliver(1, source=an_address(51), now=1e6) == "elsewhere"
+    assert rig.deliver(1, source=an_address(1), now=1e6) is None
 
 
 def test_rejected_cookie_is_echoed_to_advertised_address() -> None:
     rig = Rig()
-    assert rig.give(1, Cookie(0, b"12345678"), source=an_address(50)) == "elsewhere"
+    assert rig.deliver(1, Cookie(0, b"12345678"), source=an_address(50)) == "elsewhere"
     ((datagram, address),) = rig.outbox.drain(lambda room: [], lambda peer: b"")
     assert address == an_address(1)
     assert opened(datagram).sections == [Proof(b"12345678")]
@@ -231,50 +238,52 @@ def test_rejected_cookie_is_echoed_to_advertised_address() -> None:
 def test_move_requires_validated_new_address_and_vacated_old_one() -> None:
     rig = Rig()
     new = an_address(50)
-    assert rig.give(1) is None
-    assert rig.give(1, source=new, new_address=new) == "elsewhere"
-    assert rig.asked() == [Peer(an_id(1), new)], "the new address must be challenged"
-    assert rig.probed_at_home == []
+    assert rig.deliver(1) is None
+    assert rig.deliver(1, source=new, new_address=new) == "elsewhere"
+    assert rig.challenged() == [Peer(an_id(1), new)], "the new address must be challenged"
+    assert rig.old_address_probes == []
     proof = Proof(rig.filter._cookies.make(Peer(an_id(1), new), 0.0))
-    assert rig.give(1, proof, source=new, new_address=new) == "elsewhere"
-    assert rig.probed_at_home == [an_id(1)]
+    assert rig.deliver(1, proof, source=new, new_address=new) == "elsewhere"
+    assert rig.old_address_probes == [an_id(1)]
     rig.moves.answered(an_id(1), is_there=True)
-    assert rig.give(1, proof, source=new, new_address=new) == "elsewhere", "a clone has moved, not the node"
-    assert rig.probed_at_home == [an_id(1)] * 2
+    assert rig.deliver(1, proof, source=new, new_address=new) == "elsewhere", (
+        "a clone has moved, not the node"
+    )
+    assert rig.old_address_probes == [an_id(1)] * 2
     rig.moves.answered(an_id(1), is_there=False)
-    assert rig.give(1, proof, source=new, new_address=new) is None
-    assert rig.give(1, source=new, now=1.0) == "elsewhere", "the new register has not been merged"
+    assert rig.deliver(1, proof, source=new, new_address=new) is None
+    assert rig.deliver(1, source=new, now=1.0) == "elsewhere", "the new register has not been merged"
 
 
 def test_unknown_seed_may_reply_from_another_address() -> None:
     rig = Rig()
-    assert rig.give(7, source=an_address(50)) is None
-    assert rig.give(7, source=an_address(51)) == "elsewhere"
-    assert rig.asked() == [Peer(an_id(7), an_address(51))], "this may be the advertised address"
+    assert rig.deliver(7, source=an_address(50)) is None
+    assert rig.deliver(7, source=an_address(51)) == "elsewhere"
+    assert rig.challenged() == [Peer(an_id(7), an_address(51))], "this may be the advertised address"
     rig.awaited = {5}
-    assert rig.give(7, Ack(5, 0), source=an_address(51)) is None
+    assert rig.deliver(7, Ack(5, 0), source=an_address(51)) is None
 
 
 def test_misdirected_datagram_consumes_number_but_keeps_sender_address() -> None:
     rig = Rig()
     cookie = Proof(rig.filter._cookies.make(a_peer(1), 0.0))
-    assert rig.give(1, cookie, source=an_address(50)) is None
-    assert rig.give(1, number=9, to=an_id(2)) is None, "a NotMe reply is allowed"
-    assert rig.give(1, number=9, to=an_id(2)) == "replayed"
-    assert rig.give(1, number=9) == "replayed"
-    assert rig.give(1, number=10, source=an_address(50)) is None, "the source address must stay valid"
-    assert rig.give(2, number=4, to=an_id(1)) is None, "the sender has a register"
-    assert rig.give(2, number=4) == "replayed"
-    assert rig.give(7, to=an_id(1)) == FOR_ANOTHER
+    assert rig.deliver(1, cookie, source=an_address(50)) is None
+    assert rig.deliver(1, number=9, to=an_id(2)) is None, "a NotMe reply is allowed"
+    assert rig.deliver(1, number=9, to=an_id(2)) == "replayed"
+    assert rig.deliver(1, number=9) == "replayed"
+    assert rig.deliver(1, number=10, source=an_address(50)) is None, "the source address must stay valid"
+    assert rig.deliver(2, number=4, to=an_id(1)) is None, "the sender has a register"
+    assert rig.deliver(2, number=4) == "replayed"
+    assert rig.deliver(7, to=an_id(1)) == FOR_ANOTHER
     rig.filter.forget(an_id(2))
-    assert rig.give(2, number=5, to=an_id(1)) == FOR_ANOTHER, "an evicted sender must prove freshness"
+    assert rig.deliver(2, number=5, to=an_id(1)) == FOR_ANOTHER, "an evicted sender must prove freshness"
 
 
 def test_wildcard_ping_from_known_sender_gets_one_reply() -> None:
     rig = Rig()
-    assert rig.give(1) is None
-    assert rig.give(1, Ping(3, 0, 0), number=5, to=ANYBODY) is None
-    assert rig.asked() == [a_peer(1)]
+    assert rig.deliver(1) is None
+    assert rig.deliver(1, Ping(3, 0, 0), number=5, to=ANYBODY) is None
+    assert rig.challenged() == [a_peer(1)]
     with pytest.raises(BadPacket, match="replayed"):
         rig.filter.check_replay(Header(an_id(1), ANYBODY, 5))
 
@@ -283,68 +292,72 @@ def test_cookie_replies_are_limited_by_size_and_rate() -> None:
     rig = Rig()
     message = Message(an_id(9), ANYBODY, 1, [Ping(2**31, 0, 0)])
     rig.filter.accept(message, an_address(9), 48, 0.0)
-    assert rig.asked() == []
-    for _ in range(int(COOKIES_A_SECOND) + 5):
+    assert rig.challenged() == []
+    for _ in range(int(COOKIE_RATE) + 5):
         rig.filter.accept(message, an_address(9), 49, 0.0)
-    assert len(rig.asked()) == COOKIES_A_SECOND
+    assert len(rig.challenged()) == COOKIE_RATE
     rig.filter.accept(message, an_address(9), 49, 0.01)
-    assert rig.asked() == [a_peer(9)]
+    assert rig.challenged() == [a_peer(9)]
 
 
 def test_new_senders_must_prove_freshness_after_an_eviction() -> None:
     rig = Rig()
-    assert rig.give(1, number=7) is None
+    assert rig.deliver(1, number=7) is None
     rig.filter.forget(an_id(2))
-    assert rig.give(1, number=8) is None, "node 2 was not known"
+    assert rig.deliver(1, number=8) is None, "node 2 was not known"
     before = rig.filter._cookies.make(a_peer(1), 5.0)
     rig.filter.forget(an_id(1))
-    assert rig.give(1, Ping(3, 0, 0), number=8) == "replayed"
-    assert rig.give(1, Ping(3, 0, 0), number=9) == UNPROVED
-    assert rig.give(1, Proof(before), number=9, now=5.0) == UNPROVED, "an old cookie may be a replay"
+    assert rig.deliver(1, Ping(3, 0, 0), number=8) == "replayed"
+    assert rig.deliver(1, Ping(3, 0, 0), number=9) == UNPROVED
+    assert rig.deliver(1, Proof(before), number=9, now=5.0) == UNPROVED, "an old cookie may be a replay"
     cookie = rig.filter._cookies.make(a_peer(1), 5.0)
-    assert rig.give(1, Proof(bytes(8)), number=9, now=5.0) == UNPROVED
-    assert rig.give(2, Proof(cookie), now=5.0) == UNPROVED
-    assert rig.give(1, Proof(cookie), number=9, now=5.0 + 2 * COOKIE_SECONDS) == UNPROVED
-    assert rig.give(1, Proof(cookie), number=10, now=5.0) is None
-    assert rig.give(1, number=10, now=5.0) == "replayed"
-    assert rig.give(1, number=9, now=5.0) == "replayed", "a lower number may be a replay"
-    assert rig.give(1, number=11, now=5.0) is None
+    assert rig.deliver(1, Proof(bytes(8)), number=9, now=5.0) == UNPROVED
+    assert rig.deliver(2, Proof(cookie), now=5.0) == UNPROVED
+    assert rig.deliver(1, Proof(cookie), number=9, now=5.0 + 2 * COOKIE_SECONDS) == UNPROVED
+    assert rig.deliver(1, Proof(cookie), number=10, now=5.0) is None
+    assert rig.deliver(1, number=10, now=5.0) == "replayed"
+    assert rig.deliver(1, number=9, now=5.0) == "replayed", "a lower number may be a replay"
+    assert rig.deliver(1, number=11, now=5.0) is None
     rig.awaited = {77}
-    assert rig.give(2, Ack(76, 0)) == UNPROVED
-    assert rig.give(2, Ack(77, 0)) is None
+    assert rig.deliver(2, Ack(76, 0)) == UNPROVED
+    assert rig.deliver(2, Ack(77, 0)) is None
 
 
 def test_clone_of_expired_node_cannot_reuse_its_sequence_numbers() -> None:
     rig = Rig()
-    assert rig.give(1, number=90) is None
-    assert rig.give(1, number=100) is None
+    assert rig.deliver(1, number=90) is None
+    assert rig.deliver(1, number=100) is None
     rig.replica.drop(rig.replica.nodes[an_id(1)])
     rig.filter.forget(an_id(1))
     there = Peer(an_id(1), an_address(50))
     proof = Proof(rig.filter._cookies.make(there, 5.0))
-    assert rig.give(1, proof, number=20, source=there.address, now=5.0) == "replayed"
-    assert rig.give(1, number=100, now=5.0) == "replayed"
-    assert rig.give(1, proof, number=101, source=there.address, now=5.0) is None, "a higher number is fresh"
-    assert rig.give(1, number=100, source=there.address, now=5.0) == "replayed"
-    assert rig.give(1, number=102, source=there.address, now=5.0) is None
+    assert rig.deliver(1, proof, number=20, source=there.address, now=5.0) == "replayed"
+    assert rig.deliver(1, number=100, now=5.0) == "replayed"
+    assert rig.deliver(1, proof, number=101, source=there.address, now=5.0) is None, (
+        "a higher number is fresh"
+    )
+    assert rig.deliver(1, number=100, source=there.address, now=5.0) == "replayed"
+    assert rig.deliver(1, number=102, source=there.address, now=5.0) is None
 
 
 @pytest.mark.parametrize("sealed", [True, False], ids=["with keys", "without keys"])
 def test_replay_from_evicted_sender_is_rejected(sealed: bool) -> None:
     rig = Rig(sealed=sealed)
-    rig.give(1)
+    rig.deliver(1)
     rig.filter.forget(an_id(1))
 
     def prove(sender: int, number: int) -> str | None:
-        return rig.give(sender, Proof(rig.filter._cookies.make(a_peer(sender), 5.0)), number=number)
+        return rig.deliver(sender, Proof(rig.filter._cookies.make(a_peer(sender), 5.0)), number=number)
 
     cookie = Proof(rig.filter._cookies.make(a_peer(3), 0.0))
-    assert rig.give(3, cookie, number=5) is None
+    assert rig.deliver(3, cookie, number=5) is None
     for sender in range(4, 4 + UNKNOWN_SENDERS):
         assert prove(sender, 1) is None
     assert len(rig.filter) == UNKNOWN_SENDERS
-    assert rig.give(3, cookie, number=5) == "replayed"
-    assert rig.give(3, cookie, number=6) == (UNPROVED if sealed else None), "forged ids must not expire cookies"
+    assert rig.deliver(3, cookie, number=5) == "replayed"
+    assert rig.deliver(3, cookie, number=6) == (UNPROVED if sealed else None), (
+        "forged ids must not expire cookies"
+    )
     for sender in range(2000, 2000 + 3 * UNKNOWN_SENDERS):
         assert prove(sender, 1) is None
     assert len(rig.filter._dropped_numbers) == UNKNOWN_SENDERS
@@ -352,50 +365,50 @@ def test_replay_from_evicted_sender_is_rejected(sealed: bool) -> None:
 
 def test_sequence_number_zero_is_rejected() -> None:
     rig = Rig()
-    assert rig.give(1, number=0) == "replayed"
-    assert rig.give(7, number=0) == "replayed"
+    assert rig.deliver(1, number=0) == "replayed"
+    assert rig.deliver(7, number=0) == "replayed"
     assert len(rig.filter) == 0
-    assert rig.give(1, number=1) is None
+    assert rig.deliver(1, number=1) is None
     rig.filter.forget(an_id(1))
-    assert rig.give(7, Proof(rig.filter._cookies.make(a_peer(7), 0.0)), number=0) == "replayed"
+    assert rig.deliver(7, Proof(rig.filter._cookies.make(a_peer(7), 0.0)), number=0) == "replayed"
 
 
 def test_unknown_sender_must_prove_freshness_without_encryption() -> None:
     rig = Rig(sealed=False)
-    assert rig.give(1) is None
-    assert rig.give(5) == UNPROVED
-    assert rig.give(5, Proof(rig.filter._cookies.make(a_peer(5), 0.0))) is None
-    assert rig.give(5) is None
+    assert rig.deliver(1) is None
+    assert rig.deliver(5) == UNPROVED
+    assert rig.deliver(5, Proof(rig.filter._cookies.make(a_peer(5), 0.0))) is None
+    assert rig.deliver(5) is None
 
 
 def test_cookie_does_not_trigger_a_cookie_reply() -> None:
     rig = Rig(sealed=False)
-    assert rig.give(8, Cookie(0, bytes(8))) == "unproved"
-    assert rig.asked() == []
-    assert rig.give(8, Nack(1)) == "unproved"
-    assert rig.give(8, Ping(5, 0, 0), Cookie(0, bytes(8))) == "unproved"
-    assert len(rig.asked()) == 2
+    assert rig.deliver(8, Cookie(0, bytes(8))) == "unproved"
+    assert rig.challenged() == []
+    assert rig.deliver(8, Nack(1)) == "unproved"
+    assert rig.deliver(8, Ping(5, 0, 0), Cookie(0, bytes(8))) == "unproved"
+    assert len(rig.challenged()) == 2
 
 
 def test_challenges_to_advertised_address_are_rate_limited() -> None:
     rig = Rig(sealed=False)
     for now in (0.0, 0.5, 0.9, 1.1):
         for _ in range(3):
-            assert rig.give(1, Nack(1), source=an_address(9), now=now) == "elsewhere"
-    assert rig.asked() == [a_node(1).peer] * 2
+            assert rig.deliver(1, Nack(1), source=an_address(9), now=now) == "elsewhere"
+    assert rig.challenged() == [a_node(1).peer] * 2
 
 
 def test_ack_validates_a_new_source_address() -> None:
     rig = Rig()
     away = an_address(9)
-    assert rig.give(1, Ack(5, 0), source=away) == "elsewhere"
+    assert rig.deliver(1, Ack(5, 0), source=away) == "elsewhere"
     rig.awaited.add(5)
-    assert rig.give(1, Ack(5, 0), source=away) is None
+    assert rig.deliver(1, Ack(5, 0), source=away) is None
     rig.awaited.clear()
-    assert rig.give(1, Nack(1), source=away) is None, "the new source must be remembered"
+    assert rig.deliver(1, Nack(1), source=away) is None, "the new source must be remembered"
 
 
-class Moved(Wire):
+class NatWire(Wire):
     """A network in which some nodes' source addresses differ from their advertised addresses."""
 
     def __init__(self) -> None:
@@ -407,7 +420,7 @@ class Moved(Wire):
 
 
 def test_node_behind_nat_and_joiner_validate_each_other() -> None:
-    wire = Moved()
+    wire = NatWire()
     seed = wire.add()
     one = wire.add(seeds=[seed])
     wire.run(5)
@@ -438,15 +451,15 @@ def test_unknown_peers_do_not_exchange_cookies_forever() -> None:
 
 def test_unknown_sender_table_evicts_oldest_entry() -> None:
     rig = Rig()
-    assert rig.give(1) is None
+    assert rig.deliver(1) is None
     for sender in range(3, 3 + UNKNOWN_SENDERS):
-        assert rig.give(sender) is None
+        assert rig.deliver(sender) is None
     assert len(rig.filter) == UNKNOWN_SENDERS + 1
-    assert rig.give(UNKNOWN_SENDERS + 5) is None
+    assert rig.deliver(UNKNOWN_SENDERS + 5) is None
     assert len(rig.filter) == UNKNOWN_SENDERS + 1
-    assert rig.give(3) == UNPROVED
-    assert rig.give(1) is None, "known senders must not be evicted"
-    assert rig.give(4) is None
+    assert rig.deliver(3) == UNPROVED
+    assert rig.deliver(1) is None, "known senders must not be evicted"
+    assert rig.deliver(4) is None
 
 
 # The filter within a node.
@@ -463,13 +476,13 @@ def a_lone_node(ring: KeyRing | None = None, number: int = 0) -> Node:
     )
 
 
-def told(node: Node, datagram: bytes, source: Address = an_address(9), now: float = 1.0) -> list[bytes]:  # noqa: B008
+def replies_to(node: Node, datagram: bytes, source: Address = an_address(9), now: float = 1.0) -> list[bytes]:  # noqa: B008
     node.receive(datagram, source, now)
     node.tick(now)
     return [sent for sent, address in node.datagrams(now) if address == source]
 
 
-QUESTIONS: list[list[Section]] = [
+REQUESTS: list[list[Section]] = [
     [Ping(1, 2**63, 0)],
     [Proof(NO_COOKIE), Ping(1, 2**63, 0)],
     [Buckets(2**64 - 1, bytes(range(1, 65)) * 8), Ping(2**32 - 1, 1, 0)],
@@ -481,7 +494,7 @@ QUESTIONS: list[list[Section]] = [
 
 
 @pytest.mark.parametrize("to_anybody", [True, False], ids=["to anybody", "to the node"])
-@pytest.mark.parametrize("sections", QUESTIONS, ids=[f"request {n}" for n in range(len(QUESTIONS))])
+@pytest.mark.parametrize("sections", REQUESTS, ids=[f"request {n}" for n in range(len(REQUESTS))])
 def test_no_amplification_before_address_validation_without_encryption(
     sections: list[Section], to_anybody: bool
 ) -> None:
@@ -494,14 +507,14 @@ def test_no_amplification_before_address_validation_without_encryption(
     for number in range(1, 5):
         datagram = sealed_as(Header(an_id(9), ANYBODY if to_anybody else node.node_id, number), *sections)
         sent += len(datagram)
-        got = told(node, datagram)
-        assert sum(map(len, got)) <= len(datagram)
+        replies = replies_to(node, datagram)
+        assert sum(map(len, replies)) <= len(datagram)
     if to_anybody:
         assert an_id(9) not in node.state.replica.nodes
-        assert all(type(each) is Cookie for datagram in got for each in opened(datagram).sections)
+        assert all(type(section) is Cookie for datagram in replies for section in opened(datagram).sections)
 
 
-def _one_of_many(node: Node, count: int = 300) -> None:
+def _populate(node: Node, count: int = 300) -> None:
     """Give a node many live peers, and a departed peer with number 9."""
     for number in range(20, 20 + count):
         node._merge(a_node(number), 0.0)
@@ -513,15 +526,15 @@ def _one_of_many(node: Node, count: int = 300) -> None:
 
 def test_unvalidated_leaver_causes_no_amplification_in_later_turns() -> None:
     node = a_lone_node()
-    _one_of_many(node)
+    _populate(node)
     assert ROOT in node._convergence.open
     datagram = sealed(9, node.node_id, AskSettling(0, []))
-    got = told(node, datagram)
+    replies = replies_to(node, datagram)
     node._convergence.open.clear()  # the root scope converges
     for now in (2.0, 3.0, 4.0):
         node.tick(now)
-        got += [sent for sent, address in node.datagrams(now) if address == an_address(9)]
-    assert sum(map(len, got)) <= len(datagram)
+        replies += [sent for sent, address in node.datagrams(now) if address == an_address(9)]
+    assert sum(map(len, replies)) <= len(datagram)
 
 
 def test_ping_req_from_dead_node_requires_validated_address() -> None:
@@ -538,34 +551,34 @@ def test_ping_req_from_dead_node_requires_validated_address() -> None:
 
 def test_validated_leaver_is_notified_when_its_leave_converges() -> None:
     node = a_lone_node()
-    _one_of_many(node)
+    _populate(node)
     meet(node, 9, 1.0)
-    assert told(node, sealed(9, node.node_id, AskSettling(0, []))) == []
+    assert replies_to(node, sealed(9, node.node_id, AskSettling(0, []))) == []
     node._convergence.open.clear()
     node.tick(2.0)
-    (farewell,) = [sent for sent, address in node.datagrams(2.0) if address == an_address(9)]
-    assert [type(section) for section in opened(farewell).sections] == [Settling]
+    (confirmation,) = [sent for sent, address in node.datagrams(2.0) if address == an_address(9)]
+    assert [type(section) for section in opened(confirmation).sections] == [Settling]
 
 
 @pytest.mark.parametrize("proved", [False, True])
 def test_convergence_reply_to_unvalidated_address_is_size_limited(proved: bool) -> None:
     node = a_lone_node()
-    _one_of_many(node)
+    _populate(node)
     if proved:
         meet(node, 25, 1.0)
     entry = Entry(ROOT, 0, node._convergence[ROOT].digest, b"")
     datagram = sealed(25, node.node_id, AskSettling(node.state.live.digest, [entry] * 30))
-    told_of = [
-        each
-        for answer in told(node, datagram, an_address(25))
+    entries = [
+        reply_entry
+        for answer in replies_to(node, datagram, an_address(25))
         for section in opened(answer).sections
         if isinstance(section, Settling)
-        for each in section.entries
+        for reply_entry in section.entries
     ]
-    assert len(told_of) == 1, "expected one entry per scope"
+    assert len(entries) == 1, "expected one entry per scope"
     one = sealed(25, node.node_id, AskSettling(node.state.live.digest, [entry]))
-    got = told(node, one, an_address(25))
-    assert (sum(map(len, got)) > len(one)) == proved
+    replies = replies_to(node, one, an_address(25))
+    assert (sum(map(len, replies)) > len(one)) == proved
 
 
 def test_echoed_cookie_lifts_the_reply_size_limit() -> None:
@@ -573,12 +586,12 @@ def test_echoed_cookie_lifts_the_reply_size_limit() -> None:
     for number in range(100):
         node._merge(a_node(number + 20), 0.0)
     request: list[Section] = [Buckets(2**63, bytes(8)), Ping(2**31, 2**63, 0)]
-    (first,) = told(node, sealed(9, node.node_id, *request))
-    assert [type(each) for each in opened(first).sections] == [Cookie]
-    (question,) = told(node, sealed(9, ANYBODY, Proof(NO_COOKIE), Ping(6, 1, 0)))
-    (section,) = opened(question).sections
+    (first,) = replies_to(node, sealed(9, node.node_id, *request))
+    assert [type(section) for section in opened(first).sections] == [Cookie]
+    (challenge,) = replies_to(node, sealed(9, ANYBODY, Proof(NO_COOKIE), Ping(6, 1, 0)))
+    (section,) = opened(challenge).sections
     assert isinstance(section, Cookie)
-    answers = told(node, sealed(9, node.node_id, Proof(section.cookie), *request))
+    answers = replies_to(node, sealed(9, node.node_id, Proof(section.cookie), *request))
     assert sum(map(len, answers)) > 2000
 
 
@@ -587,7 +600,9 @@ def test_wildcard_ping_changes_no_state() -> None:
     node.datagrams(0.0)
     before = (node.state.replica.digest, len(node._filter), node.next_deadline())
     for number in range(1, 100):
-        told(node, sealed_as(Header(an_id(9), ANYBODY, number), Rumours([a_node(9).packed]), Ping(1, 0, 0)))
+        replies_to(
+            node, sealed_as(Header(an_id(9), ANYBODY, number), Rumours([a_node(9).packed]), Ping(1, 0, 0))
+        )
     assert (node.state.replica.digest, len(node._filter), node.next_deadline()) == before
 
 
@@ -595,9 +610,9 @@ def test_challenged_probe_is_retried_without_suspicion() -> None:
     """A probe succeeds even if its target has evicted the sender and demands a cookie."""
     wire = Wire(3)
     wire.run(5)
-    asker, *others = wire.nodes
+    challenger, *others = wire.nodes
     for other in others:
-        asker._filter.forget(other.node_id)
+        challenger._filter.forget(other.node_id)
     wire.run(20)
     assert not any(node.state.live.suspects for node in wire.nodes)
     assert not any(node.stats.refutations for node in wire.nodes)
@@ -648,8 +663,8 @@ def test_replayed_traffic_has_no_effect(keys: KeyRing | None) -> None:
         digest, events = node.state.replica.digest, node.state.events
         refused = node.stats.refused.copy()
         tried = 0
-        for datagram, home, _ in recorder.sent_to:
-            for source in (home, an_address(99)):
+        for datagram, origin, _ in recorder.sent_to:
+            for source in (origin, an_address(99)):
                 to_anybody = node.read(datagram).receiver == ANYBODY
                 reason = node.receive(datagram, source, now)
                 assert to_anybody or reason is not None or datagram in recorder.refused
@@ -685,10 +700,10 @@ def test_clone_traffic_is_rejected_and_counted() -> None:
     wire = Wire(3)
     wire.run(5)
     node, original = wire.nodes[0], wire.nodes[1]
-    twin = sealed_as(Header(original.node_id, node.node_id, 10**5), Nack(1))
-    assert node.receive(twin, an_address(77), wire.now) == "elsewhere"
+    clone = sealed_as(Header(original.node_id, node.node_id, 10**5), Nack(1))
+    assert node.receive(clone, an_address(77), wire.now) == "elsewhere"
     wire.run(10)
-    assert not any(each.state.live.suspects or each.stats.refutations for each in wire.nodes)
+    assert not any(peer.state.live.suspects or peer.stats.refutations for peer in wire.nodes)
     assert node.stats.refused == {"elsewhere": 1}
 
 
@@ -711,7 +726,7 @@ def test_spoofed_flood_does_not_silence_a_live_node() -> None:
     for _ in range(3 * int(HOST_RATE)):
         assert node.receive(b"spam", other.state.own.address, wire.now) == "version"
     wire.run(10)
-    assert not any(each.state.live.suspects or each.stats.refutations for each in wire.nodes)
+    assert not any(peer.state.live.suspects or peer.stats.refutations for peer in wire.nodes)
 
 
 def test_unknown_hosts_share_a_global_limit_and_bounded_table() -> None:
@@ -719,9 +734,9 @@ def test_unknown_hosts_share_a_global_limit_and_bounded_table() -> None:
     state.merge(a_node(0), 0.0)
     state.merge(a_node(1), 0.0)
     limits = HostLimits(state)
-    for number in range(int(STRANGERS_RATE)):
+    for number in range(int(GLOBAL_RATE)):
         limits.charge(Address(f"10.{number // 65536}.{number // 256 % 256}.{number % 256}", 1), 0.0)
-    assert len(limits._hosts) == HOSTS
+    assert len(limits._hosts) == MAX_TRACKED_HOSTS
     with pytest.raises(BadPacket, match=FLOOD):
         limits.admit(Address("10.77.77.77", 1), 0.0)
     limits.admit(an_address(1), 0.0)
@@ -759,10 +774,10 @@ def test_no_amplification_for_unknown_sender_with_encryption() -> None:
     node.tick(0.5)
     node.datagrams(0.5)
     seal = make_seal(CLUSTER, ring, random.Random(2).randbytes)
-    questions: list[list[Section]] = [[Ping(1, 1, 0)], [Buckets(2**63, bytes(8)), Ping(2, 1, 0)]]
-    for number, sections in enumerate(questions, 1):
+    requests: list[list[Section]] = [[Ping(1, 1, 0)], [Buckets(2**63, bytes(8)), Ping(2, 1, 0)]]
+    for number, sections in enumerate(requests, 1):
         header = Header(an_id(9), node.node_id, number).pack()
-        datagram = seal.seal(header, pack_payload([pack_section(each) for each in sections]))
-        got = told(node, datagram)
+        datagram = seal.seal(header, pack_payload([pack_section(section) for section in sections]))
+        replies = replies_to(node, datagram)
         assert node.stats.refused.total() == 0
-        assert sum(map(len, got)) <= len(datagram)
+        assert sum(map(len, replies)) <= len(datagram)

@@ -10,7 +10,7 @@ from gossipgroups.config import Config
 from gossipgroups.protocol.ids import ANYBODY, Address, NodeId, Peer
 from gossipgroups.protocol.keys import PLAIN, Key, KeyRing
 from gossipgroups.protocol.node import Node
-from gossipgroups.protocol.receiving.other_clusters import LOOKS_A_SECOND, QUESTION
+from gossipgroups.protocol.receiving.other_clusters import DIAGNOSTIC_PROBE, INSPECTION_RATE
 from gossipgroups.protocol.wire.codec import pack_section, unpack_payload
 from gossipgroups.protocol.wire.header import unpack_header
 from gossipgroups.protocol.wire.messages import Nack, Ping, Section
@@ -30,7 +30,7 @@ def a_node(ring: KeyRing | None) -> Node:
     )
 
 
-def a_question(seal: Seal, *sections: Section, receiver: NodeId = ANYBODY) -> bytes:
+def a_probe(seal: Seal, *sections: Section, receiver: NodeId = ANYBODY) -> bytes:
     outbox = Outbox(ME, seal)
     for section in sections or (Ping(7, 0, 0),):
         outbox.add(Peer(receiver, THERE), pack_section(section))
@@ -38,8 +38,8 @@ def a_question(seal: Seal, *sections: Section, receiver: NodeId = ANYBODY) -> by
     return datagram
 
 
-def answers(node: Node, question: bytes, now: float = 101.0) -> list[bytes]:
-    assert node.receive(question, HERE, now) is not None
+def replies(node: Node, probe: bytes, now: float = 101.0) -> list[bytes]:
+    assert node.receive(probe, HERE, now) is not None
     sent = node.datagrams(now)
     assert all(address == HERE for _, address in sent)
     return [datagram for datagram, _ in sent]
@@ -48,17 +48,17 @@ def answers(node: Node, question: bytes, now: float = 101.0) -> list[bytes]:
 @pytest.mark.parametrize("ring", [None, ONE], ids=["without keys", "with keys"])
 def test_probe_with_matching_keys_gets_a_reply(ring: KeyRing | None) -> None:
     seal = make_seal(ANY_CLUSTER, ring, random.Random(3).randbytes)
-    question = a_question(seal)
-    (answer,) = answers(a_node(ring), question)
-    packed, payload = seal.open(answer)
+    probe = a_probe(seal)
+    (reply,) = replies(a_node(ring), probe)
+    packed, payload = seal.open(reply)
     assert unpack_header(packed).receiver == ME
     assert unpack_payload(payload) == [Nack(7)]
-    assert len(answer) <= len(question)
+    assert len(reply) <= len(probe)
 
 
 @pytest.mark.parametrize("ring", [None, OTHER], ids=["without keys", "with another key"])
 def test_encrypted_node_ignores_probe_without_its_key(ring: KeyRing | None) -> None:
-    assert not answers(a_node(ONE), a_question(make_seal(ANY_CLUSTER, ring, random.Random(3).randbytes)))
+    assert not replies(a_node(ONE), a_probe(make_seal(ANY_CLUSTER, ring, random.Random(3).randbytes)))
 
 
 @pytest.mark.parametrize("ring", [None, ONE], ids=["without keys", "with keys"])
@@ -66,29 +66,29 @@ def test_only_wildcard_probes_get_a_reply(ring: KeyRing | None) -> None:
     node = a_node(ring)
     anywhere = make_seal(ANY_CLUSTER, ring, random.Random(3).randbytes)
     green = make_seal("green", ring, random.Random(3).randbytes)
-    assert not answers(node, a_question(green)), "other clusters must get no reply"
-    assert not answers(node, a_question(anywhere, Nack(7))), "replying to a reply could loop forever"
-    assert not answers(node, a_question(anywhere, receiver=node.node_id))
+    assert not replies(node, a_probe(green)), "other clusters must get no reply"
+    assert not replies(node, a_probe(anywhere, Nack(7))), "replying to a reply could loop forever"
+    assert not replies(node, a_probe(anywhere, receiver=node.node_id))
 
 
 def test_no_amplification_while_encryption_is_being_enabled() -> None:
-    question = a_question(make_seal(ANY_CLUSTER, None, random.Random(3).randbytes))
-    assert len(answers(a_node(KeyRing([PLAIN, *ONE.keys])), question)) == 1
-    assert not answers(a_node(KeyRing([*ONE.keys, PLAIN])), question)
+    probe = a_probe(make_seal(ANY_CLUSTER, None, random.Random(3).randbytes))
+    assert len(replies(a_node(KeyRing([PLAIN, *ONE.keys])), probe)) == 1
+    assert not replies(a_node(KeyRing([*ONE.keys, PLAIN])), probe)
 
 
 def test_probe_replies_are_rate_limited() -> None:
     node, seal = a_node(None), make_seal(ANY_CLUSTER, None, random.Random(3).randbytes)
-    assert sum(len(answers(node, a_question(seal))) for _ in range(1000)) == LOOKS_A_SECOND
-    assert len(answers(node, a_question(seal), now=103.0)) == 1
+    assert sum(len(replies(node, a_probe(seal))) for _ in range(1000)) == INSPECTION_RATE
+    assert len(replies(node, a_probe(seal), now=103.0)) == 1
 
 
 @pytest.mark.parametrize("ring", [None, ONE], ids=["without keys", "with keys"])
 def test_probes_have_their_own_drop_reason(ring: KeyRing | None) -> None:
     node, entropy = a_node(ring), random.Random(3).randbytes
     for keys in {None, ring}:
-        answers(node, a_question(make_seal(ANY_CLUSTER, keys, entropy)))
-    assert set(node.stats.refused) == {QUESTION}
-    assert QUESTION not in SAID, "nothing to log"
-    answers(node, a_question(make_seal("green", ring, entropy)))
+        replies(node, a_probe(make_seal(ANY_CLUSTER, keys, entropy)))
+    assert set(node.stats.refused) == {DIAGNOSTIC_PROBE}
+    assert DIAGNOSTIC_PROBE not in SAID, "nothing to log"
+    replies(node, a_probe(make_seal("green", ring, entropy)))
     assert len(node.stats.refused) == 2

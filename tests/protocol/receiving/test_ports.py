@@ -10,7 +10,7 @@ from gossipgroups.events import NodeSuspected
 from gossipgroups.protocol.ids import ANYBODY, NodeId
 from gossipgroups.protocol.keys import Key, KeyRing
 from gossipgroups.protocol.node import Node
-from gossipgroups.protocol.receiving.ports import REPORTS_A_SECOND, TOO_MANY, UNQUOTED
+from gossipgroups.protocol.receiving.ports import REPORT_RATE, TOO_MANY, UNQUOTED
 from gossipgroups.protocol.wire.header import HEADER_BYTES, Header, unpack_header
 from gossipgroups.protocol.wire.seal import KeyedSeal, Seal, TaggedSeal, quoted_header
 from gossipgroups.protocol.wire.window import WINDOW
@@ -32,12 +32,12 @@ def test_header_is_extracted_only_from_a_long_enough_quote(seal: Seal) -> None:
     assert quoted_header(b"\x07" + datagram[1:]) is None
 
 
-def _three() -> tuple[Wire, Node, Node, Node]:
+def _three_nodes() -> tuple[Wire, Node, Node, Node]:
     wire = Wire(3)
     assert wire.run_until(wire.agree, 10)
     wire.run(3)
-    asker, target, other = wire.nodes
-    return wire, asker, target, other
+    prober, target, other = wire.nodes
+    return wire, prober, target, other
 
 
 def _refused(wire: Wire, node: Node, target: Node, quoted: bytes) -> None:
@@ -46,68 +46,68 @@ def _refused(wire: Wire, node: Node, target: Node, quoted: bytes) -> None:
 
 
 def test_forged_reports_cause_no_suspicion() -> None:
-    wire, asker, target, other = _three()
-    true = unpack_header(quoted_header(wire.last_sent(asker, target)) or b"")
+    wire, prober, target, other = _three_nodes()
+    genuine = unpack_header(quoted_header(wire.last_sent(prober, target)) or b"")
     wire.sent.clear()
     forged = [
         b"",
         b"\x01" * QUOTED,
-        sealed_as(true)[: 1 + HEADER_BYTES],
-        sealed_as(true._replace(sender=other.node_id)),
-        sealed_as(true._replace(sender=NodeId(b"stranger"))),
-        sealed_as(true._replace(receiver=other.node_id)),
-        sealed_as(true._replace(receiver=an_id(77))),
-        sealed_as(true._replace(number=true.number + 10_000)),
-        sealed_as(true._replace(number=0)),
-        sealed_as(true._replace(receiver=ANYBODY)),
+        sealed_as(genuine)[: 1 + HEADER_BYTES],
+        sealed_as(genuine._replace(sender=other.node_id)),
+        sealed_as(genuine._replace(sender=NodeId(b"stranger"))),
+        sealed_as(genuine._replace(receiver=other.node_id)),
+        sealed_as(genuine._replace(receiver=an_id(77))),
+        sealed_as(genuine._replace(number=genuine.number + 10_000)),
+        sealed_as(genuine._replace(number=0)),
+        sealed_as(genuine._replace(receiver=ANYBODY)),
     ]
     for _ in range(2):
         for quoted in forged:
-            _refused(wire, asker, target, quoted)
+            _refused(wire, prober, target, quoted)
     assert wire.sent == [], "a forged report must not trigger a probe"
-    assert target.node_id not in asker.state.live.suspects
+    assert target.node_id not in prober.state.live.suspects
     wire.run(3)
     assert target.stats.refutations == 0
     assert not any(isinstance(event, NodeSuspected) for events in wire.events.values() for event in events)
-    assert asker.stats.disbelieved == {UNQUOTED: 2 * len(forged) - 1}
+    assert prober.stats.disbelieved == {UNQUOTED: 2 * len(forged) - 1}
 
 
 def test_genuine_report_is_accepted_once() -> None:
-    wire, asker, target, _ = _three()
-    quoted = wire.last_sent(asker, target)
+    wire, prober, target, _ = _three_nodes()
+    quoted = wire.last_sent(prober, target)
     for _ in range(3):
-        _refused(wire, asker, target, quoted)
-    assert target.node_id not in asker.state.live.suspects, "the probe is still pending"
-    _refused(wire, asker, target, wire.last_sent(asker, target))
-    assert target.node_id in asker.state.live.suspects, "the probe was refused too"
-    assert asker.stats.disbelieved == {UNQUOTED: 2}
+        _refused(wire, prober, target, quoted)
+    assert target.node_id not in prober.state.live.suspects, "the probe is still pending"
+    _refused(wire, prober, target, wire.last_sent(prober, target))
+    assert target.node_id in prober.state.live.suspects, "the probe was refused too"
+    assert prober.stats.disbelieved == {UNQUOTED: 2}
 
 
 def test_reports_are_deduplicated_within_a_turn() -> None:
-    wire, asker, target, _ = _three()
-    true = unpack_header(quoted_header(wire.last_sent(asker, target)) or b"")
-    for number in (true.number, true.number - 1):
-        asker.refused(target.state.own.address, sealed_as(true._replace(number=number)), wire.now)
-    assert target.node_id not in asker.state.live.suspects
-    assert asker.stats.disbelieved == {}
+    wire, prober, target, _ = _three_nodes()
+    genuine = unpack_header(quoted_header(wire.last_sent(prober, target)) or b"")
+    for number in (genuine.number, genuine.number - 1):
+        prober.refused(target.state.own.address, sealed_as(genuine._replace(number=number)), wire.now)
+    assert target.node_id not in prober.state.live.suspects
+    assert prober.stats.disbelieved == {}
 
 
 def test_report_for_an_old_datagram_is_ignored() -> None:
-    wire, asker, target, _ = _three()
-    quoted = wire.last_sent(asker, target)
+    wire, prober, target, _ = _three_nodes()
+    quoted = wire.last_sent(prober, target)
     number = unpack_header(quoted_header(quoted) or b"").number
-    asker._outbox._number = number + WINDOW
-    _refused(wire, asker, target, quoted)
-    assert asker.stats.disbelieved == {UNQUOTED: 1}
+    prober._outbox._number = number + WINDOW
+    _refused(wire, prober, target, quoted)
+    assert prober.stats.disbelieved == {UNQUOTED: 1}
 
 
 def test_reports_over_the_rate_limit_are_counted_and_ignored() -> None:
-    wire, asker, target, _ = _three()
-    true = unpack_header(quoted_header(wire.last_sent(asker, target)) or b"")
-    asker._outbox._number = 5000
+    wire, prober, target, _ = _three_nodes()
+    genuine = unpack_header(quoted_header(wire.last_sent(prober, target)) or b"")
+    prober._outbox._number = 5000
     for number in range(4500, 5000):
-        _refused(wire, asker, target, sealed_as(true._replace(number=number)))
-    assert asker.stats.disbelieved[TOO_MANY] == 500 - REPORTS_A_SECOND
+        _refused(wire, prober, target, sealed_as(genuine._replace(number=number)))
+    assert prober.stats.disbelieved[TOO_MANY] == 500 - REPORT_RATE
 
 
 def test_node_is_alone_when_seed_port_is_closed() -> None:
