@@ -14,6 +14,7 @@ from gossipgroups.protocol.convergence.reports import Reports
 from gossipgroups.protocol.convergence.tracker import Convergence
 from gossipgroups.protocol.gossip import Gossip
 from gossipgroups.protocol.ids import NodeId, Peer
+from gossipgroups.protocol.registers import PresenceRegister
 from gossipgroups.protocol.state import State
 from gossipgroups.protocol.status import Status
 from gossipgroups.protocol.swim.dissemination import RumourQueue
@@ -77,6 +78,27 @@ class Settler:
             if scope not in self._reports.pending:
                 # The change was reverted within the turn, so there is nothing to report.
                 self._operations.reported(scope, converged=True)
+
+    def group_changed(self, group: str) -> None:
+        """Handle the creation or deletion of a group."""
+        self._convergence.add(group)
+        self._operations.keeper.group_changed(group)
+
+    def group_evicted(self, group: str, now: float) -> None:
+        """Abandon an evicted group, which may still have members."""
+        self._operations.keeper.group_evicted(group)
+        self._convergence.update(group, 0, now)  # restarts convergence of `WHOLE`
+        self.group_removed(group, converged=False)
+
+    def group_removed(self, group: str, *, converged: bool) -> None:
+        """Stop tracking a group that left the replica, and complete the operations that wait for it."""
+        self._convergence.forget(group)
+        self._reports.forget(group)
+        self._operations.reported(group, converged)
+
+    def end_received(self, record: PresenceRegister, now: float) -> None:
+        """Handle a received record for a local member, which may be a removal marker."""
+        self._operations.keeper.end_received(record, now)
 
     def _is_compared(self) -> bool:
         state = self._state

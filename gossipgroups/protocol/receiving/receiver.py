@@ -64,13 +64,13 @@ class Receiver:
         self._me = updater.state.me
         self._state = updater.state
         self._seal = seal
-        self._stats = updater.stats
+        self._stats = updater.peers.stats
         self._outbox = outbox
-        self._filter = updater.datagram_filter
-        self._contacts = updater.contacts
-        self._detector = updater.detector
-        self._prober = updater.detector.prober
-        self._reconciler = updater.reconciler
+        self._filter = updater.peers.datagram_filter
+        self._contacts = updater.peers.contacts
+        self._detector = updater.peers.detector
+        self._prober = updater.peers.detector.prober
+        self._reconciler = updater.propagation.reconciler
         self._settler = settler
         self._updater = updater
         self._host_limits = HostLimits(updater.state)
@@ -262,7 +262,7 @@ class Receiver:
                 is_regular = probe.purpose is Purpose.ROUND
         if not is_regular:
             self.has_only_probes = False
-            self._updater.roll_call.on_ack(message.sender, number)
+            self._updater.peers.roll_call.on_ack(message.sender, number)
         self._detector.on_ack(message.sender, section, now)
         if self._contacts.awaits(number):
             hops = next((part.hops for part in message.sections if isinstance(part, Joining)), None)

@@ -1,0 +1,72 @@
+"""Chooses how a merged register reaches other nodes: as a rumour, in a batch, or by anti-entropy alone."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import dataclass
+
+from gossipgroups.config import Config
+from gossipgroups.protocol.anti_entropy import Reconciler
+from gossipgroups.protocol.batching.schedule import BatchSchedule
+from gossipgroups.protocol.batching.spreader import BatchSpreader
+from gossipgroups.protocol.gossip import Gossip
+from gossipgroups.protocol.ids import NodeId
+from gossipgroups.protocol.registers import (
+    PresenceRegister,
+    Register,
+)
+from gossipgroups.protocol.swim.dissemination import RumourQueue
+
+
+@dataclass(slots=True, eq=False)
+class Propagation:
+    """Forwards merged registers, and postpones anti-entropy while they are in flight."""
+
+    rumours: RumourQueue
+    gossip: Gossip
+    schedule: BatchSchedule
+    spreader: BatchSpreader
+    reconciler: Reconciler
+    config: Config
+
+    def changed(
+        self, old: Register | None, new: Register, sender: NodeId, now: float, *, tell: bool, repaired: bool
+    ) -> None:
+        """Cancel the rumour of `old` and, with `tell`, forward `new`."""
+        if isinstance(new, PresenceRegister) and not repaired and _is_update(old, new):
+            self.schedule.updated(new.group, new.member, now)
+            if self.schedule.is_on(now) and self.schedule.is_spreading(now):
+                self._postpone_repair(now + self.schedule.spreading)
+                self.cancel(new)
+                if tell:
+                    self.spreader.add(new, sender)
+                return
+        if not tell:
+            self.cancel(new)
+        self.added([new], now, tell=tell, repaired=repaired)
+
+    def added(self, registers: Sequence[Register], now: float, *, tell: bool, repaired: bool) -> None:
+        """Postpone anti-entropy while the registers spread and, with `tell`, queue them as rumours."""
+        self._postpone_repair(now + self.config.gossip_interval)
+        if tell:
+            # Most peers already have a repaired register, so transmit it only `fanout` times.
+            transmissions = max(0, self.gossip.limit - self.config.fanout) if repaired else 0
+            for register in registers:
+                self.rumours.add(register, transmissions)
+
+    def cancel(self, register: Register) -> None:
+        """Stop gossiping any version of a register."""
+        self.rumours.drop(register.key)
+
+    def _postpone_repair(self, until: float) -> None:
+        self.reconciler.quiescent_at = max(self.reconciler.quiescent_at, until)
+
+
+def _is_update(old: Register | None, new: PresenceRegister) -> bool:
+    """Return whether the change affects only an existing member's capabilities."""
+    return (
+        isinstance(old, PresenceRegister)
+        and old.capabilities is not None
+        and new.capabilities is not None
+        and (old.node_id, old.epoch) == (new.node_id, new.epoch)
+    )
