@@ -1,9 +1,9 @@
-"""One file of the per-user directory. It has the address of a coordinator.
+"""The file that announces a coordinator's address in the per-user directory.
 
     {"version": 1, "pid": 4711, "address": "127.0.0.1:4012", "cluster": "blue", "node": "0123456789abcdef"}
 
-Its name is made of a hash of the cluster name, and the node id. Anything may lie in that directory, so a file
-that does not have exactly this form is skipped.
+Its name combines a hash of the cluster name with the node ID. The directory may contain anything, so files
+that do not match this format exactly are skipped.
 """
 
 from __future__ import annotations
@@ -19,14 +19,14 @@ from gossipgroups.errors import GossipError
 from gossipgroups.protocol.ids import NODE_ID_BYTES, Address, check_name, encode_name
 
 MAX_ENTRY_BYTES = 4096
-"""Over twice the longest file, which has a cluster name of 255 bytes, each escaped as six characters."""
+"""More than twice the largest valid file: a 255-byte cluster name, escaped at six characters per byte."""
 
 _VERSION = 1
 _FIELDS = {"version": int, "pid": int, "address": str, "cluster": str, "node": str}
 
 
 class Entry(NamedTuple):
-    """The content of one file."""
+    """A coordinator's announcement."""
 
     pid: int
     address: Address
@@ -34,37 +34,37 @@ class Entry(NamedTuple):
     node_id: bytes
 
     def encode(self) -> bytes:
-        """Returns the bytes of the file."""
+        """Serialise the entry as JSON."""
         values = (_VERSION, self.pid, str(self.address), self.cluster, self.node_id.hex())
         return json.dumps(dict(zip(_FIELDS, values, strict=True))).encode("ascii")
 
     def file_name(self) -> str:
-        """Returns the name of the file."""
+        """Return the name of the file."""
         return f"{cluster_prefix(self.cluster)}{self.node_id.hex()}.json"
 
 
 @lru_cache(maxsize=64)
 def cluster_prefix(cluster: str) -> str:
-    """Returns how the names of all files of a cluster begin."""
+    """Return the file name prefix for a cluster's entries."""
     return hashlib.blake2b(encode_name(cluster), digest_size=8).hexdigest() + "-"
 
 
-@lru_cache(maxsize=256)  # the same few files are read again and again
+@lru_cache(maxsize=256)  # the same few files are read repeatedly
 def decode_untrusted(content: bytes) -> Entry | None:
-    """Returns the entry in a file's content, or `None` if the content is wrong in any way."""
+    """Parse an entry, returning `None` if it is invalid."""
     try:
         fields = json.loads(content.decode("ascii")) if len(content) <= MAX_ENTRY_BYTES else None
         if not isinstance(fields, dict) or {key: type(value) for key, value in fields.items()} != _FIELDS:
             return None
         host, port = parse_endpoint(fields["address"])
-        place = ipaddress.ip_address(host)
+        ip = ipaddress.ip_address(host)
         cluster = check_name("cluster", fields["cluster"])
         node_id = bytes.fromhex(fields["node"])
     except (ValueError, RecursionError, GossipError):
         return None
     if fields["version"] != _VERSION or not 0 < fields["pid"] < 1 << 31 or len(node_id) != NODE_ID_BYTES:
         return None
-    if port == 0 or place.is_unspecified or place.is_multicast:
+    if port == 0 or ip.is_unspecified or ip.is_multicast:
         return None
     entry = Entry(fields["pid"], Address(host, port), cluster, node_id)
     return entry if json.loads(entry.encode()) == fields else None

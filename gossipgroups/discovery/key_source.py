@@ -1,7 +1,7 @@
-"""Reads the keys of a coordinator from a key file or an environment variable.
+"""Loads a coordinator's keys from a key file or an environment variable.
 
-Command lines and URLs only name the file or variable, because others may see them. A key in its place is
-refused. Errors name the file or variable, and never show its content.
+Command lines and URLs are visible to other users, so they may only refer to keys; a literal key is rejected.
+Errors identify the file or variable, and never reveal its contents.
 """
 
 from __future__ import annotations
@@ -17,21 +17,21 @@ from gossipgroups.logs import logger
 from gossipgroups.protocol.keys import KeyRing, looks_like_key
 
 ENVIRONMENT = "env:"
-"""Marks the name of an environment variable, as in `env:GOSSIPGROUPS_KEY`. Other text is a path."""
+"""Prefix for an environment variable, as in `env:GOSSIPGROUPS_KEY`. Any other string is a path."""
 KEY_ITSELF = (
-    "keys seems to be a key itself, which others can see in the list of processes, in logs and in URLs: put "
-    "it in a file and give its path, or in an environment variable and give 'env:NAME'"
+    "keys looks like a literal key, which would be exposed in process listings, logs and URLs: put it in a "
+    "file and give its path, or in an environment variable and give 'env:NAME'"
 )
 _OTHERS = {0o000: "", 0o004: "read", 0o002: "changed", 0o006: "read and changed"}
-"""What every user can do with a file, by its mode."""
-# Not blocking: if the path is that of a pipe, to open it must not hang. Windows has no such pipes.
+"""Descriptions of the permission bits for other users."""
+# O_NONBLOCK stops `open` from hanging on a FIFO. Windows has no FIFOs.
 _READ_FLAGS = os.O_RDONLY | getattr(os, "O_NONBLOCK", 0) | getattr(os, "O_BINARY", 0)
 FILE_BYTES = 65_536
-"""The largest key file. Real ones are far smaller."""
+"""Size limit for a key file. Real ones are far smaller."""
 
 
 class KeyFile:
-    """A file with one key a line. The first one encrypts. A coordinator follows changes of its file."""
+    """A file with one key per line, the first of which encrypts. Coordinators reload it when it changes."""
 
     def __init__(self, path: str | os.PathLike[str]) -> None:
         text = os.fspath(path)
@@ -42,7 +42,7 @@ class KeyFile:
         self._warned = False
 
     def read(self) -> KeyRing:
-        """Read the keys. Raises `InvalidValue`, which names the file."""
+        """Read the keys. Raises `InvalidValue`, with the path in its message."""
         status, content = self._read()
         self._check_mode(status)
         ring = _parse(f"key file {str(self.path)!r}", content)
@@ -60,7 +60,7 @@ class KeyFile:
                 self._check_mode(status)
                 return None
         except (OSError, ValueError):
-            pass  # `read` raises an error that says what is wrong
+            pass  # `read` raises a descriptive error
         return self.read()
 
     def _check_mode(self, status: os.stat_result) -> None:
@@ -79,7 +79,7 @@ class KeyFile:
             try:
                 status = os.fstat(descriptor)
                 if not stat.S_ISREG(status.st_mode):
-                    raise InvalidValue(f"key file {str(self.path)!r} is no regular file")
+                    raise InvalidValue(f"key file {str(self.path)!r} is not a regular file")
                 with open(descriptor, "rb", closefd=False) as file:
                     return status, file.read(FILE_BYTES + 1)
             finally:
@@ -87,61 +87,61 @@ class KeyFile:
         except (OSError, ValueError) as error:
             if isinstance(error, InvalidValue):
                 raise
-            why = getattr(error, "strerror", None) or "it is no file name"
-            raise InvalidValue(f"key file {str(self.path)!r} cannot be read: {why}") from None
+            reason = getattr(error, "strerror", None) or "invalid file name"
+            raise InvalidValue(f"key file {str(self.path)!r} cannot be read: {reason}") from None
 
     def write(self, ring: KeyRing, *, new: bool = False) -> None:
-        """Replace the content of the file by the keys of `ring`. Comments are not kept.
+        """Atomically replace the file's contents with the keys in `ring`, discarding comments.
 
-        Only its owner can read a new file. An existing one keeps its owner and mode. With `new`, the file
-        must not exist yet. Raises `InvalidValue`.
+        A new file is readable only by its owner; an existing file keeps its owner and mode. With `new`, the
+        file must not exist yet. Raises `InvalidValue`.
         """
         try:
-            place = self.path.resolve()
-            descriptor, draft = tempfile.mkstemp(prefix=f".{place.name}.", dir=place.parent)
+            target = self.path.resolve()
+            descriptor, temp_path = tempfile.mkstemp(prefix=f".{target.name}.", dir=target.parent)
             try:
                 with open(descriptor, "w", encoding="ascii") as file:
-                    if not new and place.exists() and hasattr(os, "fchown"):  # not on Windows
+                    if not new and target.exists() and hasattr(os, "fchown"):  # not on Windows
                         # Other users may run coordinators that read this file.
-                        held = place.stat()
-                        os.fchmod(descriptor, stat.S_IMODE(held.st_mode))
-                        os.fchown(descriptor, held.st_uid, held.st_gid)
+                        existing = target.stat()
+                        os.fchmod(descriptor, stat.S_IMODE(existing.st_mode))
+                        os.fchown(descriptor, existing.st_uid, existing.st_gid)
                     file.write(ring.text)
                     file.flush()
                     os.fsync(descriptor)
                 if new:
-                    os.link(draft, place)
+                    os.link(temp_path, target)
                 else:
-                    os.replace(draft, place)
-                    draft = ""
+                    os.replace(temp_path, target)
+                    temp_path = ""
             finally:
-                if draft:
-                    Path(draft).unlink(missing_ok=True)
+                if temp_path:
+                    Path(temp_path).unlink(missing_ok=True)
         except FileExistsError:
             raise InvalidValue(
-                f"key file {str(self.path)!r} exists: remove it first, or name another"
+                f"key file {str(self.path)!r} exists: remove it first, or choose another path"
             ) from None
         except (OSError, ValueError) as error:
-            why = getattr(error, "strerror", None) or "it is no file name"
-            raise InvalidValue(f"key file {str(self.path)!r} cannot be written: {why}") from None
+            reason = getattr(error, "strerror", None) or "invalid file name"
+            raise InvalidValue(f"key file {str(self.path)!r} cannot be written: {reason}") from None
 
 
 KeySource = KeyRing | KeyFile
 
 
 def find_keys(source: KeySource | str | os.PathLike[str]) -> KeySource:
-    """Returns the ring or file that a program, a URL or an option names. Raises `InvalidValue`.
+    """Resolve a `keys` argument to a key ring or key file. Raises `InvalidValue`.
 
-    `"env:NAME"` names an environment variable with the lines of a key file. Other text is the path of a file.
+    `"env:NAME"` refers to an environment variable in key file format. Any other string is a path.
     """
     if isinstance(source, KeyRing):
         return source
     if isinstance(source, KeyFile):
-        return KeyFile(source.path)  # an object for each coordinator, as `changed` reports a change only once
+        return KeyFile(source.path)  # one per coordinator, because `changed` reports each change once
     if not isinstance(source, str | os.PathLike):
         raise InvalidValue(f"keys must be a KeyRing, a path or 'env:NAME', not {type(source).__name__}")
     if source == "":
-        raise InvalidValue("keys is empty: give a key file or 'env:NAME', or leave it out to have no keys")
+        raise InvalidValue("keys is empty: give a key file or 'env:NAME', or omit it to disable encryption")
     if isinstance(source, str) and source.startswith(ENVIRONMENT):
         name = source.removeprefix(ENVIRONMENT)
         if looks_like_key(name):
@@ -153,21 +153,21 @@ def find_keys(source: KeySource | str | os.PathLike[str]) -> KeySource:
 
 
 def ring_of(source: KeySource) -> KeyRing:
-    """Returns the keys of a ring or file as they are now. Raises `InvalidValue`."""
+    """Return the current keys of a ring or file. Raises `InvalidValue`."""
     return source.read() if isinstance(source, KeyFile) else source
 
 
-def _parse(place: str, content: bytes) -> KeyRing:
+def _parse(origin: str, content: bytes) -> KeyRing:
     if len(content) > FILE_BYTES:
-        raise InvalidValue(f"{place} has more than {FILE_BYTES} bytes: it holds no keys")
+        raise InvalidValue(f"{origin} has more than {FILE_BYTES} bytes, which is too large for a key file")
     try:
         return KeyRing.parse(_decode(content))
     except (InvalidValue, LimitExceeded) as error:
-        raise InvalidValue(f"{place}: {error}") from None
+        raise InvalidValue(f"{origin}: {error}") from None
 
 
 def _decode(content: bytes) -> str:
-    """Returns the text of a key file. Keys are ASCII, but editors add marks, and comments need not be."""
+    """Decode a key file, tolerating a byte order mark and non-ASCII comments."""
     if content[:2] in (codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE):
         return content.decode("utf-16", "replace")
     return content.decode("utf-8-sig", "replace")

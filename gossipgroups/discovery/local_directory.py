@@ -1,10 +1,9 @@
-"""The per-user directory: how coordinators of one user on one machine find each other without seeds.
+"""Seedless discovery of one user's coordinators on one machine, through the per-user directory.
 
-Each running coordinator keeps one small file there. A directory that other users can write to is not used. An
-error is logged once, and never raised.
+Each running coordinator keeps a small file there. The directory is ignored if other users can write to it.
+Errors are logged once and never raised.
 
-All files are read and written in worker threads. Otherwise a slow disk could hold up the gossip loop, and
-other nodes would take its late answers for a failure.
+All file I/O runs in worker threads, so that a slow disk cannot delay acks and cause false failures.
 """
 
 from __future__ import annotations
@@ -39,52 +38,48 @@ from gossipgroups.protocol.ids import NODE_ID_BYTES, Address, check_name, pack_a
 T = TypeVar("T")
 
 MAX_ENTRIES = 64
-"""How many addresses are returned at a time, and how many files are removed. One running coordinator is
-enough to find all others."""
+"""Limit on addresses returned, and files removed, per scan. One live peer is enough to find the rest."""
 
-ENOUGH = 8
-"""With so many addresses of processes that run, no others are looked for. Half of them are of the newest
-files, and the others are drawn."""
+TARGET_LIVE_PEERS = 8
+"""A scan stops after this many live processes: half from the newest files, and half chosen at random."""
 
 MAX_READ = 1024
-"""How many files are read at a time. Running coordinators touch their files again and again, so theirs are
-among the newest. But after a crash of many, so are those of the dead."""
+"""Limit on files read per scan. Live coordinators touch their files periodically, so theirs are among the
+newest, but after a mass crash so are the stale ones."""
 
 STALE_SECONDS = 120.0
-"""A file that was not touched for so long is removed if its process is gone. This is several times the
-interval at which coordinators touch their files, because a process in another PID namespace only looks
-gone."""
+"""Age at which a dead process's file is removed. Several times the touch interval, because a process in
+another PID namespace also appears dead."""
 
 EXPIRED_SECONDS = 3600.0
-"""A file that was not touched for so long is always removed: another process may have its process id by now.
-A coordinator that was only paused writes its file again."""
+"""Age at which any file is removed, because its PID may have been reused. A paused coordinator rewrites its
+file when it resumes."""
 
 WITHDRAW_SECONDS = 1.0
-"""How long a coordinator that stops waits for the disk. After that, others remove its file."""
+"""Limit on disk I/O during shutdown. Other coordinators clean up a file that is left behind."""
 
 _ENTRY_NAME = re.compile(r"[0-9a-f]{16}-[0-9a-f]{16}\.json")
 _READ_FLAGS = os.O_RDONLY | sum(getattr(os, name, 0) for name in ("O_NOFOLLOW", "O_NONBLOCK", "O_BINARY"))
 
 
 class LocalDirectory:
-    """Finds the other coordinators of one cluster that this user runs on this machine, by their files."""
+    """Discovers the coordinators of one cluster that this user runs on this machine."""
 
     is_directory = True
 
     def __init__(self, cluster: str) -> None:
-        """Raises `InvalidValue` or `LimitExceeded` if `cluster` cannot be used as a name."""
+        """Raise `InvalidValue` or `LimitExceeded` if `cluster` is not a valid name."""
         self._cluster = check_name("cluster", cluster)
         self._own: Entry | None = None
         self._written: Path | None = None
-        # A thread goes on when its call is cancelled. With the lock and `_own`, a late write cannot undo a
-        # removal.
+        # Worker threads outlive cancellation. The lock and `_own` stop a late write undoing a removal.
         self._lock = threading.Lock()
         self._warned: set[str] = set()
 
     async def announce(self, address: Address, node_id: bytes) -> None:
-        """Let others find this coordinator until `withdraw`. Called again, it replaces the address.
+        """Publish or update this coordinator's address until `withdraw` is called.
 
-        Raises `InvalidValue` if the address is not numeric or the node id has another length.
+        Raises `InvalidValue` if the address is not numeric or the node ID has the wrong length.
         """
         pack_address(address)
         if len(node_id) != NODE_ID_BYTES:
@@ -92,35 +87,34 @@ class LocalDirectory:
         own = Entry(os.getpid(), address, self._cluster, node_id)
         if own != self._own:
             self._own = own
-            await self._apart(self._write)
+            await self._in_thread(self._write)
 
     async def withdraw(self) -> None:
-        """Remove the file. Runs also when cancelled, for at most `WITHDRAW_SECONDS`."""
+        """Remove the file, shielded from cancellation for up to `WITHDRAW_SECONDS`."""
         self._own = None
         with trio.move_on_after(WITHDRAW_SECONDS, shield=True):
-            await self._apart(self._remove)
+            await self._in_thread(self._remove)
 
     async def addresses(self) -> tuple[Address, ...]:
-        """Returns the addresses of other coordinators, at most `MAX_ENTRIES`.
+        """Return up to `MAX_ENTRIES` peer addresses, live processes first and then by recency.
 
-        Those whose process runs come first, and of these the newest files.
-        Also touches this coordinator's file, and removes the files of coordinators that are gone.
+        Also touches this coordinator's file and removes stale files.
         """
-        return await self._apart(self._look) or ()
+        return await self._in_thread(self._scan) or ()
 
     def describe(self) -> tuple[str, ...]:
-        """Returns the directory as text for messages."""
+        """Describe the directory for use in messages."""
         try:
             return (f"the per-user directory {per_user_directory()}",)
         except OSError as error:
-            return (f"the per-user directory, which cannot be had ({error})",)
+            return (f"the per-user directory, which is unavailable ({error})",)
 
-    async def _apart(self, work: Callable[[], T]) -> T | None:
-        """Run a function in a worker thread. Returns `None` if the system allows no more threads."""
+    async def _in_thread(self, work: Callable[[], T]) -> T | None:
+        """Run a function in a worker thread. Returns `None` if no thread can be started."""
         try:
             return await trio.to_thread.run_sync(work, abandon_on_cancel=True)
         except RuntimeError as error:
-            self._warn(f"the per-user directory is not used for now ({error})")
+            self._warn(f"the per-user directory is temporarily unavailable ({error})")
             return None
 
     def _write(self) -> None:
@@ -135,8 +129,8 @@ class LocalDirectory:
             _replace(path, own.encode())
         except OSError as error:
             self._warn(
-                f"cannot write to {directory} ({error.strerror}): processes on this machine find this "
-                "coordinator only when it is their seed; make the directory writable, or name seeds"
+                f"cannot write to {directory} ({error.strerror}): local processes cannot discover this "
+                "coordinator; make the directory writable, or configure seeds"
             )
         else:
             self._discard(keep=path)
@@ -152,13 +146,13 @@ class LocalDirectory:
                 self._written.unlink()
             self._written = None
 
-    def _look(self) -> tuple[Address, ...]:
+    def _scan(self) -> tuple[Address, ...]:
         with self._lock:
             directory, own = self._open(), self._own
             if directory is not None and own is not None:
                 try:
                     os.utime(directory / own.file_name())
-                except OSError:  # somebody has removed the file, or it was never written
+                except OSError:  # the file was removed or never written
                     self._write_locked(directory, own)
         if directory is None:
             return ()
@@ -166,38 +160,37 @@ class LocalDirectory:
             listed = _list(directory)
         except OSError as error:
             self._warn(
-                f"cannot read {directory} ({error.strerror}): this coordinator does not find others on this "
-                "machine by itself; make the directory readable, or name seeds"
+                f"cannot read {directory} ({error.strerror}): this coordinator cannot discover local peers; "
+                "make the directory readable, or configure seeds"
             )
             return ()
         _clean(directory, listed[-MAX_ENTRIES:])
         prefix, own_name = cluster_prefix(self._cluster), own.file_name() if own else None
         names = [name for _, name in listed if name.startswith(prefix) and name != own_name]
         files = list(enumerate(names[:MAX_READ]))
-        # The newest may all be of this process, if it runs many, and it must find the others, too.
-        others = files[ENOUGH // 2 :]
-        random.Random().shuffle(others)  # the program may have seeded the common generator
+        # Sample older files too, because the newest may all belong to this process.
+        others = files[TARGET_LIVE_PEERS // 2 :]
+        random.Random().shuffle(others)  # the program may have seeded the global generator
         running: list[tuple[int, Address]] = []
         gone: list[tuple[int, Address]] = []  # or in another PID namespace
-        for place, name in files[: ENOUGH // 2] + others:
+        for rank, name in files[: TARGET_LIVE_PEERS // 2] + others:
             entry = _read_untrusted(directory / name)
             if entry is not None and entry.cluster == self._cluster:
-                (gone if is_gone(entry.pid) else running).append((place, entry.address))
-                if len(running) == ENOUGH:
+                (gone if is_gone(entry.pid) else running).append((rank, entry.address))
+                if len(running) == TARGET_LIVE_PEERS:
                     gone.clear()
                     break
         found = [address for _, address in sorted(running) + sorted(gone)]
         return tuple(dict.fromkeys(found[:MAX_ENTRIES]))
 
     def _open(self) -> Path | None:
-        """Make the directory if it is missing. Returns `None` if it cannot be used safely."""
+        """Return the directory, creating it if necessary, or `None` if it is unsafe or unavailable."""
         try:
             return make_directory()
         except OSError as error:
             self._warn(
                 f"{error.filename or 'the per-user directory'} is not used ({error.strerror or error}): "
-                "processes on this machine do not find each other by themselves; name seeds, or put the "
-                "directory right"
+                "local discovery is disabled; configure seeds, or fix the directory"
             )
             return None
 
@@ -208,7 +201,7 @@ class LocalDirectory:
 
 
 def _replace(path: Path, content: bytes) -> None:
-    """Write a file. A reader finds either the old content or the new one, never a part."""
+    """Write a file atomically."""
     descriptor, unfinished = tempfile.mkstemp(prefix=UNFINISHED, dir=path.parent)
     try:
         with open(descriptor, "wb") as file:
@@ -221,27 +214,27 @@ def _replace(path: Path, content: bytes) -> None:
 
 
 def _list(directory: Path) -> list[tuple[float, str]]:
-    """Returns the files of coordinators, the newest first: seconds since the last touch, and the name."""
+    """Return the age in seconds and the name of each entry file, newest first."""
     now = time.time()
     listed = []
     with os.scandir(directory) as files:
         for file in itertools.islice(files, MAX_LISTED):
             if _ENTRY_NAME.fullmatch(file.name) or file.name.startswith(UNFINISHED):
-                with contextlib.suppress(OSError):  # removed meanwhile
+                with contextlib.suppress(OSError):  # removed concurrently
                     # A time in the future means that the clock was set back. The difference counts as age.
                     listed.append((abs(now - file.stat(follow_symlinks=False).st_mtime), file.name))
     return sorted(listed)
 
 
 def _clean(directory: Path, listed: list[tuple[float, str]]) -> None:
-    """Remove files of dead coordinators of any cluster. Those of another version are removed when expired."""
+    """Remove stale entries of any cluster. Entries in an unknown format are kept until they expire."""
     for age, name in listed:
-        if age > EXPIRED_SECONDS or (age > STALE_SECONDS and _is_left(directory / name)):
+        if age > EXPIRED_SECONDS or (age > STALE_SECONDS and _is_orphaned(directory / name)):
             with contextlib.suppress(OSError):
                 os.unlink(directory / name)
 
 
-def _is_left(path: Path) -> bool:
+def _is_orphaned(path: Path) -> bool:
     if path.name.startswith(UNFINISHED):
         return True
     entry = _read_untrusted(path)
@@ -249,7 +242,7 @@ def _is_left(path: Path) -> bool:
 
 
 def _read_untrusted(path: Path) -> Entry | None:
-    """Returns the entry in a file, or `None` if the file is wrong in any way or does not fit its name."""
+    """Read an entry, returning `None` if it is invalid or does not match its file name."""
     try:
         descriptor = os.open(path, _READ_FLAGS)
     except OSError:

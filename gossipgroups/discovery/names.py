@@ -1,7 +1,4 @@
-"""Looks up the numeric addresses of host names.
-
-A name that does not resolve in time has no addresses. That is not an error.
-"""
+"""Resolves host names. A name that does not resolve in time yields no addresses rather than an error."""
 
 from __future__ import annotations
 
@@ -22,12 +19,11 @@ LOOKUP_ERRORS = (OSError, ValueError, RuntimeError)
 """Expected failures: the name is unknown, it cannot be encoded for DNS, or no thread is available."""
 
 LookUp = Callable[[str], Awaitable[Sequence[str]]]
-"""Returns the numeric addresses of a name. If there are none, it returns none, or raises `OSError`,
-`ValueError` or `RuntimeError`."""
+"""Resolves a name to numeric addresses. On failure, it returns none or raises one of `LOOKUP_ERRORS`."""
 
 
 async def ask_system(name: str) -> list[str]:
-    """Ask the operating system for the numeric addresses of a name. Raises what a `LookUp` may raise."""
+    """Resolve a name with the system resolver. May raise any of `LOOKUP_ERRORS`."""
     # trio has no getter for the resolver that an application may have installed.
     custom_resolver = trio.socket.set_custom_hostname_resolver(None)
     trio.socket.set_custom_hostname_resolver(custom_resolver)
@@ -46,16 +42,15 @@ def _getaddrinfo(name: str) -> list[str]:
 
 
 async def resolve(endpoint: str, look_up: LookUp = ask_system) -> tuple[Address, ...]:
-    """Returns all addresses of "host:port" or "host", in the order of the resolver.
+    """Resolve "host:port" or "host", preserving the resolver's order. The port defaults to `DEFAULT_PORT`.
 
-    Returns `()` if a name does not resolve within `LOOKUP_TIMEOUT`. Without a port, it is `DEFAULT_PORT`.
-    Raises `InvalidValue` if the text has another form.
+    Returns `()` if the name does not resolve within `LOOKUP_TIMEOUT`. Raises `InvalidValue` if malformed.
     """
     return await addresses_of(*parse_endpoint(endpoint, default_port=DEFAULT_PORT), look_up)
 
 
 async def addresses_of(host: str, port: int, look_up: LookUp) -> tuple[Address, ...]:
-    """Returns all addresses of a host, with this port. A numeric host is not looked up."""
+    """Resolve a host and combine its addresses with `port`. Numeric hosts skip the resolver."""
     if numeric_host(host):
         await trio.lowlevel.checkpoint()
         return (Address(host, port),)
@@ -71,7 +66,7 @@ def to_addresses(hosts: Sequence[str], port: int) -> tuple[Address, ...]:
 
 
 def numeric_host(host: str) -> str | None:
-    """Returns the canonical form of a numeric host, or `None` for a name or an address with a scope."""
+    """Return the canonical form of a numeric host, or `None` for a name or an address with a scope."""
     try:
         ipaddress.ip_address(host)
         return parse_endpoint(host, default_port=0)[0]

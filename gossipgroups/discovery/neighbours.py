@@ -1,7 +1,7 @@
 """Finds other coordinators on the local network, by multicast DNS (RFC 6762 and 6763).
 
-Each coordinator announces itself under a service that the user has named, and listens for others. This needs
-the library zeroconf (extra `zeroconf`). Its calls block, so they are made in worker threads.
+Each coordinator registers under a user-specified service and browses for peers. Requires the `zeroconf`
+extra, whose blocking calls run in worker threads.
 """
 
 from __future__ import annotations
@@ -25,21 +25,21 @@ if TYPE_CHECKING:
 
 T = TypeVar("T")
 
-FIRST_LOOK_SECONDS = 1.0
-"""How long the first look waits for an answer. Others answer within a fraction of a second."""
+FIRST_BROWSE_TIMEOUT = 1.0
+"""How long the first lookup waits for a reply. Peers normally reply within a fraction of a second."""
 REQUEST_MILLISECONDS = 300
-"""How long to wait for the address of one coordinator, if its announcement did not have it."""
+"""Timeout for requesting an address that was missing from an announcement."""
 TOTAL_REQUEST_SECONDS = 2.0
 """Limit on the time that one lookup spends on such requests."""
 WITHDRAW_SECONDS = 1.0
-"""How long a coordinator that stops may take to withdraw its announcement."""
+"""Time limit for withdrawing the announcement during shutdown."""
 MIN_QUERY_INTERVAL, MAX_QUERY_INTERVAL = 2.0, 20.0
 """Bounds of the backoff between repeated queries, in seconds."""
 _TYPE_PTR, _CLASS_IN = 12, 1  # RFC 1035, section 3.2
 _ADVERTISED = "host"
-"""The TXT key that tells which of a coordinator's addresses is the advertised one."""
-MOST = 64
-"""How many addresses are returned at a time. One running coordinator is enough to find all others."""
+"""The TXT key that identifies a coordinator's advertised address."""
+MAX_PEERS = 64
+"""Limit on peers per lookup. One live peer is enough to find the rest."""
 
 
 class Neighbours:
@@ -57,33 +57,32 @@ class Neighbours:
         self._query_at = time.monotonic() + MIN_QUERY_INTERVAL
         self._announced: ServiceInfo | None = None
         self._found: dict[str, None] = {}
-        """The names of announced coordinators, the newest last. A dict, as an ordered set."""
-        self._anybody = threading.Event()
+        """An ordered set of the announced instance names, newest last."""
+        self._peer_seen = threading.Event()
         self._is_withdrawn = False
-        # A thread goes on when its call is cancelled. With the lock, it cannot open again what `withdraw` has
-        # closed.
+        # Worker threads outlive cancellation. The lock stops them reopening zeroconf after `withdraw`.
         self._lock = threading.Lock()
 
     async def announce(self, address: Address, node_id: bytes) -> None:
-        """Let others find this coordinator until `withdraw`. Called again, it changes the address."""
+        """Publish or update this coordinator's address until `withdraw` is called."""
         self._own = (address, node_id)
-        await self._apart(self._register)
+        await self._in_thread(self._register)
 
     async def withdraw(self) -> None:
-        """Withdraw the announcement. Runs also when cancelled, for at most `WITHDRAW_SECONDS`."""
+        """Withdraw the announcement, shielded from cancellation for up to `WITHDRAW_SECONDS`."""
         with trio.move_on_after(WITHDRAW_SECONDS, shield=True):
-            await self._apart(self._close)
+            await self._in_thread(self._close)
 
     async def addresses(self) -> tuple[Address, ...]:
-        """Returns the addresses of other coordinators, at most `MOST`."""
-        return await self._apart(self._look)
+        """Return the addresses of up to `MAX_PEERS` peers."""
+        return await self._in_thread(self._browse)
 
     def describe(self) -> tuple[str, ...]:
-        """Returns the name of the service, for messages."""
+        """Return the name of the service, for messages."""
         return (self._service.rstrip("."),)
 
-    async def _apart(self, work: Callable[[], T]) -> T:
-        """Run `work` in a thread. Raises `OSError` for the errors of sockets and of zeroconf."""
+    async def _in_thread(self, work: Callable[[], T]) -> T:
+        """Run `work` in a thread. Raises `OSError` for socket and zeroconf errors."""
 
         def run() -> T:
             import zeroconf  # noqa: PLC0415
@@ -98,7 +97,7 @@ class Neighbours:
     # In worker threads.
 
     def _open(self) -> Zeroconf:
-        # Imported only when it is used, as most programs do not need it.
+        # Imported lazily, because it is optional.
         from zeroconf import ServiceBrowser, Zeroconf  # noqa: PLC0415
 
         if self._zeroconf is None:
@@ -124,36 +123,36 @@ class Neighbours:
                 server=f"{name}.local.",
             )
             if self._announced is None:
-                # The name contains the node id, so nobody else has it, and there is no need to ask first.
+                # The node ID makes the name unique, so skip probing for conflicts.
                 self._open().register_service(info, cooperating_responders=True, strict=False)
             elif (info.addresses, info.text) != (self._announced.addresses, self._announced.text):
                 self._open().update_service(info)
             self._announced = info
 
-    def _look(self) -> tuple[Address, ...]:
+    def _browse(self) -> tuple[Address, ...]:
         from zeroconf import ServiceInfo  # noqa: PLC0415
 
         with self._lock:
             if self._is_withdrawn:
                 return ()
             zeroconf = self._open()
-        self._anybody.wait(FIRST_LOOK_SECONDS)
-        self._anybody.set()  # the next look does not wait
+        self._peer_seen.wait(FIRST_BROWSE_TIMEOUT)
+        self._peer_seen.set()  # later lookups do not wait
         zeroconf.update_interfaces()
         self._repeat_query(zeroconf)
         interfaces = _interfaces()
         own = self._announced.name if self._announced is not None else None
-        # Each that has gone without a word costs a request. So many of them must not take long.
-        until = time.monotonic() + TOTAL_REQUEST_SECONDS
-        places: dict[Address, None] = {}
-        for name in [name for name in reversed(list(self._found)) if name != own][:MOST]:
+        # Each peer that vanished without a goodbye costs a request timeout, so bound the total.
+        deadline = time.monotonic() + TOTAL_REQUEST_SECONDS
+        addresses: dict[Address, None] = {}
+        for name in [name for name in reversed(list(self._found)) if name != own][:MAX_PEERS]:
             info = ServiceInfo(self._service, name)
             is_known = info.load_from_cache(zeroconf)
-            if is_known or (time.monotonic() < until and info.request(zeroconf, REQUEST_MILLISECONDS)):
+            if is_known or (time.monotonic() < deadline and info.request(zeroconf, REQUEST_MILLISECONDS)):
                 announced = list(filter(None, map(numeric_host, info.parsed_addresses())))
                 hosts = rank_hosts(announced, info.decoded_properties.get(_ADVERTISED), interfaces)
-                places |= dict.fromkeys(Address(host, info.port) for host in hosts if info.port)
-        return tuple(places)
+                addresses |= dict.fromkeys(Address(host, info.port) for host in hosts if info.port)
+        return tuple(addresses)
 
     def _repeat_query(self, zeroconf: Zeroconf) -> None:
         """Query for the service. The browser gives up after about 14 s, when the link may still be down."""
@@ -185,14 +184,14 @@ class Neighbours:
                 self._zeroconf.close()
 
     def _changed(self, zeroconf: Zeroconf, service_type: str, name: str, state_change: Any) -> None:
-        """Note that a coordinator has come, changed or gone. Called in zeroconf's thread."""
+        """Record an added, updated or removed peer. Called in zeroconf's thread."""
         if not name.startswith(self._prefix):
             return
         self._found.pop(name, None)
         if state_change.name != "Removed":
             self._found[name] = None
             if self._announced is None or name != self._announced.name:
-                self._anybody.set()
+                self._peer_seen.set()
 
 
 def rank_hosts(

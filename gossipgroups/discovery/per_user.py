@@ -1,6 +1,6 @@
-"""The per-user directory itself: where it is, whether it is safe to use, and whose files are left over.
+"""Locates and validates the per-user directory.
 
-Commands that only ask a running node need this, and none of the library that runs one.
+This is a separate module so that query commands need not import the runtime.
 """
 
 from __future__ import annotations
@@ -14,27 +14,27 @@ from errno import EPERM
 from pathlib import Path
 
 MAX_LISTED = 4096
-"""How many names are listed at a time, in case that something else has filled the directory."""
+"""Limit on directory entries listed, in case another program has filled the directory."""
 UNFINISHED = ".new-"
-"""Begins the names of files that are not complete yet. Old ones are removed."""
+"""Name prefix for incomplete files. Stale ones are removed."""
 
 
 def per_user_directory() -> Path:
-    """Returns `$XDG_RUNTIME_DIR/gossipgroups` if that belongs to this user, else `<temp>/gossipgroups-<uid>`.
+    """Return `$XDG_RUNTIME_DIR/gossipgroups` if that belongs to this user, else `<temp>/gossipgroups-<uid>`.
 
-    So processes with different environments, such as a login session and a cron job, may have different
-    directories. They need seeds. Raises `OSError` if there is no temporary directory either.
+    Processes with different environments, such as a login session and a cron job, may therefore use different
+    directories and need seeds. Raises `OSError` if there is no temporary directory either.
     """
     runtime = os.environ.get("XDG_RUNTIME_DIR", "")
     if runtime and not find_runtime_fault():
         return Path(runtime, "gossipgroups")
-    # Windows has no user ids, but a temp directory for each user.
+    # Windows has no UIDs, but its temporary directory is already per-user.
     own = f"gossipgroups-{os.geteuid()}" if hasattr(os, "geteuid") else "gossipgroups"
     return Path(tempfile.gettempdir(), own)
 
 
 def find_runtime_fault() -> str:
-    """Returns why `XDG_RUNTIME_DIR` is set, but not used. Empty if it is used, or not set."""
+    """Return why `XDG_RUNTIME_DIR` is unusable, or an empty string if it is usable or unset."""
     runtime = os.environ.get("XDG_RUNTIME_DIR", "")
     if not runtime:
         return ""
@@ -48,9 +48,9 @@ def find_runtime_fault() -> str:
 
 
 def make_directory() -> Path:
-    """Returns the per-user directory, and makes it if it is missing.
+    """Return the per-user directory, creating it if necessary.
 
-    Raises `OSError` if it cannot be used safely. Its `filename` is the directory, if that could be had.
+    Raises `OSError` if it is unsafe or unavailable, with `filename` set to the path if known.
     """
     path = per_user_directory()
     if not os.path.lexists(path):
@@ -73,8 +73,8 @@ def trusted_directory() -> Path:
 
 
 def is_gone(pid: int) -> bool:
-    """Returns whether no process has this id. One in another PID namespace only looks gone."""
-    if sys.platform == "win32":  # there, signal 0 is not only a check, but is sent
+    """Return whether no process has this PID. Processes in other PID namespaces also appear gone."""
+    if sys.platform == "win32":  # Windows would actually deliver signal 0
         return False
     try:
         os.kill(pid, 0)
@@ -86,12 +86,12 @@ def is_gone(pid: int) -> bool:
 
 
 def _fault(found: os.stat_result) -> str | None:
-    """Returns why a directory is not safe to use, or `None` if it is."""
+    """Return why a directory is not safe to use, or `None` if it is."""
     if not stat.S_ISDIR(found.st_mode):
         return "it is not a directory; symbolic links are not followed"
     if hasattr(os, "geteuid"):
         if found.st_uid != os.geteuid():
             return f"it belongs to user id {found.st_uid}, not to {os.geteuid()}"
         if found.st_mode & 0o022:
-            return f"others can write to it, its mode is {stat.S_IMODE(found.st_mode):04o}"
+            return f"others can write to it: its mode is {stat.S_IMODE(found.st_mode):04o}"
     return None

@@ -1,7 +1,7 @@
-"""Seeds: addresses at which other coordinators may run, from names that the user gives.
+"""Resolves user-supplied seeds to the addresses of possible peers.
 
-A seed is only tried: one datagram is sent there, so a wrong or old seed does no harm. If names do not
-resolve, or the user's function raises, that is logged, and never raised.
+Trying a seed costs one datagram, so a wrong or stale seed is harmless. Resolution failures and errors from a
+seed function are logged and never raised.
 """
 
 from __future__ import annotations
@@ -33,40 +33,40 @@ MAX_RETRY_GROWTH = 4
 """The longest interval of `NamedSeeds.poll`, as a multiple of the first."""
 
 FindSeeds = Callable[[], Awaitable[Iterable[str]]]
-"""Returns seeds. Called again and again, for as long as the coordinator runs."""
+"""Return seeds. Called periodically while the coordinator runs."""
 
 
 class Seeds(Protocol):
-    """A source of addresses at which other coordinators may run."""
+    """A source of candidate peer addresses."""
 
     @property
     def is_directory(self) -> bool:
-        """Whether coordinators announce themselves here, and so find each other without known addresses."""
+        """Whether coordinators announce themselves here, so that they need no configured addresses."""
 
     async def addresses(self) -> tuple[Address, ...]:
-        """Returns the addresses to try now, the best first. Called again while the coordinator runs."""
+        """Return the addresses to try, best first. Called periodically while the coordinator runs."""
 
     def describe(self) -> tuple[str, ...]:
-        """Returns the names of the sources, for messages."""
+        """Return the names of the sources, for messages."""
 
     async def announce(self, address: Address, node_id: bytes) -> None:
-        """Let others find this coordinator here until `withdraw`. Called again, it changes the address."""
+        """Publish or update this coordinator's address until `withdraw` is called."""
 
     async def withdraw(self) -> None:
-        """Remove the announcement. Runs also when cancelled."""
+        """Remove the announcement, even if cancelled."""
 
 
 class Resolver(Protocol):
-    """Looks up names."""
+    """Resolves host and service names."""
 
     async def look_up(self, name: str) -> Sequence[str]:
-        """Returns the numeric addresses of a host. If there are none, it may also raise `OSError`."""
+        """Return a host's numeric addresses. May raise `OSError` if there are none."""
 
     async def look_up_service(self, service: str) -> Sequence[tuple[str, int]]:
-        """Returns hosts and ports of a service, the best first. If there are none, it may raise `OSError`."""
+        """Return a service's hosts and ports, best first. May raise `OSError` if there are none."""
 
     def neighbours(self, service: str, cluster: str) -> Seeds:
-        """Returns a source of the coordinators that announce themselves on the local network."""
+        """Return an mDNS discovery source for a service and cluster."""
 
 
 class SystemResolver:
@@ -103,7 +103,7 @@ class _Lookup:
 
 
 class NamedSeeds:
-    """Seeds that the user has named, in a list or by a function.
+    """User-supplied seeds, given as a list or a function.
 
     Lookups are independent: each publishes its result when it finishes, and keeps its previous result if it
     fails. Refreshes may overlap, and skip the lookups that are still running.
@@ -115,7 +115,7 @@ class NamedSeeds:
         cluster: str = "default",
         resolver: Resolver = SYSTEM,
     ) -> None:
-        """Raises `InvalidValue` for a seed of a wrong form."""
+        """Raise `InvalidValue` if a seed is malformed."""
         self._find = seeds if callable(seeds) else None
         self._function_timeouts = 0
         self._cluster = cluster
@@ -187,7 +187,7 @@ class NamedSeeds:
             await self._withdraw(service)
 
     def describe(self) -> tuple[str, ...]:
-        """Returns the seeds as "host:port"."""
+        """Return the seeds as "host:port"."""
         if self._find is not None and not self._root.targets:
             state = "returned no seeds" if self._root.has_finished else "has not returned"
             return (f"the seed function (it {'failed' if self._root.failure else state})",)
@@ -203,7 +203,7 @@ class NamedSeeds:
         self._own = (address, node_id)
 
     async def withdraw(self) -> None:
-        """Remove the announcement and stop browsing. Runs also when cancelled."""
+        """Remove the announcement and stop browsing, even if cancelled."""
         async with trio.open_nursery() as nursery:
             for service in self._neighbours:
                 nursery.start_soon(self._withdraw, service)
@@ -317,7 +317,7 @@ def _new_lookup(seed: str) -> _Lookup:
 
 
 def check_seeds(seeds: object) -> tuple[str, ...]:
-    """Returns each seed once, in its canonical form. Raises `InvalidValue`."""
+    """Return the seeds in canonical form, without duplicates. Raises `InvalidValue`."""
     if isinstance(seeds, str | bytes) or not isinstance(seeds, Iterable):
         raise InvalidValue(
             f"seeds must be an iterable of 'host:port', not {shortened(seeds)}: put it in a list"
@@ -326,5 +326,7 @@ def check_seeds(seeds: object) -> tuple[str, ...]:
     for service in filter(is_service, checked):
         library = "zeroconf" if is_local(service) else "dns"  # its extra has the same name
         if importlib.util.find_spec(library) is None:
-            raise InvalidValue(f"seed {service!r} needs a library: pip install 'gossipgroups[{library}]'")
+            raise InvalidValue(
+                f"seed {service!r} needs an extra: run pip install '.[{library}]' in a gossipgroups checkout"
+            )
     return checked

@@ -1,6 +1,6 @@
-"""Finds seeds that DNS lists as a service, in SRV records (RFC 2782): hosts with their ports.
+"""Resolves seeds from DNS SRV records (RFC 2782).
 
-This needs the library dnspython (extra `dns`), as the operating system cannot look up such records.
+Requires dnspython (the `dns` extra), because `getaddrinfo` cannot query SRV records.
 """
 
 from __future__ import annotations
@@ -14,13 +14,13 @@ HOSTS_FILE = Path("/etc/hosts")
 
 
 async def look_up_service(service: str) -> list[tuple[str, int]]:
-    """Returns hosts and ports of a service, the best priority first. Raises `OSError` if there are none."""
-    # Imported only when it is used, as most programs do not need it.
+    """Return a service's hosts and ports in priority order. Raises `OSError` if there are none."""
+    # Imported lazily, because it is optional.
     import dns.asyncresolver  # noqa: PLC0415
     import dns.exception  # noqa: PLC0415
 
     try:
-        # A new resolver each time, as the name servers of this machine may have changed.
+        # Use a new resolver each time, because the system's name servers may have changed.
         answer = await dns.asyncresolver.Resolver().resolve(
             service, "SRV", search=True, lifetime=LOOKUP_TIMEOUT
         )

@@ -1,7 +1,7 @@
 """Parses and formats endpoints ("127.0.0.1:7946") and coordinator URLs ("gossip://…").
 
-An error names the wrong part, its value and the expected form. A parsed value that is formatted and parsed
-again stays the same. No name is looked up here.
+Errors state the invalid part, its value and the expected form. Values round-trip through formatting and
+parsing. No names are resolved here.
 """
 
 from __future__ import annotations
@@ -21,27 +21,26 @@ from gossipgroups.protocol.ids import Address, check_name
 from gossipgroups.protocol.keys import looks_like_key
 
 DEFAULT_PORT = 7946
-"""The UDP port of an endpoint without one. HashiCorp's memberlist has the same."""
+"""The default UDP port, the same as in HashiCorp's memberlist."""
 
 PRESETS = tuple(CONFIGS)
 
 MAX_OPTIONS = 64
-"""How many options a URL may have. There are far fewer."""
+"""Limit on the options in a URL. Far fewer are defined."""
 
 _NAME = re.compile(r"(?=.{1,253}\Z)[\w-]{1,63}(\.[\w-]{1,63})*\.?")
 _NUMBER = re.compile(r"[0-9.]+(e[+-]?[0-9]+)?", re.IGNORECASE)
-_KEY_ITSELF = (
-    "the URL seems to hold a key itself, which it would show to others: give keys= the path of a key file"
+_LITERAL_KEY_ERROR = (
+    "the URL appears to contain a literal key, which would expose it: set keys= to the path of a key file"
 )
 _FORM = "gossip://host:port,host:port/cluster?bind=host:port&advertise=host:port&preset=lan&keys=file"
 
 
 def parse_endpoint(text: str, *, default_port: int | None = None, what: str = "endpoint") -> tuple[str, int]:
-    """Returns the host and port of "host:port" or "[::1]:port".
+    """Return the host and port of "host:port" or "[::1]:port".
 
-    With a `default_port`, the text may also be "host" or "::1". A numeric host is returned in its canonical
-    form, an IPv4-mapped IPv6 address as IPv4. Raises `InvalidValue`. `what` is the name of the text in its
-    message.
+    With a `default_port`, "host" and "::1" are also accepted. Numeric hosts are canonicalised, and
+    IPv4-mapped IPv6 addresses become IPv4. Raises `InvalidValue`, using `what` to label the value.
     """
     if not isinstance(text, str):
         raise InvalidValue(f"{what} {shortened(text)} must be str, such as '127.0.0.1:{DEFAULT_PORT}'")
@@ -58,12 +57,12 @@ def parse_endpoint(text: str, *, default_port: int | None = None, what: str = "e
 
 
 def format_endpoint(host: str, port: int) -> str:
-    """Returns the text that `parse_endpoint` reads, with an IPv6 host in brackets."""
+    """Format an endpoint for `parse_endpoint`, with an IPv6 host in brackets."""
     return str(Address(host, port))
 
 
 def is_service(host: str) -> bool:
-    """Returns whether a name is that of a service, such as _gossip._udp.example.com, and not of a host."""
+    """Return whether a name denotes a service, such as _gossip._udp.example.com, rather than a host."""
     return host.startswith("_") and "._" in host
 
 
@@ -77,7 +76,7 @@ def is_local(service: str) -> bool:
 
 
 def check_seed(text: str) -> str:
-    """Returns a seed as "host:port", or as the name of a service. Raises `InvalidValue`."""
+    """Normalise a seed to "host:port" or a service name. Raises `InvalidValue`."""
     host, port = parse_endpoint(text, default_port=DEFAULT_PORT, what="seed")
     if is_service(host):
         if ":" in text:
@@ -85,13 +84,13 @@ def check_seed(text: str) -> str:
         return host
     if port == 0:
         raise InvalidValue(
-            f"seed {text!r}: port 0 cannot be sent to; name the port that the seed is bound to"
+            f"seed {text!r}: port 0 is not a valid destination; use the port that the seed is bound to"
         )
     return format_endpoint(host, port)
 
 
 def _split_endpoint(text: str) -> tuple[str, str | None]:
-    """Split an endpoint into host and port. Raises `ValueError` with the mistake, as the next two do."""
+    """Split an endpoint into host and port. Raises `ValueError` if it is malformed."""
     if text.startswith("["):
         host, closed, rest = text[1:].partition("]")
         if not closed or (rest and not rest.startswith(":")):
@@ -107,14 +106,14 @@ def _parse_host(host: str, *, ipv6: bool) -> str:
     if not host:
         raise ValueError("it has no host (all interfaces are '0.0.0.0' or '[::]')")
     if "%" in host:
-        # Other nodes get this address, too, and a scope names an interface of this machine.
+        # The address is gossiped to peers, but a scope refers to a local interface.
         raise ValueError("an address with a scope ('%') means nothing to other nodes")
     try:
         address = ipaddress.IPv6Address(host) if ipv6 else ipaddress.IPv4Address(host)
     except ValueError:
         if ipv6:
             raise ValueError(f"{host!r} is not an IPv6 address") from None
-        # No name ends in a number, so this is an address with a mistake, and not a name for DNS.
+        # Top-level domains are never numeric, so this is a mistyped address rather than a host name.
         if host.rstrip(".").rpartition(".")[2].isdecimal():
             raise ValueError(f"{host!r} is not an IPv4 address") from None
         if not _NAME.fullmatch(host):
@@ -131,12 +130,12 @@ def _parse_port(text: str) -> int:
 
 @dataclass(frozen=True)
 class GossipUrl:
-    """The parts of a `gossip://` URL. `str` makes a URL of them that parses to an equal value.
+    """A parsed `gossip://` URL. `str()` returns a URL that parses to an equal value.
 
-    - `seeds`: each as "host:port". `None` stands for the per-user directory.
+    - `seeds`: "host:port" strings, or `None` to use the per-user directory.
     - `join_timeout`: in seconds.
-    - `keys`: the path of a key file, or "env:NAME". Never a key.
-    - `options`: those that are unknown or had no value.
+    - `keys`: a key file path or "env:NAME", never a literal key.
+    - `options`: unrecognised or empty options.
     """
 
     seeds: tuple[str, ...] | None = None
@@ -166,16 +165,16 @@ class GossipUrl:
 
 
 def parse_url(text: str, options: Mapping[str, str] = MappingProxyType({})) -> GossipUrl:
-    """Parse a `gossip://` URL. `options` replace those of the URL.
+    """Parse a `gossip://` URL. `options` override those in the URL.
 
-    If the URL has an option twice, the last one counts. Raises `InvalidValue`, or `LimitExceeded` if the
-    cluster name is too long. If the text contains a key, the message does not show it.
+    If an option is repeated, the last value wins. Raises `InvalidValue`, or `LimitExceeded` if the cluster
+    name is too long. Error messages never reveal a key.
     """
     try:
         return _parse_url(text, options)
     except (InvalidValue, LimitExceeded):
         if isinstance(text, str) and looks_like_key(text):
-            raise InvalidValue(_KEY_ITSELF) from None
+            raise InvalidValue(_LITERAL_KEY_ERROR) from None
         raise
 
 
@@ -187,20 +186,22 @@ def _parse_url(text: str, options: Mapping[str, str]) -> GossipUrl:
     if not separator or scheme.lower() != "gossip":
         raise InvalidValue(f"URL {text!r} does not begin with 'gossip://': {_FORM}")
     if any(character <= " " or character == "\x7f" for character in text):
-        raise InvalidValue(f"URL {text!r} has a blank or control character: write it as %20 and the like")
-    # urlsplit refuses several bracketed addresses in one authority, so that part is read here.
+        raise InvalidValue(
+            f"URL {text!r} contains a space or control character: percent-encode it, as in %20"
+        )
+    # urlsplit rejects multiple bracketed addresses in an authority, so parse that part by hand.
     end = re.search(r"[/?#]|\Z", rest)
     authority, tail = rest[: end.start()], rest[end.start() :]  # type: ignore[union-attr]
     parts = urlsplit(f"gossip://seeds{tail}")
     if "#" in tail:
-        raise InvalidValue(f"URL {text!r} has a fragment, which says nothing here: write '#' as %23")
+        raise InvalidValue(f"URL {text!r} has a fragment, which is not supported: write '#' as %23")
     seeds = tuple(dict.fromkeys(map(check_seed, authority.split(",")))) if authority else None
     given = _parse_options(text, parts.query) | dict(options)
     if given.get("keys") == "":
         # A template may have left it empty by mistake. That must not turn encryption off.
-        raise InvalidValue("keys is empty: give a key file or 'env:NAME', or leave it out to have no keys")
+        raise InvalidValue("keys is empty: give a key file or 'env:NAME', or omit it to disable encryption")
     if any(isinstance(value, str) and looks_like_key(value) for value in (parts.query, *given.values())):
-        raise InvalidValue(_KEY_ITSELF)
+        raise InvalidValue(_LITERAL_KEY_ERROR)
     known = {key: given.pop(key) for key in _OPTIONS if given.get(key)}
     values = {"bind": default_bind(seeds)} | {key: _OPTIONS[key](value) for key, value in known.items()}
     return GossipUrl(
@@ -212,7 +213,7 @@ def _parse_url(text: str, options: Mapping[str, str]) -> GossipUrl:
 
 
 def default_bind(seeds: tuple[str, ...] | None) -> str:
-    """Returns the endpoint to bind if the user has named none. It is not more open than the seeds need.
+    """Return the most restrictive default bind endpoint that can reach the seeds.
 
     - Without seeds, or if all are on loopback: loopback.
     - If all seeds are IPv6 addresses: all IPv6 interfaces, as an IPv4 socket could not reach them.

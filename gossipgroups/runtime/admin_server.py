@@ -1,15 +1,15 @@
-"""Answers commands of the same user, such as `gossipgroups nodes`, about the coordinators of this process.
+"""Serves queries about this process's coordinators to local commands such as `gossipgroups nodes`.
 
-    command   {"show": "nodes", "node": "d63ebc4c9e3e2a87"}
-    answer    {"version": 1, "rows": 2}
+    request   {"show": "nodes", "node": "d63ebc4c9e3e2a87"}
+    reply     {"version": 1, "rows": 2}
               {"node_id": "d63ebc4c9e3e2a87", "name": "host-1", …}
               {"node_id": "07d2ab46f09be1c5", "name": "host-2", …}
 
-A connection has one command and its answer, each line a JSON object. `VERSION` is raised only when a field
-changes its meaning. New fields and new things to show are no new version.
+Each connection carries one request and its reply, as JSON Lines. `VERSION` increases only when a field
+changes meaning, not when fields or queries are added.
 
-All coordinators of a trio run share one socket. One of them serves, the others wait for its place. What takes
-time is done in worker threads, row by row: the gossip loop only copies what changes there.
+All coordinators in a trio run share one socket: one serves it while the rest stand by. The gossip loop only
+copies mutable state; worker threads format and stream the rows.
 """
 
 from __future__ import annotations
@@ -30,19 +30,19 @@ from gossipgroups.formatting.rows import Fields, group_rows, member_rows, node_r
 from gossipgroups.logs import logger
 from gossipgroups.protocol.ids import NodeId
 from gossipgroups.runtime.admin_socket import VERSION, LocalSocket
-from gossipgroups.runtime.calls import Look
+from gossipgroups.runtime.calls import GetSightings
 from gossipgroups.runtime.drop_log import SAID
 from gossipgroups.runtime.handle import NodeHandle
 
 MAX_COMMAND_BYTES = 4096
-PATIENCE = 5.0
-"""Seconds that a command may take to send or to read the next part."""
-MOST_AT_ONCE = 4
-"""Commands that are answered at the same time. Others wait."""
+CLIENT_TIMEOUT = 5.0
+"""Seconds allowed for each read from or write to a client."""
+MAX_CONCURRENT_REQUESTS = 4
+"""Further requests wait."""
 RETRY_SECONDS = 10.0
-"""Time between two attempts to open the socket, as when there are too many open files."""
+"""Interval between attempts to open the socket, for example while out of file descriptors."""
 WITHDRAW_SECONDS = 1.0
-"""How long a coordinator that stops waits for the disk."""
+"""Limit on disk I/O during shutdown."""
 
 
 def local_socket_boundary() -> ErrorBoundary:
@@ -51,20 +51,19 @@ def local_socket_boundary() -> ErrorBoundary:
 
 
 class LocalServer:
-    """What the coordinators of one trio run share."""
+    """The admin server shared by the coordinators in one trio run."""
 
     def __init__(self) -> None:
         self.coordinators: dict[NodeHandle, float] = {}
-        """The coordinators, and when each has started on trio's clock."""
-        self.place: trio.Lock = trio.Lock()
-        """Held by the coordinator that serves."""
+        """The start time of each coordinator, on trio's clock."""
+        self.serving_lock: trio.Lock = trio.Lock()
         self._socket = LocalSocket()
         self._errors = local_socket_boundary()
-        self._limiter = trio.CapacityLimiter(MOST_AT_ONCE)
+        self._limiter = trio.CapacityLimiter(MAX_CONCURRENT_REQUESTS)
 
     async def serve(self) -> None:
-        """Answer commands until cancelled. Retries if the system cannot provide the socket."""
-        said = ""
+        """Serve requests until cancelled, retrying if the socket cannot be opened."""
+        last_error = ""
         async with trio.open_nursery() as nursery:
             while True:
                 try:
@@ -73,34 +72,34 @@ class LocalServer:
                     if self._socket.listener is not None:
                         await self._accept(self._socket.listener, nursery)
                 except (OSError, RuntimeError) as error:  # out of file descriptors or threads, for example
-                    if str(error) != said:
-                        said = str(error)
+                    if str(error) != last_error:
+                        last_error = str(error)
                         logger.info(
-                            "commands on this machine cannot ask this process for now: %(error)s", error=said
+                            "local commands cannot query this process: %(error)s; retrying", error=last_error
                         )
                 await trio.sleep(RETRY_SECONDS)
 
     async def close(self) -> None:
-        """Close the socket. Runs also when cancelled, for at most `WITHDRAW_SECONDS`."""
+        """Close the socket, shielded from cancellation for up to `WITHDRAW_SECONDS`."""
         with trio.move_on_after(WITHDRAW_SECONDS, shield=True), suppress(RuntimeError):
             await trio.to_thread.run_sync(self._socket.close, abandon_on_cancel=True)
 
     async def _accept(self, listener: socket.socket, nursery: trio.Nursery) -> None:
         while True:
             await trio.lowlevel.wait_readable(listener)
-            with suppress(BlockingIOError, ConnectionError):  # the command has ended already
-                nursery.start_soon(self._answer, listener.accept()[0])
+            with suppress(BlockingIOError, ConnectionError):  # the client already disconnected
+                nursery.start_soon(self._serve_client, listener.accept()[0])
 
-    async def _answer(self, connection: socket.socket) -> None:
+    async def _serve_client(self, connection: socket.socket) -> None:
         now = trio.current_time()
-        running = {handle: now - began for handle, began in self.coordinators.items()}
+        running = {handle: now - started for handle, started in self.coordinators.items()}
         with connection:
             try:
                 await trio.to_thread.run_sync(
-                    _answer, connection, running, abandon_on_cancel=True, limiter=self._limiter
+                    _serve_client, connection, running, abandon_on_cancel=True, limiter=self._limiter
                 )
             except OSError:
-                pass  # the command has ended, or does not read
+                pass  # the client disconnected or stopped reading
             except Exception as error:
                 self._errors.report(error)
 
@@ -110,8 +109,8 @@ _server: trio.lowlevel.RunVar[LocalServer | None] = trio.lowlevel.RunVar(
 )
 
 
-async def answer_commands(handle: NodeHandle) -> None:
-    """Let commands on this machine ask a coordinator, until cancelled."""
+async def serve_queries(handle: NodeHandle) -> None:
+    """Expose a coordinator on the admin socket until cancelled."""
     if not hasattr(socket, "AF_UNIX"):
         return
     server = _server.get()
@@ -120,7 +119,7 @@ async def answer_commands(handle: NodeHandle) -> None:
         _server.set(server)
     server.coordinators[handle] = trio.current_time()
     try:
-        async with server.place:
+        async with server.serving_lock:
             await server.serve()
     finally:
         del server.coordinators[handle]
@@ -129,13 +128,13 @@ async def answer_commands(handle: NodeHandle) -> None:
             await server.close()
 
 
-def _answer(connection: socket.socket, running: Mapping[NodeHandle, float]) -> None:
-    """Read a command and answer it. Raises `OSError` if the other end is gone or takes too long."""
-    connection.settimeout(PATIENCE)
+def _serve_client(connection: socket.socket, running: Mapping[NodeHandle, float]) -> None:
+    """Handle one request. Raises `OSError` if the client disconnects or times out."""
+    connection.settimeout(CLIENT_TIMEOUT)
     with connection.makefile("rwb") as stream:
         command_untrusted = stream.readline(MAX_COMMAND_BYTES)
         try:
-            count, rows = _look(command_untrusted, running)
+            count, rows = _run_query(command_untrusted, running)
         except GossipError as error:
             stream.write(_line({"version": VERSION, "error": type(error).__name__, "message": str(error)}))
             return
@@ -147,22 +146,24 @@ def _line(row: Fields) -> bytes:
     return json.dumps(row).encode("ascii") + b"\n"
 
 
-def _look(command_untrusted: bytes, running: Mapping[NodeHandle, float]) -> tuple[int, Iterable[Fields]]:
-    """Returns how many rows answer a command, and the rows. Raises `GossipError`."""
+def _run_query(command_untrusted: bytes, running: Mapping[NodeHandle, float]) -> tuple[int, Iterable[Fields]]:
+    """Return the row count and the rows for a request. Raises `GossipError`."""
     try:
         command = json.loads(command_untrusted)
         show, node, group = (command.get(key) for key in ("show", "node", "group"))
     except (ValueError, AttributeError, RecursionError):
-        raise InvalidValue("the command is not a JSON object in one line") from None
+        raise InvalidValue("the command is not a JSON object on a single line") from None
     if show == "coordinators":
         coordinators = list(_coordinator_rows(running))
         return len(coordinators), coordinators
-    handle = next((each for each in running if each.node_id is not None and each.node_id.hex() == node), None)
+    handle = next(
+        (handle for handle in running if handle.node_id is not None and handle.node_id.hex() == node), None
+    )
     if handle is None:
-        raise InvalidValue(f"node {node!r} does not run in this process any more")
+        raise InvalidValue(f"node {node!r} is no longer running in this process")
     snapshot = handle.snapshot
     if show == "nodes":
-        sightings = handle.send(Look()).result.result(PATIENCE)
+        sightings = handle.send(GetSightings()).result.result(CLIENT_TIMEOUT)
         return len(snapshot.registers), node_rows(snapshot, sightings)
     if show == "check":
         return 1, [_check_row(handle)]
@@ -188,9 +189,9 @@ def _coordinator_rows(running: Mapping[NodeHandle, float]) -> Iterator[Fields]:
 
 
 def network_id(process: int | str = "self") -> int | None:
-    """Return which network a process has, if Linux tells.
+    """Return the ID of a process's network namespace, or `None` if it is unavailable.
 
-    Containers may share a per-user directory, but no network.
+    Containers may share a per-user directory without sharing a network.
     """
     with suppress(OSError):
         return os.stat(f"/proc/{process}/ns/net").st_ino
@@ -198,8 +199,8 @@ def network_id(process: int | str = "self") -> int | None:
 
 
 def _check_row(handle: NodeHandle) -> Fields:
-    """Return what tells `gossipgroups check` whether a node is well, and how it was started."""
-    now = handle.send(Look()).result.result(PATIENCE).now
+    """Return a node's health and settings for `gossipgroups check`."""
+    now = handle.send(GetSightings()).result.result(CLIENT_TIMEOUT).now
     settings, stats = handle.settings, handle.stats
     last = dict(stats.refused_last)
     return {

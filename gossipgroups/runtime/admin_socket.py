@@ -1,9 +1,9 @@
-"""Unix sockets in the per-user directory, at which running coordinators answer commands of their user.
+"""Unix sockets in the per-user directory, through which commands query running coordinators.
 
-A process has one socket, `<process id>-<random>.sock`. Other users cannot open it: its mode is 0600 from
-before it listens, and the directory is one that only this user can write to.
+Each process has one socket, `<process id>-<random>.sock`. Other users cannot connect, because its mode is set
+to 0600 before it listens and only its owner can write to the directory.
 
-All functions here but `connect` touch the disk, so they belong in worker threads.
+These functions perform disk I/O, so call them from worker threads.
 """
 
 from __future__ import annotations
@@ -30,31 +30,30 @@ from gossipgroups.discovery.per_user import (
 from gossipgroups.transport.forks import close_in_child
 
 VERSION = 1
-"""The version of the answers. See `gossipgroups.runtime.admin_server`."""
-LONGEST_PATH = 100
-"""Bytes of a path that every system accepts for a socket. Linux has room for 107, others for 103."""
+"""The version of the reply format. See `gossipgroups.runtime.admin_server`."""
+MAX_PATH_BYTES = 100
+"""Portable limit on a socket path, in bytes. Linux allows 107, and other systems 103."""
 BACKLOG = 16
-"""Commands that may wait at once."""
 _NAME = re.compile(r"([0-9]{1,10})-[0-9a-f]{8}\.sock")
 
 
 class LocalSocket:
-    """The listening socket of this process. Any thread may open and close it, once."""
+    """This process's listening socket. Thread-safe; cannot be reopened once closed."""
 
     def __init__(self) -> None:
         self.listener: socket.socket | None = None
         """Set while the socket is open."""
         self._path: Path | None = None
         self._is_closed = False
-        # A thread goes on when its call is cancelled. With the lock, a late `open` cannot undo `close`.
+        # Worker threads outlive cancellation. The lock stops a late `open` from undoing `close`.
         self._lock = threading.Lock()
 
     def open(self) -> None:
-        """Begin to listen, and remove the sockets of crashed processes. Raises `OSError` if it cannot."""
+        """Start listening, and remove sockets left by crashed processes. Raises `OSError` on failure."""
         if not hasattr(socket, "AF_UNIX"):
             raise OSError(ENOTSUP, "this system has no Unix sockets")
         with self._lock:
-            # Another coordinator may have begun this, and have ended before it was done.
+            # Another coordinator may have started opening the socket and then stopped.
             if self._is_closed or self.listener is not None:
                 return
             directory = make_directory()
@@ -69,7 +68,7 @@ class LocalSocket:
                     listener.bind(short)
                 os.chmod(self._path, 0o600)
                 listener.listen(BACKLOG)
-                self._path = self._path.rename(directory / name)  # whoever finds it can connect
+                self._path = self._path.rename(directory / name)  # visible only once it is listening
             except BaseException:
                 listener.close()
                 self._remove()
@@ -91,7 +90,7 @@ class LocalSocket:
 
 
 def list_sockets() -> dict[Path, int]:
-    """Returns the sockets of this user's processes with the process ids. Some may be gone."""
+    """Return this user's admin sockets and their process IDs. Some may be stale."""
     found = {}
     if hasattr(socket, "AF_UNIX"):
         # Our own nodes never listen in a directory that is missing or unsafe.
@@ -104,21 +103,21 @@ def list_sockets() -> dict[Path, int]:
 
 @contextmanager
 def short_path(path: Path) -> Iterator[str]:
-    """A name for a socket's path that a system call accepts, however long the path is. Raises `OSError`."""
-    if len(os.fsencode(path)) <= LONGEST_PATH:
+    """Yield an equivalent path that fits in a socket address. Raises `OSError`."""
+    if len(os.fsencode(path)) <= MAX_PATH_BYTES:
         yield str(path)
         return
     directory = os.open(path.parent, os.O_RDONLY)
     try:
-        yield f"/proc/self/fd/{directory}/{path.name}"  # elsewhere than on Linux, this is not found
+        yield f"/proc/self/fd/{directory}/{path.name}"  # resolves only on Linux
     finally:
         os.close(directory)
 
 
 def _clean(directory: Path) -> None:
-    """Remove the sockets of processes that have ended without closing them."""
+    """Remove sockets left behind by dead processes."""
     for path, pid in list_sockets().items():
-        # A process in another PID namespace only looks gone, but its socket accepts.
+        # A process in another PID namespace appears dead, but its socket still accepts connections.
         if path.parent == directory and is_gone(pid) and _refuses(path):
             with contextlib.suppress(OSError):
                 path.unlink()

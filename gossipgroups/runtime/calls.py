@@ -17,23 +17,23 @@ T = TypeVar("T")
 
 
 class Call:
-    """Something that the application asks of its node. The gossip loop carries it out."""
+    """A request from the application to its node, executed in the gossip loop."""
 
     __slots__ = ()
 
     def fail(self, error: BaseException) -> None:
-        """Tell the caller that this was not carried out. Does nothing for calls without a result."""
+        """Report a failure to the caller. Does nothing for calls without a result."""
 
 
 @dataclass(frozen=True, slots=True)
 class Operation(Call):
-    """Carry out a command on groups."""
+    """Execute a group command."""
 
     command: Command
     applied: Future[None] = field(default_factory=Future)
-    """Done when the command has changed this node's state. Has the error if the command was refused."""
+    """Completes when the command is applied locally, or fails if it is rejected."""
     converged: Future[bool] = field(default_factory=Future)
-    """Done when the change was reported to the application: true if it had converged by then."""
+    """Completes when the change is reported to the application: true if it had converged by then."""
 
     def fail(self, error: BaseException) -> None:  # noqa: D102
         self.applied.set_exception(error)
@@ -52,13 +52,13 @@ class Operation(Call):
 
 @dataclass(frozen=True, slots=True)
 class Query(Call, Generic[T]):
-    """Read the snapshot after all operations that were sent before. `read` may raise a `GossipError`."""
+    """Read the snapshot after all earlier operations are applied. `read` may raise a `GossipError`."""
 
     read: Callable[[Snapshot], T]
     result: Future[T] = field(default_factory=Future)
 
     def answer(self, snapshot: Snapshot) -> None:
-        """Set the result of reading this snapshot."""
+        """Evaluate the query against `snapshot` and set the result."""
         try:
             self.result.set_result(self.read(snapshot))
         except GossipError as error:
@@ -69,8 +69,8 @@ class Query(Call, Generic[T]):
 
 
 @dataclass(frozen=True, slots=True)
-class Look(Call):
-    """Copy what the node has seen of the others itself."""
+class GetSightings(Call):
+    """Copy the node's direct observations of its peers."""
 
     result: Future[Sightings] = field(default_factory=Future)
 
@@ -80,7 +80,7 @@ class Look(Call):
 
 @dataclass(frozen=True, slots=True)
 class ChangeKeys(Call):
-    """Replace the node's key ring by the one that `change` returns. `change` may raise a `GossipError`."""
+    """Replace the node's key ring with the result of `change`, which may raise a `GossipError`."""
 
     change: Callable[[KeyRing, Snapshot], KeyRing]
     result: Future[None] = field(default_factory=Future)
@@ -90,8 +90,8 @@ class ChangeKeys(Call):
 
 
 class RenewLease(Call):
-    """Start the application's lease anew."""
+    """Renew the application's lease."""
 
 
 class Stop(Call):
-    """Leave the cluster, then end."""
+    """Leave the cluster and shut down."""

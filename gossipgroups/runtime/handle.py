@@ -1,14 +1,13 @@
-"""How a coordinator reaches its node, which runs in another thread.
+"""The thread-safe link between a coordinator and its node.
 
     application's thread    Coordinator --> NodeHandle
                                                 |  calls, in order       ^  futures, events, snapshots
     gossip loop                             SocketNode --> Node ---------+
 
-The gossip loop is that of the background thread that all coordinators of a process share. With
-`isolation="task"` it is the caller's own trio run.
+The gossip loop runs in a background thread shared by all coordinators in the process or, with
+`isolation="task"`, in the caller's own trio run.
 
-After the coordinator has stopped, and in a forked child, every call fails with `CoordinatorClosed`. So nobody
-waits for ever.
+After shutdown, and in a forked child, every call fails with `CoordinatorClosed` instead of hanging.
 """
 
 from __future__ import annotations
@@ -36,12 +35,12 @@ from gossipgroups.transport.reactor.futures import Future
 AnyCall = TypeVar("AnyCall", bound=Call)
 T = TypeVar("T")
 EventListener = Callable[[list[Event], int], None]
-"""Gets events and the sequence number of the first one. Called in the gossip loop, so it must not block."""
+"""Receives events and the sequence number of the first. Runs in the gossip loop, so it must not block."""
 
 
 @dataclass(frozen=True, slots=True)
 class Settings:
-    """The checked arguments of a coordinator."""
+    """A coordinator's validated arguments."""
 
     name: str
     bind: str
@@ -58,49 +57,47 @@ class Settings:
 
 
 class NodeHandle:
-    """The node of one coordinator, for use from any thread."""
+    """A thread-safe handle to a coordinator's node."""
 
     def __init__(self, settings: Settings) -> None:
         self.settings = settings
         self.on_events: EventListener = ignore_events
         self.snapshot: Snapshot = Snapshot()
-        """The node's state after its last change. Frozen, so any thread may read it."""
+        """The node's latest state. Immutable, so any thread may read it."""
         self.stats: Stats = Stats()
         self.node_id: NodeId | None = None
         """Set when the socket is open."""
         self.history: tuple[tuple[float, ...], tuple[Event, ...]] = ((), ())
-        """The times of day at which the last events were reported, and these events. Frozen, as the
-        snapshot."""
+        """Wall-clock timestamps and the corresponding recent events. Also immutable."""
         self.ready: Future[None] = Future()
-        """Done when the node has joined the cluster. Has the error if it could not."""
+        """Completes when the node joins the cluster, or fails if it cannot."""
         self.stopped: Future[bool] = Future()
-        """Done when the node has stopped: true if the other nodes have confirmed that it left."""
+        """Completes when the node stops: true if peers acknowledged its leave."""
         self.outcome: Future[None] = Future()
-        """Done just before `stopped`. Has a `CoordinatorClosed` if the node crashed or failed to start."""
+        """Completes just before `stopped`. Fails with `CoordinatorClosed` after a crash or failed start."""
         self._start_error: Exception | None = None
         self._process = os.getpid()
         self._last_operation: Operation | None = None
         self._calls: deque[Call] = deque()
-        """Calls that the gossip loop has not taken yet. No lock protects them: a signal handler may interrupt
-        any line here, and wait for the gossip loop."""
+        """Calls queued for the gossip loop. Lock-free, because a signal handler may interrupt any line here
+        and then wait for the gossip loop."""
         self._wake_runner: Callable[[], None] | None = None
         self._claims: list[Callable[[], None]] = []
-        """Ways to abort the start. The runner and `stop` race to append one, and only the first counts."""
+        """Functions that abort startup. The runner and `stop` race to append one, and the first wins."""
         self._is_stopping = False
         self.is_closed: bool = False
-        """Whether the node has ended."""
 
-    # For the application's thread.
+    # Called from the application's thread.
 
     def send(self, call: AnyCall) -> AnyCall:
-        """Let the gossip loop carry out a call, after those that were sent before. Returns the call."""
+        """Queue a call for in-order execution in the gossip loop, and return it."""
         self.check_process()
         if isinstance(call, Operation):
             self._last_operation = call
         self._calls.append(call)
-        if self.is_closed:  # after the call was added: `closed` has failed it, or it still waits
+        if self.is_closed:  # checked after the append, so that a concurrent `closed` cannot miss the call
             self._fail_calls(_stopped())
-        elif self._wake_runner is not None:  # otherwise the runner is starting, and will take calls then
+        elif self._wake_runner is not None:  # otherwise the runner drains the queue when it starts
             self._signal_runner(self._wake_runner)
         return call
 
@@ -108,14 +105,14 @@ class NodeHandle:
         try:
             signal()
         except trio.RunFinishedError:
-            self.closed(CoordinatorClosed("the gossip loop has ended: start a new one"), has_left=False)
+            self.closed(CoordinatorClosed("the gossip loop exited: start a new coordinator"), has_left=False)
 
     def query(self, read: Callable[[Snapshot], T]) -> Future[T]:
-        """Read the snapshot after all operations that were sent before."""
+        """Read the snapshot after all earlier operations are applied."""
         query, last = Query(read), self._last_operation
         if self.is_closed or self.is_forked or (last is not None and not last.applied.done()):
             return self.send(query).result
-        # Operations are applied in order, and the snapshot has the last one.
+        # Operations are applied in order, and the snapshot already reflects the last one.
         query.answer(self.snapshot)
         return query.result
 
@@ -139,7 +136,7 @@ class NodeHandle:
 
     @property
     def phase(self) -> str:
-        """Starting, running, stopping or stopped. It is running from when it has joined the cluster."""
+        """The lifecycle phase: starting, running (once joined), stopping or stopped."""
         if self.is_closed or self.is_forked:
             return "stopped"
         if self._is_stopping:
@@ -156,7 +153,7 @@ class NodeHandle:
         if self.is_forked:
             raise CoordinatorClosed(
                 f"this coordinator was started in process {self._process} and does not run in its fork "
-                f"{os.getpid()}: make a new one after the fork, and start that"
+                f"{os.getpid()}: create and start a new one after the fork"
             )
 
     def check_running(self) -> None:
@@ -165,7 +162,7 @@ class NodeHandle:
         if self.is_closed:
             raise _stopped()
 
-    # For the gossip loop.
+    # Called from the gossip loop.
 
     def claim(self, abort: Callable[[], None]) -> bool:
         """Register a thread-safe function that aborts the start. Returns false if `stop` came first."""
@@ -173,21 +170,21 @@ class NodeHandle:
         return self._claims[0] is abort
 
     def opened(self, wake_runner: Callable[[], None]) -> None:
-        """The runner takes calls from now on. `wake_runner` makes it look for new ones, from any thread."""
+        """Start accepting calls. `wake_runner` notifies the runner of new ones, from any thread."""
         self._wake_runner = wake_runner
 
-    def take_calls(self, most: int | None = None) -> list[Call]:
-        """The calls that were sent since the last time, in order: all, or at most so many."""
+    def take_calls(self, limit: int | None = None) -> list[Call]:
+        """Dequeue pending calls in order, up to `limit` if given."""
         calls: list[Call] = []
         with suppress(IndexError):
-            while len(calls) != most:
+            while len(calls) != limit:
                 calls.append(self._calls.popleft())
         return calls
 
     def closed(self, error: BaseException | None, has_left: bool) -> None:
-        """The node has ended. `has_left`: the other nodes have confirmed that it left the cluster."""
+        """Mark the node as stopped. `has_left` is true if peers acknowledged its leave."""
         self.is_closed = True
-        # A node that never opened failed because of `error`. Later, a call has only come too late.
+        # If the node never opened, `error` is why the calls fail. Otherwise they just came too late.
         self._fail_calls(error if error is not None and self._wake_runner is None else _stopped())
         self.ready.set_exception(
             error or CoordinatorClosed("the coordinator was stopped before it had joined")

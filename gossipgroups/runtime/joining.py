@@ -1,8 +1,8 @@
-"""Joining: waits for other nodes at the start of a coordinator, and looks for more as long as it runs.
+"""Joins the cluster at startup, and refreshes the seeds while the coordinator runs.
 
-With seeds, a coordinator waits until one of them has answered and has sent its state. If none answers in
-time, the start fails, unless `start_alone` is set. Without seeds, it waits a moment for other coordinators of
-this machine, and is then ready in any case.
+With seeds, a coordinator waits for one to reply and transfer its state. If none replies in time, startup
+fails unless `start_alone` is set. Without seeds, it waits briefly for other coordinators on this machine and
+then becomes ready regardless.
 """
 
 from __future__ import annotations
@@ -21,22 +21,18 @@ from gossipgroups.runtime.socket_node import SocketNode
 from gossipgroups.transport.udp.advertise import is_loopback
 
 DIRECTORY_SECONDS = 30.0
-"""Time between two looks into the directory, or at the seeds' names, once other nodes were found."""
+"""Interval between seed or directory refreshes once a peer has been found."""
 LOOK_SECONDS = 1.0
-"""How long to wait for nodes that need not exist: other coordinators of this machine, or other seeds if this
-node is one itself."""
+"""How long to wait for optional peers: other local coordinators, or other seeds if this node is a seed."""
 
 
 async def join(handle: NodeHandle, socket_node: SocketNode, seeds: Seeds, join_by: float) -> None:
-    """Wait for other nodes, then set the result of the handle's `ready`.
-
-    `join_by`: when the start must be over, on trio's clock.
-    """
+    """Wait for peers, then complete `handle.ready`. `join_by` is the deadline on trio's clock."""
     settings, node = handle.settings, socket_node.node
     bound = socket_node.datagrams.address
     async with trio.open_nursery() as nursery:
         if isinstance(seeds, NamedSeeds):
-            # The first answers may have been stale or incomplete.
+            # The first lookup results may have been stale or incomplete.
             nursery.start_soon(
                 seeds.poll, settings.config.join_retry, lambda: _update_seeds(socket_node, seeds)
             )
@@ -49,7 +45,7 @@ async def join(handle: NodeHandle, socket_node: SocketNode, seeds: Seeds, join_b
             handle.ready.set_exception(_unreachable(settings, seeds, bound, node.seeds))
             return
         logger.warning(
-            "coordinator %(coordinator)r starts alone: no seed of %(seeds)s has answered. It goes on looking",
+            "coordinator %(coordinator)r is starting alone: no reply from seeds %(seeds)s; retrying",
             coordinator=settings.name,
             seeds=", ".join(seeds.describe()),
         )
@@ -67,8 +63,8 @@ async def join(handle: NodeHandle, socket_node: SocketNode, seeds: Seeds, join_b
         )
     if node.answered and not node.joined:
         logger.warning(
-            "coordinator %(coordinator)r starts without some groups and members: the others have not sent "
-            "them within %(seconds)g s. They follow",
+            "coordinator %(coordinator)r is starting with incomplete membership: state transfer did not "
+            "finish within %(seconds)g s, and continues in the background",
             coordinator=settings.name,
             seconds=settings.join_timeout,
         )
@@ -83,7 +79,7 @@ async def join(handle: NodeHandle, socket_node: SocketNode, seeds: Seeds, join_b
 
 async def _wait_for_peers(settings: Settings, socket_node: SocketNode, seeds: Seeds, join_by: float) -> None:
     node = socket_node.node
-    look_until = trio.current_time() + min(LOOK_SECONDS, settings.join_timeout)
+    grace_deadline = trio.current_time() + min(LOOK_SECONDS, settings.join_timeout)
     with trio.move_on_at(join_by) as scope:
         while not node.joined:
             # A seed that is still being resolved may lead to a running cluster.
@@ -93,10 +89,10 @@ async def _wait_for_peers(settings: Settings, socket_node: SocketNode, seeds: Se
             elif node.alone:
                 break
             else:
-                scope.deadline = look_until
+                scope.deadline = grace_deadline
             await socket_node.turn_ended.park()
             if is_resolving:
-                look_until = min(trio.current_time() + LOOK_SECONDS, join_by)
+                grace_deadline = min(trio.current_time() + LOOK_SECONDS, join_by)
 
 
 def _update_seeds(socket_node: SocketNode, seeds: NamedSeeds) -> None:
@@ -119,17 +115,17 @@ def _warn_of_pending(settings: Settings, seeds: Seeds) -> None:
         )
 
 
-async def look_again(socket_node: SocketNode, seeds: Seeds) -> None:
-    """Look up the seeds again and again, because names and directories change."""
+async def refresh_seeds(socket_node: SocketNode, seeds: Seeds) -> None:
+    """Refresh the seeds periodically, because DNS records and directories change."""
     node = socket_node.node
     async with trio.open_nursery() as nursery:
         while True:
             await trio.sleep(DIRECTORY_SECONDS if node.answered else node.config.seed_interval)
             if seeds.is_directory:
-                # The own address may have changed.
+                # The advertised address may have changed.
                 await seeds.announce(node.state.own.address, node.node_id)
             if isinstance(seeds, NamedSeeds):
-                socket_node.seek(seeds.known)  # a frozen node may have missed a change
+                socket_node.seek(seeds.known)  # a paused node may have missed a change
                 # In the background, so that a hung lookup does not delay the next refresh of the others.
                 nursery.start_soon(seeds.refresh, lambda: _update_seeds(socket_node, seeds))
             else:
@@ -143,10 +139,9 @@ def _needs_seed(settings: Settings, node: Node) -> bool:
 async def first_addresses(
     settings: Settings, seeds: Seeds, bound: Address, join_by: float
 ) -> tuple[Address, ...]:
-    """Wait until the address of a seed is known. It decides whether a wildcard binds IPv4 or IPv6.
+    """Wait for a seed to resolve, because its address family determines which wildcard to bind.
 
-    Returns `()` at once if the user has given no seeds.
-    Raises `SeedsUnreachable`, unless the coordinator may start alone.
+    Returns `()` immediately if there are no seeds. Raises `SeedsUnreachable` unless `start_alone` is set.
     """
     if not settings.seeds or not isinstance(seeds, NamedSeeds):
         return ()
@@ -161,7 +156,7 @@ async def first_addresses(
 def _unreachable(
     settings: Settings, seeds: Seeds, bound: Address, addresses: Iterable[Address]
 ) -> SeedsUnreachable:
-    """Returns the error that no seed has answered, with a hint if this socket cannot reach other machines."""
+    """Build a `SeedsUnreachable` error, with a hint if the socket cannot reach other machines."""
     is_confined = is_loopback(bound.host) and _any_remote(addresses)
     return SeedsUnreachable(seeds.describe(), settings.join_timeout, str(bound) if is_confined else "")
 

@@ -1,8 +1,7 @@
-"""Follows a key file: its keys are used soon after it has changed, for as long as the coordinator runs.
+"""Reloads a coordinator's key file when it changes.
 
-If the file cannot be read, or has no keys, the node keeps the keys that it has, and one line is logged. A
-step of a key rotation that comes too early is carried out all the same. The log then names the nodes that it
-cuts off.
+If the file is unreadable or empty, the node keeps its current keys and logs one warning. A premature key
+rotation step is still applied, with a warning that lists the nodes it cuts off.
 """
 
 from __future__ import annotations
@@ -20,7 +19,7 @@ from gossipgroups.protocol.keys import KeyRing
 from gossipgroups.protocol.snapshot import Snapshot
 
 KEY_FILE_SECONDS = 2.0
-"""Time between two checks of a key file."""
+"""Polling interval for the key file."""
 HUNG_READ_SECONDS = 30.0
 
 
@@ -29,13 +28,11 @@ async def follow_keys(
     known: KeyRing | None,
     name: str,
     use: Callable[[KeyRing], None],
-    held: Callable[[], Snapshot],
+    get_snapshot: Callable[[], Snapshot],
 ) -> None:
-    """Call `use` with the keys of a file whenever it has changed.
+    """Call `use` with the new keys whenever `file` changes.
 
-    - `known`: the keys that it had at the start.
-    - `name`: the name of the coordinator, for the log.
-    - `held`: returns the current snapshot of the node.
+    `known` is the initial key ring, and `name` identifies the coordinator in the log.
     """
     read_started = inf  # in real time, because a virtual clock races ahead of any thread
 
@@ -48,13 +45,14 @@ async def follow_keys(
             read_started = inf
 
     async with trio.open_nursery() as nursery:
-        nursery.start_soon(_apply_changes, read, known, name, use, held)
+        nursery.start_soon(_apply_changes, read, known, name, use, get_snapshot)
         while True:
             await trio.sleep(HUNG_READ_SECONDS)
             if time.monotonic() - read_started > HUNG_READ_SECONDS:
                 read_started = inf
                 logger.warning(
-                    "coordinator %(coordinator)r keeps its keys: reading %(path)s hangs; check its disk",
+                    "coordinator %(coordinator)r cannot reload its keys: reading %(path)s hangs; check the "
+                    "disk",
                     coordinator=name,
                     path=file.path,
                 )
@@ -65,42 +63,44 @@ async def _apply_changes(
     known: KeyRing | None,
     name: str,
     use: Callable[[KeyRing], None],
-    held: Callable[[], Snapshot],
+    get_snapshot: Callable[[], Snapshot],
 ) -> None:
-    said = ""
-    unused: KeyRing | None = None
+    last_error = ""
+    pending: KeyRing | None = None
     while True:
         await trio.sleep(KEY_FILE_SECONDS)
         try:
-            unused = await read() or unused
-            if (ring := unused) is not None:
+            pending = await read() or pending
+            if (ring := pending) is not None:
                 use(ring)
-            unused = None
-        except Exception as error:  # also if no thread can be started: the coordinator must go on
-            if str(error) != said:
-                said = str(error)
+            pending = None
+        except Exception as error:  # including thread exhaustion: the coordinator must keep running
+            if str(error) != last_error:
+                last_error = str(error)
                 logger.warning(
-                    "coordinator %(coordinator)r keeps its keys: %(error)s", coordinator=name, error=said
+                    "coordinator %(coordinator)r cannot reload its keys: %(error)s; keeping the current keys",
+                    coordinator=name,
+                    error=last_error,
                 )
             continue
-        said = ""
+        last_error = ""
         if ring is not None:
             logger.info(
-                "coordinator %(coordinator)r uses the keys %(keys)s from now on",
+                "coordinator %(coordinator)r now uses keys %(keys)s",
                 coordinator=name,
                 keys=ring.ids,
             )
-            if without := held().without_key(ring.ids[0]):
+            if without := get_snapshot().without_key(ring.ids[0]):
                 logger.warning(
-                    "key %(key)s is not held by %(nodes)s: cut off until it is",
+                    "key %(key)s is missing on %(nodes)s, which cannot decrypt this node's datagrams",
                     coordinator=name,
                     key=ring.ids[0],
                     nodes=some_of(without),
                 )
             for key_id in set(known.ids if known else ()).difference(ring.ids):
-                if users := held().sealing_with(key_id):
+                if users := get_snapshot().sealing_with(key_id):
                     logger.warning(
-                        "removed key %(key)s still seals what %(nodes)s send: unheard from now on",
+                        "removed key %(key)s is still used by %(nodes)s, whose datagrams will be dropped",
                         coordinator=name,
                         key=key_id,
                         nodes=some_of(users),

@@ -1,7 +1,7 @@
-"""The lease of an application: if it is not renewed in time, the member leaves its groups.
+"""The application's lease: a member that does not renew it in time leaves its groups.
 
-A lease runs out once, and begins anew with the next renewal. Time in which the process stood still counts,
-too, because the application did not work then.
+An expired lease restarts at the next renewal. Time spent paused counts towards expiry, because the
+application did no work during the pause.
 """
 
 from __future__ import annotations
@@ -12,35 +12,31 @@ import trio
 
 
 class Lease:
-    """The lease of one coordinator, for use in the gossip loop.
+    """Calls `on_expiry` in the gossip loop after `seconds` without renewal. `None` disables expiry."""
 
-    - `seconds`: how long it lasts. With `None`, it never runs out.
-    - `lapse`: called when it has run out.
-    """
-
-    def __init__(self, seconds: float | None, lapse: Callable[[], None]) -> None:
+    def __init__(self, seconds: float | None, on_expiry: Callable[[], None]) -> None:
         self._seconds = seconds
-        self._lapse = lapse
+        self._on_expiry = on_expiry
         self._until = float("inf")
         self._renewed = trio.Event()
 
     def renew(self) -> None:
-        """Begin the lease anew."""
+        """Restart the lease."""
         if self._seconds is not None:
-            # After a pause of the process, this may be called before `keep` has noticed the end of the lease.
-            self._end_if_over()
+            # After a process pause, this may run before `keep` notices the expiry.
+            self._expire_if_due()
             self._until = trio.current_time() + self._seconds
             self._renewed.set()
 
     async def keep(self) -> None:
-        """Call `lapse` whenever the lease runs out."""
+        """Call `on_expiry` each time the lease expires."""
         while True:
             with trio.move_on_at(self._until):
                 await self._renewed.wait()
                 self._renewed = trio.Event()
-            self._end_if_over()
+            self._expire_if_due()
 
-    def _end_if_over(self) -> None:
+    def _expire_if_due(self) -> None:
         if trio.current_time() >= self._until:
             self._until = float("inf")
-            self._lapse()
+            self._on_expiry()

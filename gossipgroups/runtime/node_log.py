@@ -1,11 +1,7 @@
-"""Logs the life of a node: who joins, fails and leaves. Warns of what somebody should change.
+"""Logs membership events, exceeded limits and, at DEBUG level, why a node is suspect or dead.
 
-Partitions and pauses are no reason for a warning: they are normal, and heal.
-
-With the level DEBUG, the log also says why a node is held suspect or dead. The protocol finds that out, and
-notes it only while somebody reads it.
-
-Logs when a limit of groups, members or nodes is reached, and which node has written most of them.
+Warnings are reserved for problems that need an operator. Partitions and pauses are normal and heal by
+themselves. The protocol records the reasons for status changes only while DEBUG logging is enabled.
 """
 
 from __future__ import annotations
@@ -34,7 +30,7 @@ from gossipgroups.runtime.drop_log import REMINDER_INTERVAL
 
 
 class LimitLog:
-    """Logs limits that were reached. `name` is that of the coordinator."""
+    """Logs the limits reached by the coordinator called `name`."""
 
     __slots__ = ("_logged", "_name")
 
@@ -50,17 +46,17 @@ class LimitLog:
             if count > logged and (count >= 10 ** len(str(logged)) or now - logged_at >= REMINDER_INTERVAL):
                 self._logged[limit] = count, now
                 logger.warning(
-                    "coordinator %(coordinator)r holds as many %(limit)s as the limit allows: %(count)d "
-                    "time(s) one was not kept, last %(last)s%(more)s",
+                    "coordinator %(coordinator)r reached the limit on %(limit)s: %(count)d record(s) "
+                    "dropped, most recently %(last)s%(more)s",
                     coordinator=self._name,
                     limit="members of a group" if limit == "members" else limit,
                     count=count,
-                    last=_named(replica.last_over_limit[limit]),
-                    more=_more(limit, replica),
+                    last=_describe(replica.last_over_limit[limit]),
+                    more=_details(limit, replica),
                 )
 
 
-def _named(register: Register) -> str:
+def _describe(register: Register) -> str:
     if isinstance(register, NodeRegister):
         return f"node {register.name!r} at {register.address}"
     if isinstance(register, GroupRegister):
@@ -68,46 +64,46 @@ def _named(register: Register) -> str:
     return f"member {register.member!r} of group {register.group!r}"
 
 
-def _more(limit: str, replica: Replica) -> str:
-    """Returns further facts for the line, as text."""
+def _details(limit: str, replica: Replica) -> str:
+    """Return a suffix for the log line, such as the node that wrote the most records."""
     if limit == "nodes" and replica.aside:
-        return "; it is itself beyond it, so no other node holds it"
+        return "; this node is itself over the limit, so its peers do not store it"
     if limit not in ("members", "presences"):
         return ""
-    node_id, held = max(replica.held_by.items(), key=lambda item: len(item[1]), default=(None, ()))
+    node_id, records = max(replica.held_by.items(), key=lambda item: len(item[1]), default=(None, ()))
     if node_id is None:
-        return ""  # the members have left meanwhile
+        return ""  # the members have since left
     node = replica.nodes.get(node_id)
-    who = f"node {node_id.hex()}" if node is None else f"node {node.name!r} at {node.address}"
-    return f"; most, {len(held)}, were written by {who}"
+    writer = f"node {node_id.hex()}" if node is None else f"node {node.name!r} at {node.address}"
+    return f"; the most records ({len(records)}) were written by {writer}"
 
 
 LINES: dict[type[Event], tuple[int, str]] = {
-    NodeJoined: (logging.INFO, "node %(node)r has joined at %(address)s"),
-    NodeFailed: (logging.INFO, "node %(node)r at %(address)s is dead or cut off"),
+    NodeJoined: (logging.INFO, "node %(node)r joined at %(address)s"),
+    NodeFailed: (logging.INFO, "node %(node)r at %(address)s is dead or unreachable"),
     NodeLeft: (logging.INFO, "node %(node)r at %(address)s has stopped"),
     DeclaredDead: (
         logging.INFO,
-        "it was held dead by others, and joins them again. It or they stood still, or were cut off",
+        "declared dead by peers after a pause or partition; rejoining",
     ),
-    Isolated: (logging.INFO, "it hears from no other node. Look at the network of this machine"),
-    Reconnected: (logging.INFO, "it hears from another node again"),
+    Isolated: (logging.INFO, "isolated from all other nodes; check this machine's network"),
+    Reconnected: (logging.INFO, "reconnected to the cluster"),
     AddressUnreachable: (
         logging.WARNING,
-        "it tells others to send to %(address)s, and they do not reach it there. Give advertise= an address "
-        "and port that lead here. If this machine is a clone of one that runs, restart this process",
+        "peers cannot reach the advertised address %(address)s. Set advertise= to a reachable address and "
+        "port. If this machine was cloned while running, restart this process",
     ),
     MemberLeftGroup: (
         logging.WARNING,
-        "it is no member of group %(group_id)r any more: another process that runs has joined under the same "
-        "member id. Give each process a member id of its own",
+        "no longer a member of group %(group_id)r: another live process joined under the same member id. "
+        "Give each process a unique member id",
     ),
 }
-"""What is logged of each event, and at which level. Other events are not logged."""
+"""The level and message for each logged event type."""
 
 
 def log_events(events: Sequence[Event], coordinator: str) -> None:
-    """Log the events of the coordinator with this name."""
+    """Log a coordinator's events."""
     logged = {kind for kind in set(map(type, events)) if kind in LINES and logger.is_on(LINES[kind][0])}
     if not logged:
         return
@@ -116,20 +112,20 @@ def log_events(events: Sequence[Event], coordinator: str) -> None:
             continue
         level, text = LINES[type(event)]
         if isinstance(event, MemberLeftGroup) and event.reason != "replaced":
-            continue  # only its own member is replaced
-        values = {each.name: getattr(event, each.name) for each in fields(event)}
+            continue  # only the local member is ever reported as replaced
+        values = {field.name: getattr(event, field.name) for field in fields(event)}
         if "name" in values:
-            values["node"] = values.pop("name")  # a record has a name of its own: that of the logger
+            values["node"] = values.pop("name")  # `LogRecord.name` is reserved for the logger
         logger.log(level, f"coordinator %(coordinator)r: {text}", coordinator=coordinator, **values)
 
 
 def are_findings_wanted() -> bool:
-    """Whether anybody reads why nodes are held suspect or dead."""
+    """Return whether the reasons for status changes would be logged."""
     return logger.is_on(logging.DEBUG)
 
 
 def log_findings(findings: Sequence[Finding], coordinator: str) -> None:
-    """Log why nodes have the status that they have for this coordinator."""
+    """Log the reason for each node status change."""
     for node, why, by in findings:
         logger.debug(
             "coordinator %(coordinator)r: node %(node)r is %(status)s: %(why)s" + (" (%(by)s)" if by else ""),

@@ -1,4 +1,4 @@
-"""Gives the results of a node's turns to the application: snapshots, events, and answers to its calls."""
+"""Publishes a node's snapshots, events and call results to the application."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from gossipgroups.runtime.handle import NodeHandle
 from gossipgroups.runtime.node_log import log_events, log_findings
 
 HISTORY = 200
-"""How many events are kept for the web page, which shows what happened before it was opened."""
+"""Number of recent events kept so that the web page can show history."""
 
 
 class Publisher:
@@ -23,15 +23,15 @@ class Publisher:
 
     def __init__(self, handle: NodeHandle) -> None:
         self.operations: dict[int, Operation] = {}
-        """The operations that have not converged yet, by the number that the node gave them."""
+        """Operations awaiting convergence, by operation number."""
         self.queries: list[Query[Any]] = []
-        """The queries that wait until the node has applied all operations before them."""
+        """Queries waiting for earlier operations to be applied."""
         self._handle = handle
         self._events: list[Event] = []
-        """Events that were not reported to the application yet."""
+        """Events not yet delivered to the application."""
 
     def update_snapshot(self, node: Node) -> None:
-        """Let the application see what the node holds now."""
+        """Publish the node's current state as a snapshot."""
         state = node.state
         if state.events or state.changed_groups or state.nodes_changed:
             handle, events = self._handle, node.events()
@@ -39,9 +39,9 @@ class Publisher:
             handle.snapshot = handle.snapshot.next(state, handle.snapshot.sequence + len(events))
 
     def publish(self, node: Node) -> None:
-        """Report all that is new.
+        """Publish the snapshot, then pending events and results.
 
-        The snapshot comes first: when the application gets an event or a result, getters must show it.
+        This order ensures that getters already reflect any event or result that the application receives.
         """
         handle = self._handle
         self.update_snapshot(node)
@@ -50,7 +50,7 @@ class Publisher:
         if self._events:
             events, self._events = self._events, []
             log_events(events, handle.settings.name)
-            self._remember(events)
+            self._record_history(events)
             handle.on_events(events, handle.snapshot.sequence - len(events))
         for outcome in node.outcomes():
             match outcome:
@@ -65,16 +65,16 @@ class Publisher:
             for query in queries:
                 query.answer(handle.snapshot)
 
-    def _remember(self, events: list[Event]) -> None:
-        """Add events to the history, but no updated capabilities: some members update theirs all the time."""
-        news = [each for each in events if not isinstance(each, MemberCapabilitiesUpdated)]
-        if news:
-            # Not in pairs: with hundreds of coordinators, these would be a fifth of all objects.
+    def _record_history(self, events: list[Event]) -> None:
+        """Append events to the history, except capability updates, which can be very frequent."""
+        added = [event for event in events if not isinstance(event, MemberCapabilitiesUpdated)]
+        if added:
+            # Parallel tuples: with hundreds of coordinators, pairs would make up a fifth of all objects.
             times, before = self._handle.history
-            times = (*times, *repeat(time.time(), len(news)))
-            self._handle.history = times[-HISTORY:], (*before, *news)[-HISTORY:]
+            times = (*times, *repeat(time.time(), len(added)))
+            self._handle.history = times[-HISTORY:], (*before, *added)[-HISTORY:]
 
     def fail_unfinished(self) -> None:
-        """Fail all calls that still wait for a result, as the node has ended."""
+        """Fail all pending calls after the node has stopped."""
         for call in (*self.operations.values(), *self.queries):
-            call.fail(CoordinatorClosed("the coordinator stopped before this had converged"))
+            call.fail(CoordinatorClosed("the coordinator stopped before this operation converged"))

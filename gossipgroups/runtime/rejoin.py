@@ -61,7 +61,7 @@ class Rejoiner:
         return operations
 
     def intercept(self, operation: Operation) -> Operation:
-        """Take an operation of the application into account, and return the operation to submit."""
+        """Account for an application's operation, and return the operation to submit."""
         match operation.command:
             case Leave(group, self._member):
                 self._suspended.pop(group, None)

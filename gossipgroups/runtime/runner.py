@@ -1,4 +1,4 @@
-"""Starts and ends the node of one coordinator, in the gossip loop. Between the two, `SocketNode` works."""
+"""Starts and shuts down a coordinator's node in the gossip loop. `SocketNode` drives it in between."""
 
 from __future__ import annotations
 
@@ -19,20 +19,20 @@ from gossipgroups.logs import logger
 from gossipgroups.protocol.backoff import backoff
 from gossipgroups.protocol.node import Node
 from gossipgroups.protocol.wire.seal import make_seal
-from gossipgroups.runtime.admin_server import answer_commands, local_socket_boundary
+from gossipgroups.runtime.admin_server import local_socket_boundary, serve_queries
 from gossipgroups.runtime.handle import NodeHandle, crash_error
-from gossipgroups.runtime.joining import first_addresses, join, look_again
+from gossipgroups.runtime.joining import first_addresses, join, refresh_seeds
 from gossipgroups.runtime.key_file_watch import follow_keys
 from gossipgroups.runtime.publisher import Publisher
 from gossipgroups.runtime.socket_node import SocketNode
 from gossipgroups.transport.network import Network
-from gossipgroups.transport.reactor.loop import entry_here
+from gossipgroups.transport.reactor.loop import threadsafe_scheduler
 from gossipgroups.transport.tcp.interface import Connections, tcp_boundary
 from gossipgroups.transport.udp.advertise import first_address
 from gossipgroups.transport.udp.binding import wildcard_for
 
 DEFAULT_CLUSTER = "default"
-MAY_MERGE = ". Give it a cluster name, too: it joins any other product there that has kept the name 'default'"
+DEFAULT_CLUSTER_HINT = ". Also set a cluster name, or it may merge with an unrelated cluster named 'default'"
 
 
 class NodeRunner:
@@ -42,7 +42,7 @@ class NodeRunner:
         self._handle = handle
         self._network = network
         self._settings = handle.settings
-        # Read in the caller's thread: a disk that hangs must not hold up the gossip loop.
+        # Read in the caller's thread, so that a hung disk cannot block the gossip loop.
         self._keys = None if handle.settings.keys is None else ring_of(handle.settings.keys)
         self._seeds: Seeds = (
             network.directory(self._settings.cluster)
@@ -56,36 +56,36 @@ class NodeRunner:
             "seed discovery", "new seed addresses may be missed", strict=self._is_simulated
         )
         self._join_by = inf
-        """When the start must be over, on trio's clock."""
+        """The startup deadline, on trio's clock."""
 
     async def run(self) -> None:
         """Run until the coordinator is stopped. Errors go to the handle's futures and to the log."""
         handle, settings = self._handle, self._settings
         opening = trio.CancelScope()
-        if not handle.claim(partial(entry_here(), opening.cancel)):
+        if not handle.claim(partial(threadsafe_scheduler(), opening.cancel)):
             return
         error: BaseException | None = None
         has_left = False
         self._join_by = trio.current_time() + settings.join_timeout
         try:
-            async with AsyncExitStack() as at_end, trio.open_nursery() as nursery:
-                at_end.push_async_callback(self._withdraw)
+            async with AsyncExitStack() as cleanup, trio.open_nursery() as nursery:
+                cleanup.push_async_callback(self._withdraw)
                 with opening:
-                    socket_node = await self._open(nursery, at_end)
+                    socket_node = await self._open(nursery, cleanup)
                 if opening.cancelled_caught:
                     nursery.cancel_scope.cancel()
                     return
                 self._start_tasks(nursery, socket_node)
                 has_left = await socket_node.run()
                 is_unconfirmed = not (has_left or socket_node.node.is_leaving_with_others)
-                if is_unconfirmed and not socket_node.datagrams.stalled:  # stalled: a test has crashed it
+                if is_unconfirmed and not socket_node.datagrams.stalled:  # stalled: a simulated crash
                     self._warn_of_unconfirmed_leave()
                 nursery.cancel_scope.cancel()
         except Exception as raised:
             error = first_exception(raised)
             if handle.ready.done() or not isinstance(error, InvalidValue | SeedsUnreachable | OSError):
                 logger.exception(
-                    "coordinator %(coordinator)r has ended on an error", coordinator=settings.name
+                    "coordinator %(coordinator)r crashed with an internal error", coordinator=settings.name
                 )
                 error = crash_error(settings.name, error)
         finally:
@@ -93,16 +93,18 @@ class NodeRunner:
             handle.closed(error, has_left)
 
     def abandon(self, error: BaseException) -> None:
-        """Fail all calls, because the loop in which `run` works has ended."""
+        """Fail all calls because the event loop has exited."""
         self._publisher.fail_unfinished()
         self._handle.closed(crash_error(self._settings.name, error), has_left=False)
 
     def _start_tasks(self, nursery: trio.Nursery, socket_node: SocketNode) -> None:
         handle, settings = self._handle, self._settings
         nursery.start_soon(join, handle, socket_node, self._seeds, self._join_by)
-        nursery.start_soon(_supervise, self._discovery_errors, partial(look_again, socket_node, self._seeds))
+        nursery.start_soon(
+            _supervise, self._discovery_errors, partial(refresh_seeds, socket_node, self._seeds)
+        )
         if settings.config.local_socket and not self._is_simulated:
-            nursery.start_soon(_supervise, local_socket_boundary(), partial(answer_commands, handle))
+            nursery.start_soon(_supervise, local_socket_boundary(), partial(serve_queries, handle))
         if settings.lease is not None:
             nursery.start_soon(socket_node.lease.keep)
         if isinstance(settings.keys, KeyFile):
@@ -123,21 +125,21 @@ class NodeRunner:
         with self._tcp_errors:
             connections.close()
 
-    async def _open(self, nursery: trio.Nursery, at_end: AsyncExitStack) -> SocketNode:
-        """Bind the socket, make the node, and tell it the first seeds."""
+    async def _open(self, nursery: trio.Nursery, cleanup: AsyncExitStack) -> SocketNode:
+        """Bind the socket, create the node and give it the initial seeds."""
         settings, network, seeds = self._settings, self._network, self._seeds
         bind = (await resolve(settings.bind, self._look_up))[:1]
         if not bind:
             raise InvalidValue(f"bind {settings.bind!r} does not resolve: give an address of this machine")
         known = await first_addresses(settings, seeds, bind[0], self._join_by)
         datagrams = await network.bind(wildcard_for(bind[0], known), nursery)
-        at_end.callback(datagrams.close)
+        cleanup.callback(datagrams.close)
         bound = datagrams.address
         connections = None
         with self._tcp_errors:
             connections = network.connections(datagrams, settings.config)
         if connections is not None:
-            at_end.callback(self._close_connections, connections)
+            cleanup.callback(self._close_connections, connections)
         address = await first_address(bound, settings.advertise, known, self._look_up)
         now = trio.current_time()
         node = Node(
@@ -154,22 +156,21 @@ class NodeRunner:
         self._handle.node_id = node.node_id
         if self._keys is None and network.open_to_strangers and not ip_address(bound.host).is_loopback:
             logger.warning(
-                "coordinator %(coordinator)r is bound to %(bound)s without keys: whoever can send there can "
-                "take part, and forge anything. Give it keys, or keep the port to a network that you trust"
-                + (MAY_MERGE if settings.cluster == DEFAULT_CLUSTER else ""),
+                "coordinator %(coordinator)r is bound to %(bound)s without keys: anyone who can reach the "
+                "port can join and forge messages. Set keys, or restrict the port to a trusted network"
+                + (DEFAULT_CLUSTER_HINT if settings.cluster == DEFAULT_CLUSTER else ""),
                 coordinator=settings.name,
                 bound=bound,
             )
         if seeds.is_directory:
-            # Announce first, then look: of two that start at the same moment, at least one finds the other.
+            # Announce before listing, so that if two nodes start together, at least one finds the other.
             with trio.move_on_at(self._join_by) as scope, self._discovery_errors:
                 await seeds.announce(address, node.node_id)
                 known = await seeds.addresses()
             if scope.cancelled_caught:
                 logger.warning(
-                    "coordinator %(coordinator)r starts alone: the disk under the per-user directory, or the "
-                    "local network, has not answered within %(seconds)g s. It looks there again, or name "
-                    "seeds",
+                    "coordinator %(coordinator)r is starting alone: the per-user directory or mDNS did not "
+                    "respond within %(seconds)g s; retrying. If this persists, configure seeds",
                     coordinator=settings.name,
                     seconds=settings.join_timeout,
                 )
@@ -179,7 +180,7 @@ class NodeRunner:
         return SocketNode(self._handle, node, datagrams, connections, finder, self._publisher)
 
     async def _look_up(self, name: str) -> Sequence[str]:
-        """The addresses of a host name; none if that takes longer than joining may take."""
+        """Resolve a host name, returning no addresses if the startup deadline passes."""
         with trio.move_on_at(self._join_by):
             return await self._network.look_up(name)
         return ()
@@ -188,8 +189,8 @@ class NodeRunner:
         ready = self._handle.ready
         if ready.done() and ready.error is None:
             logger.warning(
-                "coordinator %(coordinator)r stopped, but no other node confirmed within %(seconds)g s that "
-                "it has left",
+                "coordinator %(coordinator)r stopped, but no other node confirmed its leave within "
+                "%(seconds)g s",
                 coordinator=self._settings.name,
                 seconds=self._settings.config.leave_timeout,
             )

@@ -1,8 +1,7 @@
-"""A node on its UDP socket: takes its turns, and carries out the calls of the application.
+"""Drives a sans-I/O node on a UDP socket, and executes the application's calls.
 
-The node decides everything. A turn gives it all datagrams that have arrived, sends what it wants to send, and
-publishes the results. The next turn comes when a datagram arrives, when the application calls, or at the
-node's next deadline.
+Each turn feeds the node the received datagrams, sends its output and publishes the results. A turn is
+triggered by a datagram, an application call or the node's next deadline.
 """
 
 from __future__ import annotations
@@ -20,33 +19,30 @@ from gossipgroups.protocol.groups.rules import Join, LeaveAll
 from gossipgroups.protocol.ids import Address
 from gossipgroups.protocol.keys import KeyRing
 from gossipgroups.protocol.node import Node
-from gossipgroups.runtime.calls import ChangeKeys, Look, Operation, Query, RenewLease, Stop
+from gossipgroups.runtime.calls import ChangeKeys, GetSightings, Operation, Query, RenewLease, Stop
 from gossipgroups.runtime.drop_log import DropLog
 from gossipgroups.runtime.handle import NodeHandle, crash_error
 from gossipgroups.runtime.lease import Lease
 from gossipgroups.runtime.node_log import LimitLog, are_findings_wanted
 from gossipgroups.runtime.publisher import Publisher
 from gossipgroups.runtime.rejoin import Rejoiner
-from gossipgroups.transport.reactor.loop import entry_here, turns_of
+from gossipgroups.transport.reactor.loop import threadsafe_scheduler, turns_of
 from gossipgroups.transport.reactor.turns import SLACK
 from gossipgroups.transport.tcp.interface import Connections
 from gossipgroups.transport.udp.advertise import AddressFinder
 from gossipgroups.transport.udp.interface import MAX_BATCH, Datagrams
 
-NODES_ASKED_FOR = 8
-"""How many other nodes are used to find the own address."""
+ROUTE_SAMPLE_SIZE = 8
+"""Number of peers whose routes determine the advertised address."""
 CALLS_A_TURN = 512
-"""Calls of the application that are carried out before the next turn. When it makes thousands at once, the
-node must still answer others in between, or they would hold it dead."""
-BATCHES = 16
-"""Full batches of datagrams that one turn reads. During a flood, timers must still get their turn."""
+"""Limit on application calls between turns, so that a burst cannot delay acks until peers declare the node
+dead."""
+MAX_BATCHES_PER_TURN = 16
+"""Limit on datagram batches read per turn, so that a flood cannot starve timers."""
 
 
 class SocketNode:
-    """One node and its socket.
-
-    `address_finder` finds a new address to tell others. It is `None` if the address never changes.
-    """
+    """A node and its socket. `address_finder` is `None` if the advertised address is fixed."""
 
     def __init__(
         self,
@@ -74,18 +70,18 @@ class SocketNode:
         self._limit_log = LimitLog(settings.name)
         node.findings.are_wanted = are_findings_wanted
         self._stop_by = inf
-        """When to stop waiting for others to confirm the leave; infinity while nobody has asked to stop."""
+        """The deadline for peers to acknowledge the leave; infinity until a stop is requested."""
         self._calls_taken = 0
-        """How many calls were carried out since the last turn."""
+        """Calls executed since the last turn."""
         self._take_calls_soon: Callable[[], object] = self._take_calls
 
     @property
     def node(self) -> Node:
-        """The node itself."""
+        """The sans-I/O node."""
         return self._node
 
     async def run(self) -> bool:
-        """Take turns and calls until `Stop`. Returns whether other nodes have confirmed the leave."""
+        """Run until a `Stop` call, and return whether peers acknowledged the leave."""
         name, own = self._settings.name, self._node.state.own
         logger.info(
             "coordinator %(coordinator)r has started at %(address)s (node %(node_id)s, cluster %(cluster)r)",
@@ -94,11 +90,11 @@ class SocketNode:
             node_id=own.node_id,
             cluster=self._settings.cluster,
         )
-        self._warn_of_plain()
+        self._warn_if_plaintext()
         self.lease.renew()
         if self._connections is not None:
             self._connections.use(lambda: self._turns.ask(trio.current_time()))
-        self._take_calls_soon = partial(entry_here(), self._take_calls)
+        self._take_calls_soon = partial(threadsafe_scheduler(), self._take_calls)
         self._handle.opened(self._take_calls_soon)
         self._take_calls()
         await self._turns.run()
@@ -115,26 +111,26 @@ class SocketNode:
         """Replace the node's key ring."""
         self._node.use_keys(keys, trio.current_time())
         self._turns.take()
-        self._warn_of_plain()
+        self._warn_if_plaintext()
 
-    def _warn_of_plain(self) -> None:
-        """Say it if a cluster with keys still takes in whoever has none."""
+    def _warn_if_plaintext(self) -> None:
+        """Warn if a node with keys still accepts plaintext."""
         keys = self._node.keys
         if keys is not None and keys.accepts_plain:
             logger.warning(
-                "coordinator %(coordinator)r also accepts datagrams that are not encrypted, so whoever can "
-                "send there can take part. Once all nodes encrypt, remove 'plain' from their keys",
+                "coordinator %(coordinator)r also accepts datagrams that are not encrypted, so anyone who "
+                "can reach the port can join. Once all nodes encrypt, remove 'plain' from their keys",
                 coordinator=self._settings.name,
             )
 
-    # Calls of the application.
+    # Application calls.
 
     def _take_calls(self) -> None:
-        """Carry out what the application has asked for since the last time, or the first part of it."""
+        """Execute queued calls, up to the per-turn limit."""
         calls = self._handle.take_calls(CALLS_A_TURN - self._calls_taken)
         self._calls_taken += len(calls)
         if calls and self._calls_taken == CALLS_A_TURN:
-            self._turns.ask(trio.current_time())  # which takes the others
+            self._turns.ask(trio.current_time())  # the next turn schedules the remaining calls
         for call in calls:
             try:
                 match call:
@@ -143,7 +139,7 @@ class SocketNode:
                     case Query():
                         self._publisher.queries.append(call)
                         self._publisher.publish(self._node)
-                    case Look():
+                    case GetSightings():
                         call.result.set_result(self._node.sightings(trio.current_time()))
                     case ChangeKeys():
                         self._change_keys(call)
@@ -152,7 +148,7 @@ class SocketNode:
                     case Stop():
                         self._stop()
             except Exception as error:
-                # An error in this library. It must end this coordinator only, not the loop that all share.
+                # An internal error must terminate only this coordinator, not the shared loop.
                 call.fail(crash_error(self._settings.name, error))
                 self._turns.end(error)
 
@@ -193,7 +189,7 @@ class SocketNode:
     def _leave_all_groups(self) -> None:
         name = self._settings.name
         logger.warning(
-            "coordinator %(coordinator)r leaves all groups: its lease of %(seconds)g s was not renewed",
+            "coordinator %(coordinator)r is leaving all groups: its lease of %(seconds)g s was not renewed",
             coordinator=name,
             seconds=self._settings.lease,
         )
@@ -213,13 +209,13 @@ class SocketNode:
 
     @property
     def _is_frozen(self) -> bool:
-        """Whether a simulated network has frozen this process. It can still be stopped, so that tests end."""
+        """Whether a simulated network has paused this node. Stopping overrides it, so that tests finish."""
         return self.datagrams.stalled and not self._is_stopping
 
     # Turns.
 
     def _turn(self) -> float:
-        """Take a turn. Returns when the next one is due."""
+        """Run one turn, and return the deadline for the next."""
         if self._calls_taken == CALLS_A_TURN:
             self._take_calls_soon()
         self._calls_taken = 0
@@ -227,7 +223,7 @@ class SocketNode:
             return self._stop_by
         node, datagrams = self._node, self.datagrams
         now = trio.current_time()
-        for _ in range(BATCHES):
+        for _ in range(MAX_BATCHES_PER_TURN):
             batch = datagrams.receive()
             for datagram, source in batch:
                 self._receive(datagram, source, now)
@@ -240,7 +236,7 @@ class SocketNode:
         node.tick(now, self._turns.lag)
         if self._address_finder is not None and not self._is_stopping:
             self._check_own_address(self._address_finder, now)
-        # Others may learn from our datagrams that we hold a change. The application must find it then.
+        # Our datagrams may acknowledge a change, so it must be visible to the application first.
         self._publisher.update_snapshot(node)
         for datagram, address in node.datagrams(now):
             if not datagrams.send(datagram, address):
@@ -253,7 +249,7 @@ class SocketNode:
         if node.stats.over_limit:
             self._limit_log.say(node.state.replica, now)
         self._publisher.publish(node)
-        if self.turn_ended:  # only while the coordinator joins: to wake nobody costs time, too
+        if self.turn_ended:  # has waiters only during startup, and even an empty wakeup has a cost
             self.turn_ended.unpark_all()
         if self._is_stopping and (node.departed or datagrams.crashed or trio.current_time() >= self._stop_by):
             self._turns.end()
@@ -276,7 +272,7 @@ class SocketNode:
             if reason is not None:
                 self._drop_log.say(reason, datagram_untrusted, source, now)
         except Exception:
-            # An error in this library. It must cost one datagram, not the loop.
+            # An internal error must lose only this datagram, not stop the loop.
             refused = self._node.stats.refused
             refused["internal error"] += 1
             if refused["internal error"].bit_count() == 1:  # 1, 2, 4, 8, …: a flood must not fill the log
@@ -288,18 +284,18 @@ class SocketNode:
                 )
 
     def _check_own_address(self, finder: AddressFinder, now: float) -> None:
-        """Tell others another address, if this machine has lost the one they know or has a better one."""
+        """Advertise a new address if this machine lost the current one or gained a better one."""
         node = self._node
-        others = (each.address for each in islice(node.state.replica.nodes.values(), NODES_ASKED_FOR))
+        others = (peer.address for peer in islice(node.state.replica.nodes.values(), ROUTE_SAMPLE_SIZE))
         address = finder.check(
-            chain((each for each in others if each != node.state.own.address), node.seeds),
+            chain((other for other in others if other != node.state.own.address), node.seeds),
             is_unreachable=node.is_unreachable,
             now=now,
         )
         if address is not None:
             name = self._settings.name
             logger.info(
-                "coordinator %(coordinator)r tells others its new address %(address)s",
+                "coordinator %(coordinator)r is advertising its new address %(address)s",
                 coordinator=name,
                 address=address,
             )
@@ -308,7 +304,7 @@ class SocketNode:
             except LimitExceeded as error:
                 self._address_finder = None
                 logger.warning(
-                    "coordinator %(coordinator)r cannot tell it any more: %(error)s",
+                    "coordinator %(coordinator)r cannot advertise its new address: %(error)s",
                     coordinator=name,
                     error=error,
                 )

@@ -1,7 +1,6 @@
-"""Closes the sockets of this library in forked children.
+"""Closes this library's sockets in forked children.
 
-If they kept them open, others would not notice the death of their parent, and nobody could bind the port
-again.
+Inherited sockets would hide the parent's death from its peers and keep its ports in use.
 """
 
 from __future__ import annotations
@@ -14,7 +13,7 @@ _kernel_sockets: WeakSet[socket.socket] = WeakSet()
 
 
 def close_in_child(sock: socket.socket) -> None:
-    """Let forked children close a socket."""
+    """Register a socket to be closed in forked children."""
     _kernel_sockets.add(sock)
 
 

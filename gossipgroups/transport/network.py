@@ -1,8 +1,7 @@
-"""The network of a coordinator: that of the operating system, or a simulated one in tests.
+"""The network abstraction: the operating system's network, or a simulated one in tests.
 
-A coordinator gets everything from outside through its network: sockets, addresses of names, other
-coordinators of this machine, and random numbers. So with a simulated network, a run can be repeated. A
-coordinator takes the network of the context in which it is opened, and keeps it.
+A coordinator obtains sockets, name resolution, local discovery and randomness through this interface, which
+makes simulated runs reproducible. It keeps the network of the context in which it was opened.
 """
 
 from __future__ import annotations
@@ -31,35 +30,35 @@ from gossipgroups.transport.udp.interface import Datagrams
 
 
 class Network(Resolver, Protocol):
-    """Everything that a coordinator needs from outside."""
+    """A coordinator's interface to its environment."""
 
     open_to_strangers: bool
     """Whether other programs can send datagrams here."""
 
     async def bind(self, bind: Address, nursery: trio.Nursery) -> Datagrams:
-        """Returns a bound socket. Raises `OSError`, which names the address, if it cannot be bound."""
+        """Return a bound socket. Raises `OSError`, with the address in its message, on failure."""
 
     def connections(self, datagrams: Datagrams, config: Config) -> Connections | None:
-        """Returns the TCP connections of the coordinator with this socket. `None` if it cannot have any."""
+        """Return the TCP connections for this socket's coordinator, or `None` if unavailable."""
 
-    def address_finder(self, datagrams: Datagrams, told: Address) -> AddressFinder | None:
-        """Returns what finds a new address to tell others, or `None` if the bound one never changes."""
+    def address_finder(self, datagrams: Datagrams, advertised: Address) -> AddressFinder | None:
+        """Return a tracker for the advertised address, or `None` if it cannot change."""
 
     def directory(self, cluster: str) -> Seeds:
-        """Returns where a coordinator without seeds finds others of its cluster."""
+        """Return the discovery source for coordinators without seeds."""
 
     def chance(self, address: Address) -> Random:
-        """Returns the random numbers of the node with this address."""
+        """Return the random number generator for the node at `address`."""
 
     def entropy(self, address: Address) -> Entropy:
-        """Returns the source of random bytes with which this node encrypts."""
+        """Return the source of random bytes for this node's encryption."""
 
     def spawn(self, run: Callable[[], Awaitable[None]], abandon: Abandon) -> None:
-        """Run a coordinator of the blocking API. `abandon` is called with an error if it cannot go on."""
+        """Run a blocking-API coordinator. `abandon` receives the error if its event loop fails."""
 
 
 class KernelNetwork(SystemResolver):
-    """The network of the operating system, with its resolver, random numbers, and the per-user directory."""
+    """The operating system's sockets, resolver and randomness, and the per-user directory."""
 
     open_to_strangers = True
 
@@ -69,15 +68,15 @@ class KernelNetwork(SystemResolver):
     def connections(self, datagrams: Datagrams, config: Config) -> Connections | None:  # noqa: D102
         return open_connections(datagrams, config)
 
-    def address_finder(self, datagrams: Datagrams, told: Address) -> AddressFinder | None:  # noqa: D102
+    def address_finder(self, datagrams: Datagrams, advertised: Address) -> AddressFinder | None:  # noqa: D102
         bound = datagrams.address
-        return OwnAddress(bound, told) if ip_address(bound.host).is_unspecified else None
+        return OwnAddress(bound, advertised) if ip_address(bound.host).is_unspecified else None
 
     def directory(self, cluster: str) -> Seeds:  # noqa: D102
         return LocalDirectory(cluster)
 
     def chance(self, address: Address) -> Random:  # noqa: D102
-        # The numbers of pings and cookies come from it. Nobody may predict them from those seen before.
+        # Ping sequence numbers and cookies must be unpredictable.
         return random.SystemRandom()
 
     def entropy(self, address: Address) -> Entropy:  # noqa: D102
@@ -88,10 +87,10 @@ class KernelNetwork(SystemResolver):
 
 
 KERNEL: Network = KernelNetwork()
-"""The only network for the gossip thread. A simulated one belongs to the trio run of its test."""
+"""The only network that the gossip thread uses. Simulated networks run in the test's trio run."""
 
 in_asyncio: ContextVar[bool] = ContextVar("gossipgroups.in_asyncio", default=False)
-"""Whether an asyncio program runs here as a task of a trio run, on a simulated network."""
+"""Whether this context is an asyncio program hosted in a trio task on a simulated network."""
 
 current_network: ContextVar[Network] = ContextVar("gossipgroups.network", default=KERNEL)
-"""The network of coordinators that are opened in this context, or in tasks started from it."""
+"""The network used by coordinators opened in this context or its child tasks."""

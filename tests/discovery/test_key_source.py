@@ -1,4 +1,4 @@
-"""Where keys come from: files and environment variables, read whole, said by name, never shown."""
+"""Loading keys from files and environment variables without leaking them."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ ONE, TWO = Key(bytes(range(32))), Key(bytes(range(1, 33)))
 BOTH = KeyRing([ONE, TWO])
 
 
-def test_a_file_holds_what_was_written(tmp_path: Path) -> None:
+def test_key_file_round_trip(tmp_path: Path) -> None:
     path = tmp_path / "cluster.keys"
     KeyFile(path).write(BOTH)
     assert path.stat().st_mode & 0o777 == 0o600
@@ -23,7 +23,7 @@ def test_a_file_holds_what_was_written(tmp_path: Path) -> None:
     assert list(tmp_path.iterdir()) == [path]
 
 
-def test_a_new_file_replaces_none(tmp_path: Path) -> None:
+def test_new_key_file_does_not_overwrite_existing_file(tmp_path: Path) -> None:
     path = tmp_path / "cluster.keys"
     KeyFile(path).write(BOTH, new=True)
     with pytest.raises(InvalidValue, match="exists"):
@@ -32,7 +32,7 @@ def test_a_new_file_replaces_none(tmp_path: Path) -> None:
     assert list(tmp_path.iterdir()) == [path]
 
 
-def test_a_change_is_seen_once(tmp_path: Path) -> None:
+def test_change_is_reported_once(tmp_path: Path) -> None:
     path = tmp_path / "cluster.keys"
     file = KeyFile(path)
     file.write(BOTH)
@@ -46,7 +46,7 @@ def test_a_change_is_seen_once(tmp_path: Path) -> None:
         file.changed()
 
 
-def test_a_file_that_all_can_read_is_used_and_said_once(
+def test_world_readable_file_is_used_with_one_warning(
     tmp_path: Path, caplog: pytest.LogCaptureFixture
 ) -> None:
     path = tmp_path / "cluster.keys"
@@ -60,7 +60,7 @@ def test_a_file_that_all_can_read_is_used_and_said_once(
 
 
 @pytest.mark.parametrize(
-    ("mode", "said"),
+    ("mode", "warning"),
     [
         (0o600, None),
         (0o660, None),
@@ -70,8 +70,8 @@ def test_a_file_that_all_can_read_is_used_and_said_once(
         (0o666, "be read and changed by"),
     ],
 )
-def test_what_others_can_do_to_a_file_is_said_also_when_its_mode_alone_was_changed(
-    tmp_path: Path, caplog: pytest.LogCaptureFixture, mode: int, said: str | None
+def test_permission_change_alone_triggers_warning(
+    tmp_path: Path, caplog: pytest.LogCaptureFixture, mode: int, warning: str | None
 ) -> None:
     path = tmp_path / "cluster.keys"
     file = KeyFile(path)
@@ -80,12 +80,14 @@ def test_what_others_can_do_to_a_file_is_said_also_when_its_mode_alone_was_chang
     path.chmod(mode)
     for _ in range(3):
         assert file.changed() is None
-    assert [said in record.getMessage() for record in caplog.records if said] == [True] * (said is not None)
-    assert bool(caplog.records) == (said is not None)
+    assert [warning in record.getMessage() for record in caplog.records if warning] == [True] * (
+        warning is not None
+    )
+    assert bool(caplog.records) == (warning is not None)
 
 
 @pytest.mark.parametrize(
-    ("content", "why"),
+    ("content", "message"),
     [
         (b"", "there is no key"),
         ("# für später\n".encode(), "there is no key"),
@@ -95,35 +97,35 @@ def test_what_others_can_do_to_a_file_is_said_also_when_its_mode_alone_was_chang
         (b"#" * (FILE_BYTES + 1), "more than"),
     ],
 )
-def test_what_holds_no_keys_is_named(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, content: bytes, why: str
+def test_invalid_content_error_identifies_source(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, content: bytes, message: str
 ) -> None:
     path = tmp_path / "odd"
     path.write_bytes(content)
-    with pytest.raises(InvalidValue, match=why) as caught:
+    with pytest.raises(InvalidValue, match=message) as caught:
         ring_of(find_keys(path))
     assert str(path) in str(caught.value)
     monkeypatch.setitem(os.environ, "ODD_KEYS", os.fsdecode(content))
-    with pytest.raises(InvalidValue, match=why) as caught:
+    with pytest.raises(InvalidValue, match=message) as caught:
         find_keys("env:ODD_KEYS")
     assert "ODD_KEYS" in str(caught.value)
 
 
 @pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16", "cp1252"])
-def test_a_key_file_is_read_in_the_encodings_of_editors(tmp_path: Path, encoding: str) -> None:
+def test_common_text_encodings_are_accepted(tmp_path: Path, encoding: str) -> None:
     path = tmp_path / "cluster.keys"
     path.write_bytes(f"# Schlüssel für alle\r\n{BOTH.text}".encode(encoding))
     assert ring_of(find_keys(path)) == BOTH
 
 
-def test_an_environment_variable_holds_lines_as_a_file(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_environment_variable_uses_key_file_format(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("OUR_KEYS", BOTH.text)
     assert find_keys("env:OUR_KEYS") == BOTH
     with pytest.raises(InvalidValue, match="no variable 'OTHER_KEYS'"):
         find_keys("env:OTHER_KEYS")
 
 
-def test_a_file_that_is_not_there_is_named(tmp_path: Path) -> None:
+def test_missing_file_error_includes_path(tmp_path: Path) -> None:
     with pytest.raises(InvalidValue, match=r"absent.*cannot be read"):
         ring_of(find_keys(tmp_path / "absent"))
     with pytest.raises(InvalidValue, match="cannot be written"):
@@ -131,7 +133,7 @@ def test_a_file_that_is_not_there_is_named(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize(
-    "wrong",
+    "literal",
     [
         ONE.text,
         ONE.text.rstrip("="),
@@ -142,31 +144,31 @@ def test_a_file_that_is_not_there_is_named(tmp_path: Path) -> None:
     ],
     ids=["key", "cut", "line", "file", "variable", "path"],
 )
-def test_a_key_where_its_place_belongs_is_refused_and_not_repeated(wrong: str | Path) -> None:
-    with pytest.raises(InvalidValue, match="key itself") as caught:
-        find_keys(wrong)
+def test_literal_key_is_rejected_without_being_echoed(literal: str | Path) -> None:
+    with pytest.raises(InvalidValue, match="literal key") as caught:
+        find_keys(literal)
     assert ONE.text.rstrip("=") not in str(caught.value)
 
 
-def test_no_keys_are_not_empty_keys() -> None:
+def test_empty_keys_argument_is_rejected() -> None:
     with pytest.raises(InvalidValue, match="keys is empty"):
         find_keys("")
 
 
-def test_what_is_no_file_holds_up_nobody(tmp_path: Path) -> None:
+def test_non_regular_file_is_rejected_without_blocking(tmp_path: Path) -> None:
     pipe = tmp_path / "pipe"
     os.mkfifo(pipe)
-    for odd, why in (
-        (pipe, "no regular file"),
-        (tmp_path, "cannot be read|no regular"),
+    for path, message in (
+        (pipe, "not a regular file"),
+        (tmp_path, "cannot be read|not a regular"),
         ("a\0b", "cannot be read"),
     ):
-        with pytest.raises(InvalidValue, match=why):
-            ring_of(find_keys(odd))
+        with pytest.raises(InvalidValue, match=message):
+            ring_of(find_keys(path))
 
 
-@pytest.mark.skipif(not Path("/proc/self/fd").is_dir(), reason="nothing counts descriptors here")
-def test_a_path_that_became_a_directory_costs_no_descriptor(tmp_path: Path) -> None:
+@pytest.mark.skipif(not Path("/proc/self/fd").is_dir(), reason="requires /proc/self/fd")
+def test_reading_directory_leaks_no_descriptors(tmp_path: Path) -> None:
     path = tmp_path / "cluster.keys"
     file = KeyFile(path)
     file.write(BOTH)
@@ -175,14 +177,12 @@ def test_a_path_that_became_a_directory_costs_no_descriptor(tmp_path: Path) -> N
     path.mkdir()
     before = len(os.listdir("/proc/self/fd"))
     for _ in range(10):
-        with pytest.raises(InvalidValue, match="no regular file"):
+        with pytest.raises(InvalidValue, match="not a regular file"):
             file.changed()
     assert len(os.listdir("/proc/self/fd")) == before
 
 
-def test_a_relative_path_means_the_same_after_a_change_of_folder(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_relative_path_survives_chdir(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     KeyFile(tmp_path / "k").write(BOTH)
     monkeypatch.chdir(tmp_path)
     file = find_keys("k")
@@ -191,12 +191,12 @@ def test_a_relative_path_means_the_same_after_a_change_of_folder(
 
 
 @pytest.mark.parametrize("source", [7, b"path", [ONE], ONE])
-def test_other_things_are_no_source(source: object) -> None:
+def test_unsupported_source_type_is_rejected(source: object) -> None:
     with pytest.raises(InvalidValue, match="must be a KeyRing"):
         find_keys(source)  # type: ignore[arg-type]
 
 
-def test_a_rewritten_file_keeps_its_mode_and_its_links(tmp_path: Path) -> None:
+def test_rewrite_preserves_mode_and_symlinks(tmp_path: Path) -> None:
     path, link = tmp_path / "cluster.keys", tmp_path / "link.keys"
     KeyFile(path).write(BOTH)
     path.chmod(0o640)

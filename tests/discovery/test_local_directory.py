@@ -1,4 +1,4 @@
-"""The per-user directory, where coordinators of one machine find each other without seeds."""
+"""Seedless discovery through the per-user directory."""
 
 from __future__ import annotations
 
@@ -24,25 +24,25 @@ from hypothesis import strategies as st
 from gossipgroups.discovery import local_directory, per_user
 from gossipgroups.discovery.directory_entry import MAX_ENTRY_BYTES, Entry, decode_untrusted
 from gossipgroups.discovery.local_directory import (
-    ENOUGH,
     EXPIRED_SECONDS,
     MAX_ENTRIES,
     STALE_SECONDS,
+    TARGET_LIVE_PEERS,
     LocalDirectory,
 )
 from gossipgroups.discovery.per_user import is_gone, per_user_directory
 from gossipgroups.errors import InvalidValue, LimitExceeded
 from gossipgroups.protocol.ids import Address
 
-HERE = Address("127.0.0.1", 40001)
-THERE = Address("127.0.0.1", 40002)
+ADDRESS_A = Address("127.0.0.1", 40001)
+ADDRESS_B = Address("127.0.0.1", 40002)
 
 posix = pytest.mark.skipif(not hasattr(os, "geteuid"), reason="Windows has no user ids and file modes")
 
 
 @pytest.fixture
 def home(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Path]:
-    """The per-user directory of this test, not made yet."""
+    """Yield an isolated per-user directory path that does not exist yet."""
     runtime = tmp_path / "run"
     runtime.mkdir(mode=0o700)
     monkeypatch.setenv("XDG_RUNTIME_DIR", str(runtime))
@@ -56,8 +56,8 @@ def node_id(number: int) -> bytes:
     return number.to_bytes(8, "big")
 
 
-def put(home: Path, entry: Entry, *, age: float = 0.0, content: bytes | None = None) -> Path:
-    """The file of a coordinator that was touched `age` seconds ago."""
+def write_entry(home: Path, entry: Entry, *, age: float = 0.0, content: bytes | None = None) -> Path:
+    """Write an entry file that was last touched `age` seconds ago."""
     home.mkdir(mode=0o700, exist_ok=True)
     path = home / entry.file_name()
     path.write_bytes(entry.encode() if content is None else content)
@@ -70,21 +70,21 @@ def entry(number: int = 1, *, cluster: str = "default", pid: int | None = None) 
 
 
 @pytest.fixture(scope="module")
-def gone_pid() -> int:
-    """The id of a process that has ended."""
+def dead_pid() -> int:
+    """Return the PID of a process that has exited."""
     process = subprocess.Popen([sys.executable, "-c", ""])
     process.wait()
     return process.pid
 
 
-async def test_coordinators_of_one_cluster_find_each_other(home: Path) -> None:
+async def test_coordinators_discover_only_their_own_cluster(home: Path) -> None:
     one, two, other = LocalDirectory("default"), LocalDirectory("default"), LocalDirectory("other")
     assert await one.addresses() == ()
-    await one.announce(HERE, node_id(1))
-    await two.announce(THERE, node_id(2))
+    await one.announce(ADDRESS_A, node_id(1))
+    await two.announce(ADDRESS_B, node_id(2))
     await other.announce(Address("::1", 40003), node_id(3))
-    assert await one.addresses() == (THERE,)
-    assert await two.addresses() == (HERE,)
+    assert await one.addresses() == (ADDRESS_B,)
+    assert await two.addresses() == (ADDRESS_A,)
     assert await other.addresses() == ()
     assert len(list(home.iterdir())) == 3
     await one.withdraw()
@@ -93,26 +93,26 @@ async def test_coordinators_of_one_cluster_find_each_other(home: Path) -> None:
     assert len(list(home.iterdir())) == 2
 
 
-async def test_what_was_announced_last_counts(home: Path) -> None:
+async def test_latest_announcement_wins(home: Path) -> None:
     one, two = LocalDirectory("default"), LocalDirectory("default")
-    await one.announce(HERE, node_id(1))
-    await one.announce(THERE, node_id(1))
-    assert await two.addresses() == (THERE,)
-    await one.announce(HERE, node_id(9))
-    assert await two.addresses() == (HERE,)
+    await one.announce(ADDRESS_A, node_id(1))
+    await one.announce(ADDRESS_B, node_id(1))
+    assert await two.addresses() == (ADDRESS_B,)
+    await one.announce(ADDRESS_A, node_id(9))
+    assert await two.addresses() == (ADDRESS_A,)
     await one.withdraw()
     assert await two.addresses() == ()
 
 
 @pytest.mark.parametrize("cluster", ["default", "../../etc", "ü" * 127, "\udcff" * 255, "a\nb\0"])
-async def test_every_cluster_name_works(home: Path, cluster: str) -> None:
+async def test_arbitrary_cluster_names_are_supported(home: Path, cluster: str) -> None:
     one, two = LocalDirectory(cluster), LocalDirectory(cluster)
-    await one.announce(HERE, node_id(1))
-    assert await two.addresses() == (HERE,)
+    await one.announce(ADDRESS_A, node_id(1))
+    assert await two.addresses() == (ADDRESS_A,)
     assert [path.parent for path in home.iterdir()] == [home]
 
 
-async def test_bad_arguments_are_refused(home: Path) -> None:
+async def test_invalid_arguments_are_rejected(home: Path) -> None:
     with pytest.raises(InvalidValue):
         LocalDirectory("")
     with pytest.raises(LimitExceeded):
@@ -120,14 +120,14 @@ async def test_bad_arguments_are_refused(home: Path) -> None:
     with pytest.raises(InvalidValue, match="not a numeric IP address"):
         await LocalDirectory("x").announce(Address("localhost", 1), node_id(1))
     with pytest.raises(InvalidValue, match="8 bytes"):
-        await LocalDirectory("x").announce(HERE, b"short")
+        await LocalDirectory("x").announce(ADDRESS_A, b"short")
     assert not home.exists()
 
 
 @posix
-async def test_the_directory_is_private(home: Path) -> None:
+async def test_directory_and_entries_are_private(home: Path) -> None:
     directory = LocalDirectory("default")
-    await directory.announce(HERE, node_id(1))
+    await directory.announce(ADDRESS_A, node_id(1))
     assert stat.S_IMODE(home.stat().st_mode) == 0o700
     assert [stat.S_IMODE(path.stat().st_mode) for path in home.iterdir()] == [0o600]
     assert directory.describe() == (f"the per-user directory {home}",)
@@ -135,7 +135,7 @@ async def test_the_directory_is_private(home: Path) -> None:
 
 @posix
 @pytest.mark.parametrize("unusable", ["unset", "relative", "missing", "file", "writable by others"])
-def test_without_a_runtime_directory_the_temp_directory_is_used(
+def test_unusable_runtime_directory_falls_back_to_temp(
     unusable: str, home: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     assert per_user_directory() == home
@@ -155,14 +155,14 @@ def test_without_a_runtime_directory_the_temp_directory_is_used(
 
 
 @posix
-async def test_a_foreign_runtime_directory_is_not_used(
+async def test_runtime_directory_owned_by_another_user_is_ignored(
     home: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(os, "geteuid", lambda: home.parent.stat().st_uid + 1)
     assert per_user_directory().parent == tmp_path
 
 
-def test_without_user_ids_the_temp_directory_is_trusted(
+def test_temp_directory_is_trusted_on_platforms_without_uids(
     home: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.delenv("XDG_RUNTIME_DIR")
@@ -170,23 +170,23 @@ def test_without_user_ids_the_temp_directory_is_trusted(
     assert per_user_directory() == tmp_path / "gossipgroups"
 
 
-async def test_a_runtime_directory_that_goes_away_is_replaced(home: Path, tmp_path: Path) -> None:
+async def test_discovery_recovers_from_deleted_runtime_directory(home: Path, tmp_path: Path) -> None:
     one, two = LocalDirectory("default"), LocalDirectory("default")
-    await one.announce(HERE, node_id(1))
+    await one.announce(ADDRESS_A, node_id(1))
     next(home.iterdir()).unlink()
     home.rmdir()
     home.parent.rmdir()
     assert await one.addresses() == ()
     assert per_user_directory() != home
-    assert await two.addresses() == (HERE,)
+    assert await two.addresses() == (ADDRESS_A,)
     await one.withdraw()
     assert await two.addresses() == ()
 
 
-async def use(directory: LocalDirectory) -> tuple[Address, ...]:
-    """Every operation, twice: what is wrong must be said once, and nothing raised."""
+async def exercise(directory: LocalDirectory) -> tuple[Address, ...]:
+    """Run every operation twice, to show that errors are logged once and never raised."""
     for _ in range(2):
-        await directory.announce(THERE, node_id(2))
+        await directory.announce(ADDRESS_B, node_id(2))
         found = await directory.addresses()
     await directory.withdraw()
     return found
@@ -194,22 +194,22 @@ async def use(directory: LocalDirectory) -> tuple[Address, ...]:
 
 @posix
 @pytest.mark.parametrize("trap", ["symlink", "dangling symlink", "file", "mode"])
-async def test_a_directory_prepared_by_somebody_else_is_not_used(
+async def test_unsafe_directory_is_ignored(
     trap: str, home: Path, tmp_path: Path, caplog: pytest.LogCaptureFixture
 ) -> None:
     target = tmp_path / "elsewhere"
     if trap == "symlink":
-        put(target, entry())
+        write_entry(target, entry())
         home.symlink_to(target)
     elif trap == "dangling symlink":
         home.symlink_to(target)
     elif trap == "file":
         home.touch()
     else:
-        put(home, entry())
+        write_entry(home, entry())
         home.chmod(0o770)
     before = sorted(tmp_path.rglob("*"))
-    assert await use(LocalDirectory("default")) == ()
+    assert await exercise(LocalDirectory("default")) == ()
     assert sorted(tmp_path.rglob("*")) == before
     assert len(caplog.records) == 1
     assert caplog.records[0].name == "gossipgroups.discovery"
@@ -219,14 +219,14 @@ async def test_a_directory_prepared_by_somebody_else_is_not_used(
 
 
 @posix
-async def test_a_directory_of_somebody_else_is_not_used(
+async def test_directory_owned_by_another_user_is_ignored(
     home: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
     own = os.geteuid()
-    put(tmp_path / f"gossipgroups-{own + 1}", entry())
+    write_entry(tmp_path / f"gossipgroups-{own + 1}", entry())
     monkeypatch.delenv("XDG_RUNTIME_DIR")
     monkeypatch.setattr(os, "geteuid", lambda: own + 1)
-    assert await use(LocalDirectory("default")) == ()
+    assert await exercise(LocalDirectory("default")) == ()
     assert f"belongs to user id {own}, not to {own + 1}" in caplog.text
     assert len(caplog.records) == 1
 
@@ -235,15 +235,15 @@ def refuse(*args: Any, **kwargs: Any) -> Any:
     raise OSError(30, "Read-only file system")
 
 
-async def test_an_unwritable_directory_is_read_with_one_warning(
+async def test_read_only_directory_is_used_with_one_warning(
     home: Path, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
-    path = put(home, Entry(os.getpid(), HERE, "default", node_id(1)))
-    old = put(home, entry(3), age=2 * EXPIRED_SECONDS)
+    path = write_entry(home, Entry(os.getpid(), ADDRESS_A, "default", node_id(1)))
+    old = write_entry(home, entry(3), age=2 * EXPIRED_SECONDS)
     for name in ("mkdir", "utime", "unlink", "replace"):
         monkeypatch.setattr(os, name, refuse)
     monkeypatch.setattr(tempfile, "mkstemp", refuse)
-    assert await use(LocalDirectory("default")) == (HERE, Address("127.0.0.1", 40003))
+    assert await exercise(LocalDirectory("default")) == (ADDRESS_A, Address("127.0.0.1", 40003))
     assert path.exists()
     assert old.exists()
     assert len(caplog.records) == 1
@@ -253,33 +253,31 @@ async def test_an_unwritable_directory_is_read_with_one_warning(
 
 
 @posix
-async def test_file_modes_make_a_directory_unwritable_or_unreadable(
-    home: Path, caplog: pytest.LogCaptureFixture
-) -> None:
-    put(home, Entry(os.getpid(), HERE, "default", node_id(1)))
+async def test_permission_errors_are_logged(home: Path, caplog: pytest.LogCaptureFixture) -> None:
+    write_entry(home, Entry(os.getpid(), ADDRESS_A, "default", node_id(1)))
     home.chmod(0o500)
     if os.access(home, os.W_OK):
-        pytest.skip("file modes do not bind this user")
-    assert await use(LocalDirectory("default")) == (HERE,)
+        pytest.skip("this user bypasses file permissions")
+    assert await exercise(LocalDirectory("default")) == (ADDRESS_A,)
     home.chmod(0o300)
-    assert await use(LocalDirectory("default")) == ()
+    assert await exercise(LocalDirectory("default")) == ()
     home.chmod(0o700)
     assert ["cannot write" in record.getMessage() for record in caplog.records] == [True, False]
 
 
-async def test_a_directory_that_cannot_be_made_or_read_is_a_warning(
+async def test_unavailable_directory_logs_one_warning(
     home: Path, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
     monkeypatch.setattr(os, "mkdir", refuse)
-    assert await use(LocalDirectory("default")) == ()
+    assert await exercise(LocalDirectory("default")) == ()
     monkeypatch.undo()
     assert [record.getMessage().count("Read-only file system") for record in caplog.records] == [1]
     caplog.clear()
     for module in (local_directory, per_user):
         monkeypatch.setattr(module, "per_user_directory", refuse)
     directory = LocalDirectory("default")
-    assert await use(directory) == ()
-    assert "cannot be had" in directory.describe()[0]
+    assert await exercise(directory) == ()
+    assert "is unavailable" in directory.describe()[0]
     assert len(caplog.records) == 1
 
 
@@ -287,40 +285,40 @@ def no_thread(*args: Any, **kwargs: Any) -> Any:
     raise RuntimeError("can't start new thread")
 
 
-async def test_without_a_thread_to_work_in_the_directory_is_a_warning(
+async def test_thread_exhaustion_logs_one_warning(
     home: Path, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
-    put(home, Entry(os.getpid(), HERE, "default", node_id(1)))
+    write_entry(home, Entry(os.getpid(), ADDRESS_A, "default", node_id(1)))
     directory = LocalDirectory("default")
     monkeypatch.setattr(trio.to_thread, "run_sync", no_thread)
-    assert await use(directory) == ()
+    assert await exercise(directory) == ()
     monkeypatch.undo()
     assert [record.levelname for record in caplog.records] == ["WARNING"]
     assert "can't start new thread" in caplog.text
 
 
-async def test_a_file_that_cannot_be_finished_leaves_nothing_behind(
+async def test_failed_write_leaves_no_temporary_file(
     home: Path, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
     monkeypatch.setattr(os, "replace", refuse)
-    assert await use(LocalDirectory("default")) == ()
+    assert await exercise(LocalDirectory("default")) == ()
     monkeypatch.undo()
     assert list(home.iterdir()) == []
     assert len(caplog.records) == 1
 
 
-async def test_a_directory_that_cannot_be_listed_is_a_warning(
+async def test_listing_failure_logs_one_warning(
     home: Path, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
     monkeypatch.setattr(os, "scandir", refuse)
-    assert await use(LocalDirectory("default")) == ()
+    assert await exercise(LocalDirectory("default")) == ()
     monkeypatch.undo()
     assert len(caplog.records) == 1
     assert "cannot read" in caplog.text
 
 
 GOOD = json.loads(entry().encode())
-ODD_CONTENTS = {
+INVALID_CONTENTS = {
     "empty": b"",
     "not JSON": b"\x00\xff",
     "not ASCII": entry().encode().replace(b"default", "défault".encode()),
@@ -363,14 +361,14 @@ ODD_CONTENTS = {
 }
 
 
-@pytest.mark.parametrize("odd", ODD_CONTENTS)
-async def test_odd_content_is_skipped(odd: str, home: Path, caplog: pytest.LogCaptureFixture) -> None:
-    path = put(home, entry(), content=ODD_CONTENTS[odd])
-    put(home, entry(5))
+@pytest.mark.parametrize("odd", INVALID_CONTENTS)
+async def test_invalid_entry_is_skipped(odd: str, home: Path, caplog: pytest.LogCaptureFixture) -> None:
+    path = write_entry(home, entry(), content=INVALID_CONTENTS[odd])
+    write_entry(home, entry(5))
     assert await LocalDirectory("default").addresses() == (entry(5).address,)
     os.utime(path, (time.time() - 2 * STALE_SECONDS,) * 2)
     assert await LocalDirectory("default").addresses() == (entry(5).address,)
-    assert path.exists(), "it may be the file of a later version"
+    assert path.exists(), "the file may belong to a newer version"
     os.utime(path, (time.time() - 2 * EXPIRED_SECONDS,) * 2)
     assert await LocalDirectory("default").addresses() == (entry(5).address,)
     assert not path.exists()
@@ -378,9 +376,9 @@ async def test_odd_content_is_skipped(odd: str, home: Path, caplog: pytest.LogCa
 
 
 @posix
-async def test_odd_files_are_skipped(home: Path, tmp_path: Path) -> None:
-    put(home, entry(5))
-    outside = put(tmp_path / "outside", entry(1))
+async def test_special_and_unrelated_files_are_skipped(home: Path, tmp_path: Path) -> None:
+    write_entry(home, entry(5))
+    outside = write_entry(tmp_path / "outside", entry(1))
     (home / entry(1).file_name()).symlink_to(outside)
     os.mkfifo(home / entry(2).file_name())
     (home / entry(3).file_name()).mkdir()
@@ -396,7 +394,7 @@ async def test_odd_files_are_skipped(home: Path, tmp_path: Path) -> None:
     assert left == {entry(5).file_name(), entry(3).file_name(), entry(4).file_name().upper(), "README"}
 
 
-# Not plain st.text(): it first builds tables of Unicode, too slowly for Hypothesis's own check of speed.
+# Plain st.text() builds Unicode tables first, which trips Hypothesis's too_slow health check.
 any_text = st.text(st.integers(0, 0x10FFFF).map(chr), max_size=20)
 json_values: st.SearchStrategy[Any] = st.recursive(
     st.none() | st.booleans() | st.integers() | st.floats() | any_text,
@@ -411,7 +409,7 @@ json_values: st.SearchStrategy[Any] = st.recursive(
         lambda odd: json.dumps(GOOD | odd).encode(), st.dictionaries(st.sampled_from([*GOOD]), json_values)
     )
 )
-def test_any_content_is_an_entry_or_nothing(content: bytes) -> None:
+def test_decoding_arbitrary_content_never_raises(content: bytes) -> None:
     found = decode_untrusted(content)
     assert found is None or decode_untrusted(found.encode()) == found
 
@@ -431,19 +429,19 @@ def test_any_content_is_an_entry_or_nothing(content: bytes) -> None:
         st.binary(min_size=8, max_size=8),
     )
 )
-def test_encoded_entry_decodes_to_itself(made: Entry) -> None:
-    assert len(made.encode()) <= MAX_ENTRY_BYTES / 2
-    assert decode_untrusted(made.encode()) == made
+def test_entry_round_trip(original: Entry) -> None:
+    assert len(original.encode()) <= MAX_ENTRY_BYTES / 2
+    assert decode_untrusted(original.encode()) == original
 
 
 @posix
-async def test_the_file_of_a_dead_process_is_removed_when_it_is_old(home: Path, gone_pid: int) -> None:
-    fresh = put(home, entry(1, pid=gone_pid))
-    stale = put(home, entry(2, pid=gone_pid), age=STALE_SECONDS + 10)
-    ahead = put(home, entry(3, pid=gone_pid), age=-STALE_SECONDS - 10)
-    quiet = put(home, entry(4), age=STALE_SECONDS + 10)
-    expired = put(home, entry(5), age=EXPIRED_SECONDS + 10)
-    other = put(home, entry(6, cluster="other", pid=gone_pid), age=STALE_SECONDS + 10)
+async def test_stale_entries_of_dead_processes_are_removed(home: Path, dead_pid: int) -> None:
+    fresh = write_entry(home, entry(1, pid=dead_pid))
+    stale = write_entry(home, entry(2, pid=dead_pid), age=STALE_SECONDS + 10)
+    ahead = write_entry(home, entry(3, pid=dead_pid), age=-STALE_SECONDS - 10)
+    quiet = write_entry(home, entry(4), age=STALE_SECONDS + 10)
+    expired = write_entry(home, entry(5), age=EXPIRED_SECONDS + 10)
+    other = write_entry(home, entry(6, cluster="other", pid=dead_pid), age=STALE_SECONDS + 10)
     unfinished = home / ".new-unfinished"
     unfinished.touch()
     os.utime(unfinished, (0, 0))
@@ -454,46 +452,46 @@ async def test_the_file_of_a_dead_process_is_removed_when_it_is_old(home: Path, 
     assert await directory.addresses() == (entry(4).address, entry(1).address)
 
 
-def test_whether_a_process_is_gone(gone_pid: int, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_is_gone_detects_exited_process(dead_pid: int, monkeypatch: pytest.MonkeyPatch) -> None:
     assert not is_gone(os.getpid())
-    assert is_gone(gone_pid) == (sys.platform != "win32")
+    assert is_gone(dead_pid) == (sys.platform != "win32")
 
     def denied(pid: int, signal: int) -> None:
         raise PermissionError(1, "Operation not permitted")
 
     monkeypatch.setattr(os, "kill", denied)
     assert not is_gone(1)
-    # Signal 0 ends or interrupts a process there, so it must not be sent.
+    # On Windows, signal 0 terminates or interrupts the process, so it must not be sent.
     monkeypatch.setattr(os, "kill", lambda pid, signal: pytest.fail("a signal was sent"))
     monkeypatch.setattr(sys, "platform", "win32")
-    assert not is_gone(gone_pid)
+    assert not is_gone(dead_pid)
 
 
-async def test_asking_shows_that_the_coordinator_lives(home: Path) -> None:
+async def test_scan_refreshes_own_entry(home: Path) -> None:
     directory = LocalDirectory("default")
-    await directory.announce(HERE, node_id(1))
+    await directory.announce(ADDRESS_A, node_id(1))
     (path,) = home.iterdir()
     os.utime(path, (0, 0))
     await directory.addresses()
     assert path.stat().st_mtime > time.time() - STALE_SECONDS
     path.unlink()
     await directory.addresses()
-    assert await LocalDirectory("default").addresses() == (HERE,)
+    assert await LocalDirectory("default").addresses() == (ADDRESS_A,)
 
 
-async def test_a_few_that_run_are_enough(home: Path) -> None:
-    for number in range(ENOUGH + 10):
-        put(home, entry(number), age=number)
-    newest = tuple(entry(number).address for number in range(ENOUGH // 2))
+async def test_scan_stops_after_enough_live_peers(home: Path) -> None:
+    for number in range(TARGET_LIVE_PEERS + 10):
+        write_entry(home, entry(number), age=number)
+    newest = tuple(entry(number).address for number in range(TARGET_LIVE_PEERS // 2))
     found = await LocalDirectory("default").addresses()
-    assert len(found) == ENOUGH
-    assert found[: ENOUGH // 2] == newest
+    assert len(found) == TARGET_LIVE_PEERS
+    assert found[: TARGET_LIVE_PEERS // 2] == newest
 
 
-async def test_many_of_one_process_find_those_of_another(home: Path) -> None:
+async def test_scan_samples_older_entries(home: Path) -> None:
     for number in range(60):
-        put(home, entry(number), age=100)
-        put(home, entry(100 + number))
+        write_entry(home, entry(number), age=100)
+        write_entry(home, entry(100 + number))
     others = {entry(number).address for number in range(60)}
     found: set[Address] = set()
     for _ in range(60):
@@ -501,26 +499,26 @@ async def test_many_of_one_process_find_those_of_another(home: Path) -> None:
     assert found & others
 
 
-async def test_only_the_newest_files_are_read(
-    home: Path, gone_pid: int, monkeypatch: pytest.MonkeyPatch
+async def test_scan_prefers_newest_entries(
+    home: Path, dead_pid: int, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     for number in range(MAX_ENTRIES + 10):
-        put(home, entry(number, pid=gone_pid), age=number)
-        put(home, entry(number, cluster="other"))
+        write_entry(home, entry(number, pid=dead_pid), age=number)
+        write_entry(home, entry(number, cluster="other"))
     newest = tuple(entry(number).address for number in range(MAX_ENTRIES))
     assert await LocalDirectory("default").addresses() == newest
     monkeypatch.setattr(local_directory, "MAX_LISTED", 20)
     assert len(await LocalDirectory("default").addresses()) <= 20
 
 
-async def test_the_files_of_many_that_have_just_died_hide_nobody(home: Path, gone_pid: int) -> None:
+async def test_mass_crash_does_not_hide_live_peer(home: Path, dead_pid: int) -> None:
     for number in range(2, MAX_ENTRIES + 10):
-        put(home, entry(number, pid=gone_pid))
-    put(home, entry(1), age=20)
+        write_entry(home, entry(number, pid=dead_pid))
+    write_entry(home, entry(1), age=20)
     assert (await LocalDirectory("default").addresses())[0] == entry(1).address
 
 
-async def test_many_announce_at_once(home: Path) -> None:
+async def test_concurrent_announcements_are_safe(home: Path) -> None:
     directories = [LocalDirectory("default") for _ in range(24)]
     done = trio.Event()
     seen: set[Address] = set()
@@ -541,7 +539,7 @@ async def test_many_announce_at_once(home: Path) -> None:
     assert seen <= everyone
     for number, directory in enumerate(directories):
         found = set(await directory.addresses())
-        assert len(found) == ENOUGH
+        assert len(found) == TARGET_LIVE_PEERS
         assert found <= everyone - {entry(number).address}
     async with trio.open_nursery() as nursery:
         for directory in directories:
@@ -566,7 +564,7 @@ trio.run(main, int(sys.argv[1]))
 
 
 @posix
-async def test_processes_find_each_other_and_clean_up_after_a_killed_one(home: Path) -> None:
+async def test_processes_discover_peers_and_clean_up_after_kill(home: Path) -> None:
     processes = [
         subprocess.Popen(
             [sys.executable, "-c", PROCESS, str(number)],
@@ -598,16 +596,14 @@ async def test_processes_find_each_other_and_clean_up_after_a_killed_one(home: P
 
 async def test_withdraw_works_while_cancelled(home: Path) -> None:
     directory = LocalDirectory("default")
-    await directory.announce(HERE, node_id(1))
+    await directory.announce(ADDRESS_A, node_id(1))
     with trio.CancelScope() as scope:
         scope.cancel()
         await directory.withdraw()
     assert list(home.iterdir()) == []
 
 
-async def test_a_write_held_up_by_the_disk_does_not_undo_the_withdrawal(
-    home: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
+async def test_delayed_write_does_not_undo_withdrawal(home: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     directory = LocalDirectory("default")
     may_write, written, removed = threading.Event(), threading.Event(), threading.Event()
 
@@ -623,7 +619,7 @@ async def test_a_write_held_up_by_the_disk_does_not_undo_the_withdrawal(
     monkeypatch.setattr(directory, "_write", write)
     monkeypatch.setattr(directory, "_remove", remove)
     async with trio.open_nursery() as nursery:
-        nursery.start_soon(directory.announce, HERE, node_id(1))
+        nursery.start_soon(directory.announce, ADDRESS_A, node_id(1))
         await trio.testing.wait_all_tasks_blocked()
         nursery.cancel_scope.cancel()
     await directory.withdraw()
@@ -634,7 +630,7 @@ async def test_a_write_held_up_by_the_disk_does_not_undo_the_withdrawal(
     assert list(home.iterdir()) == []
 
 
-async def test_withdrawal_waits_a_bounded_time_for_the_disk(
+async def test_withdraw_times_out_on_hung_disk(
     home: Path, monkeypatch: pytest.MonkeyPatch, autojump_clock: trio.testing.MockClock
 ) -> None:
     directory = LocalDirectory("default")

@@ -30,7 +30,7 @@ def test_rank_hosts(announced, advertised, expected):
 
 
 @pytest.mark.long
-def test_neighbours_meet_when_default_routes_lead_elsewhere(lab):
+def test_mdns_discovery_works_with_vpn_default_route(lab):
     nodes = []
     for number, host in enumerate(lab.hosts(2, "10.0.0.{}/24"), 8):
         lab.plug(lab.switch(), host, "vpn", f"10.{number}.0.2/24")
@@ -41,7 +41,7 @@ def test_neighbours_meet_when_default_routes_lead_elsewhere(lab):
 
 
 @pytest.mark.long
-def test_neighbours_meet_when_link_comes_up_late(lab):
+def test_mdns_discovery_works_when_link_comes_up_late(lab):
     hosts = lab.hosts(2, "10.0.0.{}/24")
     for host in hosts:
         host.nft("add table inet t")
@@ -57,7 +57,7 @@ def test_neighbours_meet_when_link_comes_up_late(lab):
 
 
 @pytest.mark.long
-def test_withdraw_ends_browser_thread(lab):
+def test_withdraw_stops_browser_thread(lab):
     program = """if True:
         import threading, trio, zeroconf
         from gossipgroups.discovery.neighbours import Neighbours

@@ -72,7 +72,9 @@ async def test_lookup_slower_than_join_timeout_is_logged_and_succeeds_later(
 
 @pytest.mark.parametrize("seeds", [["peer"], ["hung", "peer"], [SRV], lambda: ["hung", "peer"]])
 @pytest.mark.parametrize("first_answer", [(), ("10.0.0.99",)])
-async def test_stale_answer_is_replaced_during_start(network, autojump_clock, nursery, seeds, first_answer):
+async def test_stale_dns_answer_is_replaced_during_startup(
+    network, autojump_clock, nursery, seeds, first_answer
+):
     async def correct_name():
         await trio.sleep(3)
         network.name("peer", "10.0.0.1")
@@ -115,7 +117,7 @@ async def test_slow_seed_function_gets_a_longer_timeout(network, autojump_clock,
     assert len(caplog.records) == 1
 
 
-async def test_seeds_that_are_no_longer_named_are_dropped(network, autojump_clock):
+async def test_removed_seeds_are_dropped(network, autojump_clock):
     named = ["peer", MDNS]
 
     async def find():

@@ -1,4 +1,4 @@
-"""Seeds, as users name them: addresses, names, services, and functions."""
+"""Seeds given as addresses, host names, services and functions."""
 
 from __future__ import annotations
 
@@ -26,18 +26,18 @@ from gossipgroups.testing import SimulatedNetwork
 
 
 class Resolver(trio.abc.HostnameResolver):
-    """Answers from a table that tests change as they go; a name that is not in it does not resolve."""
+    """A fake resolver backed by a mutable table."""
 
     def __init__(self, table: dict[str, list[tuple[Any, ...]]]) -> None:
         self.table = table
-        self.asked: list[str] = []
+        self.queried: list[str] = []
         self.silent: set[str] = set()
 
     async def getaddrinfo(
         self, host: Any, port: Any, family: int = 0, type: int = 0, proto: int = 0, flags: int = 0
     ) -> list[Any]:
         name = host.decode("ascii")
-        self.asked.append(name)
+        self.queried.append(name)
         if name in self.silent:
             await trio.sleep_forever()
         await trio.lowlevel.checkpoint()
@@ -49,17 +49,17 @@ class Resolver(trio.abc.HostnameResolver):
         ]
 
     async def getnameinfo(self, sockaddr: Any, flags: int) -> tuple[str, str]:
-        raise AssertionError("no address is turned into a name")
+        raise AssertionError("unexpected reverse lookup")
 
 
 @pytest.fixture
 async def resolver() -> Resolver:
-    made = Resolver({"node-1": [("10.0.0.1",)]})
-    trio.socket.set_custom_hostname_resolver(made)
-    return made
+    fake = Resolver({"node-1": [("10.0.0.1",)]})
+    trio.socket.set_custom_hostname_resolver(fake)
+    return fake
 
 
-async def test_numeric_endpoints_ask_no_resolver(resolver: Resolver) -> None:
+async def test_numeric_endpoints_skip_resolver(resolver: Resolver) -> None:
     assert await resolve("127.0.0.1:7000") == (Address("127.0.0.1", 7000),)
     assert await resolve("[0:0::1]:7000") == (Address("::1", 7000),)
     assert await resolve("::1") == (Address("::1", DEFAULT_PORT),)
@@ -67,10 +67,10 @@ async def test_numeric_endpoints_ask_no_resolver(resolver: Resolver) -> None:
         Address("10.0.0.1", DEFAULT_PORT),
         Address("::1", 5),
     )
-    assert resolver.asked == []
+    assert resolver.queried == []
 
 
-async def test_a_name_gives_all_its_addresses_once(resolver: Resolver) -> None:
+async def test_resolved_addresses_are_deduplicated(resolver: Resolver) -> None:
     resolver.table["workers"] = [
         ("10.0.0.2",),
         ("2001:db8:0::2", 0, 0),
@@ -88,7 +88,7 @@ async def test_a_name_gives_all_its_addresses_once(resolver: Resolver) -> None:
 
 @pytest.fixture
 async def name_server(nursery: trio.Nursery, monkeypatch: pytest.MonkeyPatch) -> dict[str, list[str]]:
-    """The SRV records of a name server on loopback, which is the only one that is asked."""
+    """Direct all DNS queries to a loopback server, and return its mutable SRV records."""
     records: dict[str, list[str]] = {}
     server = trio.socket.socket(socket.AF_INET, socket.SOCK_DGRAM)
     await server.bind(("127.0.0.1", 0))
@@ -137,21 +137,21 @@ async def test_srv_target_in_hosts_file_has_no_final_dot(resolver, name_server, 
     assert await seeds.addresses() == (Address("10.0.0.1", 7001),)
 
 
-async def test_a_service_needs_dnspython(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_srv_seed_requires_dnspython(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setitem(sys.modules, "dns", None)
-    with pytest.raises(InvalidValue, match=r"gossipgroups\[dns\]"):
+    with pytest.raises(InvalidValue, match=r"\.\[dns\]"):
         NamedSeeds(["_gossip._udp.example.com"])
 
 
-async def test_a_name_that_does_not_resolve_gives_nothing(resolver: Resolver) -> None:
+async def test_unknown_name_yields_no_addresses(resolver: Resolver) -> None:
     assert await resolve("nowhere:5") == ()
-    assert resolver.asked == ["nowhere"]
-    # Longer than a label can be, once it is written in IDNA: refused before the resolver is asked.
+    assert resolver.queried == ["nowhere"]
+    # The IDNA form exceeds the label limit, so the name never reaches the resolver.
     assert await resolve(f"{'ü' * 63}:5") == ()
-    assert resolver.asked == ["nowhere"]
+    assert resolver.queried == ["nowhere"]
 
 
-async def test_a_silent_name_server_takes_a_bounded_time(
+async def test_unresponsive_name_server_causes_bounded_delay(
     resolver: Resolver, autojump_clock: trio.testing.MockClock
 ) -> None:
     resolver.silent.add("slow")
@@ -162,11 +162,11 @@ async def test_a_silent_name_server_takes_a_bounded_time(
     assert trio.current_time() == pytest.approx(SLOW_SEED_GRACE)
 
 
-async def test_localhost_resolves_by_the_system() -> None:
+async def test_system_resolver_resolves_localhost() -> None:
     assert Address("127.0.0.1", 5) in await resolve("localhost:5")
 
 
-async def test_seed_keeps_its_last_answer_and_says_once_that_it_fails(
+async def test_failing_seed_keeps_last_addresses_and_warns_once(
     resolver: Resolver, caplog: pytest.LogCaptureFixture
 ) -> None:
     seeds = NamedSeeds(["node-1:1", "node-2:2"])
@@ -179,14 +179,14 @@ async def test_seed_keeps_its_last_answer_and_says_once_that_it_fails(
     assert await seeds.addresses() == (Address("10.0.0.9", 1), Address("10.0.0.2", 2))
 
 
-async def test_seeds_describe_themselves() -> None:
+async def test_describe_returns_canonical_seeds() -> None:
     seeds: Seeds = NamedSeeds(endpoint for endpoint in ("node-1", "[::1]:5", "node-1:7946"))
     assert seeds.describe() == ("node-1:7946", "[::1]:5")
     assert await NamedSeeds(()).addresses() == ()
 
 
 @pytest.mark.parametrize("value", ["127.0.0.1:7946", b"x", 7946, None, ["127.0.0.1:0"], [7946], ["a b"]])
-def test_bad_seeds_are_refused(value: Any) -> None:
+def test_invalid_seeds_are_rejected(value: Any) -> None:
     with pytest.raises(InvalidValue, match="seed"):
         NamedSeeds(value)
 
@@ -195,28 +195,28 @@ def no_thread(*args: Any, **kwargs: Any) -> Any:
     raise RuntimeError("can't start new thread")
 
 
-async def test_without_a_thread_to_ask_in_a_name_gives_nothing(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_thread_exhaustion_yields_no_addresses(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(trio.to_thread, "run_sync", no_thread)
     monkeypatch.setattr(trio.socket, "getaddrinfo", no_thread)
     assert await resolve("localhost:5") == ()
 
 
-def test_a_service_has_no_port_of_its_own() -> None:
+def test_service_seed_with_port_is_rejected() -> None:
     assert NamedSeeds(["_gossip._udp.example.com"]).describe() == ("_gossip._udp.example.com",)
     with pytest.raises(InvalidValue, match="leave out ':7946'"):
         NamedSeeds(["_gossip._udp.example.com:7946"])
 
 
-async def test_a_service_of_the_local_network_needs_zeroconf(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_mdns_seed_requires_zeroconf(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setitem(sys.modules, "zeroconf", None)
-    with pytest.raises(InvalidValue, match=r"gossipgroups\[zeroconf\]"):
+    with pytest.raises(InvalidValue, match=r"\.\[zeroconf\]"):
         NamedSeeds(["_gossip._udp.local"])
 
 
-async def test_a_function_names_seeds_anew_each_time(
+async def test_seed_function_is_called_on_every_refresh(
     resolver: Resolver, caplog: pytest.LogCaptureFixture
 ) -> None:
-    answers: list[Any] = [["node-1"], OSError("nobody home"), "node-1", ["10.0.0.2"], []]
+    answers: list[Any] = [["node-1"], OSError("registry unavailable"), "node-1", ["10.0.0.2"], []]
 
     async def find() -> Any:
         answer = answers.pop(0)
@@ -227,23 +227,23 @@ async def test_a_function_names_seeds_anew_each_time(
     seeds = NamedSeeds(find)
     assert seeds.describe() == ("the seed function (it has not returned)",)
     assert await seeds.addresses() == (Address("10.0.0.1", DEFAULT_PORT),)
-    assert await seeds.addresses() == (Address("10.0.0.1", DEFAULT_PORT),), "as before"
-    assert await seeds.addresses() == (Address("10.0.0.1", DEFAULT_PORT),), "as before"
+    assert await seeds.addresses() == (Address("10.0.0.1", DEFAULT_PORT),), "keeps the previous seeds"
+    assert await seeds.addresses() == (Address("10.0.0.1", DEFAULT_PORT),), "keeps the previous seeds"
     assert await seeds.addresses() == (Address("10.0.0.2", DEFAULT_PORT),)
     assert await seeds.addresses() == ()
-    assert ["nobody home" in record.getMessage() for record in caplog.records] == [True, False]
+    assert ["registry unavailable" in record.getMessage() for record in caplog.records] == [True, False]
     assert "put it in a list" in caplog.text
 
 
-async def test_a_program_finds_seeds_by_a_function_in_its_own_loop() -> None:
+async def test_async_seed_function_runs_in_callers_loop_and_context() -> None:
     found: list[str] = []
     context: ContextVar[str] = ContextVar("context")
     context.set("the program's")
-    here = trio.lowlevel.current_trio_token()
+    token = trio.lowlevel.current_trio_token()
 
     async def find() -> list[str]:
         await trio.lowlevel.checkpoint()
-        assert trio.lowlevel.current_trio_token() is here
+        assert trio.lowlevel.current_trio_token() is token
         assert context.get() == "the program's"
         return found
 
@@ -253,7 +253,7 @@ async def test_a_program_finds_seeds_by_a_function_in_its_own_loop() -> None:
             assert {node.name for node in two.nodes()} == {"one", "two"}
 
 
-async def test_a_function_that_does_not_return_is_cancelled() -> None:
+async def test_hung_seed_function_is_cancelled() -> None:
     ended = trio.Event()
 
     async def find() -> list[str]:
@@ -270,7 +270,7 @@ async def test_a_function_that_does_not_return_is_cancelled() -> None:
         await ended.wait()
 
 
-async def test_even_a_function_that_ends_the_program_only_fails() -> None:
+async def test_system_exit_in_seed_function_is_contained() -> None:
     def find() -> list[str]:
         sys.exit("no seeds")
 
@@ -278,7 +278,7 @@ async def test_even_a_function_that_ends_the_program_only_fails() -> None:
         assert len(one.nodes()) == 1
 
 
-def test_a_thread_calls_the_function_of_a_blocking_program() -> None:
+def test_blocking_seed_function_runs_in_worker_thread() -> None:
     threads: set[str] = set()
 
     def find() -> list[str]:
@@ -294,7 +294,7 @@ def test_a_thread_calls_the_function_of_a_blocking_program() -> None:
     assert threading.current_thread().name not in threads
 
 
-def test_seeds_are_found_in_one_way_only() -> None:
+def test_get_coordinator_rejects_conflicting_or_async_seeds() -> None:
     with pytest.raises(InvalidValue, match="leave one out"):
         get_coordinator("gossip://127.0.0.1:7946", "one", seeds=list)
 
@@ -305,7 +305,7 @@ def test_seeds_are_found_in_one_way_only() -> None:
         get_coordinator("gossip://", "one", seeds=find)  # type: ignore[arg-type]
 
 
-async def test_services_are_found_on_a_simulated_network(autojump_clock: trio.testing.MockClock) -> None:
+async def test_services_resolve_on_simulated_network(autojump_clock: trio.testing.MockClock) -> None:
     async def addresses(seed: str) -> set[str]:
         async with open_coordinator("one", seeds=[seed], bind="0.0.0.0:7946") as own:
             await trio.sleep(5)

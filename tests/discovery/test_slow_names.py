@@ -1,7 +1,4 @@
-"""Names that resolve slowly: finding the seeds' addresses and joining share one deadline.
-
-Law: nothing here takes time or asks a resolver; the seconds are those of the mock clock.
-"""
+"""Name resolution and joining share one startup deadline. Uses virtual time and a simulated resolver."""
 
 from __future__ import annotations
 
@@ -24,7 +21,7 @@ NEVER = 1000.0
 
 @pytest.fixture
 def delays(monkeypatch: pytest.MonkeyPatch) -> Iterator[dict[str, float]]:
-    """How long each name takes, on a network with a coordinator to find at `seed`."""
+    """Enter a simulated network, and yield a mutable map of lookup delays by name."""
     delays: dict[str, float] = {}
     with SimulatedNetwork(seed=3, hosts=["seed", "other"]) as network:
         look_up = network.look_up
@@ -38,7 +35,7 @@ def delays(monkeypatch: pytest.MonkeyPatch) -> Iterator[dict[str, float]]:
 
 
 class StuckDirectory:
-    """A directory on a disk that does not answer any more."""
+    """A directory on a hung disk."""
 
     is_directory = True
 
@@ -56,7 +53,7 @@ class StuckDirectory:
         return ()
 
 
-async def test_a_disk_that_hangs_under_the_directory_keeps_nobody_from_opening(
+async def test_hung_disk_does_not_block_startup(
     delays: dict[str, float],
     autojump_clock: MockClock,
     monkeypatch: pytest.MonkeyPatch,
@@ -64,39 +61,39 @@ async def test_a_disk_that_hangs_under_the_directory_keeps_nobody_from_opening(
 ) -> None:
     network = current_network.get()
     monkeypatch.setattr(network, "directory", lambda cluster: StuckDirectory())
-    began = trio.current_time()
+    started = trio.current_time()
     async with open_coordinator("a", join_timeout=1.75) as a:
-        assert trio.current_time() - began == pytest.approx(1.75)
+        assert trio.current_time() - started == pytest.approx(1.75)
         assert await a.join_group("workers", create=True)
-    assert "has not answered within 1.75 s" in caplog.text
+    assert "did not respond within 1.75 s" in caplog.text
 
 
-async def test_opening_can_be_cancelled_while_a_disk_hangs(
+async def test_startup_is_cancellable_while_disk_hangs(
     delays: dict[str, float], autojump_clock: MockClock, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(current_network.get(), "directory", lambda cluster: StuckDirectory())
-    began = trio.current_time()
+    started = trio.current_time()
     with trio.move_on_after(0.5):
         async with open_coordinator("a", join_timeout=1.75):
-            pytest.fail("it opened")
-    assert trio.current_time() - began <= 1.75 + LIMIT
+            pytest.fail("the coordinator started unexpectedly")
+    assert trio.current_time() - started <= 1.75 + LIMIT
 
 
 @pytest.mark.parametrize("seeds", [["seed"], ["seed", "other"]])
 @pytest.mark.parametrize("settings", [{}, {"advertise": "other"}])
-async def test_seeds_whose_names_do_not_resolve_in_time_are_unreachable(
+async def test_seed_lookup_timeout_raises_seeds_unreachable(
     delays: dict[str, float], autojump_clock: MockClock, seeds: list[str], settings: dict[str, Any]
 ) -> None:
     delays |= {"seed": NEVER, "other": NEVER}
-    began = trio.current_time()
+    started = trio.current_time()
     with pytest.raises(gg.SeedsUnreachable, match=r"1\.75 s"):
         async with open_coordinator("b", seeds=seeds, join_timeout=1.75, **settings):
-            pytest.fail("it opened")
-    assert trio.current_time() - began == pytest.approx(1.75)
+            pytest.fail("the coordinator started unexpectedly")
+    assert trio.current_time() - started == pytest.approx(1.75)
 
 
 @pytest.mark.parametrize("seeds", [["10.0.0.1:7946", "other"], ["seed:7946", "other"]])
-async def test_a_name_that_is_slow_does_not_use_up_the_time_for_the_seed_that_answers(
+async def test_slow_lookup_leaves_time_to_contact_resolved_seed(
     delays: dict[str, float], autojump_clock: MockClock, seeds: list[str]
 ) -> None:
     delays |= {"seed": 1.5, "other": NEVER}
@@ -107,7 +104,7 @@ async def test_a_name_that_is_slow_does_not_use_up_the_time_for_the_seed_that_an
         assert len(b.nodes()) == 2
 
 
-async def test_a_name_that_took_too_long_at_first_is_found_later(
+async def test_slow_seed_is_discovered_after_startup(
     delays: dict[str, float], autojump_clock: MockClock
 ) -> None:
     delays |= {"other": 1.5}
@@ -122,19 +119,19 @@ async def test_a_name_that_took_too_long_at_first_is_found_later(
 
 @pytest.mark.parametrize("what", ["bind", "advertise"])
 @pytest.mark.parametrize("seeds", [None, (), ("10.0.0.1:7946",)])
-async def test_a_name_of_its_own_that_does_not_resolve_in_time_is_told_as_such(
+async def test_bind_or_advertise_lookup_timeout_raises_invalid_value(
     delays: dict[str, float], autojump_clock: MockClock, what: str, seeds: tuple[str, ...] | None
 ) -> None:
     delays |= {"other": NEVER}
     settings: dict[str, Any] = {what: "other:7946"}
-    began = trio.current_time()
+    started = trio.current_time()
     with pytest.raises(gg.InvalidValue, match=f"{what} 'other:7946' does not resolve"):
         async with open_coordinator("b", seeds=seeds, join_timeout=1.75, **settings):
-            pytest.fail("it opened")
-    assert trio.current_time() - began == pytest.approx(1.75)
+            pytest.fail("the coordinator started unexpectedly")
+    assert trio.current_time() - started == pytest.approx(1.75)
 
 
-async def test_who_needs_no_seed_looks_around_though_its_own_name_was_slow(
+async def test_local_discovery_still_runs_after_slow_bind_lookup(
     delays: dict[str, float], autojump_clock: MockClock
 ) -> None:
     delays |= {"other": 1.7}

@@ -1,4 +1,4 @@
-"""Endpoints and gossip:// URLs: what is read, what is refused, and that writing undoes reading."""
+"""Parsing, validation and round trips of endpoints and gossip:// URLs."""
 
 from __future__ import annotations
 
@@ -28,16 +28,14 @@ from gossipgroups.discovery.url import (
 from gossipgroups.errors import GossipError, InvalidValue, LimitExceeded
 from gossipgroups.protocol.keys import Key
 
-# Spelled out rather than st.characters() or a regular expression: those first build tables of Unicode, which
-# on a machine without Hypothesis's cache takes longer than its check of slow generation allows.
+# st.characters() and regex strategies build Unicode tables first, which trips Hypothesis's too_slow health
+# check when its cache is cold.
 any_character = st.integers(0, 0x10FFFF).map(chr)
 unicode_character = any_character.filter(lambda character: not "\ud800" <= character <= "\udfff")
 labels = st.text("az09-_", max_size=20).map(lambda label: f"{label}x")
 names = st.lists(labels, min_size=1, max_size=3).map(".".join)
 numeric = st.ip_addresses().map(lambda ip: str(getattr(ip, "ipv4_mapped", None) or ip))
-hosts = st.one_of(
-    names.filter(lambda name: not is_service(name)), numeric
-)  # services have ports of their own
+hosts = st.one_of(names.filter(lambda name: not is_service(name)), numeric)  # service names take no port
 endpoints = st.builds(format_endpoint, hosts, st.integers(0, 65535))
 seeds = st.builds(format_endpoint, hosts, st.integers(1, 65535))
 cluster_names = st.one_of(
@@ -79,12 +77,12 @@ urls = st.builds(
         ("10.0.0.1", 0, ("10.0.0.1", 0)),
     ],
 )
-def test_endpoint_is_read(text: str, default_port: int | None, expected: tuple[str, int]) -> None:
+def test_valid_endpoint_is_parsed(text: str, default_port: int | None, expected: tuple[str, int]) -> None:
     assert parse_endpoint(text, default_port=default_port) == expected
 
 
 @pytest.mark.parametrize(
-    ("text", "says"),
+    ("text", "message"),
     [
         ("", "no host"),
         (":7946", "no host"),
@@ -118,26 +116,26 @@ def test_endpoint_is_read(text: str, default_port: int | None, expected: tuple[s
         ("a\0b:1", "neither an IP address nor a host name"),
     ],
 )
-def test_bad_endpoint_is_refused_with_its_text_and_the_form(text: str, says: str) -> None:
-    with pytest.raises(InvalidValue, match=says) as caught:
+def test_endpoint_error_includes_value_and_expected_form(text: str, message: str) -> None:
+    with pytest.raises(InvalidValue, match=message) as caught:
         parse_endpoint(text)
     assert repr(text) in str(caught.value)
     assert "'host:port'" in str(caught.value)
 
 
 @pytest.mark.parametrize("value", [b"127.0.0.1:1", None, 7946, ("127.0.0.1", 1)])
-def test_endpoint_must_be_text(value: Any) -> None:
+def test_endpoint_must_be_str(value: Any) -> None:
     with pytest.raises(InvalidValue, match="must be str"):
         parse_endpoint(value)
 
 
 @given(hosts, st.integers(0, 65535))
-def test_formatted_endpoint_parses_to_itself(host: str, port: int) -> None:
+def test_endpoint_round_trip(host: str, port: int) -> None:
     assert parse_endpoint(format_endpoint(host, port)) == (host, port)
 
 
 @given(st.text(any_character, max_size=30) | st.text("[]:.%0123456789afx-", max_size=30))
-def test_any_text_is_an_endpoint_or_refused(text: str) -> None:
+def test_arbitrary_endpoint_parses_or_is_rejected(text: str) -> None:
     try:
         host, port = parse_endpoint(text, default_port=1)
     except InvalidValue:
@@ -182,7 +180,7 @@ def test_full_url() -> None:
     )
 
 
-def test_of_an_option_given_twice_the_last_counts() -> None:
+def test_last_value_of_repeated_option_wins() -> None:
     url = parse_url("gossip://?preset=nonsense&x=1&preset=wan&x=2")
     assert url.preset == "wan"
     assert url.options == {"x": "2"}
@@ -195,7 +193,7 @@ def test_blank_known_option_is_kept_and_ignored() -> None:
     assert parse_url(str(url)) == url
 
 
-def test_missing_port_of_bind_is_the_default_port() -> None:
+def test_bind_without_port_uses_default_port() -> None:
     assert parse_url("gossip://?bind=[::]").bind == f"[::]:{DEFAULT_PORT}"
 
 
@@ -219,13 +217,13 @@ def test_url_is_frozen_and_hashable() -> None:
         (("[2001:db8::1]:1", "10.0.0.1:2"), "0.0.0.0:0"),
     ],
 )
-def test_bind_is_as_open_as_the_seeds_need(seed_list: tuple[str, ...] | None, bind: str) -> None:
+def test_default_bind_is_most_restrictive_for_seeds(seed_list: tuple[str, ...] | None, bind: str) -> None:
     assert default_bind(seed_list) == bind
     assert parse_url(f"gossip://{','.join(seed_list or ())}").bind == bind
 
 
 @pytest.mark.parametrize(
-    ("text", "says"),
+    ("text", "message"),
     [
         ("127.0.0.1:7946", "does not begin with 'gossip://'"),
         ("http://127.0.0.1", "does not begin with 'gossip://'"),
@@ -239,8 +237,8 @@ def test_bind_is_as_open_as_the_seeds_need(seed_list: tuple[str, ...] | None, bi
         ("gossip://a/b/c", "cluster 'b/c' contains '/'"),
         ("gossip://a/b/", "cluster 'b/' contains '/'"),
         ("gossip://a/b#c", "fragment"),
-        ("gossip://a/b c", "blank"),
-        ("gossip://a/b\tc", "blank"),
+        ("gossip://a/b c", "space or control"),
+        ("gossip://a/b\tc", "space or control"),
         ("gossip://?bind=0.0.0.0:99999", "bind '0.0.0.0:99999': port '99999'"),
         ("gossip://?bind=:1", "bind ':1': it has no host"),
         ("gossip://?advertise=a:b", "advertise 'a:b': port 'b'"),
@@ -259,30 +257,30 @@ def test_bind_is_as_open_as_the_seeds_need(seed_list: tuple[str, ...] | None, bi
         ),
     ],
 )
-def test_bad_url_is_refused_with_the_part_and_the_value(text: str, says: str) -> None:
-    with pytest.raises(InvalidValue, match=says):
+def test_url_error_includes_invalid_part_and_value(text: str, message: str) -> None:
+    with pytest.raises(InvalidValue, match=message):
         parse_url(text)
 
 
-def test_url_must_be_text() -> None:
+def test_url_must_be_str() -> None:
     value: Any = b"gossip://"
     with pytest.raises(InvalidValue, match="must be str"):
         parse_url(value)
 
 
-def test_long_cluster_is_refused_by_its_bytes() -> None:
+def test_cluster_name_limit_counts_bytes() -> None:
     assert parse_url("gossip:///" + "%C3%BC" * 127).cluster == "ü" * 127
     with pytest.raises(LimitExceeded):
         parse_url("gossip:///" + "%C3%BC" * 128)
 
 
 @given(urls)
-def test_formatted_url_parses_to_itself(url: GossipUrl) -> None:
+def test_url_round_trip(url: GossipUrl) -> None:
     assert parse_url(str(url)) == url
 
 
 @given(st.text("gosip:/?#&=%[],.@0123456789abf +", max_size=60))
-def test_any_text_is_a_url_or_refused(text: str) -> None:
+def test_arbitrary_url_parses_or_is_rejected(text: str) -> None:
     for candidate in (text, "gossip://" + text):
         try:
             url = parse_url(candidate)
@@ -313,18 +311,18 @@ def test_numeric_hosts_are_canonical(host: str) -> None:
         "other://h/?keys=KEY",
     ],
 )
-def test_a_key_in_a_url_is_refused_and_not_repeated(text: str) -> None:
+def test_literal_key_in_url_is_rejected_without_being_echoed(text: str) -> None:
     for number in range(100):
         key = Key(number.to_bytes(32, "big") if number < 3 else random.Random(number).randbytes(32)).text
         for written in {key, key.rstrip("="), quote(key, safe=""), quote(key)}:
-            with pytest.raises(InvalidValue, match="key itself") as caught:
+            with pytest.raises(InvalidValue, match="literal key") as caught:
                 parse_url(text.replace("KEY", written))
             assert written not in str(caught.value)
             assert key.rstrip("=") not in str(caught.value)
             assert caught.value.__cause__ is None
 
 
-def test_what_is_no_key_is_repeated() -> None:
+def test_values_other_than_keys_are_not_redacted() -> None:
     for text, shown in (
         ("gossip://h:99999/blue", "99999"),
         ("gossip://h:1/c?preset=d670460b4b4aece5915caf5c68d12f560a9fe3e4", "d670460b"),
@@ -333,7 +331,7 @@ def test_what_is_no_key_is_repeated() -> None:
             parse_url(text)
 
 
-def test_keys_are_named_by_their_place() -> None:
+def test_keys_option_accepts_path_or_environment_variable() -> None:
     url = parse_url("gossip://a:1/c?keys=/etc/cluster.keys")
     assert url.keys == "/etc/cluster.keys"
     assert parse_url(str(url)) == url
@@ -343,7 +341,7 @@ def test_keys_are_named_by_their_place() -> None:
         "QUFBQUFBQUFBQUFBQUFBQUFBQUFBQUFBQUFBQUFBQUE=",
         "QUFBQUFBQUFB+UFBQUFBQUFBQUFBQUFBQUFBQUFBQUE",
     ):
-        with pytest.raises(InvalidValue, match=r"keys is empty|key itself") as caught:
+        with pytest.raises(InvalidValue, match=r"keys is empty|literal key") as caught:
             parse_url(f"gossip://a:1/c?keys={wrong}")
         assert len(wrong) < 9 or wrong not in str(caught.value)
     assert parse_url("gossip://a:1/c").keys is None

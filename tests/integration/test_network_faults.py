@@ -27,10 +27,10 @@ from tests.support.waiting import address_of, eventually
 
 LAN = Config.lan()
 THREADS = 2.0
-"""Virtual seconds that may pass on a busy machine while a worker thread, as for the disk, is at work."""
+"""Virtual seconds that may elapse while a worker thread runs on a busy machine."""
 
 
-async def in_time(condition: Callable[[], object], what: object) -> None:
+async def wait_for(condition: Callable[[], object], what: object) -> None:
     """Wait for a condition, for at most a minute of virtual time."""
     await eventually(condition, what, limit=60.0, pause=0.02)
 
@@ -56,7 +56,7 @@ class Network:
         self.duplicates = 0.0
         self.delay = 0.0005, 0.001
         self.started: list[Coordinator] = []
-        self.witnesses: dict[Coordinator, Witness] = {}
+        self.recorders: dict[Coordinator, EventRecorder] = {}
         self._cut: set[tuple[str, str]] = set()
         self._chance = random.Random(seed)
         self._running = running
@@ -67,7 +67,7 @@ class Network:
         self._net.enable()
 
     async def start(self, number: int, *seeds: int, name: str = "", **settings: Any) -> Coordinator:
-        """Open a coordinator, until the end of the test, and a witness of all that it tells."""
+        """Run a coordinator until the test ends, and record its events."""
         settings = {"config": LAN} | settings
         opening = open_coordinator(
             name or f"host-{number}",
@@ -78,8 +78,8 @@ class Network:
         )
         coordinator: Coordinator = await self._running.start(self._run, opening)
         self.started.append(coordinator)
-        self.witnesses[coordinator] = Witness()
-        await self._background.start(self.witnesses[coordinator].watch, coordinator)
+        self.recorders[coordinator] = EventRecorder()
+        await self._background.start(self.recorders[coordinator].watch, coordinator)
         return coordinator
 
     async def _run(
@@ -92,17 +92,17 @@ class Network:
             await self._over.wait()
 
     def stop(self) -> None:
-        """Let all coordinators leave."""
+        """Stop all coordinators gracefully."""
         self._over.set()
 
     async def start_all(self, count: int, **settings: Any) -> list[Coordinator]:
-        """Coordinators 1, 2, … that have all the same single seed, the first."""
+        """Start coordinators 1 to `count`, with the first as their only seed."""
         return [await self.start(number, 1, **settings) for number in range(1, count + 1)]
 
-    def cut(self, some: Iterable[int], others: Iterable[int], both_ways: bool = True) -> None:
-        """Let no datagram pass from some to others."""
-        for a in some:
-            for b in others:
+    def cut(self, sources: Iterable[int], targets: Iterable[int], both_ways: bool = True) -> None:
+        """Drop all datagrams from `sources` to `targets`."""
+        for a in sources:
+            for b in targets:
                 self._cut.add((f"10.0.0.{a}", f"10.0.0.{b}"))
                 if both_ways:
                     self._cut.add((f"10.0.0.{b}", f"10.0.0.{a}"))
@@ -130,36 +130,36 @@ class Network:
         await trio.sleep(delay)
         self._net.deliver_packet(packet)
 
-    async def all_agree(self, what: str) -> None:
-        """Wait until those that run hold the same groups and members, and have told of just these."""
-        await in_time(self._agree, lambda: (what, [held(each) for each in self.started]))
+    async def converge(self, what: str) -> None:
+        """Wait until the state and the events of all running coordinators agree."""
+        await wait_for(self._agree, lambda: (what, [view_of(node) for node in self.started]))
 
     def _agree(self) -> bool:
-        views = [held(each) for each in self.started]
-        views += [self.witnesses[each].members for each in self.started]
+        views = [view_of(node) for node in self.started]
+        views += [self.recorders[node].members for node in self.started]
         return all(view == views[0] for view in views)
 
 
-def held(coordinator: Coordinator) -> dict[str, frozenset[str]]:
-    """All groups and members, as held now."""
+def view_of(coordinator: Coordinator) -> dict[str, frozenset[str]]:
+    """Return the current members of every group."""
     return {group: coordinator.get_members(group) for group in coordinator.get_groups()}
 
 
-class Witness:
-    """Reads all events of a coordinator, and holds that they alternate and sum up to what it holds.
+class EventRecorder:
+    """Records a coordinator's events, checks that joins and leaves alternate, and rebuilds its view.
 
-    For a coordinator that joins late, what it held when the witness came may be told of once more.
+    Groups and members that predate the subscription may be reported once more.
     """
 
     def __init__(self) -> None:
         self.events: list[gg.Event] = []
         self.members: dict[str, frozenset[str]] = {}
-        self._held: set[object] = set()
+        self._initial: set[object] = set()
 
     async def watch(self, coordinator: Coordinator, task_status: trio.TaskStatus[None]) -> None:
         async with coordinator.events() as events:
-            self.members = held(coordinator)
-            self._held = {
+            self.members = view_of(coordinator)
+            self._initial = {
                 *self.members,
                 *((group, member) for group, members in self.members.items() for member in members),
             }
@@ -171,30 +171,34 @@ class Witness:
     def _add(self, event: gg.Event) -> None:
         match event:
             case gg.GroupCreated(group):
-                assert group not in self.members or group in self._held, event
-                self._held.discard(group)
+                assert group not in self.members or group in self._initial, event
+                self._initial.discard(group)
                 self.members.setdefault(group, frozenset())
             case gg.GroupDeleted(group):
                 assert self.members.pop(group) == frozenset(), event
             case gg.MemberJoinedGroup(group, _, member):
-                assert member not in self.members[group] or (group, member) in self._held, event
-                self._held.discard((group, member))
+                assert member not in self.members[group] or (group, member) in self._initial, event
+                self._initial.discard((group, member))
                 self.members[group] |= {member}
             case gg.MemberLeftGroup(group, _, member, _):
                 assert member in self.members[group], event
-                self._held.discard((group, member))
+                self._initial.discard((group, member))
                 self.members[group] -= {member}
 
-    def of_group(self, group: str) -> list[gg.Event]:
-        return [each for each in self.events if isinstance(each, gg.GroupEvent) and each.group_id == group]
+    def group_events(self, group: str) -> list[gg.Event]:
+        return [
+            event for event in self.events if isinstance(event, gg.GroupEvent) and event.group_id == group
+        ]
 
-    def of_nodes(self, name: str) -> list[type[gg.Event]]:
-        return [type(each) for each in self.events if isinstance(each, gg.NodeEvent) and each.name == name]
+    def node_events(self, name: str) -> list[type[gg.Event]]:
+        return [
+            type(event) for event in self.events if isinstance(event, gg.NodeEvent) and event.name == name
+        ]
 
 
 @pytest.fixture
 async def network(seed: int) -> AsyncIterator[Network]:
-    # pytest-trio runs on a test's own clock argument only, so each test here must have it.
+    # pytest-trio only uses a clock that the test itself requests.
     assert isinstance(trio.lowlevel.current_clock(), MockClock), "autojump_clock is missing"
     async with trio.open_nursery() as background:
         async with trio.open_nursery() as running:
@@ -204,11 +208,11 @@ async def network(seed: int) -> AsyncIterator[Network]:
         background.cancel_scope.cancel()
 
 
-def about_member(witness: Witness, member: str) -> list[gg.MemberJoinedGroup | gg.MemberLeftGroup]:
-    """The joins and leaves of one member that were told, in the group "workers"."""
+def member_events(recorder: EventRecorder, member: str) -> list[gg.MemberJoinedGroup | gg.MemberLeftGroup]:
+    """Return the recorded joins and leaves of a member of "workers"."""
     return [
         event
-        for event in witness.of_group("workers")
+        for event in recorder.group_events("workers")
         if isinstance(event, gg.MemberJoinedGroup | gg.MemberLeftGroup) and event.member_id == member
     ]
 
@@ -223,70 +227,70 @@ async def test_changes_converge_through_loss_delay_and_duplicates(
     network.loss, network.duplicates, network.delay = 0.2, 0.1, (0.001, 0.05)
     coordinators = await network.start_all(5, join_timeout=60.0)
     await coordinators[0].create_group("workers")
-    await in_time(lambda: all(each.get_groups() for each in coordinators), "the group")
+    await wait_for(lambda: all(node.get_groups() for node in coordinators), "the group")
     async with trio.open_nursery() as nursery:
-        for each in coordinators:
-            nursery.start_soon(each.join_group, "workers")
-    await network.all_agree("all joined")
+        for node in coordinators:
+            nursery.start_soon(node.join_group, "workers")
+    await network.converge("all joined")
     assert coordinators[3].get_members("workers") == {f"host-{number}" for number in range(1, 6)}
     async with trio.open_nursery() as nursery:
-        for each in coordinators[1:4]:
-            nursery.start_soon(each.leave_group, "workers")
-            nursery.start_soon(each.create_group, f"of {each.member_id}")
-    await network.all_agree("three left")
+        for node in coordinators[1:4]:
+            nursery.start_soon(node.leave_group, "workers")
+            nursery.start_soon(node.create_group, f"of {node.member_id}")
+    await network.converge("three left")
     assert coordinators[4].get_members("workers") == {"host-1", "host-5"}
     assert len(coordinators[0].get_groups()) == 4
 
 
-async def test_a_partition_settles_on_each_side_and_heals(
+async def test_partition_converges_on_each_side_and_heals(
     network: Network, autojump_clock: MockClock
 ) -> None:
     a, b, c, d, e = coordinators = await network.start_all(5)
     await a.create_group("workers")
-    for each in coordinators:
-        await each.join_group("workers")
-    await network.all_agree("all are told of all")
+    for node in coordinators:
+        await node.join_group("workers")
+    await network.converge("all joined")
     network.cut((1, 2, 3), (4, 5))
-    await in_time(lambda: a.get_members("workers") == {"host-1", "host-2", "host-3"}, "one side")
-    await in_time(lambda: e.get_members("workers") == {"host-4", "host-5"}, "the other side")
-    assert await a.join_group("of three", create=True), "each side settles its own view"
+    await wait_for(lambda: a.get_members("workers") == {"host-1", "host-2", "host-3"}, "one side")
+    await wait_for(lambda: e.get_members("workers") == {"host-4", "host-5"}, "the other side")
+    assert await a.join_group("of three", create=True), "each side converges separately"
     assert await d.join_group("of two", create=True)
     assert await e.join_group("of two")
     await trio.sleep(40.0)
     assert b.get_groups() == {"workers", "of three"}
     assert e.get_groups() == {"workers", "of two"}
     network.heal()
-    await network.all_agree("the union")
+    await network.converge("the union")
     assert c.get_members("workers") == {f"host-{number}" for number in range(1, 6)}
     assert c.get_members("of two") == {"host-4", "host-5"}
     assert d.get_members("of three") == {"host-1"}
     for member in ("host-4", "host-5"):
-        assert about_member(network.witnesses[a], member)[-2:] == [
+        assert member_events(network.recorders[a], member)[-2:] == [
             gg.MemberLeftGroup("workers", True, member, "failed"),
             gg.MemberJoinedGroup("workers", True, member),
         ]
-    assert await e.leave_group("workers"), "and changes converge again"
+    assert await e.leave_group("workers"), "changes converge after the heal"
     assert "host-5" not in a.get_members("workers")
 
 
-async def test_all_meet_again_after_each_held_every_other_dead(
-    network: Network, autojump_clock: MockClock
-) -> None:
+async def test_cluster_recovers_from_total_partition(network: Network, autojump_clock: MockClock) -> None:
     coordinators = await network.start_all(4)
-    for each in coordinators:
-        await each.join_group("workers", create=True)
-    await network.all_agree("all are told of all")
+    for node in coordinators:
+        await node.join_group("workers", create=True)
+    await network.converge("all joined")
     for number in range(1, 5):
         network.cut({number}, {1, 2, 3, 4} - {number})
-    await in_time(lambda: all(len(each.get_members("workers")) == 1 for each in coordinators), "each alone")
+    await wait_for(lambda: all(len(node.get_members("workers")) == 1 for node in coordinators), "each alone")
     await trio.sleep(60.0)
     network.heal()
-    await network.all_agree("all together")
+    await network.converge("partition healed")
     assert len(coordinators[0].get_members("workers")) == 4
     assert set(statuses(coordinators[2]).values()) == {Status.ALIVE}
 
 
-async def test_seeds_that_come_late_are_found(network: Network, autojump_clock: MockClock) -> None:
+async def test_initially_unreachable_seeds_are_discovered_later(
+    network: Network, autojump_clock: MockClock
+) -> None:
     network.cut((1,), (2,))
     a = await network.start(1, 1, 2)  # each is one of its own seeds, so it starts alone
     b = await network.start(2, 1, 2)
@@ -295,90 +299,86 @@ async def test_seeds_that_come_late_are_found(network: Network, autojump_clock: 
     await trio.sleep(100.0)
     assert (len(a.nodes()), len(b.nodes())) == (1, 1)
     network.heal()
-    await network.all_agree("one cluster")
+    await network.converge("one cluster")
     assert a.get_members("workers") == {"host-1", "host-2"}
 
 
-async def test_without_an_answer_opening_fails_in_time(network: Network, autojump_clock: MockClock) -> None:
+async def test_startup_times_out_without_seed_reply(network: Network, autojump_clock: MockClock) -> None:
     started = trio.current_time()
     with pytest.raises(gg.SeedsUnreachable):
         await network.start(1, 8, 9, join_timeout=7.5)
     assert 7.4 < trio.current_time() - started < 7.5 + THREADS
 
 
-async def test_who_may_start_alone_does_so_and_finds_its_seeds_later(
+async def test_start_alone_joins_seeds_later(
     network: Network, autojump_clock: MockClock, caplog: pytest.LogCaptureFixture
 ) -> None:
     started = trio.current_time()
     a = await network.start(1, 2, join_timeout=7.5, start_alone=True)
     assert 7.4 < trio.current_time() - started < 7.5 + THREADS
-    assert "starts alone: no seed of 10.0.0.2:7946 has answered" in caplog.text
+    assert "is starting alone: no reply from seeds 10.0.0.2:7946" in caplog.text
     await a.join_group("workers", create=True)
     b = await network.start(2, 1, start_alone=True)
     await b.join_group("workers", create=True)
-    await network.all_agree("one cluster")
+    await network.converge("one cluster")
     assert a.get_members("workers") == {"host-1", "host-2"}
 
 
-async def test_a_crash_is_a_leave(network: Network, autojump_clock: MockClock) -> None:
+async def test_crash_emits_leave_events(network: Network, autojump_clock: MockClock) -> None:
     a, b, c, d = coordinators = await network.start_all(4)
-    for each in coordinators:
-        await each.join_group("workers", create=True)
-        await each.join_group("others", create=True)
-    await network.all_agree("all are told of all")
+    for node in coordinators:
+        await node.join_group("workers", create=True)
+        await node.join_group("others", create=True)
+    await network.converge("all joined")
     address = address_of(d)
     network.crash(d)
-    for each in (a, b, c):
-        witness = network.witnesses[each]
-        await in_time(lambda: "host-4" not in witness.members["others"], "the callback")  # noqa: B023
+    for node in (a, b, c):
+        recorder = network.recorders[node]
+        await wait_for(lambda: "host-4" not in recorder.members["others"], "the callback")  # noqa: B023
         for group in ("workers", "others"):
-            await in_time(lambda: "host-4" not in witness.members[group], "the callback")  # noqa: B023
-            assert witness.of_group(group)[-1] == gg.MemberLeftGroup(group, True, "host-4", "failed")
-            assert each.get_members(group) == {"host-1", "host-2", "host-3"}
-        assert witness.of_nodes("host-4")[-2:] == [gg.NodeSuspected, gg.NodeFailed]
-        assert statuses(each)["host-4"] is Status.DEAD
-        (dead,) = [node for node in each.nodes() if node.name == "host-4"]
+            await wait_for(lambda: "host-4" not in recorder.members[group], "the callback")  # noqa: B023
+            assert recorder.group_events(group)[-1] == gg.MemberLeftGroup(group, True, "host-4", "failed")
+            assert node.get_members(group) == {"host-1", "host-2", "host-3"}
+        assert recorder.node_events("host-4")[-2:] == [gg.NodeSuspected, gg.NodeFailed]
+        assert statuses(node)["host-4"] is Status.DEAD
+        (dead,) = [peer for peer in node.nodes() if peer.name == "host-4"]
         assert dead.address == address
-    assert await a.create_group("more"), "those that are left converge without it"
+    assert await a.create_group("more"), "the survivors converge"
 
 
-async def test_a_crashed_members_id_is_taken_over_at_once(
-    network: Network, autojump_clock: MockClock
-) -> None:
+async def test_crashed_member_id_is_reusable_immediately(network: Network, autojump_clock: MockClock) -> None:
     a, b, c = await network.start_all(3)
-    for each in (a, b, c):
-        await each.join_group("workers", 1, create=True)
-    await network.all_agree("all are told of all")
+    for node in (a, b, c):
+        await node.join_group("workers", 1, create=True)
+    await network.converge("all joined")
     network.crash(c)
-    again = await network.start(4, 1, name="host-3")
-    assert await again.join_group("workers", 2), "no waiting for a time-out, no error"
-    for each in (a, b):
-        witness = network.witnesses[each]
-        await in_time(lambda: len(about_member(witness, "host-3")) == 3, "taken over")  # noqa: B023
-        assert [type(event) for event in about_member(witness, "host-3")] == [
+    restarted = await network.start(4, 1, name="host-3")
+    assert await restarted.join_group("workers", 2), "the takeover must succeed"
+    for node in (a, b):
+        recorder = network.recorders[node]
+        await wait_for(lambda: len(member_events(recorder, "host-3")) == 3, "taken over")  # noqa: B023
+        assert [type(event) for event in member_events(recorder, "host-3")] == [
             gg.MemberJoinedGroup,
             gg.MemberLeftGroup,
             gg.MemberJoinedGroup,
         ]
-        assert each.get_member_capabilities("workers", "host-3") == 2
-        assert each.get_member_info("workers", "host-3").address == ("10.0.0.4", 7946)
+        assert node.get_member_capabilities("workers", "host-3") == 2
+        assert node.get_member_info("workers", "host-3").address == ("10.0.0.4", 7946)
 
 
-async def test_a_process_on_the_address_of_a_crashed_one_settles_its_fate(
-    network: Network, autojump_clock: MockClock
-) -> None:
-    # Suspicions would take half an hour: only the word of the process on that port can be quick.
+async def test_address_reuse_reveals_crashed_node(network: Network, autojump_clock: MockClock) -> None:
+    # Suspicion would take half an hour, so only the new process's reply can reveal the crash in time.
     config = LAN.but(suspicion_multiplier=500.0)
     a, b, c = await network.start_all(3, config=config)
-    for each in (a, b, c):
-        await each.join_group("workers", create=True)
-    await network.all_agree("all are told of all")
+    for node in (a, b, c):
+        await node.join_group("workers", create=True)
+    await network.converge("all joined")
     network.crash(c)
-    again = await network.start(3, 1, name="reborn", config=config)
-    for each in (a, b, again):
-        await in_time(lambda: each.get_members("workers") == {"host-1", "host-2"}, "its fate is settled")  # noqa: B023
-    await in_time(lambda: "host-3" not in network.witnesses[b].members["workers"], "and told")
-    assert network.witnesses[b].of_group("workers")[-1] == gg.MemberLeftGroup(
+    restarted = await network.start(3, 1, name="reborn", config=config)
+    for node in (a, b, restarted):
+        await wait_for(lambda: node.get_members("workers") == {"host-1", "host-2"}, "failure detected")  # noqa: B023
+    await wait_for(lambda: "host-3" not in network.recorders[b].members["workers"], "the leave")
+    assert network.recorders[b].group_events("workers")[-1] == gg.MemberLeftGroup(
         "workers", True, "host-3", "failed"
     )
     assert statuses(a) == {
@@ -389,48 +389,46 @@ async def test_a_process_on_the_address_of_a_crashed_one_settles_its_fate(
     }
 
 
-async def test_a_way_that_is_cut_in_one_direction_costs_nobody_its_life(
+async def test_one_way_link_failure_causes_no_false_leaves(
     network: Network, autojump_clock: MockClock
 ) -> None:
     coordinators = await network.start_all(4)
-    for each in coordinators:
-        await each.join_group("workers", create=True)
-    await network.all_agree("all are told of all")
+    for node in coordinators:
+        await node.join_group("workers", create=True)
+    await network.converge("all joined")
     network.cut((1,), (2,), both_ways=False)
     await trio.sleep(60.0)
     assert await coordinators[2].create_group("more")
-    for each in coordinators:
-        assert set(statuses(each).values()) == {Status.ALIVE}
-        events = network.witnesses[each].events
+    for node in coordinators:
+        assert set(statuses(node).values()) == {Status.ALIVE}
+        events = network.recorders[node].events
         assert not [event for event in events if isinstance(event, gg.NodeFailed | gg.MemberLeftGroup)]
 
 
-async def test_a_member_that_was_cut_off_comes_back_by_itself(
-    network: Network, autojump_clock: MockClock
-) -> None:
+async def test_isolated_member_rejoins_automatically(network: Network, autojump_clock: MockClock) -> None:
     coordinators = await network.start_all(4)
-    for each in coordinators:
-        await each.join_group("workers", create=True)
-    await network.all_agree("all are told of all")
+    for node in coordinators:
+        await node.join_group("workers", create=True)
+    await network.converge("all joined")
     d = coordinators[3]
     network.cut((4,), (1, 2, 3))
-    await in_time(
-        lambda: not any("host-4" in each.get_members("workers") for each in coordinators[:3]), "gone"
+    await wait_for(
+        lambda: not any("host-4" in node.get_members("workers") for node in coordinators[:3]), "gone"
     )
     await trio.sleep(20.0)
     network.heal()
-    await network.all_agree("back")
-    for each in coordinators[:3]:
-        assert about_member(network.witnesses[each], "host-4")[-2:] == [
+    await network.converge("back")
+    for node in coordinators[:3]:
+        assert member_events(network.recorders[node], "host-4")[-2:] == [
             gg.MemberLeftGroup("workers", True, "host-4", "failed"),
             gg.MemberJoinedGroup("workers", True, "host-4"),
         ]
-        incarnations = {node.name: node.incarnation for node in each.nodes()}
-        assert incarnations["host-4"] > 0, "only the accused can clear itself"
+        incarnations = {peer.name: peer.incarnation for peer in node.nodes()}
+        assert incarnations["host-4"] > 0, "refutation raises the incarnation"
     assert d.get_members("workers") == {f"host-{number}" for number in range(1, 5)}
 
 
-async def test_a_deadline_that_passes_is_said(network: Network, autojump_clock: MockClock) -> None:
+async def test_missed_convergence_deadline_is_reported(network: Network, autojump_clock: MockClock) -> None:
     config = LAN.but(convergence_deadline=0.1)
     a, b = await network.start_all(2, config=config)
     assert await a.create_group("quick") is True
@@ -439,66 +437,64 @@ async def test_a_deadline_that_passes_is_said(network: Network, autojump_clock: 
     assert a.get_groups() == {"quick", "slow"}
     assert await a.join_group("slow") is False
     network.delay = 0.001, 0.001
-    await network.all_agree("converged in the end")
-    assert network.witnesses[a].of_group("slow") == [
+    await network.converge("final convergence")
+    assert network.recorders[a].group_events("slow") == [
         gg.GroupCreated("slow", False),
         gg.MemberJoinedGroup("slow", False, "host-1"),
     ]
-    assert network.witnesses[a].of_group("quick") == [gg.GroupCreated("quick", True)]
+    assert network.recorders[a].group_events("quick") == [gg.GroupCreated("quick", True)]
     assert await b.join_group("slow") is True
-    await network.all_agree("as ever")
-    assert network.witnesses[a].of_group("slow")[-1] == gg.MemberJoinedGroup("slow", True, "host-2")
+    await network.converge("final convergence")
+    assert network.recorders[a].group_events("slow")[-1] == gg.MemberJoinedGroup("slow", True, "host-2")
 
 
-async def test_a_late_joiner_has_everything_when_it_opens(
-    network: Network, autojump_clock: MockClock
-) -> None:
+async def test_late_joiner_starts_with_full_state(network: Network, autojump_clock: MockClock) -> None:
     network.loss, network.delay = 0.1, (0.001, 0.01)
     coordinators = await network.start_all(3, join_timeout=60.0)
-    for each in coordinators:
+    for node in coordinators:
         for number in range(30):
-            group = f"{each.member_id}/{number}"
-            await each.join_group(group, {"number": number}, create=True, wait=False)
-    await network.all_agree("before")
+            group = f"{node.member_id}/{number}"
+            await node.join_group(group, {"number": number}, create=True, wait=False)
+    await network.converge("before")
     late = await network.start(9, 2, join_timeout=60.0)
     assert late.get_groups() == coordinators[0].get_groups()
     assert len(late.get_groups()) == 90
     assert all(late.get_members(group) for group in late.get_groups())
     assert late.get_member_capabilities("host-3/29", "host-3") == {"number": 29}
     assert statuses(late) == {f"host-{number}": Status.ALIVE for number in (1, 2, 3, 9)}
-    await network.all_agree("and tells it")
+    await network.converge("final convergence")
 
 
-async def test_a_group_deleted_on_one_side_is_made_again_for_who_has_joined_on_the_other(
+async def test_join_survives_concurrent_group_deletion_across_partition(
     network: Network, autojump_clock: MockClock
 ) -> None:
     a, b = await network.start_all(2)
     await a.create_group("workers")
     network.cut((1,), (2,))
-    await in_time(lambda: statuses(a)["host-2"] is Status.DEAD, "cut off")
-    await in_time(lambda: statuses(b)["host-1"] is Status.DEAD, "cut off")
+    await wait_for(lambda: statuses(a)["host-2"] is Status.DEAD, "cut off")
+    await wait_for(lambda: statuses(b)["host-1"] is Status.DEAD, "cut off")
     await b.join_group("workers")
     await a.delete_group("workers")
     network.heal()
-    for each in (a, b):
-        await in_time(lambda: set(statuses(each).values()) == {Status.ALIVE}, "together again")  # noqa: B023
-    await network.all_agree("made again")
+    for node in (a, b):
+        await wait_for(lambda: set(statuses(node).values()) == {Status.ALIVE}, "partition healed")  # noqa: B023
+    await network.converge("group recreated")
     assert a.get_members("workers") == b.get_members("workers") == {"host-2"}
-    assert network.witnesses[a].of_group("workers")[-3:] == [
+    assert network.recorders[a].group_events("workers")[-3:] == [
         gg.GroupDeleted("workers", True),
         gg.GroupCreated("workers", True),
         gg.MemberJoinedGroup("workers", True, "host-2"),
     ]
 
 
-async def test_who_was_there_when_a_watch_was_set_is_not_lost(
+async def test_watch_reports_leave_of_unconverged_initial_member(
     network: Network, autojump_clock: MockClock
 ) -> None:
     a, b, _ = await network.start_all(3)
     await a.create_group("workers")
-    network.cut((3,), (1, 2))  # not for long enough to be noticed, but nothing settles
+    network.cut((3,), (1, 2))  # blocks convergence, but is too brief to be detected
     await a.join_group("workers", wait=False)
-    await in_time(lambda: b.get_members("workers") == {"host-1"}, "b has heard")
+    await wait_for(lambda: b.get_members("workers") == {"host-1"}, "b received the join")
     joins: list[gg.Event] = []
     leaves: list[gg.Event] = []
     b.watch_join_group("workers", joins.append)
@@ -506,34 +502,34 @@ async def test_who_was_there_when_a_watch_was_set_is_not_lost(
     await a.leave_group("workers", wait=False)
     network.heal()
     assert await b.join_group("workers")
-    await in_time(lambda: joins, "its own join")
+    await wait_for(lambda: joins, "its own join")
     assert joins == [gg.MemberJoinedGroup("workers", True, "host-2")]
     assert [type(event) for event in leaves] == [gg.MemberLeftGroup]
 
 
-async def test_one_member_id_on_two_sides_becomes_one_member(
+async def test_duplicate_member_id_is_resolved_after_partition(
     network: Network, autojump_clock: MockClock
 ) -> None:
     a, b, c = await network.start_all(3)
     await a.create_group("workers")
     network.cut((1,), (2, 3))
-    await in_time(lambda: statuses(a)["host-3"] is Status.DEAD, "cut off")
-    await in_time(lambda: statuses(c)["host-1"] is Status.DEAD, "cut off")
-    twin = await network.start(4, 1, name="host-3")
+    await wait_for(lambda: statuses(a)["host-3"] is Status.DEAD, "cut off")
+    await wait_for(lambda: statuses(c)["host-1"] is Status.DEAD, "cut off")
+    duplicate = await network.start(4, 1, name="host-3")
     network.cut((4,), (2, 3))
-    await twin.join_group("workers", "twin")
+    await duplicate.join_group("workers", "twin")
     await c.join_group("workers", "first")
     network.heal()
-    everybody = (a, b, c, twin)
+    coordinators = (a, b, c, duplicate)
 
-    def one_holder() -> bool:
-        if not all(each.get_members("workers") for each in everybody):
+    def has_one_owner() -> bool:
+        if not all(node.get_members("workers") for node in coordinators):
             return False
-        return len({each.get_member_info("workers", "host-3").node_id for each in everybody}) == 1
+        return len({node.get_member_info("workers", "host-3").node_id for node in coordinators}) == 1
 
-    await in_time(one_holder, "one of them")
-    words = {each.get_member_capabilities("workers", "host-3") for each in everybody}
-    assert words in ({"twin"}, {"first"})
+    await wait_for(has_one_owner, "a single owner")
+    capabilities = {node.get_member_capabilities("workers", "host-3") for node in coordinators}
+    assert capabilities in ({"twin"}, {"first"})
 
 
 def _warnings(caplog: pytest.LogCaptureFixture) -> list[logging.LogRecord]:
@@ -545,9 +541,9 @@ def _warnings(caplog: pytest.LogCaptureFixture) -> list[logging.LogRecord]:
     ]
 
 
-@pytest.mark.parametrize("way", ["end", "cancel"])
-async def test_a_leave_that_nobody_confirms_is_logged(
-    network: Network, autojump_clock: MockClock, way: str, caplog: pytest.LogCaptureFixture
+@pytest.mark.parametrize("mode", ["end", "cancel"])
+async def test_unconfirmed_leave_is_logged(
+    network: Network, autojump_clock: MockClock, mode: str, caplog: pytest.LogCaptureFixture
 ) -> None:
     a = await network.start(1, 1)
     with trio.CancelScope() as scope:
@@ -557,60 +553,60 @@ async def test_a_leave_that_nobody_confirms_is_logged(
             await b.join_group("workers", create=True)
             network.cut((1,), (2,))
             started = trio.current_time()
-            if way == "cancel":
+            if mode == "cancel":
                 scope.cancel()
                 await trio.sleep_forever()
     assert trio.current_time() - started == pytest.approx(LAN.leave_timeout, abs=0.1)
     (record,) = _warnings(caplog)
     assert "'host-2'" in record.getMessage()
     assert "no other node confirmed" in record.getMessage()
-    await in_time(lambda: a.get_members("workers") == frozenset(), "found out by a")
-    assert network.witnesses[a].of_group("workers")[-1] == gg.MemberLeftGroup(
+    await wait_for(lambda: a.get_members("workers") == frozenset(), "failure detected")
+    assert network.recorders[a].group_events("workers")[-1] == gg.MemberLeftGroup(
         "workers", True, "host-2", "failed"
     )
 
 
-async def test_a_leave_is_confirmed_through_loss(
+async def test_leave_is_confirmed_despite_packet_loss(
     network: Network, autojump_clock: MockClock, caplog: pytest.LogCaptureFixture
 ) -> None:
     network.loss, network.delay = 0.3, (0.001, 0.02)
     a, b, c = await network.start_all(3, join_timeout=60.0)
-    where: dict[str, Any] = {"bind": "10.0.0.4:7946", "seeds": ["10.0.0.1:7946"], "join_timeout": 60.0}
-    async with open_coordinator("host-4", config=LAN, isolation="task", **where) as d:
+    options: dict[str, Any] = {"bind": "10.0.0.4:7946", "seeds": ["10.0.0.1:7946"], "join_timeout": 60.0}
+    async with open_coordinator("host-4", config=LAN, isolation="task", **options) as d:
         await d.join_group("workers", create=True)
-    for each in (a, b, c):
-        assert statuses(each)["host-4"] is Status.LEFT
-        assert each.get_members("workers") == frozenset()
+    for node in (a, b, c):
+        assert statuses(node)["host-4"] is Status.LEFT
+        assert node.get_members("workers") == frozenset()
     assert not _warnings(caplog)
 
 
-async def test_an_idle_cluster_tells_nothing_and_stays_whole(
+async def test_idle_cluster_stays_stable_under_packet_loss(
     network: Network, autojump_clock: MockClock
 ) -> None:
     network.loss = 0.05
     coordinators = await network.start_all(5, join_timeout=60.0)
-    for each in coordinators:
-        await each.join_group("workers", create=True)
-    await network.all_agree("all in")
-    before = {each: len(network.witnesses[each].of_group("workers")) for each in coordinators}
+    for node in coordinators:
+        await node.join_group("workers", create=True)
+    await network.converge("all joined")
+    before = {node: len(network.recorders[node].group_events("workers")) for node in coordinators}
     await trio.sleep(120.0)
-    for each in coordinators:
-        assert len(network.witnesses[each].of_group("workers")) == before[each]
-        assert set(statuses(each).values()) <= {Status.ALIVE, Status.SUSPECT}
-        assert gg.NodeFailed not in {type(event) for event in network.witnesses[each].events}
+    for node in coordinators:
+        assert len(network.recorders[node].group_events("workers")) == before[node]
+        assert set(statuses(node).values()) <= {Status.ALIVE, Status.SUSPECT}
+        assert gg.NodeFailed not in {type(event) for event in network.recorders[node].events}
 
 
-# Settling on demand.
+# Waiting for convergence with `settle`.
 
 
-async def test_settle_waits_for_what_is_on_its_way(network: Network, autojump_clock: MockClock) -> None:
+async def test_settle_waits_for_changes_in_flight(network: Network, autojump_clock: MockClock) -> None:
     a, b, _ = await network.start_all(3)
-    assert await b.settle() is True, "nothing is on its way"
+    assert await b.settle() is True, "no changes are in flight"
     await a.create_group("workers")
     assert await b.settle() is True
-    network.cut((3,), (1, 2))  # not for long enough to be noticed, but nothing settles
+    network.cut((3,), (1, 2))  # blocks convergence, but is too brief to be detected
     await a.join_group("workers", wait=False)
-    await in_time(lambda: b.get_members("workers"), "b has heard")
+    await wait_for(lambda: b.get_members("workers"), "b received the join")
     with trio.move_on_after(0.1) as scope:
         await b.settle()
     assert scope.cancelled_caught
@@ -621,7 +617,7 @@ async def test_settle_waits_for_what_is_on_its_way(network: Network, autojump_cl
             assert await anext(events) == gg.MemberJoinedGroup("workers", True, "host-1")
 
 
-async def test_settle_returns_when_the_events_are_there_and_callbacks_are_called_next(
+async def test_settle_returns_with_events_delivered_and_callbacks_scheduled(
     network: Network, autojump_clock: MockClock
 ) -> None:
     a, b, _ = await network.start_all(3)
@@ -629,19 +625,19 @@ async def test_settle_returns_when_the_events_are_there_and_callbacks_are_called
     plain: list[gg.Event] = []
     later: list[gg.Event] = []
 
-    async def note_later(event: gg.Event) -> None:
+    async def record_async(event: gg.Event) -> None:
         later.append(event)
 
     for group in groups:
         await a.create_group(group, wait=False)
         b.watch_join_group(group, plain.append)
-        b.watch_join_group(group, note_later)
+        b.watch_join_group(group, record_async)
     assert await a.settle() is True
     assert await b.settle() is True
     network.cut((3,), (1, 2))
     for group in groups:
         await a.join_group(group, wait=False)
-    await in_time(lambda: all(map(b.get_members, groups)), "b has heard")
+    await wait_for(lambda: all(map(b.get_members, groups)), "b received the join")
     assert plain == later == []
     network.heal()
     assert await b.settle() is True
@@ -651,25 +647,25 @@ async def test_settle_returns_when_the_events_are_there_and_callbacks_are_called
     assert (len(later), set(later)) == (20, joins)
 
 
-async def test_settle_of_one_group_waits_for_no_other(network: Network, autojump_clock: MockClock) -> None:
+async def test_settle_on_one_group_ignores_other_groups(network: Network, autojump_clock: MockClock) -> None:
     a, b, _ = await network.start_all(3)
     for group in ("workers", "others"):
         await a.create_group(group)
     assert await b.settle() is True
     network.cut((3,), (1, 2))
     await a.join_group("workers", wait=False)
-    await in_time(lambda: b.get_members("workers"), "b has heard")
+    await wait_for(lambda: b.get_members("workers"), "b received the join")
     started = trio.current_time()
     assert await b.settle("others") is True
-    assert await b.settle("none") is True, "of no group there is nothing to be told"
+    assert await b.settle("none") is True, "an unknown group has no pending events"
     assert trio.current_time() == started
-    assert about_member(network.witnesses[b], "host-1") == []
+    assert member_events(network.recorders[b], "host-1") == []
     network.heal()
     assert await b.settle("workers") is True
-    await in_time(lambda: about_member(network.witnesses[b], "host-1"), "the join")
+    await wait_for(lambda: member_events(network.recorders[b], "host-1"), "the join")
 
 
-async def test_settle_says_that_a_deadline_has_passed(network: Network, autojump_clock: MockClock) -> None:
+async def test_settle_returns_false_after_deadline(network: Network, autojump_clock: MockClock) -> None:
     config = LAN.but(convergence_deadline=0.1)
     a, b = await network.start_all(2, config=config)
     assert await a.create_group("workers") is True
@@ -681,14 +677,14 @@ async def test_settle_says_that_a_deadline_has_passed(network: Network, autojump
     started = trio.current_time()
     assert await a.settle("workers") is False
     assert trio.current_time() - started == pytest.approx(0.1, abs=0.01)
-    await in_time(lambda: joins, "the callback")
+    await wait_for(lambda: joins, "the callback")
     assert joins == [gg.MemberJoinedGroup("workers", False, "host-1")]
     network.delay = 0.001, 0.001
-    await network.all_agree("converged in the end")
+    await network.converge("final convergence")
     assert await a.settle() is True
 
 
-async def test_settle_ends_with_its_coordinator(network: Network, autojump_clock: MockClock) -> None:
+async def test_settle_raises_when_coordinator_stops(network: Network, autojump_clock: MockClock) -> None:
     a = await network.start(1, 1)
     results: list[object] = []
 
@@ -717,10 +713,10 @@ LEASE = 5.0
 
 
 def groups_of(coordinator: Coordinator, member: str) -> set[str]:
-    return {group for group, members in held(coordinator).items() if member in members}
+    return {group for group, members in view_of(coordinator).items() if member in members}
 
 
-async def test_a_member_whose_lease_lapses_leaves_everywhere_then_and_not_before(
+async def test_member_leaves_all_groups_exactly_at_lease_expiry(
     network: Network, autojump_clock: MockClock, caplog: pytest.LogCaptureFixture
 ) -> None:
     a = await network.start(1, 1)
@@ -731,27 +727,25 @@ async def test_a_member_whose_lease_lapses_leaves_everywhere_then_and_not_before
         await a.join_group(group)
     await a.create_group("more")
     await trio.sleep_until(joined + LEASE - 0.05)
-    for each in (a, b):
-        assert groups_of(each, "host-2") == {"workers", "others"}
+    for node in (a, b):
+        assert groups_of(node, "host-2") == {"workers", "others"}
     await trio.sleep_until(joined + LEASE + 0.001)
     assert groups_of(b, "host-2") == set()
-    await in_time(lambda: not groups_of(a, "host-2"), "told to a")
-    await network.all_agree("it has left")
+    await wait_for(lambda: not groups_of(a, "host-2"), "the leave")
+    await network.converge("the leave")
     assert trio.current_time() - joined - LEASE < 2.0
-    assert groups_of(a, "host-1") == {"workers", "others"}, "and nobody else"
-    assert about_member(network.witnesses[a], "host-2")[-1] == gg.MemberLeftGroup(
+    assert groups_of(a, "host-1") == {"workers", "others"}, "other members are unaffected"
+    assert member_events(network.recorders[a], "host-2")[-1] == gg.MemberLeftGroup(
         "workers", True, "host-2", "left"
     )
-    assert statuses(a) == {"host-1": Status.ALIVE, "host-2": Status.ALIVE}, "its node is well"
+    assert statuses(a) == {"host-1": Status.ALIVE, "host-2": Status.ALIVE}, "the node stays alive"
     (record,) = _warnings(caplog)
-    assert record.getMessage().startswith("coordinator 'host-2' leaves all groups: its lease of 5 s")
+    assert record.getMessage().startswith("coordinator 'host-2' is leaving all groups: its lease of 5 s")
     await trio.sleep(3 * LEASE)
     assert len(_warnings(caplog)) == 1
 
 
-async def test_renewals_keep_a_member_and_the_last_one_counts(
-    network: Network, autojump_clock: MockClock
-) -> None:
+async def test_each_renewal_extends_lease(network: Network, autojump_clock: MockClock) -> None:
     a = await network.start(1, 1)
     b = await network.start(2, 1, lease=LEASE)
     await b.join_group("workers", create=True)
@@ -761,30 +755,28 @@ async def test_renewals_keep_a_member_and_the_last_one_counts(
         b.renew_lease()
     await trio.sleep(LEASE - 0.1)
     assert groups_of(a, "host-2") == {"workers"}
-    assert len(about_member(network.witnesses[a], "host-2")) == 1
+    assert len(member_events(network.recorders[a], "host-2")) == 1
     await trio.sleep(0.1)
-    await in_time(lambda: not groups_of(a, "host-2"), "not renewed any more")
+    await wait_for(lambda: not groups_of(a, "host-2"), "lease expired")
 
 
 @pytest.mark.parametrize("renew", [True, False])
-async def test_a_join_after_a_lapse_renews(network: Network, autojump_clock: MockClock, renew: bool) -> None:
+async def test_join_renews_expired_lease(network: Network, autojump_clock: MockClock, renew: bool) -> None:
     a = await network.start(1, 1)
     b = await network.start(2, 1, lease=LEASE)
     for _ in range(3):
         await b.join_group("workers", create=True)
         await trio.sleep(LEASE - 0.1)
         assert groups_of(a, "host-2") == {"workers"}
-        await in_time(lambda: not groups_of(a, "host-2"), "lapsed")
+        await wait_for(lambda: not groups_of(a, "host-2"), "lease expired")
         assert not groups_of(b, "host-2")
         if renew:
             b.renew_lease()
             await trio.sleep(LEASE / 2)
-    await in_time(lambda: len(about_member(network.witnesses[a], "host-2")) == 6, "each is told")
+    await wait_for(lambda: len(member_events(network.recorders[a], "host-2")) == 6, "all events")
 
 
-async def test_a_coordinator_without_a_lease_never_leaves(
-    network: Network, autojump_clock: MockClock
-) -> None:
+async def test_membership_without_lease_never_expires(network: Network, autojump_clock: MockClock) -> None:
     a = await network.start(1, 1)
     b = await network.start(2, 1)
     await b.join_group("workers", create=True)
@@ -794,31 +786,31 @@ async def test_a_coordinator_without_a_lease_never_leaves(
     assert groups_of(a, "host-2") == {"workers"}
 
 
-async def test_a_lapse_takes_no_member_out_that_another_node_holds(
+async def test_lease_expiry_spares_membership_owned_by_another_node(
     network: Network, autojump_clock: MockClock
 ) -> None:
     a = await network.start(1, 1)
     b = await network.start(2, 1, lease=LEASE)
     for group in ("workers", "others"):
         await b.join_group(group, create=True)
-    twin = await network.start(3, 1, name="host-2")
-    await twin.leave_group("workers", "host-2")
-    await twin.join_group("workers", "twin")
-    await in_time(lambda: groups_of(b, "host-2") == {"workers"}, "lapsed where it holds the member")
-    await network.all_agree("it has left")
+    duplicate = await network.start(3, 1, name="host-2")
+    await duplicate.leave_group("workers", "host-2")
+    await duplicate.join_group("workers", "twin")
+    await wait_for(lambda: groups_of(b, "host-2") == {"workers"}, "lease expired")
+    await network.converge("the leave")
     await trio.sleep(2 * LEASE)
     assert groups_of(a, "host-2") == {"workers"}
     assert a.get_member_capabilities("workers", "host-2") == "twin"
 
 
-async def test_a_join_that_comes_with_the_lapse_is_after_it(
+async def test_join_after_pause_is_ordered_after_lease_expiry(
     network: Network, autojump_clock: MockClock
 ) -> None:
     a = await network.start(1, 1)
     b = await network.start(2, 1, lease=LEASE)
     for number in range(8):
         await b.join_group("workers", create=True)
-        autojump_clock.jump(LEASE + number)  # the process stands still, and then does all at once
+        autojump_clock.jump(LEASE + number)  # simulate a process pause
         joined = trio.current_time()
         assert await b.join_group("others", create=True)
         await trio.sleep_until(joined + LEASE - 0.1)
@@ -827,61 +819,57 @@ async def test_a_join_that_comes_with_the_lapse_is_after_it(
         assert groups_of(a, "host-2") == groups_of(b, "host-2") == set()
 
 
-async def test_a_join_that_waits_for_a_silent_holder_is_withdrawn_by_a_lapse_too(
-    network: Network, autojump_clock: MockClock
-) -> None:
+async def test_lease_expiry_withdraws_pending_takeover(network: Network, autojump_clock: MockClock) -> None:
     a, b, c = await network.start_all(3)
-    for each in (a, b, c):
-        await each.join_group("workers", create=True)
-    await network.all_agree("all are told of all")
+    for node in (a, b, c):
+        await node.join_group("workers", create=True)
+    await network.converge("all joined")
     network.crash(c)
-    again = await network.start(4, 1, name="host-3", lease=0.05)
+    restarted = await network.start(4, 1, name="host-3", lease=0.05)
     async with trio.open_nursery() as nursery:
-        nursery.start_soon(again.join_group, "workers")
-        await in_time(lambda: len(about_member(network.witnesses[a], "host-3")) >= 2, "its fate is settled")
+        nursery.start_soon(restarted.join_group, "workers")
+        await wait_for(lambda: len(member_events(network.recorders[a], "host-3")) >= 2, "failure detected")
     await trio.sleep(30.0)
-    assert a.get_members("workers") == {"host-1", "host-2"}, "nothing was renewed for half a minute"
+    assert a.get_members("workers") == {"host-1", "host-2"}, "the lease expired"
 
 
-async def test_a_lease_lapses_once_until_it_is_renewed(autojump_clock: MockClock) -> None:
-    lapses: list[float] = []
-    lease = Lease(10.0, lambda: lapses.append(trio.current_time() - started))
+async def test_lease_expires_once_until_renewed(autojump_clock: MockClock) -> None:
+    expiries: list[float] = []
+    lease = Lease(10.0, lambda: expiries.append(trio.current_time() - started))
     started = trio.current_time()
     async with trio.open_nursery() as nursery:
         nursery.start_soon(lease.keep)
         await trio.sleep(15.0)
-        assert lapses == [], "it runs from the first renewal on"
+        assert expiries == [], "the lease starts at the first renewal"
         for at in (15.0, 20.0, 29.0, 29.0, 60.0, 75.0):
             await trio.sleep_until(started + at)
             lease.renew()
         await trio.sleep(100.0)
         nursery.cancel_scope.cancel()
-    assert lapses == pytest.approx([39.0, 70.0, 85.0])
+    assert expiries == pytest.approx([39.0, 70.0, 85.0])
 
 
 @pytest.mark.parametrize("late", [0.001, 1.0])
-async def test_a_renewal_that_comes_too_late_is_after_the_lapse(
-    autojump_clock: MockClock, late: float
-) -> None:
-    lapses: list[float] = []
-    lease = Lease(10.0, lambda: lapses.append(trio.current_time() - started))
+async def test_late_renewal_triggers_expiry_first(autojump_clock: MockClock, late: float) -> None:
+    expiries: list[float] = []
+    lease = Lease(10.0, lambda: expiries.append(trio.current_time() - started))
     async with trio.open_nursery() as nursery:
         nursery.start_soon(lease.keep)
         for _ in range(8):
-            lapses.clear()
+            expiries.clear()
             started = trio.current_time()
             lease.renew()
             await wait_all_tasks_blocked()
             autojump_clock.jump(10.0 + late)
             lease.renew()
-            assert lapses == [pytest.approx(10.0 + late)]
+            assert expiries == [pytest.approx(10.0 + late)]
             await trio.sleep(9.9)
-            assert len(lapses) == 1, "it runs anew"
+            assert len(expiries) == 1, "the renewal restarted the lease"
         nursery.cancel_scope.cancel()
 
 
-async def test_without_seconds_a_lease_never_lapses(autojump_clock: MockClock) -> None:
-    lease = Lease(None, lambda: pytest.fail("lapsed"))
+async def test_lease_without_duration_never_expires(autojump_clock: MockClock) -> None:
+    lease = Lease(None, lambda: pytest.fail("lease expired"))
     with trio.move_on_after(1000.0):
         async with trio.open_nursery() as nursery:
             nursery.start_soon(lease.keep)

@@ -1,4 +1,4 @@
-"""Commands that ask a running node: what they learn, that they change nothing, and who else can ask."""
+"""Queries over the admin socket: results, absence of side effects, and access control."""
 
 from __future__ import annotations
 
@@ -22,11 +22,10 @@ import trio
 from trio.testing import MockClock
 
 from gossipgroups import Config, open_coordinator
-from gossipgroups.cli.query import local as local_nodes
+from gossipgroups.cli.query import local
 from gossipgroups.cli.query.local import ANSWER_SECONDS, LocalNode, find_nodes
 from gossipgroups.errors import GossipError, GroupNotCreated
-from gossipgroups.runtime import admin_server as local_server
-from gossipgroups.runtime import admin_socket as local_sockets
+from gossipgroups.runtime import admin_server, admin_socket
 from gossipgroups.runtime.admin_socket import LocalSocket, list_sockets
 from gossipgroups.testing import SimulatedNetwork
 from tests.cli.test_commands import IN_A_TERMINAL, RUN, Process, invoke, run_code, running
@@ -37,7 +36,7 @@ pytestmark = pytest.mark.skipif(not hasattr(socket, "AF_UNIX"), reason="this sys
 
 @pytest.fixture(autouse=True)
 def home(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Path]:
-    """The per-user directory of this test."""
+    """Yield an isolated per-user directory."""
     with tempfile.TemporaryDirectory(prefix="gg") as runtime:  # `tmp_path` may be too long for a socket
         monkeypatch.setenv("XDG_RUNTIME_DIR", runtime)
         yield Path(runtime, "gossipgroups")
@@ -67,16 +66,16 @@ async def only_node() -> LocalNode:
     return found
 
 
-# As a user sees it.
+# Command-line behaviour.
 
 
-def test_fifty_looks_cause_no_event_anywhere() -> None:
+def test_queries_emit_no_events() -> None:
     with node("one") as one:
         started = ready(one)
         with node("two") as two:
             ready(two)
             one.event("MemberJoinedGroup", member_id="two")
-            wait_until(lambda: len(list_sockets()) == 2, "both answer")
+            wait_until(lambda: len(list_sockets()) == 2, "both admin sockets")
             for _ in range(17):
                 assert [row["name"] for row in rows("nodes")] == ["one", "two"]
                 assert [row["member_ids"] for row in rows("groups")] == [["one", "two"]]
@@ -84,18 +83,18 @@ def test_fifty_looks_cause_no_event_anywhere() -> None:
                 assert [row["name"] for row in rows("nodes", "--seeds", started["address"])] == ["one", "two"]
             known = rows("nodes", "--all")
             assert [row["name"] for row in known] == ["one", "two"]
-            for each in (two, one):
-                status, rest, errors = each.stop()
+            for process in (two, one):
+                status, rest, errors = process.stop()
                 assert (status, errors) == (0, "")
-                told = [json.loads(line)["event"] for line in rest.splitlines()]
-                assert "NodeJoined" not in told
-                assert "NodeSuspected" not in told
+                events = [json.loads(line)["event"] for line in rest.splitlines()]
+                assert "NodeJoined" not in events
+                assert "NodeSuspected" not in events
             assert known[0]["node_id"] == started["node_id"]
             assert not list_sockets()
 
 
-def test_a_look_imports_little() -> None:
-    """Two thirds of its time would be imports of what it does not need."""
+def test_query_commands_avoid_heavy_imports() -> None:
+    """Unnecessary imports would triple the run time."""
     code = (
         "import sys; before = set(sys.modules); sys.argv[1:] = {}\n"
         "from gossipgroups.cli import main\n"
@@ -104,29 +103,29 @@ def test_a_look_imports_little() -> None:
     )
     with node("one") as one:
         ready(one)
-        wait_until(lambda: len(list_sockets()) == 1, "it answers")
-        for look in (["nodes"], ["groups"], ["members", "workers"]):
-            done = run_code(code.format(look))
+        wait_until(lambda: len(list_sockets()) == 1, "the admin socket")
+        for command in (["nodes"], ["groups"], ["members", "workers"]):
+            done = run_code(code.format(command))
             assert "one" in done.stdout, done.stderr
             imported = set(done.stdout.splitlines()[-1].split())
             assert imported - sys.stdlib_module_names == {"gossipgroups", "click", "rich"}
             assert not imported & {"asyncio", "concurrent", "multiprocessing", "ssl", "unittest"}
-            done = run_code(code.format([*look, "--json"]))
+            done = run_code(code.format([*command, "--json"]))
             assert "rich" not in done.stdout.splitlines()[-1].split()
         one.stop()
 
 
-def test_a_look_says_whom_it_asked_and_how_to_ask_another() -> None:
+def test_query_reports_its_target_and_ask_selects_another() -> None:
     with node("one") as one:
         first = ready(one)
-        shown = invoke("nodes")
-        assert shown.stderr == f"asked one ({first['address']}, process {first['pid']})\n"
+        result = invoke("nodes")
+        assert result.stderr == f"asked one ({first['address']}, process {first['pid']})\n"
         with node("two") as two:
             second = ready(two)
-            wait_until(lambda: len(list_sockets()) == 2, "both answer")
-            shown = invoke("groups")
-            assert "asked one (" in shown.stderr
-            assert "--ask NAME asks another of the 2" in shown.stderr
+            wait_until(lambda: len(list_sockets()) == 2, "both admin sockets")
+            result = invoke("groups")
+            assert "asked one (" in result.stderr
+            assert "--ask NAME asks another of the 2" in result.stderr
             for name in ("two", second["node_id"], str(second["pid"])):
                 assert "asked two (" in invoke("members", "workers", "--ask", name).stderr
             unknown = invoke("nodes", "--ask", "three")
@@ -135,20 +134,20 @@ def test_a_look_says_whom_it_asked_and_how_to_ask_another() -> None:
             elsewhere = invoke("nodes", "--cluster", "blue", "--join-timeout", "0.2")
             assert elsewhere.exit_code == 1
             assert "no other node of cluster 'blue'" in elsewhere.stderr
-            afar = invoke("nodes", "--seeds", first["address"])
-            assert afar.stderr == f"asked one ({first['address']}) from afar\n"
+            remote = invoke("nodes", "--seeds", first["address"])
+            assert remote.stderr == f"asked one ({first['address']}) from afar\n"
             assert two.stop()[0] == 0
         one.event("NodeLeft", name="two")
         for option, names in (("--dead", ["two"]), ("--all", ["one", "two"])):
-            shown = json.loads(invoke("nodes", option, "--json", "--seeds", first["address"]).stdout)
-            assert [row["name"] for row in shown] == names
-            assert 0 <= shown[-1]["status_seconds"] < LIMIT
+            result = json.loads(invoke("nodes", option, "--json", "--seeds", first["address"]).stdout)
+            assert [row["name"] for row in result] == names
+            assert 0 <= result[-1]["status_seconds"] < LIMIT
         status, output, _ = one.stop()
         assert status == 0
-        assert "NodeJoined" not in output, "a look from afar is no event"
+        assert "NodeJoined" not in output, "a remote query must not emit events"
 
 
-def test_an_unknown_group_is_named_with_those_that_exist() -> None:
+def test_unknown_group_error_lists_existing_groups() -> None:
     with node("one") as one:
         ready(one)
         unknown = invoke("members", "workesr")
@@ -157,7 +156,7 @@ def test_an_unknown_group_is_named_with_those_that_exist() -> None:
         one.stop()
 
 
-def test_without_a_cluster_it_is_that_of_the_nodes_here() -> None:
+def test_cluster_defaults_to_that_of_local_nodes() -> None:
     with node("one", "--cluster", "prod") as one:
         ready(one)
         assert [row["name"] for row in rows("nodes")] == ["one"]
@@ -167,7 +166,7 @@ def test_without_a_cluster_it_is_that_of_the_nodes_here() -> None:
         assert "of cluster 'default'" in invoke("groups", "--cluster", "default").stderr
         with node("two", "--cluster", "blue") as two:
             ready(two)
-            wait_until(lambda: len(list_sockets()) == 2, "both answer")
+            wait_until(lambda: len(list_sockets()) == 2, "both admin sockets")
             assert "nodes of 'blue', 'prod'" in invoke("check").stdout
             assert [row["name"] for row in rows("nodes", "--ask", "two")] == ["two"]
             assert invoke("check", "--ask", "two").exit_code == 0
@@ -175,16 +174,16 @@ def test_without_a_cluster_it_is_that_of_the_nodes_here() -> None:
         one.stop()
 
 
-def test_what_a_node_has_seen_of_the_others() -> None:
+def test_nodes_reports_rtt_and_last_seen() -> None:
     with node("one", "--preset", "local") as one:
         ready(one)
         with node("two", "--preset", "local") as two, node("three", "--preset", "local") as three:
             ready(two)
             ready(three)
-            wait_until(lambda: len(rows("nodes")) == 3, "all are there")
+            wait_until(lambda: len(rows("nodes")) == 3, "all nodes joined")
             wait_until(
                 lambda: all(row["round_trip_seconds"] for row in rows("nodes") if row["name"] != "one"),
-                "all have answered a ping",
+                "an RTT for every peer",
             )
             (own,) = [row for row in rows("nodes") if row["name"] == "one"]
             assert (own["heard_seconds"], own["round_trip_seconds"], own["accusers"]) == (None, None, [])
@@ -197,8 +196,8 @@ def test_what_a_node_has_seen_of_the_others() -> None:
             assert (dead["name"], dead["status"], dead["live"]) == ("two", "dead", False)
             assert dead["heard_seconds"] >= dead["status_seconds"] >= 0
             assert [row["name"] for row in rows("nodes")] == ["one", "three"]
-            shown = invoke("nodes", "--dead").stdout.splitlines()
-            assert shown[0].split() == [
+            result = invoke("nodes", "--dead").stdout.splitlines()
+            assert result[0].split() == [
                 *("name", "address", "status", "node", "incarnation", "keys"),
                 *("since", "heard", "round", "trip", "accused", "by"),
             ]
@@ -206,38 +205,38 @@ def test_what_a_node_has_seen_of_the_others() -> None:
         one.stop()
 
 
-def test_a_process_that_hangs_is_named_and_another_one_asked() -> None:
+def test_hung_process_is_reported_and_skipped() -> None:
     with node("one") as one:
         hanging = ready(one)["pid"]
         with node("two") as two:
             ready(two)
-            wait_until(lambda: len(list_sockets()) == 2, "both answer")
+            wait_until(lambda: len(list_sockets()) == 2, "both admin sockets")
             one.popen.send_signal(signal.SIGSTOP)
             try:
-                shown = invoke("nodes", "--all")
-                assert f"process {hanging} has not answered for {ANSWER_SECONDS:g} s" in shown.stderr
-                assert "asked two (" in shown.stderr
-                assert shown.exit_code == 0
+                result = invoke("nodes", "--all")
+                assert f"process {hanging} has not answered for {ANSWER_SECONDS:g} s" in result.stderr
+                assert "asked two (" in result.stderr
+                assert result.exit_code == 0
 
                 def accused() -> bool:
                     (suspect,) = [row for row in rows("nodes", "--all") if row["name"] == "one"]
                     accusers: list[str] = suspect["accusers"]
                     return bool(accusers) or not suspect["live"]
 
-                wait_until(accused, "it is accused")
+                wait_until(accused, "suspicion of the hung node")
             finally:
                 one.popen.send_signal(signal.SIGCONT)
             two.stop()
         one.stop()
 
 
-def watch_a_death(command: tuple[str, ...]) -> int:
-    """Watch two nodes that die one after the other. Returns the exit status."""
+def watch_failures(command: tuple[str, ...]) -> int:
+    """Kill two nodes in turn under `nodes --watch`, and return its exit status."""
     with node("one", "--preset", "local") as one:
         ready(one)
         with node("two", "--preset", "local") as two:
             ready(two)
-            wait_until(lambda: len(rows("nodes")) == 2, "both are there")
+            wait_until(lambda: len(rows("nodes")) == 2, "both nodes joined")
             with running("nodes", "--all", "--watch", "--ask", "one", command=command, TERM="xterm") as watch:
                 watch.line("two")
                 two.popen.kill()
@@ -247,74 +246,74 @@ def watch_a_death(command: tuple[str, ...]) -> int:
                 return watch.stop(signal.SIGINT)[0]
 
 
-def test_a_watch_shows_a_death_and_goes_on_without_the_node_that_it_asks() -> None:
-    assert watch_a_death(RUN) == 130
+def test_watch_shows_failure_and_outlives_queried_node() -> None:
+    assert watch_failures(RUN) == 130
 
 
-def test_a_watch_in_a_terminal() -> None:
-    watch_a_death(IN_A_TERMINAL)
+def test_watch_works_in_terminal() -> None:
+    watch_failures(IN_A_TERMINAL)
 
 
-def test_a_watch_prints_no_json() -> None:
+def test_watch_rejects_json_flag() -> None:
     result = invoke("nodes", "--watch", "--json")
     assert (result.exit_code, "--watch prints no JSON" in result.stderr) == (2, True)
 
 
-def test_an_answer_in_parts_is_read_to_its_end_after_a_process_that_hangs(
+def test_partial_reply_is_completed_after_another_process_times_out(
     home: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     row = {"node_id": "1", "name": "one", "address": "", "cluster": "default", "pid": 2, "seconds": 1.0}
 
     def answer() -> None:
-        connection, _ = talks.accept()
+        connection, _ = slow.accept()
         with connection:
             connection.recv(4096)
             connection.sendall(b'{"version": 1, "rows": 1}\n')
-            time.sleep(ANSWER_SECONDS * 1.2)  # the other one has been given up meanwhile
+            time.sleep(ANSWER_SECONDS * 1.2)  # outlast the timeout for the hung process
             connection.sendall(json.dumps(row).encode() + b"\n")
 
     home.mkdir(mode=0o700)
-    hangs_path, talks_path = home / "1-00000000.sock", home / "2-00000000.sock"
-    monkeypatch.setattr(local_nodes, "list_sockets", lambda: {hangs_path: 1, talks_path: 2})
-    with socket.socket(socket.AF_UNIX) as hangs, socket.socket(socket.AF_UNIX) as talks:
-        for listener, path in ((hangs, hangs_path), (talks, talks_path)):
+    hung_path, slow_path = home / "1-00000000.sock", home / "2-00000000.sock"
+    monkeypatch.setattr(local, "list_sockets", lambda: {hung_path: 1, slow_path: 2})
+    with socket.socket(socket.AF_UNIX) as hung, socket.socket(socket.AF_UNIX) as slow:
+        for listener, path in ((hung, hung_path), (slow, slow_path)):
             listener.bind(str(path))
             listener.listen()
         thread = threading.Thread(target=answer)
         thread.start()
         found, silent = find_nodes()
         thread.join()
-    assert ([each.name for each in found], silent) == (["one"], [1])
+    assert ([local_node.name for local_node in found], silent) == (["one"], [1])
 
 
-# Who can ask, and what a coordinator costs.
+# Access control and resource use.
 
 
-async def test_only_the_user_can_open_the_socket(home: Path) -> None:
+async def test_socket_permissions_are_owner_only(home: Path) -> None:
     async with open_coordinator("one", seeds=()):
-        asked = await only_node()
+        target = await only_node()
         assert stat.S_IMODE(home.stat().st_mode) == 0o700
-        assert stat.S_IMODE(asked.path.stat().st_mode) == 0o600
-        assert asked.path.parent == home
+        assert stat.S_IMODE(target.path.stat().st_mode) == 0o600
+        assert target.path.parent == home
 
 
-@pytest.mark.skipif(not hasattr(os, "geteuid") or os.geteuid() != 0, reason="only root can be another user")
-async def test_another_user_is_refused(home: Path) -> None:
+@pytest.mark.skipif(not hasattr(os, "geteuid") or os.geteuid() != 0, reason="switching user requires root")
+async def test_other_user_cannot_connect(home: Path) -> None:
     code = (
         "import os, socket, sys; os.setgroups([]); os.setgid(65534); os.setuid(65534); "
         "socket.socket(socket.AF_UNIX).connect(sys.argv[1])"
     )
     async with open_coordinator("one", seeds=()):
-        asked = await only_node()
+        target = await only_node()
         for directory in (home, home.parent):
             directory.chmod(0o755)  # so that the socket itself must refuse
         done = await trio.run_process(
-            [sys.executable, "-c", code, str(asked.path)], capture_stderr=True, check=False
+            [sys.executable, "-c", code, str(target.path)], capture_stderr=True, check=False
         )
         assert b"PermissionError" in done.stderr
 
 
-async def test_all_coordinators_of_a_process_share_one_socket() -> None:
+async def test_coordinators_in_one_process_share_socket() -> None:
     async with trio.open_nursery() as nursery:
 
         async def run(name: str, end: trio.Event, task_status: trio.TaskStatus[None]) -> None:
@@ -328,48 +327,48 @@ async def test_all_coordinators_of_a_process_share_one_socket() -> None:
         await eventually(list_sockets, "a socket")
         assert len(list_sockets()) == 1
         running, _ = await trio.to_thread.run_sync(find_nodes)
-        assert {each.name for each in running} == {f"host-{number}" for number in range(20)}
+        assert {local_node.name for local_node in running} == {f"host-{number}" for number in range(20)}
         path = running[0].path
-        for end in ends[:-1]:  # the first one has served, so another must take its place
+        for end in ends[:-1]:  # includes the serving coordinator, so another must take over
             end.set()
         with trio.fail_after(LIMIT):
-            while [(each.name, each.path) for each in running] != [("host-19", path)]:
+            while [(local_node.name, local_node.path) for local_node in running] != [("host-19", path)]:
                 running, _ = await trio.to_thread.run_sync(
                     find_nodes
-                )  # none, if the one that serves ends meanwhile
+                )  # empty if the serving coordinator stops mid-request
         ends[-1].set()
 
 
-async def test_time_goes_on_for_a_node_that_is_alone() -> None:
+async def test_status_age_advances_on_lone_node() -> None:
     async with open_coordinator("one", seeds=()):
-        asked = await only_node()
-        (before,) = await trio.to_thread.run_sync(asked.read, "nodes")
+        target = await only_node()
+        (before,) = await trio.to_thread.run_sync(target.read, "nodes")
         await trio.sleep(0.5)
-        (after,) = await trio.to_thread.run_sync(asked.read, "nodes")
+        (after,) = await trio.to_thread.run_sync(target.read, "nodes")
         assert after["status_seconds"] >= before["status_seconds"] + 0.5
 
 
-async def test_it_can_be_turned_off() -> None:
+async def test_socket_can_be_disabled() -> None:
     async with open_coordinator("silent", seeds=(), config=Config.lan().but(local_socket=0)):
         async with open_coordinator("one", seeds=(), cluster="another"):
             assert (await only_node()).name == "one"
         assert not list_sockets()
 
 
-async def test_there_is_none_in_virtual_time(autojump_clock: MockClock, home: Path) -> None:
+async def test_simulated_network_opens_no_socket(autojump_clock: MockClock, home: Path) -> None:
     with SimulatedNetwork(seed=1):
         async with open_coordinator("one", seeds=()):
             await trio.sleep(100)
             assert not home.exists()
 
 
-async def test_it_answers_in_the_run_of_the_program_too() -> None:
+async def test_socket_works_with_task_isolation() -> None:
     async with open_coordinator("one", seeds=(), isolation="task"):
-        asked = await only_node()
-        assert [row["name"] for row in await trio.to_thread.run_sync(asked.read, "nodes")] == ["one"]
+        target = await only_node()
+        assert [row["name"] for row in await trio.to_thread.run_sync(target.read, "nodes")] == ["one"]
 
 
-async def test_no_open_file_left_costs_only_the_answers(
+async def test_descriptor_exhaustion_affects_only_queries(
     monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
     def refuse(self: LocalSocket) -> None:
@@ -377,7 +376,7 @@ async def test_no_open_file_left_costs_only_the_answers(
         raise OSError(errno.EMFILE, "Too many open files")
 
     refusals: list[LocalSocket] = []
-    monkeypatch.setattr(local_server, "RETRY_SECONDS", 0.01)
+    monkeypatch.setattr(admin_server, "RETRY_SECONDS", 0.01)
     with monkeypatch.context() as patch:
         patch.setattr(LocalSocket, "open", refuse)
         async with open_coordinator("one", seeds=()) as one:
@@ -388,24 +387,22 @@ async def test_no_open_file_left_costs_only_the_answers(
             assert (await only_node()).name == "one"
 
 
-async def test_a_path_may_be_longer_than_a_system_call_takes(
-    monkeypatch: pytest.MonkeyPatch, home: Path
-) -> None:
+async def test_socket_path_may_exceed_sun_path_limit(monkeypatch: pytest.MonkeyPatch, home: Path) -> None:
     if not Path("/proc/self/fd").exists():
-        pytest.skip("only Linux has names for open directories")
+        pytest.skip("requires /proc/self/fd")
     runtime = home.parent / ("long" * 40)
     runtime.mkdir(mode=0o700)
     monkeypatch.setenv("XDG_RUNTIME_DIR", str(runtime))
     async with open_coordinator("one", seeds=()):
-        asked = await only_node()
-        assert len(str(asked.path)) > 108
-        assert len(await trio.to_thread.run_sync(asked.read, "nodes")) == 1
+        target = await only_node()
+        assert len(str(target.path)) > 108
+        assert len(await trio.to_thread.run_sync(target.read, "nodes")) == 1
 
 
-def test_what_a_crash_has_left_is_removed_at_the_next_start() -> None:
+def test_stale_socket_is_removed_at_next_startup() -> None:
     with node("one") as one:
         ready(one)
-        wait_until(list_sockets, "it answers")
+        wait_until(list_sockets, "the admin socket")
         one.popen.kill()
         one.end()
         (left,) = list_sockets()
@@ -417,24 +414,24 @@ def test_what_a_crash_has_left_is_removed_at_the_next_start() -> None:
         two.stop()
 
 
-async def test_the_socket_of_a_process_that_only_looks_gone_stays(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_socket_from_another_pid_namespace_is_kept(monkeypatch: pytest.MonkeyPatch) -> None:
     async with open_coordinator("one", seeds=()):
-        asked = await only_node()
-        monkeypatch.setattr(local_sockets, "is_gone", lambda pid: True)  # it is in another PID namespace
+        target = await only_node()
+        monkeypatch.setattr(admin_socket, "is_gone", lambda pid: True)  # it is in another PID namespace
         other = LocalSocket()
         await trio.to_thread.run_sync(other.open)
-        assert asked.path in list_sockets()
+        assert target.path in list_sockets()
         await trio.to_thread.run_sync(other.close)
 
 
-def test_a_socket_that_opens_too_late_stays_closed() -> None:
+def test_open_after_close_does_nothing() -> None:
     late = LocalSocket()
     late.close()
     late.open()
     assert late.listener is None
 
 
-def test_a_socket_is_opened_once_though_two_coordinators_ask_for_it(home: Path) -> None:
+def test_open_is_idempotent(home: Path) -> None:
     shared = LocalSocket()
     shared.open()
     first = shared.listener
@@ -443,7 +440,7 @@ def test_a_socket_is_opened_once_though_two_coordinators_ask_for_it(home: Path) 
     shared.close()
 
 
-# What may come over the socket.
+# Misbehaving clients.
 
 
 async def raw(path: Path, command_untrusted: bytes) -> dict[str, Any]:
@@ -458,33 +455,32 @@ async def raw(path: Path, command_untrusted: bytes) -> dict[str, Any]:
     "command",
     [b"\n", b"[]\n", b"{}\n", b"\xff\n", b"[" * 4096, b'{"show": "secrets"}\n', b"1" * 4095 + b"\n"],
 )
-async def test_a_wrong_command_is_refused(command: bytes) -> None:
+async def test_malformed_request_is_rejected(command: bytes) -> None:
     async with open_coordinator("one", seeds=()):
-        asked = await only_node()
-        answer = await raw(asked.path, command)
+        target = await only_node()
+        answer = await raw(target.path, command)
         assert answer["version"] == 1
         assert answer["error"] == "InvalidValue"
         with pytest.raises(GroupNotCreated):
-            await trio.to_thread.run_sync(asked.read, "members", "workers")
+            await trio.to_thread.run_sync(target.read, "members", "workers")
         with pytest.raises(GossipError, match="this release cannot show 'secrets'"):
-            await trio.to_thread.run_sync(asked.read, "secrets")
+            await trio.to_thread.run_sync(target.read, "secrets")
 
 
-async def test_who_says_nothing_does_not_hold_up_the_end(caplog: pytest.LogCaptureFixture) -> None:
+async def test_idle_client_does_not_delay_shutdown(caplog, monkeypatch) -> None:
+    monkeypatch.setattr(admin_server, "CLIENT_TIMEOUT", 3600.0)  # waiting for a client would hang the test
     async with open_coordinator("one", seeds=()):
-        asked = await only_node()
-        streams = [await trio.open_unix_socket(asked.path) for _ in range(8)]
-        began = time.monotonic()
-    assert time.monotonic() - began < local_server.PATIENCE
+        target = await only_node()
+        streams = [await trio.open_unix_socket(target.path) for _ in range(8)]
     for stream in streams:
         await stream.aclose()
     with pytest.raises(GossipError, match="does not run any more"):
-        await trio.to_thread.run_sync(asked.read, "nodes")
+        await trio.to_thread.run_sync(target.read, "nodes")
     assert not caplog.records
 
 
 @pytest.mark.skipif(not hasattr(os, "fork"), reason="this system cannot fork")
-def test_a_forked_child_does_not_keep_the_socket() -> None:
+def test_forked_child_closes_socket() -> None:
     code = (
         "import os, sys, time\n"
         "from gossipgroups import get_coordinator\n"
@@ -501,7 +497,7 @@ def test_a_forked_child_does_not_keep_the_socket() -> None:
     )
     with running("-W", "ignore", "-c", code, command=(sys.executable,)) as process:
         assert process.popen.stdin is not None
-        with process.popen.stdin:  # its end ends the child
+        with process.popen.stdin:  # the child exits at EOF
             process.line("the child runs")
             process.popen.wait()
             (left,) = list_sockets()

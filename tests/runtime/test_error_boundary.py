@@ -85,7 +85,7 @@ async def test_seed_refresh_recovers_from_an_internal_error(monkeypatch, interna
         await eventually(lambda: len(one.nodes()) == 2)
 
 
-async def test_simulated_network_does_not_contain_errors(monkeypatch, autojump_clock):
+async def test_simulated_network_propagates_internal_errors(monkeypatch, autojump_clock):
     with SimulatedNetwork(), trio.fail_after(LIMIT):
         async with (
             open_coordinator("one", bind="10.0.0.1:7946", seeds=()) as one,

@@ -1,4 +1,4 @@
-"""The way to a node: an error of our own in a call ends that coordinator, never the loop that all share."""
+"""An internal error in a call terminates only its coordinator, not the shared loop."""
 
 from __future__ import annotations
 
@@ -20,11 +20,11 @@ SETTINGS = Settings("host-0", "127.0.0.1:0", None, (), "default", Config.local()
 
 
 @pytest.mark.parametrize("early", [True, False])
-async def test_an_exception_in_a_call_fails_it_and_ends_its_coordinator(
+async def test_internal_error_fails_call_and_stops_coordinator(
     early: bool, monkeypatch: pytest.MonkeyPatch, nursery: trio.Nursery
 ) -> None:
     def fail(*arguments: object) -> None:
-        raise LookupError("a defect of ours")
+        raise LookupError("injected bug")
 
     monkeypatch.setattr(Node, "submit", fail)
     handle = NodeHandle(SETTINGS)
@@ -36,9 +36,9 @@ async def test_an_exception_in_a_call_fails_it_and_ends_its_coordinator(
         if not early:
             await wait_for(handle.ready)
             handle.send(operation)
-        with pytest.raises(CoordinatorClosed, match="a defect of ours"):
+        with pytest.raises(CoordinatorClosed, match="injected bug"):
             await operation.wait(until_converged=False)
-        with pytest.raises(CoordinatorClosed, match="a defect of ours"):
+        with pytest.raises(CoordinatorClosed, match="injected bug"):
             await operation.wait()
         assert await wait_for(handle.stopped) is False
     with pytest.raises(CoordinatorClosed, match="has stopped"):

@@ -1,4 +1,4 @@
-"""Log records have the values of their lines as fields, and nothing is made for lines that nobody reads."""
+"""Structured log fields, lazy formatting and lifecycle messages."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ LEVELS = ("debug", "info", "warning", "error", "exception", "log")
 
 
 def calls() -> list[tuple[str, ast.Call]]:
-    """All calls that write a line, with their places."""
+    """Return every logging call in the library, with its source location."""
     return [
         (f"{path.relative_to(ROOT)}:{node.lineno}", node)
         for path in ROOT.rglob("*.py")
@@ -41,26 +41,26 @@ def calls() -> list[tuple[str, ast.Call]]:
     ]
 
 
-def test_all_fields_are_documented_and_free() -> None:
+def test_fields_are_documented_and_not_reserved() -> None:
     section = DOCUMENT.split("### JSON logs")[1].split("\n### ")[0]
     rows = [line.split("|")[1] for line in section.splitlines() if line.startswith("| `")]
     documented = {name for row in rows for name in re.findall(r"`(\w+)`", row)}
-    used = {word.arg for _, call in calls() for word in call.keywords if word.arg} - {"exc_info"}
-    used |= {each.name for event in LINES for each in fields(event)} - {"name"}
+    used = {keyword.arg for _, call in calls() for keyword in call.keywords if keyword.arg} - {"exc_info"}
+    used |= {field.name for event in LINES for field in fields(event)} - {"name"}
     assert used == documented
     assert not used & STANDARD
 
 
-def test_each_name_in_a_line_is_one_of_its_fields() -> None:
-    for place, call in calls():
-        given = {word.arg for word in call.keywords}
+def test_every_placeholder_has_a_field() -> None:
+    for location, call in calls():
+        given = {keyword.arg for keyword in call.keywords}
         named = set(re.findall(r"%\((\w+)\)", ast.unparse(call)))
-        assert named <= given, place
+        assert named <= given, location
     for event, (_, text) in LINES.items():
-        assert set(re.findall(r"%\((\w+)\)", text)) <= {each.name for each in fields(event)} | {"node"}
+        assert set(re.findall(r"%\((\w+)\)", text)) <= {field.name for field in fields(event)} | {"node"}
 
 
-def test_a_line_has_its_values_as_fields_that_json_can_have(caplog: pytest.LogCaptureFixture) -> None:
+def test_fields_are_json_serialisable(caplog: pytest.LogCaptureFixture) -> None:
     values: dict[str, Any] = {
         "address": Address("::1", 7),
         "node_id": NodeId(b"\x01" * 8),
@@ -83,15 +83,15 @@ def test_a_line_has_its_values_as_fields_that_json_can_have(caplog: pytest.LogCa
     }
 
 
-def test_nothing_is_made_for_a_level_that_is_off() -> None:
+def test_disabled_level_formats_nothing() -> None:
     class Value:
         def __str__(self) -> str:
-            raise AssertionError("nobody reads it")
+            raise AssertionError("formatted although the level is disabled")
 
     FieldLogger("gossipgroups.test").debug("%(error)s", error=Value())
 
 
-def test_a_field_that_the_program_has_set_itself_stays(
+def test_fields_set_by_application_are_preserved(
     caplog: pytest.LogCaptureFixture, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     make = logging.getLogRecordFactory()
@@ -108,20 +108,20 @@ def test_a_field_that_the_program_has_set_itself_stays(
     assert (vars(record)["node"], vars(record)["count"]) == ("host of the program", 3)
 
 
-def test_a_value_that_cannot_be_shown_stops_nobody(caplog: pytest.LogCaptureFixture) -> None:
+def test_unprintable_value_does_not_raise(caplog: pytest.LogCaptureFixture) -> None:
     class Row:
         def __repr__(self) -> str:
             raise RuntimeError("detached")
 
         def on_event(self, event: object) -> None:
-            """Its text has that of the row."""
+            """A bound method's repr includes that of its instance."""
 
     FieldLogger("gossipgroups.test").warning("%(callback)s failed", callback=Row().on_event)
     assert caplog.messages == ["<method that cannot be shown> failed"]
 
 
-async def live(seconds: float = 60) -> None:
-    """Run two coordinators, of which one is cut off for a while."""
+async def run_partition(seconds: float = 60) -> None:
+    """Run two coordinators through a temporary partition."""
     with SimulatedNetwork(seed=1, hosts=["a", "b"]) as network:
         async with (
             open_coordinator("a", bind="10.0.0.1:7946", seeds=()),
@@ -134,38 +134,44 @@ async def live(seconds: float = 60) -> None:
             await trio.sleep(seconds)
 
 
-async def test_the_life_of_a_node_is_there(
+async def test_node_lifecycle_is_logged_at_info(
     caplog: pytest.LogCaptureFixture, autojump_clock: MockClock
 ) -> None:
     caplog.set_level(logging.INFO, "gossipgroups")
-    await live()
-    lines = [each.getMessage() for each in caplog.records if getattr(each, "coordinator", "") == "a"]
+    await run_partition()
+    lines = [record.getMessage() for record in caplog.records if getattr(record, "coordinator", "") == "a"]
     wanted = [
         "has started at 10.0.0.1:7946",
         "is ready, with 0 other",
-        "'b' has joined at 10.0.0.2:7946",
-        "'b' at 10.0.0.2:7946 is dead or cut off",
-        "'b' has joined at 10.0.0.2:7946",
+        "'b' joined at 10.0.0.2:7946",
+        "'b' at 10.0.0.2:7946 is dead or unreachable",
+        "'b' joined at 10.0.0.2:7946",
         "'b' at 10.0.0.2:7946 has stopped",
         "has stopped",
     ]
-    left = iter(lines)
-    for each in wanted:
-        assert any(each in line for line in left), each
-    assert not any(each.levelno < logging.INFO for each in caplog.records)
+    remaining = iter(lines)
+    for fragment in wanted:
+        assert any(fragment in line for line in remaining), fragment
+    assert not any(record.levelno < logging.INFO for record in caplog.records)
     assert all(
-        json.dumps({name: vars(each)[name] for name in vars(each).keys() - STANDARD})
-        for each in caplog.records
+        json.dumps({name: vars(record)[name] for name in vars(record).keys() - STANDARD})
+        for record in caplog.records
     )
 
 
-async def test_its_reasons_are_there_for_whoever_looks_closer(
+async def test_status_change_reasons_are_logged_at_debug(
     caplog: pytest.LogCaptureFixture, autojump_clock: MockClock
 ) -> None:
     caplog.set_level(logging.DEBUG, "gossipgroups")
-    await live()
-    found = [vars(each) for each in caplog.records if each.levelno == logging.DEBUG and hasattr(each, "why")]
-    of_b = [(each["status"], each["why"], each["by"]) for each in found if each["coordinator"] == "a"]
-    assert ("suspect", "no answer", ["a"]) in of_b
-    assert ("dead", "it has not refuted in time", ["a"]) in of_b
-    assert ("alive", "it refutes what others hold it for", ["b"]) in of_b
+    await run_partition()
+    found = [
+        vars(record)
+        for record in caplog.records
+        if record.levelno == logging.DEBUG and hasattr(record, "why")
+    ]
+    changes = [
+        (record["status"], record["why"], record["by"]) for record in found if record["coordinator"] == "a"
+    ]
+    assert ("suspect", "no answer", ["a"]) in changes
+    assert ("dead", "it has not refuted in time", ["a"]) in changes
+    assert ("alive", "it refutes what others hold it for", ["b"]) in changes

@@ -1,4 +1,4 @@
-"""The address that a node tells others."""
+"""Selection of the advertised address."""
 
 from __future__ import annotations
 
@@ -7,7 +7,6 @@ import pytest
 from gossipgroups.discovery.names import ask_system
 from gossipgroups.errors import InvalidValue
 from gossipgroups.protocol.ids import Address
-from gossipgroups.transport.udp import advertise as own_address
 from gossipgroups.transport.udp.advertise import CHECK_INTERVAL, OwnAddress, first_address, has_address
 
 PORT = 7946
@@ -17,12 +16,12 @@ CONTAINER = Address("172.17.0.2", PORT)
 
 
 class Host:
-    """A host whose routes say from which address it sends to each network."""
+    """A fake routing table that maps networks to source addresses."""
 
-    def __init__(self, patch: pytest.MonkeyPatch, told: str) -> None:
+    def __init__(self, patch: pytest.MonkeyPatch, advertised: str) -> None:
         self.routes: dict[str, str] = {}
-        patch.setattr(own_address, "local_host", self._local_host)
-        self.address = OwnAddress(Address("0.0.0.0", PORT), Address(told, PORT))
+        patch.setattr("gossipgroups.transport.udp.advertise.local_host", self._local_host)
+        self.address = OwnAddress(Address("0.0.0.0", PORT), Address(advertised, PORT))
         self._now = 0.0
 
     def check(self, *others: Address, is_unreachable: bool = False) -> str | None:
@@ -36,7 +35,7 @@ class Host:
         return self.routes.get(target.rpartition(".")[0], self.routes.get("default"))
 
 
-def test_who_tells_loopback_and_hears_nobody_from_outside_goes_on(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_loopback_is_kept_until_remote_peer_appears(monkeypatch: pytest.MonkeyPatch) -> None:
     host = Host(monkeypatch, "127.0.0.1")
     host.routes = {"default": "10.0.0.9"}
     host.address.on_datagram(LOOPBACK)
@@ -45,7 +44,7 @@ def test_who_tells_loopback_and_hears_nobody_from_outside_goes_on(monkeypatch: p
     assert host.check() == "10.0.0.9"
 
 
-def test_an_address_is_kept_for_as_long_as_the_host_has_it(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_address_is_kept_while_host_has_it(monkeypatch: pytest.MonkeyPatch) -> None:
     host = Host(monkeypatch, "10.0.0.9")
     host.routes = {"10.0.0": "10.0.0.9"}
     assert host.check(*PEERS) is None
@@ -54,23 +53,23 @@ def test_an_address_is_kept_for_as_long_as_the_host_has_it(monkeypatch: pytest.M
     host.routes["10.0.0"] = "10.0.0.77"
     assert host.check(*PEERS) == "10.0.0.77"
     host.routes = {}
-    assert host.check(*PEERS) is None, "there is no better one"
+    assert host.check(*PEERS) is None, "no alternative address exists"
 
 
-def test_a_container_of_the_host_does_not_decide(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_default_route_wins_tie_with_container_bridge(monkeypatch: pytest.MonkeyPatch) -> None:
     host = Host(monkeypatch, "127.0.0.1")
     host.routes = {"default": "10.0.0.9", "172.17.0": "172.17.0.1"}
     host.address.on_datagram(CONTAINER)
     assert host.check(CONTAINER) == "10.0.0.9"
 
 
-def test_most_of_the_others_decide(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_route_to_most_peers_wins(monkeypatch: pytest.MonkeyPatch) -> None:
     host = Host(monkeypatch, "10.0.0.9")
     host.routes = {"default": "192.168.0.9", "10.0.0": "10.0.0.77"}
     assert host.check(*PEERS) == "10.0.0.77"
 
 
-def test_an_address_at_which_the_others_do_not_reach_it_gives_way(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_unreachable_address_is_replaced(monkeypatch: pytest.MonkeyPatch) -> None:
     host = Host(monkeypatch, "10.0.0.9")
     host.routes = {"default": "192.168.0.9", "10.0.0": "10.0.0.77"}
     host.address.on_datagram(PEERS[0])
@@ -79,7 +78,7 @@ def test_an_address_at_which_the_others_do_not_reach_it_gives_way(monkeypatch: p
     assert host.check(PEERS[0], is_unreachable=True) == "10.0.0.77"
 
 
-def test_the_kernel_knows_its_own_addresses() -> None:
+def test_has_address_recognises_local_addresses() -> None:
     assert has_address("127.0.0.1")
     assert not has_address("192.0.2.1")
 
@@ -112,32 +111,32 @@ def at(*hosts: str) -> tuple[Address, ...]:
         ("::", at("10.0.0.1"), {"10.0.0.1": "10.0.0.9", "2001:db8::1": "2001:db8::9"}, "2001:db8::9"),
     ],
 )
-async def test_a_wildcard_is_told_as_the_address_that_reaches_a_seed(
+async def test_wildcard_advertises_source_address_for_seed(
     bound: str,
     seeds: tuple[Address, ...],
     routes: dict[str, str],
     expected: str,
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    monkeypatch.setattr(own_address, "local_host", routes.get)
+    monkeypatch.setattr("gossipgroups.transport.udp.advertise.local_host", routes.get)
     assert await first_address(Address(bound, 40000), None, seeds, ask_system) == Address(expected, 40000)
 
 
 @pytest.mark.parametrize(("bound", "loopback"), [("0.0.0.0", "127.0.0.1"), ("::", "::1")])
-async def test_without_any_route_loopback_is_told_with_a_warning(
+async def test_no_route_falls_back_to_loopback_with_warning(
     bound: str, loopback: str, caplog: pytest.LogCaptureFixture, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(own_address, "local_host", lambda target: None)
+    monkeypatch.setattr("gossipgroups.transport.udp.advertise.local_host", lambda target: None)
     assert await first_address(Address(bound, 5), None, at("10.0.0.1"), ask_system) == Address(loopback, 5)
     assert "advertise=" in caplog.text
 
 
-async def test_the_real_kernel_reaches_loopback_from_loopback() -> None:
+async def test_kernel_selects_loopback_for_loopback_seed() -> None:
     bound = Address("0.0.0.0", 40000)
     assert await first_address(bound, None, at("127.0.0.1"), ask_system) == Address("127.0.0.1", 40000)
 
 
-async def test_a_bound_address_is_told_as_it_is() -> None:
+async def test_specific_bind_address_is_advertised_unchanged() -> None:
     assert await first_address(LOOPBACK, None, at("10.0.0.1"), ask_system) == LOOPBACK
 
 
@@ -152,19 +151,19 @@ async def test_a_bound_address_is_told_as_it_is() -> None:
         ("six:1", Address("2001:db8::3", 1)),
     ],
 )
-async def test_advertise_overrules(advertise: str, expected: Address) -> None:
+async def test_advertise_overrides_bound_address(advertise: str, expected: Address) -> None:
     assert await first_address(LOOPBACK, advertise, at("10.0.0.1"), look_up) == expected
 
 
 @pytest.mark.parametrize(
-    ("advertise", "says"),
+    ("advertise", "message"),
     [
         ("nowhere:5", "'nowhere:5' does not resolve"),
-        ("0.0.0.0:5", "'0.0.0.0:5': 0.0.0.0 cannot be sent to"),
-        ("[ff02::1]:5", "cannot be sent to"),
+        ("0.0.0.0:5", "'0.0.0.0:5': 0.0.0.0 is not a unicast address"),
+        ("[ff02::1]:5", "is not a unicast address"),
         ("a:b", "advertise 'a:b': port 'b'"),
     ],
 )
-async def test_bad_advertise_is_refused(advertise: str, says: str) -> None:
-    with pytest.raises(InvalidValue, match=says):
+async def test_invalid_advertise_is_rejected(advertise: str, message: str) -> None:
+    with pytest.raises(InvalidValue, match=message):
         await first_address(LOOPBACK, advertise, (), look_up)

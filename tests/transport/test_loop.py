@@ -1,4 +1,4 @@
-"""The gossip thread's loop: who gets a turn when, and what crosses its border."""
+"""The gossip thread's event loop: scheduling, fairness and cross-thread calls."""
 
 from __future__ import annotations
 
@@ -21,15 +21,15 @@ from gossipgroups import CoordinatorClosed
 from gossipgroups.protocol.node import Node
 from gossipgroups.transport.reactor import turns
 from gossipgroups.transport.reactor.loop import (
-    FRESH,
-    MOST_QUEUED,
+    EMPTY_SOCKET_TTL,
+    MAX_STALE_TIMERS,
     Loop,
     SharedTurns,
     call_in,
     call_soon,
-    entry_here,
+    current_loop,
     host,
-    loop_here,
+    threadsafe_scheduler,
     turns_of,
 )
 from gossipgroups.transport.udp.kernel import KernelDatagrams
@@ -37,14 +37,14 @@ from gossipgroups.transport.udp.kernel import KernelDatagrams
 SLACK = 0.0125
 SOCKETS = 48
 LIMIT = 10.0
-"""Seconds after which a test that hangs fails."""
+"""Timeout for a hung test, in seconds."""
 
 
 def hosted(main: Callable[[Loop], Awaitable[None]]) -> None:
-    """Run a function in a loop of its own, in this thread."""
+    """Run `main` on a new loop in this thread."""
 
     async def limited() -> None:
-        loop = loop_here.get()
+        loop = current_loop.get()
         assert loop is not None
         with trio.fail_after(LIMIT):
             await main(loop)
@@ -64,18 +64,16 @@ def bound() -> KernelDatagrams:
     ),
     st.lists(st.integers(0, 9), min_size=1, max_size=4).map(sorted),
 )
-def test_a_node_is_due_at_its_last_time_whatever_it_was_before(
-    changes: list[tuple[int, float]], looks: list[int]
-) -> None:
+def test_most_recently_set_deadline_wins(changes: list[tuple[int, float]], poll_times: list[int]) -> None:
     async def main() -> None:
         loop, datagrams = Loop(), bound()
         nodes = [SharedTurns(loop, datagrams, lambda: inf, SLACK) for _ in range(4)]
-        for step, look in enumerate(looks):
-            for number, due in changes[step :: len(looks)]:
+        for step, now in enumerate(poll_times):
+            for number, due in changes[step :: len(poll_times)]:
                 nodes[number].due = due
                 loop.expect(nodes[number])
-            expected = {id(node) for node in nodes if node.due <= look}
-            found = loop._due(look)
+            expected = {id(node) for node in nodes if node.due <= now}
+            found = loop._due(now)
             assert {id(node) for node in found} == expected
             assert len(found) == len(expected)
             for node in found:
@@ -87,7 +85,7 @@ def test_a_node_is_due_at_its_last_time_whatever_it_was_before(
 
 
 @pytest.mark.parametrize("far", [86_400.0, inf])
-def test_a_node_that_is_due_soon_over_and_over_and_then_far_ahead_leaves_little_behind(far: float) -> None:
+def test_repeated_rescheduling_keeps_timer_heap_bounded(far: float) -> None:
     async def main() -> None:
         loop, datagrams = Loop(), bound()
         node, other = (SharedTurns(loop, datagrams, lambda: inf, SLACK) for _ in range(2))
@@ -101,7 +99,7 @@ def test_a_node_that_is_due_soon_over_and_over_and_then_far_ahead_leaves_little_
             node.due = far
             loop.expect(node)
             loop._next_due()
-        assert len(loop._queue) <= MOST_QUEUED + 1
+        assert len(loop._queue) <= MAX_STALE_TIMERS + 1
         assert loop._due(2e6) == ([node, other] if far < inf else [other])
         loop.run(lambda: True)
         datagrams.close()
@@ -109,7 +107,7 @@ def test_a_node_that_is_due_soon_over_and_over_and_then_far_ahead_leaves_little_
     trio.run(main)
 
 
-def test_a_node_that_is_due_reads_what_has_come_during_a_long_round() -> None:
+def test_due_node_reads_datagrams_received_during_long_round() -> None:
     read: list[int] = []
 
     async def main(loop: Loop) -> None:
@@ -119,7 +117,7 @@ def test_a_node_that_is_due_reads_what_has_come_during_a_long_round() -> None:
         def first_turn() -> float:
             if has_begun:
                 other.send(b"an ack", other.address)
-                time.sleep(2 * FRESH)
+                time.sleep(2 * EMPTY_SOCKET_TTL)
             return inf
 
         def second_turn() -> float:
@@ -145,7 +143,7 @@ def test_a_node_that_is_due_reads_what_has_come_during_a_long_round() -> None:
     assert read == [1]
 
 
-def test_a_socket_that_is_never_empty_takes_no_turn_from_a_node_that_is_due() -> None:
+def test_flooded_socket_does_not_starve_due_node() -> None:
     turns: list[str] = []
 
     async def main(loop: Loop) -> None:
@@ -177,13 +175,13 @@ def test_a_socket_that_is_never_empty_takes_no_turn_from_a_node_that_is_due() ->
 
 @pytest.fixture
 def long_rounds(monkeypatch: pytest.MonkeyPatch) -> None:
-    """A round is interrupted after each turn."""
+    """Make every round pause for calls after each turn."""
     monkeypatch.setattr("gossipgroups.transport.reactor.loop.CALLS_INTERVAL", 0.0)
     monkeypatch.setattr("gossipgroups.transport.reactor.loop.OUTGOING_INTERVAL", 0.0)
 
 
 @pytest.mark.usefixtures("long_rounds")
-def test_nodes_that_are_always_due_take_one_turn_in_a_round_of_many_sockets() -> None:
+def test_always_due_node_runs_once_per_round() -> None:
     done: list[str] = []
 
     async def main(loop: Loop) -> None:
@@ -195,24 +193,24 @@ def test_nodes_that_are_always_due_take_one_turn_in_a_round_of_many_sockets() ->
                 busy.end()
             return 0.0
 
-        def read(each: KernelDatagrams) -> None:
+        def read(sock: KernelDatagrams) -> None:
             done.append("read")
-            each.receive()
+            sock.receive()
 
-        for each in sockets:
-            loop.watch(each._socket, EVENT_READ, partial(read, each))
-            each.send(b"a datagram", each.address)
+        for sock in sockets:
+            loop.watch(sock._socket, EVENT_READ, partial(read, sock))
+            sock.send(b"a datagram", sock.address)
         busy = SharedTurns(loop, own, turn, SLACK)
         await busy.run()
-        for each in (own, *sockets):
-            loop.forget(each._socket)
-            each.close()
+        for sock in (own, *sockets):
+            loop.forget(sock._socket)
+            sock.close()
 
     hosted(main)
     assert done[done.index("read") :] == ["read"] * SOCKETS + ["turn"]
 
 
-def test_a_node_that_is_due_and_has_datagrams_takes_one_turn_after_those_that_are_only_due() -> None:
+def test_readable_due_node_runs_once_after_timer_only_nodes() -> None:
     done: list[str] = []
 
     async def main(loop: Loop) -> None:
@@ -224,7 +222,7 @@ def test_a_node_that_is_due_and_has_datagrams_takes_one_turn_after_those_that_ar
                 nursery.cancel_scope.cancel()
             return trio.current_time() if sockets[name].receive() else inf
 
-        nodes = [turns_of(each, partial(turn, name), SLACK) for name, each in sockets.items()]
+        nodes = [turns_of(sock, partial(turn, name), SLACK) for name, sock in sockets.items()]
         async with trio.open_nursery() as nursery:
             for node in nodes:
                 nursery.start_soon(node.wait)
@@ -232,65 +230,65 @@ def test_a_node_that_is_due_and_has_datagrams_takes_one_turn_after_those_that_ar
             sockets["both"].send(b"a datagram", sockets["both"].address)
             for node in nodes:
                 node.ask(trio.current_time())
-        for each in sockets.values():
-            each.close()
+        for sock in sockets.values():
+            sock.close()
 
     hosted(main)
-    assert done == ["due", "both", "both"], "the last turn is the one that it has asked for"
+    assert done == ["due", "both", "both"], "only the requested turn may follow"
 
 
 @pytest.mark.usefixtures("long_rounds")
-def test_calls_and_events_need_not_wait_for_the_end_of_a_long_round() -> None:
+def test_calls_and_events_are_handled_during_long_round() -> None:
     done: list[str] = []
 
     async def main(loop: Loop) -> None:
         sockets = [bound() for _ in range(SOCKETS)]
         has_read = trio.Event()
 
-        def read(each: KernelDatagrams) -> None:
+        def read(sock: KernelDatagrams) -> None:
             if not done:
                 loop.call(lambda: done.append("call"))
                 call_soon(lambda function: function(), lambda: done.append("event"))
             done.append("read")
-            each.receive()
+            sock.receive()
             if done.count("read") == len(sockets):
                 has_read.set()
 
-        for each in sockets:
-            loop.watch(each._socket, EVENT_READ, partial(read, each))
-            each.send(b"a datagram", each.address)
+        for sock in sockets:
+            loop.watch(sock._socket, EVENT_READ, partial(read, sock))
+            sock.send(b"a datagram", sock.address)
         await has_read.wait()
-        for each in sockets:
-            loop.forget(each._socket)
-            each.close()
+        for sock in sockets:
+            loop.forget(sock._socket)
+            sock.close()
 
     hosted(main)
     assert done == ["read", "call", "event"] + ["read"] * (SOCKETS - 1)
 
 
 @pytest.mark.usefixtures("long_rounds")
-def test_a_socket_that_a_call_has_closed_is_not_read(caplog: pytest.LogCaptureFixture) -> None:
+def test_socket_closed_mid_round_is_not_read(caplog: pytest.LogCaptureFixture) -> None:
     read: list[KernelDatagrams] = []
 
     async def main(loop: Loop) -> None:
         sockets = [bound() for _ in range(SOCKETS)]
 
         def close_all() -> None:
-            for each in sockets:
-                loop.forget(each._socket)
-                each.close()
+            for sock in sockets:
+                loop.forget(sock._socket)
+                sock.close()
             closed.set()
 
-        def receive(each: KernelDatagrams) -> None:
+        def receive(sock: KernelDatagrams) -> None:
             if not read:
                 loop.call(close_all)
-            read.append(each)
-            each.receive()
+            read.append(sock)
+            sock.receive()
 
         closed = trio.Event()
-        for each in sockets:
-            loop.watch(each._socket, EVENT_READ, partial(receive, each))
-            each.send(b"a datagram", each.address)
+        for sock in sockets:
+            loop.watch(sock._socket, EVENT_READ, partial(receive, sock))
+            sock.send(b"a datagram", sock.address)
         await closed.wait()
 
     hosted(main)
@@ -298,9 +296,9 @@ def test_a_socket_that_a_call_has_closed_is_not_read(caplog: pytest.LogCaptureFi
     assert not caplog.records
 
 
-async def test_nodes_have_slack_when_there_are_others() -> None:
+async def test_slack_applies_only_to_shared_loop() -> None:
     loop, sockets = Loop(), [bound(), bound()]
-    one, other = (SharedTurns(loop, each, lambda: inf, SLACK) for each in sockets)
+    one, other = (SharedTurns(loop, sock, lambda: inf, SLACK) for sock in sockets)
     loop.add(one)
     assert one.slack == 0.0
     loop.add(other)
@@ -311,20 +309,20 @@ async def test_nodes_have_slack_when_there_are_others() -> None:
     assert other.slack == other.lag == 0.0
     loop.remove(other)
     loop.run(lambda: True)  # closes it
-    for each in sockets:
-        each.close()
+    for sock in sockets:
+        sock.close()
 
 
-async def test_coordinators_have_slack_while_there_are_others_in_their_thread(
+async def test_coordinators_sharing_thread_use_slack(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     next_deadline, given = Node.next_deadline, {0.0: 0}
 
-    def noted(self: Node, slack: float = 0.0) -> float:
+    def record_slack(self: Node, slack: float = 0.0) -> float:
         given[slack] = given.get(slack, 0) + 1
         return next_deadline(self, slack)
 
-    monkeypatch.setattr(Node, "next_deadline", noted)
+    monkeypatch.setattr(Node, "next_deadline", record_slack)
     with trio.fail_after(LIMIT):
         async with gossipgroups.open_coordinator("one", seeds=()) as one:
             await one.create_group("g")
@@ -333,9 +331,9 @@ async def test_coordinators_have_slack_while_there_are_others_in_their_thread(
                 assert set(given) == {0.0, turns.SLACK * gossipgroups.Config.lan().probe_period}
 
 
-def test_a_turn_that_fails_ends_its_node_and_no_other() -> None:
+def test_failing_turn_stops_only_its_node() -> None:
     async def main(loop: Loop) -> None:
-        broken, sound = bound(), bound()
+        broken, healthy = bound(), bound()
         taken: list[float] = []
 
         def fail() -> float:
@@ -343,29 +341,29 @@ def test_a_turn_that_fails_ends_its_node_and_no_other() -> None:
                 raise ZeroDivisionError
             return inf
 
-        def go_on() -> float:
+        def healthy_turn() -> float:
             taken.append(trio.current_time())
-            sound.receive()
+            healthy.receive()
             return inf
 
-        first, second = turns_of(broken, fail, SLACK), turns_of(sound, go_on, SLACK)
+        first, second = turns_of(broken, fail, SLACK), turns_of(healthy, healthy_turn, SLACK)
         async with trio.open_nursery() as nursery:
             nursery.start_soon(second.run)
-            sound.send(b"", broken.address)
+            healthy.send(b"", broken.address)
             with pytest.raises(ZeroDivisionError):
                 await first.run()
             before = len(taken)
-            broken.send(b"", sound.address)
+            broken.send(b"", healthy.address)
             while len(taken) == before:
                 await trio.sleep(0.001)
             second.end()
         broken.close()
-        sound.close()
+        healthy.close()
 
     hosted(main)
 
 
-def test_a_node_that_has_ended_is_due_no_more_whatever_asks_for_a_turn() -> None:
+def test_stopped_node_ignores_turn_requests() -> None:
     async def main(loop: Loop) -> None:
         datagrams = bound()
         node = SharedTurns(loop, datagrams, lambda: inf, SLACK)
@@ -380,28 +378,28 @@ def test_a_node_that_has_ended_is_due_no_more_whatever_asks_for_a_turn() -> None
     hosted(main)
 
 
-def test_calls_from_all_threads_are_made_in_their_order_and_none_is_lost() -> None:
-    made: list[tuple[int, int]] = []
+def test_cross_thread_calls_run_in_order_without_loss() -> None:
+    executed: list[tuple[int, int]] = []
 
     async def main(loop: Loop) -> None:
         def ordered(thread: int) -> None:
             for number in range(300):
-                loop.call(lambda number=number: made.append((thread, number)))  # type: ignore[misc]
+                loop.call(lambda number=number: executed.append((thread, number)))  # type: ignore[misc]
 
         threads = [threading.Thread(target=ordered, args=(thread,)) for thread in range(3)]
         for thread in threads:
             thread.start()
-        while len(made) < 900:
+        while len(executed) < 900:
             await trio.sleep(0.001)
         for thread in threads:
             thread.join()
 
     hosted(main)
     for thread in range(3):
-        assert [number for which, number in made if which == thread] == list(range(300))
+        assert [number for which, number in executed if which == thread] == list(range(300))
 
 
-def test_after_its_end_a_loop_says_that_it_calls_nothing_more() -> None:
+def test_call_after_exit_raises_run_finished_error() -> None:
     loops: list[Loop] = []
 
     async def main(loop: Loop) -> None:
@@ -412,22 +410,22 @@ def test_after_its_end_a_loop_says_that_it_calls_nothing_more() -> None:
         loops[0].call(lambda: None)
 
 
-def test_a_loop_that_closes_its_socket_just_now_has_not_lost_it(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_concurrent_shutdown_is_not_mistaken_for_lost_descriptors(monkeypatch: pytest.MonkeyPatch) -> None:
     ending = Loop()
 
-    def close_first(sock: socket.socket) -> int:  # in the gossip thread, while another thread looks
+    def close_first(sock: socket.socket) -> int:  # simulates a concurrent close by the gossip thread
         sock.close()
         return 0
 
     assert not ending.has_lost_descriptors
-    monkeypatch.setattr("gossipgroups.transport.reactor.loop._number_of", close_first)
+    monkeypatch.setattr("gossipgroups.transport.reactor.loop._inode", close_first)
     assert not ending.has_lost_descriptors
     ending._wake_receiver.close()
     ending._selector.close()
 
 
-def test_what_one_round_has_for_another_loop_wakes_it_once_and_all_is_called() -> None:
-    wakings: list[Callable[[], object]] = []
+def test_outgoing_calls_share_one_wakeup_and_all_run() -> None:
+    wakeups: list[Callable[[], object]] = []
     called: list[int] = []
 
     def call(number: int) -> None:
@@ -440,23 +438,23 @@ def test_what_one_round_has_for_another_loop_wakes_it_once_and_all_is_called() -
 
         def round_of_many() -> None:
             for number in range(5):
-                call_soon(wakings.append, partial(call, number))
-            assert wakings == []
+                call_soon(wakeups.append, partial(call, number))
+            assert wakeups == []
             done.set()
 
-        entry_here()(round_of_many)
+        threadsafe_scheduler()(round_of_many)
         await done.wait()
-        while not wakings:
+        while not wakeups:
             await trio.sleep(0.001)
 
     hosted(main)
-    (function,) = wakings
+    (function,) = wakeups
     with pytest.raises(KeyError):
         function()
     assert called == [0, 1, 2, 3, 4]
 
 
-async def test_a_call_into_the_own_run_is_made_at_once_and_into_a_finished_one_never() -> None:
+async def test_call_in_runs_inline_and_skips_finished_run() -> None:
     called: list[str] = []
     call_in(trio.lowlevel.current_trio_token(), lambda: called.append("here"))
     assert called == ["here"]
@@ -469,17 +467,17 @@ async def test_a_call_into_the_own_run_is_made_at_once_and_into_a_finished_one_n
     assert called == ["here"]
 
 
-async def test_a_defect_of_one_coordinator_leaves_the_others_of_its_thread_alone(
+async def test_internal_error_spares_other_coordinators_in_thread(
     monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
     tick, broken = Node.tick, False
 
-    def sometimes(self: Node, now: float, lag: float) -> None:
+    def faulty_tick(self: Node, now: float, lag: float) -> None:
         if broken and self.state.own.name == "one":
-            raise ZeroDivisionError("a defect")
+            raise ZeroDivisionError("injected bug")
         tick(self, now, lag)
 
-    monkeypatch.setattr(Node, "tick", sometimes)
+    monkeypatch.setattr(Node, "tick", faulty_tick)
     with trio.fail_after(LIMIT):
         async with (
             gossipgroups.open_coordinator("one", seeds=()) as one,
@@ -494,16 +492,16 @@ async def test_a_defect_of_one_coordinator_leaves_the_others_of_its_thread_alone
     assert "one" in caplog.text
 
 
-async def test_coordinators_come_and_go_while_others_of_their_thread_are_at_work() -> None:
+async def test_coordinators_start_and_stop_while_thread_is_busy() -> None:
     with trio.fail_after(6 * LIMIT):
-        async with gossipgroups.open_coordinator("stays", seeds=()) as stays:
-            seed = str(stays.nodes()[0].address)
-            await stays.create_group("g")
+        async with gossipgroups.open_coordinator("stays", seeds=()) as resident:
+            seed = str(resident.nodes()[0].address)
+            await resident.create_group("g")
 
             async def work(until: trio.Event) -> None:
                 while not until.is_set():
-                    await stays.join_group("g")
-                    await stays.leave_group("g")
+                    await resident.join_group("g")
+                    await resident.leave_group("g")
 
             async def visit(number: int) -> None:
                 name = f"guest-{number}"
@@ -519,5 +517,5 @@ async def test_coordinators_come_and_go_while_others_of_their_thread_are_at_work
                         for number in range(first, first + 3):
                             nursery.start_soon(visit, number)
                 done.set()
-            assert await stays.settle()
-            assert stays.get_members("g") == frozenset()
+            assert await resident.settle()
+            assert resident.get_members("g") == frozenset()

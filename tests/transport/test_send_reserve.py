@@ -14,13 +14,13 @@ from gossipgroups.transport.udp.send_reserve import SendReserve
 PROGRAM = """
 import select, socket
 from gossipgroups.protocol.ids import Address
-from gossipgroups.transport.udp import kernel as kernel_datagrams
+from gossipgroups.transport.udp import kernel
 
 def bind():
     sock = socket.socket(type=socket.SOCK_DGRAM)
     sock.setsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF, 212_992 // 2)  # the usual net.core.wmem_default
     sock.bind(("10.1.0.1", 0))
-    return kernel_datagrams.KernelDatagrams(sock)
+    return kernel.KernelDatagrams(sock)
 
 def deliver(sender, receiver):
     assert sender.send(b"ping", receiver.address)

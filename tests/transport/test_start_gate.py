@@ -1,4 +1,4 @@
-"""Coordinators that are opened together begin together, and none waits for long."""
+"""Coordinators that are opened together start together, after a bounded delay."""
 
 from __future__ import annotations
 
@@ -9,11 +9,11 @@ import trio
 from trio.testing import MockClock
 
 from gossipgroups.transport.reactor import thread
-from gossipgroups.transport.reactor.thread import LONGEST, LONGEST_QUIET, QUIET, StartGate
+from gossipgroups.transport.reactor.thread import MAX_QUIET_PERIOD, MAX_START_DELAY, QUIET_PERIOD, StartGate
 
 
 async def _pass(gaps: list[float]) -> list[tuple[float, float]]:
-    """Let a task arrive after each gap. Returns when each has arrived, and when it has gone on."""
+    """Send a task to the gate after each gap, and return the arrival and release times."""
     gate, times = StartGate(), []
 
     async def arrive() -> None:
@@ -28,23 +28,25 @@ async def _pass(gaps: list[float]) -> list[tuple[float, float]]:
     return times
 
 
-async def test_one_alone_waits_for_a_moment(autojump_clock: MockClock) -> None:
-    assert [begun - arrived for arrived, begun in await _pass([0, 1])] == pytest.approx([QUIET, QUIET])
+async def test_single_task_waits_briefly(autojump_clock: MockClock) -> None:
+    assert [released - arrived for arrived, released in await _pass([0, 1])] == pytest.approx(
+        [QUIET_PERIOD, QUIET_PERIOD]
+    )
 
 
-async def test_many_begin_together_even_if_the_program_pauses_between_them(autojump_clock: MockClock) -> None:
-    many = [QUIET / 4] * 200
-    times = await _pass([*many, LONGEST_QUIET / 2, *many])
-    (begun,) = {begun for _, begun in times}
-    assert begun - max(arrived for arrived, _ in times) <= 2 * LONGEST_QUIET
+async def test_batch_starts_together_despite_short_pause(autojump_clock: MockClock) -> None:
+    many = [QUIET_PERIOD / 4] * 200
+    times = await _pass([*many, MAX_QUIET_PERIOD / 2, *many])
+    (released,) = {released for _, released in times}
+    assert released - max(arrived for arrived, _ in times) <= 2 * MAX_QUIET_PERIOD
 
 
-async def test_an_endless_stream_holds_nobody_back_for_ever(autojump_clock: MockClock) -> None:
-    times = await _pass([QUIET / 2] * round(5 * LONGEST / QUIET))
-    assert max(begun - arrived for arrived, begun in times) == pytest.approx(LONGEST)
+async def test_continuous_arrivals_cause_bounded_delay(autojump_clock: MockClock) -> None:
+    times = await _pass([QUIET_PERIOD / 2] * round(5 * MAX_START_DELAY / QUIET_PERIOD))
+    assert max(released - arrived for arrived, released in times) == pytest.approx(MAX_START_DELAY)
 
 
-def test_the_gossip_thread_begins_a_coordinator_only_behind_the_gate(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_gossip_thread_waits_at_gate_before_starting_coordinator(monkeypatch: pytest.MonkeyPatch) -> None:
     steps: list[object] = []
     has_begun = threading.Event()
 

@@ -1,9 +1,10 @@
-"""TCP connections of the operating system: what is reported of them, and what strangers can do."""
+"""Kernel TCP connections: state changes, listener sharing and misbehaving clients."""
 
 from __future__ import annotations
 
 import os
 import socket
+import sys
 from collections.abc import Awaitable, Callable
 from contextlib import ExitStack
 from functools import partial
@@ -15,15 +16,17 @@ from gossipgroups.config import Config
 from gossipgroups.protocol.ids import Address
 from gossipgroups.protocol.swim.connections import Attempt, Change
 from gossipgroups.transport.reactor.loop import host
-from gossipgroups.transport.tcp.kernel import MOST_ACCEPTED, KernelConnections, open_connections
+from gossipgroups.transport.tcp.kernel import MAX_ACCEPTED, KernelConnections, open_connections
 from gossipgroups.transport.udp.binding import open_datagrams
-from tests.support.waiting import LIMIT, free_port
+from tests.support.waiting import LIMIT, eventually
 
 LOOPBACK = "127.0.0.1"
 
+needs_loopback_range = pytest.mark.skipif(sys.platform != "linux", reason="needs several loopback addresses")
+
 
 class Process:
-    """What the coordinators of one process have: a UDP socket each, and connections."""
+    """Opens UDP sockets and TCP connections as the coordinators in one process would."""
 
     def __init__(self, nursery: trio.Nursery, stack: ExitStack) -> None:
         self._nursery = nursery
@@ -48,7 +51,7 @@ def in_gossip_loop(test: Callable[[Process], Awaitable[None]]) -> None:
 
 
 async def next_changes(connections: KernelConnections, count: int = 1) -> list[tuple[int, Change]]:
-    """The numbers of the next attempts of which something is reported, and what."""
+    """Wait for `count` state changes, and return them with their attempt numbers."""
     changes: list[tuple[Attempt, Change]] = []
     while len(changes) < count:
         changes += connections.changes()
@@ -56,67 +59,69 @@ async def next_changes(connections: KernelConnections, count: int = 1) -> list[t
     return [(attempt.number, change) for attempt, change in changes]
 
 
-def test_an_attempt_opens_ends_and_is_refused() -> None:
+@needs_loopback_range
+def test_open_close_and_refusal_are_reported() -> None:
     async def test(process: Process) -> None:
-        here = await process.open()
-        there = await process.open(bind="127.0.0.2")
-        listener = Address("127.0.0.2", there.port)
+        local = await process.open()
+        remote = await process.open(bind="127.0.0.2")
+        listener = Address("127.0.0.2", remote.port)
         woken = []
-        here.use(lambda: woken.append(True))
-        here.hold([Attempt(listener, 1)])
-        assert await next_changes(here) == [(1, Change.OPENED)]
-        here.hold([Attempt(listener, 1), Attempt(listener, 2)])
-        assert await next_changes(here) == [(2, Change.OPENED)]
-        there.close()
-        assert sorted(await next_changes(here, 2)) == [(1, Change.ENDED), (2, Change.ENDED)]
-        here.hold([Attempt(listener, 3)])
-        assert await next_changes(here) == [(3, Change.REFUSED)]
+        local.use(lambda: woken.append(True))
+        local.hold([Attempt(listener, 1)])
+        assert await next_changes(local) == [(1, Change.OPENED)]
+        local.hold([Attempt(listener, 1), Attempt(listener, 2)])
+        assert await next_changes(local) == [(2, Change.OPENED)]
+        remote.close()
+        assert sorted(await next_changes(local, 2)) == [(1, Change.ENDED), (2, Change.ENDED)]
+        local.hold([Attempt(listener, 3)])
+        assert await next_changes(local) == [(3, Change.REFUSED)]
         assert len(woken) == 5
-        here.close()
+        local.close()
 
     in_gossip_loop(test)
 
 
-def test_the_coordinators_of_a_process_share_one_listener() -> None:
+def test_coordinators_in_one_process_share_listener() -> None:
     async def test(process: Process) -> None:
         first, second = await process.open(), await process.open()
         assert first.port == second.port
-        with socket.create_connection((LOOPBACK, first.port), timeout=LIMIT) as stranger:
+        with socket.create_connection((LOOPBACK, first.port), timeout=LIMIT) as client:
             first.close()
-            await trio.sleep(0.01)
-            stranger.setblocking(False)
+            await eventually(lambda: second._listeners[LOOPBACK]._accepted)
+            client.setblocking(False)
             with pytest.raises(BlockingIOError):
-                stranger.recv(1)
+                client.recv(1)
             second.close()
-            stranger.settimeout(LIMIT)
-            assert stranger.recv(1) == b""
+            client.settimeout(LIMIT)
+            assert client.recv(1) == b""
         with pytest.raises(ConnectionRefusedError):
             socket.create_connection((LOOPBACK, first.port), timeout=LIMIT)
 
     in_gossip_loop(test)
 
 
-def test_a_listener_that_says_something_is_not_one_of_ours() -> None:
+def test_connection_fails_if_server_sends_data() -> None:
     async def test(process: Process) -> None:
-        here = await process.open()
+        local = await process.open()
         with socket.create_server((LOOPBACK, 0)) as server:
-            here.hold([Attempt(Address(*server.getsockname()), 1)])
-            assert await next_changes(here) == [(1, Change.OPENED)]
+            local.hold([Attempt(Address(*server.getsockname()), 1)])
+            assert await next_changes(local) == [(1, Change.OPENED)]
             accepted, _ = server.accept()
             with accepted:
                 accepted.send(b"SSH-2.0-")
-                assert await next_changes(here) == [(1, Change.FAILED)]
+                assert await next_changes(local) == [(1, Change.FAILED)]
                 with pytest.raises(ConnectionResetError):
                     accepted.recv(1)
-        here.close()
+        local.close()
 
     in_gossip_loop(test)
 
 
-def test_strangers_do_not_push_out_others_and_may_not_talk() -> None:
+@needs_loopback_range
+def test_listener_drops_clients_that_flood_or_send_data() -> None:
     async def test(process: Process) -> None:
-        here = await process.open()
-        listener = (LOOPBACK, here.port)
+        local = await process.open()
+        listener = (LOOPBACK, local.port)
         with ExitStack() as stack:
 
             async def connect(source: str) -> socket.socket:
@@ -124,34 +129,38 @@ def test_strangers_do_not_push_out_others_and_may_not_talk() -> None:
                 call = partial(socket.create_connection, listener, LIMIT, source_address=(source, 0))
                 return stack.enter_context(await trio.to_thread.run_sync(call))
 
-            honest = [await connect(f"127.0.0.{place}") for place in range(2, 5)]
-            many = [await connect("127.0.0.9") for _ in range(MOST_ACCEPTED)]
-            for each in many[-3:]:
-                assert await trio.to_thread.run_sync(each.recv, 1) == b"", "there are too many from this host"
-            many[0].send(b"GET / HTTP/1.1\r\n\r\n")
+            honest = [await connect(f"127.0.0.{octet}") for octet in range(2, 5)]
+            flood = [await connect("127.0.0.9") for _ in range(MAX_ACCEPTED)]
+            for sock in flood[-3:]:
+                assert await trio.to_thread.run_sync(sock.recv, 1) == b"", "there are too many from this host"
+            flood[0].send(b"GET / HTTP/1.1\r\n\r\n")
             with pytest.raises(ConnectionResetError):
-                await trio.to_thread.run_sync(many[0].recv, 1)
+                await trio.to_thread.run_sync(flood[0].recv, 1)
             honest.append(await connect("127.0.0.7"))
-            honest.append(await connect("127.0.0.8"))  # in the place of one of the many
-            assert await trio.to_thread.run_sync(many[1].recv, 1) == b""
-            for each in honest:
-                each.setblocking(False)
+            honest.append(await connect("127.0.0.8"))  # evicts one of the flooding host's connections
+            assert await trio.to_thread.run_sync(flood[1].recv, 1) == b""
+            for sock in honest:
+                sock.setblocking(False)
                 with pytest.raises(BlockingIOError):
-                    each.recv(1)
-        here.close()
+                    sock.recv(1)
+        local.close()
 
     in_gossip_loop(test)
 
 
-def test_a_listener_takes_the_port_of_its_settings_or_any_if_that_is_in_use() -> None:
+@needs_loopback_range
+def test_listener_falls_back_when_configured_port_is_busy() -> None:
     async def test(process: Process) -> None:
-        config = Config.lan().but(listener_port=free_port())
-        first = await process.open(config)
-        assert first.port == config.listener_port
-        other = await process.open(config, bind="127.0.0.2")
-        assert other.port == config.listener_port
-        first.close()
-        with socket.create_server((LOOPBACK, config.listener_port)):
+        with socket.socket() as reservation:
+            # Linux lets SO_REUSEADDR sockets share a port until one of them listens.
+            reservation.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+            reservation.bind(("0.0.0.0", 0))
+            config = Config.lan().but(listener_port=reservation.getsockname()[1])
+            first, other = await process.open(config), await process.open(config, bind="127.0.0.2")
+            assert first.port == other.port == config.listener_port
+            first.close()
+            blocker = socket.create_server((LOOPBACK, config.listener_port))
+        with blocker:
             again = await process.open(config)
             assert again.port != config.listener_port
             again.close()
@@ -161,27 +170,31 @@ def test_a_listener_takes_the_port_of_its_settings_or_any_if_that_is_in_use() ->
 
 
 @pytest.mark.skipif(not hasattr(os, "fork"), reason="needs os.fork")
-@pytest.mark.filterwarnings("ignore:This process:DeprecationWarning")  # it has threads: the child only reads
-def test_a_forked_child_neither_keeps_nor_ends_the_connections() -> None:
+@pytest.mark.filterwarnings("ignore:This process:DeprecationWarning")  # safe: the child only uses pipes
+@needs_loopback_range
+def test_forked_child_does_not_affect_connections() -> None:
     async def test(process: Process) -> None:
-        here, there = await process.open(), await process.open(bind="127.0.0.2")
-        here.hold([Attempt(Address("127.0.0.2", there.port), 1)])
-        assert await next_changes(here) == [(1, Change.OPENED)]
-        reader, writer = os.pipe()
+        local, remote = await process.open(), await process.open(bind="127.0.0.2")
+        local.hold([Attempt(Address("127.0.0.2", remote.port), 1)])
+        assert await next_changes(local) == [(1, Change.OPENED)]
+        (reader, writer), (ready, notify) = os.pipe(), os.pipe()
         child = os.fork()
         if not child:
             os.close(writer)
+            os.close(notify)
             os.read(reader, 1)  # until the parent has closed the pipe, or has died
             os._exit(0)
         os.close(reader)
+        os.close(notify)
         try:
-            await trio.sleep(0.02)
-            assert here.changes() == []
-            there.close()
-            assert await next_changes(here) == [(1, Change.ENDED)]
+            await trio.to_thread.run_sync(os.read, ready, 1)  # EOF once the child's fork hooks have run
+            assert local.changes() == []
+            remote.close()
+            assert await next_changes(local) == [(1, Change.ENDED)]
         finally:
+            os.close(ready)
             os.close(writer)
             os.waitpid(child, 0)
-        here.close()
+        local.close()
 
     in_gossip_loop(test)

@@ -1,4 +1,4 @@
-"""Datagrams on loopback and on trio's fake network, and what the kernel tells about ports nobody holds."""
+"""Kernel UDP sockets on loopback, including closed-port reports."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ import struct
 import sys
 from collections import Counter
 from collections.abc import AsyncIterator
-from contextlib import asynccontextmanager
+from contextlib import ExitStack, asynccontextmanager
 from typing import Any
 
 import pytest
@@ -30,7 +30,10 @@ from gossipgroups.transport.udp.trio_datagrams import TrioDatagrams
 
 LIMIT = 10.0  # seconds that any wait may take before the test fails
 
-linux_only = pytest.mark.skipif(sys.platform != "linux", reason="only Linux says who refused")
+large_datagrams = pytest.mark.skipif(
+    sys.platform != "linux", reason="BSD limits the datagram size by default"
+)
+linux_only = pytest.mark.skipif(sys.platform != "linux", reason="only Linux has the ICMP error queue")
 
 
 def has_ipv6() -> bool:
@@ -44,50 +47,57 @@ def has_ipv6() -> bool:
 
 LOOPBACKS = [
     pytest.param("127.0.0.1", id="v4"),
-    pytest.param("::1", id="v6", marks=pytest.mark.skipif(not has_ipv6(), reason="no IPv6 here")),
+    pytest.param("::1", id="v6", marks=pytest.mark.skipif(not has_ipv6(), reason="requires IPv6")),
 ]
 
 
 @asynccontextmanager
 async def opened(*hosts: str) -> AsyncIterator[list[Datagrams]]:
-    """Datagrams bound to a drawn port of each host, closed at the end."""
+    """Yield a socket bound to an ephemeral port on each host."""
     async with trio.open_nursery() as nursery:
-        ends = [await open_datagrams(Address(host, 0), nursery) for host in hosts]
+        endpoints = [await open_datagrams(Address(host, 0), nursery) for host in hosts]
         try:
             with trio.fail_after(LIMIT):
-                yield ends
+                yield endpoints
         finally:
-            for end in ends:
-                end.close()
+            for endpoint in endpoints:
+                endpoint.close()
 
 
-async def receive(end: Datagrams, count: int) -> list[tuple[bytes, Address]]:
+async def receive(endpoint: Datagrams, count: int) -> list[tuple[bytes, Address]]:
     received: list[tuple[bytes, Address]] = []
     while len(received) < count:
-        await end.readable()
-        received += end.receive()
+        await endpoint.readable()
+        received += endpoint.receive()
     return received
 
 
-async def refusals(end: Datagrams, count: int) -> list[Address]:
+async def refusals(endpoint: Datagrams, count: int) -> list[Address]:
     refused: list[Address] = []
     while len(refused) < count:
-        await end.readable()
-        assert end.receive() == []
-        refused += [address for address, _ in end.refused()]
+        await endpoint.readable()
+        assert endpoint.receive() == []
+        refused += [address for address, _ in endpoint.refused()]
     return refused
 
 
-def free_address(host: str) -> Address:
-    """An address that nobody holds: it was just released."""
-    family = socket.AF_INET6 if ":" in host else socket.AF_INET
-    with socket.socket(family, socket.SOCK_DGRAM) as sock:
-        sock.bind((host, 0))
-        return Address(*sock.getsockname()[:2])
+@pytest.fixture
+def closed_port():
+    """Yield a factory of addresses that refuse datagrams, reserved so that no other test can bind them."""
+    with ExitStack() as stack:
+
+        def reserve(host: str) -> Address:
+            family = socket.AF_INET6 if ":" in host else socket.AF_INET
+            sock = stack.enter_context(socket.socket(family, socket.SOCK_DGRAM))
+            sock.bind((host, 0))
+            sock.connect(sock.getsockname())  # a connected socket matches no other sender
+            return Address(*sock.getsockname()[:2])
+
+        yield reserve
 
 
 class ScriptedSocket(socket.socket):
-    """A real socket that counts its calls, and fails those that the script says, in order."""
+    """A real socket that counts its calls and raises scripted errors."""
 
     def __init__(self) -> None:
         super().__init__(socket.AF_INET, socket.SOCK_DGRAM)
@@ -114,11 +124,11 @@ class ScriptedSocket(socket.socket):
 
 
 class Scripted:
-    """Kernel datagrams over a scripted socket, and a plain socket to talk to it."""
+    """A `KernelDatagrams` over a scripted socket, with a plain socket as its peer."""
 
     def __init__(self) -> None:
         self.socket = ScriptedSocket()
-        self.end = KernelDatagrams(self.socket)
+        self.endpoint = KernelDatagrams(self.socket)
         self.peer = socket.socket(socket.AF_INET, socket.SOCK_DGRAM)
         self.peer.bind(("127.0.0.1", 0))
         self.peer.settimeout(LIMIT)
@@ -127,11 +137,11 @@ class Scripted:
 
 @pytest.fixture
 async def scripted() -> AsyncIterator[Scripted]:
-    made = Scripted()
+    rig = Scripted()
     with trio.fail_after(LIMIT):
-        yield made
-    made.end.close()
-    made.peer.close()
+        yield rig
+    rig.endpoint.close()
+    rig.peer.close()
 
 
 @pytest.fixture
@@ -156,22 +166,22 @@ async def test_datagrams_arrive_in_order_with_their_source(loopback: str) -> Non
         assert type(b.address) is Address
 
 
-@pytest.mark.skipif(not has_ipv6(), reason="no IPv6 here")
-async def test_an_ipv6_wildcard_hears_ipv6_only() -> None:
-    async with opened("::", "127.0.0.1", "::1") as (every, four, six):
-        four.send(b"four", Address("127.0.0.1", every.address.port))
-        assert six.send(b"six", Address("::1", every.address.port))
-        assert await receive(every, 1) == [(b"six", six.address)]
+@pytest.mark.skipif(not has_ipv6(), reason="requires IPv6")
+async def test_ipv6_wildcard_receives_only_ipv6() -> None:
+    async with opened("::", "127.0.0.1", "::1") as (wildcard, four, six):
+        four.send(b"four", Address("127.0.0.1", wildcard.address.port))
+        assert six.send(b"six", Address("::1", wildcard.address.port))
+        assert await receive(wildcard, 1) == [(b"six", six.address)]
 
 
-@pytest.mark.parametrize("size", [0, 1_400, 1_401, 2_049, 9_000, 65_507])
-async def test_empty_and_oversize_datagrams_are_handed_over(size: int) -> None:
+@pytest.mark.parametrize("size", [0, 1_400, 1_401, 2_049, 9_000, pytest.param(65_507, marks=large_datagrams)])
+async def test_empty_and_oversized_datagrams_are_delivered(size: int) -> None:
     async with opened("127.0.0.1", "127.0.0.1") as (a, b):
         assert a.send(b"x" * size, b.address)
         assert await receive(b, 1) == [(b"x" * size, a.address)]
 
 
-async def test_a_call_returns_a_bounded_batch_and_the_rest_waits(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_receive_returns_bounded_batches(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(kernel, "MAX_BATCH", 8)
     async with opened("127.0.0.1", "127.0.0.1") as (a, b):
         for n in range(20):
@@ -191,7 +201,7 @@ async def test_a_call_returns_a_bounded_batch_and_the_rest_waits(monkeypatch: py
         pytest.param(Address("198.51.100.1", 9), id="not reachable from loopback"),
     ],
 )
-async def test_what_cannot_be_sent_is_said_and_harms_nothing(address: Address) -> None:
+async def test_failed_send_returns_false_and_leaves_socket_usable(address: Address) -> None:
     async with opened("127.0.0.1", "127.0.0.1") as (a, b):
         assert not a.send(b"lost", address)
         assert not a.send(b"x" * 65_508, b.address)
@@ -202,9 +212,9 @@ async def test_what_cannot_be_sent_is_said_and_harms_nothing(address: Address) -
 
 @linux_only
 @pytest.mark.parametrize("loopback", LOOPBACKS)
-async def test_a_refusal_names_the_address_that_refused(loopback: str) -> None:
+async def test_refusal_reports_closed_address(closed_port, loopback: str) -> None:
     async with opened(loopback, loopback) as (a, b):
-        dead = free_address(loopback)
+        dead = closed_port(loopback)
         assert a.refused() == []
         assert a.send(b"ping", dead)
         await a.readable()
@@ -219,10 +229,10 @@ async def test_a_refusal_names_the_address_that_refused(loopback: str) -> None:
 
 @linux_only
 @pytest.mark.parametrize("loopback", LOOPBACKS)
-async def test_the_head_of_what_was_refused_is_handed_up(loopback: str) -> None:
+async def test_refusal_quotes_start_of_datagram(closed_port, loopback: str) -> None:
     async with opened(loopback) as (a,):
         datagram = random.Random(1).randbytes(1300)
-        assert a.send(datagram, dead := free_address(loopback))
+        assert a.send(datagram, dead := closed_port(loopback))
         await a.readable()
         assert a.receive() == []
         assert a.refused() == [(dead, datagram[:QUOTED])]
@@ -230,9 +240,9 @@ async def test_the_head_of_what_was_refused_is_handed_up(loopback: str) -> None:
 
 @linux_only
 @pytest.mark.parametrize("loopback", LOOPBACKS)
-async def test_refusals_of_some_lose_nothing_to_or_from_others(loopback: str) -> None:
+async def test_refusals_do_not_disrupt_other_traffic(closed_port, loopback: str) -> None:
     async with opened(loopback, loopback) as (a, b):
-        dead = [free_address(loopback) for _ in range(5)]
+        dead = [closed_port(loopback) for _ in range(5)]
         for n in range(20):
             assert b.send(bytes([n]), a.address)
             assert a.send(b"ping", dead[n % 5])
@@ -245,87 +255,88 @@ async def test_refusals_of_some_lose_nothing_to_or_from_others(loopback: str) ->
 
 
 @linux_only
-async def test_refusals_come_in_bounded_batches_and_none_is_forgotten(
+async def test_refusals_are_returned_in_bounded_batches_without_loss(
+    closed_port,
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     monkeypatch.setattr(kernel, "MAX_BATCH", 2)
     async with opened("127.0.0.1") as (a,):
-        dead = {free_address("127.0.0.1") for _ in range(5)}
+        dead = {closed_port("127.0.0.1") for _ in range(5)}
         for address in dead:
             assert a.send(b"ping", address)
         assert set(await refusals(a, len(dead))) == dead
 
 
 @linux_only
-async def test_errors_that_nobody_asked_for_do_not_wake_for_ever(scripted: Scripted) -> None:
-    dead = free_address("127.0.0.1")
-    scripted.end.send(b"ping", dead)
-    # The error is taken by somebody else, but its message stays queued and keeps the socket readable.
+async def test_queued_error_does_not_cause_busy_loop(closed_port, scripted: Scripted) -> None:
+    dead = closed_port("127.0.0.1")
+    scripted.endpoint.send(b"ping", dead)
+    # Reading SO_ERROR clears the error, but its queued message keeps the socket readable.
     assert scripted.socket.getsockopt(socket.SOL_SOCKET, socket.SO_ERROR) == errno.ECONNREFUSED
-    await scripted.end.readable()
-    assert scripted.end.receive() == []
-    assert scripted.end.refused() == [(dead, b"ping")]
+    await scripted.endpoint.readable()
+    assert scripted.endpoint.receive() == []
+    assert scripted.endpoint.refused() == [(dead, b"ping")]
     assert select.select([scripted.socket], [], [], 0) == ([], [], [])
 
 
-async def test_one_datagram_costs_two_reads_and_no_look_at_errors(scripted: Scripted) -> None:
+async def test_receive_makes_two_reads_and_skips_error_queue(scripted: Scripted) -> None:
     for n in range(10):
-        scripted.peer.sendto(bytes([n]), scripted.end.address)
-        await scripted.end.readable()
-        assert scripted.end.receive() == [(bytes([n]), scripted.peer_address)]
-        assert scripted.end.refused() == []
-        assert scripted.end.send(b"answer", scripted.peer_address)
-    # A turn that a timer began, with nothing to read, has no reason to look at errors either.
-    assert scripted.end.receive() == []
-    assert scripted.end.refused() == []
+        scripted.peer.sendto(bytes([n]), scripted.endpoint.address)
+        await scripted.endpoint.readable()
+        assert scripted.endpoint.receive() == [(bytes([n]), scripted.peer_address)]
+        assert scripted.endpoint.refused() == []
+        assert scripted.endpoint.send(b"answer", scripted.peer_address)
+    # A timer-driven turn with nothing to read skips the error queue too.
+    assert scripted.endpoint.receive() == []
+    assert scripted.endpoint.refused() == []
     assert scripted.socket.calls == {"recvfrom": 21, "sendto": 10}
 
 
 @linux_only
-async def test_refusals_once_read_cost_nothing_more(scripted: Scripted) -> None:
-    dead = free_address("127.0.0.1")
-    scripted.end.send(b"ping", dead)
-    assert await refusals(scripted.end, 1) == [dead]
-    looks = scripted.socket.calls["recvmsg"]
-    assert scripted.end.refused() == []
-    assert scripted.socket.calls["recvmsg"] == looks == 2, "the refusal, then that there is no other"
+async def test_drained_error_queue_is_not_polled_again(closed_port, scripted: Scripted) -> None:
+    dead = closed_port("127.0.0.1")
+    scripted.endpoint.send(b"ping", dead)
+    assert await refusals(scripted.endpoint, 1) == [dead]
+    reads = scripted.socket.calls["recvmsg"]
+    assert scripted.endpoint.refused() == []
+    assert scripted.socket.calls["recvmsg"] == reads == 2, "one read for the refusal, one for EAGAIN"
 
 
-async def test_reading_goes_on_after_an_error(scripted: Scripted) -> None:
+async def test_receive_continues_after_error(scripted: Scripted) -> None:
     for n in range(3):
-        scripted.peer.sendto(bytes([n]), scripted.end.address)
+        scripted.peer.sendto(bytes([n]), scripted.endpoint.address)
     scripted.socket.failures["recvfrom"] = [
-        ConnectionResetError(10054, "what Windows says after a refusal"),
+        ConnectionResetError(10054, "WSAECONNRESET"),
         OSError(errno.EHOSTUNREACH, "no route to host"),
     ]
-    await scripted.end.readable()
-    assert [datagram for datagram, _ in scripted.end.receive()] == [b"\0", b"\1", b"\2"]
-    assert scripted.end.refused() == []
+    await scripted.endpoint.readable()
+    assert [datagram for datagram, _ in scripted.endpoint.receive()] == [b"\0", b"\1", b"\2"]
+    assert scripted.endpoint.refused() == []
 
 
-async def test_reading_ends_though_every_read_fails(scripted: Scripted) -> None:
+async def test_receive_terminates_when_every_read_fails(scripted: Scripted) -> None:
     scripted.socket.failures["recvfrom"] = [ConnectionResetError() for _ in range(2 * MAX_BATCH)]
-    assert scripted.end.receive() == []
+    assert scripted.endpoint.receive() == []
     assert scripted.socket.calls["recvfrom"] == MAX_BATCH
 
 
 @pytest.mark.parametrize(
     ("failures", "sent"),
     [
-        pytest.param([ConnectionRefusedError()], True, id="refusal of another"),
-        pytest.param([OSError(errno.EHOSTUNREACH, "")], True, id="another not reachable"),
+        pytest.param([ConnectionRefusedError()], True, id="earlier refusal"),
+        pytest.param([OSError(errno.EHOSTUNREACH, "")], True, id="earlier host unreachable"),
         pytest.param([BlockingIOError(), BlockingIOError()], False, id="buffer and reserve full"),
         pytest.param([PermissionError() for _ in range(10)], False, id="forbidden"),
     ],
 )
-async def test_a_send_is_tried_again_only_when_that_may_help(
+async def test_send_retries_only_recover_from_deferred_errors(
     scripted: Scripted, failures: list[OSError], sent: bool
 ) -> None:
     scripted.socket.failures["sendto"] = list(failures)
-    assert scripted.end.send(b"once", scripted.peer_address) is sent
+    assert scripted.endpoint.send(b"once", scripted.peer_address) is sent
     assert scripted.socket.calls["sendto"] <= 3
     scripted.socket.failures["sendto"] = []
-    assert scripted.end.send(b"last", scripted.peer_address)
+    assert scripted.endpoint.send(b"last", scripted.peer_address)
     expected = [b"once", b"last"] if sent else [b"last"]
     assert [scripted.peer.recv(100) for _ in expected] == expected
 
@@ -354,14 +365,14 @@ def test_only_port_unreachable_is_a_refusal(
 
 
 @pytest.mark.parametrize("size", [0, 4_096, 4 * 1024 * 1024, 1 << 40])
-async def test_any_receive_buffer_may_be_asked_for(size: int) -> None:
+async def test_any_receive_buffer_size_is_accepted(size: int) -> None:
     async with trio.open_nursery() as nursery:
-        end = await open_datagrams(Address("127.0.0.1", 0), nursery, receive_buffer=size)
-        end.close()
+        endpoint = await open_datagrams(Address("127.0.0.1", 0), nursery, receive_buffer=size)
+        endpoint.close()
 
 
 class BufferSocket(socket.socket):
-    """A socket of a system that refuses, and does not clip, a buffer over its limit."""
+    """Rejects an oversized receive buffer instead of clamping it, as BSD does."""
 
     given = 0
 
@@ -373,18 +384,18 @@ class BufferSocket(socket.socket):
         super().setsockopt(*args)
 
 
-async def test_a_refused_receive_buffer_is_halved_until_it_is_given() -> None:
+async def test_rejected_receive_buffer_is_halved_until_accepted() -> None:
     sock = BufferSocket(socket.AF_INET, socket.SOCK_DGRAM)
     sock.bind(("127.0.0.1", 0))
-    end = KernelDatagrams(sock, 1_000_000)
-    end.close()
+    endpoint = KernelDatagrams(sock, 1_000_000)
+    endpoint.close()
     assert sock.given == 62_500
 
 
-async def test_a_socket_that_will_not_hear_refusals_still_works(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_socket_works_without_error_queue(closed_port, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(kernel, "ERROR_MESSAGES", ((0xFFFF, 1), (0xFFFF, 1)))
     async with opened("127.0.0.1", "127.0.0.1") as (a, b):
-        a.send(b"ping", free_address("127.0.0.1"))
+        a.send(b"ping", closed_port("127.0.0.1"))
         assert a.send(b"fine", b.address)
         assert await receive(b, 1) == [(b"fine", a.address)]
         assert a.receive() == []
@@ -392,7 +403,7 @@ async def test_a_socket_that_will_not_hear_refusals_still_works(monkeypatch: pyt
 
 
 @pytest.mark.parametrize("loopback", LOOPBACKS)
-async def test_a_bind_error_names_the_address(loopback: str) -> None:
+async def test_bind_error_includes_address(loopback: str) -> None:
     async with opened(loopback) as (taken,), trio.open_nursery() as nursery:
         with pytest.raises(OSError, match="cannot bind UDP") as caught:
             await open_datagrams(taken.address, nursery)
@@ -400,29 +411,29 @@ async def test_a_bind_error_names_the_address(loopback: str) -> None:
         assert str(taken.address) in str(caught.value)
 
 
-async def test_a_name_is_not_an_address_to_bind() -> None:
+async def test_bind_rejects_host_name() -> None:
     async with trio.open_nursery() as nursery:
         with pytest.raises(InvalidValue, match="'localhost' is not a numeric"):
             await open_datagrams(Address("localhost", 0), nursery)
 
 
-@pytest.mark.skipif(not hasattr(os, "fork"), reason="no fork here")
+@pytest.mark.skipif(not hasattr(os, "fork"), reason="requires os.fork")
 @pytest.mark.filterwarnings("ignore:.*multi-threaded:DeprecationWarning")
-def test_a_forked_child_does_not_hold_the_port() -> None:
+def test_forked_child_releases_port() -> None:
     sock = socket.socket(socket.AF_INET, socket.SOCK_DGRAM)
     sock.bind(("127.0.0.1", 0))
     address = KernelDatagrams(sock).address
-    (heard, say), (wait, release) = os.pipe(), os.pipe()
+    (ready, notify), (wait, release) = os.pipe(), os.pipe()
     child = os.fork()
     if child == 0:
         try:
             os.close(release)
-            os.write(say, b"!")
+            os.write(notify, b"!")
             os.read(wait, 1)
         finally:
             os._exit(0)
     try:
-        assert os.read(heard, 1) == b"!", "the child runs"
+        assert os.read(ready, 1) == b"!", "the child did not start"
         assert sock.fileno() >= 0
         sock.close()
         with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as again:
@@ -430,17 +441,17 @@ def test_a_forked_child_does_not_hold_the_port() -> None:
     finally:
         os.close(release)
         os.waitpid(child, 0)
-        for end in (heard, say, wait):
-            os.close(end)
+        for fd in (ready, notify, wait):
+            os.close(fd)
 
 
-async def close_while_waiting(end: Datagrams, other: Address) -> None:
-    """What every implementation does when closed, while a task waits and after."""
+async def close_while_waiting(endpoint: Datagrams, other: Address) -> None:
+    """Check the `close` contract, both during a wait and afterwards."""
     outcome: list[BaseException] = []
 
     async def wait() -> None:
         try:
-            await end.readable()
+            await endpoint.readable()
         except trio.ClosedResourceError as error:
             outcome.append(error)
 
@@ -448,20 +459,20 @@ async def close_while_waiting(end: Datagrams, other: Address) -> None:
         nursery.start_soon(wait)
         await trio.testing.wait_all_tasks_blocked()
         with pytest.raises(trio.BusyResourceError):
-            await end.readable()
-        end.close()
+            await endpoint.readable()
+        endpoint.close()
     assert len(outcome) == 1
-    end.close()
+    endpoint.close()
     with pytest.raises(trio.ClosedResourceError):
-        await end.readable()
-    assert end.receive() == []
-    assert end.refused() == []
-    assert not end.send(b"late", other)
-    assert end.address.port != 0
+        await endpoint.readable()
+    assert endpoint.receive() == []
+    assert endpoint.refused() == []
+    assert not endpoint.send(b"late", other)
+    assert endpoint.address.port != 0
 
 
 @pytest.mark.parametrize("loopback", LOOPBACKS)
-async def test_close_wakes_who_waits(loopback: str) -> None:
+async def test_close_wakes_waiting_task(loopback: str) -> None:
     async with opened(loopback, loopback) as (a, b):
         await close_while_waiting(a, b.address)
 
@@ -472,7 +483,7 @@ async def test_close_wakes_who_waits_on_the_fake_network(net: FakeNet) -> None:
 
 
 @pytest.mark.parametrize("fake", [False, True])
-async def test_waiting_can_be_cancelled_and_begun_again(fake: bool) -> None:
+async def test_cancelled_wait_can_be_retried(fake: bool) -> None:
     if fake:
         FakeNet().enable()
     async with opened("127.0.0.1", "127.0.0.1") as (a, b):
@@ -553,11 +564,11 @@ async def test_the_fake_network_binds_an_address_once_until_it_is_closed(net: Fa
 
 async def test_a_cancelled_nursery_closes_its_datagrams(net: FakeNet) -> None:
     async with trio.open_nursery() as nursery:
-        end = await open_datagrams(Address("10.0.0.1", 7946), nursery)
-        assert end.send(b"never sent", end.address)
+        endpoint = await open_datagrams(Address("10.0.0.1", 7946), nursery)
+        assert endpoint.send(b"never sent", endpoint.address)
         nursery.cancel_scope.cancel()
     with pytest.raises(trio.ClosedResourceError):
-        await end.readable()
+        await endpoint.readable()
     async with trio.open_nursery() as nursery:
         (await open_datagrams(Address("10.0.0.1", 7946), nursery)).close()
 
@@ -595,9 +606,9 @@ async def test_errors_of_a_trio_socket_lose_only_what_failed() -> None:
     sock = FailingSocket([(b"a", source), ConnectionResetError(errno.ECONNRESET, "refused"), (b"b", source)])
     with trio.fail_after(LIMIT):
         async with trio.open_nursery() as nursery:
-            end = TrioDatagrams(sock, nursery)
+            endpoint = TrioDatagrams(sock, nursery)
             for datagram in (b"first", b"unlucky", b"last"):
-                assert end.send(datagram, Address(*source))
-            assert await receive(end, 2) == [(b"a", Address(*source)), (b"b", Address(*source))]
-            end.close()
+                assert endpoint.send(datagram, Address(*source))
+            assert await receive(endpoint, 2) == [(b"a", Address(*source)), (b"b", Address(*source))]
+            endpoint.close()
     assert sock.sent == [b"first", b"last"]

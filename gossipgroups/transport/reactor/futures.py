@@ -1,4 +1,4 @@
-"""Results that cross threads."""
+"""Thread-safe futures."""
 
 from __future__ import annotations
 
@@ -17,49 +17,48 @@ T = TypeVar("T")
 
 
 class Future(Generic[T]):
-    """A result that comes later. Any thread may set it, wait for it, and ask for it.
+    """A future that any thread may complete, wait for or poll.
 
-    It is used like `concurrent.futures.Future`, but nobody holds a lock of it while Python code runs.
-    Otherwise a signal handler could interrupt the holder, and wait for the gossip loop, which would wait for
-    the lock.
+    Unlike `concurrent.futures.Future`, it never holds a lock while Python code runs. Otherwise a signal
+    handler could interrupt the lock's holder and then wait for the gossip loop, causing a deadlock.
     """
 
     __slots__ = ("_callbacks", "_outcomes")
 
     def __init__(self) -> None:
         self._outcomes: deque[tuple[Any, BaseException | None]] = deque()
-        """The result or the error. Only the first one counts, whichever thread has added it."""
+        """Results or errors. The first one appended wins."""
         self._callbacks: OrderedDict[Callable[[], object], None] = OrderedDict()
 
     def set_result(self, value: T) -> None:
         """Set the result, unless the future is done."""
-        self._end(value, None)
+        self._complete(value, None)
 
     def set_exception(self, error: BaseException) -> None:
         """Set an error, unless the future is done."""
-        self._end(None, error)
+        self._complete(None, error)
 
     def done(self) -> bool:
-        """Returns whether there is a result or an error."""
+        """Return whether there is a result or an error."""
         return bool(self._outcomes)
 
     @property
     def error(self) -> BaseException | None:
-        """The error, if there is one by now."""
+        """The exception, if the future has failed."""
         return self._outcomes[0][1] if self._outcomes else None
 
     def call_when_done(self, callback: Callable[[], object]) -> None:
-        """Call a function when the future is done: in the thread that sets it, or here if it is done now."""
+        """Call `callback` in the thread that completes the future, or immediately if it is already done."""
         self._callbacks[callback] = None
         if self._outcomes:
-            self._call()
+            self._run_callbacks()
 
     def remove_callback(self, callback: Callable[[], object]) -> None:
         """Remove the callback of an abandoned wait, so that polling a long-lived future leaks nothing."""
         self._callbacks.pop(callback, None)
 
     def result(self, timeout: float | None = None) -> T:
-        """Wait for the result, at most `timeout` seconds. Raises its error, or `TimeoutError`."""
+        """Wait up to `timeout` seconds for the result. Raises the future's exception or `TimeoutError`."""
         if not self._outcomes:
             arrived = threading.Lock()
             arrived.acquire()
@@ -76,20 +75,20 @@ class Future(Generic[T]):
         result: T = value
         return result
 
-    def _end(self, value: Any, error: BaseException | None) -> None:
+    def _complete(self, value: Any, error: BaseException | None) -> None:
         self._outcomes.append((value, error))
-        self._call()
+        self._run_callbacks()
 
-    def _call(self) -> None:
+    def _run_callbacks(self) -> None:
         while True:
             try:
-                callback, _ = self._callbacks.popitem(last=False)  # another thread may do the same
+                callback, _ = self._callbacks.popitem(last=False)  # may race with another thread
             except KeyError:
                 return
             try:
                 callback()
             except Exception:
-                logger.exception("calling %(callback)s failed when a result had come", callback=callback)
+                logger.exception("completion callback %(callback)s failed", callback=callback)
 
 
 async def wait_for(future: Future[T]) -> T:

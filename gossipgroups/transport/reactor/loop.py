@@ -1,7 +1,7 @@
-"""The loop of the gossip thread, which lets all nodes of the process take their turns.
+"""The gossip thread's event loop, which schedules all nodes in the process.
 
-After each wait, each node that has something to do takes one turn. So a node that is flooded holds up the
-others for one turn at most. Sockets are registered with the selector once, not for each wait.
+In each round, every ready node runs one turn, so a flooded node delays the others by at most one turn.
+Sockets stay registered with the selector between rounds.
 """
 
 from __future__ import annotations
@@ -28,24 +28,23 @@ from gossipgroups.transport.udp.interface import Datagrams
 from gossipgroups.transport.udp.kernel import KernelDatagrams
 
 Enter = Callable[[Callable[[], object]], object]
-"""Lets an event loop of another thread call a function. Raises `RuntimeError` if that loop has finished."""
+"""Schedules a function in another thread's event loop. Raises `RuntimeError` if that loop has finished."""
 
-LONGEST_SLEEP = 5.0
-"""Seconds after which the loop notices at the latest that the program has closed its file descriptors."""
-FRESH = 0.001
-"""Seconds for which a socket counts as empty after the selector has found it so. To read it again would take
-a twentieth of the time of an idle node."""
+MAX_SLEEP = 5.0
+"""Bounds the seconds that the loop takes to notice that the program closed its file descriptors."""
+EMPTY_SOCKET_TTL = 0.001
+"""Seconds to trust the selector's report that a socket is empty. Saves 5% of an idle node's CPU time."""
 CALLS_INTERVAL = 0.005
-"""Seconds of turns after which a round is interrupted for calls. With hundreds of busy nodes, a round may
-take seconds. A new node must not wait that long for each step of its start."""
+"""Seconds between pauses in a round to run queued calls. With hundreds of busy nodes a round can take
+seconds, which is too long for each startup step of a new node."""
 OUTGOING_INTERVAL = 0.1
-"""The same for results and events. It is longer, as each time wakes another thread."""
-MOST_QUEUED = 64
-"""How many entries the queue may have, besides two for each node, before outdated ones are removed."""
+"""The equivalent interval for delivering results and events. Longer, because it wakes another thread."""
+MAX_STALE_TIMERS = 64
+"""Timer heap entries allowed, beyond two per node, before stale ones are purged."""
 
 
 class SharedTurns(Turns):
-    """The turns of one node in the gossip thread, which it shares with others."""
+    """Schedules one node's turns on the shared gossip loop."""
 
     def __init__(
         self, loop: Loop, datagrams: KernelDatagrams, turn: Callable[[], float], slack: float
@@ -53,7 +52,7 @@ class SharedTurns(Turns):
         super().__init__(datagrams, turn)
         self.datagrams = datagrams
         self.queued = inf
-        """The time of its first entry in the loop's queue, infinity without one."""
+        """The time of this node's earliest entry in the timer heap, or infinity."""
         self._loop = loop
         self._slack = slack
 
@@ -74,74 +73,72 @@ class SharedTurns(Turns):
             self._loop.remove(self)
 
     def read(self) -> None:
-        """Take a turn, as datagrams have arrived."""
+        """Run a turn because the socket is readable."""
         self.datagrams.woken = True
         self.take()
 
     def moved(self) -> None:  # noqa: D102
-        if not self.ended.is_set():  # a node that has ended takes no turn, and would stay due for ever
+        if not self.ended.is_set():  # a stopped node runs no turns, so it would stay due forever
             self._loop.expect(self)
 
 
 class Loop:
-    """Waits for all sockets at once, with one queue of the times at which nodes are due.
+    """A selector loop with one timer heap for all nodes.
 
-    The turns run outside of trio tasks, because a switch of tasks often costs more than the turn itself. The
-    thread's trio run is a guest of this loop (`trio.lowlevel.start_guest_run`), so turns may call trio's
-    synchronous functions.
+    Turns run outside trio tasks, because a task switch often costs more than the turn itself. trio runs in
+    guest mode on this loop (`trio.lowlevel.start_guest_run`), so turns may call its synchronous functions.
     """
 
     def __init__(self) -> None:
         self.tcp_errors = tcp_boundary()
         self._selector = DefaultSelector()
         self._ready: set[int] = set()
-        """The descriptors that are ready in this round, without those that were unregistered since."""
+        """The descriptors that are ready in this round and still registered."""
         self._queue: list[tuple[float, int, SharedTurns]] = []
-        """A heap of times and nodes. Entries of nodes that have ended, or are now due later, are outdated.
-        They are removed when they come to the front."""
+        """The timer heap. Stale entries, for stopped or postponed nodes, are removed lazily."""
         self._number = count()
         self._nodes = 0
         self._now: Callable[[], float] = trio.current_time
-        """The clock of the trio run. `run` takes the clock itself, which still works after the run's end."""
+        """trio's clock. `run` rebinds this to the clock object, which outlives the trio run."""
         self._calls_at = self._outgoing_at = inf
-        """When this round is interrupted next."""
+        """When the current round next pauses for calls and for deliveries."""
         self.lag: float = 0.0
-        """Seconds that the last round took."""
+        """Duration of the last round, in seconds."""
         self._calls: deque[Callable[[], object]] = deque()
         self._outgoing: dict[Enter, list[Callable[[], object]]] = {}
         self._waker, self._wake_receiver = socket.socketpair()
-        self._socket_number = _number_of(self._waker)
+        self._waker_inode = _inode(self._waker)
         self._waker.setblocking(False)
         self._wake_receiver.setblocking(False)
         self._sleeps = False
-        """Whether the loop may be waiting, so that a new call must wake it. Only the loop changes this: a
-        signal handler may interrupt `call` at any line, and make a call of its own."""
+        """Whether the loop may be blocked, so that a new call must wake it. Only the loop writes this,
+        because a signal handler may re-enter `call` at any line."""
         self._over = False
         self._has_stopped = False
-        # Not by `watch`: without this socket nobody can wake the loop, so an error here must end it.
+        # Bypass `watch`: the loop cannot be woken without this socket, so its errors must be fatal.
         self._selector.register(self._wake_receiver, EVENT_READ, partial(self._wake_receiver.recv, 4096))
 
     @property
     def is_over(self) -> bool:
-        """Whether the loop has ended, maybe on an error."""
+        """Whether the loop has exited, normally or with an error."""
         return self._over
 
     @property
     def has_lost_descriptors(self) -> bool:
-        """Whether the program has closed the file descriptors. Their numbers may now belong to others."""
-        is_lost = _number_of(self._waker) != self._socket_number
-        return is_lost and self._waker.fileno() >= 0  # looked at last: the loop itself may just close it
+        """Whether the program closed the loop's file descriptors, whose numbers may have been reused."""
+        is_lost = _inode(self._waker) != self._waker_inode
+        return is_lost and self._waker.fileno() >= 0  # checked last: the loop may be closing it
 
     def abandon(self) -> None:
-        """Take no more turns, as they would use the descriptors of others. For other threads.
+        """Stop the loop from another thread, so that it cannot touch reused descriptors.
 
-        Returns when the round that goes on has ended, or after a second: the loop may hang at such a one.
+        Waits for the current round to finish, but only for a second, because it may be blocked on one.
         """
         self._over = True
         until = time.monotonic() + 1.0
         while not (self._sleeps or self._has_stopped) and time.monotonic() < until:
             time.sleep(0.001)
-        time.sleep(0.05)  # trio's thread for input may be about to wait on a descriptor, and cannot be asked
+        time.sleep(0.05)  # trio's I/O thread may be about to poll a descriptor, and cannot be queried
 
     @property
     def shared(self) -> bool:
@@ -149,13 +146,13 @@ class Loop:
         return self._nodes > 1
 
     def call(self, function: Callable[[], object]) -> None:
-        """Call a function in the loop, after those that were given before. May be called from any thread.
+        """Schedule a function in the loop, in FIFO order. Thread-safe.
 
-        Raises `trio.RunFinishedError` if the loop has ended without calling the function.
+        Raises `trio.RunFinishedError` if the loop exited without calling it.
         """
         self._calls.append(function)
         if self._over:
-            with suppress(ValueError):  # not in the queue any more: `run` has called it at its end
+            with suppress(ValueError):  # no longer queued: `run` called it on exit
                 self._calls.remove(function)
                 raise trio.RunFinishedError
         if self._sleeps:
@@ -168,9 +165,9 @@ class Loop:
                     raise trio.RunFinishedError from None
 
     def call_guest(self, function: Callable[[], object]) -> None:
-        """Let the trio run go on, as `call` does.
+        """Schedule the next step of the guest trio run, like `call`.
 
-        If the descriptors are lost, the function is kept instead: a trio run that is deleted closes its own.
+        If the descriptors are lost, keep a reference to it: a garbage-collected run would close them again.
         """
         try:
             self.call(function)
@@ -180,17 +177,17 @@ class Loop:
             self._calls.append(function)
 
     def carry(self, enter: Enter, function: Callable[[], object]) -> None:
-        """Call a function in another event loop, by the end of this round, unless that loop has finished.
+        """Schedule a function in another event loop by the end of this round, unless that loop finished.
 
-        All functions of a short round wake that loop once. Each time costs two switches between threads,
-        which for many nodes would take more time than their turns. Only for the thread of this loop.
+        Calls are batched, because each wakeup costs two thread switches, which with many nodes would outweigh
+        their turns. Not thread-safe.
         """
         self._outgoing.setdefault(enter, []).append(function)
 
     def watch(self, sock: socket.socket, events: int, function: Callable[[], object]) -> None:
-        """Call a function in each round in which a TCP socket is ready. Only for the thread of this loop.
+        """Call `function` in each round in which a TCP socket is ready. Not thread-safe.
 
-        If it raises, the socket is watched no more, and all others are.
+        If it raises, only this socket is unregistered.
         """
 
         def call() -> None:
@@ -203,36 +200,36 @@ class Loop:
         self._selector.register(sock, events, call)
 
     def forget(self, sock: socket.socket) -> None:
-        """Watch a socket no more, if it is watched. It must still be open."""
+        """Unregister a socket if it is registered. It must still be open."""
         with suppress(KeyError):
             self._ready.discard(self._selector.unregister(sock).fd)
 
     def add(self, node: SharedTurns) -> None:
-        """Let a node take turns."""
+        """Start scheduling a node."""
         self._selector.register(node.datagrams.descriptor, EVENT_READ, node.read)
         self._nodes += 1
 
     def remove(self, node: SharedTurns) -> None:
-        """Let a node take no more turns. Its socket must still be open."""
-        # To close the socket would not be enough: a child process has it too, between its fork and its exec.
+        """Stop scheduling a node. Its socket must still be open."""
+        # Closing the socket is not enough, because a child process shares it between fork and exec.
         self._ready.discard(self._selector.unregister(node.datagrams.descriptor).fd)
         self._nodes -= 1
         node.due = node.queued = inf
 
     def expect(self, node: SharedTurns) -> None:
-        """Let a node take a turn at its time `due`."""
+        """Schedule a turn at `node.due`."""
         if node.due < node.queued:
             node.queued = node.due
             heappush(self._queue, (node.due, next(self._number), node))
-            if len(self._queue) > MOST_QUEUED + 2 * self._nodes:
-                self._tidy()
+            if len(self._queue) > MAX_STALE_TIMERS + 2 * self._nodes:
+                self._purge_stale()
 
     def run(self, ended: Callable[[], bool]) -> None:
         """Run until `ended` returns true."""
         try:
             self._run_rounds(ended)
         finally:
-            # Also after an error: tasks in other trio runs wait for these calls.
+            # Flush even after an error, because tasks in other trio runs are waiting for these calls.
             self._over = True
             self._send_outgoing()
             self._has_stopped = True
@@ -246,29 +243,29 @@ class Loop:
         select, calls = self._selector.select, self._calls
         self._now = trio.lowlevel.current_clock().current_time
         while not ended():
-            self._sleeps = True  # before it looks at `calls`: one that is added later wakes it
+            self._sleeps = True  # set before checking `calls`, so that no wakeup is lost
             timeout = 0 if calls else max(0.0, self._next_due() - self._now())
-            ready = select(min(timeout, LONGEST_SLEEP))
+            ready = select(min(timeout, MAX_SLEEP))
             self._sleeps = False
             if self._over:
-                raise OSError(EBADF, "the program has closed the file descriptors of the gossip thread")
+                raise OSError(EBADF, "the program closed the gossip thread's file descriptors")
             round_at = self._now()
             self._run_round(ready, round_at, ended)
             self._send_outgoing()
             self.lag = self._now() - round_at
 
     def _run_round(
-        self, ready: list[tuple[SelectorKey, int]], begun: float, ended: Callable[[], bool]
+        self, ready: list[tuple[SelectorKey, int]], started: float, ended: Callable[[], bool]
     ) -> None:
-        """Let each node that is due or has datagrams take one turn, and make the calls that wait."""
-        self._calls_at, self._outgoing_at = begun + CALLS_INTERVAL, begun + OUTGOING_INTERVAL
+        """Run one turn for each due or readable node, then the queued calls."""
+        self._calls_at, self._outgoing_at = started + CALLS_INTERVAL, started + OUTGOING_INTERVAL
         self._ready = {key.fd for key, _events in ready}
-        # Timers first. Otherwise some nodes would read answers of this very round, and be a step ahead of the
-        # others: nodes that start together would join in waves.
-        for node in self._due(begun):
+        # Timers first. Otherwise some nodes would receive replies sent in this round and get a step ahead, so
+        # that nodes started together would join in waves.
+        for node in self._due(started):
             if node.datagrams.descriptor not in self._ready:
-                # In a long round, the ack that the node waits for may have come since.
-                node.datagrams.is_empty = self._now() - begun < FRESH
+                # In a long round, an awaited ack may have arrived since the select.
+                node.datagrams.is_empty = self._now() - started < EMPTY_SOCKET_TTL
                 node.take()
                 self._interrupt_if_due()
         for key, _events in ready:
@@ -293,11 +290,11 @@ class Loop:
     def _send_outgoing(self) -> None:
         while self._outgoing:
             enter, functions = self._outgoing.popitem()
-            with suppress(RuntimeError):  # it has finished
+            with suppress(RuntimeError):  # the target loop has finished
                 enter(partial(_call_all, functions))
 
     def _due(self, now: float) -> list[SharedTurns]:
-        """Remove the nodes that are due by now from the queue, and return them."""
+        """Pop and return the nodes that are due."""
         due: list[SharedTurns] = []
         while self._next_due() <= now:
             node = heappop(self._queue)[2]
@@ -305,14 +302,14 @@ class Loop:
             due.append(node)
         return due
 
-    def _tidy(self) -> None:
-        """Remove outdated entries. Otherwise they might stay for a day, until they come to the front."""
-        standing = {entry[2]: entry for entry in self._queue if entry[0] == entry[2].queued < inf}
-        self._queue[:] = standing.values()
+    def _purge_stale(self) -> None:
+        """Purge stale entries, which could otherwise take a day to reach the top of the heap."""
+        current = {entry[2]: entry for entry in self._queue if entry[0] == entry[2].queued < inf}
+        self._queue[:] = current.values()
         heapify(self._queue)
 
     def _next_due(self) -> float:
-        """Returns when the first node is due. Its entry is then at the front of the queue."""
+        """Return the earliest deadline, leaving its entry at the top of the heap."""
         queue = self._queue
         while queue:
             at, _, node = queue[0]
@@ -327,15 +324,12 @@ class Loop:
 
 
 def host(main: Callable[[], Awaitable[None]]) -> None:
-    """Run a `Loop` in this thread, and an async function in a trio run that is its guest.
-
-    Returns when the function has ended, and raises what it raises.
-    """
+    """Run a `Loop` in this thread until `main`, run by trio in guest mode, returns or raises."""
     loop = Loop()
     outcomes: list[Any] = []
 
     async def guest() -> None:
-        loop_here.set(loop)
+        current_loop.set(loop)
         await main()
 
     trio.lowlevel.start_guest_run(
@@ -348,8 +342,8 @@ def host(main: Callable[[], Awaitable[None]]) -> None:
     outcomes[0].unwrap()
 
 
-def _number_of(sock: socket.socket) -> int:
-    """Returns what tells an open socket from the next one with its descriptor, 0 where there is nothing."""
+def _inode(sock: socket.socket) -> int:
+    """Return the socket's inode number, which reveals descriptor reuse, or 0 if unavailable."""
     try:
         return os.fstat(sock.fileno()).st_ino
     except OSError:
@@ -361,54 +355,51 @@ def _call_all(functions: list[Callable[[], object]]) -> None:
     for function in functions:
         try:
             function()
-        except BaseException as error:  # the others must be called all the same
+        except BaseException as error:  # the remaining functions must still run
             errors.append(error)
     if errors:
         raise errors[0]
 
 
-loop_here: trio.lowlevel.RunVar[Loop | None] = trio.lowlevel.RunVar("gossipgroups.loop", default=None)
-"""The loop of which this trio run is a guest, `None` in other trio runs."""
+current_loop: trio.lowlevel.RunVar[Loop | None] = trio.lowlevel.RunVar("gossipgroups.loop", default=None)
+"""The loop that hosts this trio run, or `None` in other trio runs."""
 
 
 def call_in(token: trio.lowlevel.TrioToken, function: Callable[[], object]) -> None:
-    """Call a function in a trio run: at once if it is the current one, otherwise soon.
+    """Call a function in a trio run: immediately if it is the current run, otherwise soon.
 
     Does nothing if that run has finished.
     """
-    here: trio.lowlevel.TrioToken | None = None
+    current: trio.lowlevel.TrioToken | None = None
     with suppress(RuntimeError):  # called outside of any trio run
-        here = trio.lowlevel.current_trio_token()
-    if here is token:
+        current = trio.lowlevel.current_trio_token()
+    if current is token:
         function()
     else:
         call_soon(token.run_sync_soon, function)
 
 
 def call_soon(enter: Enter, function: Callable[[], object]) -> None:
-    """Call a function in another event loop soon, unless that has finished.
-
-    From the gossip loop, all functions of a short round go there together.
-    """
+    """Schedule a function in another event loop, unless it finished. The gossip loop batches these calls."""
     loop: Loop | None = None
     with suppress(RuntimeError):  # called outside of any trio run
-        loop = loop_here.get()
+        loop = current_loop.get()
     if loop is not None and not loop.is_over:
         loop.carry(enter, function)
     else:
-        with suppress(RuntimeError):  # it has finished
+        with suppress(RuntimeError):  # the target loop has finished
             enter(function)
 
 
-def entry_here() -> Callable[[Callable[[], object]], None]:
-    """Returns a function with which other threads can call functions in the current trio run."""
-    loop = loop_here.get()
+def threadsafe_scheduler() -> Callable[[Callable[[], object]], None]:
+    """Return a thread-safe function that schedules calls in the current trio run."""
+    loop = current_loop.get()
     return trio.lowlevel.current_trio_token().run_sync_soon if loop is None else loop.call
 
 
 def turns_of(datagrams: Datagrams, turn: Callable[[], float], slack: float) -> Turns:
-    """Returns the turns of a node: in the gossip thread, those that share its loop."""
-    loop = loop_here.get()
+    """Return a turn scheduler for a node, using the shared loop when in the gossip thread."""
+    loop = current_loop.get()
     if loop is not None and isinstance(datagrams, KernelDatagrams):
         return SharedTurns(loop, datagrams, turn, slack)
     return Turns(datagrams, turn)

@@ -1,14 +1,8 @@
-"""The gossip thread: the background thread in which all coordinators of a process run.
+"""The gossip thread: the background thread that runs all coordinators in a process.
 
-In a thread of its own, the protocol goes on when the application's loop hangs. The thread starts with the
-first coordinator and ends with the last. It is a daemon, so a coordinator that was never stopped does not
-keep the process alive. If the thread cannot start, the coordinators that wait for it fail, and the next one
-tries again.
-
-Lets coordinators that a program opens together begin together.
-
-The program hands them to the gossip thread one by one. If each began at once, they would join in waves. Each
-wave would then have to learn of the later ones from rumours and repairs, which doubles the time of the start.
+A dedicated thread keeps the protocol running while the application's loop is blocked. It starts with the
+first coordinator and exits with the last. It is a daemon, so a coordinator that is never stopped does not
+keep the process alive. If it cannot start, the waiting coordinators fail and the next one retries.
 """
 
 from __future__ import annotations
@@ -27,35 +21,39 @@ from gossipgroups.errors import InvalidValue
 from gossipgroups.green_threads import describe_patch
 from gossipgroups.logs import logger
 from gossipgroups.transport.reactor.futures import Future
-from gossipgroups.transport.reactor.loop import Loop, host, loop_here
+from gossipgroups.transport.reactor.loop import Loop, current_loop, host
 
-QUIET, LONGEST_QUIET = 0.002, 0.05
-"""All begin when none has arrived for `QUIET` seconds times the number that wait, at most `LONGEST_QUIET`. A
-program that has opened many may just be pausing, as for its garbage collector."""
-LONGEST = 1.0
-"""Seconds after which they begin even if more keep coming."""
+QUIET_PERIOD, MAX_QUIET_PERIOD = 0.002, 0.05
+"""The gate opens after no arrivals for this many seconds per waiting task, up to the maximum. The delay
+scales because a program that opens many coordinators may pause, for example for garbage collection."""
+MAX_START_DELAY = 1.0
+"""Seconds after which the gate opens even if tasks keep arriving."""
 
 
 class StartGate:
-    """Holds back the tasks of one trio run while more of them arrive."""
+    """Batches the startup of coordinators that are opened together.
+
+    They reach the gossip thread one by one. Starting each immediately would make them join in waves, which
+    learn of each other only through gossip and anti-entropy, doubling the startup time.
+    """
 
     def __init__(self) -> None:
         self._waiting = trio.lowlevel.ParkingLot()
         self._arrived = 0
 
     async def wait(self) -> None:
-        """Wait until no other task has arrived for a moment. All go on in the same step of the trio run."""
+        """Wait until arrivals pause, then release all tasks in the same scheduler step."""
         self._arrived += 1
         if self._arrived > 1:
             await self._waiting.park()
             return
         try:
-            with trio.move_on_after(LONGEST):
+            with trio.move_on_after(MAX_START_DELAY):
                 seen = 0
                 while seen < self._arrived:
                     seen = self._arrived
-                    await trio.sleep(min(seen * QUIET, LONGEST_QUIET))
-                    # Tasks that were handed over during a pause of the process start only now.
+                    await trio.sleep(min(seen * QUIET_PERIOD, MAX_QUIET_PERIOD))
+                    # Tasks submitted while the process was paused have yet to start.
                     await trio.lowlevel.checkpoint()
                     await trio.lowlevel.checkpoint()
         finally:
@@ -68,20 +66,20 @@ Abandon = Callable[[BaseException], None]
 
 
 def start(thread: threading.Thread) -> None:
-    """Start a thread. Raises `OSError` if the system allows no more."""
+    """Start a thread. Raises `OSError` at the system's thread limit."""
     try:
         thread.start()
     except RuntimeError as error:
         raise OSError(
-            EAGAIN, f"thread {thread.name!r} cannot be started ({error}): end other threads"
+            EAGAIN, f"thread {thread.name!r} cannot be started ({error}): reduce the number of threads"
         ) from error
 
 
-class _Here(threading.local):
+class _ThreadState(threading.local):
     is_gossip_thread = False
 
 
-_here = _Here()
+_thread_state = _ThreadState()
 
 
 class _Job(NamedTuple):
@@ -142,7 +140,7 @@ class GossipThread:
                 yield self._pending.popleft()
 
     def _host(self) -> None:
-        _here.is_gossip_thread = True
+        _thread_state.is_gossip_thread = True
         try:
             host(self._main)
         except BaseException as error:
@@ -151,11 +149,11 @@ class GossipThread:
             else:
                 self._token.set_exception(error)  # the loop could not start: too many open files, for example
             if self._loop is not None and self._loop.has_lost_descriptors:
-                # If the thread ended, its sockets would close descriptors that others have now.
+                # On exit, the thread's sockets would close descriptors that have been reused.
                 threading.Event().wait()
 
     def _break(self, error: BaseException) -> None:
-        """End all coordinators that run here, such as when the program has closed all file descriptors."""
+        """Fail all coordinators in this thread, for example after the program closed its descriptors."""
         broken: list[_Job] = []
         if not self._is_closed:  # otherwise the submitters withdraw their jobs and start another thread
             self._is_closed = True
@@ -164,7 +162,7 @@ class GossipThread:
         broken += running
         if broken:
             logger.error(
-                "the gossip thread has ended, and %(count)d coordinator(s) with it",
+                "the gossip thread exited, terminating %(count)d coordinator(s)",
                 count=len(broken),
                 exc_info=error,
             )
@@ -173,7 +171,7 @@ class GossipThread:
 
     async def _main(self) -> None:
         self._gate = StartGate()
-        self._loop = loop_here.get()
+        self._loop = current_loop.get()
         async with trio.open_nursery() as self._nursery:
             self._start_pending()
             self._token.set_result(trio.lowlevel.current_trio_token())
@@ -204,7 +202,7 @@ _current_lock = threading.RLock()
 
 
 def spawn(run: Callable[[], Awaitable[None]], abandon: Abandon) -> None:
-    """Run an async function in the gossip thread, which is started if there is none.
+    """Run an async function in the gossip thread, starting the thread if necessary.
 
     `abandon` is called with an error if the thread ends before the function.
 
@@ -220,8 +218,8 @@ def spawn(run: Callable[[], Awaitable[None]], abandon: Abandon) -> None:
 
 
 def is_current() -> bool:
-    """Returns whether this is the gossip thread."""
-    return _here.is_gossip_thread
+    """Return whether this is the gossip thread."""
+    return _thread_state.is_gossip_thread
 
 
 def _after_fork() -> None:

@@ -1,6 +1,6 @@
-"""Decides when a node takes its turns: when its socket has datagrams, and when its next deadline has come.
+"""Schedules a node's turns. A turn is one receive, tick and send cycle.
 
-An error in a turn ends that node, and no other.
+It runs when the socket is readable or the node's deadline expires. An error terminates only that node.
 """
 
 from __future__ import annotations
@@ -13,14 +13,14 @@ import trio
 from gossipgroups.transport.udp.interface import Datagrams
 
 SLACK = 0.1
-"""Share of a probe period by which nodes of one thread may wake up late, in order to wake up together. To
-wake up costs as much time as a turn."""
+"""Timer slack, as a fraction of the probe period. Nodes that share a thread coalesce their wakeups, because a
+wakeup costs as much as a turn."""
 
 
 class Turns:
-    """The turns of one node, taken in a trio task.
+    """Runs one node's turns in a trio task.
 
-    `turn` takes one. It returns when the next one is due, on trio's clock, or infinity for never.
+    `turn` runs a turn and returns the next deadline on trio's clock, or infinity if there is none.
     """
 
     def __init__(self, datagrams: Datagrams, turn: Callable[[], float]) -> None:
@@ -29,29 +29,29 @@ class Turns:
         self._datagrams = datagrams
         self._turn = turn
         self._sleep = trio.CancelScope()
-        self._defect: Exception | None = None
+        self._error: Exception | None = None
 
     @property
     def slack(self) -> float:
-        """Seconds by which a turn may be late, so that nodes of one thread wake up together."""
+        """Seconds by which a turn may be delayed to coalesce wakeups."""
         return 0.0
 
     @property
     def lag(self) -> float:
-        """Seconds that a datagram may wait until another node of this thread reads it."""
+        """Seconds that a datagram may wait before another node in this thread reads it."""
         return 0.0
 
     async def run(self) -> None:
-        """Take turns until `end`, the first at once. Raises the error of a turn."""
+        """Run turns, starting immediately, until `end` is called. Propagates errors from turns."""
         self.take()
         await self.wait()
-        if self._defect is not None:
-            raise self._defect
+        if self._error is not None:
+            raise self._error
 
     async def wait(self) -> None:
-        """Take the turns after the first."""
+        """Run all turns after the first."""
         while not self.ended.is_set():
-            # One scope for many turns: to move its deadline costs less than to make a new one each time.
+            # Reuse the scope, because moving its deadline is cheaper than creating a new one.
             with trio.CancelScope(deadline=self.due) as self._sleep:
                 while not self.ended.is_set():
                     await self._datagrams.readable()
@@ -60,7 +60,7 @@ class Turns:
                 self.take()
 
     def take(self) -> None:
-        """Take a turn. An error ends the turns."""
+        """Run a turn, stopping the scheduler if it raises."""
         if self.ended.is_set():
             return
         try:
@@ -69,22 +69,22 @@ class Turns:
             self.end(error)
 
     def act(self) -> None:
-        """Take a turn, also if none is due. Raises its error."""
+        """Run a turn unconditionally, propagating any error."""
         self.due = self._turn()
         self.moved()
 
     def ask(self, now: float) -> None:
-        """Let the node take a turn soon. It takes one turn for all calls of the same moment."""
+        """Request a turn soon. Simultaneous requests are coalesced."""
         self.due = now
         self.moved()
 
     def moved(self) -> None:
-        """Tell the loop or task that `due` has changed."""
+        """Notify the scheduler that `due` has changed."""
         if self.due != self._sleep.deadline:
             self._sleep.deadline = self.due
 
-    def end(self, defect: Exception | None = None) -> None:
-        """Take no more turns. `run` then raises the `defect`, if there is one."""
-        self._defect = self._defect or defect
+    def end(self, error: Exception | None = None) -> None:
+        """Stop running turns, and make `run` raise `error` if given."""
+        self._error = self._error or error
         self.ended.set()
         self._sleep.cancel()

@@ -1,6 +1,6 @@
-"""The interface of the TCP connections between processes, on which nothing is ever sent.
+"""The interface to the idle TCP connections between processes.
 
-The protocol decides which ones there are, and what their ends mean (`protocol/swim/connections.py`).
+`protocol/swim/connections.py` decides which connections to open and how to interpret their closure.
 """
 
 from __future__ import annotations
@@ -18,22 +18,22 @@ def tcp_boundary(*, strict: bool = False) -> ErrorBoundary:
 
 
 class Connections(Protocol):
-    """The connections of one coordinator."""
+    """One coordinator's TCP connections."""
 
     port: int
-    """The TCP port at which its process accepts those of others."""
+    """The port on which this process listens."""
 
     def use(self, changed: Callable[[], object]) -> None:
-        """Begin. `changed` is called when `changes` has something new, in the trio run of the coordinator."""
+        """Register a callback that runs, in the coordinator's trio run, when `changes` has new entries."""
 
     def hold(self, wanted: Sequence[Attempt]) -> None:
-        """Begin the attempts that are new, and end all other connections.
+        """Open the connections that are new in `wanted`, and close those absent from it.
 
         Does nothing if it is called with the same object again.
         """
 
     def changes(self) -> list[tuple[Attempt, Change]]:
-        """Returns what has become of the connections since the last call, in order."""
+        """Return the connection state changes since the last call, in order."""
 
     def close(self) -> None:
-        """End all connections of this coordinator."""
+        """Close all of this coordinator's connections."""

@@ -1,7 +1,7 @@
-"""TCP connections of the operating system, for the loop of the gossip thread.
+"""Kernel TCP connections, driven by the gossip thread's loop.
 
-All coordinators of a process that are bound to the same host share one listener. It is closed with the last
-of them, and so are the connections that it has accepted. To others, that is the end of the process.
+Coordinators in a process that bind the same host share one listener. When the last one stops, the listener
+and its accepted connections close, which peers interpret as the process exiting.
 """
 
 from __future__ import annotations
@@ -22,31 +22,31 @@ from gossipgroups.logs import logger
 from gossipgroups.protocol.ids import Address
 from gossipgroups.protocol.swim.connections import Attempt, Change
 from gossipgroups.transport.forks import close_in_child
-from gossipgroups.transport.reactor.loop import Loop, loop_here
+from gossipgroups.transport.reactor.loop import Loop, current_loop
 from gossipgroups.transport.udp.interface import Datagrams, family, numeric
 from gossipgroups.transport.udp.kernel import KernelDatagrams
 
-MOST_ACCEPTED = 64
-"""Connections that a listener holds. It needs about `Config.connections`. If there are more, one of the host
-with the most connections gives way."""
+MAX_ACCEPTED = 64
+"""Limit on accepted connections; about `Config.connections` are expected. At the limit, the host with the
+most connections loses one."""
 
 
 class Listener:
-    """Accepts the connections of other processes, and holds them until they end."""
+    """Accepts connections from other processes, and keeps them open until the peer disconnects."""
 
     def __init__(self, loop: Loop, host: str, port: int) -> None:
         self.users = 0
-        """The coordinators that share it."""
+        """Number of coordinators sharing this listener."""
         self._is_paused = False
         self._loop = loop
         self._accepted: dict[socket.socket, str] = {}
-        """The accepted connections, the oldest first, and the hosts that they come from."""
+        """Accepted connections and their source hosts, oldest first."""
         try:
             self._socket = _listen(Address(host, port))
         except OSError:
             if not port:
                 raise
-            self._socket = _listen(Address(host, 0))  # other processes of this host have the same settings
+            self._socket = _listen(Address(host, 0))  # another local process may have the same settings
         self.port: int = self._socket.getsockname()[1]
         loop.watch(self._socket, EVENT_READ, self._accept)
 
@@ -58,7 +58,7 @@ class Listener:
         self._accepted.clear()
 
     def resume(self) -> None:
-        """Accept connections again, if there was no descriptor left for one."""
+        """Resume accepting after running out of file descriptors."""
         if self._is_paused:
             self._is_paused = False
             self._loop.watch(self._socket, EVENT_READ, self._accept)
@@ -66,34 +66,34 @@ class Listener:
     def _accept(self) -> None:
         try:
             sock, source = self._socket.accept()
-        except (BlockingIOError, ConnectionError):  # it has ended already
+        except (BlockingIOError, ConnectionError):  # the peer already disconnected
             return
-        except OSError:  # there is no descriptor left, for example: the loop must not spin
+        except OSError:  # probably out of descriptors; pause so that the loop does not spin
             self._is_paused = True
             self._loop.forget(self._socket)
             return
         close_in_child(sock)
-        if len(self._accepted) >= MOST_ACCEPTED:
+        if len(self._accepted) >= MAX_ACCEPTED:
             [(busiest, _)] = Counter(self._accepted.values()).most_common(1)
             if busiest == source[0]:
                 sock.close()
                 return
-            self._drop(next(each for each, host in self._accepted.items() if host == busiest))
+            self._drop(next(peer for peer, host in self._accepted.items() if host == busiest))
         with suppress(OSError):  # it may have been reset by now
             sock.setblocking(False)
-            sock.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)  # or those of dead hosts would stay
+            sock.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)  # reap connections from dead hosts
         self._accepted[sock] = source[0]
         self._loop.watch(sock, EVENT_READ, partial(self._drop, sock))
 
     def _drop(self, sock: socket.socket) -> None:
-        """Close a connection that has ended, or on which somebody sends, as no coordinator does."""
+        """Close a connection on EOF or on data, which coordinators never send."""
         if self._accepted.pop(sock, None) is not None:
             self._loop.forget(sock)
             sock.close()
 
 
 class KernelConnections:
-    """The connections of one coordinator. See `Connections` for its methods."""
+    """The `Connections` implementation for kernel sockets."""
 
     def __init__(self, loop: Loop, listeners: dict[str, Listener], host: str) -> None:
         self._loop = loop
@@ -104,7 +104,7 @@ class KernelConnections:
         self._wanted: Sequence[Attempt] = ()
         self._sockets: dict[Attempt, socket.socket] = {}
         self._changes: list[tuple[Attempt, Change]] = []
-        self._changed: Callable[[], object] = _nothing
+        self._changed: Callable[[], object] = _noop
 
     def use(self, changed: Callable[[], object]) -> None:  # noqa: D102
         self._changed = changed
@@ -113,9 +113,9 @@ class KernelConnections:
         self._listeners[self._host].resume()
         if wanted is self._wanted:
             return
-        new = [each for each in wanted if each not in self._wanted]
+        new = [attempt for attempt in wanted if attempt not in self._wanted]
         self._wanted = wanted
-        for attempt in [each for each in self._sockets if each not in wanted]:
+        for attempt in [attempt for attempt in self._sockets if attempt not in wanted]:
             self._drop(attempt)
         for attempt in new:
             self._connect(attempt)
@@ -127,7 +127,7 @@ class KernelConnections:
         return changes
 
     def close(self) -> None:  # noqa: D102
-        self._changed = _nothing
+        self._changed = _noop
         for attempt in list(self._sockets):
             self._drop(attempt)
         listener = self._listeners[self._host]
@@ -139,7 +139,7 @@ class KernelConnections:
     def _connect(self, attempt: Attempt) -> None:
         try:
             sock = socket.socket(family(attempt.listener), socket.SOCK_STREAM)
-        except OSError:  # there is no descriptor left
+        except OSError:  # out of file descriptors
             self._after_turn(partial(self._report, attempt, Change.FAILED))
             return
         close_in_child(sock)
@@ -166,7 +166,7 @@ class KernelConnections:
         if error:
             self._end(attempt, _change_of(error))
         elif numeric(sock.getsockname()) == attempt.listener:
-            # Nobody listens there. The kernel has given the socket that port, and connected it with itself.
+            # TCP self-connect: the port was free, and the kernel chose it as the source port.
             self._end(attempt, Change.REFUSED)
         else:
             self._loop.forget(sock)
@@ -201,11 +201,8 @@ class KernelConnections:
 
 
 def open_connections(datagrams: Datagrams, config: Config) -> KernelConnections | None:
-    """Returns the connections of a coordinator. `None` if it has none, or cannot listen.
-
-    `datagrams` is its UDP socket.
-    """
-    loop = loop_here.get()
+    """Return TCP connections for a UDP socket's coordinator, or `None` if disabled or unavailable."""
+    loop = current_loop.get()
     if not config.connections or loop is None or not isinstance(datagrams, KernelDatagrams):
         return None
     host, listeners = datagrams.address.host, _listeners.get()
@@ -217,7 +214,7 @@ def open_connections(datagrams: Datagrams, config: Config) -> KernelConnections 
             listeners[host] = Listener(loop, host, config.listener_port)
         except OSError as error:
             logger.info(
-                "no TCP port on %(address)s, so others notice later if this process dies: %(error)s",
+                "cannot listen for TCP on %(address)s, so peers will detect a crash more slowly: %(error)s",
                 address=host,
                 error=error,
             )
@@ -228,21 +225,20 @@ def open_connections(datagrams: Datagrams, config: Config) -> KernelConnections 
 _listeners: trio.lowlevel.RunVar[dict[str, Listener] | None] = trio.lowlevel.RunVar(
     "gossipgroups.listeners", default=None
 )
-"""The listeners of the coordinators in this trio run, by the host that they are bound to."""
+"""This trio run's listeners, by bound host."""
 
 
 def _listen(address: Address) -> socket.socket:
-    """Returns a listening socket."""
     sock = socket.socket(family(address), socket.SOCK_STREAM)
     try:
         close_in_child(sock)
         sock.setblocking(False)
         if sock.family == socket.AF_INET6:
             sock.setsockopt(socket.IPPROTO_IPV6, socket.IPV6_V6ONLY, 1)
-        if os.name == "posix":  # a restarted process gets its port back at once; on Windows it could share it
+        if os.name == "posix":  # allows an immediate rebind on restart; on Windows it would share the port
             sock.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
         sock.bind(address)
-        sock.listen(MOST_ACCEPTED)
+        sock.listen(MAX_ACCEPTED)
     except BaseException:
         sock.close()
         raise
@@ -253,5 +249,5 @@ def _change_of(error: int) -> Change:
     return Change.REFUSED if error == errno.ECONNREFUSED else Change.FAILED
 
 
-def _nothing() -> None:
-    """Stands in for `changed` before `use`."""
+def _noop() -> None:
+    """The placeholder callback until `use` is called."""

@@ -1,4 +1,4 @@
-"""Binds the UDP sockets of all nodes: those of the kernel, or of a network that a test has given to trio."""
+"""Binds and configures kernel UDP sockets."""
 
 from __future__ import annotations
 
@@ -24,15 +24,11 @@ _IPV6_ADDR_PREFERENCES, _IPV6_PREFER_SRC_PUBLIC = 72, 2
 async def open_datagrams(
     bind: Address, nursery: trio.Nursery, receive_buffer: int = RECEIVE_BUFFER
 ) -> Datagrams:
-    """Bind a UDP address.
+    """Bind a UDP socket to a numeric address.
 
-    - `bind`: a numeric address. An IPv6 address receives only IPv6, even `::`, so that each peer has one
-      address.
-    - `nursery`: if a test has replaced the network of trio's sockets, tasks run here until `close`.
-    - `receive_buffer`: in bytes. The kernel may give less.
-
-    Raises `InvalidValue` if the address is not numeric, and `OSError`, which names the address, if it cannot
-    be bound.
+    IPv6 sockets are IPv6-only, even on `::`, so that each peer has one address. The kernel may grant fewer
+    than `receive_buffer` bytes. Raises `InvalidValue` for a non-numeric address, and `OSError`, with the
+    address in its message, if binding fails.
     """
     pack_address(bind)
     try:
@@ -49,16 +45,16 @@ async def open_datagrams(
 
 
 def wildcard_for(bind: Address, seeds: Iterable[Address]) -> Address:
-    """Returns the address to bind. A wildcard is replaced by one of IPv4 or IPv6, as the seeds need it."""
+    """Return the address to bind, switching a wildcard to the seeds' address family if necessary."""
     families = {family(seed) for seed in seeds}
     if not ip_address(bind.host).is_unspecified or not families or family(bind) in families:
         return bind
     return Address("0.0.0.0" if family(bind) == socket.AF_INET6 else "::", bind.port)  # noqa: S104
 
 
-def prefer_lasting(sock: socket.socket) -> None:
-    """Send from an IPv6 address that lasts, not from one that the system replaces every day for privacy."""
-    with suppress(OSError):  # a sandbox may forbid it: then the system chooses
+def prefer_stable_address(sock: socket.socket) -> None:
+    """Prefer a stable IPv6 source address to a temporary privacy address, which rotates daily."""
+    with suppress(OSError):  # if a sandbox forbids this, the system default applies
         if sock.family == socket.AF_INET6 and sys.platform == "linux":
             sock.setsockopt(socket.IPPROTO_IPV6, _IPV6_ADDR_PREFERENCES, _IPV6_PREFER_SRC_PUBLIC)
 
@@ -74,12 +70,11 @@ async def _bind_trio(sock: trio.socket.SocketType, bind: Address, nursery: trio.
 
 def _bind_kernel(sock: socket.socket, bind: Address, receive_buffer: int) -> Datagrams:
     try:
-        prefer_lasting(sock)
+        prefer_stable_address(sock)
         if sock.family == socket.AF_INET6:
             sock.setsockopt(socket.IPPROTO_IPV6, socket.IPV6_V6ONLY, 1)
         elif sys.platform == "linux":
-            # Routers may fragment what is too long for a link. Otherwise they drop it and say so, which many
-            # firewalls drop in turn.
+            # Allow fragmentation, because path MTU discovery relies on ICMP, which many firewalls drop.
             with suppress(OSError):  # a sandbox may forbid it
                 sock.setsockopt(socket.IPPROTO_IP, IP_MTU_DISCOVER, IP_PMTUDISC_DONT)
         sock.bind(bind)

@@ -1,7 +1,7 @@
-"""The interface of a bound UDP socket: receives and sends datagrams, and reports closed ports.
+"""The interface to a bound UDP socket, which sends and receives datagrams and reports closed ports.
 
-Datagrams are returned as they came, also empty and oversize ones. Errors of the network never raise. The
-datagram is lost then, and the protocol makes up for that.
+Datagrams are returned unmodified, even if empty or oversized. Network errors never raise: they count as
+packet loss, which the protocol tolerates.
 """
 
 from __future__ import annotations
@@ -13,69 +13,67 @@ from typing import Protocol
 from gossipgroups.protocol.ids import Address
 
 MAX_BATCH = 1024
-"""How many datagrams, or closed ports, one call returns. During a flood, timers must still get their turn."""
+"""Limit on datagrams or closed-port reports per call, so that a flood cannot starve timers."""
 
 QUOTED = 64
-"""How many bytes are returned of a datagram that was sent to a closed port. They contain its header."""
+"""Bytes of the original datagram returned with a closed-port report: enough for its header."""
 
 RECEIVE_BUFFER = 4 * 1024 * 1024
-"""Size to ask the kernel for, in bytes. Datagrams that arrive while the process is stopped should not be
-lost."""
+"""Requested receive buffer size in bytes. Large, to retain datagrams while the process is paused."""
 
 
 class Datagrams(Protocol):
-    """A bound UDP socket, for the tasks of one trio run."""
+    """A bound UDP socket, for use within one trio run."""
 
     @property
     def address(self) -> Address:
-        """The local address that is bound. After a bind to port 0, it has the port that the system chose."""
+        """The bound local address, with the actual port if port 0 was requested."""
 
     @property
     def crashed(self) -> bool:
-        """Whether the program has crashed on a simulated network, so that nobody waits for its leave."""
+        """Whether a simulated crash occurred, in which case shutdown does not wait for the leave."""
 
     @property
     def stalled(self) -> bool:
-        """Whether a simulated network has frozen this process, so that its node takes no turns."""
+        """Whether a simulated network has paused this process, so that its node runs no turns."""
 
     def receive(self) -> list[tuple[bytes, Address]]:
-        """Returns the datagrams that wait, the oldest first, each with its source. Does not block.
+        """Return up to `MAX_BATCH` queued datagrams and their sources, oldest first, without blocking.
 
-        At most `MAX_BATCH`: after a full list, more may wait. Empty after `close`.
+        More may remain after a full batch. Returns an empty list after `close`.
         """
 
     def send(self, datagram: bytes, address: Address) -> bool:
         """Send one datagram to a numeric address of the bound family. Does not block.
 
-        Returns false if the datagram was not sent: the buffer is full, the address is not reachable, the
-        datagram is too long for UDP, or the socket is closed. Even after true, it may get lost.
+        Returns false if the buffer is full, the address is unreachable, the datagram is too long for UDP, or
+        the socket is closed. True does not guarantee delivery.
         """
 
     def refused(self) -> list[tuple[Address, bytes]]:
-        """Returns the addresses whose ports were reported closed since the last call, at most `MAX_BATCH`.
+        """Return up to `MAX_BATCH` addresses whose ports were reported closed since the last call.
 
-        Each comes with the first bytes of the datagram that was sent there, as many as the report quotes, at
-        most `QUOTED`. A report proves nothing: over a network it is an ICMP message, which firewalls send,
-        too, and which others can forge. Always empty on systems without such reports.
+        Each comes with up to `QUOTED` bytes of the original datagram. Reports are only hints, because
+        firewalls also send these ICMP messages and attackers can forge them. Empty where unsupported.
         """
 
     async def readable(self) -> None:
         """Wait until `receive` or `refused` may return something. Always a checkpoint, and can be cancelled.
 
-        Sometimes returns although there is nothing. Raises `trio.ClosedResourceError` if the socket is closed
-        before or meanwhile, and `trio.BusyResourceError` if another task waits already.
+        May wake spuriously. Raises `trio.ClosedResourceError` if the socket is or becomes closed, and
+        `trio.BusyResourceError` if another task is already waiting.
         """
 
     def close(self) -> None:
-        """Close the socket, and end a `readable` that waits. May be called again."""
+        """Close the socket and interrupt a pending `readable`. Idempotent."""
 
 
 @lru_cache(maxsize=4096)
 def numeric(sockaddr: tuple[str, int] | tuple[str, int, int, int]) -> Address:
-    """Returns the address that a socket gives, without the flow label and scope of IPv6."""
+    """Convert a socket address to an `Address`, dropping the IPv6 flow label and scope."""
     return Address(sockaddr[0], sockaddr[1])
 
 
 def family(address: Address) -> socket.AddressFamily:
-    """Returns whether an address is of IPv4 or IPv6, as sockets name it."""
+    """Return the socket address family of an address."""
     return socket.AF_INET6 if ":" in address.host else socket.AF_INET

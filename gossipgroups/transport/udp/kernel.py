@@ -1,7 +1,7 @@
-"""A UDP socket of the operating system, with the kernel's reports of closed ports.
+"""A kernel UDP socket that also reports ICMP "port unreachable" errors.
 
-The kernel reports an error of an earlier datagram at the next call, whatever that is about. So the call is
-repeated, and the datagram at hand is not lost.
+The kernel reports an earlier datagram's error on the next, unrelated socket call. Failed calls are therefore
+retried, so that the current datagram is not lost.
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ from gossipgroups.transport.udp.interface import MAX_BATCH, QUOTED, RECEIVE_BUFF
 from gossipgroups.transport.udp.send_reserve import SendReserve
 
 _MAX_READ = 65_535
-"""No UDP datagram is longer. A smaller buffer would save nothing, and on Windows cause errors."""
+"""The maximum UDP datagram size. A smaller buffer saves nothing, and causes errors on Windows."""
 _SEND_TRIES = 3
 
 # From linux/in.h, linux/in6.h and linux/errqueue.h; the socket module does not name them before 3.14.
@@ -34,7 +34,7 @@ ERROR_SPACE = 256  # an extended error and an IPv6 address take 64 bytes with th
 
 
 class KernelDatagrams:
-    """Datagrams over a bound socket of the operating system. `close` closes the socket, too.
+    """The `Datagrams` implementation for a bound kernel socket. Takes ownership of the socket.
 
     On Linux, `refused` reads the kernel's error queue. On other systems it is always empty.
     """
@@ -46,15 +46,15 @@ class KernelDatagrams:
         sock.setblocking(False)
         self.address: Address = numeric(sock.getsockname())
         self._socket = sock
-        self._hears_refusals = hear_errors(sock)
+        self._has_error_queue = hear_errors(sock)
         close_in_child(sock)
-        self._errors_wait = False
+        self._errors_pending = False
         self.descriptor: int = sock.fileno()
-        """The file descriptor, for a selector in place of `readable`. Valid until `close`."""
+        """The file descriptor, for use with a selector instead of `readable`. Valid until `close`."""
         self.woken: bool = False
         """Whether the socket has become readable since the last `receive`."""
         self.is_empty: bool = False
-        """Whether a selector has just found nothing to read. The next `receive` then does not look again."""
+        """Whether a selector just found the socket empty, so that `receive` can skip one system call."""
         _request_receive_buffer(sock, receive_buffer)
         self._reserve = SendReserve(sock) if sys.platform == "linux" else None
 
@@ -70,17 +70,16 @@ class KernelDatagrams:
             except BlockingIOError:
                 break
             except OSError:
-                # This is about a datagram that was sent, so there may be more to read. Windows reports
-                # ECONNRESET, without the address.
+                # The error refers to a sent datagram, so keep reading. Windows reports ECONNRESET without the
+                # address.
                 if self._socket.fileno() < 0:
                     break
-                self._errors_wait = self._hears_refusals
+                self._errors_pending = self._has_error_queue
             else:
                 received.append((datagram, numeric(source)))
         if self.woken and not received:
-            # The socket was readable without a datagram, so there is an error. If it were left in its queue,
-            # the socket would stay readable, and the loop would never sleep.
-            self._errors_wait = self._hears_refusals
+            # Readable without data means a queued error. Unless it is drained, the loop would spin.
+            self._errors_pending = self._has_error_queue
         self.woken = False
         if self._reserve is not None:
             self._reserve.on_received(received)
@@ -93,9 +92,8 @@ class KernelDatagrams:
             except BlockingIOError:
                 return False
             except OSError:
-                # Most likely a closed port of an earlier datagram, which the kernel reports at the next call.
-                # Then the second try sends this one. An error of this datagram comes again.
-                self._errors_wait = self._hears_refusals
+                # Probably a deferred ICMP error from an earlier datagram, in which case a retry succeeds.
+                self._errors_pending = self._has_error_queue
         return False
 
     def _send_once(self, datagram: bytes, address: Address) -> bool:
@@ -106,7 +104,7 @@ class KernelDatagrams:
         return True
 
     def refused(self) -> list[tuple[Address, bytes]]:  # noqa: D102
-        if not self._errors_wait:
+        if not self._errors_pending:
             return []
         refused = []
         for _ in range(MAX_BATCH):
@@ -115,7 +113,7 @@ class KernelDatagrams:
                     QUOTED, ERROR_SPACE, socket.MSG_ERRQUEUE
                 )
             except OSError:  # the queue is empty
-                self._errors_wait = False
+                self._errors_pending = False
                 break
             if any(map(_is_refusal, ancillary)):
                 refused.append((numeric(destination), quoted))
@@ -136,7 +134,7 @@ class KernelDatagrams:
 
 
 def hear_errors(sock: socket.socket) -> bool:
-    """Ask the kernel to report closed ports for this socket. Returns whether it will."""
+    """Enable the socket's ICMP error queue, and return whether that succeeded."""
     if sys.platform != "linux":
         return False
     level, option = ERROR_MESSAGES[sock.family == socket.AF_INET6]
@@ -148,7 +146,7 @@ def hear_errors(sock: socket.socket) -> bool:
 
 
 def _is_refusal(message: tuple[int, int, bytes]) -> bool:
-    """Returns whether a control message of the error queue is the ICMP message "port unreachable"."""
+    """Return whether a control message from the error queue is an ICMP "port unreachable"."""
     level, kind, body = message
     if (level, kind) not in ERROR_MESSAGES or len(body) < EXTENDED_ERROR.size:
         return False
