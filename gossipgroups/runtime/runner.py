@@ -71,7 +71,7 @@ class NodeRunner:
             async with AsyncExitStack() as cleanup, trio.open_nursery() as nursery:
                 cleanup.push_async_callback(self._withdraw)
                 with opening:
-                    socket_node = await self._open(nursery, cleanup)
+                    socket_node = await self._open(cleanup)
                 if opening.cancelled_caught:
                     nursery.cancel_scope.cancel()
                     return
@@ -125,14 +125,14 @@ class NodeRunner:
         with self._tcp_errors:
             connections.close()
 
-    async def _open(self, nursery: trio.Nursery, cleanup: AsyncExitStack) -> SocketNode:
+    async def _open(self, cleanup: AsyncExitStack) -> SocketNode:
         """Bind the socket, create the node and give it the initial seeds."""
         settings, network, seeds = self._settings, self._network, self._seeds
         bind = (await resolve(settings.bind, self._look_up))[:1]
         if not bind:
             raise InvalidValue(f"bind {settings.bind!r} does not resolve: give an address of this machine")
         known = await first_addresses(settings, seeds, bind[0], self._join_by)
-        datagrams = await network.bind(wildcard_for(bind[0], known), nursery)
+        datagrams = await network.bind(wildcard_for(bind[0], known))
         cleanup.callback(datagrams.close)
         bound = datagrams.address
         connections = None

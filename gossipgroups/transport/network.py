@@ -13,8 +13,6 @@ from contextvars import ContextVar
 from ipaddress import ip_address
 from typing import Protocol
 
-import trio
-
 from gossipgroups.config import Config
 from gossipgroups.discovery.local_directory import LocalDirectory
 from gossipgroups.discovery.seeds import Resolver, Seeds, SystemResolver
@@ -35,7 +33,7 @@ class Network(Resolver, Protocol):
     open_to_strangers: bool
     """Whether other programs can send datagrams here."""
 
-    async def bind(self, bind: Address, nursery: trio.Nursery) -> Datagrams:
+    async def bind(self, bind: Address) -> Datagrams:
         """Return a bound socket. Raises `OSError`, with the address in its message, on failure."""
 
     def connections(self, datagrams: Datagrams, config: Config) -> Connections | None:
@@ -62,8 +60,8 @@ class KernelNetwork(SystemResolver):
 
     open_to_strangers = True
 
-    async def bind(self, bind: Address, nursery: trio.Nursery) -> Datagrams:  # noqa: D102
-        return await open_datagrams(bind, nursery)
+    async def bind(self, bind: Address) -> Datagrams:  # noqa: D102
+        return open_datagrams(bind)
 
     def connections(self, datagrams: Datagrams, config: Config) -> Connections | None:  # noqa: D102
         return open_connections(datagrams, config)

@@ -43,11 +43,11 @@ from gossipgroups.protocol.wire.header import Header
 from gossipgroups.protocol.wire.messages import MAX_LIVE, Ack, Ping, Rumours
 from gossipgroups.protocol.wire.seal import TaggedSeal
 from gossipgroups.transport.udp.kernel import KernelDatagrams
-from tests.integration.test_network_faults import Network, member_events, network, seed, statuses, wait_for
+from tests.integration.test_network_faults import Cluster, cluster, member_events, statuses, wait_for
 from tests.support.nodes import CLUSTER, NOTHING, Wire, a_node, an_address, an_id, meet, opened, sealed
 from tests.support.waiting import LIMIT, address_of, eventually, wait_until
 
-__all__ = ["network", "seed"]
+__all__ = ["cluster"]
 
 ROOT_DIRECTORY = Path(__file__).parents[2]
 PAGES = ROOT_DIRECTORY / "docs"
@@ -80,10 +80,10 @@ def test_documented_log_messages_exist_in_library() -> None:
 
 def _cluster(size: int, *, config: Config = LAN, delay: float = 0.001, wire: type[Wire] = Wire) -> Any:
     """Return a converged, idle cluster."""
-    cluster = wire(size, config=config, delay=delay)
-    assert cluster.run_until(cluster.agree, 10)
-    _quiesce(cluster)
-    return cluster
+    nodes = wire(size, config=config, delay=delay)
+    assert nodes.run_until(nodes.agree, 10)
+    _quiesce(nodes)
+    return nodes
 
 
 def _quiesce(wire: Wire) -> None:
@@ -394,15 +394,15 @@ def test_wall_clock_is_used_only_for_files_and_display() -> None:
 # Full coordinators.
 
 
-async def test_clusters_sharing_ports_stay_separate(network: Network, autojump_clock: MockClock) -> None:
-    blue = [await network.start(number, 1, cluster="blue") for number in (1, 2, 3)]
+async def test_clusters_sharing_ports_stay_separate(cluster: Cluster, autojump_clock: MockClock) -> None:
+    blue = [await cluster.start(number, 1, cluster="blue") for number in (1, 2, 3)]
     for coordinator in blue:
         await coordinator.join_group("workers", create=True)
-    await network.converge("all joined")
-    network.crash(blue[2])
-    green = await network.start(3, 1, 2, 3, name="other", cluster="green")
+    await cluster.converge("all joined")
+    cluster.crash(blue[2])
+    green = await cluster.start(3, 1, 2, 3, name="other", cluster="green")
     for coordinator in blue[:2]:
-        recorder = network.recorders[coordinator]
+        recorder = cluster.recorders[coordinator]
         await wait_for(lambda: len(member_events(recorder, "host-3")) == 2, "failure detected")  # noqa: B023
         assert member_events(recorder, "host-3")[-1] == MemberLeftGroup("workers", True, "host-3", "failed")
         assert set(statuses(coordinator)) == {"host-1", "host-2", "host-3"}

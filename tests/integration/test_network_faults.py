@@ -1,33 +1,32 @@
-"""Whole coordinators on trio's fake network, in virtual time: loss, delay, duplicates, cuts, crashes.
+"""Coordinators under loss, delay, duplication, partitions and crashes, in virtual time.
 
-Law: nothing here takes time or depends on the machine. One number decides all chance: it is printed, and
-`GOSSIPGROUPS_SEED` sets it.
+Set `GOSSIPGROUPS_SEED` to vary the simulation.
 """
 
 from __future__ import annotations
 
 import logging
 import os
-import random
 from collections.abc import AsyncIterator, Callable, Iterable
 from contextlib import AbstractAsyncContextManager
-from types import SimpleNamespace
 from typing import Any
 
 import pytest
 import trio
 import trio.testing
 from trio.testing import MockClock, wait_all_tasks_blocked
-from trio.testing._fake_net import FakeNet, UDPBinding, UDPEndpoint, UDPPacket
 
 import gossipgroups as gg
 from gossipgroups import Config, Coordinator, Status, open_coordinator
 from gossipgroups.runtime.lease import Lease
+from gossipgroups.testing import Line, SimulatedNetwork
+from gossipgroups.testing.latency import Constant, Uniform
 from tests.support.waiting import address_of, eventually
 
 LAN = Config.lan()
-THREADS = 2.0
-"""Virtual seconds that may elapse while a worker thread runs on a busy machine."""
+UDP_ONLY = LAN.but(connections=0)
+"""With TCP, a node cut off just after joining suspects its only peer and finishes leaving early."""
+LINK = Line(latency=Uniform(0.0005, 0.001))
 
 
 async def wait_for(condition: Callable[[], object], what: object) -> None:
@@ -35,36 +34,16 @@ async def wait_for(condition: Callable[[], object], what: object) -> None:
     await eventually(condition, what, limit=60.0, pause=0.02)
 
 
-@pytest.fixture
-def seed(monkeypatch: pytest.MonkeyPatch) -> int:
-    """The number that all chance is drawn from: the nodes', the network's, and the order of trio's tasks."""
-    seed = int(os.environ.get("GOSSIPGROUPS_SEED", "1"))
-    print(f"GOSSIPGROUPS_SEED={seed}")
-    chance = random.Random(seed)
-    draw = SimpleNamespace(SystemRandom=lambda: random.Random(chance.random()))
-    monkeypatch.setattr("gossipgroups.transport.network.random", draw)
-    monkeypatch.setattr("trio._core._run._ALLOW_DETERMINISTIC_SCHEDULING", True)
-    monkeypatch.setattr("trio._core._run._r", random.Random(seed))
-    return seed
+class Cluster:
+    """Numbered coordinators on a simulated network. Coordinator n has the address 10.0.0.n."""
 
-
-class Network:
-    """The fake network with faults, and the coordinators on it: number n is at 10.0.0.n."""
-
-    def __init__(self, running: trio.Nursery, background: trio.Nursery, seed: int) -> None:
-        self.loss = 0.0
-        self.duplicates = 0.0
-        self.delay = 0.0005, 0.001
+    def __init__(self, network: SimulatedNetwork, running: trio.Nursery, background: trio.Nursery) -> None:
+        self.network = network
         self.started: list[Coordinator] = []
         self.recorders: dict[Coordinator, EventRecorder] = {}
-        self._cut: set[tuple[str, str]] = set()
-        self._chance = random.Random(seed)
         self._running = running
         self._background = background
         self._over = trio.Event()
-        self._net = FakeNet()
-        self._net.route_packet = self._route  # type: ignore[assignment]
-        self._net.enable()
 
     async def start(self, number: int, *seeds: int, name: str = "", **settings: Any) -> Coordinator:
         """Run a coordinator until the test ends, and record its events."""
@@ -73,7 +52,6 @@ class Network:
             name or f"host-{number}",
             bind=f"10.0.0.{number}:7946",
             seeds=[f"10.0.0.{seed}:7946" for seed in seeds],
-            isolation="task",
             **settings,
         )
         coordinator: Coordinator = await self._running.start(self._run, opening)
@@ -103,32 +81,12 @@ class Network:
         """Drop all datagrams from `sources` to `targets`."""
         for a in sources:
             for b in targets:
-                self._cut.add((f"10.0.0.{a}", f"10.0.0.{b}"))
-                if both_ways:
-                    self._cut.add((f"10.0.0.{b}", f"10.0.0.{a}"))
-
-    def heal(self) -> None:
-        """Let all pass again."""
-        self._cut.clear()
+                self.network.cut(f"10.0.0.{a}", f"10.0.0.{b}", both=both_ways)
 
     def crash(self, coordinator: Coordinator) -> None:
-        """Close a coordinator's socket without its knowledge: nothing from it or to it arrives any more."""
-        host, port = address_of(coordinator)
-        binding = UDPBinding(local=UDPEndpoint.from_python_sockaddr((host, port)))
-        self._net._bound[binding].close()
+        """Crash a coordinator silently, so that only timeouts can reveal it."""
+        self.network.crash(address_of(coordinator), silent=True)
         self.started.remove(coordinator)
-
-    def _route(self, packet: UDPPacket) -> None:
-        if (packet.source.ip.compressed, packet.destination.ip.compressed) in self._cut:
-            return
-        while self._chance.random() >= self.loss:
-            self._background.start_soon(self._deliver, packet, self._chance.uniform(*self.delay))
-            if self._chance.random() >= self.duplicates:
-                return
-
-    async def _deliver(self, packet: UDPPacket, delay: float) -> None:
-        await trio.sleep(delay)
-        self._net.deliver_packet(packet)
 
     async def converge(self, what: str) -> None:
         """Wait until the state and the events of all running coordinators agree."""
@@ -197,15 +155,18 @@ class EventRecorder:
 
 
 @pytest.fixture
-async def network(seed: int) -> AsyncIterator[Network]:
+async def cluster() -> AsyncIterator[Cluster]:
     # pytest-trio only uses a clock that the test itself requests.
     assert isinstance(trio.lowlevel.current_clock(), MockClock), "autojump_clock is missing"
-    async with trio.open_nursery() as background:
-        async with trio.open_nursery() as running:
-            network = Network(running, background, seed)
-            yield network
-            network.stop()
-        background.cancel_scope.cancel()
+    seed = int(os.environ.get("GOSSIPGROUPS_SEED", "1"))
+    print(f"GOSSIPGROUPS_SEED={seed}")
+    with SimulatedNetwork(seed, line=LINK) as network:
+        async with trio.open_nursery() as background:
+            async with trio.open_nursery() as running:
+                cluster = Cluster(network, running, background)
+                yield cluster
+                cluster.stop()
+            background.cancel_scope.cancel()
 
 
 def member_events(recorder: EventRecorder, member: str) -> list[gg.MemberJoinedGroup | gg.MemberLeftGroup]:
@@ -222,35 +183,35 @@ def statuses(coordinator: Coordinator) -> dict[str, Status]:
 
 
 async def test_changes_converge_through_loss_delay_and_duplicates(
-    network: Network, autojump_clock: MockClock
+    cluster: Cluster, autojump_clock: MockClock
 ) -> None:
-    network.loss, network.duplicates, network.delay = 0.2, 0.1, (0.001, 0.05)
-    coordinators = await network.start_all(5, join_timeout=60.0)
+    cluster.network.line = Line(latency=Uniform(0.001, 0.05), loss=0.2, duplication=0.1)
+    coordinators = await cluster.start_all(5, join_timeout=60.0)
     await coordinators[0].create_group("workers")
     await wait_for(lambda: all(node.get_groups() for node in coordinators), "the group")
     async with trio.open_nursery() as nursery:
         for node in coordinators:
             nursery.start_soon(node.join_group, "workers")
-    await network.converge("all joined")
+    await cluster.converge("all joined")
     assert coordinators[3].get_members("workers") == {f"host-{number}" for number in range(1, 6)}
     async with trio.open_nursery() as nursery:
         for node in coordinators[1:4]:
             nursery.start_soon(node.leave_group, "workers")
             nursery.start_soon(node.create_group, f"of {node.member_id}")
-    await network.converge("three left")
+    await cluster.converge("three left")
     assert coordinators[4].get_members("workers") == {"host-1", "host-5"}
     assert len(coordinators[0].get_groups()) == 4
 
 
 async def test_partition_converges_on_each_side_and_heals(
-    network: Network, autojump_clock: MockClock
+    cluster: Cluster, autojump_clock: MockClock
 ) -> None:
-    a, b, c, d, e = coordinators = await network.start_all(5)
+    a, b, c, d, e = coordinators = await cluster.start_all(5)
     await a.create_group("workers")
     for node in coordinators:
         await node.join_group("workers")
-    await network.converge("all joined")
-    network.cut((1, 2, 3), (4, 5))
+    await cluster.converge("all joined")
+    cluster.cut((1, 2, 3), (4, 5))
     await wait_for(lambda: a.get_members("workers") == {"host-1", "host-2", "host-3"}, "one side")
     await wait_for(lambda: e.get_members("workers") == {"host-4", "host-5"}, "the other side")
     assert await a.join_group("of three", create=True), "each side converges separately"
@@ -259,13 +220,13 @@ async def test_partition_converges_on_each_side_and_heals(
     await trio.sleep(40.0)
     assert b.get_groups() == {"workers", "of three"}
     assert e.get_groups() == {"workers", "of two"}
-    network.heal()
-    await network.converge("the union")
+    cluster.network.heal()
+    await cluster.converge("the union")
     assert c.get_members("workers") == {f"host-{number}" for number in range(1, 6)}
     assert c.get_members("of two") == {"host-4", "host-5"}
     assert d.get_members("of three") == {"host-1"}
     for member in ("host-4", "host-5"):
-        assert member_events(network.recorders[a], member)[-2:] == [
+        assert member_events(cluster.recorders[a], member)[-2:] == [
             gg.MemberLeftGroup("workers", True, member, "failed"),
             gg.MemberJoinedGroup("workers", True, member),
         ]
@@ -273,67 +234,67 @@ async def test_partition_converges_on_each_side_and_heals(
     assert "host-5" not in a.get_members("workers")
 
 
-async def test_cluster_recovers_from_total_partition(network: Network, autojump_clock: MockClock) -> None:
-    coordinators = await network.start_all(4)
+async def test_cluster_recovers_from_total_partition(cluster: Cluster, autojump_clock: MockClock) -> None:
+    coordinators = await cluster.start_all(4)
     for node in coordinators:
         await node.join_group("workers", create=True)
-    await network.converge("all joined")
+    await cluster.converge("all joined")
     for number in range(1, 5):
-        network.cut({number}, {1, 2, 3, 4} - {number})
+        cluster.cut({number}, {1, 2, 3, 4} - {number})
     await wait_for(lambda: all(len(node.get_members("workers")) == 1 for node in coordinators), "each alone")
     await trio.sleep(60.0)
-    network.heal()
-    await network.converge("partition healed")
+    cluster.network.heal()
+    await cluster.converge("partition healed")
     assert len(coordinators[0].get_members("workers")) == 4
     assert set(statuses(coordinators[2]).values()) == {Status.ALIVE}
 
 
 async def test_initially_unreachable_seeds_are_discovered_later(
-    network: Network, autojump_clock: MockClock
+    cluster: Cluster, autojump_clock: MockClock
 ) -> None:
-    network.cut((1,), (2,))
-    a = await network.start(1, 1, 2)  # each is one of its own seeds, so it starts alone
-    b = await network.start(2, 1, 2)
+    cluster.cut((1,), (2,))
+    a = await cluster.start(1, 1, 2)  # each is one of its own seeds, so it starts alone
+    b = await cluster.start(2, 1, 2)
     await a.join_group("workers", create=True)
     await b.join_group("workers", create=True)
     await trio.sleep(100.0)
     assert (len(a.nodes()), len(b.nodes())) == (1, 1)
-    network.heal()
-    await network.converge("one cluster")
+    cluster.network.heal()
+    await cluster.converge("one cluster")
     assert a.get_members("workers") == {"host-1", "host-2"}
 
 
-async def test_startup_times_out_without_seed_reply(network: Network, autojump_clock: MockClock) -> None:
+async def test_startup_times_out_without_seed_reply(cluster: Cluster, autojump_clock: MockClock) -> None:
     started = trio.current_time()
     with pytest.raises(gg.SeedsUnreachable):
-        await network.start(1, 8, 9, join_timeout=7.5)
-    assert 7.4 < trio.current_time() - started < 7.5 + THREADS
+        await cluster.start(1, 8, 9, join_timeout=7.5)
+    assert trio.current_time() - started == pytest.approx(7.5, abs=0.1)
 
 
 async def test_start_alone_joins_seeds_later(
-    network: Network, autojump_clock: MockClock, caplog: pytest.LogCaptureFixture
+    cluster: Cluster, autojump_clock: MockClock, caplog: pytest.LogCaptureFixture
 ) -> None:
     started = trio.current_time()
-    a = await network.start(1, 2, join_timeout=7.5, start_alone=True)
-    assert 7.4 < trio.current_time() - started < 7.5 + THREADS
+    a = await cluster.start(1, 2, join_timeout=7.5, start_alone=True)
+    assert trio.current_time() - started == pytest.approx(7.5, abs=0.1)
     assert "is starting alone: no reply from seeds 10.0.0.2:7946" in caplog.text
     await a.join_group("workers", create=True)
-    b = await network.start(2, 1, start_alone=True)
+    b = await cluster.start(2, 1, start_alone=True)
     await b.join_group("workers", create=True)
-    await network.converge("one cluster")
+    await cluster.converge("one cluster")
     assert a.get_members("workers") == {"host-1", "host-2"}
 
 
-async def test_crash_emits_leave_events(network: Network, autojump_clock: MockClock) -> None:
-    a, b, c, d = coordinators = await network.start_all(4)
+async def test_crash_emits_leave_events(cluster: Cluster, autojump_clock: MockClock) -> None:
+    a, b, c, d = coordinators = await cluster.start_all(4)
     for node in coordinators:
         await node.join_group("workers", create=True)
         await node.join_group("others", create=True)
-    await network.converge("all joined")
+    await cluster.converge("all joined")
     address = address_of(d)
-    network.crash(d)
+    cluster.crash(d)
     for node in (a, b, c):
-        recorder = network.recorders[node]
+        recorder = cluster.recorders[node]
         await wait_for(lambda: "host-4" not in recorder.members["others"], "the callback")  # noqa: B023
         for group in ("workers", "others"):
             await wait_for(lambda: "host-4" not in recorder.members[group], "the callback")  # noqa: B023
@@ -346,16 +307,16 @@ async def test_crash_emits_leave_events(network: Network, autojump_clock: MockCl
     assert await a.create_group("more"), "the survivors converge"
 
 
-async def test_crashed_member_id_is_reusable_immediately(network: Network, autojump_clock: MockClock) -> None:
-    a, b, c = await network.start_all(3)
+async def test_crashed_member_id_is_reusable_immediately(cluster: Cluster, autojump_clock: MockClock) -> None:
+    a, b, c = await cluster.start_all(3)
     for node in (a, b, c):
         await node.join_group("workers", 1, create=True)
-    await network.converge("all joined")
-    network.crash(c)
-    restarted = await network.start(4, 1, name="host-3")
+    await cluster.converge("all joined")
+    cluster.crash(c)
+    restarted = await cluster.start(4, 1, name="host-3")
     assert await restarted.join_group("workers", 2), "the takeover must succeed"
     for node in (a, b):
-        recorder = network.recorders[node]
+        recorder = cluster.recorders[node]
         await wait_for(lambda: len(member_events(recorder, "host-3")) == 3, "taken over")  # noqa: B023
         assert [type(event) for event in member_events(recorder, "host-3")] == [
             gg.MemberJoinedGroup,
@@ -366,19 +327,19 @@ async def test_crashed_member_id_is_reusable_immediately(network: Network, autoj
         assert node.get_member_info("workers", "host-3").address == ("10.0.0.4", 7946)
 
 
-async def test_address_reuse_reveals_crashed_node(network: Network, autojump_clock: MockClock) -> None:
+async def test_address_reuse_reveals_crashed_node(cluster: Cluster, autojump_clock: MockClock) -> None:
     # Suspicion would take half an hour, so only the new process's reply can reveal the crash in time.
     config = LAN.but(suspicion_multiplier=500.0)
-    a, b, c = await network.start_all(3, config=config)
+    a, b, c = await cluster.start_all(3, config=config)
     for node in (a, b, c):
         await node.join_group("workers", create=True)
-    await network.converge("all joined")
-    network.crash(c)
-    restarted = await network.start(3, 1, name="reborn", config=config)
+    await cluster.converge("all joined")
+    cluster.crash(c)
+    restarted = await cluster.start(3, 1, name="reborn", config=config)
     for node in (a, b, restarted):
         await wait_for(lambda: node.get_members("workers") == {"host-1", "host-2"}, "failure detected")  # noqa: B023
-    await wait_for(lambda: "host-3" not in network.recorders[b].members["workers"], "the leave")
-    assert network.recorders[b].group_events("workers")[-1] == gg.MemberLeftGroup(
+    await wait_for(lambda: "host-3" not in cluster.recorders[b].members["workers"], "the leave")
+    assert cluster.recorders[b].group_events("workers")[-1] == gg.MemberLeftGroup(
         "workers", True, "host-3", "failed"
     )
     assert statuses(a) == {
@@ -390,36 +351,36 @@ async def test_address_reuse_reveals_crashed_node(network: Network, autojump_clo
 
 
 async def test_one_way_link_failure_causes_no_false_leaves(
-    network: Network, autojump_clock: MockClock
+    cluster: Cluster, autojump_clock: MockClock
 ) -> None:
-    coordinators = await network.start_all(4)
+    coordinators = await cluster.start_all(4)
     for node in coordinators:
         await node.join_group("workers", create=True)
-    await network.converge("all joined")
-    network.cut((1,), (2,), both_ways=False)
+    await cluster.converge("all joined")
+    cluster.cut((1,), (2,), both_ways=False)
     await trio.sleep(60.0)
     assert await coordinators[2].create_group("more")
     for node in coordinators:
         assert set(statuses(node).values()) == {Status.ALIVE}
-        events = network.recorders[node].events
+        events = cluster.recorders[node].events
         assert not [event for event in events if isinstance(event, gg.NodeFailed | gg.MemberLeftGroup)]
 
 
-async def test_isolated_member_rejoins_automatically(network: Network, autojump_clock: MockClock) -> None:
-    coordinators = await network.start_all(4)
+async def test_isolated_member_rejoins_automatically(cluster: Cluster, autojump_clock: MockClock) -> None:
+    coordinators = await cluster.start_all(4)
     for node in coordinators:
         await node.join_group("workers", create=True)
-    await network.converge("all joined")
+    await cluster.converge("all joined")
     d = coordinators[3]
-    network.cut((4,), (1, 2, 3))
+    cluster.cut((4,), (1, 2, 3))
     await wait_for(
         lambda: not any("host-4" in node.get_members("workers") for node in coordinators[:3]), "gone"
     )
     await trio.sleep(20.0)
-    network.heal()
-    await network.converge("back")
+    cluster.network.heal()
+    await cluster.converge("back")
     for node in coordinators[:3]:
-        assert member_events(network.recorders[node], "host-4")[-2:] == [
+        assert member_events(cluster.recorders[node], "host-4")[-2:] == [
             gg.MemberLeftGroup("workers", True, "host-4", "failed"),
             gg.MemberJoinedGroup("workers", True, "host-4"),
         ]
@@ -428,59 +389,59 @@ async def test_isolated_member_rejoins_automatically(network: Network, autojump_
     assert d.get_members("workers") == {f"host-{number}" for number in range(1, 5)}
 
 
-async def test_missed_convergence_deadline_is_reported(network: Network, autojump_clock: MockClock) -> None:
+async def test_missed_convergence_deadline_is_reported(cluster: Cluster, autojump_clock: MockClock) -> None:
     config = LAN.but(convergence_deadline=0.1)
-    a, b = await network.start_all(2, config=config)
+    a, b = await cluster.start_all(2, config=config)
     assert await a.create_group("quick") is True
-    network.delay = 0.15, 0.15
+    cluster.network.line = Line(latency=Constant(0.15))
     assert await a.create_group("slow") is False
     assert a.get_groups() == {"quick", "slow"}
     assert await a.join_group("slow") is False
-    network.delay = 0.001, 0.001
-    await network.converge("final convergence")
-    assert network.recorders[a].group_events("slow") == [
+    cluster.network.line = Line(latency=Constant(0.001))
+    await cluster.converge("final convergence")
+    assert cluster.recorders[a].group_events("slow") == [
         gg.GroupCreated("slow", False),
         gg.MemberJoinedGroup("slow", False, "host-1"),
     ]
-    assert network.recorders[a].group_events("quick") == [gg.GroupCreated("quick", True)]
+    assert cluster.recorders[a].group_events("quick") == [gg.GroupCreated("quick", True)]
     assert await b.join_group("slow") is True
-    await network.converge("final convergence")
-    assert network.recorders[a].group_events("slow")[-1] == gg.MemberJoinedGroup("slow", True, "host-2")
+    await cluster.converge("final convergence")
+    assert cluster.recorders[a].group_events("slow")[-1] == gg.MemberJoinedGroup("slow", True, "host-2")
 
 
-async def test_late_joiner_starts_with_full_state(network: Network, autojump_clock: MockClock) -> None:
-    network.loss, network.delay = 0.1, (0.001, 0.01)
-    coordinators = await network.start_all(3, join_timeout=60.0)
+async def test_late_joiner_starts_with_full_state(cluster: Cluster, autojump_clock: MockClock) -> None:
+    cluster.network.line = Line(latency=Uniform(0.001, 0.01), loss=0.1)
+    coordinators = await cluster.start_all(3, join_timeout=60.0)
     for node in coordinators:
         for number in range(30):
             group = f"{node.member_id}/{number}"
             await node.join_group(group, {"number": number}, create=True, wait=False)
-    await network.converge("before")
-    late = await network.start(9, 2, join_timeout=60.0)
+    await cluster.converge("before")
+    late = await cluster.start(9, 2, join_timeout=60.0)
     assert late.get_groups() == coordinators[0].get_groups()
     assert len(late.get_groups()) == 90
     assert all(late.get_members(group) for group in late.get_groups())
     assert late.get_member_capabilities("host-3/29", "host-3") == {"number": 29}
     assert statuses(late) == {f"host-{number}": Status.ALIVE for number in (1, 2, 3, 9)}
-    await network.converge("final convergence")
+    await cluster.converge("final convergence")
 
 
 async def test_join_survives_concurrent_group_deletion_across_partition(
-    network: Network, autojump_clock: MockClock
+    cluster: Cluster, autojump_clock: MockClock
 ) -> None:
-    a, b = await network.start_all(2)
+    a, b = await cluster.start_all(2)
     await a.create_group("workers")
-    network.cut((1,), (2,))
+    cluster.cut((1,), (2,))
     await wait_for(lambda: statuses(a)["host-2"] is Status.DEAD, "cut off")
     await wait_for(lambda: statuses(b)["host-1"] is Status.DEAD, "cut off")
     await b.join_group("workers")
     await a.delete_group("workers")
-    network.heal()
+    cluster.network.heal()
     for node in (a, b):
         await wait_for(lambda: set(statuses(node).values()) == {Status.ALIVE}, "partition healed")  # noqa: B023
-    await network.converge("group recreated")
+    await cluster.converge("group recreated")
     assert a.get_members("workers") == b.get_members("workers") == {"host-2"}
-    assert network.recorders[a].group_events("workers")[-3:] == [
+    assert cluster.recorders[a].group_events("workers")[-3:] == [
         gg.GroupDeleted("workers", True),
         gg.GroupCreated("workers", True),
         gg.MemberJoinedGroup("workers", True, "host-2"),
@@ -488,11 +449,11 @@ async def test_join_survives_concurrent_group_deletion_across_partition(
 
 
 async def test_watch_reports_leave_of_unconverged_initial_member(
-    network: Network, autojump_clock: MockClock
+    cluster: Cluster, autojump_clock: MockClock
 ) -> None:
-    a, b, _ = await network.start_all(3)
+    a, b, _ = await cluster.start_all(3)
     await a.create_group("workers")
-    network.cut((3,), (1, 2))  # blocks convergence, but is too brief to be detected
+    cluster.cut((3,), (1, 2))  # blocks convergence, but is too brief to be detected
     await a.join_group("workers", wait=False)
     await wait_for(lambda: b.get_members("workers") == {"host-1"}, "b received the join")
     joins: list[gg.Event] = []
@@ -500,7 +461,7 @@ async def test_watch_reports_leave_of_unconverged_initial_member(
     b.watch_join_group("workers", joins.append)
     b.watch_leave_group("workers", leaves.append)
     await a.leave_group("workers", wait=False)
-    network.heal()
+    cluster.network.heal()
     assert await b.join_group("workers")
     await wait_for(lambda: joins, "its own join")
     assert joins == [gg.MemberJoinedGroup("workers", True, "host-2")]
@@ -508,18 +469,18 @@ async def test_watch_reports_leave_of_unconverged_initial_member(
 
 
 async def test_duplicate_member_id_is_resolved_after_partition(
-    network: Network, autojump_clock: MockClock
+    cluster: Cluster, autojump_clock: MockClock
 ) -> None:
-    a, b, c = await network.start_all(3)
+    a, b, c = await cluster.start_all(3)
     await a.create_group("workers")
-    network.cut((1,), (2, 3))
+    cluster.cut((1,), (2, 3))
     await wait_for(lambda: statuses(a)["host-3"] is Status.DEAD, "cut off")
     await wait_for(lambda: statuses(c)["host-1"] is Status.DEAD, "cut off")
-    duplicate = await network.start(4, 1, name="host-3")
-    network.cut((4,), (2, 3))
+    duplicate = await cluster.start(4, 1, name="host-3")
+    cluster.cut((4,), (2, 3))
     await duplicate.join_group("workers", "twin")
     await c.join_group("workers", "first")
-    network.heal()
+    cluster.network.heal()
     coordinators = (a, b, c, duplicate)
 
     def has_one_owner() -> bool:
@@ -533,25 +494,20 @@ async def test_duplicate_member_id_is_resolved_after_partition(
 
 
 def _warnings(caplog: pytest.LogCaptureFixture) -> list[logging.LogRecord]:
-    """But for the one about ports without keys, which all here have."""
-    return [
-        record
-        for record in caplog.records
-        if record.levelno >= logging.WARNING and "without keys" not in record.getMessage()
-    ]
+    return [record for record in caplog.records if record.levelno >= logging.WARNING]
 
 
 @pytest.mark.parametrize("mode", ["end", "cancel"])
 async def test_unconfirmed_leave_is_logged(
-    network: Network, autojump_clock: MockClock, mode: str, caplog: pytest.LogCaptureFixture
+    cluster: Cluster, autojump_clock: MockClock, mode: str, caplog: pytest.LogCaptureFixture
 ) -> None:
-    a = await network.start(1, 1)
+    a = await cluster.start(1, 1)
     with trio.CancelScope() as scope:
         async with open_coordinator(
-            "host-2", bind="10.0.0.2:7946", seeds=["10.0.0.1:7946"], config=LAN, isolation="task"
+            "host-2", bind="10.0.0.2:7946", seeds=["10.0.0.1:7946"], config=UDP_ONLY
         ) as b:
             await b.join_group("workers", create=True)
-            network.cut((1,), (2,))
+            cluster.cut((1,), (2,))
             started = trio.current_time()
             if mode == "cancel":
                 scope.cancel()
@@ -561,18 +517,18 @@ async def test_unconfirmed_leave_is_logged(
     assert "'host-2'" in record.getMessage()
     assert "no other node confirmed" in record.getMessage()
     await wait_for(lambda: a.get_members("workers") == frozenset(), "failure detected")
-    assert network.recorders[a].group_events("workers")[-1] == gg.MemberLeftGroup(
+    assert cluster.recorders[a].group_events("workers")[-1] == gg.MemberLeftGroup(
         "workers", True, "host-2", "failed"
     )
 
 
 async def test_leave_is_confirmed_despite_packet_loss(
-    network: Network, autojump_clock: MockClock, caplog: pytest.LogCaptureFixture
+    cluster: Cluster, autojump_clock: MockClock, caplog: pytest.LogCaptureFixture
 ) -> None:
-    network.loss, network.delay = 0.3, (0.001, 0.02)
-    a, b, c = await network.start_all(3, join_timeout=60.0)
+    cluster.network.line = Line(latency=Uniform(0.001, 0.02), loss=0.3)
+    a, b, c = await cluster.start_all(3, join_timeout=60.0)
     options: dict[str, Any] = {"bind": "10.0.0.4:7946", "seeds": ["10.0.0.1:7946"], "join_timeout": 60.0}
-    async with open_coordinator("host-4", config=LAN, isolation="task", **options) as d:
+    async with open_coordinator("host-4", config=LAN, **options) as d:
         await d.join_group("workers", create=True)
     for node in (a, b, c):
         assert statuses(node)["host-4"] is Status.LEFT
@@ -581,46 +537,46 @@ async def test_leave_is_confirmed_despite_packet_loss(
 
 
 async def test_idle_cluster_stays_stable_under_packet_loss(
-    network: Network, autojump_clock: MockClock
+    cluster: Cluster, autojump_clock: MockClock
 ) -> None:
-    network.loss = 0.05
-    coordinators = await network.start_all(5, join_timeout=60.0)
+    cluster.network.line = LINK.but(loss=0.05)
+    coordinators = await cluster.start_all(5, join_timeout=60.0)
     for node in coordinators:
         await node.join_group("workers", create=True)
-    await network.converge("all joined")
-    before = {node: len(network.recorders[node].group_events("workers")) for node in coordinators}
+    await cluster.converge("all joined")
+    before = {node: len(cluster.recorders[node].group_events("workers")) for node in coordinators}
     await trio.sleep(120.0)
     for node in coordinators:
-        assert len(network.recorders[node].group_events("workers")) == before[node]
+        assert len(cluster.recorders[node].group_events("workers")) == before[node]
         assert set(statuses(node).values()) <= {Status.ALIVE, Status.SUSPECT}
-        assert gg.NodeFailed not in {type(event) for event in network.recorders[node].events}
+        assert gg.NodeFailed not in {type(event) for event in cluster.recorders[node].events}
 
 
 # Waiting for convergence with `settle`.
 
 
-async def test_settle_waits_for_changes_in_flight(network: Network, autojump_clock: MockClock) -> None:
-    a, b, _ = await network.start_all(3)
+async def test_settle_waits_for_changes_in_flight(cluster: Cluster, autojump_clock: MockClock) -> None:
+    a, b, _ = await cluster.start_all(3)
     assert await b.settle() is True, "no changes are in flight"
     await a.create_group("workers")
     assert await b.settle() is True
-    network.cut((3,), (1, 2))  # blocks convergence, but is too brief to be detected
+    cluster.cut((3,), (1, 2))  # blocks convergence, but is too brief to be detected
     await a.join_group("workers", wait=False)
     await wait_for(lambda: b.get_members("workers"), "b received the join")
     with trio.move_on_after(0.1) as scope:
         await b.settle()
     assert scope.cancelled_caught
     async with b.events() as events:
-        network.heal()
+        cluster.network.heal()
         assert await b.settle() is True
         with trio.fail_after(0.001):
             assert await anext(events) == gg.MemberJoinedGroup("workers", True, "host-1")
 
 
 async def test_settle_returns_with_events_delivered_and_callbacks_scheduled(
-    network: Network, autojump_clock: MockClock
+    cluster: Cluster, autojump_clock: MockClock
 ) -> None:
-    a, b, _ = await network.start_all(3)
+    a, b, _ = await cluster.start_all(3)
     groups = [f"group-{number}" for number in range(20)]
     plain: list[gg.Event] = []
     later: list[gg.Event] = []
@@ -634,12 +590,12 @@ async def test_settle_returns_with_events_delivered_and_callbacks_scheduled(
         b.watch_join_group(group, record_async)
     assert await a.settle() is True
     assert await b.settle() is True
-    network.cut((3,), (1, 2))
+    cluster.cut((3,), (1, 2))
     for group in groups:
         await a.join_group(group, wait=False)
     await wait_for(lambda: all(map(b.get_members, groups)), "b received the join")
     assert plain == later == []
-    network.heal()
+    cluster.network.heal()
     assert await b.settle() is True
     await trio.testing.wait_all_tasks_blocked()
     joins = {gg.MemberJoinedGroup(group, True, "host-1") for group in groups}
@@ -647,30 +603,30 @@ async def test_settle_returns_with_events_delivered_and_callbacks_scheduled(
     assert (len(later), set(later)) == (20, joins)
 
 
-async def test_settle_on_one_group_ignores_other_groups(network: Network, autojump_clock: MockClock) -> None:
-    a, b, _ = await network.start_all(3)
+async def test_settle_on_one_group_ignores_other_groups(cluster: Cluster, autojump_clock: MockClock) -> None:
+    a, b, _ = await cluster.start_all(3)
     for group in ("workers", "others"):
         await a.create_group(group)
     assert await b.settle() is True
-    network.cut((3,), (1, 2))
+    cluster.cut((3,), (1, 2))
     await a.join_group("workers", wait=False)
     await wait_for(lambda: b.get_members("workers"), "b received the join")
     started = trio.current_time()
     assert await b.settle("others") is True
     assert await b.settle("none") is True, "an unknown group has no pending events"
     assert trio.current_time() == started
-    assert member_events(network.recorders[b], "host-1") == []
-    network.heal()
+    assert member_events(cluster.recorders[b], "host-1") == []
+    cluster.network.heal()
     assert await b.settle("workers") is True
-    await wait_for(lambda: member_events(network.recorders[b], "host-1"), "the join")
+    await wait_for(lambda: member_events(cluster.recorders[b], "host-1"), "the join")
 
 
-async def test_settle_returns_false_after_deadline(network: Network, autojump_clock: MockClock) -> None:
+async def test_settle_returns_false_after_deadline(cluster: Cluster, autojump_clock: MockClock) -> None:
     config = LAN.but(convergence_deadline=0.1)
-    a, b = await network.start_all(2, config=config)
+    a, b = await cluster.start_all(2, config=config)
     assert await a.create_group("workers") is True
     assert await b.settle() is True
-    network.delay = 0.15, 0.15
+    cluster.network.line = Line(latency=Constant(0.15))
     joins: list[gg.Event] = []
     a.watch_join_group("workers", joins.append)
     await a.join_group("workers", wait=False)
@@ -679,13 +635,13 @@ async def test_settle_returns_false_after_deadline(network: Network, autojump_cl
     assert trio.current_time() - started == pytest.approx(0.1, abs=0.01)
     await wait_for(lambda: joins, "the callback")
     assert joins == [gg.MemberJoinedGroup("workers", False, "host-1")]
-    network.delay = 0.001, 0.001
-    await network.converge("final convergence")
+    cluster.network.line = Line(latency=Constant(0.001))
+    await cluster.converge("final convergence")
     assert await a.settle() is True
 
 
-async def test_settle_raises_when_coordinator_stops(network: Network, autojump_clock: MockClock) -> None:
-    a = await network.start(1, 1)
+async def test_settle_raises_when_coordinator_stops(cluster: Cluster, autojump_clock: MockClock) -> None:
+    a = await cluster.start(1, 1)
     results: list[object] = []
 
     async def settle(coordinator: Coordinator) -> None:
@@ -695,12 +651,10 @@ async def test_settle_raises_when_coordinator_stops(network: Network, autojump_c
 
     async with (
         trio.open_nursery() as nursery,
-        open_coordinator(
-            "host-2", bind="10.0.0.2:7946", seeds=["10.0.0.1:7946"], config=LAN, isolation="task"
-        ) as b,
+        open_coordinator("host-2", bind="10.0.0.2:7946", seeds=["10.0.0.1:7946"], config=UDP_ONLY) as b,
     ):
         await a.create_group("workers")
-        network.cut((1,), (2,))
+        cluster.cut((1,), (2,))
         await b.join_group("workers", wait=False)
         nursery.start_soon(settle, b)
         await wait_all_tasks_blocked()
@@ -717,10 +671,10 @@ def groups_of(coordinator: Coordinator, member: str) -> set[str]:
 
 
 async def test_member_leaves_all_groups_exactly_at_lease_expiry(
-    network: Network, autojump_clock: MockClock, caplog: pytest.LogCaptureFixture
+    cluster: Cluster, autojump_clock: MockClock, caplog: pytest.LogCaptureFixture
 ) -> None:
-    a = await network.start(1, 1)
-    b = await network.start(2, 1, lease=LEASE)
+    a = await cluster.start(1, 1)
+    b = await cluster.start(2, 1, lease=LEASE)
     for group in ("workers", "others"):
         joined = trio.current_time()
         await b.join_group(group, create=True)
@@ -732,10 +686,10 @@ async def test_member_leaves_all_groups_exactly_at_lease_expiry(
     await trio.sleep_until(joined + LEASE + 0.001)
     assert groups_of(b, "host-2") == set()
     await wait_for(lambda: not groups_of(a, "host-2"), "the leave")
-    await network.converge("the leave")
+    await cluster.converge("the leave")
     assert trio.current_time() - joined - LEASE < 2.0
     assert groups_of(a, "host-1") == {"workers", "others"}, "other members are unaffected"
-    assert member_events(network.recorders[a], "host-2")[-1] == gg.MemberLeftGroup(
+    assert member_events(cluster.recorders[a], "host-2")[-1] == gg.MemberLeftGroup(
         "workers", True, "host-2", "left"
     )
     assert statuses(a) == {"host-1": Status.ALIVE, "host-2": Status.ALIVE}, "the node stays alive"
@@ -745,9 +699,9 @@ async def test_member_leaves_all_groups_exactly_at_lease_expiry(
     assert len(_warnings(caplog)) == 1
 
 
-async def test_each_renewal_extends_lease(network: Network, autojump_clock: MockClock) -> None:
-    a = await network.start(1, 1)
-    b = await network.start(2, 1, lease=LEASE)
+async def test_each_renewal_extends_lease(cluster: Cluster, autojump_clock: MockClock) -> None:
+    a = await cluster.start(1, 1)
+    b = await cluster.start(2, 1, lease=LEASE)
     await b.join_group("workers", create=True)
     for _ in range(10):
         await trio.sleep(LEASE - 0.1)
@@ -755,15 +709,15 @@ async def test_each_renewal_extends_lease(network: Network, autojump_clock: Mock
         b.renew_lease()
     await trio.sleep(LEASE - 0.1)
     assert groups_of(a, "host-2") == {"workers"}
-    assert len(member_events(network.recorders[a], "host-2")) == 1
+    assert len(member_events(cluster.recorders[a], "host-2")) == 1
     await trio.sleep(0.1)
     await wait_for(lambda: not groups_of(a, "host-2"), "lease expired")
 
 
 @pytest.mark.parametrize("renew", [True, False])
-async def test_join_renews_expired_lease(network: Network, autojump_clock: MockClock, renew: bool) -> None:
-    a = await network.start(1, 1)
-    b = await network.start(2, 1, lease=LEASE)
+async def test_join_renews_expired_lease(cluster: Cluster, autojump_clock: MockClock, renew: bool) -> None:
+    a = await cluster.start(1, 1)
+    b = await cluster.start(2, 1, lease=LEASE)
     for _ in range(3):
         await b.join_group("workers", create=True)
         await trio.sleep(LEASE - 0.1)
@@ -773,12 +727,12 @@ async def test_join_renews_expired_lease(network: Network, autojump_clock: MockC
         if renew:
             b.renew_lease()
             await trio.sleep(LEASE / 2)
-    await wait_for(lambda: len(member_events(network.recorders[a], "host-2")) == 6, "all events")
+    await wait_for(lambda: len(member_events(cluster.recorders[a], "host-2")) == 6, "all events")
 
 
-async def test_membership_without_lease_never_expires(network: Network, autojump_clock: MockClock) -> None:
-    a = await network.start(1, 1)
-    b = await network.start(2, 1)
+async def test_membership_without_lease_never_expires(cluster: Cluster, autojump_clock: MockClock) -> None:
+    a = await cluster.start(1, 1)
+    b = await cluster.start(2, 1)
     await b.join_group("workers", create=True)
     await trio.sleep(60.0)
     b.renew_lease()
@@ -787,27 +741,27 @@ async def test_membership_without_lease_never_expires(network: Network, autojump
 
 
 async def test_lease_expiry_spares_membership_owned_by_another_node(
-    network: Network, autojump_clock: MockClock
+    cluster: Cluster, autojump_clock: MockClock
 ) -> None:
-    a = await network.start(1, 1)
-    b = await network.start(2, 1, lease=LEASE)
+    a = await cluster.start(1, 1)
+    b = await cluster.start(2, 1, lease=LEASE)
     for group in ("workers", "others"):
         await b.join_group(group, create=True)
-    duplicate = await network.start(3, 1, name="host-2")
+    duplicate = await cluster.start(3, 1, name="host-2")
     await duplicate.leave_group("workers", "host-2")
     await duplicate.join_group("workers", "twin")
     await wait_for(lambda: groups_of(b, "host-2") == {"workers"}, "lease expired")
-    await network.converge("the leave")
+    await cluster.converge("the leave")
     await trio.sleep(2 * LEASE)
     assert groups_of(a, "host-2") == {"workers"}
     assert a.get_member_capabilities("workers", "host-2") == "twin"
 
 
 async def test_join_after_pause_is_ordered_after_lease_expiry(
-    network: Network, autojump_clock: MockClock
+    cluster: Cluster, autojump_clock: MockClock
 ) -> None:
-    a = await network.start(1, 1)
-    b = await network.start(2, 1, lease=LEASE)
+    a = await cluster.start(1, 1)
+    b = await cluster.start(2, 1, lease=LEASE)
     for number in range(8):
         await b.join_group("workers", create=True)
         autojump_clock.jump(LEASE + number)  # simulate a process pause
@@ -819,16 +773,16 @@ async def test_join_after_pause_is_ordered_after_lease_expiry(
         assert groups_of(a, "host-2") == groups_of(b, "host-2") == set()
 
 
-async def test_lease_expiry_withdraws_pending_takeover(network: Network, autojump_clock: MockClock) -> None:
-    a, b, c = await network.start_all(3)
+async def test_lease_expiry_withdraws_pending_takeover(cluster: Cluster, autojump_clock: MockClock) -> None:
+    a, b, c = await cluster.start_all(3)
     for node in (a, b, c):
         await node.join_group("workers", create=True)
-    await network.converge("all joined")
-    network.crash(c)
-    restarted = await network.start(4, 1, name="host-3", lease=0.05)
+    await cluster.converge("all joined")
+    cluster.crash(c)
+    restarted = await cluster.start(4, 1, name="host-3", lease=0.05)
     async with trio.open_nursery() as nursery:
         nursery.start_soon(restarted.join_group, "workers")
-        await wait_for(lambda: len(member_events(network.recorders[a], "host-3")) >= 2, "failure detected")
+        await wait_for(lambda: len(member_events(cluster.recorders[a], "host-3")) >= 2, "failure detected")
     await trio.sleep(30.0)
     assert a.get_members("workers") == {"host-1", "host-2"}, "the lease expired"
 

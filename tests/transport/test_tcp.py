@@ -28,12 +28,11 @@ needs_loopback_range = pytest.mark.skipif(sys.platform != "linux", reason="needs
 class Process:
     """Opens UDP sockets and TCP connections as the coordinators in one process would."""
 
-    def __init__(self, nursery: trio.Nursery, stack: ExitStack) -> None:
-        self._nursery = nursery
+    def __init__(self, stack: ExitStack) -> None:
         self._stack = stack
 
-    async def open(self, config: Config = Config.lan(), bind: str = LOOPBACK) -> KernelConnections:
-        datagrams = await open_datagrams(Address(bind, 0), self._nursery)
+    def open(self, config: Config = Config.lan(), bind: str = LOOPBACK) -> KernelConnections:
+        datagrams = open_datagrams(Address(bind, 0))
         self._stack.callback(datagrams.close)
         connections = open_connections(datagrams, config)
         assert connections is not None
@@ -43,9 +42,7 @@ class Process:
 def in_gossip_loop(test: Callable[[Process], Awaitable[None]]) -> None:
     async def main() -> None:
         with trio.fail_after(LIMIT), ExitStack() as stack:
-            async with trio.open_nursery() as nursery:
-                await test(Process(nursery, stack))
-                nursery.cancel_scope.cancel()
+            await test(Process(stack))
 
     host(main)
 
@@ -62,8 +59,8 @@ async def next_changes(connections: KernelConnections, count: int = 1) -> list[t
 @needs_loopback_range
 def test_open_close_and_refusal_are_reported() -> None:
     async def test(process: Process) -> None:
-        local = await process.open()
-        remote = await process.open(bind="127.0.0.2")
+        local = process.open()
+        remote = process.open(bind="127.0.0.2")
         listener = Address("127.0.0.2", remote.port)
         woken = []
         local.use(lambda: woken.append(True))
@@ -83,7 +80,7 @@ def test_open_close_and_refusal_are_reported() -> None:
 
 def test_coordinators_in_one_process_share_listener() -> None:
     async def test(process: Process) -> None:
-        first, second = await process.open(), await process.open()
+        first, second = process.open(), process.open()
         assert first.port == second.port
         with socket.create_connection((LOOPBACK, first.port), timeout=LIMIT) as client:
             first.close()
@@ -102,7 +99,7 @@ def test_coordinators_in_one_process_share_listener() -> None:
 
 def test_connection_fails_if_server_sends_data() -> None:
     async def test(process: Process) -> None:
-        local = await process.open()
+        local = process.open()
         with socket.create_server((LOOPBACK, 0)) as server:
             local.hold([Attempt(Address(*server.getsockname()), 1)])
             assert await next_changes(local) == [(1, Change.OPENED)]
@@ -120,7 +117,7 @@ def test_connection_fails_if_server_sends_data() -> None:
 @needs_loopback_range
 def test_listener_drops_clients_that_flood_or_send_data() -> None:
     async def test(process: Process) -> None:
-        local = await process.open()
+        local = process.open()
         listener = (LOOPBACK, local.port)
         with ExitStack() as stack:
 
@@ -156,12 +153,12 @@ def test_listener_falls_back_when_configured_port_is_busy() -> None:
             reservation.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
             reservation.bind(("0.0.0.0", 0))
             config = Config.lan().but(listener_port=reservation.getsockname()[1])
-            first, other = await process.open(config), await process.open(config, bind="127.0.0.2")
+            first, other = process.open(config), process.open(config, bind="127.0.0.2")
             assert first.port == other.port == config.listener_port
             first.close()
             blocker = socket.create_server((LOOPBACK, config.listener_port))
         with blocker:
-            again = await process.open(config)
+            again = process.open(config)
             assert again.port != config.listener_port
             again.close()
         other.close()
@@ -174,7 +171,7 @@ def test_listener_falls_back_when_configured_port_is_busy() -> None:
 @needs_loopback_range
 def test_forked_child_does_not_affect_connections() -> None:
     async def test(process: Process) -> None:
-        local, remote = await process.open(), await process.open(bind="127.0.0.2")
+        local, remote = process.open(), process.open(bind="127.0.0.2")
         local.hold([Attempt(Address("127.0.0.2", remote.port), 1)])
         assert await next_changes(local) == [(1, Change.OPENED)]
         (reader, writer), (ready, notify) = os.pipe(), os.pipe()

@@ -17,8 +17,6 @@ from typing import Any
 import pytest
 import trio
 import trio.testing
-from trio.testing import MockClock
-from trio.testing._fake_net import FakeNet, UDPPacket
 
 from gossipgroups.errors import InvalidValue
 from gossipgroups.protocol.ids import Address
@@ -26,7 +24,6 @@ from gossipgroups.transport.udp import kernel
 from gossipgroups.transport.udp.binding import open_datagrams
 from gossipgroups.transport.udp.interface import MAX_BATCH, QUOTED, Datagrams
 from gossipgroups.transport.udp.kernel import KernelDatagrams
-from gossipgroups.transport.udp.trio_datagrams import TrioDatagrams
 
 LIMIT = 10.0  # seconds that any wait may take before the test fails
 
@@ -54,14 +51,13 @@ LOOPBACKS = [
 @asynccontextmanager
 async def opened(*hosts: str) -> AsyncIterator[list[Datagrams]]:
     """Yield a socket bound to an ephemeral port on each host."""
-    async with trio.open_nursery() as nursery:
-        endpoints = [await open_datagrams(Address(host, 0), nursery) for host in hosts]
-        try:
-            with trio.fail_after(LIMIT):
-                yield endpoints
-        finally:
-            for endpoint in endpoints:
-                endpoint.close()
+    endpoints = [open_datagrams(Address(host, 0)) for host in hosts]
+    try:
+        with trio.fail_after(LIMIT):
+            yield endpoints
+    finally:
+        for endpoint in endpoints:
+            endpoint.close()
 
 
 async def receive(endpoint: Datagrams, count: int) -> list[tuple[bytes, Address]]:
@@ -142,13 +138,6 @@ async def scripted() -> AsyncIterator[Scripted]:
         yield rig
     rig.endpoint.close()
     rig.peer.close()
-
-
-@pytest.fixture
-async def net() -> FakeNet:
-    net = FakeNet()
-    net.enable()
-    return net
 
 
 @pytest.mark.parametrize("loopback", LOOPBACKS)
@@ -366,9 +355,8 @@ def test_only_port_unreachable_is_a_refusal(
 
 @pytest.mark.parametrize("size", [0, 4_096, 4 * 1024 * 1024, 1 << 40])
 async def test_any_receive_buffer_size_is_accepted(size: int) -> None:
-    async with trio.open_nursery() as nursery:
-        endpoint = await open_datagrams(Address("127.0.0.1", 0), nursery, receive_buffer=size)
-        endpoint.close()
+    endpoint = open_datagrams(Address("127.0.0.1", 0), receive_buffer=size)
+    endpoint.close()
 
 
 class BufferSocket(socket.socket):
@@ -404,17 +392,16 @@ async def test_socket_works_without_error_queue(closed_port, monkeypatch: pytest
 
 @pytest.mark.parametrize("loopback", LOOPBACKS)
 async def test_bind_error_includes_address(loopback: str) -> None:
-    async with opened(loopback) as (taken,), trio.open_nursery() as nursery:
+    async with opened(loopback) as (taken,):
         with pytest.raises(OSError, match="cannot bind UDP") as caught:
-            await open_datagrams(taken.address, nursery)
+            open_datagrams(taken.address)
         assert caught.value.errno == errno.EADDRINUSE
         assert str(taken.address) in str(caught.value)
 
 
 async def test_bind_rejects_host_name() -> None:
-    async with trio.open_nursery() as nursery:
-        with pytest.raises(InvalidValue, match="'localhost' is not a numeric"):
-            await open_datagrams(Address("localhost", 0), nursery)
+    with pytest.raises(InvalidValue, match="'localhost' is not a numeric"):
+        open_datagrams(Address("localhost", 0))
 
 
 @pytest.mark.skipif(not hasattr(os, "fork"), reason="requires os.fork")
@@ -477,15 +464,7 @@ async def test_close_wakes_waiting_task(loopback: str) -> None:
         await close_while_waiting(a, b.address)
 
 
-async def test_close_wakes_who_waits_on_the_fake_network(net: FakeNet) -> None:
-    async with opened("127.0.0.1", "127.0.0.1") as (a, b):
-        await close_while_waiting(a, b.address)
-
-
-@pytest.mark.parametrize("fake", [False, True])
-async def test_cancelled_wait_can_be_retried(fake: bool) -> None:
-    if fake:
-        FakeNet().enable()
+async def test_cancelled_wait_can_be_retried() -> None:
     async with opened("127.0.0.1", "127.0.0.1") as (a, b):
         with trio.CancelScope() as scope:
             scope.cancel()
@@ -493,122 +472,3 @@ async def test_cancelled_wait_can_be_retried(fake: bool) -> None:
         assert scope.cancelled_caught
         assert b.send(b"after", a.address)
         assert await receive(a, 1) == [(b"after", b.address)]
-
-
-@pytest.mark.parametrize("host", ["127.0.0.1", "::1", "10.1.2.3"])
-async def test_the_fake_network_keeps_order(net: FakeNet, host: str) -> None:
-    async with opened(host, host) as (a, b):
-        assert isinstance(a, TrioDatagrams)
-        assert a.address.host == host
-        sent = [b"", *(str(n).encode() for n in range(50)), b"x" * 1_401]
-        assert all(a.send(datagram, b.address) for datagram in sent)
-        assert await receive(b, len(sent)) == [(datagram, a.address) for datagram in sent]
-        assert not a.send(b"", Address("::1" if host != "::1" else "127.0.0.1", 9)), "other family"
-
-
-async def test_the_fake_network_loses_and_delays_as_told(net: FakeNet, autojump_clock: MockClock) -> None:
-    seed = 20
-    rng = random.Random(seed)
-    delays = [None if rng.random() < 0.3 else rng.uniform(0.0, 5.0) for _ in range(200)]  # seconds
-    async with trio.open_nursery() as nursery, opened("10.0.0.1", "10.0.0.2") as (a, b):
-
-        async def deliver_late(packet: UDPPacket, delay: float) -> None:
-            await trio.sleep(delay)
-            net.deliver_packet(packet)
-
-        def route(packet: UDPPacket) -> None:
-            delay = delays[packet.payload[0]]
-            if delay is not None:
-                nursery.start_soon(deliver_late, packet, delay)
-
-        net.route_packet = route  # type: ignore[assignment]
-        start = trio.current_time()
-        for n in range(200):
-            assert a.send(bytes([n]), b.address)
-        arriving = sorted((delay, n) for n, delay in enumerate(delays) if delay is not None)
-        assert 100 < len(arriving) < 180, f"seed {seed}"
-        received = await receive(b, len(arriving))
-        assert [datagram[0] for datagram, _ in received] == [n for _, n in arriving], f"seed {seed}"
-        assert trio.current_time() - start == pytest.approx(arriving[-1][0])
-        assert b.receive() == []
-
-
-async def test_the_fake_network_drops_what_no_queue_holds(net: FakeNet) -> None:
-    async with opened("10.0.0.1", "10.0.0.2") as (a, b):
-        taken = sum(a.send(b"x", b.address) for _ in range(MAX_BATCH + 10))
-        assert taken == MAX_BATCH
-        await trio.testing.wait_all_tasks_blocked()
-        assert a.send(b"one too many for the other end", b.address)
-        await trio.testing.wait_all_tasks_blocked()
-        assert b.receive() == [(b"x", a.address)] * MAX_BATCH
-
-
-async def test_the_fake_network_sends_what_was_sent_before_close(net: FakeNet) -> None:
-    async with opened("10.0.0.1", "10.0.0.2") as (a, b):
-        for n in range(5):
-            assert a.send(bytes([n]), b.address)
-        a.close()
-        assert [datagram for datagram, _ in await receive(b, 5)] == [bytes([n]) for n in range(5)]
-
-
-async def test_the_fake_network_binds_an_address_once_until_it_is_closed(net: FakeNet) -> None:
-    async with opened("10.0.0.1") as (a,), trio.open_nursery() as nursery:
-        with pytest.raises(OSError, match="cannot bind UDP") as caught:
-            await open_datagrams(a.address, nursery)
-        assert caught.value.errno == errno.EADDRINUSE
-        a.close()
-        again = await open_datagrams(a.address, nursery)
-        assert again.address == a.address
-        again.close()
-
-
-async def test_a_cancelled_nursery_closes_its_datagrams(net: FakeNet) -> None:
-    async with trio.open_nursery() as nursery:
-        endpoint = await open_datagrams(Address("10.0.0.1", 7946), nursery)
-        assert endpoint.send(b"never sent", endpoint.address)
-        nursery.cancel_scope.cancel()
-    with pytest.raises(trio.ClosedResourceError):
-        await endpoint.readable()
-    async with trio.open_nursery() as nursery:
-        (await open_datagrams(Address("10.0.0.1", 7946), nursery)).close()
-
-
-class FailingSocket(trio.socket.SocketType):
-    """A trio socket whose calls end as scripted; when the script ends, it was closed by somebody else."""
-
-    def __init__(self, script: list[tuple[bytes, Any] | OSError]) -> None:
-        self.script = script
-        self.sent: list[bytes] = []
-
-    def getsockname(self) -> Any:
-        return ("127.0.0.1", 7946)
-
-    def close(self) -> None:
-        pass
-
-    async def recvfrom(self, size: int, flags: int = 0) -> Any:
-        await trio.lowlevel.checkpoint()
-        step = self.script.pop(0) if self.script else OSError(errno.EBADF, "bad file descriptor")
-        if isinstance(step, OSError):
-            raise step
-        return step
-
-    async def sendto(self, *args: Any) -> int:
-        await trio.lowlevel.checkpoint()
-        if args[0] == b"unlucky":
-            raise OSError(errno.ENETUNREACH, "network is unreachable")
-        self.sent.append(args[0])
-        return len(args[0])
-
-
-async def test_errors_of_a_trio_socket_lose_only_what_failed() -> None:
-    source = ("127.0.0.1", 7947)
-    sock = FailingSocket([(b"a", source), ConnectionResetError(errno.ECONNRESET, "refused"), (b"b", source)])
-    with trio.fail_after(LIMIT):
-        async with trio.open_nursery() as nursery:
-            endpoint = TrioDatagrams(sock, nursery)
-            for datagram in (b"first", b"unlucky", b"last"):
-                assert endpoint.send(datagram, Address(*source))
-            assert await receive(endpoint, 2) == [(b"a", Address(*source)), (b"b", Address(*source))]
-            endpoint.close()
-    assert sock.sent == [b"first", b"last"]

@@ -8,12 +8,9 @@ from collections.abc import Iterable
 from contextlib import suppress
 from ipaddress import ip_address
 
-import trio
-
 from gossipgroups.protocol.ids import Address, pack_address
 from gossipgroups.transport.udp.interface import RECEIVE_BUFFER, Datagrams, family
 from gossipgroups.transport.udp.kernel import KernelDatagrams
-from gossipgroups.transport.udp.trio_datagrams import TrioDatagrams
 
 # From linux/in.h. The socket module has them from Python 3.14 on.
 IP_MTU_DISCOVER, IP_PMTUDISC_DONT = 10, 0
@@ -21,9 +18,7 @@ IP_MTU_DISCOVER, IP_PMTUDISC_DONT = 10, 0
 _IPV6_ADDR_PREFERENCES, _IPV6_PREFER_SRC_PUBLIC = 72, 2
 
 
-async def open_datagrams(
-    bind: Address, nursery: trio.Nursery, receive_buffer: int = RECEIVE_BUFFER
-) -> Datagrams:
+def open_datagrams(bind: Address, receive_buffer: int = RECEIVE_BUFFER) -> Datagrams:
     """Bind a UDP socket to a numeric address.
 
     IPv6 sockets are IPv6-only, even on `::`, so that each peer has one address. The kernel may grant fewer
@@ -32,14 +27,7 @@ async def open_datagrams(
     """
     pack_address(bind)
     try:
-        sock = trio.socket.socket(family(bind), socket.SOCK_DGRAM)
-        try:
-            descriptor = sock.detach()
-        except NotImplementedError:  # a socket of a replaced network, with no kernel socket below
-            return await _bind_trio(sock, bind, nursery)
-        # The family is given, because Windows does not know it before the socket is bound.
-        kernel = socket.socket(family(bind), socket.SOCK_DGRAM, fileno=descriptor)
-        return _bind_kernel(kernel, bind, receive_buffer)
+        return _bind(bind, receive_buffer)
     except OSError as error:
         raise OSError(error.errno, f"cannot bind UDP {bind}: {error.strerror}") from error
 
@@ -59,16 +47,8 @@ def prefer_stable_address(sock: socket.socket) -> None:
             sock.setsockopt(socket.IPPROTO_IPV6, _IPV6_ADDR_PREFERENCES, _IPV6_PREFER_SRC_PUBLIC)
 
 
-async def _bind_trio(sock: trio.socket.SocketType, bind: Address, nursery: trio.Nursery) -> Datagrams:
-    try:
-        await sock.bind(tuple(bind))
-        return TrioDatagrams(sock, nursery)
-    except BaseException:
-        sock.close()
-        raise
-
-
-def _bind_kernel(sock: socket.socket, bind: Address, receive_buffer: int) -> Datagrams:
+def _bind(bind: Address, receive_buffer: int) -> Datagrams:
+    sock = socket.socket(family(bind), socket.SOCK_DGRAM)
     try:
         prefer_stable_address(sock)
         if sock.family == socket.AF_INET6:
