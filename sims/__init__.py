@@ -1,1 +1,1 @@
-"""The simulator, experiments and benchmarks. Not part of the installed package. `README.md` is the way in."""
+"""The simulator, experiments and benchmarks; see `README.md`. Not part of the installed package."""

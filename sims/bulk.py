@@ -1,8 +1,7 @@
-"""What much at once costs: `python -m sims.bulk`.
+"""Benchmark of bulk operations: `python -m sims.bulk`.
 
-Coordinators share a simulated network, so that virtual time waits for the processor. The figures include
-all that their processes would do, but for the sockets. If one join costs more the more others there are,
-something looks at all of them for each.
+Coordinators share a simulated network, so CPU load does not affect virtual time. The results cover all work
+except socket I/O. A per-join cost that grows with the number of joins indicates a linear scan.
 """
 
 from __future__ import annotations
@@ -26,18 +25,18 @@ from gossipgroups.testing import SimulatedNetwork
 from sims.tables import Table
 
 GROUPS = 4
-"""The groups of many members."""
+"""Number of groups in the scenario with many members per group."""
 SHARE = 4
-"""The cost of a join among many is compared with that among so many times fewer."""
+"""The baseline run has fewer joins by this factor."""
 UPDATERS, UPDATE_RATE, UPDATE_SECONDS = 8, 320, 3
-"""So many members of one group update their capabilities, together so often in a second, for so long."""
+"""Members that update their capabilities, total updates per second, and duration."""
 NOTHING = encode_capabilities(None)
 Pair = tuple[Coordinator, Coordinator]
 
 
 @asynccontextmanager
 async def pair() -> AsyncIterator[Pair]:
-    """Two coordinators that see each other."""
+    """Open two coordinators and wait until they discover each other."""
     async with AsyncExitStack() as stack:
         one = await stack.enter_async_context(open_coordinator("one", seeds=()))
         seeds = [str(one.node.address)]
@@ -48,13 +47,13 @@ async def pair() -> AsyncIterator[Pair]:
 
 
 async def join_all(nodes: Pair, joins: int, groups: int) -> float:
-    """Join so many members to new groups at once. Returns the seconds of processor time that it takes.
+    """Join members to new groups concurrently and return the CPU time in seconds.
 
-    Raises `AssertionError` if not all have converged.
+    Raises `AssertionError` if any join fails to converge.
     """
     one, other = nodes
     begun = time.process_time()
-    # An application has one member in each group. So the members are given to the node itself.
+    # The public API allows one member per coordinator and group, so submit directly to the node.
     operations = [
         one._handle.send(Operation(Join(f"group-{each % groups}", f"member-{each}", NOTHING, create=True)))
         for each in range(joins)
@@ -62,12 +61,12 @@ async def join_all(nodes: Pair, joins: int, groups: int) -> float:
     converged = [await each.wait() for each in operations]
     converged.append(await other.settle())
     spent = time.process_time() - begun
-    assert all(converged), f"{converged.count(False)} of {joins} joins have not converged"
+    assert all(converged), f"{converged.count(False)} of {joins} joins did not converge"
     return spent
 
 
 async def join_one_by_one(nodes: Pair, joins: int, name: str) -> float:
-    """Join new groups one after the other. Returns the median of what each takes, in seconds."""
+    """Join new groups sequentially and return the median CPU seconds per join."""
     one, other = nodes
     costs = []
     for each in range(joins):
@@ -79,13 +78,13 @@ async def join_one_by_one(nodes: Pair, joins: int, name: str) -> float:
 
 
 async def measure_at_once(joins: int, groups: int) -> float:
-    """The seconds that so many joins take in a new cluster."""
+    """Return the CPU seconds taken by concurrent joins in a new cluster."""
     async with pair() as nodes:
         return await join_all(nodes, joins, groups)
 
 
 async def measure_one_more(groups: int, streams: int, joins: int) -> tuple[float, float, float]:
-    """The seconds that one join takes at first, with open event streams, and where many groups exist."""
+    """Return the CPU seconds per join: initially, with open event streams, and with many groups."""
     async with pair() as nodes:
         first = await join_one_by_one(nodes, joins, "first")
         async with AsyncExitStack() as stack:
@@ -97,7 +96,7 @@ async def measure_one_more(groups: int, streams: int, joins: int) -> tuple[float
 
 
 async def measure_updates() -> list[float]:
-    """The seconds of virtual time until each of many updates has converged. Infinity if it has not."""
+    """Return each update's convergence time in virtual seconds, or infinity if it did not converge."""
     seconds: list[float] = []
 
     async def update(member: Coordinator, load: int) -> None:
@@ -119,7 +118,7 @@ async def measure_updates() -> list[float]:
 
 
 async def measure(joins: int, groups: int, streams: int, each: int) -> Table:
-    """Measure everything. Returns the table of it."""
+    """Run all benchmarks and return the results table."""
     few = max(1, joins // SHARE)
     rows: list[tuple[str | float, ...]] = []
     for what, all_groups, few_groups in (
@@ -128,27 +127,31 @@ async def measure(joins: int, groups: int, streams: int, each: int) -> Table:
     ):
         compared = await measure_at_once(few, few_groups)
         spent = await measure_at_once(joins, all_groups)
-        rows.append((f"{joins:,} joins at once, {what}, s of processor", spent))
-        rows.append((f"one of them, times one of {few:,}", spent / joins / (compared / few)))
+        rows.append((f"{joins:,} concurrent joins, {what}, CPU s", spent))
+        rows.append((f"cost per join, relative to {few:,} joins", spent / joins / (compared / few)))
     first, with_streams, with_groups = await measure_one_more(groups, streams, each)
-    rows.append(("one join, ms of processor", 1e3 * first))
-    rows.append((f"one with {streams:,} open event streams, times that", with_streams / first))
-    rows.append((f"one where {groups:,} groups exist, times that", with_groups / first))
+    rows.append(("single join, CPU ms", 1e3 * first))
+    rows.append((f"relative cost with {streams:,} open event streams", with_streams / first))
+    rows.append((f"relative cost when {groups:,} groups exist", with_groups / first))
     updates = await measure_updates()
-    rows.append((f"{UPDATE_RATE} updates a second by {UPDATERS} nodes, p50 in ms", 1e3 * median(updates)))
+    rows.append((f"{UPDATE_RATE} updates per second by {UPDATERS} nodes, p50 in ms", 1e3 * median(updates)))
     rows.append((f"not converged, of {len(updates):,}", updates.count(inf)))
-    return Table("Much at once", ("what", "figure"), tuple(rows))
+    return Table("Bulk operations", ("metric", "value"), tuple(rows))
 
 
-@click.command(help="Measure what many joins cost two coordinators, and how soon many updates converge.")
-@click.option("--joins", type=click.IntRange(1, 65_536), default=10_000, show_default=True, help="At once.")
+@click.command(help="Measure the CPU cost of bulk joins and the convergence time of frequent updates.")
 @click.option(
-    "--groups", type=click.IntRange(1, 60_000), default=8_000, show_default=True, help="That exist."
+    "--joins", type=click.IntRange(1, 65_536), default=10_000, show_default=True, help="Concurrent joins."
 )
-@click.option("--streams", type=click.IntRange(0), default=3_000, show_default=True, help="Open, of events.")
+@click.option(
+    "--groups", type=click.IntRange(1, 60_000), default=8_000, show_default=True, help="Existing groups."
+)
+@click.option(
+    "--streams", type=click.IntRange(0), default=3_000, show_default=True, help="Open event streams."
+)
 @click.option("--each", type=click.IntRange(1, 1_000), default=100, show_default=True, help="Single joins.")
 def main(joins: int, groups: int, streams: int, each: int) -> None:
-    """Measure and print."""
+    """Run the benchmark and print the results."""
     tables: list[Table] = []
     with SimulatedNetwork(seed=1, hosts=["host"]) as network:
 

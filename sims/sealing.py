@@ -1,7 +1,7 @@
-"""What encryption costs: `python -m sims.sealing`.
+"""Benchmark of encryption overhead: `python -m sims.sealing`.
 
-The clusters are real coordinators on loopback, all in this process. Those with keys and those without take
-turns, and each figure is a median.
+Real coordinators run on loopback in this process. Encrypted and unencrypted runs alternate, and each result
+is a median.
 """
 
 from __future__ import annotations
@@ -25,11 +25,11 @@ PAYLOAD_BYTES = 1200
 REPEATS = 7
 CALLS = 5_000
 DRAIN = 3.0
-"""Seconds from when all nodes see all others until the last rumours have died down."""
+"""Seconds allowed for startup gossip to finish after all nodes have discovered each other."""
 
 
 def cost(call: Callable[[], object]) -> float:
-    """Microseconds of processor for one call: the median of several runs."""
+    """Return the median CPU microseconds per call over several runs."""
     runs = []
     for _ in range(REPEATS):
         begun = time.process_time()
@@ -40,7 +40,7 @@ def cost(call: Callable[[], object]) -> float:
 
 
 def datagram_costs(seal: Seal) -> tuple[float, float]:
-    """What it takes to seal a datagram, and to open it."""
+    """Return the CPU microseconds to seal and to open a datagram."""
     payload = os.urandom(PAYLOAD_BYTES - seal.overhead)
     header = bytes(HEADER_BYTES)
     datagram = seal.seal(header, payload)
@@ -48,7 +48,7 @@ def datagram_costs(seal: Seal) -> tuple[float, float]:
 
 
 async def idle_cost(keys: KeyRing | None, nodes: int, seconds: float) -> tuple[float, float]:
-    """Processor milliseconds and bytes sent per node and second of an idle cluster."""
+    """Return an idle cluster's CPU milliseconds and bytes sent, per node per second."""
     async with AsyncExitStack() as stack:
         opened: list[Coordinator] = []
         for number in range(nodes):
@@ -65,18 +65,20 @@ async def idle_cost(keys: KeyRing | None, nodes: int, seconds: float) -> tuple[f
     return spent / nodes / seconds * 1e3, sent / nodes / seconds
 
 
-@click.command(help="Measure what sealing costs: for each datagram, and for idle clusters by turns.")
-@click.option("--nodes", type=click.IntRange(2, 256), default=32, show_default=True, help="In a cluster.")
-@click.option("--seconds", type=click.FloatRange(1), default=15.0, show_default=True, help="Idle.")
-@click.option("--runs", type=click.IntRange(1), default=4, show_default=True, help="Of each kind.")
+@click.command(help="Measure encryption overhead per datagram and in idle clusters.")
+@click.option("--nodes", type=click.IntRange(2, 256), default=32, show_default=True, help="Cluster size.")
+@click.option(
+    "--seconds", type=click.FloatRange(1), default=15.0, show_default=True, help="Idle time per run."
+)
+@click.option("--runs", type=click.IntRange(1), default=4, show_default=True, help="Runs per configuration.")
 def main(nodes: int, seconds: float, runs: int) -> None:
-    """Measure and print."""
+    """Run the benchmark and print the results."""
     ring = KeyRing([Key.generate(os.urandom)])
     kinds: tuple[KeyRing | None, ...] = (None, ring)
     costs = [datagram_costs(make_seal("measured", keys, os.urandom)) for keys in kinds]
     idle: list[list[tuple[float, float]]] = [[], []]
     for run in range(runs):
-        # The order changes with each run: whatever comes later in a process is slower.
+        # Alternate the order, because later runs in a process are slower.
         for figures, keys in list(zip(idle, kinds, strict=True))[:: -1 if run % 2 else 1]:
             figures.append(trio.run(idle_cost, keys, nodes, seconds))
     time_of = [median(figure for figure, _ in figures) for figures in idle]
@@ -84,10 +86,10 @@ def main(nodes: int, seconds: float, runs: int) -> None:
     rows: tuple[tuple[str | float, ...], ...] = (
         (f"seal {PAYLOAD_BYTES} bytes, µs", *(each[0] for each in costs), costs[1][0] / costs[0][0]),
         (f"open {PAYLOAD_BYTES} bytes, µs", *(each[1] for each in costs), costs[1][1] / costs[0][1]),
-        ("idle, ms of processor per node and s", *time_of, time_of[1] / time_of[0]),
-        ("idle, bytes sent per node and s", *bytes_of, bytes_of[1] / bytes_of[0]),
+        ("idle, ms of CPU per node per second", *time_of, time_of[1] / time_of[0]),
+        ("idle, bytes sent per node per second", *bytes_of, bytes_of[1] / bytes_of[0]),
     )
-    title = f"Sealing: medians of {REPEATS} runs, idle clusters of {nodes}: of {runs}"
+    title = f"Encryption: medians of {REPEATS} runs ({runs} for idle clusters of {nodes} nodes)"
     Console().print(Table(title, ("what", "without keys", "with keys", "ratio"), rows).rich())
 
 

@@ -1,4 +1,4 @@
-"""How fast the simulator is: `python -m sims.speed`."""
+"""Benchmark of the simulator: `python -m sims.speed`."""
 
 from __future__ import annotations
 
@@ -17,13 +17,13 @@ from sims.measures.cluster import make_whole, start_nodes
 from sims.tables import Table
 
 ENGINE = (str(Path("sims", "engine")), str(Path("gossipgroups", "testing")))
-"""Folders whose time is the engine's own."""
+"""Folders whose CPU time is attributed to the engine."""
 BUILT_IN = "~"
-"""The file of built-in functions in a profile. Their time is their callers', except for a compiled node."""
+"""cProfile's file name for built-ins. Their time goes to the caller, except for compiled node methods."""
 
 
 def start(nodes: int) -> Simulation:
-    """Start a cluster. Returns when all nodes see all others and have converged."""
+    """Start a cluster and run it until it converges."""
     simulation = Simulation(seed=1)
     start_nodes(simulation, nodes)
     make_whole(simulation)
@@ -31,7 +31,7 @@ def start(nodes: int) -> Simulation:
 
 
 def engine_share(simulation: Simulation, seconds: float) -> float:
-    """The engine's share of the time of an idle cluster, by a profile."""
+    """Profile an idle cluster and return the fraction of time spent in the engine."""
     profile = cProfile.Profile()
     profile.runcall(simulation.advance, seconds)
     engine = total = 0.0
@@ -51,11 +51,17 @@ def _is_engine(path: str) -> bool:
 @click.command(
     help="Measure the start of a large cluster, and how much faster than real time an idle one runs."
 )
-@click.option("--large", type=click.IntRange(2), default=1000, show_default=True, help="Nodes that start.")
-@click.option("--nodes", type=click.IntRange(2), default=128, show_default=True, help="Nodes that idle.")
-@click.option("--seconds", type=click.FloatRange(1), default=60.0, show_default=True, help="Idle, virtual.")
+@click.option(
+    "--large", type=click.IntRange(2), default=1000, show_default=True, help="Size of the large cluster."
+)
+@click.option(
+    "--nodes", type=click.IntRange(2), default=128, show_default=True, help="Size of the idle cluster."
+)
+@click.option(
+    "--seconds", type=click.FloatRange(1), default=60.0, show_default=True, help="Virtual idle time."
+)
 def main(large: int, nodes: int, seconds: float) -> None:
-    """Measure and print."""
+    """Run the benchmark and print the results."""
     begun = time.process_time()
     simulation = start(nodes)
     idle, sent = time.process_time(), simulation.sent
@@ -67,15 +73,15 @@ def main(large: int, nodes: int, seconds: float) -> None:
     started = time.process_time() - whole
     mebibytes = resource.getrusage(resource.RUSAGE_SELF).ru_maxrss / 1024
     rows = (
-        (f"start of {nodes} nodes, s of processor", idle - begun),
+        (f"start of {nodes} nodes, CPU s", idle - begun),
         (f"{nodes} idle nodes, times faster than real time", seconds / spent),
-        ("for each datagram, µs", 1e6 * spent / datagrams),
-        ("share of the engine, the rest is the nodes'", share),
-        (f"start of {large} nodes, s of processor", started),
+        ("per datagram, µs", 1e6 * spent / datagrams),
+        ("fraction of time in the engine", share),
+        (f"start of {large} nodes, CPU s", started),
         (f"datagrams of that start ({simulation.now:.2f} s of virtual time)", simulation.sent),
-        ("largest memory, MiB", mebibytes),
+        ("peak memory, MiB", mebibytes),
     )
-    Console().print(Table("Speed, on one core", ("what", "figure"), rows).rich())
+    Console().print(Table("Speed, on one core", ("metric", "value"), rows).rich())
 
 
 if __name__ == "__main__":

@@ -1,4 +1,4 @@
-"""Tables as values, which can be shown on a terminal, in Markdown and in HTML."""
+"""Immutable tables that render to a terminal, Markdown or HTML."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ Cell = str | int | float | None
 
 @dataclass(frozen=True, slots=True)
 class Table:
-    """One table with a title, and a note below."""
+    """A table with a title and an optional footnote."""
 
     title: str
     columns: tuple[str, ...]
@@ -26,7 +26,7 @@ class Table:
                 raise ValueError(f"table {self.title!r}: {row} has {len(row)} cells, not {len(self.columns)}")
 
     def rich(self) -> RichTable:
-        """For a terminal."""
+        """Render for a terminal."""
         table = RichTable(title=self.title, title_justify="left", caption=self.note or None)
         for at, column in enumerate(self.columns):
             table.add_column(column, justify="left" if self._is_text(at) else "right")
@@ -35,7 +35,7 @@ class Table:
         return table
 
     def markdown(self) -> str:
-        """For a document."""
+        """Render as Markdown."""
         rules = [":--" if self._is_text(at) else "--:" for at in range(len(self.columns))]
         lines = [self.columns, rules, *(map(shown, row) for row in self.rows)]
         table = "\n".join(
@@ -44,7 +44,7 @@ class Table:
         return "\n\n".join(part for part in (f"**{self.title}**", table, self.note) if part) + "\n"
 
     def html(self) -> str:
-        """For the report."""
+        """Render as HTML."""
         return "".join(self._html())
 
     def _html(self) -> Iterator[str]:
@@ -67,7 +67,7 @@ class Table:
 
 
 def shown(cell: Cell) -> str:
-    """A cell as text: a number with three significant digits, but with all digits before the point."""
+    """Format a cell, rounding numbers to three significant digits but keeping all integer digits."""
     if cell is None:
         return "–"
     if isinstance(cell, str):

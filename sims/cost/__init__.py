@@ -1,1 +1,1 @@
-"""What a datagram costs one node of a quiet cluster, in the node alone and through real sockets."""
+"""CPU cost per datagram for a node in an idle cluster, with and without socket I/O."""

@@ -1,6 +1,6 @@
-"""The command `python -m sims.cost`.
+"""Entry point for `python -m sims.cost`.
 
-Each figure is the median of several runs. Clusters of all sizes, with keys and without, take turns.
+Each result is the median of several runs, interleaved across cluster sizes and encryption settings.
 """
 
 from __future__ import annotations
@@ -18,20 +18,25 @@ from sims.cost.sockets import socket_costs
 from sims.tables import Table
 
 ASKING = (15, 8, 1)
-"""Members that ping at once, through sockets."""
+"""Numbers of peers that ping concurrently in the socket benchmark."""
 
 
-@click.command(help="Measure what a datagram costs one node of a quiet cluster, in µs of processor time.")
+@click.command(help="Measure the CPU time per datagram, in µs, for a node in an idle cluster.")
 @click.option(
-    "--nodes", type=click.IntRange(3, 512), multiple=True, default=(16, 128), show_default=True, help="Known."
+    "--nodes",
+    type=click.IntRange(3, 512),
+    multiple=True,
+    default=(16, 128),
+    show_default=True,
+    help="Cluster size.",
 )
-@click.option("--count", type=click.IntRange(1), default=500, show_default=True, help="Rounds of a run.")
-@click.option("--runs", type=click.IntRange(1), default=7, show_default=True, help="Of each case.")
+@click.option("--count", type=click.IntRange(1), default=500, show_default=True, help="Iterations per run.")
+@click.option("--runs", type=click.IntRange(1), default=7, show_default=True, help="Runs per case.")
 def main(nodes: tuple[int, ...], count: int, runs: int) -> None:
-    """Measure and print."""
+    """Run the benchmark and print the results."""
     ring = KeyRing([Key.generate(os.urandom)])
     kinds = [(size, keys) for size in nodes for keys in (None, ring)]
-    columns = [f"{size} nodes, sealed" if keys else f"{size} nodes" for size, keys in kinds]
+    columns = [f"{size} nodes, encrypted" if keys else f"{size} nodes" for size, keys in kinds]
     scenes = [Scene(size, keys) for size, keys in kinds]
     rows: list[tuple[str | float, ...]] = []
     for what, case in CASES.items():
@@ -39,8 +44,8 @@ def main(nodes: tuple[int, ...], count: int, runs: int) -> None:
         rows.append((what, *map(median, zip(*costs, strict=True))))
     for asking in ASKING:
         measured = [socket_costs(*kind, min(asking, kind[0] - 1), count, runs) for kind in kinds]
-        rows.append((f"ping in, ack out by sockets, {asking} at once", *map(median, measured)))
-    title = f"Cost of a datagram in its turn, µs: medians of {runs} runs of {count}"
+        rows.append((f"ping in, ack out via sockets, burst of {asking}", *map(median, measured)))
+    title = f"CPU time per datagram, µs: medians of {runs} runs of {count}"
     Console().print(Table(title, ("what", *columns), tuple(rows)).rich())
 
 

@@ -1,6 +1,6 @@
-"""What the timed node receives: one function for each kind of datagram.
+"""Benchmark cases, one per datagram type.
 
-Each function also checks that the node answered, or passed on, what it would in a real cluster.
+Each case also asserts that the node replies or forwards as it would in a real cluster.
 """
 
 from __future__ import annotations
@@ -25,32 +25,32 @@ from gossipgroups.protocol.wire.messages import (
 from sims.cost.scene import GROUP, Scene
 
 KNOWN = 12
-"""Registers in a datagram of rumours that are known."""
+"""Number of registers in a datagram of duplicate rumours."""
 NEWS_STEP = 0.02
-"""Seconds between two changes. With less, the budget for rumours would hold them back."""
+"""Seconds between changes. A shorter interval would hit the gossip rate limit."""
 HIGH = 1 << 40
-"""A stamp above all that the node has used."""
+"""A stamp higher than any that the node has used."""
 
 Case = Callable[[Scene], None]
 
 
 def idle(scene: Scene) -> None:
-    """Nothing arrives, nothing is due."""
+    """Time a turn with no input and no timer due."""
     assert not scene.turn()
 
 
 def ping(scene: Scene) -> None:
-    """A ping is answered."""
+    """Time the reply to a ping."""
     assert len(scene.turn(scene.datagram(Ping(7, scene.digest, 0)))) == 1
 
 
 def probe(scene: Scene) -> None:
-    """A ping is sent; its ack is not timed."""
+    """Time sending a ping, excluding its ack."""
     _probe(scene, ping_timed=True)
 
 
 def ack(scene: Scene) -> None:
-    """The ack of a ping is read; the ping was not timed."""
+    """Time processing an ack, excluding its ping."""
     _probe(scene, ping_timed=False)
 
 
@@ -64,13 +64,13 @@ def _probe(scene: Scene, *, ping_timed: bool) -> None:
 
 
 def known(scene: Scene) -> None:
-    """Rumours arrive that the node knows already."""
+    """Time processing duplicate rumours."""
     held = islice(scene.node.state.replica.by_hash.values(), KNOWN)
     assert not scene.turn(scene.datagram(Rumours([each.packed for each in held])))
 
 
 def news(scene: Scene) -> None:
-    """A change of the group is passed on. Its convergence is not timed."""
+    """Time forwarding a group change, excluding convergence."""
     change = _change(scene)
     sent = scene.turn(scene.datagram(Rumours([change.packed])), step=NEWS_STEP)
     live = scene.node.state.live
@@ -81,13 +81,13 @@ def news(scene: Scene) -> None:
 
 
 def settling(scene: Scene) -> None:
-    """A change converges. An entry arrives for each hop and is passed on. The change itself is not timed."""
+    """Time forwarding one convergence entry per hop, excluding the change itself."""
     scene.turn(scene.datagram(Rumours([_change(scene).packed])), step=NEWS_STEP, timed=False)
     _settle(scene, timed=True)
 
 
 def repair(scene: Scene) -> None:
-    """A member lacks a register of the node. The node says which it holds, then sends the missing one."""
+    """Time an anti-entropy exchange: the node lists its hashes, then sends the missing register."""
     replica = scene.node.state.replica
     lacked = next(iter(replica.groups.values())).hash
     theirs = DigestTree()
@@ -99,14 +99,14 @@ def repair(scene: Scene) -> None:
 
 
 def _change(scene: Scene) -> PresenceRegister:
-    """A new version of the member's membership in the group."""
+    """Return a new version of the peer's membership record."""
     held = scene.node.state.views[GROUP][scene.source.host]
     assert held.capabilities is not None
     return PresenceRegister(GROUP, held.member, held.clock + 1, held.node_id, held.epoch, held.capabilities)
 
 
 def _settle(scene: Scene, *, timed: bool) -> None:
-    """Tell the node which others hold the change, twice as many each time, until all do."""
+    """Send the node acknowledgements for the change, doubling their number until it converges."""
     live = scene.node.state.live
     place, size = live.ids.index(scene.node.node_id), len(live)
     scene.stamps += 1
@@ -121,20 +121,20 @@ def _settle(scene: Scene, *, timed: bool) -> None:
 
 
 CASES: dict[str, Case] = {
-    "a turn with nothing to do": idle,
+    "idle turn": idle,
     "ping in, ack out": ping,
     "ping out": probe,
     "ack in": ack,
     f"{KNOWN} registers, all known": known,
-    "a register that is new, told on": news,
-    "a settling entry, told on": settling,
-    "a request of a repair, answered": repair,
+    "new register, forwarded": news,
+    "convergence entry, forwarded": settling,
+    "repair request, answered": repair,
 }
-"""The cases by their names in the table."""
+"""Cases by row label."""
 
 
 def cost(scene: Scene, case: Case, count: int) -> float:
-    """Run a case so many times. Returns the microseconds for each timed turn."""
+    """Run a case `count` times and return the microseconds per timed turn."""
     scene.begin()
     for _ in range(count):
         case(scene)

@@ -1,8 +1,8 @@
-"""One node of a quiet cluster, and the members that send it datagrams.
+"""The node under test and its peers in an idle cluster.
 
-The simulator starts the cluster, so the node's state is a real one, and the members' addresses are validated.
-The node sends no probes of its own, unless a case lets time pass. Processor time is measured for whole turns:
-receive, tick, send, and all else that is asked of a node at once.
+The simulator bootstraps the cluster, so the node has realistic state and validated peer addresses. The node
+sends no probes unless a case advances time. CPU time covers complete turns: receive, tick, send, and draining
+events and outcomes.
 """
 
 from __future__ import annotations
@@ -24,21 +24,21 @@ from sims.measures.cluster import join_all, make_whole
 
 GROUP = "measured"
 NEVER = 1e8
-"""Seconds: longer than anything is measured."""
+"""An interval in seconds that outlasts any benchmark."""
 QUIET = Config.lan().but(probe_period=NEVER, seed_interval=NEVER)
 OWN = address_of(0)
 DRAIN = 30.0
-"""Virtual seconds until the last rumours have died down."""
+"""Virtual seconds allowed for startup gossip to finish."""
 AHEAD = 1 << 20
-"""Datagrams are numbered from here on, as the members have used lower numbers."""
+"""Initial sequence number, above any that the peers have used."""
 STEP = 1e-6
-"""Seconds of the node's clock from one turn to the next, unless more is said."""
+"""Default clock advance per turn, in seconds."""
 
 Sent = list[tuple[bytes, Address]]
 
 
 class Scene:
-    """The node, the members, and what the node's turns have taken so far."""
+    """The node under test, its peers and the accumulated timings."""
 
     def __init__(
         self,
@@ -60,41 +60,41 @@ class Scene:
         self.member = self.members[0]
         self.source = addresses[0]
         self.spent = 0.0
-        """Seconds of processor time in the turns that were timed."""
+        """Total CPU seconds of the timed turns."""
         self.timed = 0
-        """How many of them there were."""
+        """Number of timed turns."""
         self.stamps = 0
-        """How many stamps were made up for entries."""
+        """Number of stamps generated for convergence entries."""
         self._seal = make_seal(CLUSTER, keys, simulation.random.randbytes)
         self._now = asked.clock.read(simulation.now)
         self._number = AHEAD
 
     @property
     def digest(self) -> int:
-        """The digest of the node's replica. All other nodes have the same."""
+        """The replica digest, which is the same on every node."""
         return self.node.state.replica.digest
 
     def begin(self) -> None:
-        """Measure anew."""
+        """Reset the timings."""
         self.spent, self.timed = 0.0, 0
 
     def datagram(self, *sections: Section) -> bytes:
-        """The member's next datagram to the node."""
+        """Build the first peer's next datagram to the node."""
         return self.datagram_from(self.member.node_id, *sections)
 
     def datagram_from(self, sender: NodeId, *sections: Section) -> bytes:
-        """A datagram of any node to the node."""
+        """Build a datagram from `sender` to the node."""
         self._number += 1
         header = pack_header(sender, self.node.node_id, self._number)
         return self._seal.seal(header, pack_payload([pack_section(each) for each in sections]))
 
     def turn(self, *datagrams: bytes, step: float = STEP, timed: bool = True) -> Sent:
-        """Let time pass and the node read these datagrams of the member. Returns what it sends."""
+        """Advance the clock, deliver datagrams from the first peer, and return the node's output."""
         arrived = [(each, self.source) for each in datagrams]
         return self.turn_at(self._now + step, arrived, timed=timed)
 
     def turn_at(self, now: float, arrived: Sent, *, timed: bool = True) -> Sent:
-        """Run a turn at this time, with datagrams from any addresses. Returns what the node sends."""
+        """Run a turn at `now` with datagrams from any source, and return the node's output."""
         self._now = now
         begun = time.process_time()
         sent = whole_turn(self.node, arrived, now)
@@ -105,13 +105,13 @@ class Scene:
         return sent
 
     def next_turn(self, arrived: Iterable[tuple[bytes, Address]]) -> Sent:
-        """Run a turn a moment later, which the caller times. Returns what the node sends."""
+        """Run the next turn, leaving timing to the caller, and return the node's output."""
         self._now += STEP
         return whole_turn(self.node, arrived, self._now)
 
 
 def whole_turn(node: Node, arrived: Iterable[tuple[bytes, Address]], now: float) -> Sent:
-    """Call all that is called on a real node in a turn. Raises `AssertionError` if it refuses a datagram."""
+    """Drive one turn as the runtime does. Raises `AssertionError` if a datagram is rejected."""
     for datagram, source in arrived:
         refused = node.receive(datagram, source, now)
         assert refused is None, refused

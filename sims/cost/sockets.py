@@ -1,8 +1,7 @@
-"""Measures pings through real sockets on loopback: members ask from another process, the node answers here.
+"""Benchmarks pings over loopback sockets, with the peers in a separate process.
 
-The node answers through the library's own socket, in a loop like that of the gossip thread. Only the
-processor time of this process counts, including that of the kernel. Members ask again once all have got their
-answers.
+The node uses the library's socket in a loop like that of the gossip thread. Only this process's user and
+system CPU time is counted. Peers send the next burst once they have all received their acks.
 """
 
 from __future__ import annotations
@@ -25,13 +24,13 @@ from sims.cost.scene import Scene
 
 LOOPBACK = Address("127.0.0.1", 0)
 PATIENCE = 10.0
-"""Seconds until an answer that has not come is an error."""
+"""Seconds to wait for a datagram before failing."""
 
 
 def ask(socks: Sequence[socket.socket], target: Address, bursts: Sequence[Sequence[bytes]]) -> None:
-    """Send a datagram from each socket, and wait for all answers, over and over.
+    """Send each burst, one datagram per socket, and wait for all replies.
 
-    Raises `TimeoutError` if an answer is missing.
+    Raises `TimeoutError` if a reply is missing.
     """
     for burst in bursts:
         for sock, datagram in zip(socks, burst, strict=True):
@@ -42,9 +41,9 @@ def ask(socks: Sequence[socket.socket], target: Address, bursts: Sequence[Sequen
 
 
 def answer(scene: Scene, datagrams: KernelDatagrams, counts: Sequence[int]) -> list[float]:
-    """Answer so many pings, for each count in turn. Returns the microseconds for a ping, by the count.
+    """Reply to a batch of pings for each count and return each batch's microseconds per ping.
 
-    Raises `TimeoutError` if nothing comes for long.
+    Raises `TimeoutError` if the pings stop arriving.
     """
     costs = []
     with DefaultSelector() as selector:
@@ -54,7 +53,7 @@ def answer(scene: Scene, datagrams: KernelDatagrams, counts: Sequence[int]) -> l
             while received < count:
                 if not selector.select(PATIENCE):
                     raise TimeoutError(
-                        f"{received} of {count} pings have come, and then none for {PATIENCE:g} s"
+                        f"timed out after {PATIENCE:g} s with {received} of {count} pings received"
                     )
                 datagrams.woken = True
                 batch = datagrams.receive()
@@ -66,7 +65,7 @@ def answer(scene: Scene, datagrams: KernelDatagrams, counts: Sequence[int]) -> l
 
 
 def socket_costs(nodes: int, keys: KeyRing | None, members: int, count: int, runs: int) -> list[float]:
-    """Microseconds for a ping and its ack when so many members ask at once. One figure for each run."""
+    """Return each run's microseconds per ping and ack, with `members` peers pinging concurrently."""
     return trio.run(_measure, nodes, keys, members, count, runs)
 
 

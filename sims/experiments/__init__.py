@@ -1,4 +1,4 @@
-"""The experiments: each module holds one, as `EXPERIMENT`, and runs as `python -m sims.experiments.NAME`.
+"""Experiments. Each module defines an `EXPERIMENT` and runs as `python -m sims.experiments.NAME`.
 
 `python -m sims.experiments` runs several, or all.
 """
@@ -30,6 +30,6 @@ NAMES = (
 
 
 def load(name: str) -> Experiment:
-    """The experiment of a name."""
+    """Import and return the named experiment."""
     experiment: Experiment = import_module(f"sims.experiments.{name}").EXPERIMENT
     return experiment

@@ -1,4 +1,4 @@
-"""`python -m sims.experiments [NAMES]`: runs several experiments one after the other, or all."""
+"""`python -m sims.experiments [NAMES]`: runs the named experiments in sequence, or all of them."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from sims.experiments.experiment import PLOT, RESULTS, RESUME, ROWS, RUN, TABLES
 
 @click.command(help="Run the named experiments, or all, and write their tables and plots.")
 @click.argument("names", nargs=-1, type=click.Choice(NAMES))
-@click.option("--quick", is_flag=True, help="Fewer and shorter runs: the shape, not the figures.")
+@click.option("--quick", is_flag=True, help="Use fewer, shorter runs for approximate results.")
 @click.option("--seed", type=click.IntRange(0), default=0, show_default=True, help="The first seed.")
 @click.option("--out", type=click.Path(file_okay=False, path_type=Path), default=RESULTS, show_default=True)
 @click.option("--resume", is_flag=True, help=RESUME)

@@ -1,7 +1,7 @@
-"""`python -m sims.experiments.churn`: changes to one group without end, and whether holding back helps.
+"""`python -m sims.experiments.churn`: continuous changes to one group, and whether deferring them helps.
 
-The same nodes want the same changes at the same times, whether these are held back or not. The time of a
-change counts from when it was wanted, so it includes the time for which it was held back.
+Both variants request the same changes on the same nodes at the same times. Latency is measured from the
+request, so it includes any deferral.
 """
 
 from __future__ import annotations
@@ -30,34 +30,34 @@ GROUP = "workers"
 CAPABILITIES = b"\x80"
 CONFIG = Config.lan()
 RATES = (0.5, 1.0, 2.0, 5.0, 10.0, 20.0, 50.0, 100.0)
-"""Changes a second, in the whole cluster."""
+"""Cluster-wide changes per second."""
 HOLD_BACK = 1.0
-"""Longest time that a node holds its own change back while earlier ones converge there."""
+"""Maximum time that a node defers a change while earlier ones converge."""
 LOOK = 0.01
-"""A node that holds back looks this often whether it may go on."""
+"""Seconds between convergence checks while a change is deferred."""
 REST = 5.0
-"""Between the start of the cluster and the first change."""
+"""Seconds between cluster startup and the first change."""
 DRAIN = CONFIG.convergence_deadline + 2.0
-"""Seconds after the last change. By then, even late changes are reported."""
+"""Seconds to wait after the last change, so that even late events are delivered."""
 BOOT_LIMIT = 60.0
 
 
 @dataclass(frozen=True, slots=True)
 class Case:
-    """One cluster under one rate of changes."""
+    """One cluster at one change rate."""
 
     nodes: int
     loss: float
     rate: float
     hold_back: float
-    """0: never."""
+    """Maximum deferral in seconds; 0 disables it."""
     seconds: float
-    """Of changes."""
+    """Duration of the churn."""
     seed: int
 
 
 class Member:
-    """What one node's application wants: to join and to leave in turn."""
+    """An application that alternately joins and leaves the group."""
 
     def __init__(
         self, name: str, process: Process, simulation: Simulation, changes: Changes, hold_back: float
@@ -71,7 +71,7 @@ class Member:
         self._wanted: deque[float] = deque()
 
     def want(self) -> None:
-        """Want the next change, and make it as soon as it need not be held back."""
+        """Request the next change, submitting it once any deferral ends."""
         self._wanted.append(self._simulation.now)
         if len(self._wanted) == 1:
             self._go_on()
@@ -90,7 +90,7 @@ class Member:
 
 
 def cases(scale: Scale) -> list[Case]:
-    """With and without holding back; the busiest first."""
+    """Return cases with and without deferral, busiest first."""
     sizes = (32,) if scale.quick else (128, 32)
     rates = (1.0, 10.0, 100.0) if scale.quick else RATES
     enough, shortest, longest = (40, 2.0, 10.0) if scale.quick else (240, 5.0, 40.0)
@@ -104,7 +104,7 @@ def cases(scale: Scale) -> list[Case]:
 
 
 def run(case: Case) -> list[Row]:
-    """One row."""
+    """Run one case and return its row."""
     changes = Changes(GROUP)
     simulation = Simulation(case.seed, CONFIG, watchers=[changes])
     processes = [simulation.start(address_of(0))]
@@ -115,7 +115,7 @@ def run(case: Case) -> list[Row]:
     simulation.medium.line = Line(loss=case.loss)
     simulation.advance(REST)
     if any(len(each.node.state.live) != case.nodes for each in processes):
-        raise RuntimeError(f"{case}: not complete {REST:g} s after the start")
+        raise RuntimeError(f"{case}: discovery incomplete {REST:g} s after the start")
     members = [
         Member(f"member-{place}", process, simulation, changes, case.hold_back)
         for place, process in enumerate(processes)
@@ -153,26 +153,26 @@ def run(case: Case) -> list[Row]:
 
 
 def tables(rows: Sequence[Row]) -> list[Table]:
-    """Both ways side by side, by rate."""
+    """Compare immediate and deferred submission at each rate."""
     pairs: dict[tuple[Cell, ...], list[Row]] = {}
     for row in sorted(rows, key=_order):
         pairs.setdefault((row["nodes"], row["loss"], row["rate"]), []).append(row)
     return [
         Table(
-            "Changes to one group without end, at once and held back",
+            "Continuous changes to one group, immediate and deferred",
             (
                 "nodes",
                 "loss",
-                "changes a second",
+                "changes per second",
                 "changes",
                 "p50, ms",
-                "held back",
+                "deferred",
                 "p99, ms",
-                "held back ",
+                "deferred ",
                 "unconverged, %",
-                "held back  ",
-                "KB a second and node",
-                "held back   ",
+                "deferred  ",
+                "KB/s per node",
+                "deferred   ",
             ),
             tuple(
                 (
@@ -187,26 +187,26 @@ def tables(rows: Sequence[Row]) -> list[Table]:
                 )
                 for (nodes, loss, rate), pair in pairs.items()
             ),
-            "From the moment at which a change is wanted until the last node has told it. Held back: a node "
-            f"makes its next change when the group is settled there, or after {HOLD_BACK:g} s.",
+            "Time from requesting a change until the last node reports it. Deferred: a node submits its "
+            f"next change once the group has converged locally, or after {HOLD_BACK:g} s.",
         )
     ]
 
 
 def plot(rows: Sequence[Row], figure: Figure) -> None:
-    """p99, and the share of changes reported before they had converged, by rate."""
+    """Plot p99 latency and the fraction of unconverged events against the change rate."""
     delays, shares = figure.subplots(1, 2)
     lines: dict[tuple[Cell, ...], list[Row]] = {}
     for row in sorted(rows, key=lambda row: number(row, "rate")):
         lines.setdefault((row["nodes"], row["loss"], row["hold_back"]), []).append(row)
     for (nodes, loss, hold_back), some in lines.items():
-        label = f"{nodes} nodes, {loss} loss" + (", held back" if hold_back else "")
+        label = f"{nodes} nodes, {loss} loss" + (", deferred" if hold_back else "")
         rates = [number(row, "rate") for row in some]
         style = "o--" if hold_back else "o-"
         delays.plot(rates, [_ms(row, "p99_s") for row in some], style, label=label)
         shares.plot(rates, [_share(row) for row in some], style, label=label)
-    delays.set(xlabel="changes a second", ylabel="p99 until the last is told, ms", xscale="log", yscale="log")
-    shares.set(xlabel="changes a second", ylabel="events told unconverged, %", xscale="log")
+    delays.set(xlabel="changes per second", ylabel="p99 to last callback, ms", xscale="log", yscale="log")
+    shares.set(xlabel="changes per second", ylabel="unconverged events, %", xscale="log")
     delays.legend(fontsize="small")
     for axes in (delays, shares):
         axes.grid(alpha=0.3)
@@ -226,14 +226,14 @@ def _share(row: Row) -> float:
 
 EXPERIMENT = Experiment(
     name="churn",
-    title="Changes to one group without end: does it settle, and does holding back help?",
-    source="no other library says when a change has converged; ours with and without holding back",
+    title="Continuous churn: does a group converge, and does deferring changes help?",
+    source="gossipgroups with and without deferral, since no other library reports convergence",
     cases=cases,
     run=run,
     tables=tables,
     plot=plot,
-    about="Random nodes join and leave one group at a rate. Each change counts from the moment at which it "
-    "is wanted until the last node has told it. Held back, it waits for the group to settle at its node.",
+    about="Random nodes join and leave one group at a given rate. Latency runs from the request until the "
+    "last node reports the change. A deferred change waits for the group to converge on its node.",
 )
 
 if __name__ == "__main__":

@@ -1,7 +1,7 @@
-"""`python -m sims.experiments.convergence`: how long one change takes to converge, beside simpler rules.
+"""`python -m sims.experiments.convergence`: convergence time of one change, compared with simpler rules.
 
-All rules are judged on the same runs. The cost of a change is the traffic in a window that begins with it,
-less that of an equal window just before.
+All rules are evaluated on the same runs. A change's cost is the traffic in the window after it, minus the
+traffic in an equal window before it.
 """
 
 from __future__ import annotations
@@ -27,44 +27,42 @@ GROUP = "workers"
 CONFIG = Config.lan()
 BOOT_LIMIT = 60.0
 REST = 10.0
-"""Between the start of the cluster and the first window."""
+"""Seconds between cluster startup and the first window."""
 WINDOW = 2.0
-"""Seconds of traffic before and after a change that are compared. They are whole probe periods, and few:
-under loss, there are suspicions that have nothing to do with the change."""
+"""Traffic window in seconds: whole probe periods, kept short because loss causes unrelated suspicions."""
 RECOVERY = 10.0
-"""Seconds after each change with a bad node, until the others trust it again."""
+"""Seconds allowed after each change for the lossy node to be considered alive again."""
 LONGEST = 60.0
-"""Watched for a change that does not end."""
+"""Seconds to wait for a change to complete."""
 BAD_LOSS = 0.8
 MODEL: dict[Cell, tuple[int, int]] = {8: (5, 139), 32: (9, 269), 128: (12, 591), 1024: (16, 3876)}
-"""Rounds, and bytes per node, of the round-based model of gossiped bitmaps: 3 nodes a round, 5 % loss."""
+"""Rounds and bytes per node in the round-based model of gossiped bitmaps, at fanout 3 and 5 % loss."""
 MOST_LOSS = "25% loss"
 BAD = "one node at 80 %"
-"""The loss begins with the change. After a while, the others suspect the node or declare it dead, and do not
-wait for it any more."""
+"""Loss starts with the change. Peers stop waiting for the node once it is suspected or declared dead."""
 
 CONDITIONS = ("0% loss", "5% loss", MOST_LOSS, BAD)
 
 
 @dataclass(frozen=True, slots=True)
 class Case:
-    """One cluster, and some joins to one group, one after the other."""
+    """One cluster with a sequence of joins to one group."""
 
     nodes: int
     loss: float
     one_bad: bool
-    """Whether one node loses 80 % of what it sends and is sent, from each change until that has ended."""
+    """Whether one node has 80 % loss in both directions during each change."""
     changes: int
     seed: int
 
     @property
     def condition(self) -> str:
-        """Its name in tables."""
+        """The label used in tables."""
         return BAD if self.one_bad else f"{self.loss:.0%} loss"
 
 
 def cases(scale: Scale) -> list[Case]:
-    """The largest clusters come first, so that no worker ends long after the others. They have few joins."""
+    """Return the cases, largest first to balance the workers. Large clusters get fewer joins."""
     changes = {8: 10, 32: 5, 128: 2} if scale.quick else {8: 200, 32: 100, 128: 40, 512: 8, 1024: 6}
     few = {512: 4, 1024: 2}
     runs = {nodes: 1 if scale.quick or nodes > 128 else 4 for nodes in changes}
@@ -78,7 +76,7 @@ def cases(scale: Scale) -> list[Case]:
 
 
 def run(case: Case) -> list[Row]:
-    """A row for each change and rule."""
+    """Return a row for each change and rule."""
     settlings = Settlings(GROUP)
     simulation = Simulation(case.seed, CONFIG, watchers=[settlings])
     processes = _boot(simulation, case.nodes)
@@ -114,12 +112,12 @@ def _boot(simulation: Simulation, nodes: int) -> list[Process]:
         return all(len(state.live) == nodes and GROUP in state.replica.groups for state in states)
 
     if not simulation.advance_until(complete, within=BOOT_LIMIT):
-        raise RuntimeError(f"{nodes} nodes are not complete after {BOOT_LIMIT:g} s, seed {simulation.seed}")
+        raise RuntimeError(f"{nodes} nodes failed to start within {BOOT_LIMIT:g} s, seed {simulation.seed}")
     return processes
 
 
 def _traffic(simulation: Simulation) -> tuple[int, int]:
-    """Bytes, headers included, and datagrams sent in the next window."""
+    """Advance by one window and return the bytes (including headers) and datagrams sent."""
     datagrams, size = simulation.sent, simulation.sent_bytes
     simulation.advance(WINDOW)
     datagrams = simulation.sent - datagrams
@@ -127,7 +125,7 @@ def _traffic(simulation: Simulation) -> tuple[int, int]:
 
 
 def _ended(change: Change, processes: Iterable[Process]) -> bool:
-    """Whether each of these has reported the change, and all other rules have spoken there."""
+    """Return whether every process has reported the change and all its other rules have fired."""
     others = [each.said for name, each in change.verdicts.items() if name != SETTLED]
     return all(process in change.told and all(process in said for said in others) for process in processes)
 
@@ -157,14 +155,14 @@ def _rows(case: Case, turn: int, change: Change, bad: Process | None, cost: Sequ
 
 
 def tables(rows: Sequence[Row]) -> list[Table]:
-    """How long a change takes, what it costs, and how often each rule is wrong."""
+    """Tabulate the latency and cost of a change, and each rule's error rate."""
     rows = sorted(rows, key=lambda row: (CONDITIONS.index(str(row["condition"])), number(row, "nodes")))
     settled = grouped((row for row in rows if row["rule"] == SETTLED), "nodes", "condition")
     by_rule = grouped(rows, "condition", "rule")
     largest = max(number(row, "nodes") for row in rows)
     return [
         Table(
-            "One join: until the last node was told",
+            "One join: time to the last callback",
             (
                 "nodes",
                 "condition",
@@ -176,17 +174,17 @@ def tables(rows: Sequence[Row]) -> list[Table]:
                 "bytes per node",
                 "model, bytes",
                 "datagrams per node",
-                "told unconverged",
+                "unconverged events",
             ),
             tuple(_settled_row(nodes, condition, some) for (nodes, condition), some in settled.items()),
-            "Medians of the joins. Bytes include IPv4 and UDP headers (28 bytes a datagram), those of the "
-            "model do not; at 25 % loss they drown in those of suspicions. The model gossips the same "
-            "bitmaps in rounds, to 3 nodes each, at 5 % loss. One node at 80 % loss: the times are those of "
-            "the others; bytes are not counted, as most are about that node.",
+            "Medians over the joins. Bytes include IPv4 and UDP headers (28 per datagram), except in the "
+            "model; at 25 % loss, suspicion traffic dominates. The model gossips the same bitmaps in "
+            "rounds, with fanout 3 and 5 % loss. With one node at 80 % loss, times cover the other nodes, "
+            "and bytes are omitted because most concern the lossy node.",
         ),
         Table(
-            "Rules that say “all have it”, on the same joins",
-            ("condition", "rule", "said", "too early", "too early, %", f"last of {largest} nodes, s"),
+            "Convergence rules, evaluated on the same joins",
+            ("condition", "rule", "declarations", "too early", "too early, %", f"last of {largest} nodes, s"),
             tuple(
                 (
                     condition,
@@ -198,8 +196,8 @@ def tables(rows: Sequence[Row]) -> list[Table]:
                 )
                 for (condition, rule), some in by_rule.items()
             ),
-            "Too early: a node that runs, and that the speaker holds alive, has not learnt of the join. All "
-            "rules profit from news being forwarded at once; with gossip once a round they would be early "
+            "Too early: a running peer that the declaring node considers alive has not received the join. "
+            "All rules benefit from immediate forwarding; with one gossip per round they would be early "
             "more often.",
         ),
     ]
@@ -224,7 +222,7 @@ def _settled_row(nodes: Cell, condition: Cell, rows: Sequence[Row]) -> tuple[Cel
 
 
 def plot(rows: Sequence[Row], figure: Figure) -> None:
-    """Time and bytes by the number of nodes, one line for each condition."""
+    """Plot time and bytes against cluster size, with one line per condition."""
     times, sizes = figure.subplots(1, 2)
     groups = grouped((row for row in rows if row["rule"] == SETTLED), "condition", "nodes")
     for condition in sorted({str(condition) for condition, _ in groups}, key=CONDITIONS.index):
@@ -236,7 +234,7 @@ def plot(rows: Sequence[Row], figure: Figure) -> None:
         if condition not in (BAD, MOST_LOSS):
             sizes.plot(nodes, [_median(each, "bytes") for each in some], "o-", label=condition)
     sizes.plot(list(MODEL), [size for _, size in MODEL.values()], "k:", label="model, 5 % loss, no headers")
-    for axes, label in ((times, "last node told, ms (median)"), (sizes, "bytes per node and join")):
+    for axes, label in ((times, "last callback, ms (median)"), (sizes, "bytes per node per join")):
         axes.set(xlabel="nodes", ylabel=label, xscale="log", yscale="log")
         axes.set_xticks(list(MODEL), [str(size) for size in MODEL])
         axes.legend()
@@ -255,14 +253,14 @@ def _median(rows: Sequence[Row], column: str) -> float | None:
 
 EXPERIMENT = Experiment(
     name="convergence",
-    title="One change: until every node knows that all have it",
+    title="Convergence of a single change",
     source="a round-based model of gossiped bitmaps; fixed waiting and quiescence on the same runs",
     cases=cases,
     run=run,
     tables=tables,
     plot=plot,
-    about="A random node joins a group; counted are the time until the last node is told, the traffic that "
-    "this causes, and how often waiting a fixed time, or for quiet, would have spoken too early.",
+    about="A random node joins a group. Measures the time to the last callback, the resulting traffic, and "
+    "how often a fixed delay or a quiescence rule would have declared convergence too early.",
 )
 
 if __name__ == "__main__":

@@ -1,8 +1,8 @@
-"""Crashes: how long until the first probe, and until the last node has reported it to its application.
+"""Crashes: time to the first probe and to the last callback.
 
-In one run, nodes crash one after the other and are not replaced. Each crashes at a random moment after all
-others have reported the one before. Datagrams are lost all the time. A node that has not reported a crash
-within the limit has missed it. There are no TCP connections: this measures what pings find.
+Nodes crash sequentially under constant packet loss and are not replaced. Each crashes at a random time after
+all nodes have reported the previous crash. A crash not reported within the limit counts as missed. TCP
+connections are disabled, so detection relies on probes.
 """
 
 from __future__ import annotations
@@ -33,7 +33,7 @@ CRASH_KINDS = {"process": "process, port refused", "machine": "machine, silence"
 CALM_PERIODS = (2.0, 6.0)
 """Probe periods between the last callback of a crash and the next crash."""
 LIMIT_PERIODS = 60.0
-"""Probe periods after which a node has missed a crash."""
+"""Probe periods after which a crash counts as missed."""
 SIZES = {"lan": ((128, 25, 20), (1000, 50, 10)), "local": ((16, 8, 63),)}
 """For each preset: nodes, crashes in one run, runs."""
 LOSSES = {"lan": (0.01, 0.05), "local": (0.0, 0.01)}
@@ -52,14 +52,14 @@ class Case:
     preset: str
     nodes: int
     crash: str
-    """`process`: the machine says that the port is closed. `machine`: nothing answers."""
+    """`process`: the host reports the port as closed. `machine`: the host is unreachable."""
     loss: float
     crashes: int
     seed: int
 
 
 def cases(scale: Scale) -> Sequence[Case]:
-    """Both kinds of crash, for each preset, size and loss."""
+    """Return both kinds of crash for each preset, size and loss rate."""
     return [
         Case(preset, nodes, crash, loss, crashes, scale.seed + repeat)
         for preset, sizes in SIZES.items()
@@ -71,7 +71,7 @@ def cases(scale: Scale) -> Sequence[Case]:
 
 
 def run(case: Case) -> Sequence[Row]:
-    """A row for each crash."""
+    """Return a row for each crash."""
     line = Line(latency=LATENCIES[case.preset])
     leaves, accused, first_ping = Leaves(), Accused(), FirstPing()
     watchers = (leaves, accused, first_ping)
@@ -97,7 +97,7 @@ def _crashes(
     for crash in range(case.crashes):
         accused.restart()
         simulation.advance(period * simulation.random.uniform(*CALM_PERIODS))
-        # The first is everybody's seed.
+        # Spare the first node, which is the seed.
         victim = processes.pop(simulation.random.randrange(1, len(processes)))
         at = simulation.now
         first_ping.watch(victim.address)
@@ -119,7 +119,7 @@ def _crashes(
 
 
 def tables(rows: Sequence[Row]) -> Sequence[Table]:
-    """The wait for the first probe, then the times until the last callback."""
+    """Tabulate the times to the first probe and to the last callback."""
     groups = list(grouped(rows, "preset", "nodes", "crash", "loss").items())
     return [
         Table(
@@ -154,7 +154,8 @@ def tables(rows: Sequence[Row]) -> Sequence[Table]:
                 )
                 for condition, some in groups
             ),
-            "Missed, unconverged: callbacks. A false death is a node that runs and is held dead by somebody.",
+            "Missed and unconverged count callbacks. A false death is a running node that a peer declared "
+            "dead.",
         ),
     ]
 
@@ -164,7 +165,7 @@ def _condition(preset: Cell, nodes: Cell, crash: Cell, loss: Cell) -> tuple[Cell
 
 
 def plot(rows: Sequence[Row], figure: Figure) -> None:
-    """The distribution of the times until the last callback."""
+    """Plot the distribution of the times until the last callback."""
     axes = figure.subplots(1, len(CRASH_KINDS))
     for (crash, kind), ax in zip(CRASH_KINDS.items(), axes, strict=True):
         some = [row for row in rows if row["crash"] == crash]
@@ -172,21 +173,20 @@ def plot(rows: Sequence[Row], figure: Figure) -> None:
             seconds = sorted(numbers(each, "last_s"))
             shares = [(place + 1) / len(each) for place in range(len(seconds))]
             ax.step(seconds, shares, where="post", label=f"{preset}, {nodes}, {float(str(loss)):.0%} loss")
-        ax.set(title=kind, xlabel="seconds to the last callback", ylabel="share of crashes", ylim=(0, 1))
+        ax.set(title=kind, xlabel="seconds to the last callback", ylabel="fraction of crashes", ylim=(0, 1))
         ax.legend(fontsize="small")
 
 
 EXPERIMENT = Experiment(
     name="crashes",
     title="Crashes: the first probe, and the last callback",
-    source="goals: what one probe a second and a refutation allow",
+    source="targets derived from one probe per second plus the time to refute",
     cases=cases,
     run=run,
     tables=tables,
     plot=plot,
-    about="Nodes of a cluster crash one after the other, as a process (its port is refused) or with the "
-    "machine (silence), while datagrams are lost. Counted are the wait for the first ping to the node "
-    "that is gone, and the time to the last MemberLeftGroup at any other.",
+    about="Processes (port refused) or machines (silence) crash sequentially under packet loss. Measures "
+    "the time to the first ping of the crashed node and to the last MemberLeftGroup event.",
 )
 
 if __name__ == "__main__":

@@ -1,9 +1,8 @@
-"""Detection: from a crash to the last callback, and false deaths, under loss and stalls.
+"""Detection: crash-to-callback latency and false deaths under packet loss and stalls.
 
-In one run, nodes crash one after the other, each at a random moment, and each is replaced once its crash was
-found. Loss and stalls go on all the time. Nodes that stall do not count as observers, since they report as
-late as they stall. A death is false if its node runs. It counts once for each node and incarnation, however
-many others believe it.
+Nodes crash sequentially at random times and are replaced once detected, while loss and stalls continue.
+Stalling nodes are excluded as observers, because the stalls delay their reports. A death is false if the node
+is running; it counts once per node and incarnation, however many peers accept it.
 """
 
 from __future__ import annotations
@@ -33,23 +32,23 @@ LATENCIES: dict[str, Latency] = {
     "lan": CALM,
     "wan": LogNormal(0.06, 0.5),
 }
-"""The time of a datagram on its way, by preset."""
+"""One-way latency by preset."""
 LOSSES = (0.0, 0.01, 0.05, 0.10, 0.25, 0.40)
 STALLED = (1, 4, 16)
 STALL, RUN = 8.192, 1.024
-"""Seconds that a member stalls, and then runs: the middle of the intervals of the Lifeguard paper."""
+"""Seconds that a member stalls and then runs, from the middle of the Lifeguard paper's ranges."""
 GROUP = "all"
 CALM_PERIODS = 10.0
 """Mean time before a crash, in probe periods."""
 LIMIT_PERIODS = 120.0
-"""After which a watcher has missed a crash, in probe periods."""
+"""Probe periods after which a crash counts as missed."""
 CRASHES = 10
-"""In one run."""
+"""Crashes per run."""
 REPEATS, REPEATS_LARGE = 3, 2
 AT_LARGE = ((0.0, 0), (0.05, 0), (0.25, 0), (0.0, 16))
-"""The only loss and stalls with 128 nodes, as the time for a run grows with the square of the nodes."""
+"""The reduced set of (loss, stalled) pairs for 128 nodes, because run time is quadratic in cluster size."""
 CRASH_KINDS = {
-    "connected": "process, TCP passes",
+    "connected": "process, with TCP",
     "process": "process, port refused",
     "machine": "machine, silence",
 }
@@ -58,7 +57,7 @@ PEERS = {
     ("lan", 128): "memberlist 10.8, kinship 10.2",
     ("local", 32): "memberlist 5.0 to 8.5 (n = 8 to 128), kinship 1.6",
 }
-"""Seconds until all know of a killed process: one cluster in one process on two cores, nothing lost."""
+"""Other libraries' seconds to detect a kill everywhere, with one process, two cores and no loss."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -68,8 +67,8 @@ class Case:
     preset: str
     nodes: int
     crash: str
-    """`connected`: its TCP connections end. `process`: it has none, and its port is reported as closed.
-    `machine`: nothing answers."""
+    """`connected`: its TCP connections close. `process`: it has none, and its port is reported as closed.
+    `machine`: the host is unreachable."""
     loss: float
     stalled: int
     crashes: int
@@ -77,7 +76,7 @@ class Case:
 
 
 def cases(scale: Scale) -> Sequence[Case]:
-    """Loss without stalls, and stalls without loss, for each preset and both kinds of crash."""
+    """Return loss-only and stall-only cases for each preset and kind of crash."""
     if scale.quick:
         conditions = [(0.0, 0), (0.25, 0), (0.0, 4)]
         sizes = [(preset, 32, 1, 3) for preset in PRESETS]
@@ -98,7 +97,7 @@ def cases(scale: Scale) -> Sequence[Case]:
 
 
 def run(case: Case) -> Sequence[Row]:
-    """A row for each crash, and what happened since the one before."""
+    """Return a row for each crash, including false deaths since the previous one."""
     config = PRESETS[case.preset]()
     if case.crash != "connected":
         config = config.but(connections=0)
@@ -129,7 +128,7 @@ def _crashes(
         accused.restart()
         began = simulation.now
         simulation.advance(period * CALM_PERIODS * simulation.random.uniform(0.5, 1.5))
-        # The first is everybody's seed.
+        # Spare the first node, which is the seed.
         victim = healthy.pop(simulation.random.randrange(1, len(healthy)))
         # A node that has just started, or has declared the victim dead by mistake, has no leave to report.
         witnesses = [each for each in healthy if victim.host in each.node.state.views[GROUP]]
@@ -166,32 +165,32 @@ def _go_on(simulation: Simulation, process: Process) -> None:
 
 
 def tables(rows: Sequence[Row]) -> Sequence[Table]:
-    """Beside the peers, then against loss, then against stalls."""
+    """Tabulate detection times against other libraries, packet loss and stalls."""
     fine = [row for row in rows if not row["loss"] and not row["stalled"]]
     return [
         Table(
-            "Detection: seconds from a crash to the last callback, nothing else wrong",
+            "Detection: seconds from a crash to the last callback, with no other faults",
             ("preset", "nodes", "crash", "crashes", "first: p50", "last: p50", "p99", "max", "peers, last"),
             tuple(
                 (preset, nodes, CRASH_KINDS[str(crash)], len(some), _first(some), *_last(some), peers)
                 for (preset, nodes, crash), some in grouped(fine, "preset", "nodes", "crash").items()
                 for peers in [PEERS.get((str(preset), int(str(nodes))))]
             ),
-            "Peers were killed as processes, whose port is refused from then on; they do not listen to that.",
+            "The other libraries were measured with killed processes; they ignore the resulting ICMP errors.",
         ),
         _conditions(
-            "Detection against loss",
+            "Detection under packet loss",
             "loss",
             [row for row in rows if not row["stalled"]],
-            "Loss applies to every datagram on its way.",
+            "Loss applies to every datagram.",
         ),
         _conditions(
-            f"Detection against members that stall for {STALL} s and run for {RUN} s",
+            f"Detection with members that stall for {STALL} s and run for {RUN} s",
             "stalled",
             [row for row in rows if not row["loss"]],
-            "Callbacks at members that stall are not counted. Where the stall is longer than the time that a "
-            "suspect has to refute (1.4 to 2.4 s at `lan`, 0.4 at `local`), a stalled member is held dead "
-            "until it runs again.",
+            "Callbacks on stalling members are excluded. If a stall exceeds the time allowed for a "
+            "refutation (1.4 to 2.4 s with `lan`, 0.4 s with `local`), the member is considered dead until "
+            "it resumes.",
         ),
     ]
 
@@ -231,7 +230,7 @@ def _last(rows: Sequence[Row]) -> tuple[float | None, ...]:
 
 
 def plot(rows: Sequence[Row], figure: Figure) -> None:
-    """Median and worst time, and false deaths, against loss."""
+    """Plot median and maximum detection time, and false deaths, against loss."""
     left, right = figure.subplots(1, 2)
     lossy = [row for row in rows if not row["stalled"]]
     colours: dict[tuple[Cell, ...], str] = {}
@@ -255,16 +254,15 @@ def plot(rows: Sequence[Row], figure: Figure) -> None:
 
 EXPERIMENT = Experiment(
     name="detection",
-    title="Detection against loss and stalled members",
-    source="memberlist and kinship, killed processes, nothing lost",
+    title="Detection under packet loss and stalls",
+    source="memberlist and kinship, killed processes, no packet loss",
     cases=cases,
     run=run,
     tables=tables,
     plot=plot,
-    about="Nodes crash one after the other, as a process (its TCP connections end, or only its port is "
-    "refused) or with the machine (silence). Counted is the time to the last MemberLeftGroup at any healthy "
-    "node, and who was held dead "
-    "though it ran.",
+    about="Processes (TCP connections closed, or only port refused) or machines (silence) crash "
+    "sequentially. Measures the time to the last MemberLeftGroup on a healthy node, and how often "
+    "running nodes are declared dead.",
 )
 
 if __name__ == "__main__":

@@ -1,11 +1,10 @@
-"""An experiment, and its command line.
+"""The experiment runner and its command line.
 
-An experiment has functions without side effects. They make its cases, the rows of a case, and the tables and
-the plot of all rows. Rows are written as CSV, and read back before anything is made of them. So the report,
-which has only the files, shows the same as the command. Equal rows give equal files.
+An experiment consists of pure functions that produce cases, rows, tables and a plot. Rows are written as CSV
+and read back before use, so the command shows the same results as the report, which has only the files.
+Identical rows produce identical files.
 
-`run.json` is written last. A folder without it holds a run that was broken off, with a journal of the
-finished cases.
+`run.json` is written last. A folder without it contains an interrupted run and a journal of completed cases.
 """
 
 from __future__ import annotations
@@ -39,12 +38,12 @@ Row = Mapping[str, Cell]
 """One line of the CSV file. All rows of an experiment have the same columns."""
 
 RESULTS = Path("results")
-"""Where results go by default: one folder for each experiment."""
+"""Default output folder, with one subfolder per experiment."""
 ROWS, RUN, TABLES, PLOT = "rows.csv", "run.json", "tables.md", "plot.svg"
-"""The files of a run: its rows, what was run, and what is drawn from the rows."""
+"""A run's output files: raw rows, metadata, tables and plot."""
 INSTALLED_TOGETHER = 2.0
-"""Seconds by which the files of one installation differ in age at most."""
-RESUME = "Go on with a run that was broken off: what it had finished is not run again."
+"""Maximum difference in modification time between files of one installation, in seconds."""
+RESUME = "Resume an interrupted run, skipping completed cases."
 """Help for `--resume`."""
 
 
@@ -53,28 +52,28 @@ class Scale:
     """How much of an experiment to run."""
 
     quick: bool
-    """Whether to run a few minutes at most on one core. That shows the shape, but no figures to quote."""
+    """Whether to limit the run to a few minutes on one core, which gives only approximate results."""
     seed: int
-    """The first seed; all others follow from it."""
+    """The first seed; all others are derived from it."""
     options: Mapping[str, Any] = field(default_factory=dict)
-    """What was given for the experiment's own options, by their names."""
+    """Values of the experiment-specific options, by name."""
 
 
 @dataclass(frozen=True, slots=True)
 class Experiment:
-    """One experiment. `run` must be a function of its module, so that other processes find it."""
+    """An experiment. `run` must be a module-level function, so that worker processes can import it."""
 
     name: str
-    """That of its module."""
+    """The module name."""
     title: str
     source: str
-    """The source of the figures that ours are compared with."""
+    """The source of the reference results."""
     cases: Callable[[Scale], Sequence[Any]]
     run: Callable[[Any], Sequence[Row]]
     tables: Callable[[Sequence[Row]], Sequence[Table]]
     plot: Callable[[Sequence[Row], Figure], None]
     about: str = ""
-    """What is done and counted, for `--help` and the report."""
+    """A description of the method, for `--help` and the report."""
     own_options: Sequence[click.Option] = ()
     """Options that only this experiment has. `cases` finds their values in `Scale.options`."""
 
@@ -83,8 +82,8 @@ class Experiment:
     ) -> list[Row]:
         """Run all cases, and write `rows.csv`, `run.json`, `tables.md` and `plot.svg` into the folder.
 
-        With `resume`, cases that the same run has finished here are not run again. Raises `OtherRun` if the
-        folder has another run, and `ValueError` for rows that would not be read back the same.
+        With `resume`, completed cases are skipped. Raises `OtherRun` if the folder contains a different
+        run, and `ValueError` for rows that would not survive a CSV round trip.
         """
         cases = self.cases(scale)
         facts = self._facts(scale, len(cases))
@@ -95,7 +94,7 @@ class Experiment:
         journal = Journal(folder, facts, resume=resume)
         (folder / RUN).unlink(missing_ok=True)
         if label and journal.rows:
-            click.echo(f"{label}: {len(journal.rows)} of {len(cases)} cases were finished before", err=True)
+            click.echo(f"{label}: {len(journal.rows)} of {len(cases)} cases already completed", err=True)
         left = [place for place in range(len(cases)) if place not in journal.rows]
         with closing(sweep(self.run, [cases[place] for place in left], where, label=label)) as results:
             for place, found in zip(left, results, strict=True):
@@ -128,8 +127,8 @@ class Experiment:
         }
 
     def draw(self, rows: Sequence[Row]) -> Figure:
-        """The plot of these rows."""
-        import matplotlib as mpl  # noqa: PLC0415  (slow to import, and --help needs it not)
+        """Return the plot of these rows."""
+        import matplotlib as mpl  # noqa: PLC0415  (slow to import, and --help does not need it)
         from matplotlib.figure import Figure  # noqa: PLC0415
 
         with mpl.rc_context({"font.size": 9.0}):
@@ -141,22 +140,22 @@ class Experiment:
         """Write the plot of these rows as SVG."""
         import matplotlib as mpl  # noqa: PLC0415  (see above)
 
-        # Without these, the ids are drawn at random and the file holds the time.
+        # A fixed salt and no date make the SVG reproducible.
         with mpl.rc_context({"svg.hashsalt": self.name, "font.size": 9.0}):
             self.draw(rows).savefig(path, format="svg", metadata={"Date": None})
 
     def command(self) -> click.Command:
-        """The command line of this experiment."""
+        """Build this experiment's click command."""
 
-        @click.command(self.name, help=f"{self.title}\n\n{self.about}\n\nBeside: {self.source}")
-        @click.option("--quick", is_flag=True, help="Fewer and shorter runs: the shape, not the figures.")
+        @click.command(self.name, help=f"{self.title}\n\n{self.about}\n\nCompared with: {self.source}")
+        @click.option("--quick", is_flag=True, help="Use fewer, shorter runs for approximate results.")
         @click.option("--seed", type=click.IntRange(0), default=0, show_default=True, help="The first seed.")
         @click.option(
             "--out",
             type=click.Path(file_okay=False, path_type=Path),
             default=RESULTS,
             show_default=True,
-            help="Folder for the CSV file, the tables and the plot; each experiment has its own in it.",
+            help="Output folder; each experiment writes its CSV file, tables and plot to a subfolder.",
         )
         @click.option("--resume", is_flag=True, help=RESUME)
         @options
@@ -173,7 +172,7 @@ class Experiment:
 
 
 def _as_typed(option: click.Option, value: Any) -> str:
-    """An option with its value, as on the command line. Nothing if it was not given."""
+    """Format an option as command-line text, which is empty if the option was not given."""
     if value is None:
         return ""
     values = value if option.multiple else (value,)
@@ -187,12 +186,12 @@ def _check_compiled() -> None:
         source = code.with_name(f"{code.name.partition('.')[0]}.py")
         if source.stat().st_mtime > code.stat().st_mtime + INSTALLED_TOGETHER:
             raise click.ClickException(
-                f"{code} was compiled before its source was changed last: compile again, or delete all *.so"
+                f"{code} is older than its source: compile again, or delete all *.so files"
             )
 
 
 def _commit() -> str | None:
-    """The commit that the figures are made with. `None` outside a checkout."""
+    """Return the commit that the figures are made with, or `None` outside a checkout."""
     git = shutil.which("git")
     if git is None:
         return None
@@ -207,16 +206,16 @@ def _commit() -> str | None:
 
 
 def main(name: str) -> None:
-    """Run the command of an experiment: the last line of its module.
+    """Run an experiment's command line.
 
-    The module is imported by its name. Other processes could not import its functions from `__main__`.
+    The module is imported by name, because worker processes cannot import functions from `__main__`.
     """
     experiment: Experiment = import_module(f"sims.experiments.{name}").EXPERIMENT
     sys.exit(experiment.command().main(prog_name=f"python -m sims.experiments.{name}"))
 
 
 def write_rows(path: Path, rows: Iterable[Row]) -> None:
-    """Write rows as CSV, each as it comes. Raises `ValueError` for what would not be read back the same."""
+    """Stream rows to a CSV file. Raises `ValueError` for rows that would not round-trip."""
     with path.open("w", encoding="utf-8", newline="") as file:
         writer: csv.DictWriter[str] | None = None
         for row in rows:
@@ -234,17 +233,17 @@ def write_rows(path: Path, rows: Iterable[Row]) -> None:
 
 
 def check_row(row: Row) -> None:
-    """Raise `ValueError` for a text that would be read back as something else."""
+    """Raise `ValueError` if a string would be read back as another type."""
     for column, cell in row.items():
         if isinstance(cell, str) and _cell(cell) != cell:
             raise ValueError(
-                f"column {column!r} holds the text {cell!r}, which would be read back as "
-                f"{_cell(cell)!r}: give the number, or another text"
+                f"column {column!r} contains the string {cell!r}, which would be read back as "
+                f"{_cell(cell)!r}: use a number or a different string"
             )
 
 
 def read_rows(path: Path) -> list[Row]:
-    """Read rows back, with numbers as numbers and nothing as `None`."""
+    """Read rows from CSV, parsing numbers and mapping empty cells to `None`."""
     with path.open(encoding="utf-8", newline="") as file:
         return [{key: _cell(value) for key, value in row.items()} for row in csv.DictReader(file)]
 

@@ -1,8 +1,7 @@
-"""Saves the rows of each finished case, so that a run that was broken off can go on.
+"""Journals the rows of each completed case, so that an interrupted run can resume.
 
-The file has a line for the run, and then one for each case. Each line is on the disk before the next is
-written. Rows count only for a run with the same commit, command and interpreter. If the last line was cut
-short, its case is not finished.
+The file has a header line followed by one line per case, each flushed to disk before the next. Rows are
+reused only with the same commit, command and interpreter. A truncated last line is discarded.
 """
 
 from __future__ import annotations
@@ -19,20 +18,20 @@ import click
 from sims.tables import Cell
 
 CASES = "cases.jsonl"
-"""The file, which is deleted when the run is complete."""
+"""The journal's file name. The file is deleted when the run completes."""
 DIRTY = "-dirty"
-"""What git appends to the commit if the tree has uncommitted changes."""
-INSTEAD = "Without --resume a run starts anew there; --out names another folder"
+"""The suffix that git appends to the commit if the tree has uncommitted changes."""
+INSTEAD = "Without --resume the run starts from scratch; use --out to choose another folder"
 
 
 class OtherRun(click.ClickException):
-    """The folder has a run that cannot be resumed. The message says why, and what to do."""
+    """The folder contains a run that cannot be resumed."""
 
 
 class Journal:
-    """The finished cases of a run in a folder. `facts` are what makes two runs the same one.
+    """The completed cases of a run, which is identified by `facts`.
 
-    With `resume`, those of a run that was broken off are read; otherwise they are dropped. Raises `OtherRun`.
+    With `resume`, an existing journal is loaded; otherwise it is discarded. Raises `OtherRun`.
     """
 
     def __init__(self, folder: Path, facts: Mapping[str, Any], *, resume: bool) -> None:
@@ -52,7 +51,7 @@ class Journal:
 
     @property
     def seconds(self) -> float:
-        """How long the run has taken, with the parts before it was broken off."""
+        """The total run time, including time before any interruption."""
         return self._seconds + time.monotonic() - self._since
 
     def note(self, case: int, rows: Sequence[Mapping[str, Cell]]) -> None:
@@ -72,7 +71,7 @@ class Journal:
 
 
 def read_facts(path: Path) -> dict[str, Any]:
-    """Read the facts of a complete run from its file. Raises `OtherRun` if that cannot be read."""
+    """Read a complete run's metadata. Raises `OtherRun` if the file is invalid."""
     try:
         return dict(json.loads(path.read_text("utf-8")))
     except (ValueError, TypeError) as error:
@@ -80,20 +79,18 @@ def read_facts(path: Path) -> dict[str, Any]:
 
 
 def check_same(path: Path, found: Mapping[str, Any], facts: Mapping[str, Any]) -> None:
-    """Raise `OtherRun` if the facts found in a file are not those of this run."""
+    """Raise `OtherRun` unless the stored metadata matches this run."""
     differ = [
         f"{key} was {found.get(key)!r}, is {value!r}"
         for key, value in facts.items()
         if found.get(key) != value
     ]
     if facts.get("commit") is None:
-        differ.append("outside of a checkout nobody can tell whether the program is still the same")
+        differ.append("the code version cannot be verified outside of a checkout")
     elif facts["commit"].endswith(DIRTY):
-        differ.append(
-            "the tree has changes that no commit holds, and nobody can tell whether it had the same then"
-        )
+        differ.append("the tree has uncommitted changes, so the code version cannot be verified")
     if differ:
-        raise OtherRun(f"{path} is of a run that cannot be gone on with: {'; '.join(differ)}. {INSTEAD}")
+        raise OtherRun(f"cannot resume the run in {path}: {'; '.join(differ)}. {INSTEAD}")
 
 
 def _line(content: Mapping[str, Any]) -> str:
@@ -101,7 +98,7 @@ def _line(content: Mapping[str, Any]) -> str:
 
 
 def _whole_lines(path: Path) -> list[dict[str, Any]]:
-    """Read the lines of a file. If the last one was cut short, it is removed from the file."""
+    """Read a JSON-lines file, removing an incomplete last line from it."""
     try:
         content = path.read_bytes()
     except FileNotFoundError:

@@ -26,28 +26,28 @@ if TYPE_CHECKING:
 
 NODES = 128
 CALM_SECONDS = 15.0
-"""After the start, before anything stalls."""
+"""Time between startup and the first stall."""
 SECONDS = 120.0
-"""Of stalling; the paper's runs last as long."""
+"""Duration of the stall phase, as in the paper."""
 QUICK_NODES, QUICK_SECONDS = 48, 36.0
 STALLED = (1, 4, 8, 16, 24, 32)
 """C: members that stall at the same time."""
 DURATIONS = (2.048, 8.192, 16.384, 32.768)
-"""D: seconds of a stall."""
+"""D: stall duration in seconds."""
 INTERVALS = (0.064, 4.096)
-"""I: seconds between two stalls; one of them for each pair of C and D, in turn."""
+"""I: seconds between stalls, alternating across the pairs of C and D."""
 THRESHOLD_SECONDS = 32.768
-"""One stall, for the time to detection."""
+"""Duration of the single stall used to measure detection time."""
 CONFIRMATIONS = 3
 """K of the paper."""
 ALPHA, BETA = 5.0, 6.0
 ALPHAS = (4.0, 2.0)
-"""Shorter suspicions, at which the paper shows what speed costs."""
+"""Shorter suspicion timeouts, which the paper uses to show the trade-off between speed and accuracy."""
 WITHOUT_BOUND = 1e8
 
 
 def _swim(alpha: float, **lifeguard: float) -> Config:
-    """SWIM's configuration, with some of Lifeguard's numbers."""
+    """Return a plain SWIM configuration with the given Lifeguard overrides."""
     plain = {
         "suspicion_multiplier": alpha,
         "suspicion_max_factor": 1.0,
@@ -76,7 +76,7 @@ CONFIGURATIONS: dict[str, tuple[Callable[[float], Config], frozenset[Part]]] = {
         frozenset(),
     ),
 }
-"""What each configuration runs with, and the parts that it leaves out."""
+"""Each variant's config factory and disabled protocol parts."""
 
 PAPER = {
     "SWIM": (100.0, 100.0, 100.0, 100.0),
@@ -99,14 +99,14 @@ class Case:
     stalled: int
     stall: float
     interval: float
-    """0: one stall only, to see how fast it is detected."""
+    """Seconds between stalls; 0 means a single stall, to measure detection time."""
     seed: int
     nodes: int = NODES
     seconds: float = SECONDS
 
 
 def cases(scale: Scale) -> list[Case]:
-    """C and D over the paper's range with alternating I, for each configuration."""
+    """Return each configuration's cases over the paper's range of C and D, alternating I."""
     counts = (4,) if scale.quick else STALLED
     stalls = (16.384,) if scale.quick else DURATIONS
     nodes, seconds = (QUICK_NODES, QUICK_SECONDS) if scale.quick else (NODES, SECONDS)
@@ -123,14 +123,14 @@ def cases(scale: Scale) -> list[Case]:
 
 
 def run(case: Case) -> list[Row]:
-    """Start a cluster, let members stall, and count."""
+    """Start a cluster, stall some members and count false positives."""
     removals = Removals()
     config, omit = CONFIGURATIONS[case.configuration]
     simulation = Simulation(case.seed, config(case.alpha), watchers=[removals])
     processes = start_nodes(simulation, case.nodes, omit)
     simulation.advance(CALM_SECONDS)
     if any(len(each.node.state.live) != case.nodes for each in processes) or removals.removals:
-        raise RuntimeError(f"{case}: the cluster was not whole before anything stalled")
+        raise RuntimeError(f"{case}: the cluster did not converge before the first stall")
     stalled = simulation.random.sample(processes, case.stalled)
     begun, sent, sent_bytes = simulation.now, simulation.sent, simulation.sent_bytes
     until = begun + (case.seconds if case.interval else case.stall)
@@ -167,7 +167,7 @@ def run(case: Case) -> list[Row]:
 def _detection(
     removals: Sequence[Notice], subjects: Sequence[Address], healthy: int
 ) -> tuple[float | None, float | None]:
-    """Medians over the stalled: when the first healthy member declared one dead, and when the last did."""
+    """Return the median times at which the first and last healthy members declared a stalled one dead."""
     times: dict[Address, dict[Address, float]] = defaultdict(dict)
     for time, observer, subject in removals:
         times[subject].setdefault(observer, time)
@@ -195,7 +195,7 @@ def _share(rows: Sequence[Row], configuration: str, alpha: float, column: str) -
 
 
 def _full(rows: Sequence[Row], configuration: str, alpha: float) -> float | None:
-    # A run without detection counts as never: left out, it would make the others look faster.
+    # Count undetected stalls as infinite, because omitting them would bias the median.
     times = [
         inf if row["full_detection"] is None else float(row["full_detection"])
         for row in rows
@@ -206,7 +206,7 @@ def _full(rows: Sequence[Row], configuration: str, alpha: float) -> float | None
 
 
 def tables(rows: Sequence[Row]) -> list[Table]:
-    """Shares of plain SWIM, and what shorter suspicions gain and cost."""
+    """Tabulate results relative to plain SWIM, and the effect of shorter suspicion timeouts."""
     runs = sum(1 for row in rows if row["configuration"] == "SWIM" and row["interval"])
     shares = Table(
         f"% of plain SWIM, {rows[0]['nodes']} nodes, runs summed: {runs} (α = {ALPHA:g}, β = {BETA:g})",
@@ -225,7 +225,7 @@ def tables(rows: Sequence[Row]) -> list[Table]:
             )
             for name in CONFIGURATIONS
         ),
-        "FP: a healthy member declared dead, once for each member that does. "
+        "FP: a healthy member declared dead, counted once per observer. "
         f"Plain SWIM: {_total(rows, 'SWIM', ALPHA, COUNTED[0]):,.0f} FP, "
         f"{_total(rows, 'SWIM', ALPHA, COUNTED[1]):,.0f} at healthy members.",
     )
@@ -236,7 +236,7 @@ def tables(rows: Sequence[Row]) -> list[Table]:
         for name in ("Lifeguard", "gossipgroups")
     ]
     detection = Table(
-        "Time to full detection of a stalled member, and its price",
+        "Time to full detection of a stalled member, and the cost in false positives",
         ("configuration", "α", "seconds", "% of SWIM", "paper", "FP % of SWIM", "paper"),
         (
             ("SWIM", ALPHA, base, 100.0, 100.0, 100.0, 100.0),
@@ -253,14 +253,14 @@ def tables(rows: Sequence[Row]) -> list[Table]:
                 for name, alpha, seconds, share, _ in speeds
             ),
         ),
-        f"Medians over the members that stall once for {THRESHOLD_SECONDS:g} s, and over the runs; nothing: "
-        "most were not declared dead by all in that time.",
+        f"Medians over runs and over members that stall once for {THRESHOLD_SECONDS:g} s. A dash means that "
+        "most were not declared dead by all nodes in that time.",
     )
     return [shares, detection]
 
 
 def plot(rows: Sequence[Row], figure: Figure) -> None:
-    """False positives against the number of members that stall."""
+    """Plot false positives against the number of members that stall."""
     axes = figure.subplots(1, 2, sharex=True)
     for ax, column, title in zip(axes, COUNTED, ("false positives", "at healthy members"), strict=False):
         for name in CONFIGURATIONS:
@@ -283,8 +283,8 @@ EXPERIMENT = Experiment(
     run,
     tables,
     plot,
-    "128 nodes, of which C stall together: for D seconds nothing is read from their sockets and nothing "
-    "leaves, while their timers run, as in the paper; then they run for I seconds, and so on for 120 s.",
+    "C of 128 nodes stall together. For D seconds they neither receive nor send while their timers keep "
+    "running, as in the paper; then they run for I seconds. The cycle repeats for 120 s.",
 )
 
 if __name__ == "__main__":

@@ -1,6 +1,6 @@
-"""Hours of loss: which nodes are suspected or declared dead while none crashes or stalls.
+"""Suspicions and false deaths during hours of packet loss.
 
-Nothing happens but loss, which is the same for all datagrams. So every death is false.
+Uniform loss is the only fault, so every death is a false positive.
 """
 
 from __future__ import annotations
@@ -25,9 +25,9 @@ if TYPE_CHECKING:
 LOSSES = (0.05, 0.10)
 HOUR = 3600.0
 SIZES = ((32, 200), (128, 10))
-"""Nodes, and runs of an hour each."""
+"""Cluster size and number of one-hour runs."""
 LOSSIER_SHARE = 10
-"""Each loss beyond the first gets one run for so many at the first."""
+"""Loss rates after the first get fewer runs by this factor."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -41,7 +41,7 @@ class Case:
 
 
 def cases(scale: Scale) -> Sequence[Case]:
-    """One hour for each seed."""
+    """Return a one-hour case for each seed."""
     if scale.quick:
         return [Case(16, LOSSES[0], HOUR / 20, scale.seed + seed) for seed in range(4)]
     return [
@@ -53,7 +53,7 @@ def cases(scale: Scale) -> Sequence[Case]:
 
 
 def run(case: Case) -> Sequence[Row]:
-    """One row: what was counted."""
+    """Run one case and return its row."""
     line = Line(latency=LATENCIES["lan"])
     accused = Accused()
     simulation = Simulation(case.seed, Config.lan(), line=line, watchers=[accused])
@@ -74,7 +74,7 @@ def run(case: Case) -> Sequence[Row]:
 
 
 def tables(rows: Sequence[Row]) -> Sequence[Table]:
-    """One table."""
+    """Tabulate false deaths and traffic by cluster size and loss rate."""
     lines = []
     for (nodes, loss), some in grouped(rows, "nodes", "loss").items():
         seconds = sum(numbers(some, "seconds"))
@@ -92,21 +92,21 @@ def tables(rows: Sequence[Row]) -> Sequence[Table]:
             )
         )
     columns = (
-        *("nodes", "loss", "runs", "hours in all", "false deaths", "refuted suspicions of a node and hour"),
-        *("datagrams of a node and second", "bytes"),
+        *("nodes", "loss", "runs", "total hours", "false deaths", "refuted suspicions per node-hour"),
+        *("datagrams/s per node", "bytes"),
     )
     return [
         Table(
-            "Loss alone: false deaths, and what suspicions cost",
+            "Packet loss only: false deaths and the cost of suspicions",
             columns,
             tuple(lines),
-            "A death counts once for each node and incarnation. Bytes without headers of IP and UDP.",
+            "A death counts once per node and incarnation. Bytes exclude IP and UDP headers.",
         )
     ]
 
 
 def plot(rows: Sequence[Row], figure: Figure) -> None:
-    """Refuted suspicions of a node and hour, run by run."""
+    """Plot the distribution of refuted suspicions per node-hour."""
     ax = figure.subplots()
     for (nodes, loss), some in grouped(rows, "nodes", "loss").items():
         rates = sorted(
@@ -115,19 +115,19 @@ def plot(rows: Sequence[Row], figure: Figure) -> None:
         )
         shares = [(place + 1) / len(rates) for place in range(len(rates))]
         ax.step(rates, shares, where="post", label=f"{nodes} nodes, {float(str(loss)):.0%} loss")
-    ax.set(xlabel="refuted suspicions of a node and hour", ylabel="share of runs", ylim=(0, 1))
+    ax.set(xlabel="refuted suspicions per node-hour", ylabel="fraction of runs", ylim=(0, 1))
     ax.legend()
 
 
 EXPERIMENT = Experiment(
     name="lossy",
-    title="Loss alone: false deaths",
+    title="False deaths under packet loss",
     source="goal: no false death in 200 hours of 5 % loss",
     cases=cases,
     run=run,
     tables=tables,
     plot=plot,
-    about="Clusters run for an hour each while datagrams are lost; nobody crashes, nobody stalls.",
+    about="Each cluster runs for an hour under packet loss, without crashes or stalls.",
 )
 
 if __name__ == "__main__":

@@ -1,7 +1,7 @@
-"""Partitions that heal: how long until all views are equal and have converged, and what is reported.
+"""Partition recovery: time to convergence after healing, and the events reported.
 
-A run depends on its seed alone. No node crashes. So if a member is reported as failed after the heal, that is
-a false leave, unless the observer had already declared its node dead when the network came back.
+A run is determined by its seed. No node crashes, so a failure reported after healing is a false leave, unless
+the observer had already declared that node dead.
 """
 
 from __future__ import annotations
@@ -28,22 +28,22 @@ if TYPE_CHECKING:
 
 SEEDS, QUICK_SEEDS = 1000, 20
 SMALLEST, LARGEST = 8, 32
-"""Nodes."""
+"""Range of cluster sizes."""
 SHORTEST, LONGEST = 5.0, 120.0
-"""Seconds apart."""
+"""Range of partition durations, in seconds."""
 CHANGE_EVERY = 2.0
 """Mean seconds between two changes on one side."""
 GROUPS = ("red", "green", "blue")
 LIMIT = 120.0
-"""Seconds in which a healed cluster must be whole."""
+"""Seconds allowed for convergence after healing."""
 STEP = 0.01
 BANDS = ((5, 10), (10, 30), (30, 60), (60, 121))
-"""The lines of the table, by the seconds apart. Below about 6 s, no node is declared dead yet."""
+"""Partition duration buckets for the table. Below about 6 s, no node is declared dead."""
 
 
 @dataclass(frozen=True, slots=True)
 class Case:
-    """One partition; the rest follows from the seed."""
+    """One partition, whose details are derived from the seed."""
 
     seed: int
     smallest: int = SMALLEST
@@ -52,18 +52,18 @@ class Case:
 
 
 class Tellings(Watcher):
-    """Counts what was reported after the heal, and what of it was known before."""
+    """Counts failures reported after healing, distinguishing false from late reports."""
 
     def __init__(self) -> None:
         self.failed = 0
-        """Nodes declared dead after the heal, by observers."""
+        """Deaths declared after healing, counted per observer."""
         self.false = 0
         self.late = 0
         self.applied = 0
         self._held_dead: set[tuple[Process, str]] | None = None
 
     def healed(self, processes: Sequence[Process]) -> None:
-        """Count from now on."""
+        """Record which nodes are considered dead, and start counting."""
         hosts = [process.host for process in processes]
         self._held_dead = {
             (process, host) for process in processes for host in sorted(set(hosts) - _held_live(process))
@@ -84,13 +84,13 @@ class Tellings(Watcher):
 
 
 def cases(scale: Scale) -> Sequence[Case]:
-    """One for each seed."""
+    """Return one case per seed."""
     count = QUICK_SEEDS if scale.quick else SEEDS
     return [Case(seed) for seed in range(scale.seed, scale.seed + count)]
 
 
 def run(case: Case) -> Sequence[Row]:
-    """Split a cluster, let both sides change groups, heal it."""
+    """Partition a cluster, change groups on each side, then heal it."""
     tellings = Tellings()
     simulation = Simulation(case.seed, Config.lan(), watchers=[tellings])
     chance = simulation.random
@@ -139,7 +139,7 @@ def _split(processes: Sequence[Process], chance: Random) -> list[list[Process]]:
 
 
 def _plan(simulation: Simulation, side: Sequence[Process], apart: float, chance: Random) -> None:
-    """Changes on one side: at least one, at random moments."""
+    """Schedule at least one change on one side, at random times."""
     at = chance.random() * min(apart, CHANGE_EVERY)
     while at < apart:
         simulation.after(at, _change, simulation, chance.choice(side), chance)
@@ -151,7 +151,7 @@ def _change(simulation: Simulation, process: Process, chance: Random) -> None:
 
 
 def _draw(process: Process, chance: Random) -> Command:
-    """Something that the process may do now, as far as it knows."""
+    """Return a random command that is valid in the process's current view."""
     group = chance.choice(GROUPS)
     state = process.node.state
     view = state.views[group]
@@ -181,12 +181,12 @@ def _is_equal(processes: Sequence[Process]) -> bool:
 
 
 def _within(simulation: Simulation, condition: Callable[[], bool]) -> float | None:
-    """When a condition came to hold; `None` if it did not in time."""
+    """Return the time at which a condition becomes true, or `None` on timeout."""
     return simulation.now if simulation.advance_until(condition, LIMIT, every=STEP) else None
 
 
 def tables(rows: Sequence[Row]) -> Sequence[Table]:
-    """By the time apart, and all together."""
+    """Tabulate recovery by partition duration and overall."""
     lines = []
     for first, last in (*BANDS, (SHORTEST, LONGEST + 1)):
         some = [row for row in rows if first <= number(row, "apart_s") < last]
@@ -209,34 +209,33 @@ def tables(rows: Sequence[Row]) -> Sequence[Table]:
     parted = sum(number(row, "parted") > 0 for row in rows)
     return [
         Table(
-            "Partitions that heal: seconds from the heal on",
+            "Partition recovery: seconds after healing",
             (
                 "apart",
                 "healed",
                 "replicas equal: p50",
                 "p99",
                 "max",
-                "all settled: p50",
+                "all converged: p50",
                 "p99",
                 "max",
-                "deaths told after it",
+                "deaths after healing",
                 "false leaves",
                 "late leaves",
-                "changes made apart",
+                "changes while partitioned",
             ),
             tuple(lines),
-            f"{len(rows)} partitions; in {parted} somebody was held dead when the network came back. A death "
-            "told after it counts once for each node told. A false leave is one told after the heal to "
-            "somebody who did not hold the member's node dead at the heal; a late one had been found "
-            "before, and was still to be told. Peers, 3 + 2 processes split for 40 s, until the last knew: "
-            "aiocluster 1.7 s, swim-protocol 7.2 s, kinship 9.1 s, casty 15.5 s; swim-p2p and aiogossip "
-            "never.",
+            f"{len(rows)} partitions; in {parted}, a node was considered dead at the time of healing. Later "
+            "deaths count once per observer. A leave reported after healing is late if the observer had "
+            "already declared the node dead, and false otherwise. Full recovery of other libraries from a "
+            "40 s partition of 3 + 2 processes: aiocluster 1.7 s, swim-protocol 7.2 s, kinship 9.1 s, "
+            "casty 15.5 s; swim-p2p and aiogossip never recovered.",
         )
     ]
 
 
 def plot(rows: Sequence[Row], figure: Figure) -> None:
-    """Time to settle against time apart."""
+    """Plot convergence time against partition duration."""
     left, right = figure.subplots(1, 2)
     for sides, colour in ((2, "tab:blue"), (3, "tab:orange")):
         some = [row for row in rows if row["sides"] == sides and row["settled_s"] is not None]
@@ -246,22 +245,22 @@ def plot(rows: Sequence[Row], figure: Figure) -> None:
         right.plot(
             sorted(settled), [(place + 1) / len(settled) for place in range(len(settled))], color=colour
         )
-    left.set(xlabel="seconds apart", ylabel="seconds from the heal until all settled", ylim=(0, None))
+    left.set(xlabel="partition duration, s", ylabel="seconds from healing to convergence", ylim=(0, None))
     left.legend()
-    right.set(xlabel="seconds from the heal until all settled", ylabel="share of partitions", xlim=(0, None))
+    right.set(xlabel="seconds from healing to convergence", ylabel="fraction of partitions", xlim=(0, None))
 
 
 EXPERIMENT = Experiment(
     name="partition",
-    title="Partitions with changes on all sides, and their heal",
-    source="peers, five processes split 3 + 2 for 40 s",
+    title="Recovery from partitions with changes on every side",
+    source="other libraries, five processes split 3 + 2 for 40 s",
     cases=cases,
     run=run,
     tables=tables,
     plot=plot,
     about="Each seed splits 8 to 32 nodes at random into 2 or 3 sides for 5 to 120 s, while members join and "
-    "leave and groups are created and deleted on every side. Counted is the time from the heal until all "
-    "replicas are equal, and until every view is settled and told at every node.",
+    "leave and groups are created and deleted on every side. Measures the time from healing until all "
+    "replicas are equal, and until every view has converged and been reported on every node.",
 )
 
 if __name__ == "__main__":

@@ -1,9 +1,8 @@
-"""Predictions beside measurements: what `gossipgroups plan` says, and what the simulator finds.
+"""Compares the predictions of `gossipgroups plan` with simulator measurements.
 
-There is one cluster for each preset and size. The loss is raised step by step while the cluster idles and
-members join. It is raised again while nodes crash one after the other, each at a random moment, and are
-replaced once found. A ratio is the prediction divided by the measurement. A p99 of few samples is the longest
-of them.
+Each preset and size gets one cluster. The loss rate is stepped up while measuring idle traffic and joins,
+then again while nodes crash sequentially at random times and are replaced. Ratios are prediction divided by
+measurement. With few samples, p99 equals the maximum.
 """
 
 from __future__ import annotations
@@ -38,11 +37,11 @@ CALM_PERIODS = (1.0, 3.0)
 """Probe periods between one crash or join and the next."""
 LIMIT_PERIODS = 60.0
 MANY = 10
-"""Samples without which there is no p99."""
+"""Minimum number of samples for a p99."""
 QUIET_LOSS = 0.01
-"""With more loss, the traffic of a change cannot be told from that of suspicions."""
+"""Above this loss rate, suspicion traffic masks the traffic of a change."""
 GOALS = {"p50": 0.25, "p99": 0.40, "datagrams": 0.25, "bytes": 0.25}
-"""By how much a prediction may be off, by the last word of the figure."""
+"""Allowed relative prediction error, keyed by the last word of the metric's name."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -53,20 +52,20 @@ class Case:
     nodes: int
     idle_periods: int
     joins: int
-    """Joins at each loss, as are the crashes."""
+    """Joins per loss rate."""
     crashes: int
-    """Of each kind."""
+    """Crashes of each kind per loss rate."""
     seed: int
 
 
 SIZES = ((8, 300, 40, 30), (32, 60, 24, 16), (128, 12, 12, 6))
 """Nodes, idle periods, joins, crashes."""
 LARGE = Case("lan", 512, 0, 4, 0, 0)
-"""Of a large cluster only joins are measured."""
+"""The large cluster, for which only joins are measured."""
 
 
 def cases(scale: Scale) -> Sequence[Case]:
-    """Each preset at each size."""
+    """Return a case for each preset and size."""
     if scale.quick:
         return [Case(preset, 8, 30, 10, 5, scale.seed) for preset in PRESETS]
     sizes = [Case(preset, *size, scale.seed) for size in SIZES for preset in PRESETS]
@@ -74,7 +73,7 @@ def cases(scale: Scale) -> Sequence[Case]:
 
 
 def run(case: Case) -> Sequence[Row]:
-    """A row for each loss and figure."""
+    """Return a row for each loss and figure."""
     leaves, settlings = Leaves(), Settlings(GROUP)
     config, line = PRESETS[case.preset](), Line(latency=LATENCIES[case.preset])
     simulation = Simulation(case.seed, config, line=line, watchers=[leaves, settlings])
@@ -82,7 +81,7 @@ def run(case: Case) -> Sequence[Row]:
     join_all(simulation, processes, GROUP)
     make_whole(simulation)
     found = _Cluster(case, simulation, processes, leaves, settlings)
-    # For a day, the others try now and then to reach a node that was found dead. So crashes come last.
+    # Crashes come last, because peers keep trying to contact a dead node for a day.
     steps = [(loss, figures) for figures in (found.calm, found.crashes) for loss in LOSSES]
     rows: list[Row] = []
     for loss, figures in steps:
@@ -97,26 +96,24 @@ def run(case: Case) -> Sequence[Row]:
 
 
 Found = Iterator[tuple[str, float | None, float]]
-"""Figures by their names, as measured and as predicted."""
+"""Tuples of metric name, measurement and prediction."""
 
 
 @dataclass(slots=True)
 class _Cluster:
-    """A cluster that is measured."""
-
     case: Case
     simulation: Simulation
     processes: list[Process]
     leaves: Leaves
     settlings: Settlings
     started: int = field(init=False)
-    """The last place at which a process was started."""
+    """The last address index used."""
 
     def __post_init__(self) -> None:
         self.started = self.case.nodes
 
     def calm(self, told: Plan) -> Found:
-        """While nobody crashes."""
+        """Yield the metrics that involve no crashes."""
         if not self.simulation.medium.line.loss:
             held = sorted(held_bytes(each.node) for each in self.processes)
             yield "memory, bytes", held[len(held) // 2], told.memory
@@ -125,7 +122,7 @@ class _Cluster:
         yield from self._changes(told)
 
     def crashes(self, told: Plan) -> Found:
-        """Crashes of processes, then of machines."""
+        """Yield detection times for process crashes, then machine crashes."""
         if self.case.crashes:
             yield from self._crashes("process", told.process_crash)
             yield from self._crashes("machine", told.machine_crash)
@@ -144,7 +141,7 @@ class _Cluster:
         return sum(each.node.stats.refutations for each in self.processes)
 
     def _traffic(self, seconds: float) -> tuple[float, float]:
-        """Datagrams and bytes that a node sends in the time to come."""
+        """Advance by `seconds` and return the datagrams and bytes sent per node."""
         simulation = self.simulation
         sent, size = simulation.sent, simulation.sent_bytes
         simulation.advance(seconds)
@@ -181,7 +178,7 @@ class _Cluster:
         times: list[float] = []
         for _ in range(self.case.crashes):
             simulation.advance(period * simulation.random.uniform(*CALM_PERIODS))
-            # The first is everybody's seed.
+            # Spare the first node, which is the seed.
             victim = processes.pop(simulation.random.randrange(1, len(processes)))
             found = follow_crash(
                 simulation,
@@ -207,17 +204,17 @@ def _quantiles(what: str, times: Sequence[float], told: Times) -> Found:
 
 
 def tables(rows: Sequence[Row]) -> Sequence[Table]:
-    """How far off each prediction is, and then those that are too far off."""
+    """Summarise the prediction errors and list those outside the tolerance."""
     return [_summary(rows), _misses(rows)]
 
 
 def ratio(row: Row) -> float | None:
-    """Prediction over measurement; nothing where nothing was measured."""
+    """Return prediction divided by measurement, or `None` if the measurement is zero or missing."""
     return number(row, "predicted") / number(row, "measured") if row["measured"] else None
 
 
 def goal(figure: Cell) -> float | None:
-    """By how much this figure may be off, as a factor less 1."""
+    """Return the allowed relative error for a metric."""
     return GOALS.get(str(figure).rpartition(" ")[2])
 
 
@@ -237,10 +234,10 @@ def _summary(rows: Sequence[Row]) -> Table:
             )
         )
     return Table(
-        "Prediction over measurement",
+        "Ratio of prediction to measurement",
         ("figure", "conditions", "lowest", "median", "highest", "goal", "within it"),
         tuple(lines),
-        "A condition is a preset, a number of nodes and a loss. False suspicions are few, and scatter.",
+        "A condition is a preset, cluster size and loss rate. False suspicions are rare, so they are noisy.",
     )
 
 
@@ -254,7 +251,7 @@ def _misses(rows: Sequence[Row]) -> Table:
         for found in [(row["predicted"], row["measured"], off)]
     ]
     return Table(
-        "Outside of the goals",
+        "Predictions outside the tolerance",
         ("figure", "preset", "nodes", "loss", "predicted", "measured", "ratio"),
         tuple(sorted(lines, key=str)),
         "Times in seconds. All other figures are in rows.csv.",
@@ -262,7 +259,7 @@ def _misses(rows: Sequence[Row]) -> Table:
 
 
 def plot(rows: Sequence[Row], figure: Figure) -> None:
-    """Prediction against measurement, for times and for traffic."""
+    """Plot prediction against measurement, for times and for traffic."""
     times, traffic = figure.subplots(1, 2)
     shapes = {8: "o", 16: "o", 32: "s", 128: "^", 512: "D"}
     for place, ((name,), some) in enumerate(grouped(rows, "figure").items()):
@@ -291,7 +288,7 @@ def plot(rows: Sequence[Row], figure: Figure) -> None:
 
 EXPERIMENT = Experiment(
     name="plan",
-    title="Predictions beside measurements",
+    title="Predictions compared with measurements",
     source="`gossipgroups plan`: formulas from the config, nothing simulated",
     cases=cases,
     run=run,

@@ -1,10 +1,10 @@
-"""Restarts: what a process finds that is killed and started again, in a cluster that remembers what is gone.
+"""Restarts: the cost and correctness of restarting a process in a cluster with many tombstones.
 
-A cluster remembers dead nodes, deleted groups and old memberships for a day. If it hands all of them to each
-process that starts, a restart is slow and costly, and the process may begin without groups that exist.
+A cluster keeps tombstones of nodes, groups and memberships for a day. Sending them all to each new process
+would make restarts slow and expensive, and the process might start with an incomplete list of groups.
 
-The coordinators are those of the public API, on a simulated network. One of them, the worker, is killed again
-and again, and started at the same address with the same member id.
+Coordinators use the public API on a simulated network. One of them, the worker, is repeatedly killed and
+restarted with the same address and member id.
 """
 
 from __future__ import annotations
@@ -34,17 +34,17 @@ if TYPE_CHECKING:
     from matplotlib.figure import Figure
 
 HOSTS = ("one", "two", "three", "four", "five")
-"""The hosts that run all the time. Each is in `GROUP`, and in a group of its own."""
+"""The permanent hosts. Each joins `GROUP` and a private group."""
 WORKER = "worker"
-"""The member id of the process that is killed and started again, and its host."""
+"""The member id and host name of the restarted process."""
 GROUP = "all"
 BIND = "0.0.0.0:7946"
 DOWN = (0.1, 2.0)
-"""The shortest and the longest time from a crash to the next start."""
+"""Range of downtime between a crash and the restart."""
 WATCHED = 15.0
-"""Time from the end of the join until the member is looked for in all views."""
+"""Delay after the join before checking that the member is in every view."""
 REST = 15.0
-"""Time without a restart, to compare with."""
+"""Duration of the idle baseline."""
 
 RESTARTS = 20
 AMID = (
@@ -54,7 +54,7 @@ AMID = (
     ("groups", 10_000),
     ("memberships", 10_000),
 )
-"""What is remembered, and how much. 86,400 are one restart a second for a day."""
+"""Tombstone kinds and counts. 86,400 corresponds to one restart per second for a day."""
 QUICK_RESTARTS = 3
 QUICK_AMID = (("crash-loop", 0), ("crash-loop", 1_000), ("groups", 1_000), ("memberships", 1_000))
 LABELS = {
@@ -70,21 +70,21 @@ class Case:
     """One cluster."""
 
     gone: str
-    """What it remembers: one of `KINDS`."""
+    """The tombstone kind, a key of `KINDS`."""
     number: int
     restarts: int
     seed: int
 
 
 def cases(scale: Scale) -> Sequence[Case]:
-    """Those asked for, or one for each kind and number."""
+    """Return the requested cases, or one per tombstone kind and count by default."""
     amid = scale.options.get("amid") or (QUICK_AMID if scale.quick else AMID)
     restarts = scale.options.get("restarts") or (QUICK_RESTARTS if scale.quick else RESTARTS)
     return [Case(gone, number, restarts, scale.seed) for gone, number in amid]
 
 
 def run(case: Case) -> Sequence[Row]:
-    """A row for each restart."""
+    """Return a row for each restart."""
     return trio.run(_run, case, clock=MockClock(autojump_threshold=0))
 
 
@@ -112,7 +112,7 @@ async def _run(case: Case) -> Sequence[Row]:
 
 
 async def _stay(host: str, task_status: trio.TaskStatus[Coordinator]) -> None:
-    """The program of a host that runs all the time."""
+    """Run the coordinator of a permanent host."""
     async with open_coordinator(host, bind=BIND, seeds=HOSTS) as coordinator:
         for group in (GROUP, _own(host)):
             await coordinator.join_group(group, create=True)
@@ -121,12 +121,12 @@ async def _stay(host: str, task_status: trio.TaskStatus[Coordinator]) -> None:
 
 
 def _own(host: str) -> str:
-    """The group that only this host is in."""
+    """Return the name of the host's private group."""
     return f"only {host}"
 
 
 async def _restart(cluster: _Cluster, at_rest: _Spent, random: Random) -> Row:
-    # A new process has decoded no register yet, and no garbage of another process is in its memory.
+    # Mimic a new process, which has an empty register cache and no garbage to collect.
     decode_register.cache_clear()
     gc.collect()
     cluster.crash_worker()
@@ -149,7 +149,7 @@ async def _restart(cluster: _Cluster, at_rest: _Spent, random: Random) -> Row:
 
 
 class _Spent(NamedTuple):
-    """What all processes together have spent. Seconds are virtual, but for those of the processor."""
+    """Total resource use of all processes. Elapsed time is virtual, but CPU time is real."""
 
     seconds: float
     processor: float
@@ -167,21 +167,21 @@ class _Spent(NamedTuple):
 
 @dataclass(slots=True)
 class _Start:
-    """What the worker finds when it starts. Times are from its start on."""
+    """The outcome of one worker start. Times are relative to the start."""
 
     began: float = field(default_factory=trio.current_time)
     open_s: float = 0.0
-    """When `open_coordinator` had returned."""
+    """When `open_coordinator` returned."""
     is_whole: bool = False
-    """Whether it listed all that exists then."""
+    """Whether its view was complete at that point."""
     join_s: float = 0.0
-    """When `join_group` had returned or raised."""
+    """When `join_group` returned or raised."""
     refused: str | None = None
-    """What `join_group` raised or returned, unless that was true."""
+    """The reason why `join_group` failed, if it did."""
 
 
 class _Cluster:
-    """The coordinators that run all the time, and the worker."""
+    """The permanent coordinators and the worker."""
 
     def __init__(self, network: SimulatedNetwork, nursery: trio.Nursery, live: Sequence[Coordinator]) -> None:
         self._network = network
@@ -189,20 +189,20 @@ class _Cluster:
         self._live = live
         self._worker: Coordinator | None = None
         self._looked = 0.0
-        """Processor time spent on looking whether the worker lists all."""
+        """CPU time spent checking the worker's view, which is excluded from the results."""
 
     @property
     def running(self) -> list[Coordinator]:
-        """All coordinators that run now."""
+        """The running coordinators."""
         return [*self._live, *([self._worker] if self._worker else [])]
 
     def crash_worker(self) -> None:
-        """End the worker without a word."""
+        """Crash the worker without notifying its peers."""
         self._network.crash(WORKER)
         self._worker = None
 
     async def start_worker(self) -> _Start:
-        """Start the worker. Returns when it has joined the group, or was refused."""
+        """Start the worker and wait until its join succeeds or fails."""
         found: _Start = await self._nursery.start(self._network.run, WORKER, self._work)
         return found
 
@@ -222,9 +222,9 @@ class _Cluster:
             await trio.sleep_forever()
 
     def _is_whole(self, coordinator: Coordinator) -> bool:
-        """Whether a coordinator lists the nodes, groups and members that exist, and no others.
+        """Return whether a coordinator lists exactly the existing nodes, groups and members.
 
-        The worker itself does not count: its last run may not have been found dead yet.
+        The worker is ignored, because its previous instance may not have been declared dead yet.
         """
         since = time.process_time()
         nodes = {node.name for node in coordinator.nodes() if node.status.live} - {WORKER}
@@ -233,7 +233,7 @@ class _Cluster:
         return nodes == set(HOSTS) and groups == {GROUP: set(HOSTS), **{_own(each): {each} for each in HOSTS}}
 
     def holds_worker(self) -> bool:
-        """Whether this run of the worker, and not an earlier one, is in the group at every coordinator."""
+        """Return whether every coordinator lists the worker's current instance in the group."""
         assert self._worker is not None
         try:
             holders = {each.get_member_info(GROUP, WORKER).node_id for each in self.running}
@@ -242,7 +242,7 @@ class _Cluster:
         return holders == {self._worker.node.node_id}
 
     def spent(self) -> _Spent:
-        """What was spent until now by those that run."""
+        """Return the cumulative resource use of the running coordinators."""
         stats = [each.stats() for each in self.running]
         return _Spent(
             trio.current_time(),
@@ -253,12 +253,20 @@ class _Cluster:
 
 
 def tables(rows: Sequence[Row]) -> Sequence[Table]:
-    """One line for each kind and number of what is gone."""
+    """Tabulate restarts by tombstone kind and count."""
     return [
         Table(
-            "One restart, amid what is gone",
+            "Cost of one restart, by number of tombstones",
             (
-                *("amid", "restarts", "whole at start", "refused", "kept after 15 s", "processor ms", "kB"),
+                *(
+                    "tombstones",
+                    "restarts",
+                    "complete at start",
+                    "refused",
+                    "kept after 15 s",
+                    "CPU ms",
+                    "kB",
+                ),
                 *("datagrams", "s to open", "s to join"),
             ),
             tuple(
@@ -274,45 +282,45 @@ def tables(rows: Sequence[Row]) -> Sequence[Table]:
                 )
                 for (gone, number), some in grouped(rows, "gone", "number").items()
             ),
-            "Whole: `open_coordinator` returned with all nodes, groups and members. Refused: `join_group` "
-            "raised, or returned false. Kept: the member is in every view. All else are means. Processor "
-            "time, kB and datagrams are those of all six nodes until 15 s after the join, less what they "
-            "need at rest. Seconds are virtual, from the start of the process.",
+            "Complete: `open_coordinator` returned with all nodes, groups and members. Refused: "
+            "`join_group` raised or returned false. Kept: the member is in every view. Other columns are "
+            "means. CPU time, kB and datagrams are totals for all six nodes until 15 s after the join, "
+            "minus the idle baseline. Seconds are virtual and measured from process start.",
         )
     ]
 
 
 def _amid(gone: Cell, number: Cell) -> str:
-    return f"{number:,} {LABELS[str(gone)]}" if number else "nothing"
+    return f"{number:,} {LABELS[str(gone)]}" if number else "none"
 
 
 def plot(rows: Sequence[Row], figure: Figure) -> None:
-    """Processor time of each restart."""
+    """Plot the CPU time of each restart."""
     ax = figure.subplots()
     for (gone, number), some in grouped(rows, "gone", "number").items():
         ax.plot(numbers(some, "restart"), numbers(some, "processor_ms"), "o-", label=_amid(gone, number))
-    ax.set(xlabel="restart", ylabel="processor time of all nodes, ms", yscale="log")
+    ax.set(xlabel="restart", ylabel="CPU time of all nodes, ms", yscale="log")
     ax.legend(fontsize="small")
 
 
 EXPERIMENT = Experiment(
     name="restarts",
-    title="Restarts, amid what is gone",
-    source="a cluster that has nothing to remember",
+    title="Restarts in a cluster with many tombstones",
+    source="a cluster without tombstones",
     cases=cases,
     run=run,
     tables=tables,
     plot=plot,
-    about="Five coordinators run all the time. A sixth is killed and started again at the same address, "
-    "with the same member id. All remember many dead nodes, deleted groups or old memberships. Counted are "
-    "what the sixth lists when it starts, whether it may join, and what a restart costs all of them.",
+    about="Five coordinators run continuously while a sixth is killed and restarted with the same address "
+    "and member id. All store many tombstones of nodes, groups or memberships. Measures whether the "
+    "sixth starts with a complete view, whether it can join, and the total cost of a restart.",
     own_options=(
         click.Option(
             ["--amid"],
             type=(click.Choice(list(KINDS)), click.IntRange(0)),
             multiple=True,
             metavar="KIND NUMBER",
-            help=f"What is remembered, and how much, instead of all cases. Kinds: {', '.join(KINDS)}.",
+            help=f"Run only this tombstone kind and count. Kinds: {', '.join(KINDS)}.",
         ),
         click.Option(["--restarts"], type=click.IntRange(1), help="Restarts in each case."),
     ),

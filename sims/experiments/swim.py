@@ -1,4 +1,4 @@
-"""SWIM (Das, Gupta & Motivala, DSN 2002): load, time to detection, spread, and life under loss.
+"""SWIM (Das, Gupta & Motivala, DSN 2002): load, detection time, dissemination and behaviour under loss.
 
 Each part of the paper's evaluation is one kind of case. All have rows with the columns `measure` and `value`.
 """
@@ -27,16 +27,16 @@ if TYPE_CHECKING:
     from matplotlib.figure import Figure
 
 SIZES = (6, 8, 16, 24, 32, 40, 48, 56)
-"""n of the paper's figures."""
+"""The group sizes in the paper's figures."""
 CALM_PERIODS = 20
 LOAD_PERIODS = 60
 CRASHES = 40
-"""In one run, one after the other, each machine coming back before the next."""
+"""Sequential crashes per run. Each machine restarts before the next crash."""
 GIVE_UP_PERIODS = 60
 MEMBERS = 17
-"""That join one by one under loss."""
+"""Number of members that join sequentially under loss."""
 LOSS = 0.1
-"""Share of the datagrams that each member fails to receive."""
+"""Inbound loss rate at each member."""
 BETWEEN_JOINS = 10
 WATCHED_PERIODS = 500
 AT_ONCE = 1e-6
@@ -83,12 +83,12 @@ def _cluster(case: Case, *watchers: Watcher) -> Simulation:
     start_nodes(simulation, case.nodes, omit)
     simulation.advance(CALM_PERIODS * PERIOD)
     if any(len(each.node.state.live) != case.nodes for each in simulation.processes.values()):
-        raise RuntimeError(f"{case}: the cluster is not whole after {CALM_PERIODS} periods")
+        raise RuntimeError(f"{case}: the cluster did not converge within {CALM_PERIODS} periods")
     return simulation
 
 
 def _load(case: Case) -> Iterator[tuple[str, float]]:
-    """Messages that a member sends in a period when nothing happens, and when a tenth is lost on the way."""
+    """Measure messages per member per period in an idle cluster, with and without 10% loss."""
     simulation = _cluster(case)
     for measure, loss in (("messages", 0.0), ("messages under loss", LOSS)):
         simulation.medium.line = simulation.medium.line.but(loss=loss)
@@ -98,7 +98,7 @@ def _load(case: Case) -> Iterator[tuple[str, float]]:
 
 
 def _detect(case: Case) -> Iterator[tuple[str, float]]:
-    """Crash one member after the other: periods until its first ping, suspicion and death, until all know."""
+    """Crash members in turn, timing the first ping, suspicion, death and dissemination in periods."""
     removals, first_ping = Removals(), FirstPing()
     simulation = _cluster(case, removals, first_ping)
     omit = KINDS[case.kind][1]
@@ -113,7 +113,7 @@ def _detect(case: Case) -> Iterator[tuple[str, float]]:
             lambda: len(removals.removals) >= case.nodes - 1, GIVE_UP_PERIODS * PERIOD, every=PERIOD / 4
         )
         if not told or first_ping.at is None:
-            raise RuntimeError(f"{case}: not all know of a crash after {GIVE_UP_PERIODS} periods")
+            raise RuntimeError(f"{case}: some nodes did not detect a crash within {GIVE_UP_PERIODS} periods")
         deaths = [notice.time for notice in removals.removals]
         suspected = min((notice.time for notice in removals.suspicions), default=deaths[0])
         yield "first ping", (first_ping.at - crashed) / PERIOD
@@ -127,7 +127,7 @@ def _detect(case: Case) -> Iterator[tuple[str, float]]:
 
 
 def _lossy(case: Case) -> Iterator[tuple[str, float]]:
-    """Members join one by one, each failing to receive a tenth: the size of the group ever after."""
+    """Add members sequentially under 10% inbound loss, then track the group size."""
     config, omit = KINDS[case.kind]
     removals = Removals()
     simulation = Simulation(case.seed, config, watchers=[removals])
@@ -162,7 +162,7 @@ PARTS: dict[str, Callable[[Case], Iterator[tuple[str, float]]]] = {
 
 
 def cases(scale: Scale) -> list[Case]:
-    """All sizes for load and detection, all kinds for life under loss."""
+    """Return every size for the load and detection parts, and every variant for the loss part."""
     sizes = SIZES[::4] if scale.quick else SIZES
     measured = ("gossipgroups", "SWIM, with suspicion")
     repeats = 1 if scale.quick else 4
@@ -175,7 +175,7 @@ def cases(scale: Scale) -> list[Case]:
 
 
 def run(case: Case) -> list[Row]:
-    """One row for each thing measured."""
+    """Return one row per measurement."""
     same: Row = {"part": case.part, "kind": case.kind, "nodes": case.nodes, "seed": case.seed}
     return [{**same, "measure": measure, "value": value} for measure, value in PARTS[case.part](case)]
 
@@ -189,12 +189,12 @@ def _sizes(rows: Sequence[Row]) -> list[int]:
 
 
 def tables(rows: Sequence[Row]) -> list[Table]:
-    """Load, detection and loss, each with the paper's figures."""
+    """Tabulate load, detection and loss alongside the paper's results."""
     sizes = _sizes(rows)
     ours, plain = "gossipgroups", "SWIM, with suspicion"
     load = Table(
-        "Messages sent by a member in a period",
-        ("n", "gossipgroups", "its plain SWIM", "paper", f"with {LOSS:.0%} loss", "its plain SWIM"),
+        "Messages sent per member per period",
+        ("n", "gossipgroups", "plain SWIM", "paper", f"with {LOSS:.0%} loss", "plain SWIM"),
         tuple(
             (
                 n,
@@ -207,13 +207,13 @@ def tables(rows: Sequence[Row]) -> list[Table]:
             )
             for n in sizes
         ),
-        "The paper sends one ping and one ack; pings by way of others and rumours come on top.",
+        "The paper counts one ping and one ack; indirect probes and gossip are additional.",
     )
     paper = {"first ping, in whole periods": e / (e - 1)}
     crashes = len(_values(rows, kind=ours, measure="first death"))
     detection = Table(
         f"From a crash, in periods: means over {crashes:,} crashes, n = {sizes[0]} … {sizes[-1]}",
-        ("until", "gossipgroups", "its plain SWIM", "paper"),
+        ("until", "gossipgroups", "plain SWIM", "paper"),
         tuple(
             (
                 measure,
@@ -222,11 +222,12 @@ def tables(rows: Sequence[Row]) -> list[Table]:
             )
             for measure in UNTIL
         ),
-        "The paper's e/(e − 1) is the expected number of periods until somebody pings it, with random "
-        "targets. Spread: from the first that holds it dead to the median and to the last.",
+        "The paper's e/(e − 1) is the expected number of periods until the first ping, with random "
+        "targets. Spread: time from the first node that declares the death to the median node and to the "
+        "last.",
     )
     lossy = Table(
-        f"{MEMBERS} members, of which each fails to receive {LOSS:.0%}: size of the group",
+        f"Group size with {MEMBERS} members and {LOSS:.0%} inbound loss",
         (
             "kind",
             "median size",
@@ -246,14 +247,14 @@ def tables(rows: Sequence[Row]) -> list[Table]:
             )
             for kind in KINDS
         ),
-        "In the paper a member that was declared dead stays out; ours refutes, and is back. Removals and "
-        "suspicions of a member are those that another one notices, on average.",
+        "In the paper, a member that is declared dead stays out; here it refutes and rejoins. Removals and "
+        "suspicions are averages per observer.",
     )
     return [load, detection, lossy]
 
 
 def plot(rows: Sequence[Row], figure: Figure) -> None:
-    """Detection and spread against the size of the group."""
+    """Plot detection and dissemination times against group size."""
     left, right = figure.subplots(1, 2)
     for kind in ("gossipgroups", "SWIM, with suspicion"):
         for ax, measure in ((left, "first ping"), (left, "first suspicion"), (right, "spread to the last")):
@@ -269,22 +270,22 @@ def plot(rows: Sequence[Row], figure: Figure) -> None:
             )
     left.axhline(e / (e - 1), linestyle=":", color="grey", label="e / (e − 1)")
     left.set(xlabel="n", ylabel="periods from the crash", ylim=(0, None))
-    right.set(xlabel="n", ylabel="periods from the first to know", ylim=(0, None))
+    right.set(xlabel="n", ylabel="periods from first detection", ylim=(0, None))
     left.legend()
     right.legend()
 
 
 EXPERIMENT = Experiment(
     "swim",
-    "SWIM: load, detection, spread, and life under loss",
+    "SWIM: load, detection, dissemination and behaviour under loss",
     "Das, Gupta & Motivala, SWIM: Scalable Weakly-consistent Infection-style Process Group Membership "
     "Protocol, DSN 2002",
     cases,
     run,
     tables,
     plot,
-    "Groups of 6 to 56 members at a period of 1 s; crashes take the machine along, so that no closed port "
-    "helps. The paper's parameters are the lan preset's: period 1 s here, 2 s there.",
+    "Groups of 6 to 56 members. Entire machines crash, so closed ports do not aid detection. The "
+    "parameters are those of the lan preset, with a period of 1 s instead of the paper's 2 s.",
 )
 
 if __name__ == "__main__":

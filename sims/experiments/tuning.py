@@ -1,7 +1,7 @@
-"""One setting at a time: how its value changes detection, convergence, false alarms and traffic.
+"""Measures how each setting affects detection, convergence, false positives and traffic.
 
-There is one cluster for each value, with the preset `lan` except for this one field. The preset's own value
-is one of them. A member that pauses answers nothing and then goes on, as during a long garbage collection.
+Each cluster uses the `lan` preset with one field varied over values that include the default. A paused member
+is unresponsive until it resumes, as in a long garbage collection.
 """
 
 from __future__ import annotations
@@ -31,15 +31,15 @@ if TYPE_CHECKING:
 
 GROUP = "all"
 USUAL = Config.lan().but(connections=0)
-"""Without TCP connections, which find most crashes whatever these fields say."""
+"""TCP connections are disabled, because they detect most crashes regardless of these settings."""
 LOSS, MUCH_LOSS = 0.01, 0.10
 CALM = (1.0, 3.0)
 """Seconds between one crash or join and the next."""
 LIMIT = 300.0
 PAUSE = (0.2, 3.0)
-"""Seconds that a pause lasts."""
+"""Range of pause durations, in seconds."""
 BETWEEN_PAUSES = 20.0
-"""Seconds from one pause of a member to its next, on average."""
+"""Mean seconds between a member's pauses."""
 KNOBS: dict[str, tuple[float, ...]] = {
     "probe_period": (0.6, 1.0, 2.0, 4.0),
     "probe_timeout_min": (0.02, 0.05, 0.1, 0.2, 0.4),
@@ -53,9 +53,9 @@ KNOBS: dict[str, tuple[float, ...]] = {
     "retransmit_multiplier": (1, 2, 4, 8),
     "settle_retry": (0.0125, 0.025, 0.05, 0.1, 0.2),
 }
-"""Fields, and the values that each is given."""
+"""The values to test for each `Config` field."""
 COLUMNS = 3
-"""How many plots are side by side."""
+"""Number of plots per row."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -66,21 +66,21 @@ class Case:
     value: float
     nodes: int
     seconds: float
-    """With much loss, and again with pauses."""
+    """Duration of the high-loss phase and of the pause phase."""
     joins: int
     crashes: int
-    """Of each kind."""
+    """Number of crashes of each kind."""
     seed: int
 
 
 def cases(scale: Scale) -> Sequence[Case]:
-    """Each value of each knob."""
+    """Return a case for each value of each setting."""
     size = (8, 20.0, 3, 2) if scale.quick else (32, 50.0, 10, 10)
     return [Case(knob, value, *size, scale.seed) for knob, values in KNOBS.items() for value in values]
 
 
 def run(case: Case) -> Sequence[Row]:
-    """One row."""
+    """Run one case and return its row."""
     leaves, accused, settlings = Leaves(), Accused(), Settlings(GROUP)
     config = USUAL.but(**{case.knob: case.value})
     simulation = Simulation(case.seed, config, watchers=[leaves, accused, settlings])
@@ -103,7 +103,7 @@ def run(case: Case) -> Sequence[Row]:
             "false_deaths": lossy["false"],
             "process_s": cluster.crashes(silent=False),
             "machine_s": cluster.crashes(silent=True),
-            # Pauses come last: they are long round trips, and the wait for an ack forgets them slowly.
+            # Pauses come last, because they inflate the RTT estimate, which decays slowly.
             "paused_dead": cluster.pauses(),
         }
     ]
@@ -111,8 +111,6 @@ def run(case: Case) -> Sequence[Row]:
 
 @dataclass(slots=True)
 class _Cluster:
-    """A cluster that is measured."""
-
     case: Case
     simulation: Simulation
     processes: list[Process]
@@ -123,7 +121,7 @@ class _Cluster:
     paused: int = 0
 
     def idle(self) -> dict[str, float]:
-        """Bytes of a node and second, its false suspicions and deaths in an hour."""
+        """Measure bytes per node per second, and false suspicions and deaths per node-hour."""
         simulation, seconds = self.simulation, self.case.seconds
         sent, size, refuted = simulation.sent, simulation.sent_bytes, self._refutations()
         self.accused.restart()
@@ -140,7 +138,7 @@ class _Cluster:
         return sum(each.node.stats.refutations for each in self.processes)
 
     def joins(self) -> float | None:
-        """Median seconds from a join to the last callback."""
+        """Return the median seconds from a join to the last callback."""
         simulation, times = self.simulation, []
         for place in range(self.case.joins):
             simulation.advance(simulation.random.uniform(*CALM))
@@ -155,7 +153,7 @@ class _Cluster:
         return quantile(times, 0.5)
 
     def pauses(self) -> float:
-        """Share of the pauses in which the member was held dead."""
+        """Return the fraction of pauses during which the member was declared dead."""
         simulation, random = self.simulation, self.simulation.random
         self.accused.restart()
         until = simulation.now + self.case.seconds
@@ -174,7 +172,7 @@ class _Cluster:
             simulation.after(random.uniform(PAUSE[1], 2 * BETWEEN_PAUSES), self._pause, process, until)
 
     def crashes(self, *, silent: bool) -> float | None:
-        """Median seconds from a crash to the last callback."""
+        """Return the median seconds from a crash to the last callback."""
         simulation, processes, times = self.simulation, self.processes, []
         for _ in range(self.case.crashes):
             simulation.advance(simulation.random.uniform(*CALM))
@@ -191,7 +189,7 @@ class _Cluster:
 
 
 def tables(rows: Sequence[Row]) -> Sequence[Table]:
-    """One table, with a line for each value."""
+    """Return a table with one row per value."""
     return [
         Table(
             "One field at a time, preset lan",
@@ -202,7 +200,7 @@ def tables(rows: Sequence[Row]) -> Sequence[Table]:
                     "process crash, s",
                     "machine crash, s",
                     "join, ms",
-                    "paused, held dead, %",
+                    "paused, declared dead, %",
                 ),
                 *("suspicions", "false deaths", "bytes", "bytes at 10 % loss"),
             ),
@@ -218,9 +216,10 @@ def tables(rows: Sequence[Row]) -> Sequence[Table]:
                 )
                 for row in rows
             ),
-            f"Bold: the usual value. {rows[0]['nodes']} nodes. Times are medians until the last callback, at "
-            f"1 % loss. Pauses take {PAUSE[0]:g} to {PAUSE[1]:g} s. Suspicions and false deaths of a node "
-            "and hour at 10 % loss; bytes of a node and second with headers, first at 1 % loss.",
+            f"Defaults are in bold. {rows[0]['nodes']} nodes. Times are medians to the last callback at 1 % "
+            f"loss. Pauses last {PAUSE[0]:g} to {PAUSE[1]:g} s. Suspicions and false deaths are per "
+            "node-hour at 10 % loss. Bytes are per node per second including headers, at 1 % loss unless "
+            "stated.",
         )
     ]
 
@@ -230,7 +229,7 @@ def _is_usual(row: Row) -> bool:
 
 
 def plot(rows: Sequence[Row], figure: Figure) -> None:
-    """One plot for each setting. The legend is in the first free place."""
+    """Draw one panel per setting, with the legend in the first unused panel."""
     knobs = grouped(rows, "knob")
     height = -(-len(knobs) // COLUMNS)
     figure.set_size_inches(9.0, 2.3 * height)
@@ -249,12 +248,12 @@ SECONDS = {
     "machine_s": ("machine crash", "C0-"),
     "join_s": ("join", "C2-"),
 }
-TIMES_USUAL = {"suspicions": ("suspicions, × usual", "C1-."), "lossy_bytes": ("bytes, × usual", "C4-.")}
-"""What is drawn as a multiple of what it is at the usual value, both at much loss."""
+TIMES_USUAL = {"suspicions": ("suspicions, × default", "C1-."), "lossy_bytes": ("bytes, × default", "C4-.")}
+"""High-loss metrics that are plotted relative to their value at the default setting."""
 
 
 def _draw(knob: Cell, rows: Sequence[Row], ax: Axes) -> list[Line2D]:
-    """Times, traffic and suspicions on the left, pauses taken for deaths on the right."""
+    """Plot times, traffic and suspicions on the left axis, and deaths from pauses on the right."""
     values = numbers(rows, "value")
     (usual,) = filter(_is_usual, rows)
     lines: list[Line2D] = []
@@ -273,7 +272,7 @@ def _draw(knob: Cell, rows: Sequence[Row], ax: Axes) -> list[Line2D]:
     ax.minorticks_off()
     right = ax.twinx()
     dead = [100 * number(row, "paused_dead") for row in rows]
-    lines += right.plot(values, dead, "C3:", label="pauses taken for deaths, %")
+    lines += right.plot(values, dead, "C3:", label="pauses causing false deaths, %")
     right.set(ylim=(0, 50), ylabel="%")
     return lines
 
@@ -287,7 +286,7 @@ EXPERIMENT = Experiment(
     tables=tables,
     plot=plot,
     about="Detection of crashes, convergence of joins, false alarms under loss and pauses, and traffic, "
-    "while one field of the config has other values than usual.",
+    "while one field of the config is varied.",
 )
 
 if __name__ == "__main__":

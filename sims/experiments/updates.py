@@ -1,7 +1,7 @@
-"""`python -m sims.experiments.updates`: members that update their capabilities all the time.
+"""`python -m sims.experiments.updates`: members that update their capabilities continuously.
 
-All nodes have a member in one group, and each updates its capabilities at a rate. Meanwhile, other members
-join and leave the group, one after the other.
+Each node has a member in one group that updates its capabilities at a fixed rate, while other members join
+and leave sequentially.
 """
 
 from __future__ import annotations
@@ -28,9 +28,9 @@ if TYPE_CHECKING:
 GROUP = "agents"
 LATENCY = LogNormal(0.001, 0.5)
 STARTING, WARMING = 0.05, 3.0
-"""Seconds between two starts, and of updates before anything is measured."""
+"""Seconds between node starts, and seconds of warm-up before measuring."""
 BETWEEN = 0.4
-"""Seconds between two joins or leaves, which meet all parts of a batch."""
+"""Mean seconds between joins or leaves, varied to cover every phase of an update batch."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -40,13 +40,13 @@ class Case:
     nodes: int
     loss: float
     rate: float
-    """Updates of each member in a second."""
+    """Updates per member per second."""
     seconds: float
     seed: int
 
 
 def cases(scale: Scale) -> list[Case]:
-    """The largest clusters first."""
+    """Return the cases, largest first."""
     sizes = (16,) if scale.quick else (100, 40)
     seconds = 4.0 if scale.quick else 20.0
     return [
@@ -58,7 +58,7 @@ def cases(scale: Scale) -> list[Case]:
 
 
 def run(case: Case) -> list[Row]:
-    """One row."""
+    """Run one case and return its row."""
     changes = Changes(GROUP)
     simulation = Simulation(case.seed, Config.lan(), watchers=[changes])
     simulation.medium.line = Line(latency=LATENCY)
@@ -112,7 +112,7 @@ def run(case: Case) -> list[Row]:
 
 
 def _ages(process: Process, now: float) -> list[float]:
-    """How old the capabilities are that a node holds of the members of other nodes."""
+    """Return the ages of a node's copies of remote members' capabilities."""
     view = process.node.state.views[GROUP].values()
     return [
         now - decode_capabilities(each.capabilities)
@@ -122,19 +122,19 @@ def _ages(process: Process, now: float) -> list[float]:
 
 
 def tables(rows: Sequence[Row]) -> list[Table]:
-    """By the rate of updates."""
+    """Tabulate the results by update rate."""
     return [
         Table(
-            "Members that update their capabilities all the time",
+            "Continuous capability updates",
             (
                 "nodes",
                 "loss",
-                "updates a second, each",
-                "datagrams a second and node",
+                "updates/s per member",
+                "datagrams/s per node",
                 "KB",
                 "joins and leaves: p50, ms",
                 "p90",
-                "age of what others hold: p50, ms",
+                "staleness at peers: p50, ms",
                 "p99",
             ),
             tuple(
@@ -152,7 +152,7 @@ def tables(rows: Sequence[Row]) -> list[Table]:
                 for row in sorted(rows, key=_order)
             ),
             "Latency of 1 ms. Meanwhile, another member joins or leaves about every "
-            f"{BETWEEN:g} s. That takes until the last node has told it.",
+            f"{BETWEEN:g} s, timed to the last callback.",
         )
     ]
 
@@ -166,7 +166,7 @@ def _ms(row: Row, column: str) -> Cell:
 
 
 def plot(rows: Sequence[Row], figure: Figure) -> None:
-    """Datagrams, and the p90 of joins and leaves, by rate."""
+    """Plot the datagram rate and p90 join and leave latency against the update rate."""
     costs, delays = figure.subplots(1, 2)
     lines: dict[tuple[Cell, ...], list[Row]] = {}
     for row in sorted(rows, key=lambda row: number(row, "rate")):
@@ -176,8 +176,8 @@ def plot(rows: Sequence[Row], figure: Figure) -> None:
         label = f"{nodes} nodes, {loss} loss"
         costs.plot(rates, [number(row, "datagrams") for row in some], "o-", label=label)
         delays.plot(rates, [1000 * number(row, "p90_s") for row in some], "o-", label=label)
-    costs.set(xlabel="updates a second, each", ylabel="datagrams a second and node")
-    delays.set(xlabel="updates a second, each", ylabel="p90 of joins and leaves, ms")
+    costs.set(xlabel="updates/s per member", ylabel="datagrams/s per node")
+    delays.set(xlabel="updates/s per member", ylabel="p90 of joins and leaves, ms")
     costs.legend(fontsize="small")
     for axes in (costs, delays):
         axes.grid(alpha=0.3)
@@ -185,13 +185,13 @@ def plot(rows: Sequence[Row], figure: Figure) -> None:
 
 EXPERIMENT = Experiment(
     name="updates",
-    title="Members that say all the time how busy they are: what does it cost, and does it hold up others?",
-    source="no other library settles capabilities; a group without updates is beside them",
+    title="Frequent capability updates: their cost and their effect on joins and leaves",
+    source="a group without updates, since no other library reports convergence of capabilities",
     cases=cases,
     run=run,
     tables=tables,
     plot=plot,
-    about="Each node has a member that updates its capabilities at a rate. Others join and leave meanwhile.",
+    about="Each node's member updates its capabilities at a fixed rate while others join and leave.",
 )
 
 if __name__ == "__main__":

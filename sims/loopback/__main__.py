@@ -1,6 +1,6 @@
-"""The command `python -m sims.loopback`.
+"""Entry point for `python -m sims.loopback`.
 
-Ends with status 0 only if every cluster became whole, and no callback was missed or one too many.
+Exits with status 0 only if every cluster converged with no missing or unexpected callbacks.
 """
 
 from __future__ import annotations
@@ -31,7 +31,7 @@ async def _run(options: Options) -> dict[str, Figure]:
 
 
 def main() -> int:
-    """Measure, print, and say whether all was sound."""
+    """Run the benchmark, print the results and return the exit status."""
     options = parse()
     before = os.getloadavg()[0]
     figures: dict[str, Figure] = {}
@@ -43,7 +43,7 @@ def main() -> int:
     if gave_up is not None:
         while isinstance(gave_up, BaseExceptionGroup):
             gave_up = gave_up.exceptions[0]
-        print(f"the measurement was given up: {gave_up}", file=sys.stderr)
+        print(f"benchmark aborted: {gave_up}", file=sys.stderr)
         return 1
     found = as_object(options, figures, (before, os.getloadavg()[0]))
     if options.as_json:

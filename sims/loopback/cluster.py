@@ -1,7 +1,7 @@
-"""Starts the worker processes, and knows which coordinator runs in which of them.
+"""Starts worker processes and tracks the coordinators in each.
 
-Signals are sent only to processes started here. When the block of `open_cluster` ends, all of them are
-killed, also stopped or blocked ones.
+Only processes started here are signalled. Leaving `open_cluster` kills them all, even if they are stopped or
+blocked.
 """
 
 from __future__ import annotations
@@ -22,15 +22,15 @@ from sims.loopback.worker import GROUP
 
 ROOT = Path(__file__).parents[2]
 BOOT = 120.0
-"""Seconds that an interpreter may take to come up among many."""
+"""Seconds allowed for an interpreter to start on a loaded machine."""
 
 
 class WorkerFailed(Exception):
-    """A worker refused a request, ended, or did not answer in time."""
+    """A worker returned an error, exited or timed out."""
 
 
 class WorkerProcess:
-    """A worker, seen from outside."""
+    """The controller's handle to a worker process."""
 
     def __init__(self, process: trio.Process, ledger: Ledger) -> None:
         self._process = process
@@ -42,14 +42,14 @@ class WorkerProcess:
         self._ended = False
 
     async def ready(self) -> None:
-        """Wait until the worker takes requests."""
+        """Wait until the worker accepts requests."""
         with trio.move_on_after(BOOT):
             await self._ready.wait()
         if not self._ready.is_set() or self._ended:
-            raise WorkerFailed(f"a worker has ended, or was not up within {BOOT:g} s")
+            raise WorkerFailed(f"worker exited or did not start within {BOOT:g} s")
 
     async def ask(self, do: str, *, within: float, **arguments: object) -> dict[str, Any]:
-        """Have the worker do something; its answer. Raises `WorkerFailed`."""
+        """Send a request to the worker and return its reply. Raises `WorkerFailed`."""
         self._number += 1
         number = self._number
         send, answers = trio.open_memory_channel[dict[str, Any]](1)
@@ -62,9 +62,9 @@ class WorkerProcess:
                     await self._process.stdin.send_all(line)
                 answer = await answers.receive()
         except trio.TooSlowError:
-            raise WorkerFailed(f"{do}: no answer within {within:g} s") from None
+            raise WorkerFailed(f"{do}: no reply from the worker within {within:g} s") from None
         except (trio.EndOfChannel, trio.BrokenResourceError, trio.ClosedResourceError):
-            raise WorkerFailed(f"{do}: the worker has ended") from None
+            raise WorkerFailed(f"{do}: the worker exited") from None
         finally:
             self._answers.pop(number, None)
         if "error" in answer:
@@ -72,7 +72,7 @@ class WorkerProcess:
         return answer
 
     async def read(self) -> None:
-        """Enter what the worker writes, until it ends."""
+        """Dispatch the worker's output until it exits."""
         assert self._process.stdout is not None
         buffered = bytearray()
         with suppress(trio.BrokenResourceError, trio.ClosedResourceError):
@@ -101,14 +101,14 @@ class WorkerProcess:
         self._process.send_signal(number)
 
     async def end(self) -> None:
-        """Kill the process and wait until it is gone."""
+        """Kill the process and wait for it to exit."""
         with suppress(ProcessLookupError):
             self._process.kill()
         await self._process.wait()
 
 
 class Cluster:
-    """Workers, and the coordinators in them by name."""
+    """Worker processes and their coordinators, indexed by name."""
 
     def __init__(self, preset: str, name: str, ledger: Ledger, nursery: trio.Nursery) -> None:
         self.name = name
@@ -120,7 +120,7 @@ class Cluster:
         self._nursery = nursery
 
     async def spawn(self, count: int = 1, prefix: Sequence[Sequence[str]] = ((),)) -> list[WorkerProcess]:
-        """Start worker processes; each command line is preceded by its prefix, cyclically."""
+        """Start worker processes, cycling through the command prefixes in `prefix`."""
         workers = []
         for place in range(count):
             process = await trio.lowlevel.open_process(
@@ -158,11 +158,11 @@ class Cluster:
         return answer
 
     async def ask(self, name: str, do: str, *, within: float, **arguments: object) -> dict[str, Any]:
-        """Have one coordinator do something."""
+        """Send a request to one coordinator."""
         return await self.seats[name].ask(do, within=within, name=name, **arguments)
 
     async def ask_all(self, do: str, *, within: float, **arguments: object) -> list[dict[str, Any]]:
-        """Ask every worker with a coordinator the same, at once."""
+        """Send the same request concurrently to every worker that has a coordinator."""
         workers = list(dict.fromkeys(self.seats.values()))
         answers: list[dict[str, Any]] = [{} for _ in workers]
         failures: list[WorkerFailed] = []
@@ -181,27 +181,27 @@ class Cluster:
         return answers
 
     async def observe(self, names: Sequence[str], groups: Sequence[str] = (GROUP,)) -> None:
-        """Record what these coordinators tell of the groups, from now on."""
+        """Start recording these coordinators' group events."""
         for worker in dict.fromkeys(self.seats[name] for name in names):
             mine = [name for name in names if self.seats[name] is worker]
             await worker.ask("observe", within=BOOT, names=mine, groups=groups)
 
     async def whole(self, limit: float, count: int | None = None) -> float | None:
-        """The stamp at which every coordinator held all of them live; `None` if that took too long."""
+        """Return the time at which all coordinators saw all nodes as live, or `None` on timeout."""
         count = len(self.seats) if count is None else count
         give_up = trio.current_time() + limit
         while (left := give_up - trio.current_time()) > 0:
             answers = await self.ask_all("whole", within=left + BOOT, count=count, limit=left)
             if any(answer["at"] is None for answer in answers):
                 return None
-            # All must hold all live at the same moment, so a second look at all confirms the first.
+            # Poll again to confirm that the condition holds on all nodes simultaneously.
             again = await self.ask_all("whole", within=BOOT, count=count, limit=0.001)
             if all(answer["at"] is not None for answer in again):
                 return max(float(answer["at"]) for answer in answers)
         return None
 
     async def end(self, name: str) -> None:
-        """End the worker of a coordinator, which is then out of the cluster."""
+        """Kill a coordinator's worker and remove it from the cluster."""
         worker = self.seats.pop(name)
         self.addresses.pop(name)
         self.workers.remove(worker)
@@ -210,13 +210,13 @@ class Cluster:
 
 @asynccontextmanager
 async def open_cluster(preset: str, name: str) -> AsyncIterator[Cluster]:
-    """A cluster without workers yet; all that it has in the end are killed."""
+    """Open an empty cluster, and kill its workers on exit."""
     async with trio.open_nursery() as nursery:
         cluster = Cluster(preset, name, Ledger(), nursery)
         try:
             yield cluster
         finally:
-            # Workers are killed one after the other. The last ones report that the first have died.
+            # Workers are killed sequentially, so ignore the failures that the survivors report.
             cluster.ledger.close()
             with trio.CancelScope(shield=True):
                 for worker in cluster.workers:

@@ -1,6 +1,6 @@
-"""Faults: a blocked application, a stopped process, a split network. Each has five processes of its own.
+"""Fault scenarios, each with five processes: a blocked application, a stopped process, a partition.
 
-`measure_faults` also runs the floods, key rotations and attacks that were asked for.
+`measure_faults` also runs any requested floods, key rotations and attacks.
 """
 
 from __future__ import annotations
@@ -27,7 +27,7 @@ SIDES = (3, 2)
 
 
 async def measure_faults(options: Options, progress: Progress) -> dict[str, Figure]:
-    """The faults that were asked for, by name."""
+    """Run the requested fault scenarios and return the results by name."""
     figures: dict[str, Figure] = {}
     if "blocked" in options.phases:
         progress.doing("application blocked")
@@ -59,7 +59,7 @@ async def measure_faults(options: Options, progress: Progress) -> dict[str, Figu
 
 
 def fault_steps(options: Options) -> int:
-    """How many steps `measure_faults` takes."""
+    """Return the number of progress steps in `measure_faults`."""
     return len({*FAULT_PHASES, ROTATION, HOSTILE} & set(options.phases))
 
 
@@ -156,7 +156,7 @@ async def _cut_and_heal(options: Options, network: Network, cluster: Cluster, se
         await ledger.outcome(change, 0.001)
     await trio.sleep(GRACE)
     members = [(await cluster.ask(name, "members", within=BOOT))["members"] for name in NAMES]
-    # All joins count, not only the expected ones: a member that was falsely reported as gone must return too.
+    # Include unexpected joins, because a member that was wrongly removed must also return.
     joined = [each.at for each in ledger.records if each.kind == "joined" and each.at >= healed_at]
     missed = sum(len(change.owed) for change in (*partings, *returns))
     return Split(

@@ -1,7 +1,7 @@
-"""The results of a run, as values. `report.py` makes a table or JSON of them.
+"""Benchmark result types, which `report.py` renders as a table or JSON.
 
-A figure that could not be taken is `None`, never 0. `sound` is false if something went wrong, such as a
-missed callback.
+An unavailable measurement is `None`, never 0. `sound` is false if a check failed, for example because a
+callback was missed.
 """
 
 from __future__ import annotations
@@ -14,24 +14,24 @@ from sims.loopback.ledger import Change, Record
 
 
 def quantile(values: Iterable[float], share: float) -> float | None:
-    """The value at a share of the sorted values, nearest rank; `None` without values."""
+    """Return the nearest-rank quantile, or `None` if there are no values."""
     ordered = sorted(values)
     return ordered[int(share * (len(ordered) - 1) + 0.5)] if ordered else None
 
 
 @dataclass(frozen=True, slots=True)
 class Start:
-    """Mass starts: seconds until every node held all nodes live; `None` for a run that took too long."""
+    """Seconds from a simultaneous start until every node sees all others; `None` if a run timed out."""
 
     runs: list[float | None]
     cpu: list[float]
-    """Seconds of processor time that each run took in all worker processes together."""
+    """CPU seconds per run, summed over all workers."""
     sound: bool
     median: float | None
 
     @classmethod
     def of(cls, runs: Sequence[float | None], cpu: Sequence[float]) -> Start:
-        """The figure of these runs, and of their processor times."""
+        """Summarise the durations and CPU times of several runs."""
         reached = [seconds for seconds in runs if seconds is not None]
         sound = len(reached) == len(runs)
         return cls(list(runs), list(cpu), sound, statistics.median(reached) if sound else None)
@@ -39,7 +39,7 @@ class Start:
 
 @dataclass(slots=True)
 class Rounds:
-    """Seconds until the last callback of one kind of change, over the rounds."""
+    """Seconds until the last callback, over repeated changes of one kind."""
 
     count: int = 0
     p50: float | None = None
@@ -50,7 +50,7 @@ class Rounds:
     seconds: list[float] = field(default_factory=list)
 
     def add(self, change: Change, since: float) -> None:
-        """Enter a round whose waiting has ended."""
+        """Record a round that completed or timed out."""
         self.count += 1
         self.missed += len(change.owed)
         self.unconverged += change.unconverged
@@ -60,13 +60,13 @@ class Rounds:
 
     @property
     def sound(self) -> bool:
-        """Whether nobody missed anything."""
+        """Whether every expected callback arrived."""
         return self.missed == 0
 
 
 @dataclass(frozen=True, slots=True)
 class Idle:
-    """A quiet window: per node and second, CPU, datagrams sent, and bytes with their IP and UDP headers."""
+    """Idle cost per node per second: CPU, datagrams sent, and bytes including IP and UDP headers."""
 
     seconds: float
     cpu_ms: float
@@ -79,7 +79,7 @@ class Idle:
 
 @dataclass(frozen=True, slots=True)
 class Memory:
-    """KiB per node: growth of the one process, or the whole of each process; `None` where it is unknown."""
+    """KiB per node: growth of a shared process, or total size of a dedicated one; `None` if unknown."""
 
     rss: float | None
     pss: float | None
@@ -88,7 +88,7 @@ class Memory:
 
 @dataclass(frozen=True, slots=True)
 class Strays:
-    """Over all phases: callbacks that nothing had called for, and accusations of nodes that were well."""
+    """Unexpected callbacks and accusations against healthy nodes, across all phases."""
 
     unexpected: list[Record]
     suspected: int
@@ -96,53 +96,53 @@ class Strays:
 
     @property
     def sound(self) -> bool:
-        """Whether no callback was doubled or false."""
+        """Whether there were no duplicate or spurious callbacks."""
         return not self.unexpected
 
 
 @dataclass(frozen=True, slots=True)
 class Blocked:
-    """An application loop that was blocked, as the other four saw it."""
+    """The effect of a blocked event loop, as observed by the other four nodes."""
 
     seconds: float
     suspicions: int
     failures: int
     leaves: int
     change_meanwhile: float | None
-    """Seconds until the last of the others was told of a join while the loop was blocked."""
+    """Seconds until the last peer reported a join made while the loop was blocked."""
     told_after: float | None
-    """Seconds after the end of the block until the blocked application was told of it."""
+    """Seconds from unblocking until the blocked application received that join."""
     sound: bool
 
 
 @dataclass(frozen=True, slots=True)
 class Stopped:
-    """A process that was stopped and continued: events about it at each of the others."""
+    """Events at each peer about a process that was suspended and resumed."""
 
     seconds: float
     leaves: list[int]
     joins: list[int]
     left_after: float | None
-    """Seconds from the stop until the last of the others was told of the leave."""
+    """Seconds from SIGSTOP until the last peer reported the leave."""
     back_after: float | None
-    """Seconds from the continuing until the last of the others was told of the join."""
+    """Seconds from SIGCONT until the last peer reported the join."""
     false_leaves: int
-    """Leaves of the others that the stopped one was told of."""
+    """Spurious leaves reported by the suspended process."""
     sound: bool
 
 
 @dataclass(frozen=True, slots=True)
 class Split:
-    """A network split into 3 + 2 nodes and healed; `None` when it did not become whole in time."""
+    """Results of a healed 3 + 2 partition. Times are `None` on timeout."""
 
     seconds: float
     seeds: int
     parted_after: float | None
-    """Seconds from the cut until the last node was told that the other side is gone."""
+    """Seconds from the partition until every node reported the other side as failed."""
     views_after: float | None
-    """Seconds from the network's return until every node held all live."""
+    """Seconds from healing until every node saw all nodes as live."""
     groups_after: float | None
-    """Seconds from the network's return until the last callback that made the group whole again."""
+    """Seconds from healing until the last rejoin callback."""
     missed: int
     unexpected: list[Record]
     sound: bool
@@ -150,7 +150,7 @@ class Split:
 
 @dataclass(frozen=True, slots=True)
 class Flood:
-    """What the members of a cluster saw while one of them was flooded; memory in KiB."""
+    """Cluster behaviour while one node is flooded. Memory is in KiB."""
 
     seconds: float
     sent: int
@@ -166,24 +166,24 @@ class Flood:
 
 @dataclass(frozen=True, slots=True)
 class Rotation:
-    """A change of keys in three steps, and what anybody noticed of it."""
+    """Timings and side effects of a three-step key rotation."""
 
     nodes: int
     seconds: list[float | None]
-    """For each step, from its first write until all nodes knew that all had made it. `None`: never."""
+    """Per step, the time from the first write until all nodes saw it complete; `None` on timeout."""
     callbacks: int
     suspicions: int
     failures: int
     refused: int
-    """Datagrams refused by any node from before the first step until after the last."""
+    """Datagrams rejected by any node during the rotation."""
     known_before: int
-    """Nodes that knew the old key before."""
+    """Nodes that recognised the old key before the rotation."""
     unknown_after: int
-    """Nodes that refused a datagram sealed with it afterwards, as one with an unknown key."""
+    """Nodes that rejected the old key as unknown after the rotation."""
 
     @property
     def sound(self) -> bool:
-        """Whether all nodes changed the key, and no node noticed anything until the old one was refused."""
+        """Whether every node replaced the key without disruption."""
         noticed = self.callbacks or self.suspicions or self.failures or self.refused
         everywhere = self.known_before == self.unknown_after == self.nodes
         return not noticed and everywhere and None not in self.seconds
@@ -191,29 +191,29 @@ class Rotation:
 
 @dataclass(frozen=True, slots=True)
 class Assault:
-    """What one kind of hostile traffic got out of a cluster. Bytes without headers of IP and UDP."""
+    """The result of one attack. Byte counts exclude IP and UDP headers."""
 
     sent: int
     sent_bytes: int
     returned: int
-    """Datagrams that came back to any of the attacker's addresses, or to those in whose name he sent."""
+    """Replies received at the attacker's own or spoofed addresses."""
     returned_bytes: int
     refused: dict[str, int]
-    """By reason, of all nodes."""
+    """Rejected datagrams by reason, summed over all nodes."""
     broken: list[str]
-    """The bounds that were not kept, in words."""
+    """Descriptions of the violated limits."""
     late: int = 0
-    """Replays that were taken in, each of a datagram that had been refused when it came first."""
+    """Accepted replays of datagrams whose originals were rejected."""
 
     @property
     def sound(self) -> bool:
-        """Whether every bound was kept."""
+        """Whether no limit was violated."""
         return not self.broken
 
 
 @dataclass(frozen=True, slots=True)
 class Life:
-    """What the members of a cluster saw of each other before or during attacks."""
+    """Membership latency and false positives before or during the attacks."""
 
     join: Rounds
     leave: Rounds
@@ -221,12 +221,12 @@ class Life:
     suspicions: int
     failures: int
     growth: int | None
-    """KiB by which the process that grew most was larger than at first."""
+    """Largest memory growth of any process, in KiB."""
     broken: list[str]
 
     @property
     def sound(self) -> bool:
-        """Whether every bound was kept."""
+        """Whether no limit was violated."""
         return not self.broken
 
 

@@ -1,7 +1,6 @@
-"""Floods one of five processes with garbage, while members leave and join. All have keys.
+"""Floods one node of an encrypted five-process cluster with garbage while members leave and join.
 
-Counts missed callbacks and false accusations, and how long changes took. The memory of the flooded process is
-compared with what it was just before.
+Measures missed callbacks, false accusations, change latency and the flooded process's memory growth.
 """
 
 from __future__ import annotations
@@ -27,7 +26,7 @@ FLOODED = NAMES[0]
 
 
 async def measure_flood(options: Options) -> Flood:
-    """Flood one of five processes, for as long as was asked for."""
+    """Flood one of five processes for the requested duration."""
     with tempfile.TemporaryDirectory() as folder:
         key = Key.generate(os.urandom)
         path = Path(folder, "cluster.keys")
@@ -75,7 +74,7 @@ async def _flooded(options: Options, cluster: Cluster, key: Key) -> Flood:
 
 
 async def _held(cluster: Cluster) -> dict[str, int]:
-    """The flooded process's counters and memory."""
+    """Return the flooded process's counters and memory."""
     seat = cluster.seats[FLOODED]
     return {
         **await seat.ask("counters", within=BOOT),

@@ -1,7 +1,7 @@
 """Floods one address with garbage: `python -m sims.loopback.flooder 127.0.0.1:7946 20000 60`.
 
-The arguments are the address, which must be on loopback, the datagrams a second, the seconds, and the id of
-the cluster's key, if it has one. No node can open the datagrams: they are random bytes, some of them behind
+The arguments are the address, which must be on loopback, datagrams per second, the duration, and the id of
+the cluster's key, if it has one. All datagrams are invalid: they are random bytes, sometimes prefixed with
 the first bytes of a real datagram.
 """
 
@@ -17,22 +17,22 @@ from gossipgroups.config import DATAGRAM_BYTES
 from gossipgroups.discovery.url import parse_endpoint
 
 STEP = 0.002
-"""Seconds between two bursts."""
+"""Seconds between bursts."""
 DIFFERENT = 512
-"""Datagrams that are made, and sent over and over."""
+"""Number of distinct datagrams, which are sent repeatedly."""
 
 
 def garbage(chance: random.Random, key_id: bytes) -> bytes:
-    """A datagram that no node can open."""
+    """Return a datagram that no node can open."""
     head = chance.choice((b"", b"\x01", b"\x02", b"\x02" + key_id, b"\x03"))
     sizes = (0, 1, 20, 60, 200, 1200, DATAGRAM_BYTES - len(head), DATAGRAM_BYTES, 9000)
     return head + chance.randbytes(chance.choice(sizes))
 
 
 def flood(target: tuple[str, int], rate: int, seconds: float, key_id: bytes) -> int:
-    """Flood an address; how many datagrams were sent."""
+    """Flood an address and return the number of datagrams sent."""
     if not ip_address(target[0]).is_loopback:
-        raise SystemExit(f"{target[0]} is not a loopback address: a flood is for this machine only")
+        raise SystemExit(f"cannot flood {target[0]}: only loopback addresses are allowed")
     chance = random.Random(1)
     datagrams = [garbage(chance, key_id) for _ in range(DIFFERENT)]
     sent = 0

@@ -1,4 +1,4 @@
-"""Starts the cluster for faults and attacks: all its coordinators are in one group and watch it."""
+"""Cluster setup for faults and attacks: every coordinator joins and watches one group."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from sims.loopback.options import Options
 
 NAMES = [f"node-{place}" for place in range(5)]
 GRACE = 5.0
-"""Seconds after a fault in which an event too many would still be counted."""
+"""Seconds to keep watching for unexpected events after a fault."""
 
 
 @asynccontextmanager
@@ -29,8 +29,8 @@ async def group_of(
 ) -> AsyncIterator[Cluster]:
     """Start a process for each name, with a coordinator that has joined the group and watches it.
 
-    `prefix`: what precedes the command lines, by turns. `binds`: the address of each coordinator.
-    `seeds`: the same for all. Without them, the first coordinator is the seed of the others.
+    `prefix`: command prefixes, assigned round-robin. `binds`: the address of each coordinator.
+    `seeds`: shared by all coordinators; defaults to the first coordinator.
     `keys`: the path of each coordinator's key file, by its name.
     """
     async with open_cluster(options.preset, f"loopback-{random.getrandbits(48):x}") as cluster:
@@ -56,7 +56,7 @@ async def group_of(
 async def changed(
     cluster: Cluster, kind: str, name: str, observers: Sequence[str], do: str, limit: float
 ) -> tuple[Change, float]:
-    """Let a member join or leave, and wait for the callbacks. Returns the change, and when it was called."""
+    """Join or leave, wait for the callbacks, and return the change with its start time."""
     change = cluster.ledger.expect(kind, name, observers)
     answer: dict[str, Any] = await cluster.ask(name, do, within=limit)
     await cluster.ledger.outcome(change, limit)

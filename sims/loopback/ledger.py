@@ -1,7 +1,7 @@
-"""Compares the callbacks that workers report with the changes that should cause them.
+"""Matches the callbacks that workers report against the expected changes.
 
-A callback counts for one change at most, and once for each observer. A callback without a change is
-unexpected. So missing, doubled and false callbacks are all found.
+A callback matches at most one change, once per observer. Unmatched callbacks are recorded as unexpected, so
+missing, duplicate and spurious callbacks are all detected.
 """
 
 from __future__ import annotations
@@ -16,7 +16,7 @@ GROUP_KINDS = frozenset({"joined", "left", "failed", "deleted"})
 
 @dataclass(frozen=True, slots=True)
 class Record:
-    """One callback or accusation: `at` is the observer's stamp in seconds."""
+    """One callback or accusation: `at` is the observer's timestamp in seconds."""
 
     observer: str
     kind: str
@@ -27,7 +27,7 @@ class Record:
 
 @dataclass(slots=True, eq=False)
 class Change:
-    """A change of the group that observers owe one callback each."""
+    """A group change for which one callback is expected from each observer."""
 
     kind: str
     subject: str
@@ -37,7 +37,7 @@ class Change:
     complete: trio.Event = field(default_factory=trio.Event)
 
     def take(self, record: Record) -> bool:
-        """Count a callback. Returns false if its observer has given one already, or should give none."""
+        """Record a callback. Return false if it is a duplicate or its observer is unexpected."""
         if record.observer in self.welcome:
             self.welcome.discard(record.observer)
             return True
@@ -51,12 +51,12 @@ class Change:
 
     @property
     def last(self) -> float | None:
-        """The stamp of the last callback; `None` without any."""
+        """The timestamp of the last callback, or `None` if there was none."""
         return max((record.at for record in self.records.values()), default=None)
 
     @property
     def unconverged(self) -> int:
-        """Callbacks that came at their deadline, before the change had converged."""
+        """Number of callbacks delivered at the deadline, before convergence."""
         return sum(not record.converged for record in self.records.values())
 
 
@@ -67,29 +67,29 @@ class Ledger:
         self.records: list[Record] = []
         self.unexpected: list[Record] = []
         self.accusations: list[Record] = []
-        """Those of nodes that nothing had happened to."""
+        """Accusations against healthy nodes."""
         self.gone: set[str] = set()
-        """Nodes whose accusation is right: they were killed, stopped or cut off."""
+        """Nodes that may rightly be accused because they were killed, stopped or partitioned."""
         self._expected: dict[tuple[str, str], list[Change]] = {}
         self._is_closed = False
 
     def expect(
         self, kind: str, subject: str, observers: Iterable[str], welcome: Iterable[str] = ()
     ) -> Change:
-        """A change that is about to be made: who owes a callback, and who may give one but need not."""
+        """Register an upcoming change, with its required and optional observers."""
         change = Change(kind, subject, set(observers), set(welcome))
         self._expected.setdefault((kind, subject), []).append(change)
         return change
 
     async def outcome(self, change: Change, limit: float) -> bool:
-        """Wait for the callbacks of a change, at most `limit` seconds. Returns whether all have come."""
+        """Wait up to `limit` seconds for a change's callbacks and return whether all arrived."""
         with trio.move_on_after(limit):
             await change.complete.wait()
         self._expected[change.kind, change.subject].remove(change)
         return change.complete.is_set()
 
     def take(self, record: Record) -> None:
-        """Enter a record that came, unless the ledger is closed."""
+        """Add a record unless the ledger is closed."""
         if self._is_closed:
             return
         self.records.append(record)
@@ -102,16 +102,16 @@ class Ledger:
                 self.unexpected.append(record)
 
     def close(self) -> None:
-        """Enter nothing from now on. Figures may hold the lists of the ledger, which stay as they are."""
+        """Stop recording, so that results that share the ledger's lists no longer change."""
         self._is_closed = True
 
     def count(self, kind: str, subject: str, observer: str | None = None) -> int:
-        """How many records of a kind there are about a subject."""
+        """Count the records of one kind about `subject`."""
         return sum(
             (record.kind, record.subject) == (kind, subject) and observer in (None, record.observer)
             for record in self.records
         )
 
     def false_accusations(self, kind: str) -> int:
-        """How many accusations of a kind were of nodes that were well."""
+        """Count the accusations of one kind against healthy nodes."""
         return sum(record.kind == kind for record in self.accusations)

@@ -1,10 +1,10 @@
-"""A network of five nodes in the kernel, made of network namespaces. It can be cut in two and joined again.
+"""A five-node network, built from network namespaces, that can be partitioned and healed.
 
     node 0 ─┐                 ┌─ node 3
     node 1 ─┼─ bridge ─cable─ bridge
     node 2 ─┘                 └─ node 4
 
-All of it is in namespaces of its own, which are deleted at the end. The machine's own network is not touched.
+Everything lives in dedicated namespaces, which are deleted on exit. The host's network is not modified.
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ PORT = 7946
 
 
 def obstacle() -> str | None:
-    """Why no namespaces can be made here; `None` when they can."""
+    """Return the reason why network namespaces are unavailable, or `None` if they work."""
     if sys.platform != "linux":
         return "network namespaces need Linux"
     if shutil.which("ip") is None:
@@ -36,7 +36,7 @@ def obstacle() -> str | None:
 
 
 class Network:
-    """Nodes on two bridges, and the cable between these."""
+    """Nodes on two bridges that are connected by a veth pair."""
 
     def __init__(self, name: str, sides: Sequence[int]) -> None:
         self._hub = f"{name}-hub"
@@ -45,7 +45,7 @@ class Network:
 
     @property
     def prefixes(self) -> list[list[str]]:
-        """What runs a command in the namespace of each node."""
+        """The command prefix that enters each node's namespace."""
         return [["ip", "netns", "exec", node] for node in self._nodes]
 
     @property
@@ -64,7 +64,7 @@ class Network:
         return [f"10.77.0.{place + 1}:{PORT}" for place in range(len(self._nodes))]
 
     async def lay(self) -> None:
-        """Make the namespaces, bridges and links."""
+        """Create the namespaces, bridges and links."""
         hub = ["-n", self._hub]
         for name in (self._hub, *self._nodes):
             await _ip("netns", "add", name)
@@ -83,22 +83,22 @@ class Network:
             await _ip("-n", node, "link", "set", "lo", "up")
 
     async def cut(self) -> None:
-        """Unplug the cable."""
+        """Take down the link between the bridges."""
         await _ip("-n", self._hub, "link", "set", "cable0", "down")
 
     async def heal(self) -> None:
-        """Plug it in again."""
+        """Restore the link between the bridges."""
         await _ip("-n", self._hub, "link", "set", "cable0", "up")
 
     async def remove(self) -> None:
-        """Delete what was made, as far as it was."""
+        """Delete the namespaces, even after an incomplete setup."""
         for name in (*self._nodes, self._hub):
             await trio.run_process(["ip", "netns", "delete", name], check=False, capture_stderr=True)
 
 
 @asynccontextmanager
 async def open_network(sides: Sequence[int]) -> AsyncIterator[Network]:
-    """A network with so many nodes on each of two sides."""
+    """Create a network with the given number of nodes on each of two sides."""
     network = Network(f"gg{os.getpid()}", sides)
     try:
         await network.lay()

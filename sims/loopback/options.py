@@ -9,19 +9,19 @@ from dataclasses import dataclass
 from gossipgroups.config import PRESETS
 
 CLUSTER_PHASES = ("start", "idle", "join", "leave", "stop", "kill")
-"""Measured on one cluster of `--nodes`; after the start, in the order given here."""
+"""Phases that share one cluster of `--nodes` nodes, in order."""
 FAULT_PHASES = ("blocked", "stopped", "split", "flood")
-"""Each on a cluster of five processes of its own."""
+"""Phases that each use a separate five-process cluster."""
 ROTATION = "rotation"
-"""On a cluster of `--nodes` processes of its own."""
+"""Uses a separate cluster of `--nodes` processes."""
 HOSTILE = "hostile"
-"""On two clusters of five processes, without keys and with."""
+"""Uses two five-process clusters, one unencrypted and one encrypted."""
 PHASES = (*CLUSTER_PHASES, *FAULT_PHASES, ROTATION, HOSTILE)
 
 
 @dataclass(frozen=True, slots=True)
 class Options:
-    """What to measure. Durations in seconds."""
+    """Benchmark options. Durations are in seconds."""
 
     nodes: int = 16
     in_process: bool = False
@@ -43,24 +43,24 @@ class Options:
 
 
 def parse(arguments: Sequence[str] | None = None) -> Options:
-    """Options of a command line; ends the program with a message when they make no sense."""
+    """Parse the command line, exiting with a message if it is invalid."""
     default = Options()
     parser = argparse.ArgumentParser(
         prog="python -m sims.loopback",
-        description="Measure coordinators on this machine's loopback. Ends with status 1 when a callback was "
-        "missed or a cluster did not become whole.",
-        epilog="docs/performance.md says what each figure means. With --runs only the start is repeated.",
+        description="Benchmark coordinators over loopback. Exits with status 1 if a callback was missed or "
+        "a cluster did not converge.",
+        epilog="docs/performance.md explains the results. --runs repeats only the start phase.",
     )
     add = parser.add_argument
     add("--nodes", type=int, default=default.nodes, help="coordinators (default %(default)s)")
-    add("--in-process", action="store_true", help="all of them in one process, not one in each")
+    add("--in-process", action="store_true", help="run all coordinators in one process")
     add(
         "--rounds",
         type=int,
         default=default.rounds,
         help="joins, leaves, stops and kills (default %(default)s)",
     )
-    add("--runs", type=int, default=default.runs, help="mass starts, each from nothing (default %(default)s)")
+    add("--runs", type=int, default=default.runs, help="cold starts to measure (default %(default)s)")
     add(
         "--preset",
         choices=sorted(PRESETS),
@@ -71,50 +71,50 @@ def parse(arguments: Sequence[str] | None = None) -> Options:
         "--phases",
         type=_phases,
         metavar="NAME,...",
-        help=f"of {', '.join(PHASES)} (default: {','.join(CLUSTER_PHASES)}, or the faults given below)",
+        help=f"any of {', '.join(PHASES)} (default: {','.join(CLUSTER_PHASES)}, or the faults given below)",
     )
-    add("--drain", type=float, default=default.drain, help="quiet seconds before idle (default %(default)g)")
-    add("--window", type=float, default=default.window, help="seconds of idle measured (default %(default)g)")
-    add("--blocked", type=float, metavar="SECONDS", help="block one of five application loops for so long")
-    add("--stopped", type=float, metavar="SECONDS", help="SIGSTOP one of five processes for so long")
+    add("--drain", type=float, default=default.drain, help="seconds before idle phase (default %(default)g)")
+    add("--window", type=float, default=default.window, help="seconds of idle phase (default %(default)g)")
+    add("--blocked", type=float, metavar="SECONDS", help="block the event loop of one of five applications")
+    add("--stopped", type=float, metavar="SECONDS", help="suspend one of five processes with SIGSTOP")
     add(
         "--split",
         type=float,
         metavar="SECONDS",
-        help="cut five processes into 3 + 2 for so long (root, Linux)",
+        help="partition five processes into 3 + 2 (requires root and Linux)",
     )
     add(
         "--flood",
         type=float,
         metavar="SECONDS",
-        help="flood one of five processes with garbage for so long; all have keys",
+        help="flood one node of an encrypted five-process cluster with garbage",
     )
     add(
         "--rate",
         type=int,
         default=default.rate,
-        help="datagrams a second of a flood (default %(default)s)",
+        help="flood rate in datagrams per second (default %(default)s)",
     )
-    add("--rotate", action="store_true", help="change the key of a cluster of --nodes processes")
-    add("--hostile", action="store_true", help="attack five processes, without keys and with")
+    add("--rotate", action="store_true", help="rotate the key of a cluster of --nodes processes")
+    add("--hostile", action="store_true", help="attack five processes, with and without encryption")
     add(
         "--seconds",
         type=float,
         default=default.seconds,
-        help="seconds of attacks on each of the two (default %(default)g)",
+        help="attack duration per cluster (default %(default)g)",
     )
     add(
         "--bound",
         type=float,
         default=default.bound,
-        help="seconds within which all must be told of a change meanwhile, and by which the median kill may "
-        "be found out later than before (default %(default)g)",
+        help="limit in seconds, under attack, on change latency and on the increase in median kill "
+        "detection time (default %(default)g)",
     )
     add(
         "--limit",
         type=float,
         default=default.limit,
-        help="seconds to wait for anything (default %(default)g)",
+        help="timeout in seconds for each wait (default %(default)g)",
     )
     add("--json", action="store_true", dest="as_json", help="print one JSON object instead of a table")
     given = parser.parse_args(arguments)
@@ -130,7 +130,7 @@ def parse(arguments: Sequence[str] | None = None) -> Options:
         if not getattr(given, name) > 0:
             parser.error(f"--{name} is {getattr(given, name)}: it must be above 0")
     if given.nodes < 2:
-        parser.error(f"--nodes is {given.nodes}: a cluster has at least 2")
+        parser.error(f"--nodes is {given.nodes}: a cluster needs at least 2 nodes")
     return Options(**vars(given))
 
 
@@ -138,5 +138,7 @@ def _phases(text: str) -> tuple[str, ...]:
     names = tuple(name.strip() for name in text.split(","))
     unknown = [name for name in names if name not in PHASES]
     if unknown:
-        raise argparse.ArgumentTypeError(f"no phase {', '.join(unknown)}: choose from {', '.join(PHASES)}")
+        raise argparse.ArgumentTypeError(
+            f"unknown phase {', '.join(unknown)}: choose from {', '.join(PHASES)}"
+        )
     return names

@@ -1,7 +1,7 @@
-"""The phases on one cluster: start, idle, join, leave, stop, kill.
+"""The phases that share one cluster: start, idle, join, leave, stop, kill.
 
-A phase begins when all nodes have reported the last change of the one before. By then, all coordinators are
-open, in the group, and watch it.
+A phase begins once every node has reported the previous phase's last change. At that point all coordinators
+are open, have joined the group and are watching it.
 """
 
 from __future__ import annotations
@@ -20,18 +20,18 @@ from sims.loopback.options import Options
 from sims.loopback.progress import Progress
 
 VICTIM = "victim"
-"""The coordinator that is killed with `--in-process`. It alone has a process of its own."""
+"""The coordinator to kill with `--in-process`, and the only one in a separate process."""
 HEADERS = 28
 """Bytes of IPv4 and UDP header on each datagram."""
 
 
 async def measure(options: Options, progress: Progress) -> dict[str, Figure]:
-    """All phases of a cluster that were asked for, by name."""
+    """Run the requested cluster phases and return the results by name."""
     figures: dict[str, Figure] = {}
     starts: list[float | None] = []
     cpu: list[float] = []
     for run in range(options.runs):
-        progress.doing(f"start of {options.nodes}")
+        progress.doing(f"starting {options.nodes} nodes")
         async with open_cluster(options.preset, f"loopback-{random.getrandbits(48):x}") as cluster:
             bench = Bench(options, cluster, progress)
             starts.append(await bench.start())
@@ -44,13 +44,13 @@ async def measure(options: Options, progress: Progress) -> dict[str, Figure]:
 
 
 def steps(options: Options) -> int:
-    """How many steps `measure` takes."""
+    """Return the number of progress steps in `measure`."""
     count = options.runs + ("idle" in options.phases)
     return count + options.rounds * len({"join", "leave", "stop", "kill"} & set(options.phases))
 
 
 class Bench:
-    """The phases of one cluster, in order."""
+    """Runs the phases on one cluster."""
 
     def __init__(self, options: Options, cluster: Cluster, progress: Progress) -> None:
         self._options = options
@@ -60,10 +60,10 @@ class Bench:
         self._memory_before: list[dict[str, int | None]] = []
         self._rounds: dict[str, Rounds] = {}
         self.start_cpu: float = 0.0
-        """Seconds of processor time that `start` has taken in the workers."""
+        """CPU seconds that the workers used during `start`."""
 
     async def start(self) -> float | None:
-        """One coordinator is up; all others join it at the same moment. Seconds until all see all."""
+        """Start a seed, then all other nodes concurrently; return the seconds to full discovery."""
         cluster, names, limit = self._cluster, self._names, self._options.limit
         workers = await cluster.spawn(1 if self._options.in_process else len(names))
         self._memory_before = [await worker.ask("memory", within=BOOT) for worker in workers]
@@ -88,7 +88,7 @@ class Bench:
         return None if at is None else at - max(called)
 
     async def rest(self) -> dict[str, Figure]:
-        """The phases after the start."""
+        """Run the remaining phases."""
         phases = set(self._options.phases)
         figures: dict[str, Figure] = {}
         if phases & {"idle", "join", "leave", "stop", "kill"}:
@@ -114,7 +114,7 @@ class Bench:
         return figures
 
     async def _gather(self) -> None:
-        """Everybody watches the group and is in it."""
+        """Make every coordinator watch and join the group."""
         self._progress.doing("forming the group")
         await self._cluster.ask(self._names[0], "create", within=BOOT)
         await self._cluster.observe(self._names)
@@ -159,7 +159,7 @@ class Bench:
         return Memory(each("rss"), each("pss"))
 
     async def _come_and_go(self, phases: set[str]) -> None:
-        """A member leaves the group and joins it again."""
+        """Measure a member leaving and rejoining the group."""
         if not phases & {"join", "leave"}:
             return
         for number in range(self._options.rounds):
@@ -174,7 +174,7 @@ class Bench:
         self._rounds.pop("unmeasured", None)
 
     async def _stops(self) -> None:
-        """A whole coordinator stops gracefully, and is started again under the same member id."""
+        """Measure graceful stops, restarting each coordinator with the same member id."""
         for number in range(self._options.rounds):
             self._progress.doing(f"stop {number + 1}")
             name = random.choice(self._names)
@@ -189,7 +189,7 @@ class Bench:
             self._progress.step()
 
     async def _kills(self) -> None:
-        """A process is killed, and started again under the same member id."""
+        """Measure process kills, restarting each coordinator with the same member id."""
         cluster, ledger = self._cluster, self._cluster.ledger
         self._rounds["kill"] = Rounds()
         if self._options.in_process:
@@ -208,7 +208,7 @@ class Bench:
             self._progress.step()
 
     async def _admit(self, name: str) -> None:
-        """A new process with one coordinator, which joins the group."""
+        """Start a coordinator in a new process and join the group."""
         [worker] = await self._cluster.spawn()
         await self._cluster.open(worker, [name], self._seeds(name), BOOT)
         await self._cluster.observe([name])
@@ -217,7 +217,7 @@ class Bench:
     async def _change(
         self, label: str, kind: str, name: str, observers: Sequence[str] | set[str], do: str
     ) -> None:
-        # A member that stops may get a callback for its own leave, or end before.
+        # A stopping member may exit before it receives its own leave callback.
         change = self._cluster.ledger.expect(kind, name, observers, {name}.difference(observers))
         answer = await self._cluster.ask(name, do, within=self._options.limit)
         await self._wait(label, change, answer["called"])
@@ -227,7 +227,7 @@ class Bench:
         self._rounds.setdefault(label, Rounds()).add(change, since)
 
     async def _pause(self) -> None:
-        """Wait for a random part of the probe period, so that rounds are not in step with the probes."""
+        """Sleep for a random fraction of the probe period, to avoid synchronising with probes."""
         await trio.sleep(random.random() * PRESETS[self._options.preset]().probe_period)
 
     def _others(self, name: str) -> list[str]:

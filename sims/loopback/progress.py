@@ -8,18 +8,18 @@ from contextlib import contextmanager
 
 
 class Progress:
-    """Counts steps, and shows nothing."""
+    """A progress reporter that displays nothing."""
 
     def doing(self, what: str) -> None:
-        """Say what is being done now."""
+        """Set the description of the current activity."""
 
     def step(self) -> None:
-        """One step of those announced is done."""
+        """Advance by one step."""
 
 
 @contextmanager
 def open_progress(steps: int) -> Iterator[Progress]:
-    """A bar over so many steps, or nothing at all."""
+    """Open a progress bar, or a no-op reporter if a bar cannot be displayed."""
     if not sys.stderr.isatty():
         yield Progress()
         return

@@ -1,4 +1,4 @@
-"""Shows the figures as a table, which rounds them, or as one JSON object, which does not."""
+"""Formats results as a table of rounded values or as JSON at full precision."""
 
 from __future__ import annotations
 
@@ -30,7 +30,7 @@ from sims.loopback.options import CLUSTER_PHASES, FAULT_PHASES, HOSTILE, ROTATIO
 Row = tuple[str, str, str]
 
 TITLES = {
-    "start": "all see all after a mass start",
+    "start": "mass start → full discovery",
     "join": "join → last callback",
     "leave": "leave → last callback",
     "stop": "graceful stop → last callback",
@@ -38,12 +38,12 @@ TITLES = {
     "kill": "kill -9 → last callback",
     "join after kill": "join of a new process → last callback",
     "memory": "memory per node",
-    "strays": "false or doubled callbacks",
+    "strays": "spurious or duplicate callbacks",
 }
 
 
 def as_object(options: Options, figures: Mapping[str, Figure], load: tuple[float, float]) -> dict[str, Any]:
-    """Everything that was found, for `json.dumps`."""
+    """Return all results as a JSON-serialisable object."""
     return {
         "version": gossipgroups.__version__,
         "python": platform.python_version(),
@@ -58,32 +58,34 @@ def as_object(options: Options, figures: Mapping[str, Figure], load: tuple[float
 
 
 def heading(options: Options, load: tuple[float, float]) -> str:
-    """What was measured, in a line."""
+    """Return a one-line description of the benchmark."""
     parts = []
     if set(options.phases) & set(CLUSTER_PHASES):
-        parts.append(f"{options.nodes} nodes in {'one process' if options.in_process else 'a process each'}")
+        parts.append(
+            f"{options.nodes} nodes in {'one process' if options.in_process else 'separate processes'}"
+        )
     if set(options.phases) & set(FAULT_PHASES):
         parts.append("faults on 5 processes")
     if ROTATION in options.phases:
-        parts.append(f"keys changed on {options.nodes} processes")
+        parts.append(f"key rotation on {options.nodes} processes")
     if HOSTILE in options.phases:
         parts.append("attacks on 5 processes")
     return f"{', '.join(parts)}; preset {options.preset}; load {load[0]:.1f} before, {load[1]:.1f} after"
 
 
 def rows(figures: Mapping[str, Figure]) -> list[Row]:
-    """The table: what, how much, and remarks."""
+    """Return the table rows: label, value and remarks."""
     return [(TITLES.get(name, name), *_cells(figure)) for name, figure in figures.items()]
 
 
 def verdict(figures: Mapping[str, Figure]) -> str:
-    """Whether all was sound, and if not, the rows to look at."""
+    """Return "sound" if all checks passed, or a line that names the failed rows."""
     wrong = [TITLES.get(name, name) for name, figure in figures.items() if not figure.sound]
     return f"not sound: {', '.join(wrong)}" if wrong else "sound"
 
 
 def table(title: str, lines: list[Row]) -> None:
-    """Print a table, with rich where it is installed."""
+    """Print a table, with rich if it is installed."""
     try:
         import rich.console  # noqa: PLC0415  (optional)
         import rich.table as rich_table  # noqa: PLC0415
@@ -97,7 +99,7 @@ def table(title: str, lines: list[Row]) -> None:
     for line in lines:
         shown.add_row(*line)
     console = rich.console.Console()
-    # A file or pipe has no width. There, long lines are better than wrapped cells.
+    # Files and pipes have no width limit, so prefer long lines to wrapped cells.
     console.width = console.width if console.is_terminal else 160
     console.print(shown)
 
@@ -107,13 +109,13 @@ def _cells(figure: Figure) -> tuple[str, str]:
         case Start():
             runs = " ".join(_seconds(each) for each in figure.runs)
             cpu = " ".join(map(_seconds, figure.cpu))
-            found = f"median {_seconds(figure.median)}", f"runs {runs}; processor time {cpu}"
+            found = f"median {_seconds(figure.median)}", f"runs {runs}; CPU time {cpu}"
         case Rounds():
             times = f"p50 {_seconds(figure.p50)}  p99 {_seconds(figure.p99)}  max {_seconds(figure.max)}"
             found = times, f"{figure.count} rounds, {figure.missed} missed, {figure.unconverged} unconverged"
         case Idle():
             rates = f"{figure.cpu_ms:.2f} ms CPU  {figure.datagrams:.2f} datagrams  {figure.bytes:.0f} bytes"
-            found = rates, f"per node and second, {figure.seconds:.0f} s; {figure.stalls} stalls"
+            found = rates, f"per node per second, {figure.seconds:.0f} s; {figure.stalls} stalls"
         case Memory():
             found = f"RSS {_kib(figure.rss)}", f"PSS {_kib(figure.pss)}"
         case Strays():
@@ -125,7 +127,7 @@ def _cells(figure: Figure) -> tuple[str, str]:
             meanwhile, told = _seconds(figure.change_meanwhile), _seconds(figure.told_after)
             found = (
                 f"{figure.suspicions} suspicions, {figure.failures} deaths, {figure.leaves} leaves",
-                f"{figure.seconds:g} s; a change meanwhile {meanwhile}, told {told} after the block",
+                f"{figure.seconds:g} s; concurrent change {meanwhile}, delivered {told} after unblocking",
             )
         case Stopped():
             left, back = _seconds(figure.left_after), _seconds(figure.back_after)
@@ -136,7 +138,7 @@ def _cells(figure: Figure) -> tuple[str, str]:
         case Split():
             healed = f"views {_seconds(figure.views_after)}  groups {_seconds(figure.groups_after)}"
             counts = f"{figure.missed} missed, {len(figure.unexpected)} unexpected"
-            found = healed, f"{figure.seconds:g} s, parted after {_seconds(figure.parted_after)}; {counts}"
+            found = healed, f"{figure.seconds:g} s, detected after {_seconds(figure.parted_after)}; {counts}"
         case Flood():
             joins = f"join p50 {_seconds(figure.join.p50)}  p99 {_seconds(figure.join.p99)}"
             leaves = f"leave p50 {_seconds(figure.leave.p50)}  p99 {_seconds(figure.leave.p99)}"
@@ -144,7 +146,7 @@ def _cells(figure: Figure) -> tuple[str, str]:
             memory = f"memory {_kib(figure.memory_before)}, then {_kib(figure.memory_after)}"
             found = (
                 f"{joins}  {leaves}",
-                f"{figure.seconds:g} s, {figure.sent} datagrams, {figure.refused} of them read and refused; "
+                f"{figure.seconds:g} s, {figure.sent} datagrams, {figure.refused} of them read and rejected; "
                 f"{figure.join.count} rounds, {missed} missed; {figure.suspicions} false suspicions, "
                 f"{figure.failures} false deaths; {memory}",
             )
@@ -155,11 +157,11 @@ def _cells(figure: Figure) -> tuple[str, str]:
             )
             found = (
                 f"steps {steps}",
-                f"{figure.nodes} nodes; {noticed}, {figure.refused} datagrams refused; afterwards "
-                f"{figure.unknown_after} refuse the old key",
+                f"{figure.nodes} nodes; {noticed}, {figure.refused} datagrams rejected; afterwards "
+                f"{figure.unknown_after} reject the old key",
             )
         case Assault():
-            late = [f"{figure.late} taken in late"] if figure.late else []
+            late = [f"{figure.late} accepted late"] if figure.late else []
             reasons = ", ".join(f"{why} {count}" for why, count in sorted(figure.refused.items()))
             found = (
                 f"sent {figure.sent}, {figure.sent_bytes} bytes  back {figure.returned}, "
@@ -173,7 +175,7 @@ def _cells(figure: Figure) -> tuple[str, str]:
             missed = figure.join.missed + figure.leave.missed + figure.kill.missed
             counts = f"{figure.join.count} rounds, {figure.kill.count} kills, {missed} missed"
             strays = f"{figure.suspicions} false suspicions, {figure.failures} false deaths"
-            memory = f"memory at most {_kib(figure.growth)} more"
+            memory = f"memory growth up to {_kib(figure.growth)}"
             found = (
                 f"{joins}  {leaves}  {kills}",
                 "; ".join((counts, strays, memory, *_broken(figure.broken))),

@@ -1,7 +1,7 @@
-"""Changes the key of a running cluster in three steps, through the key files of its processes.
+"""Rotates the key of a running cluster in three steps by rewriting its key files.
 
-No process may notice: no callback, no accusation, no refused datagram. Each process has a key file of its
-own, and a step is written to one file after the other. So some processes are always ahead of others.
+The rotation must cause no callbacks, accusations or rejected datagrams. Each process has its own key file,
+and the files are written sequentially, so some processes are always ahead of others.
 """
 
 from __future__ import annotations
@@ -27,17 +27,17 @@ from sims.loopback.group import GRACE, group_of
 from sims.loopback.options import Options
 
 LOOK = 0.1
-"""Seconds between two looks at what all hold."""
+"""Seconds between polls of the nodes' key ids."""
 UNKNOWN = "unknown key"
 NONSENSE = bytes(64)
-"""A payload that no node accepts. A node that has the key refuses it for another reason than the key."""
+"""An invalid payload. The rejection reason reveals whether the node has the key."""
 
 Refused = dict[str, dict[str, int]]
-"""Datagrams refused by each node, by reason."""
+"""Rejected datagrams by node and reason."""
 
 
 async def measure_rotation(options: Options) -> Rotation:
-    """Change the key of a cluster of `options.nodes` processes."""
+    """Rotate the key of a cluster of `options.nodes` processes."""
     names = [f"node-{place:03}" for place in range(options.nodes)]
     old, new = (Key.generate(os.urandom) for _ in range(2))
     with tempfile.TemporaryDirectory() as folder:
@@ -52,7 +52,7 @@ async def measure_rotation(options: Options) -> Rotation:
 async def _rotate(
     options: Options, cluster: Cluster, files: Mapping[str, KeyFile], old: Key, new: Key
 ) -> Rotation:
-    # First, all nodes must know the old key. Otherwise its refusal afterwards would prove nothing.
+    # Check that all nodes recognise the old key first; otherwise its later rejection proves nothing.
     before = await _stranger(options, cluster, old)
     known_before = sum(not refused.get(UNKNOWN) for refused in before.values())
     told = len(cluster.ledger.records)
@@ -92,7 +92,7 @@ async def _rotate(
 
 
 async def _until_held(cluster: Cluster, wanted: tuple[str, ...], since: float, limit: float) -> float | None:
-    """Seconds until every node knows that all nodes have these keys. `None` if that takes too long."""
+    """Return the seconds until every node sees these keys on all nodes, or `None` on timeout."""
     with trio.move_on_after(limit):
         while not await _is_held(cluster, wanted):
             await trio.sleep(LOOK)
@@ -113,7 +113,7 @@ async def _refused(cluster: Cluster) -> Refused:
 
 
 async def _stranger(options: Options, cluster: Cluster, key: Key) -> Refused:
-    """Send each node a datagram sealed with this key. Returns what each has refused by then."""
+    """Send each node a datagram encrypted with `key` and return the updated rejection counters."""
     before = await _refused(cluster)
     seal = make_seal(cluster.name, KeyRing([key]), os.urandom)
     with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as sock:

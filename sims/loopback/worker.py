@@ -1,12 +1,11 @@
-"""One process of the benchmark. It opens coordinators, and does what JSON lines on standard input ask for.
+"""A benchmark worker that runs coordinators and serves JSON-lines requests on standard input.
 
     in   {"id": 7, "do": "join", "name": "node-003"}
     out  {"id": 7, "called": 81.20, "returned": 81.21}            or {"id": 7, "error": "…"}
     out  {"records": [["node-001", "joined", "node-003", 81.208, true], …]}
 
-Times are of CLOCK_MONOTONIC, which all processes of a machine share. They are read where the application
-calls or is called back. The process ends when its input ends, so it never outlives the process that started
-it.
+Timestamps use the machine-wide CLOCK_MONOTONIC and are taken at API calls and in callbacks. The worker exits
+on EOF, so it never outlives its parent.
 """
 
 from __future__ import annotations
@@ -32,19 +31,19 @@ from gossipgroups.protocol.registers import REGISTER_CACHE, PresenceRegister, de
 
 GROUP = "workers"
 POLL = 0.01
-"""Seconds between two looks at a coordinator that does not know all others yet."""
+"""Seconds between polls of a coordinator that is still discovering peers."""
 BATCHING = 0.02
-"""Seconds that records wait for others to be written with them: writing must not delay callbacks."""
+"""Seconds for which records are batched, so that output does not delay callbacks."""
 JOIN_TIMEOUT = 300.0
 NOTHING = b"\xc0"
-"""Capabilities of a member that gave none."""
+"""The encoding of empty capabilities."""
 
 stamp = time.monotonic
 
 
 @dataclass(slots=True)
 class Seat:
-    """One coordinator that is open."""
+    """An open coordinator and its shutdown signals."""
 
     coordinator: Coordinator
     nursery: trio.Nursery
@@ -53,7 +52,7 @@ class Seat:
 
 
 class Worker:
-    """The coordinators of this process, and what can be asked of them."""
+    """This process's coordinators and request handlers."""
 
     def __init__(self, preset: str, cluster: str, nursery: trio.Nursery) -> None:
         self._config = PRESETS[preset]()
@@ -119,7 +118,7 @@ class Worker:
     async def _open(
         self, names: list[str], seeds: list[str], bind: str = "127.0.0.1:0", keys: str | None = None
     ) -> dict[str, Any]:
-        """Open coordinators, all at the same moment."""
+        """Open coordinators concurrently."""
         called = stamp()
         async with trio.open_nursery() as nursery:
             for name in names:
@@ -153,10 +152,10 @@ class Worker:
         for node in self._seats[name].coordinator.nodes():
             if node.name == name and node.status.live:
                 return str(node.address)
-        raise LookupError(f"{name} does not hold itself live")
+        raise LookupError(f"{name} is missing from its own live set")
 
     async def _whole(self, count: int, limit: float) -> dict[str, Any]:
-        """When every coordinator here held exactly so many nodes live; null if that took too long."""
+        """Return the time at which all local coordinators saw `count` live nodes, or null on timeout."""
         with trio.move_on_after(limit):
             while True:
                 for seat in self._seats.values():
@@ -168,7 +167,7 @@ class Worker:
         return {"at": None, "held": sorted(_live(seat.coordinator) for seat in self._seats.values())}
 
     async def _observe(self, names: list[str], groups: list[str]) -> dict[str, Any]:
-        """Record from now on what these coordinators tell of the groups, and whom they accuse."""
+        """Start recording these coordinators' group events and accusations."""
         for name in names:
             seat = self._seats[name]
             for group in groups:
@@ -212,7 +211,7 @@ class Worker:
         return {"members": sorted(self._seats[name].coordinator.get_members(group))}
 
     async def _keys(self, name: str) -> dict[str, Any]:
-        """What a stranger must not know, or not get through, and the port at which this process listens."""
+        """Return the TCP listener port, each live node's key ids and the rejection counters."""
         coordinator = self._seats[name].coordinator
         return {
             "listener": int.from_bytes(coordinator.node.node_id[-2:], "big"),
@@ -221,7 +220,7 @@ class Worker:
         }
 
     async def _counters(self) -> dict[str, Any]:
-        """What this process has used and sent until now, and how many nodes each here holds live."""
+        """Return cumulative CPU and traffic counters, and each coordinator's live node count."""
         totals = {"sent": 0, "sent_bytes": 0, "stalls": 0, "refutations": 0, "refused": 0}
         for seat in self._seats.values():
             stats = seat.coordinator.stats()
@@ -232,9 +231,9 @@ class Worker:
         return {"at": stamp(), "cpu": time.process_time(), "live": live, **totals}
 
     async def _memory(self) -> dict[str, Any]:
-        """Memory in KiB: resident, the same with shared pages divided, and own pages. Null if it is unknown.
+        """Return RSS, PSS and USS in KiB, or null where unavailable.
 
-        `blocks` is how many the interpreter has allocated. A leak shows there long before it takes a page.
+        `blocks` counts the interpreter's allocations, which reveal a leak long before the page counts do.
         """
         rollup = "/proc/self/smaps_rollup"
         own = [_kib(rollup, field_name) for field_name in ("Private_Clean:", "Private_Dirty:")]
@@ -263,7 +262,7 @@ class Worker:
 
 
 def _live(coordinator: Coordinator) -> int:
-    # Not by `nodes()`: to sort a thousand nodes for each of them would add seconds to what is measured.
+    # Avoid `nodes()`: sorting a thousand nodes per coordinator would add seconds to the measurement.
     counts: dict[str, int] = coordinator.stats()["nodes"]
     return counts["alive"] + counts["suspect"]
 
@@ -282,7 +281,7 @@ async def main(preset: str, cluster: str) -> None:
     resource.setrlimit(resource.RLIMIT_NOFILE, (hard, hard))
     async with trio.open_nursery() as nursery:
         await Worker(preset, cluster, nursery).run()
-        # Coordinators that are still open end with the process. They need not leave gracefully.
+        # Any coordinators that are still open need no graceful shutdown.
         os._exit(0)
 
 

@@ -1,1 +1,1 @@
-"""What experiments count: watchers that are told of every datagram and event of a simulation."""
+"""Metrics for experiments: watchers that observe every datagram and event in a simulation."""

@@ -1,7 +1,7 @@
-"""Counts nodes that were suspected or declared dead although they ran.
+"""Counts running nodes that were suspected or declared dead.
 
-An accusation counts once for each node and incarnation, however many others believe it. It holds until its
-node refutes it, which raises the incarnation.
+An accusation counts once per node and incarnation, however many peers accept it. It stands until the node
+refutes it by incrementing its incarnation.
 """
 
 from __future__ import annotations
@@ -19,9 +19,9 @@ class Accused(Watcher):
 
     def __init__(self) -> None:
         self.suspected: dict[tuple[NodeId, int], Process] = {}
-        """Processes that were suspected while they ran, by node and incarnation."""
+        """Running processes that were suspected, by node and incarnation."""
         self.dead: dict[tuple[NodeId, int], Process] = {}
-        """Processes that were declared dead while they ran."""
+        """Running processes that were declared dead."""
         self._running: dict[NodeId, Process] = {}
 
     def started(self, process: Process) -> None:
@@ -40,7 +40,7 @@ class Accused(Watcher):
                     self._enter(self.dead, process, node_id)
 
     def restart(self) -> None:
-        """Count anew from now on."""
+        """Reset the counts."""
         self.suspected.clear()
         self.dead.clear()
 

@@ -1,7 +1,7 @@
-"""Follows many changes to one group: how long each took until the last node reported it, and how.
+"""Tracks the time until every node has reported each change to a group.
 
-A node has reported a change once it holds it and has nothing left to report about the group. The time counts
-from when the application wanted the change, and so includes the time for which it was held back.
+A node has reported a change once it stores it and has no pending events for the group. Latency is measured
+from the application's request, so it includes any deliberate delay before submission.
 """
 
 from __future__ import annotations
@@ -29,7 +29,7 @@ class Change:
 
 
 class Changes(Watcher):
-    """Follows all changes to one group through all processes."""
+    """Tracks all changes to one group across all processes."""
 
     def __init__(self, group: str) -> None:
         self.changes: list[Change] = []
@@ -47,7 +47,7 @@ class Changes(Watcher):
         self._untold[process] = {}
 
     def submit(self, process: Process, command: Join | Leave, wanted_at: float) -> Change:
-        """Let a process carry out a join or a leave, and follow it."""
+        """Submit a join or leave and start tracking it."""
         simulation = self._simulation
         simulation.submit(process, command)
         presence = process.node.state.replica.presences[self._group][command.member]

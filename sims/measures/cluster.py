@@ -1,7 +1,7 @@
-"""Brings up the cluster that most experiments begin with.
+"""Cluster setup for most experiments.
 
-`make_whole` returns when the cluster is at rest: all nodes hold all others alive, nobody is suspected, all
-replicas are equal, and everything has converged and was reported.
+`make_whole` returns once the cluster has fully converged: all nodes consider each other alive, there are no
+suspicions, all replicas are equal and all events have been delivered.
 """
 
 from __future__ import annotations
@@ -13,13 +13,13 @@ from gossipgroups.protocol.swim.parts import Part
 from sims.engine import Process, Simulation, address_of
 
 BOOT_LIMIT = 120.0
-"""Seconds in which a cluster must have come up."""
+"""Seconds allowed for a cluster to start."""
 NOTHING = b"\xc0"
-"""The capabilities of a member that gave none."""
+"""The encoding of empty capabilities."""
 
 
 def start_nodes(simulation: Simulation, nodes: int, omit: Collection[Part] = ()) -> list[Process]:
-    """Start so many at once, with the first as everybody's seed."""
+    """Start nodes simultaneously, with the first as the seed."""
     return [
         simulation.start(address_of(place), seeds=[address_of(0)] if place else [], omit=omit)
         for place in range(nodes)
@@ -27,13 +27,13 @@ def start_nodes(simulation: Simulation, nodes: int, omit: Collection[Part] = ())
 
 
 def join_all(simulation: Simulation, processes: Iterable[Process], group: str) -> None:
-    """Let each process join a group, which is created if it is missing. Members are named after machines."""
+    """Join each process to a group, creating it if necessary. Member ids are the host names."""
     for process in processes:
         simulation.submit(process, Join(group, process.host, NOTHING, create=True))
 
 
 def is_whole(processes: Sequence[Process]) -> bool:
-    """Whether exactly these processes hold each other alive, and have converged to the same state."""
+    """Return whether exactly these processes are live and have converged to the same state."""
     digest = processes[0].node.state.replica.digest
     for process in processes:
         node = process.node
@@ -46,7 +46,7 @@ def is_whole(processes: Sequence[Process]) -> bool:
 
 
 def make_whole(simulation: Simulation) -> None:
-    """Let time pass until all that run are whole. Raises `AssertionError` if that takes too long."""
+    """Advance time until all running processes converge. Raises `AssertionError` on timeout."""
     processes = list(simulation.processes.values())
     if not simulation.advance_until(lambda: is_whole(processes), within=BOOT_LIMIT):
-        raise AssertionError(f"no whole cluster within {BOOT_LIMIT} s (seed {simulation.seed})")
+        raise AssertionError(f"cluster did not converge within {BOOT_LIMIT} s (seed {simulation.seed})")

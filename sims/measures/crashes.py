@@ -1,7 +1,4 @@
-"""Follows one crash: how long until its witnesses report that the member of that machine has left.
-
-The witnesses are named beforehand. Time passes until all of them have reported it, or up to a limit.
-"""
+"""Measures the time until a given set of witnesses reports a crashed member as having left."""
 
 from __future__ import annotations
 
@@ -18,11 +15,11 @@ class Crash(NamedTuple):
     first_s: float | None
     """Seconds from the crash until the first witness reported it. `None` if none did."""
     last_s: float | None
-    """Seconds until the last witness did. `None` if not all did."""
+    """Seconds until the last witness reported it. `None` if any witness missed it."""
     missed: int
-    """Witnesses that did not report it."""
+    """Number of witnesses that missed the crash."""
     unconverged: int
-    """Witnesses that reported it before it had converged."""
+    """Number of witnesses that reported the crash before convergence."""
 
 
 def follow_crash(
@@ -34,7 +31,7 @@ def follow_crash(
     silent: bool,
     within: float,
 ) -> Crash:
-    """Crash a process, or its machine if `silent`, and let time pass until all witnesses have reported it."""
+    """Crash a process, or its machine if `silent`, and advance time until all witnesses have reported it."""
     member, at = victim.host, simulation.now
     leaves.restart()
     simulation.crash(victim, silent=silent)

@@ -1,6 +1,6 @@
-"""Counts what is sent, and how much of it from one region to another.
+"""Counts total and cross-region traffic.
 
-A datagram counts when it is sent, with its IPv4 and UDP headers, whether it arrives or not.
+Datagrams are counted when sent, including IPv4 and UDP headers, even if they are lost.
 """
 
 from __future__ import annotations
@@ -13,18 +13,18 @@ from sims.engine import Process, Watcher
 
 
 class Crossings(Watcher):
-    """Datagrams and bytes since the start or the last `restart`. `region_of` is by host."""
+    """Datagrams and bytes since the start or the last `restart`. `region_of` maps hosts to regions."""
 
     def __init__(self) -> None:
         self.region_of: Mapping[str, str] = {}
         self.restart()
 
     def restart(self) -> None:
-        """Count anew from now on."""
+        """Reset the counts."""
         self.datagrams = self.bytes = 0
-        """All that was sent."""
+        """Total traffic."""
         self.datagrams_across = self.bytes_across = 0
-        """What was sent from one region to another."""
+        """Cross-region traffic."""
 
     def sent(self, process: Process, datagram: bytes, target: Address, arrivals: Sequence[float]) -> None:
         size = len(datagram) + HEADER_BYTES

@@ -1,4 +1,4 @@
-"""When a node was first pinged after something happened to it."""
+"""Measures when a node is first pinged after a fault."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from sims.engine import Process, Simulation, Watcher
 
 
 class FirstPing(Watcher):
-    """When an address was first pinged since it was watched."""
+    """Records the time of the first ping to the watched address."""
 
     def __init__(self) -> None:
         self.at: float | None = None

@@ -1,7 +1,6 @@
-"""What is gone and remembered: dead nodes, deleted groups and old memberships, as after hours of work.
+"""Synthetic tombstones: dead nodes, deleted groups and old memberships.
 
-An experiment cannot wait until a cluster has collected thousands of them. They are made here, and given to
-running coordinators at once.
+Accumulating thousands of tombstones would take hours, so experiments inject them into running coordinators.
 """
 
 from __future__ import annotations
@@ -26,18 +25,18 @@ from gossipgroups.protocol.status import Status
 
 HOUR = 3600.0
 NEWEST, OLDEST = 1 * HOUR, 12 * HOUR
-"""How long they have been gone. Nothing of this age is forgotten while an experiment runs."""
+"""Range of tombstone ages, chosen so that none expires during an experiment."""
 PORTS = range(10_000, 65_536)
-"""Ports that the system gives to a process that asks for any."""
+"""Ephemeral port range."""
 MACHINES = IPv4Address("10.64.0.0")
-"""Below the addresses of dead machines."""
+"""Base address for dead machines."""
 JOINED = encode_capabilities(None)
 
 
 def remember(coordinators: Iterable[Coordinator], gone: Sequence[Register]) -> None:
-    """Merge registers of what is gone into the state of running coordinators, without a datagram.
+    """Merge tombstones directly into the state of running coordinators.
 
-    This is the only function that reaches into a coordinator. Call it when the cluster is at rest.
+    This is the only function that accesses coordinator internals. Call it while the cluster is idle.
     """
     now = trio.current_time()
     for coordinator in coordinators:
@@ -45,34 +44,34 @@ def remember(coordinators: Iterable[Coordinator], gone: Sequence[Register]) -> N
         state = wake_runner.args[0].__self__._node.state
         for place, register in enumerate(gone):
             state.merge(register, now, NEWEST + (OLDEST - NEWEST) * place / len(gone))
-        # In hours the nodes would have dropped what is too much, a little in each turn.
+        # Evict the excess now, as the nodes would have done gradually over several hours.
         while too_many := state.tombstones.expired(now):
             for register in too_many:
                 state.forget(register)
 
 
 def crash_loop(number: int, member: str, host: str, random: Random) -> Iterator[Register]:
-    """One process that crashed again and again, and got a new port each time."""
+    """Yield the tombstones of a crash-looping process that gets a new port on each start."""
     for place in range(number):
         yield _dead(Address(host, PORTS[place % len(PORTS)]), member, random)
 
 
 def machines(number: int, member: str, host: str, random: Random) -> Iterator[Register]:
-    """As many machines, each with a name and an address of its own."""
+    """Yield the tombstones of machines with distinct names and addresses."""
     for place in range(1, number + 1):
         yield _dead(Address(str(MACHINES + place), 7946), f"host-{place}", random)
 
 
 def groups(number: int, member: str, host: str, random: Random) -> Iterator[Register]:
-    """Groups that were created and deleted."""
+    """Yield the tombstones of deleted groups."""
     for place in range(number):
         yield GroupRegister(f"job-{place}", 2)
 
 
 def memberships(number: int, member: str, host: str, random: Random) -> Iterator[Register]:
-    """Deleted groups that had the member in them.
+    """Yield the tombstones of deleted groups that the member belonged to.
 
-    It had left every other group before. The rest were deleted while its node was held dead.
+    The member left half of the groups first. The rest were deleted while its node was considered dead.
     """
     node = _dead(Address(host, PORTS[0]), member, random)
     yield node
@@ -91,7 +90,7 @@ KINDS: Mapping[str, Callable[[int, str, str, Random], Iterator[Register]]] = {
     "groups": groups,
     "memberships": memberships,
 }
-"""Makes so many of them. Those that concern one member get its id and its host."""
+"""Tombstone generators by name. Each takes a count, a member id, its host and an RNG."""
 
 
 def _dead(address: Address, name: str, random: Random) -> NodeRegister:

@@ -1,4 +1,4 @@
-"""Notes which members were reported to have left, by which process, and when.
+"""Records when each process reports a member's leave.
 
 Only the first `MemberLeftGroup` about a member counts at each process, since the start or the last `restart`.
 """
@@ -19,7 +19,7 @@ class Leaves(Watcher):
         self.told: dict[tuple[Process, str], float] = {}
         """When each process reported that a member has left."""
         self.unconverged: set[tuple[Process, str]] = set()
-        """Those that were reported before they had converged."""
+        """Leaves that were reported before convergence."""
 
     def began(self, simulation: Simulation) -> None:
         self._simulation = simulation
@@ -32,14 +32,14 @@ class Leaves(Watcher):
                     self.unconverged.add((process, event.member_id))
 
     def restart(self) -> None:
-        """Count anew from now on."""
+        """Reset the counts."""
         self.told.clear()
         self.unconverged.clear()
 
     def times(self, observers: Iterable[Process], member: str) -> list[float]:
-        """When these processes reported it, soonest first, without those that did not."""
+        """Return the sorted times at which these observers reported the member's leave."""
         return sorted(self.told[each, member] for each in observers if (each, member) in self.told)
 
     def missed(self, observers: Iterable[Process], member: str) -> int:
-        """How many of these processes have not reported it."""
+        """Count the observers that have not reported the member's leave."""
         return sum((each, member) not in self.told for each in observers)

@@ -1,7 +1,7 @@
-"""Follows how nodes see the cluster: the sizes that they show, and the live sets that converge.
+"""Tracks the cluster sizes that nodes observe and the live sets that converge.
 
-A node counts once its application gets it: when it has joined, or has nobody to wait for. Its live set has
-converged when every node in it is known to hold the same live set.
+A node is included once it is available to its application, because it has joined or has no seeds to wait for.
+A live set has converged when all its nodes are known to share it.
 """
 
 from __future__ import annotations
@@ -21,18 +21,18 @@ NOBODY: frozenset[Address] = frozenset()
 
 @dataclass(slots=True)
 class Sight:
-    """The live sets that one process has shown, and those that have converged there."""
+    """The history of observed and converged live sets at one process."""
 
     size: int = 0
-    """Live nodes that it shows; 0 until it has joined."""
+    """Number of live nodes; 0 until the process has joined."""
     changed_at: float = 0.0
-    """When it last showed another live set."""
+    """Time of the last change to the live set."""
     settled_at: float = 0.0
-    """When one last converged there."""
+    """Time at which a live set last converged."""
     sizes: set[int] = field(default_factory=set)
-    """All sizes shown."""
+    """All observed sizes."""
     logged: set[int] = field(default_factory=set)
-    """Those sizes that were there when the process logged its size, once a second."""
+    """The sizes seen when sampling once per second."""
     settled: list[int] = field(default_factory=list)
     """The digests of the converged live sets, in order."""
     unconverged: int = 0
@@ -42,12 +42,12 @@ class Sight:
 
 
 class Membership(Watcher):
-    """What all processes see. Each logs the size of its live set once a second, at a moment of its own."""
+    """Tracks all live sets. Each process samples its size once per second, with a random phase."""
 
     def __init__(self, seed: int) -> None:
         self.sights: dict[Address, Sight] = {}
         self.log: list[list[tuple[Address, int]]] = []
-        """What was logged, by second since the start or the last `restart`."""
+        """Samples by second since the start or the last `restart`."""
         self._phases = random.Random(seed)
         self._since = 0.0
 
@@ -79,7 +79,7 @@ class Membership(Watcher):
         sight.pending = pending
 
     def restart(self) -> None:
-        """Count anew from now on. The present live sets do not count as changes."""
+        """Reset the counts. The current live sets do not count as changes."""
         self._since = self._simulation.now
         self.log.clear()
         for sight in self.sights.values():
@@ -88,19 +88,19 @@ class Membership(Watcher):
             sight.unconverged = 0
 
     def of(self, without: Collection[Address] = NOBODY) -> Iterator[Sight]:
-        """What all processes see, except for some."""
+        """Iterate over the histories of all processes except those in `without`."""
         return (sight for address, sight in self.sights.items() if address not in without)
 
     def sizes(self, without: Collection[Address] = NOBODY) -> int:
-        """Different sizes shown."""
+        """Count the distinct observed sizes."""
         return len(set[int]().union(*(each.sizes for each in self.of(without))))
 
     def logged(self, without: Collection[Address] = NOBODY) -> int:
-        """Different sizes logged."""
+        """Count the distinct sampled sizes."""
         return len(set[int]().union(*(each.logged for each in self.of(without))))
 
     def settled(self, without: Collection[Address] = NOBODY) -> int:
-        """Different live sets that have converged."""
+        """Count the distinct converged live sets."""
         return len(set[int]().union(*(each.settled for each in self.of(without))))
 
     def _log(self, process: Process) -> None:

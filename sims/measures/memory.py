@@ -1,7 +1,6 @@
-"""Measures what a node keeps in memory: all objects that can be reached from it, except code.
+"""Measures a node's memory as the size of all reachable objects, excluding code.
 
-An object counts once for a node. What nodes of one process share counts for each of them, as if each had a
-process of its own.
+Objects that nodes share are counted once for each node, as if each ran in a separate process.
 """
 
 from __future__ import annotations
@@ -14,11 +13,11 @@ from typing import Any
 from gossipgroups.protocol.node import Node
 
 CODE = (type, ModuleType, FunctionType, BuiltinFunctionType)
-"""Objects that exist also without a node."""
+"""Types whose instances exist independently of any node."""
 
 
 def held_bytes(node: Node) -> int:
-    """Bytes of everything that a node holds."""
+    """Return the total size in bytes of the objects reachable from a node."""
     seen: set[int] = set()
     waiting: list[Any] = [node]
     total = 0

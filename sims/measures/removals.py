@@ -1,7 +1,7 @@
-"""Notes who was declared dead by whom, and who came back.
+"""Records suspicions, removals and rejoins.
 
-Each removal has one observer and one subject. It is false if the subject runs. `between` selects those of
-some observers about some subjects, such as the healthy nodes about the faulty ones.
+Each removal has an observer and a subject, and is false if the subject is running. `between` filters by both,
+for example to select the reports of healthy nodes about faulty ones.
 """
 
 from __future__ import annotations
@@ -16,7 +16,7 @@ from sims.engine import Process, Simulation, Watcher
 
 
 class Notice(NamedTuple):
-    """What one observer reported about one subject, and when."""
+    """A timestamped report by one observer about one subject."""
 
     time: float
     observer: Address
@@ -45,7 +45,7 @@ class Removals(Watcher):
                     self.suspicions.append(Notice(self._simulation.now, process.address, subject))
 
     def restart(self) -> None:
-        """Count anew from now on."""
+        """Reset the counts."""
         for each in (self.suspicions, self.removals, self.returns):
             each.clear()
 
@@ -53,5 +53,5 @@ class Removals(Watcher):
 def between(
     notices: Sequence[Notice], observers: Collection[Address], subjects: Collection[Address]
 ) -> list[Notice]:
-    """Select what these observers reported about these subjects."""
+    """Filter notices by observer and subject."""
     return [each for each in notices if each.observer in observers and each.subject in subjects]

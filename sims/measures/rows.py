@@ -1,4 +1,4 @@
-"""Reading rows: cells of the columns that hold numbers."""
+"""Helpers for reading and grouping result rows."""
 
 from __future__ import annotations
 
@@ -11,15 +11,15 @@ Row = TypeVar("Row", bound=Mapping[str, Cell])
 
 
 def number(row: Mapping[str, Cell], column: str) -> float:
-    """The number in a column. Raises `TypeError` when there is none."""
+    """Return the number in a column. Raises `TypeError` if the cell is not numeric."""
     cell = row[column]
     if not isinstance(cell, int | float):
-        raise TypeError(f"column {column} holds {cell!r}: a number is needed")
+        raise TypeError(f"expected a number in column {column}, got {cell!r}")
     return cell
 
 
 def numbers(rows: Iterable[Mapping[str, Cell]], column: str) -> list[float]:
-    """The numbers in a column, without those that could not be taken."""
+    """Return the numbers in a column, skipping missing values."""
     return [number(row, column) for row in rows if row[column] is not None]
 
 

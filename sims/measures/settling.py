@@ -1,8 +1,8 @@
-"""Follows one change to a group: when each node had it and reported it, and whether simpler rules would do.
+"""Tracks the spread of one group change, and compares convergence detection with simpler rules.
 
-Each rule says at some time that all nodes have the change. It speaks too early at a node if another one,
-which runs and which this node holds alive, lacks the change. All rules are judged on the same run. That is
-fair to the simpler rules: rumours go on until all nodes have the change.
+Each rule eventually declares that all nodes have the change. The declaration is premature if a running peer
+that the node considers alive still lacks it. All rules are evaluated on the same run, which is fair to the
+simpler ones because gossip continues until every node has the change.
 """
 
 from __future__ import annotations
@@ -18,21 +18,21 @@ from gossipgroups.protocol.status import Status
 from sims.engine import Process, Simulation, Watcher
 
 SETTLED = "settled"
-"""The name of the rule of gossipgroups."""
+"""The name of the rule that gossipgroups uses."""
 
 
 @dataclass(frozen=True, slots=True)
 class Rule:
-    """Says "all have it" so many gossip rounds after the change came first, or, with `since_heard`, last."""
+    """Declares convergence `rounds` gossip rounds after the first receipt (the last, if `since_heard`)."""
 
     name: str
     rounds: int
     per_doubling: bool = False
-    """Whether the rounds are for each doubling of the number of nodes."""
+    """Whether `rounds` is multiplied by log2 of the cluster size."""
     since_heard: bool = False
 
     def wait(self, nodes: int, interval: float) -> float:
-        """Seconds to wait among so many nodes."""
+        """Return the delay in seconds for a cluster of the given size."""
         return self.rounds * interval * (log2(nodes) if self.per_doubling else 1)
 
 
@@ -45,16 +45,16 @@ NAMES = (SETTLED, *(rule.name for rule in RULES))
 
 @dataclass(slots=True)
 class Verdict:
-    """What one rule said of one change."""
+    """One rule's convergence declarations for one change."""
 
     said: dict[Process, float] = field(default_factory=dict)
-    """When, in seconds after the change, by process."""
+    """Seconds from the change to each process's declaration."""
     early: int = 0
 
 
 @dataclass(eq=False, slots=True)
 class Change:
-    """One join, and which nodes have it."""
+    """The propagation state of one join."""
 
     member: str
     at: float
@@ -63,7 +63,7 @@ class Change:
     heard: dict[Process, float] = field(default_factory=dict)
     verdicts: dict[str, Verdict] = field(default_factory=lambda: {name: Verdict() for name in NAMES})
     learnt: dict[Process, float] = field(default_factory=dict)
-    """When each process had it, in seconds after it was made."""
+    """Seconds from the change until each process received it."""
     told: dict[Process, float] = field(default_factory=dict)
     """When each process reported it, converged or not."""
     unconverged: int = 0
@@ -71,7 +71,7 @@ class Change:
 
 
 class Settlings(Watcher):
-    """Follows one join after the other through all processes."""
+    """Tracks one join at a time across all processes."""
 
     def __init__(self, group: str) -> None:
         self._group = group
@@ -81,7 +81,7 @@ class Settlings(Watcher):
         self._simulation = simulation
 
     def join(self, process: Process, member: str) -> Change:
-        """Let a process join the group, and follow that from now on."""
+        """Submit a join and start tracking it."""
         simulation = self._simulation
         simulation.submit(process, Join(self._group, member, b"\x80"))
         presence = process.node.state.replica.presences[self._group][member]

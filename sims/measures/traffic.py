@@ -1,8 +1,7 @@
-"""Counts what each process sends and receives, in windows of one second.
+"""Counts each process's traffic in one-second windows.
 
-A datagram counts with its IPv4 and UDP headers, as sent in the second in which it leaves, and as received in
-the second in which it arrives. One that is lost was never received. A process counts in the whole seconds in
-which it runs.
+Sizes include IPv4 and UDP headers. Datagrams count as sent on departure and, unless lost, as received on
+arrival. Rates cover the whole seconds during which a process runs.
 """
 
 from __future__ import annotations
@@ -18,7 +17,7 @@ from sims.loopback.figures import quantile
 
 
 class Rate(NamedTuple):
-    """The mean, 99th percentile and maximum of all windows, in KB (1,000 bytes) a second."""
+    """The mean, 99th percentile and maximum of all windows, in KB (1,000 bytes) per second."""
 
     mean: float
     p99: float
@@ -41,7 +40,7 @@ class Traffic(Watcher):
 
     def sent(self, process: Process, datagram: bytes, target: Address, arrivals: Sequence[float]) -> None:
         size = len(datagram) + HEADER_BYTES
-        # It leaves at the end of the turn that sends it.
+        # Datagrams depart at the end of the turn.
         _add(self._sent[process.address], max(self._simulation.now, process.busy_until), size)
         received = self._received.get(target)
         if received is not None:
@@ -49,7 +48,7 @@ class Traffic(Watcher):
                 _add(received, arrival, size)
 
     def rates(self, first: int, last: int, without: Collection[Address] = ()) -> tuple[Rate, Rate]:
-        """Received and sent from second `first` on, up to `last`, by all processes but some."""
+        """Return the receive and send rates between two seconds, excluding the processes in `without`."""
         return _rate(self._received, first, last, without), _rate(self._sent, first, last, without)
 
 

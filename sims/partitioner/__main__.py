@@ -1,6 +1,6 @@
 """Measure tooz partitioners in real processes, through any tooz URL.
 
-Ends with status 0 only if every ring became right and tooz raised no error.
+Exits with status 0 only if every hash ring converged and tooz raised no error.
 """
 
 from __future__ import annotations
@@ -26,28 +26,24 @@ def main() -> None:
     """Measure tooz partitioners."""
 
 
-_url = click.option("--url", help="A tooz URL.  [default: gossip:// with a seed of its own]")
+_url = click.option("--url", help="A tooz URL.  [default: gossip:// with a temporary seed node]")
 _poll = click.option(
     "--poll",
     type=click.FloatRange(0, min_open=True),
     default=0.5,
     show_default=True,
-    help="Seconds between two run_watchers.",
+    help="Seconds between run_watchers calls.",
 )
-_seed = click.option(
-    "--seed", type=int, default=1, show_default=True, help="Decides what happens, though not how fast."
-)
+_seed = click.option("--seed", type=int, default=1, show_default=True, help="Random seed for the scenario.")
 
 
 @main.command("failover")
-@click.option(
-    "--runs", type=click.IntRange(1), default=20, show_default=True, help="Members killed, one a run."
-)
+@click.option("--runs", type=click.IntRange(1), default=20, show_default=True, help="Number of kills.")
 @_url
 @_poll
 @_seed
 def _failover(runs: int, url: str | None, poll: float, seed: int) -> None:
-    """Kill one of three members: how long until the others own every partition."""
+    """Kill one of three members and time how long the others take to own every partition."""
     _measure(url, runs, lambda url, progress: failover(url, poll, runs, random.Random(seed), progress))
 
 
@@ -57,13 +53,13 @@ def _failover(runs: int, url: str | None, poll: float, seed: int) -> None:
     type=click.FloatRange(0, min_open=True),
     default=60.0,
     show_default=True,
-    help="How long members come and go.",
+    help="Duration of the churn.",
 )
 @_url
 @_poll
 @_seed
 def _churn(seconds: float, url: str | None, poll: float, seed: int) -> None:
-    """Let members join, stop and die at random: whether every ring is right at the end."""
+    """Start, stop and kill members at random, then check every hash ring."""
     steps = round(seconds / CHANGE_SECONDS)
     _measure(url, steps, lambda url, progress: churn(url, poll, seconds, random.Random(seed), progress))
 

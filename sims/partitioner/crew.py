@@ -1,6 +1,6 @@
-"""The processes under measurement, and what each reported last about its ring.
+"""Manages the member processes and tracks the latest hash ring of each.
 
-Signals are sent only to processes started here. All of them are gone when the block ends.
+Only processes started here are signalled, and all are killed when the block exits.
 """
 
 from __future__ import annotations
@@ -19,20 +19,20 @@ import trio
 
 ROOT = Path(__file__).parents[2]
 LIMIT = 120.0
-"""Seconds after which a ring that is not right counts as never right."""
+"""Seconds to wait for the rings to converge."""
 
 
 @dataclass(eq=False)
 class Member:
-    """One process."""
+    """A member process."""
 
     name: str
     process: trio.Process
     ring: frozenset[str] = frozenset()
     at: float = 0.0
-    """When the ring became so."""
+    """Time of the last ring change."""
     leaving: bool = False
-    """It was asked to stop."""
+    """Whether a graceful stop was requested."""
     ended: trio.Event = field(default_factory=trio.Event)
     troubles: list[str] = field(default_factory=list)
 
@@ -65,20 +65,20 @@ class Crew:
         return member
 
     def kill(self, member: Member) -> float:
-        """Kill a member. Returns when, on CLOCK_MONOTONIC."""
+        """Kill a member and return the CLOCK_MONOTONIC time."""
         self.live.remove(member)
         member.process.kill()
         return time.monotonic()
 
     async def stop(self, member: Member) -> None:
-        """Let one leave gracefully."""
+        """Ask a member to leave gracefully."""
         self.live.remove(member)
         member.leaving = True
         assert member.process.stdin is not None
         await member.process.stdin.aclose()
 
     async def agree(self) -> float | None:
-        """Wait until the rings of all live members have just these. Returns when the last ring had."""
+        """Wait until every ring matches the live members, and return the time of the last change."""
         names = frozenset(member.name for member in self.live)
         with trio.move_on_after(LIMIT):
             while any(member.ring != names for member in self.live):
@@ -88,14 +88,14 @@ class Crew:
         return None
 
     async def gone(self) -> None:
-        """Wait until all that were asked to stop have ended. One that does not is reported as a trouble."""
+        """Wait for stopping members to exit, recording an error for any that do not."""
         with trio.move_on_after(LIMIT):
             for member in self.all:
                 if member.leaving:
                     await member.ended.wait()
         for member in self.all:
             if member.leaving and not member.ended.is_set():
-                member.troubles.append(f"{member.name} was asked to stop and has not ended in {LIMIT:g} s")
+                member.troubles.append(f"{member.name} was asked to stop but did not exit within {LIMIT:g} s")
 
     async def _listen(self, member: Member) -> None:
         assert member.process.stdout is not None
@@ -111,22 +111,22 @@ class Crew:
                 self._changed.set()
         status = await member.process.wait()
         if member in self.live:
-            member.troubles.append(f"{member.name} has ended with status {status}")
+            member.troubles.append(f"{member.name} exited with status {status}")
             self.live.remove(member)
             self._changed.set()
         elif member.leaving and status:
-            member.troubles.append(f"{member.name} was asked to stop and has ended with status {status}")
+            member.troubles.append(f"{member.name} was asked to stop and exited with status {status}")
         member.ended.set()
 
 
 def troubles(members: Iterable[Member]) -> list[str]:
-    """All that went wrong with any of them."""
+    """Return the errors of all given members."""
     return [trouble for member in members for trouble in member.troubles]
 
 
 @asynccontextmanager
 async def open_crew(url: str, poll: float) -> AsyncIterator[Crew]:
-    """A crew without members."""
+    """Open an empty set of member processes, and kill them on exit."""
     async with trio.open_nursery() as nursery:
         crew = Crew(url, poll, nursery)
         try:

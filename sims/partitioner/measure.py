@@ -1,4 +1,4 @@
-"""What is measured: how long until the others have taken over, and whether rings are right after churn."""
+"""The two benchmarks: failover time, and hash ring correctness after churn."""
 
 from __future__ import annotations
 
@@ -14,21 +14,21 @@ from sims.tables import Table
 
 MEMBERS = 3
 FEWEST, MOST = 2, 8
-"""Members between which churn goes on."""
+"""Bounds on the group size during churn."""
 CHANGE_SECONDS = 0.5
-"""Mean time between two changes of churn."""
+"""Mean interval between changes during churn."""
 
 
 @dataclass(frozen=True, slots=True)
 class Found:
-    """What a measurement found, and whether all was well."""
+    """A benchmark's results and errors."""
 
     table: Table
     troubles: tuple[str, ...]
 
 
 async def failover(url: str, poll: float, runs: int, chance: random.Random, progress: Progress) -> Found:
-    """Kill one of three members, again and again. Measures how long until the others own all partitions."""
+    """Repeatedly kill one of three members and measure the time until the others own all partitions."""
     took: list[float] = []
     missed = 0
     async with open_crew(url, poll) as crew:
@@ -54,11 +54,11 @@ async def failover(url: str, poll: float, runs: int, chance: random.Random, prog
         ((len(took), *(quantile(took, share) for share in (0.5, 0.99, 1))),),
         f"run_watchers every {poll:g} s.",
     )
-    return Found(table, (*troubles(crew.all), *(["the rings did not become right"] * missed)))
+    return Found(table, (*troubles(crew.all), *(["the rings did not converge"] * missed)))
 
 
 async def churn(url: str, poll: float, seconds: float, chance: random.Random, progress: Progress) -> Found:
-    """Let members join, stop and die at random. Then compare every ring with the members that live."""
+    """Start, stop and kill members at random, then compare every ring with the live members."""
     done = {"join": 0, "stop": 0, "kill": 0}
     async with open_crew(url, poll) as crew:
         for _ in range(FEWEST):
@@ -79,10 +79,10 @@ async def churn(url: str, poll: float, seconds: float, chance: random.Random, pr
             await trio.sleep(chance.expovariate(1 / CHANGE_SECONDS))
             progress.step()
         ended = trio.current_time()
-        progress.doing("waiting for equal rings")
+        progress.doing("waiting for the rings to converge")
         equal = await crew.agree()
         took = trio.current_time() - ended
-        progress.doing("waiting for the end of who was stopped")
+        progress.doing("waiting for stopped members to exit")
         await crew.gone()
         size = len(crew.live)
     raised = troubles(crew.all)
@@ -113,7 +113,7 @@ async def churn(url: str, poll: float, seconds: float, chance: random.Random, pr
         ),
         f"run_watchers every {poll:g} s. Right: every live member's ring is the live set.",
     )
-    return Found(table, (*raised, *(["the rings did not become right"] if equal is None else [])))
+    return Found(table, (*raised, *(["the rings did not converge"] if equal is None else [])))
 
 
 def _draw(live: int, chance: random.Random) -> str:

@@ -1,4 +1,4 @@
-"""A seed: `gossipgroups node` as a process, for as long as a block lasts."""
+"""Runs `gossipgroups node` in a subprocess as a temporary seed."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from contextlib import contextmanager
 
 @contextmanager
 def running_seed() -> Iterator[str]:
-    """Run a seed on a free port of loopback. Yields its address."""
+    """Run a seed on a free loopback port and yield its address."""
     command = [sys.executable, "-m", "gossipgroups.cli", "node", "--alone", "--json"]
     arguments = ["--member-id", "seed", "--bind", "127.0.0.1:0"]
     with subprocess.Popen([*command, *arguments], stdout=subprocess.PIPE, text=True) as process:

@@ -1,9 +1,8 @@
-"""One member of a partitioned group, as an application would be: `worker URL MEMBER GROUP SECONDS`.
+"""One member of a partitioned group: `worker URL MEMBER GROUP SECONDS`.
 
-It runs its watchers every so many seconds. It writes a line of JSON when its ring has changed or tooz has
-raised an error: `{"at": 81.2, "ring": ["a", "b"], "trouble": null}`. It stops when its input ends.
-
-The time is that of CLOCK_MONOTONIC, which all processes of a machine share, when `run_watchers` had returned.
+The worker calls `run_watchers` every SECONDS and exits on EOF. It writes a JSON line when its ring changes or
+tooz raises an error: `{"at": 81.2, "ring": ["a", "b"], "trouble": null}`. The timestamp is taken from the
+machine-wide CLOCK_MONOTONIC after `run_watchers` returns.
 """
 
 from __future__ import annotations

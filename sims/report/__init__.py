@@ -1,1 +1,1 @@
-"""Writes one HTML page with all results, and the tables in the documents."""
+"""Renders experiment results as an HTML page and as Markdown tables."""

@@ -16,7 +16,7 @@ from sims.report.scenario import filmed
 
 
 @click.command(
-    help="Write one HTML page with the tables and plots of all experiments that were run, and a run to watch."
+    help="Write an HTML page with the tables and plots of all completed experiments, and an animated run."
 )
 @click.option(
     "--results",
@@ -28,9 +28,9 @@ from sims.report.scenario import filmed
 @click.option(
     "--out",
     type=click.Path(dir_okay=False, path_type=Path),
-    help="The page.  [default: report.html, unless --document is given]",
+    help="Output file.  [default: report.html, unless --document is given]",
 )
-@click.option("--seed", type=click.IntRange(0), default=0, show_default=True, help="Of the run to watch.")
+@click.option("--seed", type=click.IntRange(0), default=0, show_default=True, help="Seed for the animation.")
 @click.option(
     "--document",
     type=click.Path(exists=True, dir_okay=False, path_type=Path),
@@ -40,7 +40,7 @@ def main(results: Path, out: Path | None, seed: int, document: Path | None) -> N
     """Write the page, the document, or both."""
     if out is not None and not out.parent.is_dir():
         raise click.BadParameter(
-            f"{str(out)!r}: there is no folder {str(out.parent)!r}", param_hint="'--out'"
+            f"{str(out)!r}: folder {str(out.parent)!r} does not exist", param_hint="'--out'"
         )
     found, missing = find(results, NAMES)
     for each in missing:

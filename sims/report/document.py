@@ -1,6 +1,6 @@
 """Puts tables into a Markdown document, between `<!-- tables: NAME -->` and `<!-- end -->`.
 
-Text outside the markers is never changed. A part stays as it is if its experiment has no results.
+Text outside the markers is never changed. A section is left unchanged if its experiment has no results.
 """
 
 from __future__ import annotations
@@ -17,22 +17,22 @@ _MARKER = re.compile(r"^<!-- (?:tables: (?P<name>[\w-]+)|end) -->$", re.M)
 
 
 def names_in(text: str) -> list[str]:
-    """The experiments that a document has a part for, in its order. Raises `ClickException`."""
+    """Return the experiment names in a document's markers, in order. Raises `ClickException`."""
     markers = [match["name"] for match in _MARKER.finditer(text)]
     names, ends = markers[::2], markers[1::2]
     if len(names) != len(ends) or None in names or any(end is not None for end in ends):
         raise click.ClickException(
-            "the markers do not pair: each <!-- tables: NAME --> needs an <!-- end --> before the next one"
+            "unbalanced markers: each <!-- tables: NAME --> needs an <!-- end --> before the next one"
         )
     return names
 
 
 def filled(text: str, results: Sequence[Found]) -> str:
-    """The document with the tables of these results in their places. Raises `ClickException`."""
+    """Return the document with the result tables inserted. Raises `ClickException`."""
     unplaced = [each.experiment.name for each in results if each.experiment.name not in names_in(text)]
     if unplaced:
         raise click.ClickException(
-            f"no place for {', '.join(unplaced)}: add <!-- tables: {unplaced[0]} --> and <!-- end -->"
+            f"no markers for {', '.join(unplaced)}: add <!-- tables: {unplaced[0]} --> and <!-- end -->"
         )
     parts = {each.experiment.name: _part(each) for each in results}
 

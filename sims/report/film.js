@@ -1,5 +1,5 @@
-// Plays a recorded run. What is shown depends on the time alone, so the scrubber, the keys and playing lead to the
-// same picture. The words and the table say what the canvas draws.
+// Plays a recorded run. Rendering is a pure function of time, so scrubbing, stepping and playback give the same
+// picture. The summary and the table are text equivalents of the canvas.
 "use strict";
 
 (() => {
@@ -9,8 +9,8 @@
   const pen = stage.getContext("2d");
   const count = film.nodes.length;
   const LONGEST = film.datagrams.reduce((most, [sent, arrives]) => Math.max(most, arrives - sent), 0);
-  const LOST_AFTER = 150; // milliseconds that a lost datagram is shown, on half of its way
-  const TOLD_FOR = 600; // milliseconds that a told change is shown
+  const LOST_AFTER = 150; // milliseconds that a lost datagram is shown, travelling half of its path
+  const TOLD_FOR = 600; // milliseconds that a delivered event is highlighted
   const KEY_STEP = 100;
   const STATUS = { a: "alive", s: "suspect", d: "dead", l: "left", "-": "unknown" };
   const SHAPES = { probe: "circle", rumour: "triangle", settling: "square", repair: "diamond" };
@@ -20,14 +20,14 @@
   let drawnAt = null;
   let shownChapter = null;
 
-  // What was at a time. Notes are in the order of time; each track is that of one node, or of all.
+  // State lookup. Each track is sorted by time and covers one node or the whole cluster.
 
   const byNode = (notes) => film.nodes.map((_, node) => notes.filter((note) => note[1] === node));
   const conditions = byNode(film.conditions);
   const held = byNode(film.held);
   const told = byNode(film.told.map(([time, node]) => [time, node]));
 
-  function countUntil(notes, time) { // how many notes are of this time or before
+  function countUntil(notes, time) { // number of entries at or before this time
     let low = 0, high = notes.length;
     while (low < high) {
       const middle = (low + high) >> 1;
@@ -54,7 +54,7 @@
     });
   }
 
-  // Words.
+  // Text.
 
   const seconds = (time) => (time / 1000).toFixed(2);
 
@@ -62,7 +62,7 @@
     if (element.textContent !== text) element.textContent = text;
   }
 
-  function tell(nodes) {
+  function describe(nodes) {
     const up = nodes.filter((node) => node.state !== null);
     const states = new Set(up.map((node) => node.state)).size;
     const accused = film.nodes
@@ -71,9 +71,9 @@
       .map(([name, by]) => `${name} (by ${by})`);
     setText(find("time"), `${seconds(now)} of ${seconds(film.end)} s`);
     setText(find("facts"),
-      `${up.length} of ${count} nodes run, and hold ${states} different state${states === 1 ? "" : "s"}; ` +
-      `${up.filter((node) => node.settled).length} have settled. ` +
-      (accused.length ? `Suspected: ${accused.join(", ")}.` : "Nobody is suspected."));
+      `${up.length} of ${count} nodes are running, with ${states} different state${states === 1 ? "" : "s"}; ` +
+      `${up.filter((node) => node.settled).length} have converged. ` +
+      (accused.length ? `Suspected: ${accused.join(", ")}.` : "No node is suspected."));
     const chapter = countUntil(film.chapters, now) - 1;
     if (chapter !== shownChapter) {
       shownChapter = chapter;
@@ -100,7 +100,7 @@
     });
   }
 
-  // Picture.
+  // Canvas.
 
   let palette = {};
   function readPalette() {
@@ -201,7 +201,7 @@
     pen.fillText(inside === undefined ? String(node.members ?? "") : inside, x, y);
     pen.fillStyle = dim ? palette.faint : palette.text;
     pen.font = `${Math.max(10, Math.round(size * 0.022))}px system-ui, sans-serif`;
-    // Beside the ring's upper nodes is more room above, beside the others below.
+    // Labels fit best above the upper nodes and below the others.
     pen.fillText(node.name, x, y + (Math.sin(angle(place)) < -0.1 ? -2.3 : 2.3) * r);
   }
 
@@ -216,7 +216,7 @@
     drawSides(size);
     drawDatagrams(size); // below the nodes, which stay readable
     nodes.forEach((node, place) => drawNode(node, place, size));
-    tell(nodes);
+    describe(nodes);
   }
 
   // Time.
@@ -268,12 +268,12 @@
     }
     for (const status of Object.values(STATUS)) {
       const item = sample(status, "arc");
-      item.append(`held: ${status}`);
+      item.append(`peer status: ${status}`);
       find("legend").append(item);
     }
-    for (const text of ["× not running", "‖ stalled", "dashed line: the network is parted",
-                        "flash: the application is told of a settled change",
-                        "a datagram with parts of several kinds is shown as the last of these"]) {
+    for (const text of ["× not running", "‖ stalled", "dashed line: network partition",
+                        "flash: the application receives a converged change",
+                        "a datagram with several kinds of section is drawn as the last kind listed"]) {
       const item = document.createElement("li");
       item.textContent = text;
       find("legend").append(item);

@@ -1,7 +1,7 @@
-"""Records a run for the page: which node held what, when, and which datagrams were under way.
+"""Records node states and datagrams in flight for the report's animation.
 
-The camera only looks, and changes nothing in the run. A node's state is noted when it changes. So at any
-time, the last note before it holds.
+Recording does not affect the run. States are stored only when they change, so the state at any time is the
+latest entry before it.
 """
 
 from __future__ import annotations
@@ -27,7 +27,7 @@ from gossipgroups.protocol.wire.messages import (
 from sims.engine import Process, Simulation, Watcher
 
 KINDS = ("probe", "rumour", "settling", "repair")
-"""The kinds of datagrams. One that is of several kinds is shown as the last of them."""
+"""Datagram kinds. A datagram with several kinds of section is drawn as the last one listed."""
 _KIND: dict[type, int] = {
     each: KINDS.index(kind)
     for kind, sections in (
@@ -38,45 +38,44 @@ _KIND: dict[type, int] = {
     for each in sections
 }
 LOST = -1
-"""In place of the time of arrival."""
+"""Sentinel arrival time for a lost datagram."""
 UNKNOWN = "-"
 _LETTERS = {Status.ALIVE: "a", Status.SUSPECT: "s", Status.DEAD: "d", Status.LEFT: "l"}
 
 Datagram = tuple[int, int, int, int, int]
-"""Sent at, arrives at or `LOST`, from, to, kind."""
+"""Send time, arrival time or `LOST`, source, target, kind."""
 Held = tuple[int, int, int, str, int, int]
-"""When, node, number of the state held (equal states have equal numbers), status of each node there, members
-in its view, and whether all that it holds has converged."""
+"""Time, node, state id (equal for equal states), peer statuses, member count, whether converged."""
 Condition = tuple[int, int, str]
-"""When, node, and "up", "paused" or "down"."""
+"""Time, node, and "up", "paused" or "down"."""
 
 
 @dataclass(frozen=True, slots=True)
 class Film:
-    """A recorded run. Times in whole milliseconds; nodes by their place on the ring."""
+    """A recorded run. Times are integer milliseconds, and nodes are indices on the ring."""
 
     seed: int
     trace: str
-    """The hash of all that was sent."""
+    """The simulation's trace hash."""
     end: int
     group: str
     nodes: tuple[str, ...]
     chapters: tuple[tuple[int, str], ...]
     sides: tuple[tuple[int, str], ...]
-    """When, and the side of each node from then on. Without a partition, all are on the same side."""
+    """Time, and each node's side of the partition. Without a partition, all sides are equal."""
     conditions: tuple[Condition, ...]
     held: tuple[Held, ...]
     told: tuple[tuple[int, int], ...]
-    """When a node reported a converged change of the group, and which node."""
+    """Time and node of each converged group event."""
     datagrams: tuple[Datagram, ...]
 
     def json(self) -> str:
-        """For the page: no more than a few bytes a note."""
+        """Return compact JSON for embedding in the page."""
         return json.dumps(asdict(self) | {"kinds": KINDS}, separators=(",", ":"))
 
 
 class Camera(Watcher):
-    """Films processes at the given addresses."""
+    """Records the processes at the given addresses."""
 
     def __init__(self, places: Iterable[Address], group: str) -> None:
         self._places = {address: place for place, address in enumerate(places)}
@@ -140,11 +139,11 @@ class Camera(Watcher):
             self._sides.append((self._now, sides))
 
     def chapter(self, title: str) -> None:
-        """Say what happens from now on."""
+        """Start a new chapter."""
         self._chapters.append((self._now, title))
 
     def film(self) -> Film:
-        """What was recorded until now."""
+        """Return the recording so far."""
         return Film(
             seed=self._simulation.seed,
             trace=self._simulation.trace_hash,

@@ -1,6 +1,6 @@
-"""The page: one HTML file that loads nothing, made of its template, the recorded run and the results.
+"""Builds the self-contained HTML page from the template, the recorded run and the results.
 
-Text that is not ours is escaped, and the page's content policy forbids all requests.
+All inserted text is escaped, and the content security policy blocks all requests.
 """
 
 from __future__ import annotations
@@ -16,11 +16,11 @@ from sims.report.results import Found, Missing
 
 
 def page(found: Sequence[Found], missing: Sequence[Missing], film: Film) -> str:
-    """The whole page."""
+    """Return the page's HTML."""
     return Template(_part("page.html")).substitute(
         style=_part("page.css"),
         script=_part("film.js"),
-        # Inside a script, only what would end the script is escaped.
+        # Inside a script element, escape only the character that could close it.
         record=film.json().replace("<", "\\u003c"),
         nodes=len(film.nodes),
         seed=film.seed,
@@ -43,7 +43,7 @@ def _contents(found: Sequence[Found], missing: Sequence[Missing]) -> Iterator[st
             yield f'<li><a href="#{name}">{name}</a>: {escape(each.experiment.title)}</li>'
         yield "</ul></nav>"
     if missing:
-        yield "<p>Incomplete. Missing are:</p><ul class='missing'>"
+        yield "<p>Missing results:</p><ul class='missing'>"
         for gap in missing:
             yield f"<li>{escape(gap.name)}, {escape(gap.why)}: <code>{escape(gap.command)}</code></li>"
         yield "</ul>"
@@ -55,11 +55,11 @@ def _experiment(each: Found) -> Iterator[str]:
     yield f'<section id="{escape(experiment.name)}"><h2>{escape(experiment.title)}</h2>'
     for paragraph in filter(None, experiment.about.split("\n\n")):
         yield f"<p>{escape(paragraph)}</p>"
-    yield f"<p>Beside: {escape(experiment.source)}</p>"
+    yield f"<p>Compared with: {escape(experiment.source)}</p>"
     yield f'<p class="facts"><code>{escape(each.command)}</code><br>{escape(each.facts)}</p>'
     for table in each.tables:
         yield f'<div class="scroll">{table.html()}</div>'
-    # Plots are images, so that equal ids in two of them do not clash.
+    # Embed plots as images, so that their SVG ids cannot clash.
     plot = b64encode(each.plot).decode("ascii")
     yield f'<img class="plot" alt="Plot: {escape(experiment.title)}" src="data:image/svg+xml;base64,{plot}">'
     yield "</section>"

@@ -1,6 +1,6 @@
-"""Reads the runs of experiments from the files in a results folder.
+"""Reads experiment runs from a results folder.
 
-A run counts only if it has its `run.json`. That is written last, so all other files are complete then.
+A run is complete only if it has a `run.json`, which is written last.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ from sims.experiments.experiment import PLOT, ROWS, RUN, Experiment, read_rows
 from sims.experiments.journal import CASES
 from sims.tables import Table
 
-BROKEN_OFF = "broken off"
+BROKEN_OFF = "interrupted"
 
 
 @dataclass(frozen=True, slots=True)
@@ -35,19 +35,19 @@ class Found:
 
 @dataclass(frozen=True, slots=True)
 class Missing:
-    """An experiment without a whole run."""
+    """An experiment without a complete run."""
 
     name: str
     why: str
 
     @property
     def command(self) -> str:
-        """What would fill the gap."""
+        """The command that produces the missing results."""
         return f"python -m sims.experiments.{self.name}" + (" --resume" if self.why == BROKEN_OFF else "")
 
 
 def find(folder: Path, names: Sequence[str]) -> tuple[list[Found], list[Missing]]:
-    """The runs in a folder, and which experiments of these names have none. Raises `ClickException`."""
+    """Return the complete and the missing runs of the named experiments. Raises `ClickException`."""
     found: list[Found] = []
     missing: list[Missing] = []
     for name in names:
@@ -71,7 +71,7 @@ def _read(experiment: Experiment, place: Path) -> Found:
         )
     except (OSError, KeyError, ValueError, TypeError) as error:
         raise click.ClickException(
-            f"{place} holds no run that this version can read ({type(error).__name__}: {error}). "
+            f"cannot read the results in {place} ({type(error).__name__}: {error}). "
             f"Run it again: python -m sims.experiments.{experiment.name}"
         ) from error
 

@@ -1,7 +1,7 @@
-"""The run that the page shows: a small cluster from its start, through all kinds of faults, to rest.
+"""The animated scenario: a small cluster starts, suffers several faults and recovers.
 
-Each step begins when the last one has ended at every node, so nothing is cut short, whatever the seed. A run
-that does not come to rest is an error.
+Each step waits for the previous one to finish on every node, so no seed cuts a step short. Failure to
+converge is an error.
 """
 
 from __future__ import annotations
@@ -21,22 +21,22 @@ GROUP = "workers"
 FIRST_SIDE = 5
 """Nodes on the first side of the partition."""
 LINE = Line(latency=Uniform(0.04, 0.12))
-"""Slow enough to see a datagram fly."""
+"""Slow enough that datagrams are visible in flight."""
 LIMIT = 60.0
-"""Seconds within which each step must come to its end."""
+"""Timeout for each step, in seconds."""
 LOOK = 2.0
-"""Seconds of calm between two steps."""
+"""Idle seconds between steps."""
 
 
 def filmed(seed: int) -> Film:
-    """Run the scenario and film it."""
+    """Run the scenario and record it."""
     camera = Camera([address_of(place) for place in range(NODES)], GROUP)
     Scenario(Simulation(seed, line=LINE, watchers=[camera]), camera.chapter).play()
     return camera.film()
 
 
 class Scenario:
-    """Plays on a fresh simulation, and gives each part its title."""
+    """Runs the scenario on a new simulation and announces each chapter."""
 
     def __init__(self, simulation: Simulation, tell: Callable[[str], None]) -> None:
         self._simulation = simulation
@@ -44,7 +44,7 @@ class Scenario:
         self._all: list[Process] = []
 
     def play(self) -> None:
-        """From the start of the first node to rest after the heal."""
+        """Run all steps, from startup to convergence after the partition."""
         self._start()
         self._join()
         self._crash()
@@ -72,7 +72,7 @@ class Scenario:
 
     def _crash(self) -> None:
         crashed = self._all.pop(7)
-        self._tell("node-8 crashes without a word: its machine is gone")
+        self._tell("node-8's machine fails silently")
         self._simulation.crash(crashed, silent=True)
         self._until(lambda: all(_status(each, crashed) is Status.DEAD for each in self._all), "death")
         self._rest(self._all)
@@ -83,13 +83,13 @@ class Scenario:
         self._simulation.pause(stalled)
         self._until(lambda: all(_status(each, stalled) is Status.SUSPECT for each in others), "suspicion")
         self._simulation.advance(1.0)
-        self._tell("node-4 goes on, and refutes")
+        self._tell("node-4 resumes and refutes the suspicion")
         self._simulation.resume(stalled)
         self._rest(self._all)
 
     def _part(self) -> None:
         sides = self._all[:FIRST_SIDE], self._all[FIRST_SIDE:]
-        self._tell("The network parts; each side takes the other for dead")
+        self._tell("The network partitions; each side declares the other dead")
         self._simulation.medium.partition([each.host for each in sides[0]])
         self._simulation.did("partition")
         self._until(
@@ -104,12 +104,12 @@ class Scenario:
             self._rest(side)
 
     def _heal(self) -> None:
-        self._tell("The network heals; what differs is repaired")
+        self._tell("The network heals; anti-entropy merges the two states")
         self._simulation.medium.mend()
         self._simulation.did("heal")
         self._until(lambda: all(len(each.node.state.live) == len(self._all) for each in self._all), "heal")
         self._rest(self._all)
-        self._tell("All hold the same again, and know it")
+        self._tell("All nodes have converged again")
         self._simulation.advance(LOOK)
 
     def _enter(self, process: Process) -> None:
@@ -117,7 +117,7 @@ class Scenario:
         self._simulation.submit(process, Join(GROUP, name, encode_capabilities(None), create=True))
 
     def _rest(self, processes: Sequence[Process]) -> None:
-        """Let time pass until these processes have converged to the same state, and a little longer."""
+        """Advance time until these processes converge to the same state, then pause briefly."""
 
         def at_rest() -> bool:
             digests = {each.node.state.replica.digest for each in processes}

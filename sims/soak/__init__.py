@@ -1,1 +1,1 @@
-"""Keeps a cluster busy for long, and checks that nothing grows."""
+"""Soak tests, which check for leaks under sustained load."""

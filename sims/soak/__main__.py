@@ -1,6 +1,6 @@
-"""Keep a cluster busy for long, and check that nothing grows.
+"""Run a cluster under sustained load and check for leaks.
 
-Ends with status 0 only if nothing grew after the warm-up and nothing else went wrong.
+Exits with status 0 only if nothing grew after the warm-up and all other checks passed.
 """
 
 from __future__ import annotations
@@ -20,12 +20,12 @@ from sims.soak.growth import LEAST
 from sims.tables import Table
 
 REAL_SAMPLES = 240
-"""Samples of the real soak, if they are not under a second apart."""
+"""Samples per real-time soak; fewer if they would be less than a second apart."""
 
 
 @click.group(help=__doc__)
 def main() -> None:
-    """Soak a cluster."""
+    """Run a soak test."""
 
 
 @main.command("virtual")
@@ -36,14 +36,14 @@ def main() -> None:
     type=click.FloatRange(0, min_open=True),
     default=3600.0,
     show_default=True,
-    help="Seconds after which what is gone is forgotten.",
+    help="Tombstone lifetime in seconds.",
 )
 @click.option(
-    "--loss", type=click.FloatRange(0, 0.5), default=0.01, show_default=True, help="Share of datagrams."
+    "--loss", type=click.FloatRange(0, 0.5), default=0.01, show_default=True, help="Packet loss rate."
 )
 @click.option("--seed", type=click.IntRange(0), default=0, show_default=True)
 def _virtual(hours: float, nodes: int, forget_after: float, loss: float, seed: int) -> None:
-    """A busy cluster in the simulator, in virtual time."""
+    """Soak a simulated cluster in virtual time."""
     every = min(120.0, hours * virtual.HOUR / LEAST)
     try:
         plan = virtual.Plan(hours, nodes, forget_after, every, loss, seed)
@@ -64,11 +64,11 @@ def _virtual(hours: float, nodes: int, forget_after: float, loss: float, seed: i
     type=click.FloatRange(0, min_open=True),
     default=4.0,
     show_default=True,
-    help="Joins and leaves a second.",
+    help="Joins and leaves per second.",
 )
 @click.option("--preset", type=click.Choice(sorted(PRESETS)), default="lan", show_default=True)
 def _real(minutes: float, rate: float, preset: str) -> None:
-    """Five processes with keys on loopback, in real time."""
+    """Soak an encrypted five-process cluster on loopback in real time."""
     seconds = 60 * minutes
     plan = real.Plan(seconds, rate, max(seconds / REAL_SAMPLES, min(1.0, seconds / LEAST)), preset)
     begun = time.monotonic()
@@ -82,15 +82,15 @@ def _real(minutes: float, rate: float, preset: str) -> None:
     if found is None:
         while isinstance(failed, BaseExceptionGroup):
             failed = failed.exceptions[0]
-        raise click.ClickException(f"the soak was given up: {failed}")
+        raise click.ClickException(f"soak test aborted: {failed}")
     _show(found.tables(), found.troubles(), f"{minutes:g} minutes", begun)
 
 
 def _show(tables: list[Table], troubles: list[str], what: str, begun: float) -> None:
-    """Print what was found and end with the status that says so."""
+    """Print the results and exit with the corresponding status."""
     console = Console()
     if not console.is_terminal:
-        console.width = 160  # a file or pipe has none
+        console.width = 160  # files and pipes have no width limit
     for each in tables:
         console.print(each.rich())
     for trouble in troubles:

@@ -1,7 +1,7 @@
-"""Finds every table in the objects of a node, with its length, and the size of the node in bytes.
+"""Walks a node's object graph to measure its collections and its total size.
 
-Each object counts once, under the shortest path that leads to it. Registers do not count as tables. Objects
-that the node only refers to, such as its config, random numbers, functions and classes, do not belong to it.
+Each object counts once, under its shortest path. Registers do not count as collections. Objects that the node
+does not own, such as its config, RNG, functions and classes, are excluded.
 """
 
 from __future__ import annotations
@@ -25,7 +25,7 @@ PACKAGE = "gossipgroups."
 
 
 def tables_of(node: Node) -> dict[str, float]:
-    """The number of entries of each table of a node. Tables within a table are summed up under `[]`."""
+    """Return the length of each collection in a node. Nested collections are summed under `[]`."""
     counts: dict[str, float] = {}
     for path, found in _walk(node):
         if isinstance(found, TABLES):
@@ -34,12 +34,12 @@ def tables_of(node: Node) -> dict[str, float]:
 
 
 def bytes_of(node: Node) -> int:
-    """Bytes of all that a node reaches, its registers included, as if it were alone in its process."""
+    """Return a node's size in bytes, including any registers that it shares with other nodes."""
     return sum(sys.getsizeof(found) for _, found in _walk(node))
 
 
 def _walk(node: Node) -> Iterator[tuple[str, Any]]:
-    """Everything that is a node's own, once each, nearest first."""
+    """Yield each object that the node owns once, breadth first."""
     seen = {id(node)}
     waiting: deque[tuple[str, Any]] = deque([("", node)])
     while waiting:
@@ -53,7 +53,7 @@ def _walk(node: Node) -> Iterator[tuple[str, Any]]:
 
 
 def parts_of(found: Any) -> Iterator[tuple[str, Any]]:
-    """The attributes of a library object by name, and the items of a collection under `[]`."""
+    """Yield the attributes of a library object by name, and the items of a collection under `[]`."""
     if isinstance(found, dict):
         for key, value in found.items():
             yield "[]", key

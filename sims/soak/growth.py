@@ -1,7 +1,7 @@
 """Decides whether a series of samples is larger in the last third of a run than in the middle third.
 
-The first third is warm-up and does not count. Both the median and the peak are compared. A leak raises both.
-A table that is not emptied after a bad moment raises the peak first.
+The first third is ignored as warm-up. Both the median and the peak are compared: a leak raises both,
+while a collection that is not cleared after a burst raises the peak first.
 """
 
 from __future__ import annotations
@@ -13,24 +13,24 @@ from statistics import median
 from sims.tables import Cell, Table
 
 LEAST = 9
-"""Samples that a verdict needs: three in each third."""
+"""Minimum number of samples: three per third."""
 
 
 @dataclass(frozen=True, slots=True)
 class Tolerance:
-    """How much larger the last third may be: a share of the middle third and `slack`, in the series' unit."""
+    """Allowed growth: a fraction of the middle third, plus `slack` in the unit of the series."""
 
     share: float
     slack: float
     peak_share: float
     peak_slack: float
     bound: float | None = None
-    """A table with a bound of its own may fill up to it. Nothing else is then compared."""
+    """The capacity of a bounded collection. If set, it is the only limit checked."""
 
 
 @dataclass(frozen=True, slots=True)
 class Verdict:
-    """One series, third by third, in its own unit."""
+    """The medians and peaks of the middle and last thirds of a series."""
 
     name: str
     middle: float
@@ -41,7 +41,7 @@ class Verdict:
 
     @property
     def grew(self) -> bool:
-        """Whether the last third was larger than is tolerated."""
+        """Whether the growth exceeds the tolerance."""
         allowed = self.tolerance
         if allowed.bound is not None:
             return self.last_peak > allowed.bound
@@ -52,7 +52,7 @@ class Verdict:
 
     @property
     def complaint(self) -> str:
-        """What grew, by how much."""
+        """A message that describes the growth."""
         return (
             f"{self.name} grew: median {self.middle:,.4g}, then {self.last:,.4g}; "
             f"peak {self.middle_peak:,.4g}, then {self.last_peak:,.4g}"
@@ -60,22 +60,22 @@ class Verdict:
 
 
 def judge(name: str, samples: Sequence[float], tolerance: Tolerance) -> Verdict:
-    """The verdict on a series of samples at even distances. Raises `ValueError` on fewer than `LEAST`."""
+    """Check evenly spaced samples for growth. Raises `ValueError` if there are fewer than `LEAST`."""
     if len(samples) < LEAST:
-        raise ValueError(f"{name}: {len(samples)} samples, a verdict needs {LEAST}")
+        raise ValueError(f"{name}: need at least {LEAST} samples, got {len(samples)}")
     third = len(samples) // 3
     middle, last = samples[third : 2 * third], samples[-third:]
     return Verdict(name, median(middle), median(last), max(middle), max(last), tolerance)
 
 
 def series_of(samples: Sequence[Mapping[str, float]]) -> dict[str, list[float]]:
-    """The series of each name. Where a sample lacks a name, the value is 0."""
+    """Transpose samples into one series per name, using 0 for missing values."""
     names = dict.fromkeys(name for sample in samples for name in sample)
     return {name: [sample.get(name, 0.0) for sample in samples] for name in names}
 
 
 def table(title: str, verdicts: Iterable[Verdict], note: str) -> Table:
-    """The verdicts as a table, without those that were 0 all the time."""
+    """Tabulate the verdicts, omitting series that stayed at 0."""
     rows: list[tuple[Cell, ...]] = [
         (
             each.name,

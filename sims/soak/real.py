@@ -1,8 +1,7 @@
-"""The real soak: five processes with keys on loopback, whose members join and leave all the time.
+"""Real-time soak test: an encrypted five-process cluster on loopback under continuous churn.
 
-Their memory is measured. A figure that this system does not have is left out, never taken for 0. The
-interpreter's own count of blocks is always there. No process is stopped or attacked, so it is an error if a
-node is missing from a live set or refuses a datagram.
+Memory metrics that the platform lacks are omitted rather than reported as 0; the interpreter's block count is
+always available. No faults are injected, so a missing node or a rejected datagram is an error.
 """
 
 from __future__ import annotations
@@ -27,45 +26,45 @@ from sims.soak.growth import Tolerance, Verdict, judge, table
 from sims.tables import Cell, Table
 
 GROUPS = [GROUP, *(f"soak-{number}" for number in range(3))]
-KINDS = {"rss": "RSS, KiB", "pss": "PSS, KiB", "uss": "own pages, KiB", "blocks": "allocated blocks"}
+KINDS = {"rss": "RSS, KiB", "pss": "PSS, KiB", "uss": "USS, KiB", "blocks": "allocated blocks"}
 TOLERANCES = {
-    # What the kernel counts comes in pages and arenas.
+    # Kernel metrics grow in whole pages and arenas.
     "rss": Tolerance(0.005, 64, 0.005, 128),
     "pss": Tolerance(0.005, 64, 0.005, 128),
     "uss": Tolerance(0.005, 64, 0.005, 128),
-    # This includes garbage that is not collected yet. It hardly changes the median, but it does the peak.
+    # Includes uncollected garbage, which affects the peak far more than the median.
     "blocks": Tolerance(0.005, 100, 0.02, 500),
 }
 
 
 @dataclass(frozen=True, slots=True)
 class Plan:
-    """What to do. Seconds; `rate` is changes a second in the whole cluster."""
+    """Soak parameters. Times are in seconds, and `rate` is cluster-wide changes per second."""
 
     seconds: float
     rate: float
     every: float
-    """Between two samples."""
+    """Sampling interval."""
     preset: str = "lan"
     limit: float = 60.0
-    """For anything that is waited for."""
+    """Timeout for each wait."""
 
 
 @dataclass(slots=True)
 class Found:
-    """What was found: the samples of each process, and all that went wrong."""
+    """The samples of each process, and any errors."""
 
     changes: int = 0
     cache: list[int | None] = field(default_factory=list)
-    """RSS of the processes before the cache of registers was filled, then after it, in KiB."""
+    """RSS of each process in KiB, before and then after filling the register cache."""
     samples: dict[str, list[dict[str, Any]]] = field(default_factory=lambda: {name: [] for name in NAMES})
     suspicions: int = 0
     failures: int = 0
     differences: list[str] = field(default_factory=list)
-    """Groups whose members are not the same everywhere at the end."""
+    """Groups whose final membership differs between nodes."""
 
     def verdicts(self) -> list[Verdict]:
-        """Of each process and kind of memory that this system tells."""
+        """Return a verdict for each process and available memory metric."""
         verdicts = []
         for kind, title in KINDS.items():
             for name, samples in self.samples.items():
@@ -75,21 +74,21 @@ class Found:
         return verdicts
 
     def troubles(self) -> list[str]:
-        """Every bound that was broken."""
+        """Return a message for each failed check."""
         troubles = [each.complaint for each in self.verdicts() if each.grew]
         if not self.changes:
-            troubles.append("no member has changed: nothing was soaked")
+            troubles.append("no membership changes occurred during the soak")
         if self.failures:
             troubles.append(f"{self.failures} false deaths")
         for name, samples in self.samples.items():
             if short := sum(sample["live"] != [len(NAMES)] for sample in samples):
-                troubles.append(f"{name} did not hold all live in {short} of {len(samples)} samples")
+                troubles.append(f"{name} had an incomplete live set in {short} of {len(samples)} samples")
             if refused := samples[-1]["refused"]:
-                troubles.append(f"{name} refused {refused} datagrams")
+                troubles.append(f"{name} rejected {refused} datagrams")
         return troubles + self.differences
 
     def tables(self) -> list[Table]:
-        """Memory, and what the processes did."""
+        """Return the memory and activity tables."""
         rows: list[tuple[Cell, ...]] = [(name, *_rates(samples)) for name, samples in self.samples.items()]
         head = (
             "process",
@@ -106,10 +105,10 @@ class Found:
             table(
                 "Memory of each process",
                 self.verdicts(),
-                "The first third is warm-up. A full cache of registers is in it, which took RSS from "
+                "The first third is warm-up, including filling the register cache, which raised RSS from "
                 f"{cache[0]:,} to {cache[1]:,} KiB.",
             ),
-            Table("Work of each process", head, tuple(rows), f"{self.changes} joins and leaves; {false}"),
+            Table("Activity of each process", head, tuple(rows), f"{self.changes} joins and leaves; {false}"),
         ]
 
 
@@ -118,7 +117,7 @@ def _halves(values: Sequence[int | None]) -> tuple[Sequence[int | None], Sequenc
 
 
 def _rates(samples: Sequence[dict[str, Any]]) -> tuple[float, ...]:
-    """Processor ms a second in two thirds, datagrams and bytes a second over both; stalls, refusals."""
+    """Return CPU ms/s for each of the last two thirds, datagrams/s, bytes/s, stalls and rejections."""
     third = len(samples) // 3
     cuts = [samples[third], samples[2 * third], samples[-1]]
 
@@ -136,7 +135,7 @@ def _rates(samples: Sequence[dict[str, Any]]) -> tuple[float, ...]:
 
 
 async def soak(plan: Plan, progress: Progress) -> Found:
-    """Carry out a plan; a step of progress for each sample. Raises `WorkerFailed`."""
+    """Run the soak, advancing `progress` on each sample. Raises `WorkerFailed`."""
     with tempfile.TemporaryDirectory() as folder:
         path = Path(folder, "cluster.keys")
         KeyFile(path).write(KeyRing([Key.generate(os.urandom)]))
@@ -153,7 +152,7 @@ async def soak(plan: Plan, progress: Progress) -> Found:
 
 
 async def _fill_caches(cluster: Cluster, found: Found) -> None:
-    """Fill the caches at once. Changes would take an hour to do it, and it would look like a leak."""
+    """Prefill the caches, which would otherwise grow for an hour and resemble a leak."""
     for after in (False, True):
         if after:
             await cluster.ask_all("fill", within=BOOT)
@@ -174,7 +173,7 @@ async def _keep_busy(plan: Plan, cluster: Cluster, found: Found, progress: Progr
     for group in GROUPS:
         held = [(await cluster.ask(name, "members", within=BOOT, group=group))["members"] for name in NAMES]
         if any(each != held[0] for each in held):
-            found.differences.append(f"the members of {group} are not the same everywhere: {held}")
+            found.differences.append(f"the members of {group} differ between nodes: {held}")
     ledger = cluster.ledger
     found.suspicions, found.failures = (
         ledger.false_accusations(kind) for kind in ("node suspected", "node failed")
@@ -182,12 +181,12 @@ async def _keep_busy(plan: Plan, cluster: Cluster, found: Found, progress: Progr
 
 
 def samples_of(plan: Plan) -> int:
-    """How many samples a plan takes of each process."""
+    """Return the number of samples per process."""
     return round(plan.seconds / plan.every)
 
 
 async def _churn(plan: Plan, cluster: Cluster, members: dict[str, set[str]], found: Found) -> None:
-    """One random member after the other joins a random group, or leaves it."""
+    """Make random members join or leave random groups, one at a time."""
     while True:
         await trio.sleep(random.expovariate(plan.rate))
         group, name = random.choice(GROUPS), random.choice(NAMES)

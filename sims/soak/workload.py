@@ -1,8 +1,7 @@
-"""What happens to a virtual cluster all day: members, nodes and groups come and go, and some processes stall.
+"""The virtual soak's workload: churn of members, nodes and groups, and process stalls.
 
-The same happens each hour, at the same times, so hours can be compared. Which nodes it happens to is random.
-Half of the nodes are never stopped, so that growth with a node's age shows. A new node has an address and a
-member id that nobody had before. A restarted one keeps both.
+Events are periodic so that hours are comparable, but their targets are random. Half of the nodes never stop,
+which exposes growth with uptime. New nodes get a fresh address and member id; restarted nodes keep both.
 """
 
 from __future__ import annotations
@@ -18,35 +17,35 @@ from sims.engine import Process, Simulation, address_of
 
 CAPABILITIES = b"\x80"
 GROUPS = [f"group-{number}" for number in range(4)]
-"""Groups that are there all day."""
+"""Groups that exist throughout the run."""
 MEMBER_EVERY = 7.0
 """Seconds between two joins or leaves."""
 NODE_EVERY = 300.0
-"""Seconds between two ends of nodes."""
+"""Seconds between node terminations."""
 DOWN = 60.0
-"""Seconds until a node that has ended is followed by another, or by itself."""
+"""Seconds until a terminated node is replaced or restarted."""
 JOB_EVERY = 180.0
-"""Seconds between two groups with new names."""
+"""Seconds between creations of temporary groups."""
 JOB = 600.0
-"""Seconds that such a group lasts."""
+"""Lifetime of a temporary group, in seconds."""
 JOB_MEMBERS = 3
 RETRY = 30.0
-"""Seconds after which a group that could not be deleted is tried again."""
+"""Seconds between attempts to delete a group."""
 STALL_EVERY = 1_700.0
 STALL = 20.0
-"""Seconds that a process stands still, long enough to be declared dead."""
+"""Stall duration in seconds, long enough for the node to be declared dead."""
 
 
 @dataclass(frozen=True, slots=True)
 class Seat:
-    """Where a node runs, and under which member id."""
+    """A node's address and member id."""
 
     address: Address
     member: str
 
 
 class Weather:
-    """Keeps one simulation busy from now on. `tally` counts what was done."""
+    """Generates load for a simulation. `tally` counts the events by kind."""
 
     def __init__(self, simulation: Simulation, nodes: int) -> None:
         self._simulation = simulation
@@ -58,10 +57,10 @@ class Weather:
         for _ in range(nodes):
             self._start(self._new_seat())
         self.steady = list(self._seats)[: (nodes + 1) // 2]
-        """Those that are never ended."""
+        """The processes that are never terminated."""
 
     def begin(self) -> None:
-        """Let it begin."""
+        """Create the groups and schedule the periodic events."""
         for group in GROUPS:
             self._submit(self.steady[0], Create(group), "group created")
         for every, action in (
@@ -106,7 +105,7 @@ class Weather:
             self._submit(process, Join(group, member, CAPABILITIES), "member joined")
 
     def _end_node(self) -> None:
-        """One of those that are not steady: stopped or crashed, with its machine or without, by turns."""
+        """Terminate a node, cycling through graceful stop, process crash and machine loss."""
         mortal = [process for process in self._up() if process not in self.steady]
         if not mortal:
             return
@@ -134,7 +133,7 @@ class Weather:
         self.tally["process stalled"] += 1
 
     def _begin_job(self) -> None:
-        """A group that a few members are in for a while."""
+        """Create a temporary group with a few members."""
         self._jobs += 1
         group, up = f"job-{self._jobs}", self._up()
         for process in self._simulation.random.sample(up, min(JOB_MEMBERS, len(up))):
@@ -143,7 +142,7 @@ class Weather:
         self._simulation.after(JOB, self._end_job, group)
 
     def _end_job(self, group: str) -> None:
-        """Empty the group, then delete it; again, if somebody was still in it."""
+        """Empty and delete the group, retrying while it has members."""
         process = self._any()
         state = process.node.state
         if not exists(epoch_of(state.replica, group)):

@@ -1,4 +1,4 @@
-"""The command that measures much at once, in small, and that one change costs the same among many others."""
+"""Tests for the bulk benchmark, and for constant per-operation cost at scale."""
 
 from __future__ import annotations
 
@@ -19,20 +19,19 @@ from sims.measures.cluster import NOTHING, make_whole, start_nodes
 
 FEW, MANY = 250, 1000
 GROWTH = 1.15
-"""How many times as many calls one of `MANY` may take as one of `FEW`. It is 1.5 and more if all others are
-looked at for each."""
+"""Allowed ratio of calls per operation between `MANY` and `FEW`. A linear scan gives 1.5 or more."""
 
 
-def test_it_prints_what_it_measured() -> None:
+def test_command_prints_all_metrics() -> None:
     options = ["--joins", "20", "--groups", "10", "--streams", "3", "--each", "2"]
     result = CliRunner().invoke(bulk.main, options)
     assert result.exit_code == 0, result.output
     for what in (
-        "20 joins at once, each to a new group",
+        "20 concurrent joins, each to a new group",
         "to 4 groups",
         "open event streams",
         "groups exist",
-        "320 updates a second",
+        "320 updates per second",
         "not converged, of 960 │ 0 │",
     ):
         assert what in " ".join(result.output.split())
@@ -54,7 +53,7 @@ class Cluster(Watcher):
         self.snapshots[process] = snapshot.next(process.node.state, snapshot.sequence + len(events))
 
     def run(self, commands: list[Create | Join]) -> int:
-        """Submit these at once. Returns how many functions are called until all have converged."""
+        """Submit the commands together and return the number of function calls until they converge."""
         profile = cProfile.Profile()
         profile.enable()
         for command in commands:
@@ -79,16 +78,16 @@ class Cluster(Watcher):
     ],
     ids=["create groups", "join groups", "join one group"],
 )
-def test_an_operation_costs_the_same_among_many_at_once(command: Callable[[int], Create | Join]) -> None:
+def test_operation_cost_is_independent_of_batch_size(command: Callable[[int], Create | Join]) -> None:
     few, many = (Cluster().run([command(each) for each in range(count)]) for count in (FEW, MANY))
     assert many / MANY <= GROWTH * few / FEW
 
 
-def test_a_join_costs_the_same_where_many_groups_exist() -> None:
+def test_join_cost_is_independent_of_group_count() -> None:
     cluster = Cluster()
 
     def join_some(name: str) -> int:
-        """Joins one after the other: a single one may have a probe beside it, or none."""
+        """Sum over many joins, because a single join may coincide with a probe."""
         return sum(cluster.run([Join(f"{name}-{each}", "a", NOTHING, create=True)]) for each in range(50))
 
     first = join_some("first")

@@ -1,4 +1,4 @@
-"""The command that measures the cost of a datagram, in small: each case is what it says, and has a figure."""
+"""Smoke tests for the per-datagram cost benchmark."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ RINGS = {"clear": None, "sealed": KeyRing([Key(bytes(range(32)))])}
 
 
 @pytest.mark.parametrize("ring", RINGS.values(), ids=RINGS)
-def test_each_case_works_over_and_over_beside_the_others(ring: KeyRing | None) -> None:
+def test_cases_can_be_repeated_and_interleaved(ring: KeyRing | None) -> None:
     scene = Scene(6, ring)
     for _ in range(3):
         for case in CASES.values():
@@ -24,8 +24,12 @@ def test_each_case_works_over_and_over_beside_the_others(ring: KeyRing | None) -
 
 
 @pytest.mark.usefixtures("untraced_test")
-def test_it_prints_what_it_measured() -> None:
+def test_command_prints_all_metrics() -> None:
     result = CliRunner().invoke(main, ["--nodes", "4", "--count", "2", "--runs", "1"])
     assert result.exit_code == 0, result.output
-    for what in (*CASES, "ping in, ack out by sockets, 8 at once", "ping in, ack out by sockets, 1 at once"):
+    for what in (
+        *CASES,
+        "ping in, ack out via sockets, burst of 8",
+        "ping in, ack out via sockets, burst of 1",
+    ):
         assert what in " ".join(result.output.split())

@@ -1,6 +1,6 @@
-"""The hostile test, run small: attacks are counted, and a node that takes in what it should not is found.
+"""Small-scale tests of the attack harness, including its ability to detect vulnerable nodes.
 
-Law: figures must be there and counts must be right; how long anything took is never asserted.
+The tests assert on counts and on the presence of results, never on durations.
 """
 
 from __future__ import annotations
@@ -32,7 +32,7 @@ KEY = Key(bytes(range(32)))
 
 
 async def attack(*names: str, keyed: bool, prefix: tuple[str, ...] = ()) -> dict[str, Figure]:
-    """The figure of each attack, and of the life meanwhile, without what says whether there were keys."""
+    """Run the attacks and return their results, with the encryption prefix removed from each label."""
     found = await measure.measure_hostile(SMALL, lambda text: None, keyed=keyed, names=names, prefix=prefix)
     label = "with keys: " if keyed else "without keys: "
     assert list(found) == [label + each for each in ("before", *names, "meanwhile")]
@@ -45,7 +45,7 @@ def assault(figure: Figure) -> Assault:
 
 
 def faulty(tmp_path: Path, patch: str) -> tuple[str, ...]:
-    """What starts a worker whose code was changed by this line."""
+    """Return a command prefix that starts a worker with `patch` applied."""
     path = tmp_path / "faulty.py"
     path.write_text(
         "import runpy, sys\n"
@@ -73,7 +73,7 @@ pytestmark = pytest.mark.usefixtures("_few_kills")
 
 
 @pytest.mark.long
-async def test_without_keys_attacks_are_counted_and_get_nowhere() -> None:
+async def test_unencrypted_cluster_withstands_attacks() -> None:
     found = await attack("flood, tiny", "questions", "forged source", "replays", keyed=False)
     questions, replays, life = assault(found["questions"]), assault(found["replays"]), found["meanwhile"]
     assert questions.sound, questions.broken
@@ -97,7 +97,7 @@ async def test_without_keys_attacks_are_counted_and_get_nowhere() -> None:
 
 @pytest.mark.long
 @pytest.mark.usefixtures("_no_network")
-async def test_without_a_network_of_its_own_a_relay_records_what_is_replayed() -> None:
+async def test_relay_records_traffic_when_namespaces_are_unavailable() -> None:
     found = await attack("misshapen", "forged source", "connections", "replays", keyed=True)
     misshapen, replays = assault(found["misshapen"]), assault(found["replays"])
     assert misshapen.sound, misshapen.broken
@@ -108,13 +108,13 @@ async def test_without_a_network_of_its_own_a_relay_records_what_is_replayed() -
     assert connections.returned_bytes == 0 < connections.sent_bytes
     assert replays.sound, replays.broken
     assert {"for another", "own datagram"} <= replays.refused.keys()
-    # What comes through a relay and not from its sender's home may have been refused when it was first sent.
+    # A relayed datagram has the wrong source address, so its original may have been rejected too.
     assert {"replayed", "elsewhere"} & replays.refused.keys()
 
 
 @pytest.mark.long
 @pytest.mark.usefixtures("_no_network")
-async def test_a_node_that_takes_replays_in_is_found(tmp_path: Path) -> None:
+async def test_node_that_accepts_replays_is_detected(tmp_path: Path) -> None:
     patch = "\n".join(
         (
             "Window.has_seen = lambda *arguments: False",
@@ -123,13 +123,13 @@ async def test_a_node_that_takes_replays_in_is_found(tmp_path: Path) -> None:
     )
     prefix = faulty(tmp_path, patch)
     replays = assault((await attack("replays", keyed=True, prefix=prefix))["replays"])
-    assert any("has taken in" in each for each in replays.broken), replays.broken
+    assert any(" accepted " in each for each in replays.broken), replays.broken
     assert not replays.sound
 
 
 @pytest.mark.long
 @pytest.mark.usefixtures("_no_network")
-async def test_a_node_that_answers_strangers_at_length_is_found(tmp_path: Path) -> None:
+async def test_node_that_amplifies_traffic_is_detected(tmp_path: Path) -> None:
     patch = "\n".join(
         ("DatagramFilter._needs_proof = lambda *arguments: False", "Outbox.limit = lambda *arguments: None")
     )
@@ -137,10 +137,10 @@ async def test_a_node_that_answers_strangers_at_length_is_found(tmp_path: Path) 
     assert any("bytes and got" in each for each in questions.broken), questions.broken
 
 
-# What strangers write.
+# Packet builders.
 
 
-def test_nothing_misshapen_is_opened_by_anybody() -> None:
+def test_malformed_datagrams_are_always_rejected() -> None:
     for key in (None, KEY):
         ring = None if key is None else KeyRing([key])
         pen, seal = Pen("c", key, random.Random(1)), make_seal("c", ring, bytes)
@@ -152,7 +152,7 @@ def test_nothing_misshapen_is_opened_by_anybody() -> None:
         assert {"size", "version"} < reasons
 
 
-def test_without_keys_questions_are_well_formed_and_with_keys_nobody_opens_them() -> None:
+def test_attacker_requests_decode_only_without_encryption() -> None:
     others = [an_id(number) for number in range(5)]
     plain = Pen("c", None, random.Random(1))
     keyed, seal = Pen("c", KEY, random.Random(1)), make_seal("c", KeyRing([KEY]), bytes)
@@ -168,20 +168,20 @@ def test_without_keys_questions_are_well_formed_and_with_keys_nobody_opens_them(
     assert reasons == {"not sealed", "unknown key", "forged"}
 
 
-def test_a_flood_has_datagrams_of_one_size() -> None:
+def test_flood_datagrams_have_the_requested_size() -> None:
     chance = random.Random(1)
     for size in (24, DATAGRAM_BYTES):
         assert {len(flood_of(size, KEY, chance)) for _ in range(100)} == {size}
 
 
-def test_a_packet_names_the_source_that_was_asked_for() -> None:
+def test_raw_packet_carries_the_requested_source_address() -> None:
     forged = packet(Address("10.0.0.1", 5353), Address("10.0.0.2", 7946), b"x")
     assert (forged[12:16], forged[16:20]) == (bytes((10, 0, 0, 1)), bytes((10, 0, 0, 2)))
     assert forged[20:28] == bytes.fromhex("14e9 1f0a 0009 0000")
     assert forged[28:] == b"x"
 
 
-def test_what_comes_back_is_counted_where_it_was_sent_from() -> None:
+def test_source_counts_sent_and_received_traffic() -> None:
     here, there = (udp(None, Address("127.0.0.1", 0)) for _ in range(2))
     with there:
         source = Source(here, Address(*here.getsockname()), None)
@@ -192,7 +192,7 @@ def test_what_comes_back_is_counted_where_it_was_sent_from() -> None:
         source.close()
 
 
-def test_a_bound_that_is_broken_is_said_and_not_sound() -> None:
+def test_violated_limit_is_reported_as_a_failure() -> None:
     figure = Assault(1, 60, 1, 61, {"unproved": 1}, ["10.0.0.1:9 sent 60 bytes and got 61"])
     assert not figure.sound
     ((_, value, remark),) = rows({"without keys: questions": figure})
@@ -200,6 +200,6 @@ def test_a_bound_that_is_broken_is_said_and_not_sound() -> None:
     assert remark == "refused: unproved 1; BROKEN: 10.0.0.1:9 sent 60 bytes and got 61"
 
 
-def test_the_option_takes_its_seconds_and_bound() -> None:
+def test_hostile_options_set_duration_and_bound() -> None:
     options = parse(["--hostile", "--seconds", "5", "--bound", "2"])
     assert (options.phases, options.seconds, options.bound) == (("hostile",), 5, 2)

@@ -1,6 +1,6 @@
-"""The loopback benchmark, run small: every phase takes figures, and a callback that is missed or false shows.
+"""Small-scale tests of the loopback benchmark, including detection of missed and spurious callbacks.
 
-Law: figures must be there and counts must be right; how long anything took is never asserted.
+The tests assert on counts and on the presence of results, never on durations.
 """
 
 from __future__ import annotations
@@ -42,7 +42,7 @@ def run(*arguments: str) -> dict[str, Any]:
 
 
 @pytest.mark.parametrize("mode", [(), ("--in-process",)], ids=["processes", "in process"])
-def test_every_phase_takes_its_figures(mode: tuple[str, ...]) -> None:
+def test_every_phase_produces_results(mode: tuple[str, ...]) -> None:
     found = run(*mode)
     figures = found["figures"]
     assert found["sound"]
@@ -63,14 +63,14 @@ def test_every_phase_takes_its_figures(mode: tuple[str, ...]) -> None:
         assert figures["memory"]["rss"] > 0
 
 
-def test_a_start_is_repeated_from_nothing() -> None:
+def test_runs_option_repeats_the_cold_start() -> None:
     figures = run("--in-process", "--phases", "start", "--runs", "2")["figures"]
     assert set(figures) == {"start"}
     assert len(figures["start"]["runs"]) == 2
 
 
 @pytest.mark.long
-def test_a_flood_is_counted_and_costs_no_callback() -> None:
+def test_flood_is_counted_and_causes_no_missed_callbacks() -> None:
     figure = run("--flood", "2", "--rate", "1000")["figures"]["flood"]
     assert figure["sound"]
     assert figure["sent"] > 0
@@ -80,8 +80,8 @@ def test_a_flood_is_counted_and_costs_no_callback() -> None:
 
 
 @pytest.mark.long
-def test_a_rotation_is_noticed_by_nobody_and_ends_the_old_key() -> None:
-    # With short timeouts, a busy machine alone would make suspects.
+def test_rotation_retires_the_old_key_without_disruption() -> None:
+    # With short timeouts, load on the test machine could cause suspicions.
     found = run("--rotate", "--nodes", "4", "--preset=wan")
     figure = found["figures"]["rotation"]
     assert found["sound"]
@@ -116,12 +116,12 @@ SMOOTH = Rotation(
     ],
     ids=str,
 )
-def test_a_rotation_that_somebody_noticed_is_not_sound(changes: dict[str, Any]) -> None:
+def test_disruptive_or_incomplete_rotation_fails(changes: dict[str, Any]) -> None:
     assert SMOOTH.sound
     assert not replace(SMOOTH, **changes).sound
 
 
-def test_a_flood_goes_to_this_machine_only() -> None:
+def test_flooder_rejects_non_loopback_targets() -> None:
     with pytest.raises(SystemExit, match="loopback"):
         flood(("192.0.2.1", 9), 1, 0.01, b"")
 
@@ -130,7 +130,7 @@ def record(observer: str, kind: str, subject: str, at: float = 1.0) -> Record:
     return Record(observer, kind, subject, at, converged=True)
 
 
-async def test_a_missed_callback_is_counted() -> None:
+async def test_missed_callback_is_counted() -> None:
     ledger = Ledger()
     change = ledger.expect("joined", "c", ["a", "b"])
     ledger.take(record("a", "joined", "c", at=3.0))
@@ -140,7 +140,7 @@ async def test_a_missed_callback_is_counted() -> None:
     assert (rounds.missed, rounds.max, rounds.sound) == (1, 2.0, False)
 
 
-async def test_the_last_callback_ends_the_waiting() -> None:
+async def test_change_completes_on_the_last_callback() -> None:
     ledger = Ledger()
     change = ledger.expect("left", "c", ["a", "b"])
     ledger.take(record("b", "left", "c", at=5.0))
@@ -150,7 +150,7 @@ async def test_the_last_callback_ends_the_waiting() -> None:
     assert ledger.unexpected == []
 
 
-def test_doubled_and_false_callbacks_are_unexpected() -> None:
+def test_duplicate_and_spurious_callbacks_are_unexpected() -> None:
     ledger = Ledger()
     ledger.expect("joined", "c", ["a"])
     stray = [record("a", "joined", "c"), record("b", "joined", "c"), record("a", "failed", "c")]
@@ -159,7 +159,7 @@ def test_doubled_and_false_callbacks_are_unexpected() -> None:
     assert ledger.unexpected == stray
 
 
-async def test_the_end_of_the_workers_is_no_part_of_the_measurement(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_worker_teardown_is_not_recorded(monkeypatch: pytest.MonkeyPatch) -> None:
     reported = trio.Event()
     take, end = Ledger.take, WorkerProcess.end
 
@@ -182,7 +182,7 @@ async def test_the_end_of_the_workers_is_no_part_of_the_measurement(monkeypatch:
     assert cluster.ledger.records == before
 
 
-def test_only_accusations_of_the_well_are_false() -> None:
+def test_only_accusations_against_healthy_nodes_are_false() -> None:
     ledger = Ledger()
     ledger.gone.add("dead")
     ledger.take(record("a", "node suspected", "dead"))
@@ -191,27 +191,27 @@ def test_only_accusations_of_the_well_are_false() -> None:
     assert ledger.false_accusations("node failed") == 0
 
 
-def test_quantiles_are_of_the_nearest_rank() -> None:
+def test_quantile_uses_nearest_rank() -> None:
     values = [float(each) for each in range(101)]
     assert [quantile(values, share) for share in (0, 0.5, 0.99, 1)] == [0, 50, 99, 100]
     assert quantile([], 0.5) is None
 
 
-def test_a_start_that_was_given_up_has_no_median() -> None:
+def test_timed_out_start_has_no_median() -> None:
     start = Start.of([0.5, None], [0.1, 0.2])
     assert (start.sound, start.median) == (False, None)
     assert rows({"start": start}) == [
         (
-            "all see all after a mass start",
+            "mass start → full discovery",
             "median never",
-            "runs 500.0 ms never; processor time 100.0 ms 200.0 ms",
+            "runs 500.0 ms never; CPU time 100.0 ms 200.0 ms",
         )
     ]
-    assert verdict({"start": start}) == "not sound: all see all after a mass start"
+    assert verdict({"start": start}) == "not sound: mass start → full discovery"
     assert verdict({"start": Start.of([0.5], [0.1])}) == "sound"
 
 
-def test_phases_come_in_their_order_and_faults_by_their_option() -> None:
+def test_options_select_phases_in_canonical_order() -> None:
     assert parse([]).phases == CLUSTER_PHASES
     assert parse(["--phases", "kill,start"]).phases == ("start", "kill")
     assert parse(["--rotate"]).phases == ("rotation",)
@@ -221,11 +221,9 @@ def test_phases_come_in_their_order_and_faults_by_their_option() -> None:
 
 @pytest.mark.parametrize(
     ("arguments", "word"),
-    [("--nodes 1", "at least 2"), ("--rounds 0", "above 0"), ("--phases sleep", "no phase sleep")],
+    [("--nodes 1", "at least 2"), ("--rounds 0", "above 0"), ("--phases sleep", "unknown phase sleep")],
 )
-def test_options_that_make_no_sense_are_refused(
-    arguments: str, word: str, capsys: pytest.CaptureFixture[str]
-) -> None:
+def test_invalid_options_are_rejected(arguments: str, word: str, capsys: pytest.CaptureFixture[str]) -> None:
     with pytest.raises(SystemExit):
         parse(arguments.split())
     assert word in capsys.readouterr().err

@@ -1,4 +1,4 @@
-"""The measurement of tooz partitioners: a short run of each kind, with real processes."""
+"""Short runs of the tooz partitioner benchmarks with real processes."""
 
 from __future__ import annotations
 
@@ -17,25 +17,25 @@ from sims.partitioner.seed import running_seed
 CHANCE = 1
 
 
-async def test_the_others_take_over_from_one_that_was_killed() -> None:
+async def test_survivors_take_over_from_a_killed_member() -> None:
     with running_seed() as seed:
         found = await failover(f"gossip://{seed}?preset=local", 0.05, 2, random.Random(CHANCE), Progress())
     assert found.troubles == ()
     assert found.table.rows[0][0] == 2, "runs"
 
 
-async def test_rings_are_right_after_churn() -> None:
+async def test_rings_converge_after_churn() -> None:
     with running_seed() as seed:
         found = await churn(f"gossip://{seed}?preset=local", 0.05, 4, random.Random(CHANCE), Progress())
     assert found.troubles == ()
     assert "right" in found.table.rows[0]
 
 
-async def test_a_member_that_ends_by_itself_is_a_trouble(capfd: pytest.CaptureFixture[str]) -> None:
+async def test_unexpected_member_exit_is_reported(capfd: pytest.CaptureFixture[str]) -> None:
     async with open_crew("gossip://127.0.0.1:1?join_timeout=0.2", 0.05) as crew:
         member: Member = await crew.join()
-        assert await crew.agree() is not None, "nobody is left"
-        assert troubles([member]) == [f"{member.name} has ended with status 1"]
+        assert await crew.agree() is not None, "an empty group should agree trivially"
+        assert troubles([member]) == [f"{member.name} exited with status 1"]
     assert "no answer" in capfd.readouterr().err
 
 
@@ -45,12 +45,12 @@ async def test_a_member_that_ends_by_itself_is_a_trouble(capfd: pytest.CaptureFi
         ("import sys; sys.stdin.read()", []),
         (
             "import sys; sys.stdin.read(); sys.exit(3)",
-            ["member-1 was asked to stop and has ended with status 3"],
+            ["member-1 was asked to stop and exited with status 3"],
         ),
-        ("import time; time.sleep(1000)", ["member-1 was asked to stop and has not ended in 0.2 s"]),
+        ("import time; time.sleep(1000)", ["member-1 was asked to stop but did not exit within 0.2 s"]),
     ],
 )
-async def test_a_member_that_does_not_stop_well_is_a_trouble(
+async def test_unclean_member_shutdown_is_reported(
     program: str, found: list[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     open_process = trio.lowlevel.open_process
@@ -59,7 +59,7 @@ async def test_a_member_that_does_not_stop_well_is_a_trouble(
         return await open_process([sys.executable, "-c", program], **settings)
 
     monkeypatch.setattr(trio.lowlevel, "open_process", open_other)
-    if "not ended" in str(found):
+    if "did not exit" in str(found):
         monkeypatch.setattr("sims.partitioner.crew.LIMIT", 0.2)
     async with open_crew("gossip://", 0.05) as crew:
         await crew.stop(await crew.join())

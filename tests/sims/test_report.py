@@ -1,6 +1,6 @@
-"""The report: the page has what the results have, and the film in it plays in a real browser.
+"""Tests for the report's contents and for its animation in a real browser.
 
-Law: a browser is asked only about what it shows, and waited for with a limit.
+Browser tests inspect only visible output, and every wait has a timeout.
 """
 
 from __future__ import annotations
@@ -50,22 +50,22 @@ def film() -> Film:
     return filmed(SEED)
 
 
-# The film.
+# The recording.
 
 
 def held_at(film: Film, time: int) -> dict[int, tuple[int, str, int, int]]:
-    """What each running node holds: state, statuses, members seen, settled."""
+    """Return each running node's state id, peer statuses, member count and convergence flag."""
     conditions = {node: what for at, node, what in film.conditions if at <= time}
     notes = {note[1]: note[2:] for note in film.held if note[0] <= time}
     return {node: note for node, note in notes.items() if conditions[node] != "down"}
 
 
 def chapter(film: Film, start: str) -> int:
-    """When a part begins."""
+    """Return the start time of a chapter."""
     return next(at for at, title in film.chapters if title.startswith(start))
 
 
-def test_the_film_is_in_the_order_of_time(film: Film) -> None:
+def test_recording_is_chronological(film: Film) -> None:
     for track in (film.chapters, film.sides, film.conditions, film.held, film.told, film.datagrams):
         times = [note[0] for note in track]
         assert times, film.seed
@@ -75,55 +75,55 @@ def test_the_film_is_in_the_order_of_time(film: Film) -> None:
     assert all(arrives == LOST or sent < arrives for sent, arrives, *_ in film.datagrams)
 
 
-def test_the_film_notes_no_state_twice(film: Film) -> None:
+def test_recording_omits_unchanged_states(film: Film) -> None:
     for node in range(NODES):
         notes = [note[2:] for note in film.held if note[1] == node]
         assert all(one != next_ for one, next_ in pairwise(notes)), film.nodes[node]
 
 
-def test_the_film_shows_every_kind_of_datagram(film: Film) -> None:
+def test_recording_includes_every_datagram_kind(film: Film) -> None:
     kinds = Counter(KINDS[kind] for *_, kind in film.datagrams)
     assert all(kinds[kind] > 10 for kind in KINDS), kinds
 
 
-def test_the_film_shows_each_part(film: Film) -> None:
+def test_recording_shows_each_chapter(film: Film) -> None:
     stall, refute, part = (
-        chapter(film, start) for start in ("node-4 stalls", "node-4 goes", "The network p")
+        chapter(film, start) for start in ("node-4 stalls", "node-4 resumes", "The network p")
     )
     heal = chapter(film, "The network heals")
-    assert all(note[1][7] == "d" for note in held_at(film, stall).values()), "the crash is known"
+    assert all(note[1][7] == "d" for note in held_at(film, stall).values()), "the crash was not detected"
     others = {node: note for node, note in held_at(film, refute).items() if node != 3}
-    assert all(note[1][3] == "s" for note in others.values()), "all suspect the stalled node"
-    assert all(note[1][3] == "a" for note in held_at(film, part).values()), "it has refuted"
-    assert not any(note[3][3] == "d" for note in film.held if note[0] < part), "nobody took it for dead"
+    assert all(note[1][3] == "s" for note in others.values()), "all peers should suspect the stalled node"
+    assert all(note[1][3] == "a" for note in held_at(film, part).values()), "the suspicion was not refuted"
+    assert not any(note[3][3] == "d" for note in film.held if note[0] < part), "stall caused a false death"
     parted = held_at(film, heal)
     one, other = (
         {note for node, note in parted.items() if (node < FIRST_SIDE) is side} for side in (True, False)
     )
-    assert len(one) == len(other) == 1, "each side holds one state, settled"
+    assert len(one) == len(other) == 1, "each side should converge to one state"
     assert one.isdisjoint(other)
     lost = [
         source
         for sent, arrives, source, target, _ in film.datagrams
         if arrives == LOST and part < sent < heal
     ]
-    assert lost, "datagrams are lost between the sides"
+    assert lost, "the partition should drop datagrams"
     at_rest = set(held_at(film, film.end).values())
-    # Eight have joined, one of them has crashed, one left, and a ninth joined.
+    # Eight members joined, one crashed, one left, and a ninth joined.
     assert {(note[1].replace("a", ""), note[2], note[3]) for note in at_rest} == {("d", 7, 1)}
     assert len(at_rest) == 1
     assert len(held_at(film, film.end)) == NODES - 1
-    assert film.told[-1][0] > heal, "settled changes are told after the heal"
+    assert film.told[-1][0] > heal, "no converged event was delivered after healing"
 
 
-def test_the_film_shows_what_befalls_processes(film: Film) -> None:
+def test_recording_tracks_pauses_and_crashes(film: Film) -> None:
     course = {node: [what for _, each, what in film.conditions if each == node] for node in range(NODES)}
     assert course.pop(3) == ["up", "paused", "up"]
     assert course.pop(7) == ["up", "down"]
     assert all(each == ["up"] for each in course.values())
 
 
-def test_the_camera_changes_nothing(film: Film) -> None:
+def test_recording_does_not_affect_the_run(film: Film) -> None:
     titles: list[str] = []
     simulation = Simulation(SEED, line=LINE)
     Scenario(simulation, titles.append).play()
@@ -131,7 +131,7 @@ def test_the_camera_changes_nothing(film: Film) -> None:
     assert titles == [title for _, title in film.chapters]
 
 
-def test_one_seed_gives_one_film(film: Film) -> None:
+def test_recording_is_deterministic(film: Film) -> None:
     code = f"from sims.report.scenario import filmed; print(filmed({SEED}).json())"
     done = subprocess.run(
         [sys.executable, "-c", code],
@@ -151,7 +151,7 @@ def test_one_seed_gives_one_film(film: Film) -> None:
 
 @pytest.fixture(scope="module")
 def results(tmp_path_factory: pytest.TempPathFactory) -> Path:
-    """A results folder with one whole run."""
+    """A results folder with one complete run."""
     folder = tmp_path_factory.mktemp("results")
     EXPERIMENT.carry_out(Scale(quick=True, seed=1), Where(), folder / "tiny")
     return folder
@@ -163,13 +163,15 @@ def found(results: Path, monkeypatch: pytest.MonkeyPatch) -> list[Found]:
     return find(results, ["tiny"])[0]
 
 
-def test_what_is_there_and_what_is_missing(results: Path, found: list[Found], tmp_path: Path) -> None:
+def test_find_distinguishes_complete_interrupted_and_absent_runs(
+    results: Path, found: list[Found], tmp_path: Path
+) -> None:
     shutil.copytree(results / "tiny", tmp_path / "broken")
     (tmp_path / "broken" / RUN).rename(tmp_path / "broken" / CASES)
     shutil.copytree(results / "tiny", tmp_path / "whole")
     whole, missing = find(tmp_path, ["whole", "broken", "absent"])
     assert [each.experiment.name for each in whole] == ["whole"]
-    assert missing == [Missing("broken", "broken off"), Missing("absent", "not run")]
+    assert missing == [Missing("broken", "interrupted"), Missing("absent", "not run")]
     assert [each.command for each in missing] == [
         "python -m sims.experiments.broken --resume",
         "python -m sims.experiments.absent",
@@ -181,7 +183,7 @@ def test_what_is_there_and_what_is_missing(results: Path, found: list[Found], tm
 
 
 @pytest.mark.parametrize("damage", ["{}", "no json", "[]"])
-def test_a_run_that_cannot_be_read_is_named(
+def test_unreadable_run_is_named_in_the_error(
     found: list[Found], results: Path, tmp_path: Path, damage: str
 ) -> None:
     shutil.copytree(results / "tiny", tmp_path / "tiny")
@@ -191,12 +193,12 @@ def test_a_run_that_cannot_be_read_is_named(
     outcome = CliRunner().invoke(command.main, ["--results", str(tmp_path), "--out", str(out)])
     assert not out.exists()
     assert outcome.exit_code == 1
-    assert f"{tmp_path / NAMES[0]} holds no run that this version can read" in outcome.output
+    assert f"cannot read the results in {tmp_path / NAMES[0]}" in outcome.output
     assert f"Run it again: python -m sims.experiments.{NAMES[0]}" in outcome.output
 
 
 class Elements(HTMLParser):
-    """The elements of a page with their attributes, its text, and whether each one is closed."""
+    """Collects a page's elements and text, and checks that every element is closed."""
 
     VOID = frozenset({"meta", "link", "br", "img", "input"})
 
@@ -211,7 +213,7 @@ class Elements(HTMLParser):
 
     def handle_starttag(self, tag: str, attrs: list[tuple[str, str | None]]) -> None:
         self.elements.append((tag, dict(attrs)))
-        # The shapes of the legend's samples are made by the script, so every element here has its end.
+        # The script creates the legend's SVG shapes, so there are no self-closing tags here.
         if tag not in self.VOID:
             self._open.append(tag)
 
@@ -222,7 +224,7 @@ class Elements(HTMLParser):
         self.text += data
 
 
-def test_the_page_has_tables_plots_commands_and_gaps(found: list[Found], film: Film) -> None:
+def test_page_lists_tables_plots_commands_and_missing_runs(found: list[Found], film: Film) -> None:
     text = page(found, [Missing("swim", "not run")], film)
     read = Elements(text)
     for part in (
@@ -230,7 +232,7 @@ def test_the_page_has_tables_plots_commands_and_gaps(found: list[Found], film: F
         "A note.",
         "A start <small>",
         "Second paragraph.",
-        "Beside: nobody & nothing",
+        "Compared with: nobody & nothing",
         "python -m sims.experiments.tiny --quick --seed 1",
         "CPython",
         "swim, not run",
@@ -243,7 +245,7 @@ def test_the_page_has_tables_plots_commands_and_gaps(found: list[Found], film: F
     assert [plot.partition(",")[0] for plot in plots] == ["data:image/svg+xml;base64"]
 
 
-def test_the_page_loads_nothing(found: list[Found], film: Film) -> None:
+def test_page_loads_no_external_resources(found: list[Found], film: Film) -> None:
     read = Elements(page(found, [], film))
     for tag, attributes in read.elements:
         for name in ("src", "href", "srcset", "data", "action", "poster"):
@@ -256,14 +258,14 @@ def test_the_page_loads_nothing(found: list[Found], film: Film) -> None:
     assert "default-src 'none'" in str(policies[0])
 
 
-def test_a_film_cannot_end_its_script(film: Film) -> None:
+def test_recording_cannot_close_its_script_element(film: Film) -> None:
     text = page([], [], replace(film, chapters=((0, "</script><b>"),)))
     assert "</script><b>" not in text
     record = text.partition('id="record">')[2].partition("</script>")[0]
     assert json.loads(record)["chapters"] == [[0, "</script><b>"]]
 
 
-def test_the_command_writes_the_page(tmp_path: Path) -> None:
+def test_command_writes_the_page(tmp_path: Path) -> None:
     out = tmp_path / "page.html"
     outcome = CliRunner().invoke(command.main, ["--results", str(tmp_path), "--out", str(out), "--seed", "3"])
     assert outcome.exit_code == 0, outcome.output
@@ -272,7 +274,7 @@ def test_the_command_writes_the_page(tmp_path: Path) -> None:
     assert "12 nodes with seed 3" in out.read_text("utf-8")
 
 
-def test_the_command_fills_the_document(
+def test_command_fills_the_document(
     found: list[Found], results: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.chdir(tmp_path)
@@ -299,13 +301,13 @@ def test_the_command_fills_the_document(
 @pytest.mark.parametrize(
     ("text", "complaint"),
     [
-        ("", "no place for"),
-        ("<!-- tables: swim -->\n", "do not pair"),
-        ("<!-- end -->\n<!-- tables: swim -->\n", "do not pair"),
-        ("<!-- tables: swim -->\n<!-- tables: rapid -->\n<!-- end -->\n<!-- end -->\n", "do not pair"),
+        ("", "no markers for"),
+        ("<!-- tables: swim -->\n", "unbalanced"),
+        ("<!-- end -->\n<!-- tables: swim -->\n", "unbalanced"),
+        ("<!-- tables: swim -->\n<!-- tables: rapid -->\n<!-- end -->\n<!-- end -->\n", "unbalanced"),
     ],
 )
-def test_a_document_without_its_markers_is_left_alone(
+def test_document_with_invalid_markers_is_left_unchanged(
     found: list[Found], results: Path, tmp_path: Path, text: str, complaint: str
 ) -> None:
     shutil.copytree(results / "tiny", tmp_path / "swim")
@@ -317,7 +319,7 @@ def test_a_document_without_its_markers_is_left_alone(
     assert document.read_text() == text
 
 
-def test_the_results_document_has_a_place_for_every_experiment() -> None:
+def test_results_document_has_markers_for_every_experiment() -> None:
     text = (ROOT / "docs" / "results.md").read_text("utf-8")
     assert names_in(text) == list(NAMES)
 
@@ -326,7 +328,7 @@ def test_the_results_document_has_a_place_for_every_experiment() -> None:
 
 
 class Player:
-    """The page in Chromium, as its reader sees it."""
+    """Drives the report page in Chromium."""
 
     def __init__(self, browser: webdriver.Chrome, url: str) -> None:
         self.browser = browser
@@ -348,7 +350,7 @@ class Player:
 
     @property
     def picture(self) -> str:
-        """What the canvas shows."""
+        """The canvas contents as a data URL."""
         return str(self.browser.execute_script("return document.getElementById('stage').toDataURL()"))
 
     @property
@@ -360,10 +362,10 @@ class Player:
         return rows
 
     def wait_past(self, time: int) -> None:
-        WebDriverWait(self.browser, WAIT, 0.02).until(lambda _: self.time > time, f"stays at {self.time} ms")
+        WebDriverWait(self.browser, WAIT, 0.02).until(lambda _: self.time > time, f"stuck at {self.time} ms")
 
     def frames(self, count: int = 10) -> None:
-        """Let the browser draw so many times."""
+        """Wait for `count` animation frames."""
         self.browser.execute_async_script(
             "let left = arguments[0], done = arguments[1];"
             "(function next() { if (left-- > 0) requestAnimationFrame(next); else done(); })()",
@@ -371,7 +373,7 @@ class Player:
         )
 
     def complaints(self) -> list[str]:
-        """What went wrong, as the browser's console has it."""
+        """Return the errors in the browser console."""
         return complaints(self.browser)
 
 
@@ -390,7 +392,7 @@ def test_play_and_pause(player: Player) -> None:
     player.open(motion="reduce")
     button = player.find("play")
     player.frames()
-    assert (button.text, player.time) == ("Play", 0), "with reduced motion it waits to be started"
+    assert (button.text, player.time) == ("Play", 0), "reduced motion should disable autoplay"
     button.click()
     assert button.text == "Pause"
     player.wait_past(0)
@@ -404,40 +406,40 @@ def test_play_and_pause(player: Player) -> None:
     assert player.complaints() == []
 
 
-def test_it_plays_by_itself(player: Player) -> None:
+def test_animation_plays_automatically(player: Player) -> None:
     player.open()
     assert player.find("play").text == "Pause"
     player.wait_past(0)
     assert player.complaints() == []
 
 
-def test_the_scrubber_leads_to_the_state_of_its_time(player: Player, film: Film) -> None:
+def test_scrubber_shows_the_state_at_the_selected_time(player: Player, film: Film) -> None:
     player.open(motion="reduce")
     player.browser.find_element("css selector", "#table summary").click()
     blank = player.picture
-    player.find("scrubber").click()  # in its middle
+    player.find("scrubber").click()  # at the midpoint
     time = int(str(player.find("scrubber").get_property("value")))
     assert abs(time - film.end / 2) <= film.end / 50
-    assert player.time == time, "which is a multiple of 50 ms"
+    assert player.time == time, "the displayed time should match the scrubber"
     assert player.picture != blank
     expected = shown(film, time)
     assert player.table == expected
-    assert {row[4] for row in expected} != {str(NODES - 1)}, "the partition shows"
+    assert {row[4] for row in expected} != {str(NODES - 1)}, "the partition should be visible"
     title = [title for at, title in film.chapters if at <= time][-1]
     assert player.find("chapter").text == title
     running = [row for row in expected if row[2] != "–"]
     states = len({row[2] for row in running})
     assert player.find("facts").text.startswith(
-        f"{len(running)} of {NODES} nodes run, and hold {states} different state"
+        f"{len(running)} of {NODES} nodes are running, with {states} different state"
     )
     player.frames()
-    assert player.time == time, "it does not play on"
+    assert player.time == time, "scrubbing should not start playback"
     assert player.complaints() == []
 
 
 def test_datagrams_move(player: Player, film: Film) -> None:
     changes = [note[0] for track in (film.held, film.told, film.conditions, film.sides) for note in track]
-    # When nothing else has changed for long, a datagram is under way, and not where a node covers it.
+    # Find a time with no recent state change and a datagram in flight that no node obscures.
     time = next(
         time
         for time in range(1000, film.end, 50)
@@ -458,11 +460,11 @@ def test_datagrams_move(player: Player, film: Film) -> None:
     assert player.time == time + 50
     assert player.picture != picture
     scrubber.send_keys(Keys.ARROW_LEFT)
-    assert player.picture == picture, "what is shown depends on the time alone"
+    assert player.picture == picture, "rendering should depend only on the time"
 
 
 def shown(film: Film, time: int) -> list[list[str]]:
-    """The table of the states at a time."""
+    """Return the expected state table at `time`."""
     held = held_at(film, time)
     conditions = {node: what for at, node, what in film.conditions if at <= time}
     return [
@@ -480,7 +482,7 @@ def _cells(state: int, statuses: str, members: int, settled: int) -> list[str]:
     ]
 
 
-def test_the_keyboard_is_enough(player: Player, film: Film) -> None:
+def test_player_is_operable_by_keyboard(player: Player, film: Film) -> None:
     player.open(motion="reduce")
     scrubber, stage = player.find("scrubber"), player.find("stage")
     scrubber.send_keys(Keys.END)
@@ -502,7 +504,7 @@ def test_the_keyboard_is_enough(player: Player, film: Film) -> None:
     assert player.complaints() == []
 
 
-def test_it_stops_at_its_end_and_begins_anew(player: Player, film: Film) -> None:
+def test_playback_stops_at_the_end_and_can_restart(player: Player, film: Film) -> None:
     player.open(motion="reduce")
     Select(player.find("speed")).select_by_visible_text("4")
     player.find("scrubber").send_keys(Keys.END, Keys.ARROW_LEFT)
@@ -516,19 +518,19 @@ def test_it_stops_at_its_end_and_begins_anew(player: Player, film: Film) -> None
 
 
 @pytest.mark.parametrize("width", [360, 1000])
-def test_it_fits_the_screen(player: Player, width: int) -> None:
+def test_page_fits_the_viewport(player: Player, width: int) -> None:
     player.open(motion="reduce", width=width, height=740)
     assert player.browser.execute_script("return document.documentElement.scrollWidth") <= width
     assert player.browser.execute_script("return document.querySelector('img.plot').naturalWidth") > 0
     stage = player.find("stage").size
     assert stage["width"] == stage["height"] > 300
     for button in player.browser.find_elements("css selector", "#controls button, #controls select"):
-        assert button.size["height"] >= 44, "wide enough for a finger"
+        assert button.size["height"] >= 44, "touch target is too small"
     assert player.complaints() == []
 
 
-def test_a_page_in_no_folder_is_refused_before_the_work(tmp_path: Path) -> None:
+def test_missing_output_folder_is_rejected_early(tmp_path: Path) -> None:
     out = tmp_path / "absent" / "report.html"
     outcome = CliRunner().invoke(command.main, ["--results", str(tmp_path), "--out", str(out)])
     assert outcome.exit_code == 2
-    assert "there is no folder" in outcome.output
+    assert "does not exist" in outcome.output

@@ -1,7 +1,4 @@
-"""The soak in small: quick forms of both kinds are sound, and whatever grows is found and named.
-
-Law: every bound that the soak holds is broken here once, and must be named.
-"""
+"""Short soak tests. Every check is also violated once, to show that it is reported."""
 
 from __future__ import annotations
 
@@ -31,7 +28,7 @@ def verdict(samples: list[float], tolerance: Tolerance = TOLERANCE) -> Verdict:
     return judge("it", samples, tolerance)
 
 
-def test_what_grows_is_found_and_what_swings_is_not() -> None:
+def test_growth_is_detected_but_oscillation_is_not() -> None:
     assert verdict([float(each) for each in range(90)]).grew
     assert not verdict([100.0 + each % 7 for each in range(90)]).grew
     assert not verdict([float(each) for each in range(30)] + [30.0] * 60).grew, "warm-up"
@@ -39,31 +36,31 @@ def test_what_grows_is_found_and_what_swings_is_not() -> None:
     assert verdict([100.0] * 60 + [108.0] * 30).grew
 
 
-def test_a_peak_that_grows_is_found_though_the_median_stays() -> None:
+def test_peak_growth_is_detected_with_a_constant_median() -> None:
     assert verdict([0.0] * 80 + [9.0] + [0.0] * 9).grew
     assert "peak 0, then 9" in verdict([0.0] * 80 + [9.0] + [0.0] * 9).complaint
 
 
-def test_what_has_a_bound_may_fill_up_to_it() -> None:
+def test_bounded_collection_may_fill_to_capacity() -> None:
     bounded = Tolerance(0, 0, 0, 0, bound=89)
     assert not verdict([float(each) for each in range(90)], bounded).grew
     assert verdict([float(each) for each in range(91)], bounded).grew
 
 
-def test_too_few_samples_are_no_verdict() -> None:
+def test_too_few_samples_are_rejected() -> None:
     with pytest.raises(ValueError, match="samples"):
         verdict([1.0] * (LEAST - 1))
 
 
-def test_what_a_sample_does_not_name_is_nothing() -> None:
+def test_missing_sample_values_default_to_zero() -> None:
     assert series_of([{"a": 1.0}, {"b": 2.0}]) == {"a": [1.0, 0.0], "b": [0.0, 2.0]}
 
 
-def test_every_table_of_a_node_is_found_once() -> None:
+def test_each_node_collection_is_counted_once() -> None:
     node = Wire(2).nodes[0]
     tables, size = tables_of(node), bytes_of(node)
     assert tables["state.replica.nodes"] == len(node.state.replica.nodes) == 1
-    assert not any("._replica" in path for path in tables), "shared, and counted before"
+    assert not any("._replica" in path for path in tables), "a shared object was counted twice"
     node.kept = deque([b"1", b"2"])  # type: ignore[attr-defined]
     node.state.replica.groups["nested"] = {"a": [1, 2, 3]}  # type: ignore[assignment]
     grown = tables_of(node)
@@ -73,25 +70,25 @@ def test_every_table_of_a_node_is_found_once() -> None:
     assert bytes_of(node) > size
 
 
-def test_a_short_virtual_soak_is_sound_and_a_leak_in_it_is_named() -> None:
+def test_virtual_soak_reports_only_the_injected_leak() -> None:
     soak = Soak(SHORT)
     node = soak.weather.steady[0].node
     node.unseen = []  # type: ignore[attr-defined]
     soak.run(lambda: node.unseen.append(len(node.unseen)))  # type: ignore[attr-defined]
     assert len(soak.samples) == SHORT.samples
     troubles = soak.troubles()
-    assert len(troubles) == 1, "nothing else grows"
+    assert len(troubles) == 1, "only the injected leak should grow"
     assert troubles[0].startswith("unseen grew")
     tombstones = [sample["tombstones"] for sample in soak.samples]
     gone = soak.weather.tally["group deleted"] + soak.weather.tally["machine lost"]
     assert gone > 0
-    assert any(new < old for old, new in pairwise(tombstones)), "they go, too"
+    assert any(new < old for old, new in pairwise(tombstones)), "tombstones should expire"
     assert "unseen" in {row[0] for row in soak.tables()[0].rows}
     soak.weather.tally.pop("machine lost")
     assert "machine lost" in soak.troubles()[-1]
 
 
-def test_a_table_that_a_node_forgets_to_empty_is_named(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_virtual_soak_names_a_collection_that_is_never_cleared(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(Convergence, "forget", lambda self, group: None)
     soak = Soak(SHORT)
     soak.run()
@@ -102,32 +99,32 @@ def test_a_table_that_a_node_forgets_to_empty_is_named(monkeypatch: pytest.Monke
 @pytest.mark.parametrize(
     ("hours", "status", "said"), [("0.6", 0, "nothing grew"), ("0.2", 1, "never occurred:")]
 )
-def test_the_status_says_how_it_went(hours: str, status: int, said: str) -> None:
+def test_exit_status_reflects_the_result(hours: str, status: int, said: str) -> None:
     arguments = ["virtual", "--hours", hours, "--nodes", "5", "--forget-after", "120", "--seed", "1"]
     result = CliRunner().invoke(main, arguments)
     assert result.exit_code == status, result.output
     assert said in result.output
 
 
-def test_a_virtual_soak_without_a_warm_up_is_refused() -> None:
+def test_virtual_soak_too_short_for_warm_up_is_rejected() -> None:
     result = CliRunner().invoke(main, ["virtual", "--hours", "1"])
     assert result.exit_code == 2
     assert "too short" in result.output
 
 
 @pytest.mark.long
-async def test_a_short_real_soak_harms_nobody() -> None:
+async def test_short_real_soak_passes() -> None:
     found = await real.soak(real.Plan(seconds=4.5, rate=10.0, every=0.5, preset="local"), Progress())
     assert found.changes > 0
     assert [len(samples) for samples in found.samples.values()] == [9] * 5
-    # So short a run is all warm-up: memory may grow in it, and nothing else may be wrong.
+    # Such a short run is all warm-up, so memory may grow, but every other check must pass.
     assert [each for each in found.troubles() if " grew: " not in each] == []
     assert all(sample["blocks"] > 0 for samples in found.samples.values() for sample in samples)
     assert [len(table.rows) for table in found.tables()][1] == 5
 
 
 def a_finding(**changes: list[Any]) -> real.Found:
-    """What a sound run would find, with some series of one process replaced."""
+    """Return the results of a passing run, with some series of one process replaced."""
     found = real.Found(changes=1, cache=[1] * 10)
     for name in found.samples:
         found.samples[name] = [
@@ -143,10 +140,10 @@ def a_finding(**changes: list[Any]) -> real.Found:
     return found
 
 
-def test_a_sound_finding_has_no_trouble() -> None:
+def test_stable_results_pass_all_checks() -> None:
     assert a_finding().troubles() == []
     assert len(a_finding().tables()[0].rows) == 4 * 5
-    assert a_finding(rss=[None] * 30).troubles() == [], "a system that does not tell"
+    assert a_finding(rss=[None] * 30).troubles() == [], "unavailable metrics should be ignored"
 
 
 @pytest.mark.parametrize(
@@ -154,17 +151,17 @@ def test_a_sound_finding_has_no_trouble() -> None:
     [
         ("rss", [40_000 + 100 * number for number in range(30)], "RSS, KiB: node-3 grew"),
         ("blocks", [250_000 + 200 * number for number in range(30)], "allocated blocks: node-3 grew"),
-        ("live", [[5]] * 29 + [[4]], "node-3 did not hold all live in 1 of 30"),
-        ("refused", [0] * 29 + [1], "node-3 refused 1 datagrams"),
+        ("live", [[5]] * 29 + [[4]], "node-3 had an incomplete live set in 1 of 30"),
+        ("refused", [0] * 29 + [1], "node-3 rejected 1 datagrams"),
     ],
 )
-def test_each_bound_of_the_real_soak_is_held(key: str, values: list[Any], said: str) -> None:
+def test_real_soak_enforces_each_limit(key: str, values: list[Any], said: str) -> None:
     (trouble,) = a_finding(**{key: values}).troubles()
     assert trouble.startswith(said)
 
 
-def test_deaths_differences_and_idleness_are_troubles() -> None:
+def test_false_deaths_divergence_and_inactivity_are_reported() -> None:
     found = a_finding()
     found.changes, found.failures = 0, 2
-    found.differences.append("the members of workers are not the same everywhere")
+    found.differences.append("the members of workers differ between nodes")
     assert [each.split()[0] for each in found.troubles()] == ["no", "2", "the"]

@@ -1,4 +1,4 @@
-"""The speed command, in small: it measures a cluster that is whole, and tells the engine from the nodes."""
+"""Smoke tests for the simulator benchmark."""
 
 from __future__ import annotations
 
@@ -7,12 +7,12 @@ from click.testing import CliRunner
 from sims import speed
 
 
-def test_it_prints_what_it_measured() -> None:
+def test_command_prints_all_metrics() -> None:
     result = CliRunner().invoke(speed.main, ["--large", "9", "--nodes", "4", "--seconds", "2"])
     assert result.exit_code == 0, result.output
     assert "start of 9 nodes" in result.output
     assert "4 idle nodes" in result.output
 
 
-def test_the_engine_has_a_part_of_the_time_and_not_all_of_it() -> None:
+def test_engine_time_fraction_is_between_zero_and_one() -> None:
     assert 0 < speed.engine_share(speed.start(6), 5.0) < 1

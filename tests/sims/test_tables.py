@@ -1,4 +1,4 @@
-"""Tables: one value, three looks, and numbers that say no more and no less than they should."""
+"""Tests for table rendering and number formatting."""
 
 from __future__ import annotations
 
@@ -34,7 +34,7 @@ TABLE = Table(
         (100.0, "100"),
     ],
 )
-def test_numbers_are_shown_with_three_digits_or_all_their_units(cell: Cell, text: str) -> None:
+def test_numbers_keep_three_significant_or_all_integer_digits(cell: Cell, text: str) -> None:
     assert shown(cell) == text
 
 
@@ -60,7 +60,7 @@ def test_html_is_escaped() -> None:
     assert html.endswith('<p class="note">Ours is &lt;worse&gt;.</p>')
 
 
-def test_the_terminal_shows_the_same_cells() -> None:
+def test_terminal_shows_the_same_cells() -> None:
     out = io.StringIO()
     Console(file=out, width=100).print(TABLE.rich())
     lines = out.getvalue().splitlines()
@@ -68,6 +68,6 @@ def test_the_terminal_shows_the_same_cells() -> None:
     assert re.search(r"a\|b\s.*1\.23\s.*1,234,567", out.getvalue())
 
 
-def test_a_row_of_another_length_is_refused() -> None:
+def test_row_of_wrong_length_is_rejected() -> None:
     with pytest.raises(ValueError, match=r"table 'T': \(1, 2\) has 2 cells, not 1"):
         Table("T", ("a",), ((1, 2),))

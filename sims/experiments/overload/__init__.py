@@ -1,8 +1,8 @@
-"""Overload: too little processor time for a while, and whether a cluster then becomes quiet again by itself.
+"""Overload: whether a cluster recovers unaided from temporary CPU starvation.
 
-machines.py  processors that are too few or too slow, and the queue of processes that want one
-quiet.py     when a cluster is quiet, and how much it sends before
-run.py       one overload
+machines.py  limited CPUs and their run queue
+quiet.py     recovery criteria and traffic samples
+run.py       one overload scenario
 results.py   tables and plot
 """
 
@@ -16,16 +16,16 @@ from sims.experiments.overload.run import Case, run
 
 START_SECONDS, RUN_SECONDS = 10.0, 30.0
 LIMIT = 300.0
-"""Seconds after the overload in which a cluster must have become quiet."""
+"""Seconds allowed for recovery after the overload."""
 START_SUPPLIES = (10.0, 1.0, 1 / 10, 1 / 30)
 RUN_SUPPLIES = (1 / 10, 1 / 30, 1 / 100)
 MACHINES = ("own", "shared")
 REPEATS = {("start", "all"): 10, ("run", "all"): 8, ("run", "quarter"): 2}
-"""Seeds of each kind. It takes ten times as long to simulate a cluster of which only a quarter is starved."""
+"""Runs per scenario. Starving only a quarter of the nodes takes ten times as long to simulate."""
 
 
 def cases(scale: Scale) -> Sequence[Case]:
-    """Starts and running clusters, all or a quarter starved, on machines of their own or one for all."""
+    """Return cases for starting and running clusters, starved on dedicated or shared machines."""
     sizes = (32,) if scale.quick else (64, 256)
     kinds = (
         *(("start", supply, "all", START_SECONDS) for supply in START_SUPPLIES),
@@ -42,13 +42,13 @@ def cases(scale: Scale) -> Sequence[Case]:
 
 EXPERIMENT = Experiment(
     name="overload",
-    title="Overload, and the way back",
-    source="memberlist HEAD, 256 nodes in one process on two cores, started at once",
+    title="Overload and recovery",
+    source="memberlist HEAD, 256 nodes in one process on two cores, started simultaneously",
     cases=cases,
     run=run,
     tables=tables,
     plot=plot,
-    about="Handling datagrams costs processor time, and there is too little of it: while all start at once "
-    "(10 s), or in a running cluster (30 s), at all nodes or at a quarter of them. Each is throttled alone, "
-    "or all contend for two processors. Counted is the time from the release until the cluster is quiet.",
+    about="All nodes, or a quarter of them, are starved of CPU during a simultaneous start (10 s) or in a "
+    "running cluster (30 s). They are throttled individually or contend for two cores. Measures the "
+    "time from the end of the overload until the cluster is quiet.",
 )

@@ -1,11 +1,10 @@
-"""Machines with too little processor time: a limited number of processors, and a queue for them.
+"""Simulated machines with a limited number of cores and a run queue.
 
-On one machine, as many processes have a turn at a time as it has processors. The others wait, first come,
-first served, and their datagrams wait with them. A turn that costs c seconds keeps its processor for c /
-speed seconds. The rest of that time goes to other programs, or is lost, as with the quota of a control group.
-What a turn sends leaves after its own c seconds.
+Each core runs one turn at a time. Other processes wait in FIFO order, along with their datagrams. A turn that
+costs c seconds occupies its core for c / speed seconds, which models competing programs or a cgroup quota.
+Its datagrams depart after c seconds.
 
-So a process with a machine of its own is throttled alone, and many on one machine compete.
+A process on a dedicated machine is thus throttled independently, while processes on a shared machine compete.
 """
 
 from __future__ import annotations
@@ -17,32 +16,32 @@ from sims.engine import Cost, Process, Simulation, Watcher
 
 
 class Machine:
-    """Some processors, shared by the processes that were put here."""
+    """A set of cores shared by the processes assigned to it."""
 
     __slots__ = ("free", "generation", "processors", "queue", "speed")
 
     def __init__(self, processors: int, speed: float = 1.0) -> None:
         self.processors = processors
         self.speed = speed
-        """Of each processor: at 0.1 a turn keeps one for ten times its cost."""
+        """Relative core speed: at 0.1, a turn occupies a core for ten times its cost."""
         self.free = processors
         self.generation = 0
         self.queue: dict[Process, None] = {}
 
 
 class CrowdedSimulation(Simulation):
-    """A simulation with such machines. Processes that are on none get all the processor time they want."""
+    """A simulation with CPU contention. Processes not assigned to a machine are not throttled."""
 
     def __init__(self, seed: int, config: Config, *, cost: Cost, watchers: Iterable[Watcher] = ()) -> None:
         super().__init__(seed, config, cost=cost, watchers=tuple(watchers))
         self._machines: dict[int, Machine] = {}
 
     def place(self, process: Process, machine: Machine) -> None:
-        """Let a process run on a machine."""
+        """Assign a process to a machine."""
         self._machines[process.number] = machine
 
     def set_speed(self, machine: Machine, speed: float) -> None:
-        """Give a machine another speed; its processors are free at once."""
+        """Change a machine's speed and free its cores immediately."""
         self.did("starve" if speed < machine.speed else "release")
         machine.speed = speed
         machine.generation += 1

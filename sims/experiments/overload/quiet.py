@@ -1,10 +1,10 @@
-"""Finds out, once a second, whether a cluster is quiet, and how much it sends until then.
+"""Samples a cluster once per second to measure its traffic and detect recovery.
 
-A cluster is quiet if all of this holds for `HOLD` seconds on end, and it is so from the first of them:
+A cluster is quiet from the first of `HOLD` consecutive seconds in which:
 
-- All nodes hold all others alive and suspect none, and everything has converged.
-- No node is suspected or declared dead, and none has to refute.
-- The cluster sends at most `LOUDEST` times as much as an idle one.
+- all nodes consider each other alive, and all state has converged;
+- there are no suspicions, deaths or refutations;
+- traffic is at most `LOUDEST` times the idle rate.
 """
 
 from __future__ import annotations
@@ -19,12 +19,12 @@ from sims.engine import Process, Simulation, Watcher
 LOUDEST = 1.2
 HOLD = 5
 DATAGRAMS_EACH = 2.0
-"""What an idle node sends in one probe period: a ping, and an ack to another's."""
+"""Datagrams that an idle node sends per probe period: one ping and one ack."""
 
 
 @dataclass(frozen=True, slots=True)
 class Second:
-    """What happened in one second at all nodes, and their state at its end."""
+    """Cluster-wide counts for one second, and the state at its end."""
 
     until: float
     sent: int
@@ -36,18 +36,18 @@ class Second:
     worst: int
     """The highest score of any node."""
     blind: int
-    """Nodes that do not hold everybody alive."""
+    """Number of nodes with an incomplete live set."""
     settled: bool
     """Whether no node is suspected and everything has converged."""
 
     def is_calm(self, idle: float) -> bool:
-        """Whether this second could be one of a quiet cluster that sends `idle` datagrams a second."""
+        """Return whether this second is quiet, given an idle rate of `idle` datagrams per second."""
         accused = self.suspicions + self.deaths + self.refutations
         return not accused and not self.blind and self.settled and self.sent <= LOUDEST * idle
 
 
 class Loudness(Watcher):
-    """Notes each second of a cluster. All suspicions and deaths are false, as no node crashes here."""
+    """Samples a cluster every second. No node crashes, so all suspicions and deaths are false."""
 
     def __init__(self) -> None:
         self.seconds: list[Second] = []
@@ -89,7 +89,7 @@ class Loudness(Watcher):
 
 
 def quiet_since(seconds: Sequence[Second], idle: float) -> int | None:
-    """The first of the calm seconds at the end, as an index. `None` if these are fewer than `HOLD`."""
+    """Return the index where the trailing quiet period starts, or `None` if it is shorter than `HOLD`."""
     start = len(seconds)
     while start and seconds[start - 1].is_calm(idle):
         start -= 1
@@ -97,7 +97,7 @@ def quiet_since(seconds: Sequence[Second], idle: float) -> int | None:
 
 
 def first_quiet(seconds: Sequence[Second], idle: float) -> int | None:
-    """The first of `HOLD` calm seconds on end, as an index."""
+    """Return the index of the first run of `HOLD` quiet seconds."""
     run = 0
     for place, each in enumerate(seconds):
         run = run + 1 if each.is_calm(idle) else 0

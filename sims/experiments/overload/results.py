@@ -1,4 +1,4 @@
-"""The tables and the plot of the overloads."""
+"""Tables and plot for the overload experiment."""
 
 from __future__ import annotations
 
@@ -18,38 +18,38 @@ if TYPE_CHECKING:
 
 KINDS = ("scenario", "nodes", "machines", "starved", "supply")
 SHOWN = 256
-"""Nodes of the plotted runs. If no run had so many, the largest are plotted."""
+"""Cluster size to plot. Falls back to the largest available."""
 
 
 def tables(rows: Sequence[Row]) -> Sequence[Table]:
-    """How each overload ended, and how loud it was."""
+    """Tabulate recovery times and peak traffic."""
     return [
         Table(
-            "Overload: seconds from the release until quiet, and until all nodes trust themselves",
+            "Overload: seconds from its end until the cluster is quiet and local health recovers",
             (
                 *KINDS,
-                *("came back", "quiet: p50", "max", "bound", "relapses"),
-                *("trusted: p50", "max", "bound"),
+                *("recovered", "quiet: p50", "max", "bound", "relapses"),
+                *("healthy: p50", "max", "bound"),
             ),
             tuple(_ending(kind, grouped(runs, "seed")) for kind, runs in grouped(rows, *KINDS).items()),
-            "Supply: processor time of the starved nodes, of what they need when idle. Quiet: everybody "
-            "holds everybody alive, no suspicion, no open scope, at most 1.2 times the idle rate, for 5 s on "
-            "end. Relapses: seconds after that in which it was not so. Trusted: every local health score is "
-            "0. memberlist, 256 in one process on two cores: 4 of 10 starts never came back.",
+            "Supply: CPU available to the starved nodes, relative to their idle demand. Quiet: 5 "
+            "consecutive seconds with all nodes alive and converged, no suspicions, and at most 1.2 times "
+            "the idle traffic. Relapses: later seconds that were not quiet. Healthy: every local health "
+            "score is 0. With 256 memberlist nodes in one process on two cores, 4 of 10 starts never "
+            "recovered.",
         ),
         Table(
-            "Overload: how loud it was",
+            "Overload: peak traffic and false accusations",
             (
                 *KINDS,
-                *("idle rate", "loudest 5 s while starved", "after the release"),
+                *("idle rate", "peak 5 s while starved", "after the release"),
                 *("suspicions per node", "deaths per node", "refutations per node"),
                 "worst mean score",
             ),
             tuple(_loudness(kind, some) for kind, some in grouped(rows, *KINDS).items()),
-            "Datagrams a second of the whole cluster; the loudest of all runs. Suspicions and deaths are "
-            "counted at each node that held them, refutations at the node that refuted; means over "
-            "the runs. In its storms memberlist sent 1,000 to 3,400 datagrams a second at 256 nodes, for "
-            "good.",
+            "Cluster-wide datagrams per second, maximum over all runs. Suspicions and deaths are counted "
+            "at each observer and refutations at the refuting node, averaged over the runs. During its "
+            "storms, memberlist sent 1,000 to 3,400 datagrams per second indefinitely with 256 nodes.",
         ),
     ]
 
@@ -94,7 +94,7 @@ def _named(kind: tuple[Cell, ...]) -> tuple[Cell, ...]:
 
 
 def plot(rows: Sequence[Row], figure: Figure) -> None:
-    """Datagrams a second and the mean score, over time, of the first run of each kind."""
+    """Plot the datagram rate and mean health score over time, for the first run of each scenario."""
     shown = SHOWN if any(row["nodes"] == SHOWN for row in rows) else max(numbers(rows, "nodes"))
     panels = {("start", "all"): 0, ("run", "all"): 1, ("run", "quarter"): 2}
     axes = figure.subplots(2, len(panels), sharex="col", squeeze=False)
@@ -109,7 +109,7 @@ def plot(rows: Sequence[Row], figure: Figure) -> None:
         axes[0][column].set_title(
             f"{'start of' if scenario == 'start' else 'running'} {shown:.0f}, {who} starved"
         )
-    axes[0][0].set_ylabel("datagrams a second")
+    axes[0][0].set_ylabel("datagrams per second")
     axes[1][0].set_ylabel("mean local health score")
 
 

@@ -1,7 +1,7 @@
-"""One overload: a cluster gets too little processor time for a while, and then enough again.
+"""Runs one overload: a period of CPU starvation followed by recovery.
 
-The supply of a machine is a share of what its nodes need when idle. So with a tenth, they cannot even keep up
-with their probes. Before and after, each node has all the processor time it can use.
+A machine's supply is a fraction of its nodes' idle demand, so at 0.1 they cannot even keep up with probes.
+Machines run at full speed before and after the overload.
 """
 
 from __future__ import annotations
@@ -22,10 +22,10 @@ COST = Cost(turn=0.0002, received=0.00002, sent=0.00002)
 one ping and its ack, 15 to 20 µs for each further ping of the same turn, as much for each further ack. An
 idle node has 3.2 turns, 2 datagrams in and 2 out a second: 0.72 ms, where docs/performance.md has 0.80 ms."""
 IDLE_NEED = 3.2 * COST.turn + 2 * COST.received + 2 * COST.sent
-"""Processor that an idle node needs in one probe period, seconds."""
+"""CPU seconds that an idle node needs per probe period."""
 PROCESSORS = 2
 BIN = 5
-"""Seconds in one row."""
+"""Seconds covered by each row."""
 WARM_UP = 20.0
 BOOT_LIMIT = 120.0
 
@@ -35,40 +35,37 @@ class Case:
     """One run."""
 
     scenario: str
-    """`start`: all start at once, while starved. `run`: a running cluster is starved."""
+    """`start`: nodes start simultaneously while starved. `run`: a running cluster is starved."""
     nodes: int
     machines: str
-    """`own`: each process is throttled alone. `shared`: they contend for `PROCESSORS`, first come first
-    served."""
+    """`own`: each process is throttled independently. `shared`: all contend for `PROCESSORS` cores."""
     supply: float
-    """While starved, of what the starved nodes need when idle."""
+    """CPU available during starvation, as a fraction of the starved nodes' idle demand."""
     starved: str
     """`all`, or a `quarter` of the nodes."""
     lasting: float
     """Seconds of starvation."""
     limit: float
-    """Seconds after the overload after which the run is given up."""
+    """Seconds to wait for recovery before abandoning the run."""
     seed: int
 
 
 def quiet_bound(config: Config, nodes: int) -> float:
-    """Seconds from the release in which a cluster must be quiet.
+    """Return the seconds allowed for a cluster to become quiet after the overload.
 
-    First, the longest probe that may be under way fails, and its accusation is refuted. Meanwhile, the others
-    try to reach each node that they have declared dead, once per `reach_interval` on average. They draw it at
-    random, so in 19 of 20 runs all were reached after ln n + 3 intervals (1 - e^-3). Then the last view
-    converges.
+    First, the longest possible probe in flight fails and its accusation is refuted. Meanwhile, each node
+    declared dead is contacted once per `reach_interval` on average. Targets are random, so all are reached
+    within ln n + 3 intervals with probability 1 - e^-3, or 95%. Finally, the last view converges.
     """
     probe = (1 + config.awareness_limit) * config.probe_period
     return probe + config.reach_interval * (log(nodes) + 3) + LONGEST_RETRY * config.settle_retry
 
 
 def trust_bound(config: Config, nodes: int) -> float:
-    """Seconds from the release in which all scores must be 0 again.
+    """Return the seconds allowed for all health scores to return to 0 after the overload.
 
-    Once the cluster is quiet, a node with the worst score waits for the probe that it has put off. Each
-    answered probe lowers the score by one, and the next one comes a period later. One period is added, as a
-    probe may come at any moment of its period.
+    Once the cluster is quiet, a node with the worst score waits for its postponed probe. Each ack lowers the
+    score by one, at one probe per period. An extra period allows for the probe's phase.
     """
     worst = config.awareness_limit
     periods = (1 + worst) + worst + 1
@@ -91,25 +88,25 @@ class Cluster:
         self._others = Machine(PROCESSORS)
 
     def start(self) -> None:
-        """Start all at once, with the first as everybody's seed."""
+        """Start all nodes simultaneously, with the first as the seed."""
         for place in range(self._case.nodes):
             process = self.simulation.start(address_of(place), seeds=[address_of(0)] if place else [])
             self._place(process, place)
 
     def starve(self) -> None:
-        """Give the machines of those to be starved too little."""
+        """Throttle the machines selected for starvation."""
         need = IDLE_NEED / self.simulation.config.probe_period * self._count
         have = sum(machine.processors for machine in self._starving)
         for machine in self._starving:
             self.simulation.set_speed(machine, min(1.0, self._case.supply * need / have))
 
     def release(self) -> None:
-        """Give them all they want again."""
+        """Restore the throttled machines to full speed."""
         for machine in self._starving:
             self.simulation.set_speed(machine, 1.0)
 
     def _place(self, process: Process, place: int) -> None:
-        # The seed, at place 0, is not among the quarter.
+        # The seed, at index 0, is never in the starved quarter.
         number = place - (self._case.nodes - self._count)
         if number >= 0:
             self.simulation.place(process, self._starving[number % len(self._starving)])
@@ -118,7 +115,7 @@ class Cluster:
 
 
 def run(case: Case) -> Sequence[Row]:
-    """Run one overload until the cluster is quiet, or give it up. Returns a row for each `BIN` seconds."""
+    """Run one overload until recovery or timeout, and return a row for every `BIN` seconds."""
     cluster = Cluster(case)
     simulation, seconds = cluster.simulation, cluster.loudness.seconds
     if case.scenario == "start":
@@ -130,7 +127,7 @@ def run(case: Case) -> Sequence[Row]:
             lambda: simulation.now > WARM_UP and _over(seconds, cluster.idle), BOOT_LIMIT, every=1.0
         )
         if not within:
-            raise AssertionError(f"no running cluster within {BOOT_LIMIT} s: {case}")
+            raise AssertionError(f"cluster did not start within {BOOT_LIMIT} s: {case}")
         seconds.clear()
         cluster.starve()
     simulation.advance(case.lasting)
@@ -143,7 +140,7 @@ def run(case: Case) -> Sequence[Row]:
 
 
 def _over(seconds: Sequence[Second], idle: float) -> bool:
-    """Whether the cluster is quiet, and the scores of all nodes are 0 again."""
+    """Return whether the cluster is quiet and all health scores are 0."""
     return quiet_since(seconds, idle) is not None and not seconds[-1].worst
 
 

@@ -22,31 +22,30 @@ SECONDS = {
     "egress loss": 120.0,
     "ingress loss": 120.0,
 }
-"""Watched from the fault on, by scenario: a suspicion that nobody confirms lasts 72 s among 1,000."""
+"""Observation time after each fault. An unconfirmed suspicion lasts 72 s with 1,000 nodes."""
 QUICK_SECONDS = {"machines crash": 60.0, "ingress flips": 80.0, "egress loss": 20.0, "ingress loss": 10.0}
 QUICK_NODES = 100
 NODES = 1000
 MOST_NODES = 2000
 SPREAD_NODES = 300
-"""Nodes that start one after the other. Each join converges at all nodes so far, so the cost grows with the
-square of their number."""
+"""Cluster size for staggered starts, whose cost is quadratic because each join converges separately."""
 SEEDS = {"start": 2, "machines crash": 2, "processes crash": 2}
-"""Runs of a scenario; 1 where nothing is said."""
+"""Runs per scenario; the default is 1."""
 
 MEMBERLIST_START = ("memberlist", "1,000", 45, None, 901, None)
 RAPID_START = ("Rapid", "1,000", 29, None, 4, 4)
-"""Seconds until all see all, and sizes logged, of the paper (figure 5, table 1)."""
+"""The paper's bootstrap times and numbers of distinct logged sizes (figure 5, table 1)."""
 RATES = {
     "memberlist": (0.54, 5.6, 7.4, 0.64, 6.4, 8.0),
     "Rapid": (0.71, 3.7, 9.6, 0.71, 3.7, 11.4),
     "goal": (0.7, 6.0, 12.0, 0.7, 6.0, 12.0),
 }
-"""KB a second received and sent by a process: mean, 99th percentile, highest (table 2 of the paper)."""
+"""KB/s received and sent by a process: mean, 99th percentile, maximum (table 2 of the paper)."""
 RATE_COLUMNS = tuple(f"{way} {name}, KB/s" for way in ("received", "sent") for name in ("mean", "p99", "max"))
 
 
 def cases(scale: Scale) -> list[Case]:
-    """The longest first."""
+    """Return the cases, slowest first."""
     if scale.quick:
         return [
             Case(name, QUICK_NODES, scale.seed, QUICK_SECONDS.get(name, SECONDS.get(name, 0.0)))
@@ -68,14 +67,14 @@ def cases(scale: Scale) -> list[Case]:
 
 
 def tables(rows: Sequence[Row]) -> list[Table]:
-    """The start, the faults, and the traffic of all."""
+    """Tabulate startup, faults and traffic."""
     figures = _figures(rows)
     starts = {key: each for key, each in figures.items() if key[0] in SPREADS}
     faults = {key: each for key, each in figures.items() if key[0] in FAULTS}
     return [
         Table(
-            "Start: a seed, and 10 s later all others",
-            ("what", "nodes", "all see all, s", "sizes shown", "sizes logged", "settled views"),
+            "Bootstrap: one seed, then all other nodes 10 s later",
+            ("scenario", "nodes", "full discovery, s", "sizes observed", "sizes logged", "converged views"),
             (
                 MEMBERLIST_START,
                 RAPID_START,
@@ -88,25 +87,25 @@ def tables(rows: Sequence[Row]) -> list[Table]:
                     for (name, nodes), each in starts.items()
                 ),
             ),
-            "Medians of the runs. Logged: each process notes its size once a second, as in the paper. Shown: "
-            "each size that any process held once it had joined. A settled view is a live set that a process "
-            "knew all in it to hold. Over 10 s, one node after the other joins a cluster that settles within "
-            "milliseconds: each of these views is true, and there are about as many as joins.",
+            "Medians over the runs. Logged: each process samples its cluster size once per second, as in "
+            "the paper. Observed: every size that any process saw after joining. A converged view is a "
+            "live set known to be shared by all its nodes. When starts are spread over 10 s, each join "
+            "converges within milliseconds, so there is about one accurate view per join.",
         ),
         Table(
-            "Ten nodes at fault",
+            "Ten faulty nodes",
             (
                 "what",
                 "nodes",
                 "first removal, s",
                 "all ten known to all, s",
                 "removals of each",
-                "held live at the end, %",
+                "still live at the end, %",
                 "false suspicions",
                 "false removals",
                 "sizes logged",
-                "settled views",
-                "told unsettled",
+                "converged views",
+                "unconverged reports",
             ),
             tuple(
                 (
@@ -125,25 +124,25 @@ def tables(rows: Sequence[Row]) -> list[Table]:
                 )
                 for (name, nodes), each in faults.items()
             ),
-            "What the healthy nodes hold of the ten; false is what they hold of each other. The view before "
-            "the fault is one of the settled views. Ingress flips: 20 s without any, 20 s with, and so on. "
-            "Loss is 80 %.",
+            "The healthy nodes' view of the ten faulty ones; false suspicions and removals concern other "
+            "healthy nodes. Converged views include the one before the fault. Ingress flips: inbound "
+            "traffic is dropped for 20 s in every 40 s. The loss rate is 80 %.",
         ),
         Table(
-            "KB a second and process",
+            "KB/s per process",
             ("what", "nodes", *RATE_COLUMNS),
             (
                 *((name, None, *rates) for name, rates in RATES.items()),
                 *((name, nodes, *_picked(each, *RATE_COLUMNS)) for (name, nodes), each in figures.items()),
             ),
-            "Over all windows of one second and all healthy processes, from the start or fault on, with IPv4 "
-            "and UDP headers. The highest of a start is the seed's.",
+            "Over all one-second windows and healthy processes after the start or fault, including IPv4 "
+            "and UDP headers. During startup, the maximum occurs at the seed.",
         ),
     ]
 
 
 def plot(rows: Sequence[Row], figure: Figure) -> None:
-    """The sizes that healthy nodes log, over time, one panel for each scenario."""
+    """Plot the cluster size seen by healthy nodes over time, with one panel per scenario."""
     series: dict[str, dict[str, list[tuple[float, float]]]] = {}
     first = {row["scenario"]: (row["nodes"], row["seed"]) for row in reversed(rows)}
     for row in rows:
@@ -170,7 +169,7 @@ Figures = dict[str, list[float]]
 
 
 def _figures(rows: Iterable[Row]) -> dict[tuple[str, int], Figures]:
-    """The values of all runs, by scenario and size, and by what they are."""
+    """Group the values of all runs by scenario and size, then by metric."""
     found: dict[tuple[str, int], Figures] = {}
     for row in rows:
         if row["at"] is None:
@@ -191,12 +190,12 @@ def _percent(values: list[float]) -> float:
 
 EXPERIMENT = Experiment(
     name="rapid",
-    title="1,000 nodes start, and ten of them fail in the ways of the Rapid paper",
+    title="Rapid: bootstrapping 1,000 nodes, and faults on ten of them",
     source="Suresh et al., Stable and Consistent Membership at Scale with Rapid, USENIX ATC 2018",
     cases=cases,
     run=run,
     tables=tables,
     plot=plot,
-    about="A seed starts, 10 s later all others. At rest, ten nodes crash, lose their ingress for 20 s in "
-    "every 40 s, or lose 80 % of what they send or are sent.",
+    about="A seed starts, followed 10 s later by all other nodes. Once the cluster is idle, ten nodes "
+    "crash, lose inbound traffic for 20 s in every 40 s, or suffer 80 % outbound or inbound loss.",
 )

@@ -1,7 +1,6 @@
-"""The scenarios of the experiment: a cluster that starts, and what is done to ten of its nodes.
+"""The Rapid scenarios: cluster bootstrap, and faults injected into ten nodes.
 
-A case holds all that its rows depend on. Each row has one figure, so that counts and series over time fit in
-one file.
+A case fully determines its rows. Each row contains one value, so totals and time series fit in one file.
 """
 
 from __future__ import annotations
@@ -20,20 +19,20 @@ from sims.measures.removals import Notice, Removals, between
 from sims.measures.traffic import Traffic
 
 HEAD_START = 10.0
-"""The seed runs alone for so long, as in the paper; then the others start."""
+"""Seconds that the seed runs alone, as in the paper."""
 SPREADS = {"start": 0.0, "start over 10 s": 10.0}
-"""Time over which the others start, evenly at random, by scenario; all at once in scenarios not named."""
+"""Seconds over which start times are uniformly distributed; 0 for unlisted scenarios."""
 BOOT_LIMIT = 120.0
 CALM = 20.0
-"""Between the start and the fault: rumours of the start have died down."""
+"""Seconds between startup and the fault, so that startup gossip has finished."""
 AFTER_START = 30.0
-"""Watched after the last start."""
+"""Observation time after the last node starts."""
 COST = Cost(turn=0.0005, received=0.0002, sent=0.00005)
-"""The processor time for a datagram during a start, when it is full of new registers."""
+"""CPU cost during startup, when datagrams are full of new registers."""
 FAULTY = 10
 LOSS = 0.8
 FLIP = 20.0
-"""Seconds without ingress, and as many with, in turn."""
+"""Seconds between toggles of inbound traffic."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -44,7 +43,7 @@ class Case:
     nodes: int
     seed: int
     watched: float = 60.0
-    """Seconds from the fault on."""
+    """Observation time after the fault, in seconds."""
     faulty: int = FAULTY
 
 
@@ -61,24 +60,24 @@ class Run:
 
     @property
     def faulty(self) -> list[Process]:
-        """Those that the fault is done to: never the seed."""
+        """The processes that suffer the fault, which never include the seed."""
         return self.processes[1 : 1 + self.case.faulty]
 
 
 def crash(run: Run) -> None:
-    """All at once; their machines answer nothing for them."""
+    """Crash the faulty nodes' machines simultaneously, so that they go silent."""
     for process in run.faulty:
         run.simulation.crash(process, silent=True)
 
 
 def kill(run: Run) -> None:
-    """All at once; their machines say that the ports are closed."""
+    """Kill the faulty processes simultaneously, so that their hosts report closed ports."""
     for process in run.faulty:
         run.simulation.crash(process)
 
 
 def flip(run: Run) -> None:
-    """Lose all ingress for 20 s, have it for 20 s, and so on."""
+    """Alternately block and restore inbound traffic for 20 s."""
     simulation = run.simulation
     deaf = CLEAR.but(loss=1.0)
     hosts = [process.host for process in run.faulty]
@@ -96,13 +95,13 @@ def flip(run: Run) -> None:
 
 
 def lose_egress(run: Run) -> None:
-    """Lose 80 % of what they send."""
+    """Drop 80 % of the faulty nodes' outbound datagrams."""
     for process in run.faulty:
         run.simulation.medium.egress[process.host] = CLEAR.but(loss=LOSS)
 
 
 def lose_ingress(run: Run) -> None:
-    """Lose 80 % of what they are sent."""
+    """Drop 80 % of the faulty nodes' inbound datagrams."""
     for process in run.faulty:
         run.simulation.medium.ingress[process.host] = CLEAR.but(loss=LOSS)
 
@@ -114,11 +113,11 @@ FAULTS: dict[str, Callable[[Run], None]] = {
     "egress loss": lose_egress,
     "ingress loss": lose_ingress,
 }
-"""What is done to the ten, by scenario."""
+"""Fault injectors by scenario."""
 
 
 def run(case: Case) -> list[Row]:
-    """The rows of one run."""
+    """Return the rows of one run."""
     state = _start(case)
     figures = _fault(state) if case.scenario in FAULTS else _started(state)
     return [
@@ -135,7 +134,7 @@ def run(case: Case) -> list[Row]:
 
 
 Figure = tuple[str, int | None, float | int | None]
-"""A name, the second that it is about if it is one of a series, and the value."""
+"""Metric name, second (for time series only) and value."""
 
 
 def _start(case: Case) -> Run:
@@ -155,7 +154,7 @@ def _start(case: Case) -> Run:
 
 
 def _started(run: Run) -> Iterator[Figure]:
-    """Of the start itself."""
+    """Yield the startup metrics."""
     simulation, membership = run.simulation, run.membership
     simulation.advance_to(max(simulation.now, HEAD_START + SPREADS[run.case.scenario]) + AFTER_START)
     sights = list(membership.of())
@@ -169,7 +168,7 @@ def _started(run: Run) -> Iterator[Figure]:
 
 
 def _fault(run: Run) -> Iterator[Figure]:
-    """Of a fault done to a cluster at rest."""
+    """Inject the fault into an idle cluster and yield the metrics."""
     simulation, removals = run.simulation, run.removals
     simulation.advance_to(float(int(simulation.now + CALM)))
     run.membership.restart()
@@ -197,7 +196,7 @@ def _fault(run: Run) -> Iterator[Figure]:
 
 
 def _first_of_each(notices: list[Notice]) -> dict[tuple[Address, Address], float]:
-    """When each observer first removed each subject."""
+    """Return when each observer first removed each subject."""
     first: dict[tuple[Address, Address], float] = {}
     for time, observer, subject in notices:
         first.setdefault((observer, subject), time)
@@ -205,7 +204,7 @@ def _first_of_each(notices: list[Notice]) -> dict[tuple[Address, Address], float
 
 
 def _held_live(run: Run, healthy: set[Address], faulty: set[Address]) -> float:
-    """Share of the faulty that the healthy hold live now."""
+    """Return the fraction of faulty nodes that healthy nodes consider live."""
     live = sum(
         register.status.live
         for process in run.processes
@@ -235,7 +234,7 @@ def _rates(run: Run, since: float, faulty: set[Address] | frozenset[Address]) ->
 
 
 def _series(run: Run, faulty: set[Address] | frozenset[Address]) -> Iterator[Figure]:
-    """Sizes that healthy nodes log, by second."""
+    """Yield the cluster sizes logged by healthy nodes in each second."""
     for second, logged in enumerate(run.membership.log):
         sizes = [size for address, size in logged if address not in faulty]
         if sizes:

@@ -1,7 +1,7 @@
-"""Five regions: changes, crashes, cuts and rest over the distances of real data centres, by preset.
+"""Five regions: changes, crashes, partitions and idle traffic at real inter-region latencies.
 
-world.py    the regions, and the lines between their machines
-run.py      one cluster, and what is done to it
+world.py    the regions and their links
+run.py      the scenarios for one cluster
 results.py  tables and plot
 """
 
@@ -20,16 +20,16 @@ SIZES = (
     Case("", 200, 0.0, 0, rest_s=300.0, spikes_s=300.0, changes=10, crashes=4, cuts=1, long_cuts=1),
     Case("", 40, 0.0, 0, rest_s=1200.0, spikes_s=1200.0, changes=40, crashes=10, cuts=3, long_cuts=2),
 )
-"""The large cluster comes first, so that no worker ends long after the others."""
+"""The large cluster comes first to balance the workers."""
 QUICK_SIZES = (
     Case("", 20, 0.0, 0, rest_s=300.0, spikes_s=300.0, changes=10, crashes=3, cuts=1, long_cuts=1),
 )
 LARGE, LARGE_CUT_AT = 200, 0.01
-"""In a cluster of so many nodes, a region is cut off at this loss only, as that takes longest to simulate."""
+"""Large clusters are partitioned at only one loss rate, because that is the slowest scenario."""
 
 
 def cases(scale: Scale) -> Sequence[Case]:
-    """All sizes, presets and losses; great jitter without loss only."""
+    """Return all sizes, presets and loss rates. Jitter spikes run only without loss."""
     return [
         _case(size, preset, loss, scale.seed)
         for size in (QUICK_SIZES if scale.quick else SIZES)
@@ -49,14 +49,14 @@ def _case(size: Case, preset: str, loss: float, seed: int) -> Case:
 
 EXPERIMENT = Experiment(
     name="regions",
-    title="Five regions: news, crashes, a region cut off, and rest",
-    source="the least time in which news can settle over these distances",
+    title="Five regions: changes, crashes, partitions and idle traffic",
+    source="the lower bound on convergence time at these latencies",
     cases=cases,
     run=run,
     tables=tables,
     plot=plot,
-    about="Nodes in Washington, Frankfurt, Tokyo, Sydney and São Paulo, as far apart as measured between "
-    "data centres of one cloud, with the presets lan and wan. Counted is the time to the last callback after "
-    "joins, leaves and crashes, what is told when a region is cut off and after that, and what nodes at "
-    "rest send and whom they suspect, under loss and under great jitter.",
+    about="Nodes run in Washington, Frankfurt, Tokyo, Sydney and São Paulo, with one cloud provider's "
+    "measured latencies and the lan and wan presets. Measures the time to the last callback after "
+    "joins, leaves and crashes, the events during and after a region's isolation, and idle traffic "
+    "and suspicions under loss and high jitter.",
 )

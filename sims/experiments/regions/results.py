@@ -1,4 +1,4 @@
-"""The tables and the plot of the five regions."""
+"""Tables and plot for the regions experiment."""
 
 from __future__ import annotations
 
@@ -20,11 +20,11 @@ SHARES = (0.5, 0.99, 1)
 
 
 def tables(rows: Sequence[Row]) -> Sequence[Table]:
-    """Changes, crashes, cuts and rest."""
+    """Tabulate changes, crashes, partitions and idle traffic."""
     return [
         Table(
             "Five regions: seconds from a join or a leave to the last callback",
-            (*KIND, "changes", "p50", "p99", "max", "times the least: p50", "missed", "unconverged"),
+            (*KIND, "changes", "p50", "p99", "max", "× lower bound: p50", "missed", "unconverged"),
             tuple(
                 (
                     *_named(kind),
@@ -35,9 +35,9 @@ def tables(rows: Sequence[Row]) -> Sequence[Table]:
                 )
                 for kind, some in _of(rows, "change").items()
             ),
-            "The least is what the distances allow: the time in which the last node can know that each other "
-            "one has the news, 0.25 to 0.33 s, by where it begins. Missed, and unconverged: callbacks, each "
-            "at one node.",
+            "The lower bound is the earliest time at which the last node can know that all others have the "
+            "change: 0.25 to 0.33 s, depending on its origin. Missed and unconverged count individual "
+            "callbacks.",
         ),
         Table(
             "Five regions: seconds from a crash to the last callback",
@@ -60,34 +60,41 @@ def tables(rows: Sequence[Row]) -> Sequence[Table]:
             ),
         ),
         Table(
-            "Five regions: one is cut off, and comes back",
+            "Five regions: one region is isolated, then reconnected",
             (
                 *KIND,
-                *("seconds", "cuts", "the others told, %", "all, s: max", "the one told, %", "all, s: max "),
-                *("told late, %", "whole after the heal, s: p50", "max", "false inside a side"),
+                *(
+                    "seconds",
+                    "cuts",
+                    "reported outside, %",
+                    "all, s: max",
+                    "reported inside, %",
+                    "all, s: max ",
+                ),
+                *("reported late, %", "convergence, s: p50", "max", "false leaves"),
             ),
             tuple(_cut(kind, some) for kind, some in _of(rows, "cut", "seconds").items()),
-            "Of the leaves owed at each side about all members of the other, those told before the heal, and "
-            "when the last of them was, in the slowest cut, if all were. Told late: of all that are owed, "
-            "after the heal. Whole: all hold each other alive, all is settled and told. False inside a side: "
-            "leaves about a member on the side of who told them, from the cut until all were whole.",
+            "Reported: the percentage of expected leaves delivered before healing, outside and inside the "
+            "isolated region, and the worst time to deliver all of them. Late: delivered after healing. "
+            "Convergence: from healing until all nodes are alive and all events are delivered. False "
+            "leaves concern a member on the observer's own side, between the partition and convergence.",
         ),
         Table(
-            "Five regions: at rest",
+            "Five regions: idle cluster",
             (
                 *("preset", "nodes", "between regions", "node-hours"),
                 *("false suspicions per node-hour", "false deaths"),
-                *("datagrams per node and second", "across, %", "bytes per node and second", "across, % "),
+                *("datagrams/s per node", "across, %", "bytes/s per node", "across, % "),
             ),
             tuple(
                 (*kind[:2], between, *_rest(kind, some))
                 for what in ("rest", "spikes")
                 for kind, some in _of(rows, what).items()
-                for between in ("great jitter" if what == "spikes" else f"{_named(kind)[2]} lost",)
+                for between in ("high jitter" if what == "spikes" else f"{_named(kind)[2]} lost",)
             ),
-            "A suspicion or a death counts once for each node and incarnation, and is false as nobody has "
-            "crashed. Sent, with IPv4 and UDP headers. Great jitter: every 30 s one region's lines to all "
-            "others have log-normal times with σ = 1 for 5 s, so that one datagram in a hundred takes ten "
+            "Suspicions and deaths count once per node and incarnation, and are all false because no node "
+            "crashes. Traffic is outbound and includes IPv4 and UDP headers. High jitter: for 5 s in every "
+            "30 s, one region's links have log-normal latency with σ = 1, so 1% of datagrams take ten "
             "times as long.",
         ),
     ]
@@ -134,7 +141,7 @@ def _told(rows: Sequence[Row], column: str) -> tuple[float, float | None]:
 
 
 def _longest(rows: Sequence[Row], column: str) -> float | None:
-    """The longest of these times; nothing if one of them never came."""
+    """Return the maximum of a column, or `None` if any value is missing."""
     seconds = numbers(rows, column)
     return max(seconds) if len(seconds) == len(rows) else None
 
@@ -151,7 +158,7 @@ def _rest(kind: tuple[Cell, ...], rows: Sequence[Row]) -> tuple[Cell, ...]:
 
 
 def plot(rows: Sequence[Row], figure: Figure) -> None:
-    """The shares of the changes, and of the crashes, that all nodes had reported by each time."""
+    """Plot the cumulative distribution of callback latency for changes and crashes."""
     axes = figure.subplots(1, 3, sharey=True)
     for each, what in zip(axes, ("change", *CRASHED), strict=True):
         for (preset, nodes, loss), some in _of(rows, what).items():

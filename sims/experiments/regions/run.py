@@ -1,7 +1,7 @@
-"""One cluster over five regions, and what is done to it.
+"""The scenarios for one cluster that spans five regions.
 
-A case holds all that its rows depend on. A cluster comes up without loss, and is measured after that. All
-rows have the same columns. Those that do not apply are empty.
+A case fully determines its rows. The cluster starts without loss before measurements begin. All rows have the
+same columns, which are empty where they do not apply.
 """
 
 from __future__ import annotations
@@ -24,9 +24,9 @@ from sims.tables import Cell
 
 GROUP = "all"
 CHANGE_LIMIT, WHOLE_LIMIT = 60.0, 300.0
-"""Seconds after which a node has missed a change, and in which a cluster must be whole after a heal."""
+"""Timeouts in seconds for reporting a change and for converging after a partition."""
 CALM_PERIODS, LIMIT_PERIODS = 10.0, 120.0
-"""Mean time before a crash, and after which a witness has missed it, in probe periods."""
+"""Mean delay before a crash, and the timeout for reporting it, in probe periods."""
 CUT, LONG_CUT = 60.0, 180.0
 """Seconds that a region is cut off."""
 MEASURED = (
@@ -39,24 +39,24 @@ MEASURED = (
 
 @dataclass(frozen=True, slots=True)
 class Case:
-    """One cluster, and how much of each is done to it."""
+    """One cluster and the length of each scenario."""
 
     preset: str
     nodes: int
     loss: float
-    """Between regions."""
+    """Loss rate between regions."""
     seed: int
     rest_s: float = 0.0
     spikes_s: float = 0.0
-    """Of rest while one region after the other has great jitter for a while."""
+    """Idle seconds with jitter spikes in one region at a time."""
     changes: int = 0
-    """Joins, and as many leaves."""
+    """Number of join and leave pairs."""
     crashes: int = 0
-    """Of processes, and as many of machines."""
+    """Number of crashes of each kind: process and machine."""
     cuts: int = 0
-    """Of a minute, each of another region."""
+    """Number of one-minute partitions, each isolating a different region."""
     long_cuts: int = 0
-    """Of three minutes."""
+    """Number of three-minute partitions."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -72,11 +72,11 @@ class Run:
     accused: Accused
     crossings: Crossings
     places: Iterator[int]
-    """Where nobody has run yet."""
+    """Unused address indices."""
 
 
 def run(case: Case) -> list[Row]:
-    """A row for each time that something was done; the cluster is whole before each kind."""
+    """Return a row per measurement, letting the cluster converge before each scenario."""
     changes, leaves, accused, crossings = Changes(GROUP), Leaves(), Accused(), Crossings()
     watchers = (changes, leaves, accused, crossings)
     simulation = Simulation(case.seed, PRESETS[case.preset](), watchers=watchers)
@@ -112,7 +112,7 @@ def run(case: Case) -> list[Row]:
 
 
 def rest(run: Run, seconds: float) -> Iterator[Row]:
-    """Nothing is done."""
+    """Measure an idle cluster."""
     run.accused.restart()
     run.crossings.restart()
     run.simulation.advance(seconds)
@@ -130,13 +130,13 @@ def rest(run: Run, seconds: float) -> Iterator[Row]:
 
 
 def spikes(run: Run) -> Iterator[Row]:
-    """Nothing is done, but one region after the other has great jitter."""
+    """Measure an idle cluster with jitter spikes in one region at a time."""
     run.world.spike()
     yield from rest(run, run.case.spikes_s)
 
 
 def change(run: Run) -> Iterator[Row]:
-    """Members join, and leave again, one after the other, at nodes at random."""
+    """Measure sequential joins and leaves on random nodes."""
     period = run.simulation.config.probe_period
     for turn in range(run.case.changes):
         process = run.simulation.random.choice(run.processes)
@@ -158,11 +158,11 @@ def _changed(run: Run, process: Process, command: Join | Leave) -> Row:
 
 
 def crashes(run: Run, *, silent: bool) -> Iterator[Row]:
-    """Nodes crash one after the other; each is replaced by another once it was found."""
+    """Crash nodes sequentially, replacing each once its crash is detected."""
     simulation, period = run.simulation, run.simulation.config.probe_period
     for _ in range(run.case.crashes):
         simulation.advance(period * CALM_PERIODS * simulation.random.uniform(0.5, 1.5))
-        # The first is everybody's seed.
+        # Spare the first node, which is the seed.
         victim = run.processes.pop(simulation.random.randrange(1, len(run.processes)))
         yield follow_crash(
             simulation,
@@ -178,7 +178,7 @@ def crashes(run: Run, *, silent: bool) -> Iterator[Row]:
 
 
 def cuts(run: Run, seconds: float, count: int) -> Iterator[Row]:
-    """One region after the other is cut off for so long."""
+    """Isolate one region at a time for `seconds`."""
     for region in REGIONS[:count]:
         make_whole(run.simulation)
         run.simulation.advance(run.simulation.config.probe_period * run.simulation.random.random())
@@ -214,5 +214,5 @@ def _cut(run: Run, region: str, seconds: float) -> Row:
 
 
 def _times(leaves: Leaves, observers: Sequence[Process], members: Sequence[Process]) -> list[float]:
-    """When these observers reported that these members have left: one time for each pair that did."""
+    """Return the time of each leave that these observers reported for these members."""
     return [time for member in members for time in leaves.times(observers, member.host)]

@@ -1,7 +1,6 @@
-"""Five regions of one cloud, and the lines between their machines.
+"""Five cloud regions and the links between their machines.
 
-Machines are assigned to the regions in turn, so each region has a fifth of them. The regions of two machines
-determine the line between them.
+Machines are assigned to regions round-robin. A link's conditions depend only on the regions of its endpoints.
 """
 
 from __future__ import annotations
@@ -28,58 +27,57 @@ ROUND_TRIPS = {
 "Network latency dashboards" (github.com/ibm-cloud-docs/vpc, `_include-segments/network-latency.md`). Its
 zones of one region are 0.1 to 2.4 ms apart."""
 INSIDE = Uniform(0.00025, 0.001)
-"""One way within a region: round trips of 0.5 to 2 ms."""
+"""One-way latency within a region, for an RTT of 0.5 to 2 ms."""
 JITTER, SPIKE_JITTER = 0.1, 1.0
-"""Standard deviations of the logarithm of the time one way between regions: one datagram in a hundred takes
-1.26 times the median, and in a spike ten times."""
+"""Log-normal sigma of inter-region latency: p99 is 1.26 times the median, or 10 times in a spike."""
 SPIKE_EVERY, SPIKE = 30.0, 5.0
-"""Seconds between two beginnings of spikes, and that one lasts."""
+"""Period and duration of jitter spikes, in seconds."""
 
 
 def region_of(place: int) -> str:
-    """The region of a place."""
+    """Return the region of a host index."""
     return REGIONS[place % len(REGIONS)]
 
 
 def one_way(source: str, target: str) -> float:
-    """Median seconds from a machine in one region to one in another, or in the same."""
+    """Return the median one-way latency in seconds between or within regions."""
     if source == target:
         return (INSIDE.shortest + INSIDE.longest) / 2
     return ROUND_TRIPS[frozenset((source, target))] / 2
 
 
 def soonest(origin: str) -> float:
-    """The shortest time in which a change from this region can converge, in seconds, with any protocol.
+    """Return the lower bound in seconds, for any protocol, on convergence of a change from `origin`.
 
-    Each node must hear from each other one after that one has received the change. Times are the medians.
+    Every node needs an acknowledgement from every other node. The bound uses median latencies.
     """
     return max(one_way(origin, one) + one_way(one, other) for one in REGIONS for other in REGIONS)
 
 
 class World:
-    """So many places in a simulation, and the lines between them."""
+    """Assigns a simulation's hosts to regions and configures their links."""
 
     def __init__(self, simulation: Simulation, places: int) -> None:
         self._simulation = simulation
         self._loss = 0.0
         self.region_of = {host_of(place): region_of(place) for place in range(places)}
-        """By host."""
+        """The region of each host."""
         simulation.medium.line = Line(latency=INSIDE)
         self._lay()
 
     def lose(self, share: float) -> None:
-        """Lose this share of what is sent between regions from now on."""
+        """Set the loss rate between regions."""
         self._loss = share
         self._lay()
 
     def spike(self) -> None:
-        """Let jitter between one region, at random, and all others be great for a while, again and again."""
+        """Start periodic jitter spikes, each on the links of one random region."""
         self._lay(shaken=self._simulation.random.choice(REGIONS))
         self._simulation.after(SPIKE, self._lay)
         self._simulation.after(SPIKE_EVERY, self.spike)
 
     def cut_off(self, region: str) -> None:
-        """Let nothing pass between a region and the others, until the medium is mended."""
+        """Isolate a region until `Medium.mend` is called."""
         self._simulation.medium.partition([host for host, its in self.region_of.items() if its == region])
 
     def _lay(self, shaken: str | None = None) -> None:

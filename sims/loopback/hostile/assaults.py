@@ -1,8 +1,8 @@
-"""Attacks without recorded traffic: floods, misshapen datagrams, repairs, amplification, forged sources.
+"""Attacks that need no recorded traffic: floods, malformed datagrams, repairs, amplification, spoofing.
 
-An attack sends some datagrams at each beat. Two bounds are checked. No address gets back more bytes than were
-sent from it or in its name, and with keys it gets back none. Each node refuses all that it was sent, except
-in floods, of which the kernel may drop a part.
+An attack sends a burst on each tick, and two limits are checked. No address may receive more bytes than were
+sent from it, or any bytes if the cluster is encrypted. Each node must reject every attack datagram, except
+during floods, when the kernel may drop some.
 """
 
 from __future__ import annotations
@@ -24,23 +24,23 @@ from sims.loopback.hostile.packets import flood_of
 from sims.loopback.hostile.scene import PATIENCE, Refused, Scene, Source
 
 BEAT = 0.02
-"""Seconds between two beats of an attack."""
+"""Seconds between bursts."""
 DIFFERENT = 512
-"""Datagrams of a flood that are made, and sent over and over."""
+"""Number of distinct flood datagrams, which are sent repeatedly."""
 TINY = 24
 MANNERS = (b"", b"GET / HTTP/1.1\r\n\r\n", None)
-"""What a stranger says on a TCP connection. `None`: he ends it at once."""
+"""Payloads for the attacker's TCP connections; `None` closes the connection immediately."""
 SOURCES = 4
-"""Addresses that a stranger asks from."""
+"""Number of source addresses that the attacker uses."""
 
 Attack = Callable[[], None]
-"""Sends what is due at one beat."""
+"""Sends one burst."""
 
 
 async def assault(
     scene: Scene, life: Life, attack: Attack, seconds: float, *, flood: bool = False
 ) -> Assault:
-    """Attack for so long, while members join and leave. In the second half, a process is killed too."""
+    """Run an attack while members join and leave, killing one process in the second half."""
     victim = scene.chance.choice([name for name in NAMES if name != FLOODED])
     broken: list[str] = []
     refused: Counter[str] = Counter()
@@ -60,14 +60,14 @@ async def assault(
         refused += sum(each.values(), Counter())
         if not flood:
             broken += [
-                f"{name} was sent {scene.sent[name]} and has refused {scene.sent[name] - missing}"
+                f"{name} was sent {scene.sent[name]} datagrams but rejected {scene.sent[name] - missing}"
                 for name, missing in unrefused(scene, each, killed).items()
             ]
     return tally(scene, list(scene.sources), refused, broken)
 
 
 def unrefused(scene: Scene, refused: Refused, killed: str | None) -> Counter[str]:
-    """How many of the datagrams sent to it each node has not refused. A killed node has lost its count."""
+    """Count the datagrams that each node did not reject, skipping a killed node, whose counters reset."""
     return Counter(
         {
             name: scene.sent[name] - refused[name].total()
@@ -80,9 +80,9 @@ def unrefused(scene: Scene, refused: Refused, killed: str | None) -> Counter[str
 def tally(
     scene: Scene, sources: list[Source], refused: Counter[str], broken: list[str], *, answers: bool = False
 ) -> Assault:
-    """Close these addresses. Returns what they have sent and got back.
+    """Close the sources and return their traffic totals.
 
-    `answers`: also with keys, answers may have come back, with no more bytes than were sent.
+    With `answers`, even an encrypted cluster may reply, with at most as many bytes as it was sent.
     """
     for source in sources:
         source.collect()
@@ -102,7 +102,7 @@ def tally(
 
 
 def flooding(scene: Scene, size: int) -> Attack:
-    """A flood of garbage of one size at one node."""
+    """Return an attack that floods one node with fixed-size garbage."""
     source = scene.stranger()
     datagrams = [flood_of(size, scene.key, scene.chance) for _ in range(DIFFERENT)]
     count = max(1, int(scene.options.rate * BEAT))
@@ -120,7 +120,7 @@ def flooding(scene: Scene, size: int) -> Attack:
 
 
 def misshaping(scene: Scene) -> Attack:
-    """Datagrams that are truncated, too large, or of another version, at all nodes by turns."""
+    """Return an attack that sends truncated, oversized or wrong-version datagrams to every node."""
     source, pen = scene.stranger(), scene.pen()
 
     def beat() -> None:
@@ -132,7 +132,7 @@ def misshaping(scene: Scene) -> Attack:
 
 
 async def repairing(scene: Scene) -> Attack:
-    """A trickle of requests for repair from strangers that never prove their address."""
+    """Return an attack that sends occasional repair requests from unvalidated addresses."""
     source = scene.stranger()
     ids = await scene.ids(source)
     pens = [scene.pen() for _ in range(SOURCES)]
@@ -147,17 +147,17 @@ async def repairing(scene: Scene) -> Attack:
 
 
 async def asking(scene: Scene) -> Attack:
-    """Questions whose answers could be larger than they are. Each address that asks is counted by itself."""
+    """Return an attack that tests for amplification, counting each source address separately."""
     return await _asking(scene, [scene.stranger() for _ in range(SOURCES)])
 
 
 async def forging(scene: Scene) -> Attack:
-    """The same questions in the name of a bystander, who is to get no more than was sent in his name."""
+    """Return an amplification test that spoofs the address of a bystander."""
     return await _asking(scene, [scene.victim()])
 
 
 async def connecting(scene: Scene) -> Attack:
-    """TCP connections to all nodes. Some are idle, some talk, and some end at once."""
+    """Return an attack that opens TCP connections, which idle, send data or close immediately."""
     ports = {name: (await scene.cluster.ask(name, "keys", within=BOOT))["listener"] for name in NAMES}
     caller = scene.caller()
 

@@ -1,7 +1,7 @@
-"""Lets members leave and join during the attacks, and now and then kills a process.
+"""Background churn during attacks: leaves, joins and occasional process kills.
 
-There is one change at a time, and each is waited for at every node. So a callback that is missing or one too
-many was caused by the attack.
+Each change reaches every node before the next starts, so any missing or unexpected callback can be attributed
+to the attack.
 """
 
 from __future__ import annotations
@@ -20,11 +20,11 @@ from sims.loopback.group import NAMES, changed
 from sims.loopback.hostile.scene import Scene
 
 FLOODED = NAMES[0]
-"""Gets the floods, and is never killed."""
+"""The flood target, which is never killed."""
 
 
 class Life:
-    """Changes and kills of one cluster, and what they took."""
+    """Drives membership changes and kills in one cluster, and records their latency."""
 
     def __init__(self, scene: Scene) -> None:
         self._scene = scene
@@ -33,13 +33,13 @@ class Life:
         self.leave = Rounds()
         self.kill = Rounds()
         self.memory: dict[str, int] = {}
-        """KiB of each process once it had settled."""
+        """Baseline RSS of each process, in KiB."""
         self.growth: dict[str, int] = {}
-        """KiB by which each process was at most larger since."""
+        """Peak growth of each process over its baseline, in KiB."""
 
     @asynccontextmanager
     async def going_on(self, victim: str | None = None) -> AsyncIterator[trio.Event]:
-        """Changes go on in this block. The event is set once the victim was killed and is back."""
+        """Run churn in the background. The yielded event is set once the killed victim has rejoined."""
         ending, back = trio.Event(), trio.Event()
 
         async def live() -> None:
@@ -57,7 +57,7 @@ class Life:
             ending.set()
 
     async def close(self, name: str) -> WorkerProcess:
-        """Stop a coordinator gracefully. Returns its process, which has no coordinator then."""
+        """Stop a coordinator gracefully and return its now idle worker."""
         others = [other for other in NAMES if other != name]
         change = self._cluster.ledger.expect("left", name, others, {name})
         await self._cluster.ask(name, "close", within=BOOT)
@@ -66,11 +66,11 @@ class Life:
         return self._cluster.seats.pop(name)
 
     async def open(self, name: str, worker: WorkerProcess) -> None:
-        """Open a coordinator where it was, and join the group."""
+        """Reopen a coordinator at its previous address and join the group."""
         scene = self._scene
         seeds = [scene.binds[random.choice([other for other in self._cluster.seats if other != name])]]
         if scene.relay is not None:
-            seeds.append(str(scene.relay.address))  # where it is recorded
+            seeds.append(str(scene.relay.address))  # so that its traffic is recorded
         keys = None if scene.path is None else str(scene.path)
         await self._cluster.open(worker, [name], seeds, BOOT, bind=scene.binds[name], keys=keys)
         await self._cluster.observe([name])
@@ -78,7 +78,7 @@ class Life:
         self.join.missed += len(change.owed)
 
     async def weigh(self) -> None:
-        """Compare each process's memory with what it was at first."""
+        """Record each process's memory growth over its baseline."""
         for name, worker in self._cluster.seats.items():
             rss = (await worker.ask("memory", within=BOOT))["rss"]
             if rss is not None:
@@ -86,7 +86,7 @@ class Life:
                 self.growth[name] = max(self.growth.get(name, 0), rss - base)
 
     async def agree(self) -> bool:
-        """Whether all nodes hold all live, and the same members."""
+        """Return whether every node sees all nodes and members."""
         if await self._cluster.whole(self._scene.options.limit, len(NAMES)) is None:
             return False
         each = [(await self._cluster.ask(name, "members", within=BOOT))["members"] for name in NAMES]
@@ -108,7 +108,7 @@ class Life:
         await self._cluster.end(name)
         await ledger.outcome(change, self._scene.options.limit)
         self.kill.add(change, since)
-        # The new process is weighed from its own start.
+        # The new process needs its own memory baseline.
         self.memory.pop(name, None)
         [worker] = await self._cluster.spawn(1, [self._scene.prefixes[name]])
         await self.open(name, worker)

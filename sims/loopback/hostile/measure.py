@@ -1,7 +1,7 @@
-"""Runs one attack after the other on a cluster whose members go on leaving and joining.
+"""Runs the attacks in sequence against a cluster under churn.
 
-The same changes are measured first without an attack, to compare with. Each broken bound is reported in
-words. An attack that cannot run here gets a row that says so.
+A baseline is measured first without attacks. The results describe each violated limit, and list attacks that
+cannot run on this machine as skipped.
 """
 
 from __future__ import annotations
@@ -28,10 +28,10 @@ from sims.loopback.namespaces import obstacle, open_network
 from sims.loopback.options import Options
 
 SIDES = (len(NAMES), 2)
-"""The cluster, and the stranger and the bystander in whose name he sends."""
+"""Hosts on each bridge: the cluster on one, the attacker and the spoofed bystander on the other."""
 CALM_KILLS = 5
 GROWTH = 2048
-"""KiB by which a process may be larger than at first: what an interpreter needs once, and no leak."""
+"""Allowed memory growth per process in KiB, which covers the interpreter's one-off allocations."""
 
 Measure = Callable[[Scene, Life, float], Awaitable[Assault]]
 
@@ -85,7 +85,7 @@ async def measure_hostile(
     names: Sequence[str] = tuple(ASSAULTS),
     prefix: Sequence[str] = (),
 ) -> dict[str, Figure]:
-    """Attack one cluster in these ways; `prefix` precedes the command line of each of its processes."""
+    """Run the named attacks against one cluster, prepending `prefix` to each worker's command line."""
     label = "with keys" if keyed else "without keys"
     found: dict[str, Figure] = {}
     async with open_scene(options, keyed=keyed, prefix=prefix) as scene:
@@ -103,7 +103,7 @@ async def measure_hostile(
         for name in names:
             doing(f"{label}: {name}")
             if name in NEED_NETWORK and scene.network is None:
-                found[f"{label}: {name}"] = Skipped(obstacle() or "there is no network to forge sources in")
+                found[f"{label}: {name}"] = Skipped(obstacle() or "spoofing requires network namespaces")
                 continue
             found[f"{label}: {name}"] = await ASSAULTS[name](scene, life, options.seconds / len(names))
             await life.weigh()
@@ -115,7 +115,7 @@ async def measure_hostile(
 
 @asynccontextmanager
 async def open_scene(options: Options, *, keyed: bool, prefix: Sequence[str] = ()) -> AsyncIterator[Scene]:
-    """The cluster, in a network of its own if that can be made, and those who will attack it."""
+    """Start the cluster and attackers, in an isolated network if namespaces are available."""
     async with AsyncExitStack() as stack:
         key, path = None, None
         if keyed:
@@ -130,7 +130,7 @@ async def open_scene(options: Options, *, keyed: bool, prefix: Sequence[str] = (
         else:
             network, prefixes = None, [[*prefix]]
             binds = [str(address) for address in free_addresses(len(NAMES))]
-            # Both lead to the first node: directly, to join at once, and through the relay, which records.
+            # Both seeds reach the first node: directly for a fast join, and via the relay for recording.
             relay = await stack.enter_async_context(relaying(binds[0]))
             seeds = [binds[0], str(relay.address)]
         keys = None if path is None else dict.fromkeys(NAMES, str(path))
@@ -149,21 +149,21 @@ def _life(scene: Scene, life: Life, broken: list[str], calm: Life | None = None)
     if ledger.unexpected:
         first = ledger.unexpected[0]
         broken.append(
-            f"{len(ledger.unexpected)} callbacks that nothing had called for: {first.observer} was told that "
-            f"{first.subject} {first.kind}"
+            f"{len(ledger.unexpected)} unexpected callbacks: {first.observer} reported that {first.subject} "
+            f"{first.kind}"
         )
     if suspicions or failures:
-        broken.append("nodes that were well were accused")
+        broken.append("healthy nodes were suspected or declared dead")
     growth = max(life.growth.values(), default=None)
     if calm is not None:
         for label, rounds in (("join", life.join), ("leave", life.leave)):
             if _exceeds(rounds, bound):
-                broken.append(f"a {label} took {rounds.max:.2f} s, over {bound:g} s")
+                broken.append(f"a {label} took {rounds.max:.2f} s, exceeding {bound:g} s")
         late = None if life.kill.p50 is None or calm.kill.p50 is None else life.kill.p50 - calm.kill.p50
         if late is not None and late > bound:
-            broken.append(f"a kill was found out {late:.2f} s later than before, over {bound:g} s")
+            broken.append(f"kill detection slowed by {late:.2f} s, exceeding {bound:g} s")
         if growth is not None and growth > GROWTH:
-            broken.append(f"a process grew by {growth} KiB, over {GROWTH} KiB")
+            broken.append(f"a process grew by {growth} KiB, exceeding {GROWTH} KiB")
     ledger.unexpected.clear()
     ledger.accusations.clear()
     return figures.Life(life.join, life.leave, life.kill, suspicions, failures, growth, broken)

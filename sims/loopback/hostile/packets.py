@@ -1,7 +1,7 @@
-"""Writes the datagrams of a stranger: garbage, broken datagrams, and well-formed questions.
+"""Builds attack datagrams: garbage, malformed datagrams and well-formed requests.
 
-A stranger knows only the cluster's name, and the ids that nodes tell anybody. If the cluster has keys, it
-seals with another key, sometimes under the id of the right one, or does not seal at all.
+The attacker knows only the cluster name and publicly disclosed node ids. Against an encrypted cluster it
+sends plaintext or uses a wrong key, sometimes labelled with the correct key id.
 """
 
 from __future__ import annotations
@@ -41,14 +41,14 @@ from gossipgroups.protocol.wire.messages import (
 from gossipgroups.protocol.wire.seal import make_seal
 
 LARGEST = 65_507
-"""Bytes of the largest datagram that UDP over IPv4 carries."""
+"""Maximum UDP payload over IPv4, in bytes."""
 MANY = 20
-"""Sections of one kind in one datagram."""
+"""Number of times a section is repeated in one datagram."""
 ALL = 2**64 - 1
 
 
 class Pen:
-    """Writes the datagrams of one stranger."""
+    """Builds the datagrams of one attacker."""
 
     def __init__(self, cluster: str, key: Key | None, chance: random.Random) -> None:
         self._key = key
@@ -63,7 +63,7 @@ class Pen:
         self.node_id = NodeId(os.urandom(NODE_ID_BYTES))
 
     def write(self, receiver: NodeId, sections: Sequence[Section]) -> bytes:
-        """A datagram for a node."""
+        """Encode a datagram for `receiver`."""
         self._number += 1
         header = Header(self.node_id, receiver, self._number).pack()
         payload = pack_payload([pack_section(section) for section in sections])
@@ -74,7 +74,7 @@ class Pen:
         return datagram if way < 2 else datagram[:1] + self._key.packed_id + datagram[1 + KEY_ID_BYTES :]
 
     def misshapen(self, receiver: NodeId) -> bytes:
-        """A datagram of a size, a version or a payload that nobody takes."""
+        """Return a datagram with an invalid size, version or payload."""
         chance = self._chance
         good = self.write(receiver, [Ping(chance.getrandbits(32), 0, 0)])
         return chance.choice(
@@ -92,7 +92,7 @@ class Pen:
         )
 
     def repair(self) -> list[Section]:
-        """A request for repair, well-formed as a datagram if not always as a request."""
+        """Return a repair request that decodes correctly but may be semantically invalid."""
         chance = self._chance
         some = chance.randbytes(8 * 100)
         overlapping = [Interval(0, ALL, b"")] * MANY
@@ -111,7 +111,7 @@ class Pen:
         return chance.choice(([request], [Ping(chance.getrandbits(32), 0, 0), request]))
 
     def question(self, own: Address, others: Sequence[NodeId], foreign_cookie: bytes) -> list[Section]:
-        """A question whose answer could be larger than itself; `own` is the address of its register."""
+        """Return a request that might elicit a larger reply. `own` is the address to advertise."""
         chance = self._chance
         number = chance.getrandbits(32)
         ping = Ping(number, chance.getrandbits(64), 0)
@@ -143,7 +143,7 @@ class Pen:
 
 
 def flood_of(size: int, key: Key | None, chance: random.Random) -> bytes:
-    """A datagram of random bytes, behind the head of a real one, that no node can open."""
+    """Return an invalid datagram of random bytes with a plausible prefix."""
     heads = [b"\x01", b"\x02", b"\x03", b""] + ([] if key is None else [b"\x02" + key.packed_id])
     head = chance.choice(heads)
     return (head + chance.randbytes(size))[:size]

@@ -1,4 +1,4 @@
-"""Records the datagrams between nodes of the cluster, and which node had which address."""
+"""Records cluster traffic and the node id at each address."""
 
 from __future__ import annotations
 
@@ -16,22 +16,22 @@ from sims.loopback.hostile.scene import STRANGER, Scene
 from sims.loopback.hostile.wire import Recorded, heard, listening
 
 KEPT = 20_000
-"""Datagrams kept: the oldest make room."""
+"""Maximum number of recorded datagrams; the oldest are evicted first."""
 
 
 class Recorder:
-    """Genuine datagrams of one cluster."""
+    """Stores captured datagrams from one cluster."""
 
     def __init__(self, scene: Scene) -> None:
         self._names = {scene.address(name): name for name in scene.binds}
         self.records: deque[Recorded] = deque(maxlen=KEPT)
         self.fresh: list[Recorded] = []
-        """Those that have come since this list was emptied last."""
+        """Datagrams captured since this list was last cleared."""
         self.ids: dict[str, NodeId] = {}
-        """The id of the node that was heard last from each one's address."""
+        """The node id last seen at each node's address."""
 
     def take(self, records: list[Recorded]) -> None:
-        """Keep what was heard."""
+        """Store the captured datagrams that passed between cluster nodes."""
         for each in records:
             if (
                 each.source in self._names
@@ -43,18 +43,18 @@ class Recorder:
                 self.fresh.append(each)
 
     def name(self, address: Address) -> str:
-        """Whose address it is."""
+        """Return the name of the node at `address`."""
         return self._names[address]
 
 
 @asynccontextmanager
 async def recording(scene: Scene) -> AsyncIterator[Recorder]:
-    """Listen to the wire while the block lasts, or to the relay where there is one."""
+    """Capture traffic from the bridge or the relay for the duration of the block."""
     recorder = Recorder(scene)
     async with trio.open_nursery() as nursery:
         if scene.network is None:
             assert scene.relay is not None
-            # Earlier datagrams only show which node is where. Some were refused, so they are not replayed.
+            # Use earlier datagrams only to learn node ids. Some were rejected, so do not replay them.
             recorder.take(scene.relay.records)
             recorder.records.clear()
             nursery.start_soon(_follow, scene.relay.records, recorder.take)
@@ -81,6 +81,6 @@ async def _follow(records: list[Recorded], take: Callable[[list[Recorded]], None
 
 
 def header_of(datagram: bytes) -> Header:
-    """The header of a genuine datagram, which is in the clear."""
+    """Return the plaintext header of a valid datagram."""
     at = 1 + (KEY_ID_BYTES if datagram[0] == SEALED else TAG_BYTES)
     return unpack_header(datagram[at : at + HEADER_BYTES])

@@ -1,6 +1,6 @@
-"""Records traffic where nobody may listen to the network: a relay in front of a seed.
+"""A relay in front of a seed, which records traffic when packet capture is unavailable.
 
-It passes each datagram on once, unchanged, to one receiver.
+It forwards each datagram exactly once, unchanged.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ LOOPBACK = "127.0.0.1"
 
 
 class Relay:
-    """Passes datagrams on between a node and those who know it by the relay's address."""
+    """Forwards datagrams between a node and the peers that use the relay's address."""
 
     def __init__(self, node: Address, stack: ExitStack, nursery: trio.Nursery) -> None:
         self.records: list[Recorded] = []
@@ -31,7 +31,7 @@ class Relay:
         self.address = Address(*self._door.getsockname())
 
     async def inwards(self) -> None:
-        """Pass on what comes for the node."""
+        """Forward inbound datagrams to the node."""
         while True:
             datagram, source = await _receive(self._door)
             client = Address(*source)
@@ -53,7 +53,7 @@ class Relay:
 
 @asynccontextmanager
 async def relaying(endpoint: str) -> AsyncIterator[Relay]:
-    """A relay before the node at an endpoint, for as long as the block lasts."""
+    """Run a relay in front of `endpoint` for the duration of the block."""
     with ExitStack() as stack:
         async with trio.open_nursery() as nursery:
             relay = Relay(Address(*parse_endpoint(endpoint)), stack, nursery)
@@ -63,7 +63,7 @@ async def relaying(endpoint: str) -> AsyncIterator[Relay]:
 
 
 def free_addresses(count: int) -> list[Address]:
-    """Addresses of loopback that nobody holds now."""
+    """Return loopback addresses that are currently unused."""
     with ExitStack() as stack:
         sockets = [stack.enter_context(udp(None, Address(LOOPBACK, 0))) for _ in range(count)]
         return [Address(*sock.getsockname()) for sock in sockets]

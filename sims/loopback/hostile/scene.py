@@ -1,8 +1,7 @@
-"""The cluster of five real processes under attack, and the addresses that send to it.
+"""The five-process cluster under attack, and the attacker's source addresses.
 
-Counts what each address has sent and got back, and what each node was sent. Where network namespaces can be
-made, the cluster has a network of its own. Otherwise it runs on loopback, where no source address can be
-forged.
+Counts traffic per source and per node. The cluster runs in network namespaces if they are available, and
+otherwise on loopback, without source spoofing.
 """
 
 from __future__ import annotations
@@ -33,17 +32,17 @@ from sims.loopback.namespaces import Network
 from sims.loopback.options import Options
 
 STRANGER, VICTIM = len(NAMES), len(NAMES) + 1
-"""Places in the network."""
+"""Host indices in the network."""
 VICTIM_PORT = 5353
 PATIENCE = 0.5
-"""Seconds after which what was asked is answered, or never."""
+"""Seconds to wait for a reply."""
 
 Refused = dict[str, Counter[str]]
-"""Datagrams refused by each node, by reason."""
+"""Rejected datagrams by node and reason."""
 
 
 class Source:
-    """One address that sends, by its own socket or forged by another, and what came back to it."""
+    """A real or spoofed source address, with its traffic counters."""
 
     def __init__(self, sock: socket.socket | None, address: Address, forger: socket.socket | None) -> None:
         self.address = address
@@ -51,10 +50,10 @@ class Source:
         self._forger = forger
         self.sent = self.sent_bytes = self.returned = self.returned_bytes = 0
         self.answers: list[bytes] = []
-        """The last that came back."""
+        """The most recent replies."""
 
     def send(self, datagram: bytes, target: Address) -> bool:
-        """Send a datagram; whether the kernel took it."""
+        """Send a datagram and return whether the kernel accepted it."""
         try:
             if self._forger is not None:
                 self._forger.sendto(packet(self.address, target, datagram), (target.host, 0))
@@ -67,7 +66,7 @@ class Source:
         return True
 
     def collect(self) -> None:
-        """Count what has come back."""
+        """Read and count pending replies."""
         if self._sock is None:
             return
         with suppress(OSError):
@@ -78,13 +77,13 @@ class Source:
                 self.answers.append(answer)
 
     def close(self) -> None:
-        """Close its own socket."""
+        """Close the source's socket, if it has one."""
         if self._sock is not None:
             self._sock.close()
 
 
 class Caller(Source):
-    """A host that makes TCP connections. What it sends is the connections, and the bytes on them."""
+    """A TCP client host. `sent` counts connections and `sent_bytes` their payload."""
 
     def __init__(self, namespace: str | None, address: Address) -> None:
         super().__init__(None, address, None)
@@ -92,7 +91,7 @@ class Caller(Source):
         self._calls: list[tuple[socket.socket, bytes]] = []
 
     def call(self, listener: Address, says: bytes | None) -> None:
-        """Connect, and keep the connection, unless nothing is to be said on it."""
+        """Connect and queue a payload, or close immediately if the payload is `None`."""
         sock = tcp(self._namespace, self.address.host)
         sock.connect_ex(listener)
         self.sent += 1
@@ -102,7 +101,7 @@ class Caller(Source):
             self._calls.append((sock, says))
 
     def collect(self) -> None:
-        """Say what is to be said, count what has come back, and close what has ended."""
+        """Send queued payloads, count replies and close finished connections."""
         calls, self._calls = self._calls, []
         for sock, says in calls:
             try:
@@ -110,7 +109,7 @@ class Caller(Source):
                     self.sent_bytes += sock.send(says)
                     says = b""  # noqa: PLW2901
                 answer = sock.recv(65_535)
-            except (BlockingIOError, InterruptedError):  # it stands, or is not open yet
+            except (BlockingIOError, InterruptedError):  # idle or still connecting
                 self._calls.append((sock, says))
                 continue
             except OSError:
@@ -120,13 +119,13 @@ class Caller(Source):
             sock.close()
 
     def close(self) -> None:
-        """End all connections."""
+        """Close all connections."""
         for sock, _ in self._calls:
             sock.close()
 
 
 class Scene:
-    """The cluster, and those who send at it."""
+    """The cluster and its attackers."""
 
     def __init__(
         self,
@@ -143,19 +142,19 @@ class Scene:
         self.cluster = cluster
         self.network = network
         self.relay = relay
-        """Records the traffic of the first node where there is no network to listen to."""
+        """Records the first node's traffic when packet capture is unavailable."""
         self.key = key
         self.path = path
         self.binds = dict(zip(NAMES, binds, strict=True))
         self.prefixes = {name: prefixes[place % len(prefixes)] for place, name in enumerate(NAMES)}
         self.chance = random.Random()
         self.sent: Counter[str] = Counter()
-        """By node: datagrams that it must have refused."""
+        """Number of datagrams that each node is expected to reject."""
         self.sources: list[Source] = []
         self._forger = None if network is None else raw(network.namespaces[STRANGER])
 
     def stranger(self) -> Source:
-        """Another address of the stranger's."""
+        """Open a new source address on the attacker's host."""
         host, namespace = "127.0.0.1", None
         if self.network is not None:
             host, namespace = parse_endpoint(self.network.endpoints[STRANGER])[0], self._stranger
@@ -163,38 +162,38 @@ class Scene:
         return self._add(Source(sock, Address(*sock.getsockname()), None))
 
     def caller(self) -> Caller:
-        """The stranger's host, for TCP."""
+        """Return a TCP client on the attacker's host."""
         stranger = self.stranger()
         caller = Caller(None if self.network is None else self._stranger, stranger.address)
         self._add(caller)
         return caller
 
     def victim(self) -> Source:
-        """The address of a bystander, in whose name the stranger sends."""
+        """Return a source that spoofs a bystander and counts the replies sent there."""
         assert self.network is not None
         address = Address(parse_endpoint(self.network.endpoints[VICTIM])[0], VICTIM_PORT)
         sock = udp(self.network.namespaces[VICTIM], address)
         return self._add(Source(sock, address, self._forger))
 
     def forged(self, address: Address) -> Source:
-        """Somebody else's address, in whose name the stranger sends; what comes back is not seen."""
+        """Return a source that spoofs `address` and cannot observe replies."""
         return self._add(Source(None, address, self._forger))
 
     def pen(self) -> Pen:
-        """What a new stranger writes with."""
+        """Return a packet builder with a new attacker identity."""
         return Pen(self.cluster.name, self.key, self.chance)
 
     def send(self, source: Source, datagram: bytes, name: str, *, answered: bool = False) -> None:
-        """Send to a node. `answered`: it may be answered by a cookie, and is not counted as refused then."""
+        """Send to a node. With `answered`, a cookie reply is allowed and no rejection is expected."""
         if source.send(datagram, self.address(name)) and not answered:
             self.sent[name] += 1
 
     def address(self, name: str) -> Address:
-        """Where a node is, or was."""
+        """Return a node's bind address, even if it is down."""
         return Address(*parse_endpoint(self.binds[name]))
 
     async def ids(self, source: Source) -> dict[str, tuple[NodeId, bytes]]:
-        """The id of each node and a cookie of it, as it tells anybody who asks, if there are no keys."""
+        """Request each node's id and a cookie, which an unencrypted cluster gives to any sender."""
         found: dict[str, tuple[NodeId, bytes]] = {}
         pen = self.pen()
         for name in NAMES if self.key is None else ():
@@ -213,7 +212,7 @@ class Scene:
         return found
 
     async def refused(self) -> Refused:
-        """What each node has refused."""
+        """Return each node's rejection counters."""
         return {
             name: Counter((await self.cluster.ask(name, "keys", within=BOOT))["refused"])
             for name in self.cluster.seats

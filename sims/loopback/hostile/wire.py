@@ -1,7 +1,7 @@
-"""Sockets of the attacker: in another network namespace, with a forged source, or listening to all traffic.
+"""The attacker's sockets: namespaced, raw and packet capture.
 
-A socket stays in the namespace in which it was made, whichever thread uses it. So a thread enters the
-namespace, makes the socket and ends. The rest of the process stays where it is.
+A socket stays in the namespace where it was created, whichever thread uses it. A short-lived thread therefore
+enters the namespace to create it, leaving the rest of the process unaffected.
 """
 
 from __future__ import annotations
@@ -21,15 +21,15 @@ NAMESPACES = Path("/run/netns")
 _CLONE_NEWNET = 0x40000000
 _ETH_P_ALL = 3
 _ETHERNET = 14
-"""Bytes of an Ethernet header; its last two are the type."""
+"""Ethernet header size. The last two bytes are the EtherType."""
 _OUTGOING = 4
-"""The kind of a frame that leaves an interface: it was seen already where it entered."""
+"""`PACKET_OUTGOING`. These frames were already captured on ingress."""
 ROOMY = 8 << 20
-"""Bytes asked of the kernel for what a socket has received: nothing that comes back is to be lost."""
+"""Receive buffer size in bytes, large enough that no replies are dropped."""
 
 
 class Recorded(NamedTuple):
-    """A genuine datagram, and between which addresses it was seen."""
+    """A captured datagram with its source and destination."""
 
     source: Address
     target: Address
@@ -37,7 +37,7 @@ class Recorded(NamedTuple):
 
 
 def made_in(namespace: str | None, make: Callable[[], socket.socket]) -> socket.socket:
-    """A socket made in a namespace; `None` is our own."""
+    """Create a socket in `namespace`, or in the current namespace if it is `None`."""
     if namespace is None:
         return make()
     made: list[socket.socket] = []
@@ -47,7 +47,7 @@ def made_in(namespace: str | None, make: Callable[[], socket.socket]) -> socket.
         try:
             with (NAMESPACES / namespace).open() as file:
                 if ctypes.CDLL(None, use_errno=True).setns(file.fileno(), _CLONE_NEWNET):
-                    raise OSError(ctypes.get_errno(), f"namespace {namespace} cannot be entered")
+                    raise OSError(ctypes.get_errno(), f"cannot enter namespace {namespace}")
             made.append(make())
         except OSError as error:
             failed.append(error)
@@ -61,7 +61,7 @@ def made_in(namespace: str | None, make: Callable[[], socket.socket]) -> socket.
 
 
 def udp(namespace: str | None, address: Address) -> socket.socket:
-    """A UDP socket bound to an address; it does not block."""
+    """Return a non-blocking UDP socket bound to `address`."""
 
     def make() -> socket.socket:
         sock = socket.socket(socket.AF_INET, socket.SOCK_DGRAM)
@@ -74,7 +74,7 @@ def udp(namespace: str | None, address: Address) -> socket.socket:
 
 
 def tcp(namespace: str | None, host: str) -> socket.socket:
-    """A TCP socket that connects from a host; it does not block."""
+    """Return a non-blocking TCP socket bound to `host`."""
 
     def make() -> socket.socket:
         sock = socket.socket(socket.AF_INET, socket.SOCK_STREAM)
@@ -86,12 +86,12 @@ def tcp(namespace: str | None, host: str) -> socket.socket:
 
 
 def raw(namespace: str) -> socket.socket:
-    """A socket that sends IPv4 packets as they are given, whatever source they name."""
+    """Return a raw IPv4 socket, which allows any source address."""
     return made_in(namespace, lambda: socket.socket(socket.AF_INET, socket.SOCK_RAW, socket.IPPROTO_RAW))
 
 
 def listening(namespace: str) -> socket.socket:
-    """A socket that hears all frames of all interfaces of a namespace; it does not block."""
+    """Return a non-blocking socket that captures all frames in a namespace."""
 
     def make() -> socket.socket:
         sock = socket.socket(socket.AF_PACKET, socket.SOCK_RAW, socket.htons(_ETH_P_ALL))
@@ -103,7 +103,7 @@ def listening(namespace: str) -> socket.socket:
 
 
 def packet(source: Address, target: Address, datagram: bytes) -> bytes:
-    """An IPv4 packet with a UDP datagram in it. No checksum of UDP; the kernel fills in that of IPv4."""
+    """Build an IPv4/UDP packet without a UDP checksum. The kernel fills in the IPv4 checksum."""
     size = 8 + len(datagram)
     ports = struct.pack("!HHHH", source.port, target.port, size, 0)
     ends = socket.inet_aton(source.host) + socket.inet_aton(target.host)
@@ -116,7 +116,7 @@ def packet(source: Address, target: Address, datagram: bytes) -> bytes:
 
 
 def heard(sock: socket.socket, deaf_to: str) -> list[Recorded]:
-    """The UDP datagrams that came in by any interface but one, since the last call."""
+    """Return the UDP datagrams captured since the last call, ignoring one interface."""
     found: list[Recorded] = []
     while True:
         try:
@@ -135,7 +135,7 @@ def may_spoof() -> bool:
 
 
 def _unpack(content: bytes) -> Recorded | None:
-    """The UDP datagram in an IPv4 packet that is not a fragment."""
+    """Return the UDP datagram in an IPv4 packet that is not a fragment."""
     if len(content) < 28 or content[0] != 0x45 or content[9] != socket.IPPROTO_UDP:
         return None
     if int.from_bytes(content[6:8], "big") & 0x3FFF:

@@ -1,4 +1,4 @@
-"""The churn experiment in small."""
+"""Small-scale tests of the churn experiment."""
 
 from __future__ import annotations
 
@@ -22,25 +22,25 @@ def rows() -> list[Row]:
     return [*run(AT_ONCE), *run(HELD_BACK)]
 
 
-def test_the_same_changes_are_made_and_all_are_told(rows: list[Row]) -> None:
+def test_both_variants_make_and_report_the_same_changes(rows: list[Row]) -> None:
     at_once, held_back = rows
     assert at_once["changes"] == held_back["changes"]
     assert 150 < number(at_once, "changes") < 350
     assert at_once["untold"] == held_back["untold"] == 0
 
 
-def test_holding_back_waits_and_settles_more(rows: list[Row]) -> None:
+def test_deferral_reduces_unconverged_events(rows: list[Row]) -> None:
     at_once, held_back = rows
     assert at_once["held_s"] == 0
     assert 0 < number(held_back, "held_s") < HOLD_BACK
-    # At this rate and loss a member changes again before its last change was told.
+    # At this rate and loss a member changes again before its last change is reported.
     assert number(at_once, "unconverged") > number(held_back, "unconverged")
 
 
-def test_few_changes_all_converge() -> None:
+def test_all_changes_converge_at_a_low_rate() -> None:
     (row,) = run(Case(nodes=8, loss=0.0, rate=1.0, hold_back=0.0, seconds=8.0, seed=2))
     assert row["unconverged"] == 0
-    # Each of the nine watchings of a change, and the creation of the group at each.
+    # Each node reports every change, plus the creation of the group.
     assert row["events"] == 8 * (number(row, "changes") + 1)
     assert 0 < number(row, "p50_s") <= number(row, "p99_s") < 0.1
 
@@ -54,7 +54,7 @@ def test_tables_and_plot(rows: list[Row]) -> None:
 
 
 @pytest.mark.parametrize("quick", [True, False])
-def test_every_case_has_its_counterpart(quick: bool) -> None:
+def test_every_case_runs_with_and_without_deferral(quick: bool) -> None:
     cases = EXPERIMENT.cases(Scale(quick, 0))
     held = {replace(case, hold_back=0.0) for case in cases if case.hold_back}
     assert held == {case for case in cases if not case.hold_back}

@@ -1,4 +1,4 @@
-"""The convergence experiment in small."""
+"""Small-scale tests of the convergence experiment."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ def total(rows: Iterable[Row], rule: str, column: str) -> float:
     return sum(number(row, column) for row in rows if row["rule"] == rule)
 
 
-def test_with_one_bad_node_the_other_rules_speak_too_early_and_ours_never() -> None:
+def test_only_simpler_rules_fire_early_with_a_lossy_node() -> None:
     rows = run(BAD_CASE)
     assert {row["rule"] for row in rows} == set(NAMES)
     assert total(rows, SETTLED, "early") == 0, BAD_CASE
@@ -30,12 +30,10 @@ def test_with_one_bad_node_the_other_rules_speak_too_early_and_ours_never() -> N
     for since_heard in (False, True):
         names = [rule.name for rule in RULES if rule.since_heard == since_heard]
         assert sum(total(rows, name, "early") for name in names) > 0, (BAD_CASE, names)
-    assert total(rows, SETTLED, "unlearnt") > 0, (
-        "no change that the bad node missed: nothing was put to the test"
-    )
+    assert total(rows, SETTLED, "unlearnt") > 0, "the lossy node missed no change, so the test proves nothing"
 
 
-def test_in_calm_ours_is_the_fastest_and_costs_a_known_traffic() -> None:
+def test_lossless_convergence_is_fastest_and_has_bounded_traffic() -> None:
     rows = run(CALM_CASE)
     for change in range(CALM_CASE.changes):
         last = {row["rule"]: number(row, "last_s") for row in rows if row["change"] == change}
@@ -46,11 +44,12 @@ def test_in_calm_ours_is_the_fastest_and_costs_a_known_traffic() -> None:
         assert row["said"] == CALM_CASE.nodes
         assert (row["bytes"] is None) == (row["rule"] != SETTLED)
         if row["bytes"] is not None:
-            # News goes to seven of eight, bits up and down; one datagram may carry both. Half tell one more.
+            # Seven of eight nodes receive the update, and bitmaps travel up and down the tree, sometimes in
+            # the same datagram. Half of the nodes gossip to one extra peer.
             assert 2.5 * 7 / 8 <= number(row, "datagrams") <= 3 * 7 / 8 + 1, (CALM_CASE, row)
 
 
-def test_waits_are_those_of_their_rules() -> None:
+def test_measured_delays_match_each_rule() -> None:
     rows = run(CALM_CASE)
     for rule in RULES:
         for row in rows:
@@ -72,6 +71,6 @@ def test_tables_and_plot() -> None:
 
 
 @pytest.mark.parametrize("quick", [True, False])
-def test_the_cases_cover_all_conditions(quick: bool) -> None:
+def test_cases_cover_all_conditions(quick: bool) -> None:
     conditions = {case.condition for case in EXPERIMENT.cases(Scale(quick, 0))}
     assert conditions == {"0% loss", "5% loss", "25% loss", BAD}

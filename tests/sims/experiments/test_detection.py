@@ -1,4 +1,4 @@
-"""The detection experiment: crashes are found, and false deaths are counted where there are some."""
+"""Small-scale tests of the detection experiment."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from sims.measures.rows import number, numbers
 TINY = Case("lan", 8, "process", 0.0, 0, crashes=2, seed=4)
 
 
-def test_a_refused_port_is_found_much_sooner_than_a_silent_machine() -> None:
+def test_closed_port_is_detected_faster_than_a_silent_machine() -> None:
     refused, silent = run(TINY), run(replace(TINY, crash="machine"))
     assert max(numbers(refused, "last_s")) < 1.5
     assert min(numbers(silent, "last_s")) > 1.5
@@ -30,7 +30,7 @@ def test_a_refused_port_is_found_much_sooner_than_a_silent_machine() -> None:
     EXPERIMENT.plot(rows, Figure())
 
 
-def test_stalled_members_are_held_dead_falsely_and_healthy_ones_are_not() -> None:
+def test_only_stalled_members_are_falsely_declared_dead() -> None:
     rows = run(replace(TINY, stalled=2, seed=5))
     print(rows)
     assert sum(numbers(rows, "false_stalled")) > 0, "no stall was noticed"
@@ -38,12 +38,12 @@ def test_stalled_members_are_held_dead_falsely_and_healthy_ones_are_not() -> Non
     assert sum(numbers(rows, "missed")) == 0
 
 
-def test_one_seed_has_one_result() -> None:
+def test_run_is_deterministic() -> None:
     lossy = replace(TINY, loss=0.25, crashes=1)
     assert run(lossy) == run(lossy)
 
 
-def test_every_preset_is_put_through_every_condition() -> None:
+def test_cases_cover_every_preset_and_condition() -> None:
     cases = EXPERIMENT.cases(Scale(quick=False, seed=0))
     assert set(LATENCIES) == set(PRESETS) == {case.preset for case in cases}
     assert len(set(cases)) == len(cases)

@@ -1,4 +1,4 @@
-"""What holds for every experiment: its files, that they read back as written, and its command line."""
+"""Tests for the experiment runner: output files, resumption and the command line."""
 
 from __future__ import annotations
 
@@ -40,7 +40,7 @@ pytestmark = pytest.mark.usefixtures("untraced")
 QUICK = Scale(quick=True, seed=3)
 
 
-def test_rows_read_back_as_they_were_written(tmp_path: Path) -> None:
+def test_rows_round_trip_through_csv(tmp_path: Path) -> None:
     rows: list[Row] = [
         {"n": 8, "mean": 0.1 + 0.2, "name": 'a "b", c\nd', "none": None, "tiny": 1e-300},
         {"n": -1, "mean": 5e20, "name": "é", "none": 2.0, "tiny": 0},
@@ -52,22 +52,22 @@ def test_rows_read_back_as_they_were_written(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("cell", ["12", "1.5", "nan", "", "1_000"])
-def test_a_text_that_would_not_read_back_is_refused(tmp_path: Path, cell: str) -> None:
+def test_string_that_would_not_round_trip_is_rejected(tmp_path: Path, cell: str) -> None:
     with pytest.raises(ValueError, match=f"column 'name'.*{cell!r}.*read back"):
         write_rows(tmp_path / ROWS, [{"name": cell}])
 
 
-def test_truth_is_written_as_a_number(tmp_path: Path) -> None:
+def test_booleans_are_written_as_integers(tmp_path: Path) -> None:
     write_rows(tmp_path / ROWS, [{"settled": True}, {"settled": False}])
     assert read_rows(tmp_path / ROWS) == [{"settled": 1}, {"settled": 0}]
 
 
-def test_rows_have_equal_columns(tmp_path: Path) -> None:
+def test_rows_with_different_columns_are_rejected(tmp_path: Path) -> None:
     with pytest.raises(ValueError, match=r"\['a', 'c'\].*\['a', 'b'\]"):
         write_rows(tmp_path / ROWS, [{"a": 1, "b": 2}, {"a": 1, "c": 3}])
 
 
-def test_equal_runs_write_equal_files(tmp_path: Path) -> None:
+def test_identical_runs_write_identical_files(tmp_path: Path) -> None:
     for name in ("one", "two"):
         EXPERIMENT.carry_out(QUICK, Where(), tmp_path / name)
     for file in (ROWS, TABLES, PLOT):
@@ -77,7 +77,7 @@ def test_equal_runs_write_equal_files(tmp_path: Path) -> None:
     )
 
 
-def test_the_files_hold_what_was_run(tmp_path: Path) -> None:
+def test_output_files_contain_results_and_metadata(tmp_path: Path) -> None:
     rows = EXPERIMENT.carry_out(QUICK, Where(), tmp_path)
     assert rows == [row for nodes in (2, 3) for seed in (3, 4, 5) for row in run(Case(nodes, seed))]
     assert (tmp_path / TABLES).read_text() == EXPERIMENT.tables(rows)[0].markdown()
@@ -95,7 +95,7 @@ def test_the_files_hold_what_was_run(tmp_path: Path) -> None:
     }
 
 
-def test_a_run_that_breaks_off_leaves_no_sign_of_a_whole_one(tmp_path: Path) -> None:
+def test_interrupted_run_removes_the_completion_marker(tmp_path: Path) -> None:
     EXPERIMENT.carry_out(QUICK, Where(), tmp_path)
     break_off(tmp_path)
     assert not (tmp_path / RUN).exists()
@@ -103,7 +103,7 @@ def test_a_run_that_breaks_off_leaves_no_sign_of_a_whole_one(tmp_path: Path) -> 
 
 @pytest.fixture
 def commit(monkeypatch: pytest.MonkeyPatch) -> Callable[[str], None]:
-    """Sets what git says; at first a clean tree, whatever that of the tests is."""
+    """Return a setter for the reported git commit, which is initially a clean tree."""
 
     def say(text: str) -> None:
         monkeypatch.setattr(experiment, "_commit", lambda: text)
@@ -113,13 +113,13 @@ def commit(monkeypatch: pytest.MonkeyPatch) -> Callable[[str], None]:
 
 
 def break_off(folder: Path) -> None:
-    """At the second of six cases."""
+    """Interrupt a run at the second of six cases."""
     with pytest.raises(CaseFailed, match="seed 4"):
         replace(EXPERIMENT, run=fails_at_seed_4).carry_out(QUICK, Where(), folder)
 
 
 def resumed(folder: Path, scale: Scale = QUICK) -> tuple[list[Row], list[Case]]:
-    """What a run that goes on returns, and the cases that it ran."""
+    """Resume a run and return its rows and the cases that were executed."""
     ran: list[Case] = []
 
     def noted(case: Case) -> Sequence[Row]:
@@ -131,7 +131,7 @@ def resumed(folder: Path, scale: Scale = QUICK) -> tuple[list[Row], list[Case]]:
 
 
 @pytest.mark.usefixtures("commit")
-def test_a_run_goes_on_where_it_was_broken_off(tmp_path: Path) -> None:
+def test_resume_skips_completed_cases(tmp_path: Path) -> None:
     EXPERIMENT.carry_out(QUICK, Where(), tmp_path / "whole")
     broken = tmp_path / "broken"
     break_off(broken)
@@ -146,22 +146,20 @@ def test_a_run_goes_on_where_it_was_broken_off(tmp_path: Path) -> None:
 
 
 @pytest.mark.usefixtures("commit")
-def test_a_whole_run_is_not_run_again_when_it_is_to_go_on(tmp_path: Path) -> None:
+def test_resuming_a_complete_run_executes_nothing(tmp_path: Path) -> None:
     EXPERIMENT.carry_out(QUICK, Where(), tmp_path)
     assert resumed(tmp_path) == (read_rows(tmp_path / ROWS), [])
 
 
 @pytest.mark.usefixtures("commit")
 @pytest.mark.parametrize("damage", ["{", "[1]", "3"])
-def test_a_run_that_nobody_can_read_is_not_gone_on_with(tmp_path: Path, damage: str) -> None:
+def test_resume_rejects_corrupt_metadata(tmp_path: Path, damage: str) -> None:
     (tmp_path / RUN).write_text(damage)
     with pytest.raises(OtherRun, match=r"cannot be read.*[Ww]ithout --resume"):
         resumed(tmp_path)
 
 
-def test_a_whole_run_of_another_commit_is_not_overwritten_by_going_on(
-    tmp_path: Path, commit: Callable[[str], None]
-) -> None:
+def test_resume_preserves_a_run_from_another_commit(tmp_path: Path, commit: Callable[[str], None]) -> None:
     EXPERIMENT.carry_out(QUICK, Where(), tmp_path)
     before = {path.name: path.read_bytes() for path in tmp_path.iterdir()}
     commit("def5678")
@@ -171,7 +169,7 @@ def test_a_whole_run_of_another_commit_is_not_overwritten_by_going_on(
 
 
 @pytest.mark.usefixtures("commit")
-def test_a_row_that_would_be_read_back_wrong_ends_the_run_at_once(tmp_path: Path) -> None:
+def test_invalid_row_aborts_the_run_immediately(tmp_path: Path) -> None:
     ran: list[Case] = []
 
     def odd(case: Case) -> Sequence[Row]:
@@ -184,7 +182,7 @@ def test_a_row_that_would_be_read_back_wrong_ends_the_run_at_once(tmp_path: Path
 
 
 @pytest.mark.usefixtures("commit")
-def test_a_case_that_was_cut_short_is_run_again(tmp_path: Path) -> None:
+def test_resume_reruns_a_truncated_case(tmp_path: Path) -> None:
     break_off(tmp_path)
     journal = tmp_path / CASES
     whole = journal.read_text()
@@ -193,7 +191,7 @@ def test_a_case_that_was_cut_short_is_run_again(tmp_path: Path) -> None:
     assert (len(rows), len(ran)) == (6, 5)
 
 
-def test_rows_of_two_runs_do_not_mix(tmp_path: Path, commit: Callable[[str], None]) -> None:
+def test_resume_rejects_a_different_command_or_commit(tmp_path: Path, commit: Callable[[str], None]) -> None:
     break_off(tmp_path)
     with pytest.raises(OtherRun, match=r"command was '.* --seed 3', is '.* --seed 4'.*Without --resume"):
         resumed(tmp_path, Scale(True, 4))
@@ -201,21 +199,17 @@ def test_rows_of_two_runs_do_not_mix(tmp_path: Path, commit: Callable[[str], Non
     with pytest.raises(OtherRun, match="commit was 'abc1234', is 'def5678'"):
         resumed(tmp_path)
     commit("abc1234")
-    assert len(resumed(tmp_path)[1]) == 5, "a refusal loses nothing"
+    assert len(resumed(tmp_path)[1]) == 5, "a rejected resume should preserve the journal"
 
 
-def test_nobody_goes_on_from_changes_that_no_commit_holds(
-    tmp_path: Path, commit: Callable[[str], None]
-) -> None:
+def test_resume_rejects_a_dirty_tree(tmp_path: Path, commit: Callable[[str], None]) -> None:
     commit("abc1234-dirty")
     break_off(tmp_path)
-    with pytest.raises(OtherRun, match="the tree has changes"):
+    with pytest.raises(OtherRun, match="uncommitted changes"):
         resumed(tmp_path)
 
 
-def test_nothing_runs_on_machine_code_that_is_older_than_the_source(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_stale_compiled_modules_are_rejected(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     code, source = tmp_path / "swim" / "detector.cpython-311.so", tmp_path / "swim" / "detector.py"
     source.parent.mkdir()
     for path in (code, source):
@@ -227,7 +221,7 @@ def test_nothing_runs_on_machine_code_that_is_older_than_the_source(
         EXPERIMENT.carry_out(QUICK, Where(), tmp_path / "old")
 
 
-def test_nobody_goes_on_outside_of_a_checkout(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_resume_requires_a_checkout(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(experiment, "_commit", lambda: None)
     break_off(tmp_path)
     with pytest.raises(OtherRun, match="outside of a checkout"):
@@ -235,7 +229,7 @@ def test_nobody_goes_on_outside_of_a_checkout(tmp_path: Path, monkeypatch: pytes
 
 
 @pytest.mark.usefixtures("commit")
-def test_a_run_that_was_broken_off_as_it_ended_only_ends(tmp_path: Path) -> None:
+def test_resume_after_interrupted_finalisation_reruns_nothing(tmp_path: Path) -> None:
     EXPERIMENT.carry_out(QUICK, Where(), tmp_path / "whole")
     broken = tmp_path / "broken"
     with pytest.MonkeyPatch.context() as patch:
@@ -253,7 +247,7 @@ def interrupt(journal: Journal) -> None:
 
 
 @pytest.mark.usefixtures("commit")
-def test_a_journal_that_cannot_be_read_is_refused(tmp_path: Path) -> None:
+def test_resume_rejects_a_corrupt_journal(tmp_path: Path) -> None:
     (tmp_path / CASES).write_text("no json\n")
     with pytest.raises(OtherRun, match=r"cannot be read.*Without --resume"):
         resumed(tmp_path)
@@ -261,12 +255,12 @@ def test_a_journal_that_cannot_be_read_is_refused(tmp_path: Path) -> None:
 
 
 @pytest.mark.usefixtures("commit")
-def test_the_command_goes_on(tmp_path: Path) -> None:
+def test_command_resumes_an_interrupted_run(tmp_path: Path) -> None:
     break_off(tmp_path / "tiny")
     arguments = ("--quick", "--seed", "3", "--jobs", "1", "--out", str(tmp_path))
     result = invoke(*arguments, "--resume")
     assert result.exit_code == 0, result.output
-    assert "tiny: 1 of 6 cases were finished before" in result.stderr
+    assert "tiny: 1 of 6 cases already completed" in result.stderr
     break_off(tmp_path / "tiny")
     refused = invoke("--jobs", "1", "--out", str(tmp_path), "--resume")
     assert refused.exit_code == 1
@@ -283,7 +277,7 @@ def invoke(*arguments: str) -> Any:
     return CliRunner().invoke(EXPERIMENT.command(), arguments, catch_exceptions=False)
 
 
-def test_the_command_writes_and_prints(tmp_path: Path) -> None:
+def test_command_writes_files_and_prints_tables(tmp_path: Path) -> None:
     result = invoke("--quick", "--seed", "3", "--jobs", "1", "--out", str(tmp_path))
     assert result.exit_code == 0, result.output
     rows = read_rows(tmp_path / "tiny" / ROWS)
@@ -294,7 +288,7 @@ def test_the_command_writes_and_prints(tmp_path: Path) -> None:
     assert "tiny" in result.stderr, "the progress bar is on standard error"
 
 
-def test_the_command_does_the_same_with_two_processes(tmp_path: Path) -> None:
+def test_parallel_run_matches_serial_run(tmp_path: Path) -> None:
     for jobs in ("1", "2"):
         assert invoke("--jobs", jobs, "--out", str(tmp_path / jobs)).exit_code == 0
     one, two = ((tmp_path / jobs / "tiny" / ROWS).read_bytes() for jobs in ("1", "2"))
@@ -302,12 +296,12 @@ def test_the_command_does_the_same_with_two_processes(tmp_path: Path) -> None:
     assert len(one.splitlines()) == 1 + 9, "the full run has more cases than the quick one"
 
 
-def test_help_says_what_is_done_beside_what() -> None:
+def test_help_describes_the_method_and_baseline() -> None:
     text = invoke("--help").output
     for part in (
         "A start <small>",
         "Second paragraph.",
-        "Beside: nobody & nothing",
+        "Compared with: nobody & nothing",
         "--quick",
         "--dask ADDRESS",
     ):
@@ -316,7 +310,7 @@ def test_help_says_what_is_done_beside_what() -> None:
 
 @pytest.fixture
 def swim_is_tiny(monkeypatch: pytest.MonkeyPatch) -> Experiment:
-    """The tiny experiment stands in for the first of all."""
+    """Replace the first registered experiment with the tiny one."""
     experiment = replace(EXPERIMENT, name=NAMES[0])
     module = ModuleType(f"sims.experiments.{NAMES[0]}")
     module.EXPERIMENT = experiment  # type: ignore[attr-defined]
@@ -324,7 +318,7 @@ def swim_is_tiny(monkeypatch: pytest.MonkeyPatch) -> Experiment:
     return experiment
 
 
-def test_several_run_by_their_names(swim_is_tiny: Experiment, tmp_path: Path) -> None:
+def test_package_command_selects_experiments_by_name(swim_is_tiny: Experiment, tmp_path: Path) -> None:
     arguments = [swim_is_tiny.name, "--quick", "--jobs", "1", "--out", str(tmp_path)]
     result = CliRunner().invoke(run_several, arguments, catch_exceptions=False)
     assert result.exit_code == 0, result.output
@@ -334,7 +328,7 @@ def test_several_run_by_their_names(swim_is_tiny: Experiment, tmp_path: Path) ->
     assert CliRunner().invoke(run_several, ["nothing"]).exit_code == 2
 
 
-def test_a_module_runs_by_its_name(
+def test_main_runs_the_named_experiment(
     swim_is_tiny: Experiment, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(sys, "argv", ["swim.py", "--quick", "--jobs", "1", "--out", str(tmp_path)])

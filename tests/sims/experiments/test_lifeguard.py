@@ -1,4 +1,4 @@
-"""The Lifeguard experiment, in small: who stalls raises false positives, and what Lifeguard does about it."""
+"""Small-scale tests of the Lifeguard experiment."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from sims.experiments.lifeguard import CONFIGURATIONS, Case
 pytestmark = pytest.mark.usefixtures("untraced")
 
 STALLING = Case("SWIM", lifeguard.ALPHA, stalled=6, stall=16.0, interval=0.5, seed=3)
-"""Long enough that a stalled member's own suspicions run out."""
+"""Long enough that a stalled member's own suspicions expire."""
 
 
 def _run(case: Case) -> Row:
@@ -27,25 +27,25 @@ def rows() -> dict[str, Row]:
     return {name: _run(replace(STALLING, configuration=name)) for name in CONFIGURATIONS}
 
 
-def test_stalled_members_of_plain_swim_declare_healthy_ones_dead(rows: dict[str, Row]) -> None:
+def test_stalls_cause_false_positives_in_plain_swim(rows: dict[str, Row]) -> None:
     assert (
         int(rows["SWIM"]["false_positives"] or 0) >= int(rows["SWIM"]["false_positives_at_healthy"] or 0) > 0
     )
 
 
-def test_lifeguard_has_fewer_of_them_and_we_hardly_any(rows: dict[str, Row]) -> None:
+def test_lifeguard_and_gossipgroups_reduce_false_positives(rows: dict[str, Row]) -> None:
     assert int(rows["Lifeguard"]["false_positives"] or 0) < int(rows["SWIM"]["false_positives"] or 0)
     assert int(rows["gossipgroups"]["false_positives"] or 0) <= 0.02 * int(
         rows["SWIM"]["false_positives"] or 0
     )
 
 
-def test_one_case_has_one_row(rows: dict[str, Row]) -> None:
+def test_run_is_deterministic(rows: dict[str, Row]) -> None:
     assert _run(STALLING) == rows["SWIM"]
     assert _run(replace(STALLING, seed=4)) != rows["SWIM"]
 
 
-def test_a_member_that_stalls_for_long_is_detected() -> None:
+def test_only_long_stalls_are_detected() -> None:
     row = _run(Case("SWIM", 2.0, stalled=2, stall=30.0, interval=0.0, seed=1))
     assert row["first_detection"] is not None
     assert row["full_detection"] is not None
@@ -54,7 +54,7 @@ def test_a_member_that_stalls_for_long_is_detected() -> None:
     assert short["first_detection"] is None
 
 
-def test_runs_without_detection_count_as_never(rows: dict[str, Row]) -> None:
+def test_undetected_stalls_count_as_infinite(rows: dict[str, Row]) -> None:
     def shown(*times: float | None) -> object:
         stalls = [{**rows["SWIM"], "interval": 0.0, "full_detection": each} for each in times]
         return lifeguard.tables([*rows.values(), *stalls])[1].rows[0][2]
@@ -63,7 +63,7 @@ def test_runs_without_detection_count_as_never(rows: dict[str, Row]) -> None:
     assert shown(10.0, None, None) is None
 
 
-def test_the_cases_pair_each_configuration_with_the_same_stalls() -> None:
+def test_all_configurations_get_the_same_stalls() -> None:
     cases = lifeguard.cases(Scale(quick=False, seed=7))
     stalls = {
         name: [
@@ -79,7 +79,7 @@ def test_the_cases_pair_each_configuration_with_the_same_stalls() -> None:
     }
 
 
-def test_the_rows_end_up_in_tables_and_plot(rows: dict[str, Row]) -> None:
+def test_tables_and_plot(rows: dict[str, Row]) -> None:
     measured = list(rows.values())
     shares, detection = lifeguard.tables(measured)
     assert [row[0] for row in shares.rows] == list(CONFIGURATIONS)

@@ -1,4 +1,4 @@
-"""The overload experiment: it starves indeed, a cluster comes back, and its measures can tell a storm."""
+"""Tests for the overload experiment's CPU model, recovery criteria and scenarios."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ IDLE = 20.0
 
 
 class Turns(Watcher):
-    """When each process had a turn."""
+    """Records the time of each process's turns."""
 
     def __init__(self) -> None:
         self.at: list[tuple[float, int]] = []
@@ -38,7 +38,7 @@ class Turns(Watcher):
         self.at.append((self.simulation.now, process.number))
 
 
-def test_a_machine_gives_its_processors_to_so_many_at_a_time_and_in_order() -> None:
+def test_machine_schedules_its_cores_in_fifo_order() -> None:
     turns = Turns()
     simulation = CrowdedSimulation(1, Config.lan(), cost=Cost(turn=0.1), watchers=[turns])
     machine = Machine(processors=2, speed=0.5)
@@ -46,13 +46,13 @@ def test_a_machine_gives_its_processors_to_so_many_at_a_time_and_in_order() -> N
         simulation.place(simulation.start(address_of(place)), machine)
     turns.at.clear()
     simulation.advance(0.5)
-    # Each turn keeps a processor for 0.1 / 0.5 s, so two begin every 0.2 s.
+    # Each turn occupies a core for 0.1 / 0.5 s, so two begin every 0.2 s.
     assert [(round(at, 6), number) for at, number in turns.at] == [
         (0.0, 1), (0.0, 2), (0.2, 3), (0.2, 4), (0.4, 5),
     ]  # fmt: skip
 
 
-def test_a_release_serves_those_who_wait_at_once() -> None:
+def test_speed_change_runs_waiting_processes_immediately() -> None:
     turns = Turns()
     simulation = CrowdedSimulation(1, Config.lan(), cost=Cost(turn=0.1), watchers=[turns])
     machine = Machine(processors=1, speed=0.001)
@@ -65,13 +65,13 @@ def test_a_release_serves_those_who_wait_at_once() -> None:
     assert [(round(at, 6), number) for at, number in turns.at] == [(1.0, 2), (1.1, 3)]
 
 
-def test_an_idle_node_costs_what_the_benchmark_says() -> None:
-    # docs/performance.md: 0.65 to 0.80 ms of processor time per node and second.
+def test_idle_cost_model_matches_the_benchmark() -> None:
+    # docs/performance.md: 0.65 to 0.80 ms of CPU time per node per second.
     assert 0.00065 <= IDLE_NEED <= 0.0008
     assert COST.turn > COST.received
 
 
-def test_quiet_needs_calm_seconds_on_end() -> None:
+def test_recovery_requires_consecutive_quiet_seconds() -> None:
     loud = replace(CALM, sent=25)
     assert first_quiet([CALM] * (HOLD - 1), IDLE) is None
     assert first_quiet([loud] + [CALM] * HOLD, IDLE) == 1
@@ -84,16 +84,16 @@ def test_quiet_needs_calm_seconds_on_end() -> None:
     "unrest",
     [{"sent": 25}, {"suspicions": 1}, {"deaths": 1}, {"refutations": 1}, {"blind": 1}, {"settled": False}],
 )
-def test_each_kind_of_unrest_is_told_from_calm(unrest: dict[str, Any]) -> None:
+def test_any_disturbance_makes_a_second_not_quiet(unrest: dict[str, Any]) -> None:
     assert CALM.is_calm(IDLE)
     assert not replace(CALM, **unrest).is_calm(IDLE)
 
 
-def test_a_starved_quarter_is_held_dead_and_comes_back_within_the_bound() -> None:
+def test_starved_quarter_is_declared_dead_and_recovers_in_time() -> None:
     case = Case("run", 16, "own", 1 / 10, "quarter", lasting=20.0, limit=120.0, seed=3)
     rows = run(case)
     print(case)
-    assert sum(numbers(rows, "deaths")) > 0, "nobody was held dead: the starvation did nothing"
+    assert sum(numbers(rows, "deaths")) > 0, "the starvation caused no false deaths"
     assert sum(numbers(rows, "refutations")) > 0
     assert number(rows[0], "quiet_s") <= quiet_bound(Config.lan(), 16)
     assert number(rows[0], "trusted_s") <= trust_bound(Config.lan(), 16)
@@ -101,22 +101,22 @@ def test_a_starved_quarter_is_held_dead_and_comes_back_within_the_bound() -> Non
 
 
 @pytest.mark.parametrize("machines", ["own", "shared"])
-def test_all_starved_send_less_accuse_nobody_and_are_quiet_soon_after(machines: str) -> None:
+def test_fully_starved_cluster_backs_off_and_recovers_without_deaths(machines: str) -> None:
     case = Case("run", 16, machines, 1 / 10, "all", lasting=20.0, limit=120.0, seed=3)
     rows = run(case)
     print(case)
     starved = [row for row in rows if number(row, "at_s") <= 0]
-    assert max(numbers(starved, "awareness")) > 1, "nobody noticed that it was starved"
+    assert max(numbers(starved, "awareness")) > 1, "the starvation did not raise health scores"
     assert max(numbers(starved[1:], "datagrams")) < number(rows[0], "idle") / 2
     assert sum(numbers(rows, "deaths")) == 0
     assert number(rows[0], "quiet_s") <= quiet_bound(Config.lan(), 16)
 
 
-def test_a_start_under_starvation_becomes_whole() -> None:
+def test_cluster_started_under_starvation_converges() -> None:
     case = Case("start", 16, "shared", 1 / 30, "all", lasting=10.0, limit=120.0, seed=3)
     rows = run(case)
     print(case)
-    assert any(row["blind"] for row in rows), "it was whole before it was released"
+    assert any(row["blind"] for row in rows), "the cluster converged before the overload ended"
     assert number(rows[0], "quiet_s") <= quiet_bound(Config.lan(), 16)
     assert run(case) == rows
     tables = EXPERIMENT.tables(rows)

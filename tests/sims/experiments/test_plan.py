@@ -1,4 +1,4 @@
-"""The experiment that holds predictions against measurements, in small."""
+"""Small-scale tests of the experiment that compares predictions with measurements."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ def rows() -> list[Row]:
     return list(run(TINY))
 
 
-def test_every_figure_is_measured_under_every_loss(rows: list[Row]) -> None:
+def test_metrics_are_measured_at_each_applicable_loss_rate(rows: list[Row]) -> None:
     figures = grouped(rows, "figure")
     everywhere = {name for (name,), some in figures.items() if [row["loss"] for row in some] == list(LOSSES)}
     assert everywhere == {
@@ -31,12 +31,12 @@ def test_every_figure_is_measured_under_every_loss(rows: list[Row]) -> None:
     }
 
 
-def test_what_is_certain_is_predicted_exactly(rows: list[Row]) -> None:
+def test_lossless_idle_traffic_is_predicted_accurately(rows: list[Row]) -> None:
     (idle,) = (row for row in rows if row["figure"] == "idle, datagrams" and not row["loss"])
     assert number(idle, "measured") == pytest.approx(number(idle, "predicted"), rel=0.02)
 
 
-def test_a_figure_that_was_not_measured_has_no_ratio(rows: list[Row]) -> None:
+def test_zero_measurement_has_no_ratio(rows: list[Row]) -> None:
     (none,) = (row for row in rows if row["figure"] == "false suspicions" and not row["loss"])
     assert none["measured"] == 0
     assert number(none, "predicted") < 1e-9
@@ -53,7 +53,7 @@ def test_tables_and_plot(rows: list[Row]) -> None:
     drawing = Figure()
     EXPERIMENT.plot(rows, drawing)
     times, traffic = drawing.axes
-    # One line for each figure, and three for where it should be.
+    # One line per metric, plus the diagonal and two tolerance lines.
     assert (len(times.get_lines()), len(traffic.get_lines())) == (4 + 3, 5 + 3)
 
 

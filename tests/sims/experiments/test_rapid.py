@@ -1,4 +1,4 @@
-"""The Rapid experiment in small: ten faults become two, 1,000 nodes a dozen."""
+"""Tests of the Rapid experiment, scaled down to twelve nodes with two faulty ones."""
 
 from __future__ import annotations
 
@@ -39,17 +39,17 @@ def figure(scenario: str, name: str) -> float:
     return values[0]
 
 
-def test_a_start_is_seen_by_all_and_settles_in_few_views() -> None:
+def test_simultaneous_start_converges_in_few_views() -> None:
     assert 0 < figure("start", "all see all, s") <= figure("start", "all settled, s") < 5
     assert 1 < figure("start", "settled views") <= 10
     assert figure("start", "removals") == 0
 
 
-def test_each_of_those_that_join_one_after_the_other_makes_a_view() -> None:
+def test_staggered_start_produces_more_views() -> None:
     assert figure("start over 10 s", "settled views") > figure("start", "settled views")
 
 
-def test_a_crash_is_known_to_all_and_costs_no_healthy_node() -> None:
+def test_crash_is_detected_everywhere_without_false_removals() -> None:
     assert figure("machines crash", "all ten known to all, s") >= figure("machines crash", "first removal, s")
     assert figure("machines crash", "removals of each faulty") == 1
     assert figure("machines crash", "held live at the end") == 0
@@ -57,19 +57,19 @@ def test_a_crash_is_known_to_all_and_costs_no_healthy_node() -> None:
     assert figure("machines crash", "settled views") >= 2
 
 
-def test_a_closed_port_is_known_at_once() -> None:
+def test_closed_port_speeds_up_detection() -> None:
     assert figure("processes crash", "all ten known to all, s") < 1.3
     assert figure("machines crash", "first removal, s") > 1.3
 
 
-def test_a_deaf_node_is_removed_and_comes_back() -> None:
+def test_node_with_blocked_ingress_is_removed_and_rejoins() -> None:
     assert figure("ingress flips", "removals of each faulty") >= 0.5
     assert figure("ingress flips", "held live at the end") == 1
     assert figure("ingress flips", "false removals") == 0
 
 
 @pytest.mark.parametrize("scenario", ["egress loss", "ingress loss"])
-def test_loss_at_some_removes_no_other(scenario: str) -> None:
+def test_lossy_nodes_cause_no_false_removals(scenario: str) -> None:
     assert figure(scenario, "false removals") == 0
     assert figure(scenario, "sent mean, KB/s") > figure("machines crash", "sent mean, KB/s")
 
@@ -85,18 +85,18 @@ def test_tables_and_plot() -> None:
     assert [axes.get_title() for axes in drawing.axes if axes.axison] == [*SPREADS, *FAULTS]
 
 
-def test_the_cases_cover_every_scenario() -> None:
+def test_cases_cover_every_scenario() -> None:
     for quick in (True, False):
         assert {case.scenario for case in EXPERIMENT.cases(Scale(quick, 0))} == {*SPREADS, *FAULTS}
     assert max(case.nodes for case in EXPERIMENT.cases(Scale(False, 0))) == MOST_NODES
 
 
-def test_equal_cases_have_equal_rows() -> None:
+def test_run_is_deterministic() -> None:
     case = Case("processes crash", nodes=8, seed=5, watched=3.0, faulty=1)
     assert run(case) == run(case)
 
 
-def test_traffic_is_what_the_nodes_count() -> None:
+def test_traffic_matches_node_counters() -> None:
     traffic = Traffic()
     simulation = Simulation(2, Config.lan(), line=Line(loss=0.2), watchers=[traffic])
     processes = [
@@ -116,8 +116,8 @@ def test_traffic_is_what_the_nodes_count() -> None:
     assert without_one != (received, sent)
 
 
-def test_a_live_set_told_at_the_deadline_is_no_settled_view() -> None:
-    """Three nodes that hear nothing of each other: none learns that the others hold its view."""
+def test_live_set_reported_at_the_deadline_is_not_converged() -> None:
+    """Three mutually isolated nodes cannot confirm that they share a view."""
     membership = Membership(1)
     config = Config.lan().but(convergence_deadline=0.3)
     simulation = Simulation(4, config, watchers=[membership])
@@ -130,7 +130,7 @@ def test_a_live_set_told_at_the_deadline_is_no_settled_view() -> None:
     simulation.advance_until(lambda: len(first.node.state.live) == 3, within=1.0, every=0.0001)
     simulation.medium.partition([late.host], [second.host], [first.host])
     simulation.lose_in_flight(100)
-    simulation.advance(0.4)  # nobody is suspected yet, and excused
+    simulation.advance(0.4)  # too soon for convergence to skip a suspect
     sight = membership.sights[first.address]
     assert (sight.size, sight.unconverged, len(sight.settled)) == (3, 1, 1)
     assert membership.settled() == 1

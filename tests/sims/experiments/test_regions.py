@@ -1,4 +1,4 @@
-"""The five regions in small: distances bound what is measured, and a cut shows on both sides."""
+"""Small-scale tests of the regions experiment."""
 
 from __future__ import annotations
 
@@ -31,12 +31,12 @@ def of(rows: list[Row], what: str) -> list[Row]:
     return [row for row in rows if row["what"] == what]
 
 
-def test_every_pair_of_regions_has_its_round_trip() -> None:
+def test_every_region_pair_has_an_rtt() -> None:
     assert set(ROUND_TRIPS) == set(map(frozenset, combinations(REGIONS, 2)))
     assert soonest("Tokyo") == pytest.approx((0.285 + 0.328) / 2)
 
 
-def test_a_line_is_that_of_the_regions_of_its_ends() -> None:
+def test_link_conditions_depend_on_endpoint_regions() -> None:
     simulation = Simulation(1)
     world = World(simulation, 10)
     chance = Random(1)
@@ -49,10 +49,12 @@ def test_a_line_is_that_of_the_regions_of_its_ends() -> None:
             assert times[100] == pytest.approx(one_way(region_of(source), region_of(target)), rel=0.2)
     world.lose(1.0)
     assert not simulation.medium.carry(address_of(0), address_of(1), 100, 0.0)
-    assert simulation.medium.carry(address_of(0), address_of(5), 100, 0.0), "they are in one region"
+    assert simulation.medium.carry(address_of(0), address_of(5), 100, 0.0), (
+        "intra-region link lost a datagram"
+    )
 
 
-def test_in_a_spike_some_datagrams_of_one_region_are_late_and_no_others() -> None:
+def test_jitter_spike_affects_only_one_region() -> None:
     simulation = Simulation(1)
     World(simulation, 5).spike()
     late = set()
@@ -70,12 +72,12 @@ def test_in_a_spike_some_datagrams_of_one_region_are_late_and_no_others() -> Non
     assert simulation.medium.between[address_of(0).host, address_of(1).host].latency.sigma == 0.1  # type: ignore[attr-defined]
 
 
-def test_news_is_no_faster_than_the_distances_allow_and_crashes_are_found() -> None:
+def test_changes_respect_the_latency_bound_and_crashes_are_detected() -> None:
     rows = run(replace(TINY, changes=2, crashes=1))
     print(rows)
     assert [row["what"] for row in rows] == ["change"] * 4 + ["process", "machine"]
     for row in of(rows, "change"):
-        # Jitter may help on each of two ways.
+        # Jitter may shorten both hops.
         assert number(row, "last_s") > 0.7 * number(row, "soonest_s")
         assert (row["missed"], row["unconverged"]) == (0, 0)
     (process,), (machine,) = of(rows, "process"), of(rows, "machine")
@@ -86,7 +88,7 @@ def test_news_is_no_faster_than_the_distances_allow_and_crashes_are_found() -> N
     EXPERIMENT.plot(rows, Figure())
 
 
-def test_a_region_that_is_cut_off_for_long_is_told_gone_and_comes_back() -> None:
+def test_isolated_region_is_reported_failed_and_rejoins() -> None:
     (row,) = run(replace(TINY, loss=0.0, long_cuts=1))
     print(row)
     assert (row["one_told"], row["others_told"], row["inside"]) == (1, 1, 0)
@@ -95,27 +97,27 @@ def test_a_region_that_is_cut_off_for_long_is_told_gone_and_comes_back() -> None
     assert EXPERIMENT.tables([row])[2].rows[0][:5] == ("lan", 10, "0%", 180, 1)
 
 
-def test_what_was_not_told_has_no_time(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_unreported_leaves_have_no_time(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(import_module("sims.experiments.regions.run"), "CUT", 0.2)
     (row,) = run(replace(TINY, loss=0.0, cuts=1))
     assert (row["one_told"], row["one_told_s"], row["others_told_s"]) == (0, None, None)
     assert EXPERIMENT.tables([row])[2].rows[0][5:9] == (0, None, 0, None)
 
 
-def test_at_rest_most_is_sent_across_regions() -> None:
+def test_most_idle_traffic_crosses_regions() -> None:
     rows = run(replace(TINY, loss=0.0, rest_s=20.0, spikes_s=20.0))
     rest, spikes = rows
     assert (rest["suspicions"], rest["deaths"], rest["seconds"]) == (0, 0, 20.0)
-    # A ping and an ack for each node and second, and what a late ack costs.
+    # One ping and one ack per node per second, plus retries after late acks.
     assert 10 * 20 * 2 <= number(rest, "datagrams") < 10 * 20 * 4
-    # Of nine others, one is in the same region.
+    # One of the nine peers is in the same region.
     assert number(rest, "datagrams_across") / number(rest, "datagrams") == pytest.approx(8 / 9, abs=0.05)
     assert number(rest, "bytes") > HEADER_BYTES * number(rest, "datagrams")
-    assert [line[2] for line in EXPERIMENT.tables(rows)[3].rows] == ["0% lost", "great jitter"]
+    assert [line[2] for line in EXPERIMENT.tables(rows)[3].rows] == ["0% lost", "high jitter"]
     assert spikes["what"] == "spikes"
 
 
-def test_accusations_count_once_while_their_subject_runs_and_never_after() -> None:
+def test_accusations_count_once_and_only_for_running_nodes() -> None:
     accused = Accused()
     simulation = Simulation(1, watchers=[accused])
     processes = start_nodes(simulation, 6)
@@ -127,11 +129,11 @@ def test_accusations_count_once_while_their_subject_runs_and_never_after() -> No
     simulation.resume(processes[1])
     simulation.crash(processes[2], silent=True)
     simulation.advance(20.0)
-    assert len(processes[0].node.state.live) == 5, "the crash was found"
+    assert len(processes[0].node.state.live) == 5, "the crash was not detected"
     assert processes[2] not in (*accused.suspected.values(), *accused.dead.values())
 
 
-def test_crossings_tell_what_leaves_a_region() -> None:
+def test_crossings_counts_inter_region_traffic() -> None:
     crossings = Crossings()
     simulation = Simulation(1, watchers=[crossings])
     crossings.region_of = World(simulation, 10).region_of
@@ -143,13 +145,13 @@ def test_crossings_tell_what_leaves_a_region() -> None:
     assert (crossings.bytes, crossings.bytes_across) == (2 * (2 + HEADER_BYTES), 2 + HEADER_BYTES)
 
 
-def test_one_seed_has_one_result() -> None:
+def test_run_is_deterministic() -> None:
     case = replace(TINY, loss=0.02, changes=1, rest_s=10.0)
     assert run(case) == run(case)
     assert numbers(run(replace(case, seed=4)), "bytes") != numbers(run(case), "bytes")
 
 
-def test_presets_are_put_through_the_same() -> None:
+def test_both_presets_get_the_same_cases() -> None:
     for quick in (False, True):
         cases = EXPERIMENT.cases(Scale(quick, 5))
         lan, wan = ([replace(case, preset="") for case in cases if case.preset == name] for name in PRESETS)

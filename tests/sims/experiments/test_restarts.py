@@ -1,4 +1,4 @@
-"""The restarts experiment in small."""
+"""Small-scale tests of the restarts experiment."""
 
 from __future__ import annotations
 
@@ -26,14 +26,14 @@ def rows() -> list[Row]:
     return [row for gone in KINDS for row in run(Case(gone, NUMBER, restarts=1, seed=1))]
 
 
-def test_amid_little_a_restart_finds_all_and_is_let_in(rows: list[Row]) -> None:
+def test_restart_with_few_tombstones_gets_full_view_and_joins(rows: list[Row]) -> None:
     assert len(rows) == len(KINDS)
     for row in rows:
         assert (row["whole"], row["refused"], row["kept"]) == (1, None, 1)
         assert 0 < number(row, "open_s") < number(row, "join_s") < 1
 
 
-def test_faults_are_seen(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_wrong_view_and_failed_join_are_reported(monkeypatch: pytest.MonkeyPatch) -> None:
     join = Coordinator.join_group
 
     async def refuse(self: Coordinator, group: str, *, create: bool) -> bool:
@@ -42,7 +42,7 @@ def test_faults_are_seen(monkeypatch: pytest.MonkeyPatch) -> None:
         return await join(self, group, create=create)
 
     monkeypatch.setattr(Coordinator, "join_group", refuse)
-    monkeypatch.setitem(KINDS, "groups", lambda *_: iter([GroupRegister("nobody asked for it", 1)]))
+    monkeypatch.setitem(KINDS, "groups", lambda *_: iter([GroupRegister("unexpected", 1)]))
     (row,) = run(Case("groups", 1, restarts=1, seed=1))
     assert (row["whole"], row["refused"], row["kept"]) == (0, "MemberAlreadyJoined", 0)
 
@@ -57,7 +57,7 @@ def test_tables_and_plot(rows: list[Row]) -> None:
 
 
 @pytest.mark.parametrize("quick", [True, False])
-def test_there_is_a_case_to_compare_with(quick: bool) -> None:
+def test_cases_include_a_baseline(quick: bool) -> None:
     cases = EXPERIMENT.cases(Scale(quick, 0))
     assert cases[0].number == 0
     assert {case.gone for case in cases} <= set(KINDS) == set(LABELS)

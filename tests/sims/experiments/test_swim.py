@@ -1,4 +1,4 @@
-"""The SWIM experiment, in small: its figures are counted, not assumed."""
+"""Small-scale tests of the SWIM experiment."""
 
 from __future__ import annotations
 
@@ -23,25 +23,25 @@ def _value(rows: list[Row], measure: str) -> list[float]:
 
 
 @pytest.mark.parametrize("kind", ["gossipgroups", "SWIM, with suspicion"])
-def test_a_member_sends_one_ping_and_one_ack_in_a_period(kind: str) -> None:
+def test_member_sends_one_ping_and_one_ack_per_period(kind: str) -> None:
     rows = swim.run(Case("load", kind, 8, seed=1))
     assert _value(rows, "messages") == [pytest.approx(2.0, abs=0.05)]
     assert _value(rows, "messages under loss")[0] > 2.2
 
 
-def test_a_crash_is_pinged_suspected_and_declared_in_this_order(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_crashed_node_is_pinged_then_suspected_then_declared_dead(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(swim, "CRASHES", 5)
     rows = swim.run(Case("detect", "gossipgroups", 6, seed=2))
     for pinged, suspected, dead in zip(
         *(_value(rows, each) for each in ("first ping", "first suspicion", "first death")), strict=True
     ):
-        # Even probing: the first ping comes within a period, and the suspicion three short waits after it.
+        # With evenly spread probes, a ping arrives within a period, and suspicion three timeouts later.
         assert 0 <= pinged <= 1.1
         assert pinged + 0.29 <= suspected < dead
     assert len(_value(rows, "spread")) == 5
 
 
-def test_random_probing_takes_longer_to_the_first_ping(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_random_probing_delays_the_first_ping(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(swim, "CRASHES", 40)
 
     def whole(kind: str) -> float:
@@ -52,7 +52,7 @@ def test_random_probing_takes_longer_to_the_first_ping(monkeypatch: pytest.Monke
     assert whole("SWIM, with suspicion") == pytest.approx(e / (e - 1), rel=0.2)
 
 
-def test_under_loss_the_group_stays_whole_and_without_suspicion_it_does_not(
+def test_suspicion_prevents_false_removals_under_loss(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     monkeypatch.setattr(swim, "WATCHED_PERIODS", 60)
@@ -64,7 +64,7 @@ def test_under_loss_the_group_stays_whole_and_without_suspicion_it_does_not(
     assert _value(without, removals)[0] > 0
 
 
-def test_the_basic_protocol_tells_each_change_to_all() -> None:
+def test_basic_protocol_broadcasts_each_change() -> None:
     targets: list[Address] = []
 
     class Told(Watcher):
@@ -80,7 +80,7 @@ def test_the_basic_protocol_tells_each_change_to_all() -> None:
     assert set(targets) == set(simulation.processes) - {first.address}
 
 
-def test_all_parts_end_up_in_tables_and_plot(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_tables_and_plot(monkeypatch: pytest.MonkeyPatch) -> None:
     for name, value in {"CRASHES": 1, "WATCHED_PERIODS": 5, "LOAD_PERIODS": 5, "BETWEEN_JOINS": 1}.items():
         monkeypatch.setattr(swim, name, value)
     rows = [row for case in swim.cases(Scale(quick=True, seed=0)) for row in swim.run(case)]

@@ -1,4 +1,4 @@
-"""The tuning experiment in small: knobs do what the document says that they do."""
+"""Small-scale tests of the tuning experiment."""
 
 from __future__ import annotations
 
@@ -31,14 +31,14 @@ def _column(rows: Sequence[Row], column: str) -> list[float]:
     return [number(row, column) for row in rows]
 
 
-def test_a_longer_silence_finds_machines_later_and_forgives_pauses(rows: list[Row]) -> None:
+def test_longer_silent_timeout_slows_detection_and_tolerates_pauses(rows: list[Row]) -> None:
     times, dead = _column(rows, "machine_s"), _column(rows, "paused_dead")
     assert max(times[:2]) < times[2] - 1
     assert dead[0] > dead[2]
     assert _column(rows, "false_deaths") == [0, 0, 0]
 
 
-def test_one_case_has_one_row(rows: list[Row]) -> None:
+def test_run_is_deterministic(rows: list[Row]) -> None:
     assert _rows(0.8) == [rows[1]]
 
 
@@ -51,13 +51,13 @@ def test_tables_and_plot(rows: list[Row]) -> None:
     ]
     drawing = Figure()
     EXPERIMENT.plot(rows, drawing)
-    # Times, multiples and pauses of one knob, and two places that are left.
+    # One setting's left axis, two unused panels, and the setting's right axis.
     assert [len(axes.get_lines()) for axes in drawing.axes] == [6, 0, 0, 1]
     assert [axes.get_legend() is not None for axes in drawing.axes] == [False, True, False, False]
 
 
 @pytest.mark.parametrize("quick", [True, False])
-def test_every_knob_is_tried_at_its_usual_value_too(quick: bool) -> None:
+def test_tested_values_include_each_default(quick: bool) -> None:
     for case in EXPERIMENT.cases(Scale(quick, 0)):
         Config.lan().but(**{case.knob: case.value})
     for knob, values in KNOBS.items():

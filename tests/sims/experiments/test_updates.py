@@ -1,4 +1,4 @@
-"""The experiment on capability updates in small."""
+"""Small-scale tests of the capability updates experiment."""
 
 from __future__ import annotations
 
@@ -14,13 +14,13 @@ pytestmark = pytest.mark.usefixtures("untraced")
 
 @pytest.fixture(scope="module")
 def rows() -> list[Row]:
-    """Without updates, and with many."""
+    """Results without updates and with frequent updates."""
     return [
         row for rate in (0.0, 5.0) for row in run(Case(nodes=16, loss=0.0, rate=rate, seconds=6.0, seed=1))
     ]
 
 
-def test_joins_and_leaves_take_as_long_as_without_updates(rows: list[Row]) -> None:
+def test_updates_do_not_delay_joins_and_leaves(rows: list[Row]) -> None:
     quiet, busy = rows
     assert quiet["untold"] == busy["untold"] == 0
     assert number(busy, "p50_s") < 1.5 * number(quiet, "p50_s")
@@ -31,7 +31,7 @@ def test_updates_cost_less_than_a_datagram_each(rows: list[Row]) -> None:
     assert number(busy, "datagrams") - number(quiet, "datagrams") < 16 * 5
 
 
-def test_what_others_hold_is_at_most_a_few_batches_old(rows: list[Row]) -> None:
+def test_remote_capabilities_are_at_most_a_few_batches_old(rows: list[Row]) -> None:
     _, busy = rows
     assert 0 < number(busy, "age_p50_s") < number(busy, "age_p99_s") < 1.0
 
