@@ -16,10 +16,8 @@ from typing import Any
 
 from gossipgroups.config import Config
 from gossipgroups.protocol.node import Node
-from gossipgroups.protocol.registers import GroupRegister, NodeRegister, PresenceRegister
 
 TABLES = (dict, set, frozenset, list, deque)
-REGISTERS = (NodeRegister, GroupRegister, PresenceRegister)
 FOREIGN = (Config, random.Random, FunctionType, BuiltinFunctionType, MethodType, ModuleType, type, Enum)
 PACKAGE = "gossipgroups."
 

@@ -7,7 +7,6 @@ enters the namespace to create it, leaving the rest of the process unaffected.
 from __future__ import annotations
 
 import ctypes
-import os
 import socket
 import struct
 import threading
@@ -127,11 +126,6 @@ def heard(sock: socket.socket, deaf_to: str) -> list[Recorded]:
             recorded = _unpack(frame[_ETHERNET:]) if frame[12:_ETHERNET] == b"\x08\x00" else None
             if recorded is not None:
                 found.append(recorded)
-
-
-def may_spoof() -> bool:
-    """Whether this user may make raw sockets."""
-    return os.geteuid() == 0
 
 
 def _unpack(content: bytes) -> Recorded | None:
