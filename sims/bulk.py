@@ -26,11 +26,11 @@ from sims.tables import Table
 
 GROUPS = 4
 """Number of groups in the scenario with many members per group."""
-SHARE = 4
+BASELINE_DIVISOR = 4
 """The baseline run has fewer joins by this factor."""
 UPDATERS, UPDATE_RATE, UPDATE_SECONDS = 8, 320, 3
 """Members that update their capabilities, total updates per second, and duration."""
-NOTHING = encode_capabilities(None)
+NO_CAPABILITIES = encode_capabilities(None)
 Pair = tuple[Coordinator, Coordinator]
 
 
@@ -52,47 +52,49 @@ async def join_all(nodes: Pair, joins: int, groups: int) -> float:
     Raises `AssertionError` if any join fails to converge.
     """
     one, other = nodes
-    begun = time.process_time()
+    started_at = time.process_time()
     # The public API allows one member per coordinator and group, so submit directly to the node.
     operations = [
-        one._handle.send(Operation(Join(f"group-{each % groups}", f"member-{each}", NOTHING, create=True)))
-        for each in range(joins)
+        one._handle.send(
+            Operation(Join(f"group-{index % groups}", f"member-{index}", NO_CAPABILITIES, create=True))
+        )
+        for index in range(joins)
     ]
-    converged = [await each.wait() for each in operations]
+    converged = [await operation.wait() for operation in operations]
     converged.append(await other.settle())
-    spent = time.process_time() - begun
+    spent = time.process_time() - started_at
     assert all(converged), f"{converged.count(False)} of {joins} joins did not converge"
     return spent
 
 
-async def join_one_by_one(nodes: Pair, joins: int, name: str) -> float:
+async def join_sequentially(nodes: Pair, joins: int, name: str) -> float:
     """Join new groups sequentially and return the median CPU seconds per join."""
     one, other = nodes
     costs = []
-    for each in range(joins):
-        begun = time.process_time()
-        await one.join_group(f"{name}-{each}", create=True)
+    for index in range(joins):
+        started_at = time.process_time()
+        await one.join_group(f"{name}-{index}", create=True)
         await other.settle()
-        costs.append(time.process_time() - begun)
+        costs.append(time.process_time() - started_at)
     return median(costs)
 
 
-async def measure_at_once(joins: int, groups: int) -> float:
+async def measure_concurrent(joins: int, groups: int) -> float:
     """Return the CPU seconds taken by concurrent joins in a new cluster."""
     async with pair() as nodes:
         return await join_all(nodes, joins, groups)
 
 
-async def measure_one_more(groups: int, streams: int, joins: int) -> tuple[float, float, float]:
+async def measure_single_join(groups: int, streams: int, joins: int) -> tuple[float, float, float]:
     """Return the CPU seconds per join: initially, with open event streams, and with many groups."""
     async with pair() as nodes:
-        first = await join_one_by_one(nodes, joins, "first")
+        first = await join_sequentially(nodes, joins, "first")
         async with AsyncExitStack() as stack:
             for _ in range(streams):
                 await stack.enter_async_context(nodes[0].events())
-            with_streams = await join_one_by_one(nodes, joins, "with-streams")
+            with_streams = await join_sequentially(nodes, joins, "with-streams")
         await join_all(nodes, groups, groups)
-        return first, with_streams, await join_one_by_one(nodes, joins, "with-groups")
+        return first, with_streams, await join_sequentially(nodes, joins, "with-groups")
 
 
 async def measure_updates() -> list[float]:
@@ -100,14 +102,14 @@ async def measure_updates() -> list[float]:
     seconds: list[float] = []
 
     async def update(member: Coordinator, load: int) -> None:
-        begun = trio.current_time()
+        started_at = trio.current_time()
         converged = await member.update_capabilities("busy", load)
-        seconds.append(trio.current_time() - begun if converged else inf)
+        seconds.append(trio.current_time() - started_at if converged else inf)
 
     async with AsyncExitStack() as stack:
         members: list[Coordinator] = []
         for number in range(UPDATERS):
-            seeds = [str(each.node.address) for each in members[:1]]
+            seeds = [str(peer.node.address) for peer in members[:1]]
             members.append(await stack.enter_async_context(open_coordinator(f"member-{number}", seeds=seeds)))
             await members[-1].join_group("busy", create=True)
         async with trio.open_nursery() as nursery:
@@ -119,17 +121,17 @@ async def measure_updates() -> list[float]:
 
 async def measure(joins: int, groups: int, streams: int, each: int) -> Table:
     """Run all benchmarks and return the results table."""
-    few = max(1, joins // SHARE)
+    few = max(1, joins // BASELINE_DIVISOR)
     rows: list[tuple[str | float, ...]] = []
-    for what, all_groups, few_groups in (
+    for label, all_groups, few_groups in (
         ("each to a new group", joins, few),
         (f"to {GROUPS} groups", GROUPS, GROUPS),
     ):
-        compared = await measure_at_once(few, few_groups)
-        spent = await measure_at_once(joins, all_groups)
-        rows.append((f"{joins:,} concurrent joins, {what}, CPU s", spent))
+        compared = await measure_concurrent(few, few_groups)
+        spent = await measure_concurrent(joins, all_groups)
+        rows.append((f"{joins:,} concurrent joins, {label}, CPU s", spent))
         rows.append((f"cost per join, relative to {few:,} joins", spent / joins / (compared / few)))
-    first, with_streams, with_groups = await measure_one_more(groups, streams, each)
+    first, with_streams, with_groups = await measure_single_join(groups, streams, each)
     rows.append(("single join, CPU ms", 1e3 * first))
     rows.append((f"relative cost with {streams:,} open event streams", with_streams / first))
     rows.append((f"relative cost when {groups:,} groups exist", with_groups / first))

@@ -32,10 +32,10 @@ def cost(call: Callable[[], object]) -> float:
     """Return the median CPU microseconds per call over several runs."""
     runs = []
     for _ in range(REPEATS):
-        begun = time.process_time()
+        started_at = time.process_time()
         for _ in range(CALLS):
             call()
-        runs.append((time.process_time() - begun) / CALLS * 1e6)
+        runs.append((time.process_time() - started_at) / CALLS * 1e6)
     return median(runs)
 
 
@@ -52,16 +52,16 @@ async def idle_cost(keys: KeyRing | None, nodes: int, seconds: float) -> tuple[f
     async with AsyncExitStack() as stack:
         opened: list[Coordinator] = []
         for number in range(nodes):
-            seeds = [str(each.node.address) for each in opened[:1]]
+            seeds = [str(peer.node.address) for peer in opened[:1]]
             coordinator = open_coordinator(f"n{number}", seeds=seeds, keys=keys, join_timeout=60)
             opened += [await stack.enter_async_context(coordinator)]
-        while any(sum(node.status.live for node in each.nodes()) < nodes for each in opened):
+        while any(sum(node.status.live for node in peer.nodes()) < nodes for peer in opened):
             await trio.sleep(0.1)
         await trio.sleep(DRAIN)
-        begun, sent = time.process_time(), sum(each.stats()["sent_bytes"] for each in opened)
+        started_at, sent = time.process_time(), sum(peer.stats()["sent_bytes"] for peer in opened)
         await trio.sleep(seconds)
-        spent = time.process_time() - begun
-        sent = sum(each.stats()["sent_bytes"] for each in opened) - sent
+        spent = time.process_time() - started_at
+        sent = sum(peer.stats()["sent_bytes"] for peer in opened) - sent
     return spent / nodes / seconds * 1e3, sent / nodes / seconds
 
 
@@ -84,8 +84,8 @@ def main(nodes: int, seconds: float, runs: int) -> None:
     time_of = [median(figure for figure, _ in figures) for figures in idle]
     bytes_of = [median(figure for _, figure in figures) for figures in idle]
     rows: tuple[tuple[str | float, ...], ...] = (
-        (f"seal {PAYLOAD_BYTES} bytes, µs", *(each[0] for each in costs), costs[1][0] / costs[0][0]),
-        (f"open {PAYLOAD_BYTES} bytes, µs", *(each[1] for each in costs), costs[1][1] / costs[0][1]),
+        (f"seal {PAYLOAD_BYTES} bytes, µs", *(pair[0] for pair in costs), costs[1][0] / costs[0][0]),
+        (f"open {PAYLOAD_BYTES} bytes, µs", *(pair[1] for pair in costs), costs[1][1] / costs[0][1]),
         ("idle, ms of CPU per node per second", *time_of, time_of[1] / time_of[0]),
         ("idle, bytes sent per node per second", *bytes_of, bytes_of[1] / bytes_of[0]),
     )

@@ -62,21 +62,21 @@ def _is_engine(path: str) -> bool:
 )
 def main(large: int, nodes: int, seconds: float) -> None:
     """Run the benchmark and print the results."""
-    begun = time.process_time()
+    started_at = time.process_time()
     simulation = start(nodes)
     idle, sent = time.process_time(), simulation.sent
     simulation.advance(seconds)
     spent, datagrams = time.process_time() - idle, simulation.sent - sent
-    share = engine_share(simulation, seconds / 4)
+    fraction = engine_share(simulation, seconds / 4)
     whole = time.process_time()
     simulation = start(large)
     started = time.process_time() - whole
     mebibytes = resource.getrusage(resource.RUSAGE_SELF).ru_maxrss / 1024
     rows = (
-        (f"start of {nodes} nodes, CPU s", idle - begun),
+        (f"start of {nodes} nodes, CPU s", idle - started_at),
         (f"{nodes} idle nodes, times faster than real time", seconds / spent),
         ("per datagram, µs", 1e6 * spent / datagrams),
-        ("fraction of time in the engine", share),
+        ("fraction of time in the engine", fraction),
         (f"start of {large} nodes, CPU s", started),
         (f"datagrams of that start ({simulation.now:.2f} s of virtual time)", simulation.sent),
         ("peak memory, MiB", mebibytes),

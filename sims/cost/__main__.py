@@ -17,7 +17,7 @@ from sims.cost.scene import Scene
 from sims.cost.sockets import socket_costs
 from sims.tables import Table
 
-ASKING = (15, 8, 1)
+BURST_SIZES = (15, 8, 1)
 """Numbers of peers that ping concurrently in the socket benchmark."""
 
 
@@ -39,12 +39,12 @@ def main(nodes: tuple[int, ...], count: int, runs: int) -> None:
     columns = [f"{size} nodes, encrypted" if keys else f"{size} nodes" for size, keys in kinds]
     scenes = [Scene(size, keys) for size, keys in kinds]
     rows: list[tuple[str | float, ...]] = []
-    for what, case in CASES.items():
+    for label, case in CASES.items():
         costs = [[cost(scene, case, count) for scene in scenes] for _ in range(runs)]
-        rows.append((what, *map(median, zip(*costs, strict=True))))
-    for asking in ASKING:
-        measured = [socket_costs(*kind, min(asking, kind[0] - 1), count, runs) for kind in kinds]
-        rows.append((f"ping in, ack out via sockets, burst of {asking}", *map(median, measured)))
+        rows.append((label, *map(median, zip(*costs, strict=True))))
+    for burst in BURST_SIZES:
+        measured = [socket_costs(*kind, min(burst, kind[0] - 1), count, runs) for kind in kinds]
+        rows.append((f"ping in, ack out via sockets, burst of {burst}", *map(median, measured)))
     title = f"CPU time per datagram, µs: medians of {runs} runs of {count}"
     Console().print(Table(title, ("what", *columns), tuple(rows)).rich())
 

@@ -24,11 +24,11 @@ from gossipgroups.protocol.wire.messages import (
 )
 from sims.cost.scene import GROUP, Scene
 
-KNOWN = 12
+DUPLICATE_REGISTERS = 12
 """Number of registers in a datagram of duplicate rumours."""
-NEWS_STEP = 0.02
+CHANGE_INTERVAL = 0.02
 """Seconds between changes. A shorter interval would hit the gossip rate limit."""
-HIGH = 1 << 40
+BASE_STAMP = 1 << 40
 """A stamp higher than any that the node has used."""
 
 Case = Callable[[Scene], None]
@@ -58,63 +58,68 @@ def _probe(scene: Scene, *, ping_timed: bool) -> None:
     due = scene.node.next_deadline()
     [(datagram, target)] = scene.turn_at(due, [], timed=ping_timed)
     message = scene.member.read(datagram)
-    [number] = [each.number for each in message.sections if isinstance(each, Ping)]
-    answer = scene.datagram_from(message.receiver, Ack(number, scene.digest))
-    assert not scene.turn_at(due, [(answer, target)], timed=not ping_timed)
+    [number] = [section.number for section in message.sections if isinstance(section, Ping)]
+    reply = scene.datagram_from(message.receiver, Ack(number, scene.digest))
+    assert not scene.turn_at(due, [(reply, target)], timed=not ping_timed)
 
 
-def known(scene: Scene) -> None:
+def duplicate_rumours(scene: Scene) -> None:
     """Time processing duplicate rumours."""
-    held = islice(scene.node.state.replica.by_hash.values(), KNOWN)
-    assert not scene.turn(scene.datagram(Rumours([each.packed for each in held])))
+    stored = islice(scene.node.state.replica.by_hash.values(), DUPLICATE_REGISTERS)
+    assert not scene.turn(scene.datagram(Rumours([register.packed for register in stored])))
 
 
-def news(scene: Scene) -> None:
+def new_rumour(scene: Scene) -> None:
     """Time forwarding a group change, excluding convergence."""
     change = _change(scene)
-    sent = scene.turn(scene.datagram(Rumours([change.packed])), step=NEWS_STEP)
+    sent = scene.turn(scene.datagram(Rumours([change.packed])), step=CHANGE_INTERVAL)
     live = scene.node.state.live
-    places = tree_of(live, change.hash).neighbours(live.ids.index(scene.node.node_id))
-    told = {target for _, target in sent} | {scene.source}
-    assert told >= {scene.node.state.replica.nodes[live.ids[each]].address for each in places}
-    _settle(scene, timed=False)
+    indices = tree_of(live, change.hash).neighbours(live.ids.index(scene.node.node_id))
+    recipients = {target for _, target in sent} | {scene.source}
+    assert recipients >= {scene.node.state.replica.nodes[live.ids[position]].address for position in indices}
+    _converge(scene, timed=False)
 
 
-def settling(scene: Scene) -> None:
+def convergence_entry(scene: Scene) -> None:
     """Time forwarding one convergence entry per hop, excluding the change itself."""
-    scene.turn(scene.datagram(Rumours([_change(scene).packed])), step=NEWS_STEP, timed=False)
-    _settle(scene, timed=True)
+    scene.turn(scene.datagram(Rumours([_change(scene).packed])), step=CHANGE_INTERVAL, timed=False)
+    _converge(scene, timed=True)
 
 
 def repair(scene: Scene) -> None:
     """Time an anti-entropy exchange: the node lists its hashes, then sends the missing register."""
     replica = scene.node.state.replica
-    lacked = next(iter(replica.groups.values())).hash
-    theirs = DigestTree()
-    for each in replica.by_hash:
-        theirs.toggle(each ^ (each == lacked))
-    for asked, answer in ((Buckets(*theirs.summary()), Hashes), (Want(lacked.to_bytes(8, "big")), Repair)):
-        [(datagram, _)] = scene.turn(scene.datagram(asked))
-        assert any(isinstance(each, answer) for each in scene.member.read(datagram).sections)
+    missing = next(iter(replica.groups.values())).hash
+    peer_tree = DigestTree()
+    for register_hash in replica.by_hash:
+        peer_tree.toggle(register_hash ^ (register_hash == missing))
+    for request, reply in (
+        (Buckets(*peer_tree.summary()), Hashes),
+        (Want(missing.to_bytes(8, "big")), Repair),
+    ):
+        [(datagram, _)] = scene.turn(scene.datagram(request))
+        assert any(isinstance(section, reply) for section in scene.member.read(datagram).sections)
 
 
 def _change(scene: Scene) -> PresenceRegister:
     """Return a new version of the peer's membership record."""
-    held = scene.node.state.views[GROUP][scene.source.host]
-    assert held.capabilities is not None
-    return PresenceRegister(GROUP, held.member, held.clock + 1, held.node_id, held.epoch, held.capabilities)
+    stored = scene.node.state.views[GROUP][scene.source.host]
+    assert stored.capabilities is not None
+    return PresenceRegister(
+        GROUP, stored.member, stored.clock + 1, stored.node_id, stored.epoch, stored.capabilities
+    )
 
 
-def _settle(scene: Scene, *, timed: bool) -> None:
+def _converge(scene: Scene, *, timed: bool) -> None:
     """Send the node acknowledgements for the change, doubling their number until it converges."""
     live = scene.node.state.live
-    place, size = live.ids.index(scene.node.node_id), len(live)
+    index, size = live.ids.index(scene.node.node_id), len(live)
     scene.stamps += 1
     hop = 1
     while hop < size:
-        places = {(place - hop - back) % size for back in range(hop)}
-        bits = sum(1 << each for each in places).to_bytes((size + 7) // 8, "big")
-        entry = Entry(GROUP, HIGH + scene.stamps, scene.node.state.views.digests[GROUP], bits)
+        indices = {(index - hop - back) % size for back in range(hop)}
+        bits = sum(1 << position for position in indices).to_bytes((size + 7) // 8, "big")
+        entry = Entry(GROUP, BASE_STAMP + scene.stamps, scene.node.state.views.digests[GROUP], bits)
         scene.turn(scene.datagram(Settling(live.digest, [entry])), timed=timed)
         hop *= 2
     assert scene.node._convergence.is_settled(GROUP)
@@ -125,9 +130,9 @@ CASES: dict[str, Case] = {
     "ping in, ack out": ping,
     "ping out": probe,
     "ack in": ack,
-    f"{KNOWN} registers, all known": known,
-    "new register, forwarded": news,
-    "convergence entry, forwarded": settling,
+    f"{DUPLICATE_REGISTERS} registers, all known": duplicate_rumours,
+    "new register, forwarded": new_rumour,
+    "convergence entry, forwarded": convergence_entry,
     "repair request, answered": repair,
 }
 """Cases by row label."""

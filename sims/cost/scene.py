@@ -29,7 +29,7 @@ QUIET = Config.lan().but(probe_period=NEVER, seed_interval=NEVER)
 OWN = address_of(0)
 DRAIN = 30.0
 """Virtual seconds allowed for startup gossip to finish."""
-AHEAD = 1 << 20
+FIRST_SEQUENCE_NUMBER = 1 << 20
 """Initial sequence number, above any that the peers have used."""
 STEP = 1e-6
 """Default clock advance per turn, in seconds."""
@@ -48,14 +48,14 @@ class Scene:
         members: Sequence[Address] = (),
     ) -> None:
         simulation = Simulation(seed=1, config=QUIET, keys=keys)
-        addresses = [*members, *(address_of(place) for place in range(len(members) + 1, nodes))]
-        asked = simulation.start(own)
-        asking = [simulation.start(each, seeds=[own]) for each in addresses]
+        addresses = [*members, *(address_of(index) for index in range(len(members) + 1, nodes))]
+        target = simulation.start(own)
+        peers = [simulation.start(address, seeds=[own]) for address in addresses]
         make_whole(simulation)
-        join_all(simulation, [asked, *asking], GROUP)
+        join_all(simulation, [target, *peers], GROUP)
         simulation.advance(DRAIN)
-        self.node = asked.node
-        self.members = [each.node for each in asking]
+        self.node = target.node
+        self.members = [process.node for process in peers]
         """The other nodes. Those at the given addresses come first."""
         self.member = self.members[0]
         self.source = addresses[0]
@@ -66,8 +66,8 @@ class Scene:
         self.stamps = 0
         """Number of stamps generated for convergence entries."""
         self._seal = make_seal(CLUSTER, keys, simulation.random.randbytes)
-        self._now = asked.clock.read(simulation.now)
-        self._number = AHEAD
+        self._now = target.clock.read(simulation.now)
+        self._number = FIRST_SEQUENCE_NUMBER
 
     @property
     def digest(self) -> int:
@@ -86,19 +86,19 @@ class Scene:
         """Build a datagram from `sender` to the node."""
         self._number += 1
         header = pack_header(sender, self.node.node_id, self._number)
-        return self._seal.seal(header, pack_payload([pack_section(each) for each in sections]))
+        return self._seal.seal(header, pack_payload([pack_section(section) for section in sections]))
 
     def turn(self, *datagrams: bytes, step: float = STEP, timed: bool = True) -> Sent:
         """Advance the clock, deliver datagrams from the first peer, and return the node's output."""
-        arrived = [(each, self.source) for each in datagrams]
+        arrived = [(datagram, self.source) for datagram in datagrams]
         return self.turn_at(self._now + step, arrived, timed=timed)
 
     def turn_at(self, now: float, arrived: Sent, *, timed: bool = True) -> Sent:
         """Run a turn at `now` with datagrams from any source, and return the node's output."""
         self._now = now
-        begun = time.process_time()
-        sent = whole_turn(self.node, arrived, now)
-        spent = time.process_time() - begun
+        started_at = time.process_time()
+        sent = run_turn(self.node, arrived, now)
+        spent = time.process_time() - started_at
         if timed:
             self.spent += spent
             self.timed += 1
@@ -107,10 +107,10 @@ class Scene:
     def next_turn(self, arrived: Iterable[tuple[bytes, Address]]) -> Sent:
         """Run the next turn, leaving timing to the caller, and return the node's output."""
         self._now += STEP
-        return whole_turn(self.node, arrived, self._now)
+        return run_turn(self.node, arrived, self._now)
 
 
-def whole_turn(node: Node, arrived: Iterable[tuple[bytes, Address]], now: float) -> Sent:
+def run_turn(node: Node, arrived: Iterable[tuple[bytes, Address]], now: float) -> Sent:
     """Drive one turn as the runtime does. Raises `AssertionError` if a datagram is rejected."""
     for datagram, source in arrived:
         refused = node.receive(datagram, source, now)

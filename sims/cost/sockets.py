@@ -23,11 +23,11 @@ from gossipgroups.transport.udp.kernel import KernelDatagrams
 from sims.cost.scene import Scene
 
 LOOPBACK = Address("127.0.0.1", 0)
-PATIENCE = 10.0
+RECEIVE_TIMEOUT = 10.0
 """Seconds to wait for a datagram before failing."""
 
 
-def ask(socks: Sequence[socket.socket], target: Address, bursts: Sequence[Sequence[bytes]]) -> None:
+def send_pings(socks: Sequence[socket.socket], target: Address, bursts: Sequence[Sequence[bytes]]) -> None:
     """Send each burst, one datagram per socket, and wait for all replies.
 
     Raises `TimeoutError` if a reply is missing.
@@ -36,11 +36,11 @@ def ask(socks: Sequence[socket.socket], target: Address, bursts: Sequence[Sequen
         for sock, datagram in zip(socks, burst, strict=True):
             sock.sendto(datagram, target)
         for sock in socks:
-            sock.settimeout(PATIENCE)
+            sock.settimeout(RECEIVE_TIMEOUT)
             sock.recv(2048)
 
 
-def answer(scene: Scene, datagrams: KernelDatagrams, counts: Sequence[int]) -> list[float]:
+def serve_pings(scene: Scene, datagrams: KernelDatagrams, counts: Sequence[int]) -> list[float]:
     """Reply to a batch of pings for each count and return each batch's microseconds per ping.
 
     Raises `TimeoutError` if the pings stop arriving.
@@ -49,18 +49,18 @@ def answer(scene: Scene, datagrams: KernelDatagrams, counts: Sequence[int]) -> l
     with DefaultSelector() as selector:
         selector.register(datagrams.descriptor, EVENT_READ)
         for count in counts:
-            begun, received = time.process_time(), 0
+            started_at, received = time.process_time(), 0
             while received < count:
-                if not selector.select(PATIENCE):
+                if not selector.select(RECEIVE_TIMEOUT):
                     raise TimeoutError(
-                        f"timed out after {PATIENCE:g} s with {received} of {count} pings received"
+                        f"timed out after {RECEIVE_TIMEOUT:g} s with {received} of {count} pings received"
                     )
                 datagrams.woken = True
                 batch = datagrams.receive()
                 received += len(batch)
                 for datagram, target in scene.next_turn(batch):
                     datagrams.send(datagram, target)
-            costs.append((time.process_time() - begun) / received * 1e6)
+            costs.append((time.process_time() - started_at) / received * 1e6)
     return costs
 
 
@@ -79,16 +79,16 @@ async def _measure(nodes: int, keys: KeyRing | None, members: int, count: int, r
             assert isinstance(datagrams, KernelDatagrams)
             sources = [Address(*sock.getsockname()) for sock in socks]
             scene = Scene(nodes, keys, datagrams.address, sources)
-            question = Ping(7, scene.digest, 0)
+            ping = Ping(7, scene.digest, 0)
             bursts = [
-                [scene.datagram_from(each.node_id, question) for each in scene.members[:members]]
+                [scene.datagram_from(peer.node_id, ping) for peer in scene.members[:members]]
                 for _ in range(count * runs)
             ]
-            asking = multiprocessing.get_context("spawn").Process(
-                target=ask, args=(socks, datagrams.address, bursts)
+            client = multiprocessing.get_context("spawn").Process(
+                target=send_pings, args=(socks, datagrams.address, bursts)
             )
-            asking.start()
-            costs = answer(scene, datagrams, [count * members] * runs)
-            asking.join()
+            client.start()
+            costs = serve_pings(scene, datagrams, [count * members] * runs)
+            client.join()
             datagrams.close()
     return costs

@@ -33,9 +33,9 @@ RATES = (0.5, 1.0, 2.0, 5.0, 10.0, 20.0, 50.0, 100.0)
 """Cluster-wide changes per second."""
 HOLD_BACK = 1.0
 """Maximum time that a node defers a change while earlier ones converge."""
-LOOK = 0.01
+POLL_INTERVAL = 0.01
 """Seconds between convergence checks while a change is deferred."""
-REST = 5.0
+WARM_UP = 5.0
 """Seconds between cluster startup and the first change."""
 DRAIN = CONFIG.convergence_deadline + 2.0
 """Seconds to wait after the last change, so that even late events are delivered."""
@@ -68,22 +68,22 @@ class Member:
         self._changes = changes
         self._hold_back = hold_back
         self._inside = False
-        self._wanted: deque[float] = deque()
+        self._requests: deque[float] = deque()
 
-    def want(self) -> None:
+    def request(self) -> None:
         """Request the next change, submitting it once any deferral ends."""
-        self._wanted.append(self._simulation.now)
-        if len(self._wanted) == 1:
-            self._go_on()
+        self._requests.append(self._simulation.now)
+        if len(self._requests) == 1:
+            self._resume()
 
-    def _go_on(self) -> None:
-        while self._wanted:
-            wanted_at = self._wanted[0]
+    def _resume(self) -> None:
+        while self._requests:
+            wanted_at = self._requests[0]
             settling = not self._process.node._convergence.is_settled(GROUP)
             if settling and self._simulation.now < wanted_at + self._hold_back:
-                self._simulation.after(LOOK, self._go_on)
+                self._simulation.after(POLL_INTERVAL, self._resume)
                 return
-            self._wanted.popleft()
+            self._requests.popleft()
             command = Leave(GROUP, self._name) if self._inside else Join(GROUP, self._name, CAPABILITIES)
             self._inside = not self._inside
             self._changes.submit(self._process, command, wanted_at)
@@ -111,25 +111,25 @@ def run(case: Case) -> list[Row]:
     simulation.advance(1.0)
     simulation.submit(processes[0], Create(GROUP))
     seeds = (address_of(0),)
-    processes += [simulation.start(address_of(place), seeds=seeds) for place in range(1, case.nodes)]
+    processes += [simulation.start(address_of(index), seeds=seeds) for index in range(1, case.nodes)]
     simulation.medium.line = Line(loss=case.loss)
-    simulation.advance(REST)
-    if any(len(each.node.state.live) != case.nodes for each in processes):
-        raise RuntimeError(f"{case}: discovery incomplete {REST:g} s after the start")
+    simulation.advance(WARM_UP)
+    if any(len(process.node.state.live) != case.nodes for process in processes):
+        raise RuntimeError(f"{case}: discovery incomplete {WARM_UP:g} s after the start")
     members = [
-        Member(f"member-{place}", process, simulation, changes, case.hold_back)
-        for place, process in enumerate(processes)
+        Member(f"member-{index}", process, simulation, changes, case.hold_back)
+        for index, process in enumerate(processes)
     ]
     began, sent, size = simulation.now, simulation.sent, simulation.sent_bytes
-    chance = Random(case.seed)
+    rng = Random(case.seed)
     at = began
-    while (at := at + chance.expovariate(case.rate)) < began + case.seconds:
-        simulation.at(at, members[chance.randrange(case.nodes)].want)
+    while (at := at + rng.expovariate(case.rate)) < began + case.seconds:
+        simulation.at(at, members[rng.randrange(case.nodes)].request)
     simulation.advance(case.seconds)
     sent, size = simulation.sent - sent, simulation.sent_bytes - size
     simulation.advance(DRAIN)
-    delays = [each.told_at - each.wanted_at for each in changes.changes if not each.untold]
-    held = [each.submitted_at - each.wanted_at for each in changes.changes]
+    delays = [change.told_at - change.wanted_at for change in changes.changes if not change.untold]
+    deferrals = [change.submitted_at - change.wanted_at for change in changes.changes]
     events = changes.converged + changes.unconverged
     return [
         {
@@ -139,11 +139,11 @@ def run(case: Case) -> list[Row]:
             "hold_back": case.hold_back,
             "seed": case.seed,
             "changes": len(changes.changes),
-            "untold": sum(each.untold > 0 for each in changes.changes),
+            "untold": sum(change.untold > 0 for change in changes.changes),
             "p50_s": quantile(delays, 0.50),
             "p99_s": quantile(delays, 0.99),
             "longest_s": quantile(delays, 1),
-            "held_s": mean(held),
+            "held_s": mean(deferrals),
             "events": events,
             "unconverged": changes.unconverged,
             "bytes": (size + sent * HEADER_BYTES) / case.nodes / case.seconds,
@@ -195,20 +195,20 @@ def tables(rows: Sequence[Row]) -> list[Table]:
 
 def plot(rows: Sequence[Row], figure: Figure) -> None:
     """Plot p99 latency and the fraction of unconverged events against the change rate."""
-    delays, shares = figure.subplots(1, 2)
+    delays, fractions = figure.subplots(1, 2)
     lines: dict[tuple[Cell, ...], list[Row]] = {}
     for row in sorted(rows, key=lambda row: number(row, "rate")):
         lines.setdefault((row["nodes"], row["loss"], row["hold_back"]), []).append(row)
-    for (nodes, loss, hold_back), some in lines.items():
+    for (nodes, loss, hold_back), subset in lines.items():
         label = f"{nodes} nodes, {loss} loss" + (", deferred" if hold_back else "")
-        rates = [number(row, "rate") for row in some]
+        rates = [number(row, "rate") for row in subset]
         style = "o--" if hold_back else "o-"
-        delays.plot(rates, [_ms(row, "p99_s") for row in some], style, label=label)
-        shares.plot(rates, [_share(row) for row in some], style, label=label)
+        delays.plot(rates, [_ms(row, "p99_s") for row in subset], style, label=label)
+        fractions.plot(rates, [_share(row) for row in subset], style, label=label)
     delays.set(xlabel="changes per second", ylabel="p99 to last callback, ms", xscale="log", yscale="log")
-    shares.set(xlabel="changes per second", ylabel="unconverged events, %", xscale="log")
+    fractions.set(xlabel="changes per second", ylabel="unconverged events, %", xscale="log")
     delays.legend(fontsize="small")
-    for axes in (delays, shares):
+    for axes in (delays, fractions):
         axes.grid(alpha=0.3)
 
 

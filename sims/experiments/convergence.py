@@ -67,11 +67,11 @@ def cases(scale: Scale) -> list[Case]:
     few = {512: 4, 1024: 2}
     runs = {nodes: 1 if scale.quick or nodes > 128 else 4 for nodes in changes}
     return [
-        Case(nodes, loss, one_bad, joins // runs[nodes], scale.seed + turn)
+        Case(nodes, loss, one_bad, joins // runs[nodes], scale.seed + index)
         for nodes in sorted(changes, reverse=True)
         for loss, one_bad in ((0.25, False), (0.0, True), (0.05, False), (0.0, False))
         for joins in (few.get(nodes, changes[nodes]) if loss == 0.25 else changes[nodes],)
-        for turn in range(runs[nodes])
+        for index in range(runs[nodes])
     ]
 
 
@@ -84,17 +84,17 @@ def run(case: Case) -> list[Row]:
     simulation.advance(REST)
     bad = processes.pop() if case.one_bad else None
     rows: list[Row] = []
-    for turn in range(case.changes):
+    for index in range(case.changes):
         before = _traffic(simulation)
         if bad is not None:
             conditions = CLEAR.but(loss=BAD_LOSS)
             simulation.medium.egress[bad.host] = simulation.medium.ingress[bad.host] = conditions
         joiner = processes[simulation.random.randrange(len(processes))]
-        change = settlings.join(joiner, f"member-{turn}")
+        change = settlings.join(joiner, f"member-{index}")
         after = _traffic(simulation)
         simulation.advance_until(lambda change=change: _ended(change, processes), within=LONGEST, every=1.0)  # type: ignore[misc]
         cost = [(now - then) / case.nodes for then, now in zip(before, after, strict=True)]
-        rows += _rows(case, turn, change, bad, cost)
+        rows += _rows(case, index, change, bad, cost)
         if bad is not None:
             simulation.medium.clear()
             simulation.advance(RECOVERY)
@@ -105,7 +105,7 @@ def _boot(simulation: Simulation, nodes: int) -> list[Process]:
     processes = [simulation.start(address_of(0))]
     simulation.advance(1.0)
     simulation.submit(processes[0], Create(GROUP))
-    processes += [simulation.start(address_of(place), seeds=(address_of(0),)) for place in range(1, nodes)]
+    processes += [simulation.start(address_of(index), seeds=(address_of(0),)) for index in range(1, nodes)]
 
     def complete() -> bool:
         states = [process.node.state for process in processes]
@@ -126,26 +126,30 @@ def _traffic(simulation: Simulation) -> tuple[int, int]:
 
 def _ended(change: Change, processes: Iterable[Process]) -> bool:
     """Return whether every process has reported the change and all its other rules have fired."""
-    others = [each.said for name, each in change.verdicts.items() if name != SETTLED]
-    return all(process in change.told and all(process in said for said in others) for process in processes)
+    others = [verdict.said for name, verdict in change.verdicts.items() if name != SETTLED]
+    return all(
+        process in change.told and all(process in declared for declared in others) for process in processes
+    )
 
 
-def _rows(case: Case, turn: int, change: Change, bad: Process | None, cost: Sequence[float]) -> Iterable[Row]:
+def _rows(
+    case: Case, index: int, change: Change, bad: Process | None, cost: Sequence[float]
+) -> Iterable[Row]:
     for name, verdict in change.verdicts.items():
         ours = name == SETTLED
-        said = change.told if ours else verdict.said
-        times = [seconds for process, seconds in said.items() if process is not bad]
+        declared = change.told if ours else verdict.said
+        times = [seconds for process, seconds in declared.items() if process is not bad]
         yield {
             "nodes": case.nodes,
             "condition": case.condition,
             "seed": case.seed,
-            "change": turn,
+            "change": index,
             "rule": name,
             "said": len(verdict.said),
             "early": verdict.early,
             "mean_s": mean(times),
             "last_s": max(times),
-            "bad_s": None if bad is None else said.get(bad),
+            "bad_s": None if bad is None else declared.get(bad),
             "learnt_s": max(change.learnt.values()),
             "unlearnt": len(change.unlearnt),
             "unconverged": change.unconverged if ours else None,
@@ -176,7 +180,7 @@ def tables(rows: Sequence[Row]) -> list[Table]:
                 "datagrams per node",
                 "unconverged events",
             ),
-            tuple(_settled_row(nodes, condition, some) for (nodes, condition), some in settled.items()),
+            tuple(_settled_row(nodes, condition, subset) for (nodes, condition), subset in settled.items()),
             "Medians over the joins. Bytes include IPv4 and UDP headers (28 per datagram), except in the "
             "model; at 25 % loss, suspicion traffic dominates. The model gossips the same bitmaps in "
             "rounds, with fanout 3 and 5 % loss. With one node at 80 % loss, times cover the other nodes, "
@@ -189,12 +193,12 @@ def tables(rows: Sequence[Row]) -> list[Table]:
                 (
                     condition,
                     rule,
-                    int(sum(numbers(some, "said"))),
-                    int(sum(numbers(some, "early"))),
-                    100 * sum(numbers(some, "early")) / max(1.0, sum(numbers(some, "said"))),
-                    _mean([row for row in some if row["nodes"] == largest], "last_s"),
+                    int(sum(numbers(subset, "said"))),
+                    int(sum(numbers(subset, "early"))),
+                    100 * sum(numbers(subset, "early")) / max(1.0, sum(numbers(subset, "said"))),
+                    _mean([row for row in subset if row["nodes"] == largest], "last_s"),
                 )
-                for (condition, rule), some in by_rule.items()
+                for (condition, rule), subset in by_rule.items()
             ),
             "Too early: a running peer that the declaring node considers alive has not received the join. "
             "All rules benefit from immediate forwarding; with one gossip per round they would be early "
@@ -227,12 +231,15 @@ def plot(rows: Sequence[Row], figure: Figure) -> None:
     groups = grouped((row for row in rows if row["rule"] == SETTLED), "condition", "nodes")
     for condition in sorted({str(condition) for condition, _ in groups}, key=CONDITIONS.index):
         nodes = [size for name, size in groups if name == condition]
-        some = [groups[condition, size] for size in nodes]
+        series = [groups[condition, size] for size in nodes]
         times.plot(
-            nodes, [1000 * median(number(r, "last_s") for r in each) for each in some], "o-", label=condition
+            nodes,
+            [1000 * median(number(r, "last_s") for r in subset) for subset in series],
+            "o-",
+            label=condition,
         )
         if condition not in (BAD, MOST_LOSS):
-            sizes.plot(nodes, [_median(each, "bytes") for each in some], "o-", label=condition)
+            sizes.plot(nodes, [_median(subset, "bytes") for subset in series], "o-", label=condition)
     sizes.plot(list(MODEL), [size for _, size in MODEL.values()], "k:", label="model, 5 % loss, no headers")
     for axes, label in ((times, "last callback, ms (median)"), (sizes, "bytes per node per join")):
         axes.set(xlabel="nodes", ylabel=label, xscale="log", yscale="log")

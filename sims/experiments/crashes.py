@@ -30,7 +30,7 @@ if TYPE_CHECKING:
 
 GROUP = "all"
 CRASH_KINDS = {"process": "process, port refused", "machine": "machine, silence"}
-CALM_PERIODS = (2.0, 6.0)
+IDLE_PERIODS = (2.0, 6.0)
 """Probe periods between the last callback of a crash and the next crash."""
 LIMIT_PERIODS = 60.0
 """Probe periods after which a crash counts as missed."""
@@ -96,7 +96,7 @@ def _crashes(
     period = simulation.config.probe_period
     for crash in range(case.crashes):
         accused.restart()
-        simulation.advance(period * simulation.random.uniform(*CALM_PERIODS))
+        simulation.advance(period * simulation.random.uniform(*IDLE_PERIODS))
         # Spare the first node, which is the seed.
         victim = processes.pop(simulation.random.randrange(1, len(processes)))
         at = simulation.now
@@ -130,10 +130,10 @@ def tables(rows: Sequence[Row]) -> Sequence[Table]:
                     *_condition(*condition),
                     len(waits),
                     sum(waits) / len(waits),
-                    *(quantile(waits, share) for share in (0.99, 1)),
+                    *(quantile(waits, fraction) for fraction in (0.99, 1)),
                 )
-                for condition, some in groups
-                for waits in [numbers(some, "first_ping_periods")]
+                for condition, subset in groups
+                for waits in [numbers(subset, "first_ping_periods")]
             ),
             "Goal: mean ≤ 0.55, max ≤ 1.2. With independent random targets: mean 1, p99 4.6.",
         ),
@@ -146,13 +146,13 @@ def tables(rows: Sequence[Row]) -> Sequence[Table]:
             tuple(
                 (
                     *_condition(*condition),
-                    len(some),
-                    quantile(numbers(some, "first_s"), 0.5),
-                    *(quantile(numbers(some, "last_s"), share) for share in (0.5, 0.99, 1)),
+                    len(subset),
+                    quantile(numbers(subset, "first_s"), 0.5),
+                    *(quantile(numbers(subset, "last_s"), fraction) for fraction in (0.5, 0.99, 1)),
                     GOALS[str(condition[0]), str(condition[2])],
-                    *(int(sum(numbers(some, what))) for what in ("missed", "unconverged", "false")),
+                    *(int(sum(numbers(subset, what))) for what in ("missed", "unconverged", "false")),
                 )
-                for condition, some in groups
+                for condition, subset in groups
             ),
             "Missed and unconverged count callbacks. A false death is a running node that a peer declared "
             "dead.",
@@ -168,11 +168,11 @@ def plot(rows: Sequence[Row], figure: Figure) -> None:
     """Plot the distribution of the times until the last callback."""
     axes = figure.subplots(1, len(CRASH_KINDS))
     for (crash, kind), ax in zip(CRASH_KINDS.items(), axes, strict=True):
-        some = [row for row in rows if row["crash"] == crash]
-        for (preset, nodes, loss), each in grouped(some, "preset", "nodes", "loss").items():
-            seconds = sorted(numbers(each, "last_s"))
-            shares = [(place + 1) / len(each) for place in range(len(seconds))]
-            ax.step(seconds, shares, where="post", label=f"{preset}, {nodes}, {float(str(loss)):.0%} loss")
+        series = [row for row in rows if row["crash"] == crash]
+        for (preset, nodes, loss), subset in grouped(series, "preset", "nodes", "loss").items():
+            seconds = sorted(numbers(subset, "last_s"))
+            fractions = [(index + 1) / len(subset) for index in range(len(seconds))]
+            ax.step(seconds, fractions, where="post", label=f"{preset}, {nodes}, {float(str(loss)):.0%} loss")
         ax.set(title=kind, xlabel="seconds to the last callback", ylabel="fraction of crashes", ylim=(0, 1))
         ax.legend(fontsize="small")
 

@@ -38,7 +38,7 @@ STALLED = (1, 4, 16)
 STALL, RUN = 8.192, 1.024
 """Seconds that a member stalls and then runs, from the middle of the Lifeguard paper's ranges."""
 GROUP = "all"
-CALM_PERIODS = 10.0
+IDLE_PERIODS = 10.0
 """Mean time before a crash, in probe periods."""
 LIMIT_PERIODS = 120.0
 """Probe periods after which a crash counts as missed."""
@@ -123,15 +123,15 @@ def _crashes(
     healthy: list[Process],
     stalling: list[Process],
 ) -> Iterator[Row]:
-    period, place = simulation.config.probe_period, case.nodes
+    period, index = simulation.config.probe_period, case.nodes
     for crash in range(case.crashes):
         accused.restart()
         began = simulation.now
-        simulation.advance(period * CALM_PERIODS * simulation.random.uniform(0.5, 1.5))
+        simulation.advance(period * IDLE_PERIODS * simulation.random.uniform(0.5, 1.5))
         # Spare the first node, which is the seed.
         victim = healthy.pop(simulation.random.randrange(1, len(healthy)))
         # A node that has just started, or has declared the victim dead by mistake, has no leave to report.
-        witnesses = [each for each in healthy if victim.host in each.node.state.views[GROUP]]
+        witnesses = [process for process in healthy if victim.host in process.node.state.views[GROUP]]
         found = follow_crash(
             simulation,
             victim,
@@ -148,32 +148,32 @@ def _crashes(
             "false_stalled": sum(process in stalling for process in accused.dead.values()),
             "node_hours": (simulation.now - began) * (case.nodes - 1) / 3600,
         }
-        replacement = simulation.start(address_of(place), seeds=[address_of(0)])
+        replacement = simulation.start(address_of(index), seeds=[address_of(0)])
         join_all(simulation, [replacement], GROUP)
         healthy.append(replacement)
-        place += 1
+        index += 1
 
 
 def _stall(simulation: Simulation, process: Process) -> None:
     simulation.pause(process)
-    simulation.after(STALL, _go_on, simulation, process)
+    simulation.after(STALL, _resume, simulation, process)
 
 
-def _go_on(simulation: Simulation, process: Process) -> None:
+def _resume(simulation: Simulation, process: Process) -> None:
     simulation.resume(process)
     simulation.after(RUN, _stall, simulation, process)
 
 
 def tables(rows: Sequence[Row]) -> Sequence[Table]:
     """Tabulate detection times against other libraries, packet loss and stalls."""
-    fine = [row for row in rows if not row["loss"] and not row["stalled"]]
+    fault_free = [row for row in rows if not row["loss"] and not row["stalled"]]
     return [
         Table(
             "Detection: seconds from a crash to the last callback, with no other faults",
             ("preset", "nodes", "crash", "crashes", "first: p50", "last: p50", "p99", "max", "peers, last"),
             tuple(
-                (preset, nodes, CRASH_KINDS[str(crash)], len(some), _first(some), *_last(some), peers)
-                for (preset, nodes, crash), some in grouped(fine, "preset", "nodes", "crash").items()
+                (preset, nodes, CRASH_KINDS[str(crash)], len(subset), _first(subset), *_last(subset), peers)
+                for (preset, nodes, crash), subset in grouped(fault_free, "preset", "nodes", "crash").items()
                 for peers in [PEERS.get((str(preset), int(str(nodes))))]
             ),
             "The other libraries were measured with killed processes; they ignore the resulting ICMP errors.",
@@ -197,27 +197,27 @@ def tables(rows: Sequence[Row]) -> Sequence[Table]:
 
 def _conditions(title: str, condition: str, rows: Sequence[Row], note: str) -> Table:
     lines: list[tuple[Cell, ...]] = []
-    for (preset, nodes, crash, value), some in grouped(rows, "preset", "nodes", "crash", condition).items():
-        told = sum(numbers(some, "nodes")) - len(some) * (1 + number(some[0], "stalled"))
-        hours = sum(numbers(some, "node_hours"))
-        stalling = hours * number(some[0], "stalled") / (number(some[0], "nodes") - 1)
-        false_stalling = sum(numbers(some, "false_stalled")) / stalling if stalling else None
+    for (preset, nodes, crash, value), subset in grouped(rows, "preset", "nodes", "crash", condition).items():
+        expected = sum(numbers(subset, "nodes")) - len(subset) * (1 + number(subset[0], "stalled"))
+        hours = sum(numbers(subset, "node_hours"))
+        stalling = hours * number(subset[0], "stalled") / (number(subset[0], "nodes") - 1)
+        false_stalling = sum(numbers(subset, "false_stalled")) / stalling if stalling else None
         lines.append(
             (
                 preset,
                 nodes,
                 CRASH_KINDS[str(crash)],
                 f"{float(str(value)):.0%}" if condition == "loss" else value,
-                *_last(some),
-                int(sum(numbers(some, "missed"))),
-                f"{sum(numbers(some, 'unconverged')) / told:.1%}",
-                sum(numbers(some, "false_healthy")) / (hours - stalling),
+                *_last(subset),
+                int(sum(numbers(subset, "missed"))),
+                f"{sum(numbers(subset, 'unconverged')) / expected:.1%}",
+                sum(numbers(subset, "false_healthy")) / (hours - stalling),
                 *([false_stalling] if condition == "stalled" else []),
             )
         )
     columns = ("preset", "nodes", "crash", condition, "last: p50", "p99", "max", "missed", "unconverged")
-    falsely = ("false deaths per hour of a healthy node", "of a stalling node")
-    return Table(title, (*columns, *falsely[: 1 + (condition == "stalled")]), tuple(lines), note)
+    false_deaths = ("false deaths per hour of a healthy node", "of a stalling node")
+    return Table(title, (*columns, *false_deaths[: 1 + (condition == "stalled")]), tuple(lines), note)
 
 
 def _first(rows: Sequence[Row]) -> float | None:
@@ -226,7 +226,7 @@ def _first(rows: Sequence[Row]) -> float | None:
 
 def _last(rows: Sequence[Row]) -> tuple[float | None, ...]:
     seconds = numbers(rows, "last_s")
-    return tuple(quantile(seconds, share) for share in (0.5, 0.99, 1))
+    return tuple(quantile(seconds, fraction) for fraction in (0.5, 0.99, 1))
 
 
 def plot(rows: Sequence[Row], figure: Figure) -> None:
@@ -234,19 +234,19 @@ def plot(rows: Sequence[Row], figure: Figure) -> None:
     left, right = figure.subplots(1, 2)
     lossy = [row for row in rows if not row["stalled"]]
     colours: dict[tuple[Cell, ...], str] = {}
-    for (preset, nodes, crash), some in grouped(lossy, "preset", "nodes", "crash").items():
+    for (preset, nodes, crash), series in grouped(lossy, "preset", "nodes", "crash").items():
         colour = colours.setdefault((preset, nodes), f"C{len(colours)}")
         style = "--" if crash == "process" else "-"
-        losses, medians, worst, falsely = [], [], [], []
-        for (loss,), each in grouped(some, "loss").items():
-            seconds = numbers(each, "last_s")
+        losses, medians, worst, false_deaths = [], [], [], []
+        for (loss,), subset in grouped(series, "loss").items():
+            seconds = numbers(subset, "last_s")
             losses.append(100 * float(str(loss)))
             medians.append(quantile(seconds, 0.5))
             worst.append(quantile(seconds, 1))
-            falsely.append(sum(numbers(each, "false_healthy")) / sum(numbers(each, "node_hours")))
+            false_deaths.append(sum(numbers(subset, "false_healthy")) / sum(numbers(subset, "node_hours")))
         left.plot(losses, medians, style, color=colour, label=f"{preset} {nodes}, {crash}")
         left.plot(losses, worst, ":", color=colour, linewidth=0.8)
-        right.plot(losses, falsely, style, color=colour, marker=".")
+        right.plot(losses, false_deaths, style, color=colour, marker=".")
     left.set(xlabel="loss, %", ylabel="seconds to the last callback (dotted: max)", yscale="log")
     left.legend(fontsize="small")
     right.set(xlabel="loss, %", ylabel="false deaths per node-hour", ylim=(0, None))

@@ -28,7 +28,7 @@ from rich.console import Console
 import gossipgroups
 from gossipgroups.protocol import node
 from gossipgroups.testing.sweep import Where, options, sweep
-from sims.experiments.journal import CASES, Journal, check_same, read_facts
+from sims.experiments.journal import CASES, Journal, check_same, read_metadata
 from sims.tables import Cell, Table
 
 if TYPE_CHECKING:
@@ -41,7 +41,7 @@ RESULTS = Path("results")
 """Default output folder, with one subfolder per experiment."""
 ROWS, RUN, TABLES, PLOT = "rows.csv", "run.json", "tables.md", "plot.svg"
 """A run's output files: raw rows, metadata, tables and plot."""
-INSTALLED_TOGETHER = 2.0
+MTIME_TOLERANCE = 2.0
 """Maximum difference in modification time between files of one installation, in seconds."""
 RESUME = "Resume an interrupted run, skipping completed cases."
 """Help for `--resume`."""
@@ -86,40 +86,40 @@ class Experiment:
         run, and `ValueError` for rows that would not survive a CSV round trip.
         """
         cases = self.cases(scale)
-        facts = self._facts(scale, len(cases))
+        metadata = self._metadata(scale, len(cases))
         if resume and (folder / RUN).is_file() and not (folder / CASES).exists():
-            check_same(folder / RUN, read_facts(folder / RUN), facts)
+            check_same(folder / RUN, read_metadata(folder / RUN), metadata)
             return read_rows(folder / ROWS)
         folder.mkdir(parents=True, exist_ok=True)
-        journal = Journal(folder, facts, resume=resume)
+        journal = Journal(folder, metadata, resume=resume)
         (folder / RUN).unlink(missing_ok=True)
         if label and journal.rows:
             click.echo(f"{label}: {len(journal.rows)} of {len(cases)} cases already completed", err=True)
-        left = [place for place in range(len(cases)) if place not in journal.rows]
-        with closing(sweep(self.run, [cases[place] for place in left], where, label=label)) as results:
-            for place, found in zip(left, results, strict=True):
+        remaining = [index for index in range(len(cases)) if index not in journal.rows]
+        with closing(sweep(self.run, [cases[index] for index in remaining], where, label=label)) as results:
+            for index, found in zip(remaining, results, strict=True):
                 for row in found:
                     check_row(row)
-                journal.note(place, found)
-        write_rows(folder / ROWS, (row for place in range(len(cases)) for row in journal.rows[place]))
+                journal.note(index, found)
+        write_rows(folder / ROWS, (row for index in range(len(cases)) for row in journal.rows[index]))
         rows = read_rows(folder / ROWS)
-        (folder / TABLES).write_text("\n".join(each.markdown() for each in self.tables(rows)), "utf-8")
+        (folder / TABLES).write_text("\n".join(table.markdown() for table in self.tables(rows)), "utf-8")
         self.save_plot(rows, folder / PLOT)
-        facts["seconds"] = round(journal.seconds, 1)
+        metadata["seconds"] = round(journal.seconds, 1)
         unfinished = folder / f"{RUN}.new"
-        unfinished.write_text(json.dumps(facts, indent=1) + "\n", "utf-8")
+        unfinished.write_text(json.dumps(metadata, indent=1) + "\n", "utf-8")
         unfinished.replace(folder / RUN)
         journal.end()
         return rows
 
-    def _facts(self, scale: Scale, cases: int) -> dict[str, Any]:
+    def _metadata(self, scale: Scale, cases: int) -> dict[str, Any]:
         _check_compiled()
         return {
             "experiment": self.name,
             "command": f"python -m sims.experiments.{self.name}"
             + (" --quick" if scale.quick else "")
             + (f" --seed {scale.seed}" if scale.seed else "")
-            + "".join(_as_typed(each, scale.options.get(str(each.name))) for each in self.own_options),
+            + "".join(_as_typed(option, scale.options.get(str(option.name))) for option in self.own_options),
             "version": gossipgroups.__version__,
             "commit": _commit(),
             "python": platform.python_version(),
@@ -176,7 +176,7 @@ def _as_typed(option: click.Option, value: Any) -> str:
     if value is None:
         return ""
     values = value if option.multiple else (value,)
-    texts = [" ".join(map(str, each)) if option.nargs > 1 else str(each) for each in values]
+    texts = [" ".join(map(str, item)) if option.nargs > 1 else str(item) for item in values]
     return "".join(f" {option.opts[0]} {text}" for text in texts)
 
 
@@ -184,7 +184,7 @@ def _check_compiled() -> None:
     """Raise `ClickException` if the protocol is compiled, and its source has changed since."""
     for code in Path(node.__file__).parent.rglob("*.so"):
         source = code.with_name(f"{code.name.partition('.')[0]}.py")
-        if source.stat().st_mtime > code.stat().st_mtime + INSTALLED_TOGETHER:
+        if source.stat().st_mtime > code.stat().st_mtime + MTIME_TOLERANCE:
             raise click.ClickException(
                 f"{code} is older than its source: compile again, or delete all *.so files"
             )
@@ -195,14 +195,14 @@ def _commit() -> str | None:
     git = shutil.which("git")
     if git is None:
         return None
-    said = subprocess.run(
+    result = subprocess.run(
         [git, "describe", "--always", "--dirty"],
         cwd=Path(__file__).parent,
         capture_output=True,
         text=True,
         check=False,
     )
-    return said.stdout.strip() or None
+    return result.stdout.strip() or None
 
 
 def main(name: str) -> None:

@@ -21,7 +21,7 @@ CASES = "cases.jsonl"
 """The journal's file name. The file is deleted when the run completes."""
 DIRTY = "-dirty"
 """The suffix that git appends to the commit if the tree has uncommitted changes."""
-INSTEAD = "Without --resume the run starts from scratch; use --out to choose another folder"
+RESUME_HINT = "Without --resume the run starts from scratch; use --out to choose another folder"
 
 
 class OtherRun(click.ClickException):
@@ -29,22 +29,22 @@ class OtherRun(click.ClickException):
 
 
 class Journal:
-    """The completed cases of a run, which is identified by `facts`.
+    """The completed cases of a run, which is identified by `metadata`.
 
     With `resume`, an existing journal is loaded; otherwise it is discarded. Raises `OtherRun`.
     """
 
-    def __init__(self, folder: Path, facts: Mapping[str, Any], *, resume: bool) -> None:
+    def __init__(self, folder: Path, metadata: Mapping[str, Any], *, resume: bool) -> None:
         self._path = folder / CASES
         self.rows: dict[int, Sequence[Mapping[str, Cell]]] = {}
         """The rows of each finished case, by its number."""
         self._seconds = 0.0
         self._since = time.monotonic()
-        kept = _whole_lines(self._path) if resume else []
+        kept = _complete_lines(self._path) if resume else []
         if kept:
-            check_same(self._path, kept[0], facts)
+            check_same(self._path, kept[0], metadata)
         else:
-            self._path.write_text(_line(facts), "utf-8")
+            self._path.write_text(_line(metadata), "utf-8")
         for line in kept[1:]:
             self.rows[line["case"]] = line["rows"]
             self._seconds += line["seconds"]
@@ -70,42 +70,42 @@ class Journal:
         self._path.unlink()
 
 
-def read_facts(path: Path) -> dict[str, Any]:
+def read_metadata(path: Path) -> dict[str, Any]:
     """Read a complete run's metadata. Raises `OtherRun` if the file is invalid."""
     try:
         return dict(json.loads(path.read_text("utf-8")))
     except (ValueError, TypeError) as error:
-        raise OtherRun(f"{path} cannot be read ({error}). {INSTEAD}") from error
+        raise OtherRun(f"{path} cannot be read ({error}). {RESUME_HINT}") from error
 
 
-def check_same(path: Path, found: Mapping[str, Any], facts: Mapping[str, Any]) -> None:
+def check_same(path: Path, found: Mapping[str, Any], metadata: Mapping[str, Any]) -> None:
     """Raise `OtherRun` unless the stored metadata matches this run."""
     differ = [
         f"{key} was {found.get(key)!r}, is {value!r}"
-        for key, value in facts.items()
+        for key, value in metadata.items()
         if found.get(key) != value
     ]
-    if facts.get("commit") is None:
+    if metadata.get("commit") is None:
         differ.append("the code version cannot be verified outside of a checkout")
-    elif facts["commit"].endswith(DIRTY):
+    elif metadata["commit"].endswith(DIRTY):
         differ.append("the tree has uncommitted changes, so the code version cannot be verified")
     if differ:
-        raise OtherRun(f"cannot resume the run in {path}: {'; '.join(differ)}. {INSTEAD}")
+        raise OtherRun(f"cannot resume the run in {path}: {'; '.join(differ)}. {RESUME_HINT}")
 
 
 def _line(content: Mapping[str, Any]) -> str:
     return json.dumps(dict(content), separators=(",", ":")) + "\n"
 
 
-def _whole_lines(path: Path) -> list[dict[str, Any]]:
+def _complete_lines(path: Path) -> list[dict[str, Any]]:
     """Read a JSON-lines file, removing an incomplete last line from it."""
     try:
         content = path.read_bytes()
     except FileNotFoundError:
         return []
-    whole = content[: content.rfind(b"\n") + 1]
-    os.truncate(path, len(whole))
+    complete = content[: content.rfind(b"\n") + 1]
+    os.truncate(path, len(complete))
     try:
-        return [json.loads(line) for line in whole.splitlines()]
+        return [json.loads(line) for line in complete.splitlines()]
     except ValueError as error:
-        raise OtherRun(f"{path} cannot be read ({error}). {INSTEAD}") from error
+        raise OtherRun(f"{path} cannot be read ({error}). {RESUME_HINT}") from error

@@ -25,7 +25,7 @@ if TYPE_CHECKING:
     from matplotlib.figure import Figure
 
 NODES = 128
-CALM_SECONDS = 15.0
+WARM_UP_SECONDS = 15.0
 """Time between startup and the first stall."""
 SECONDS = 120.0
 """Duration of the stall phase, as in the paper."""
@@ -43,7 +43,7 @@ CONFIRMATIONS = 3
 ALPHA, BETA = 5.0, 6.0
 ALPHAS = (4.0, 2.0)
 """Shorter suspicion timeouts, which the paper uses to show the trade-off between speed and accuracy."""
-WITHOUT_BOUND = 1e8
+UNLIMITED = 1e8
 
 
 def _swim(alpha: float, **lifeguard: float) -> Config:
@@ -54,8 +54,8 @@ def _swim(alpha: float, **lifeguard: float) -> Config:
         "confirmations": 0,
         "awareness_limit": 0,
         "probe_timeout_min": Config.lan().probe_timeout,
-        "silent_timeout": WITHOUT_BOUND,
-        "stall_tolerance": WITHOUT_BOUND,
+        "silent_timeout": UNLIMITED,
+        "stall_tolerance": UNLIMITED,
     }
     return Config.lan().but(connections=0, **(plain | lifeguard))
 
@@ -128,22 +128,22 @@ def run(case: Case) -> list[Row]:
     config, omit = CONFIGURATIONS[case.configuration]
     simulation = Simulation(case.seed, config(case.alpha), watchers=[removals])
     processes = start_nodes(simulation, case.nodes, omit)
-    simulation.advance(CALM_SECONDS)
-    if any(len(each.node.state.live) != case.nodes for each in processes) or removals.removals:
+    simulation.advance(WARM_UP_SECONDS)
+    if any(len(process.node.state.live) != case.nodes for process in processes) or removals.removals:
         raise RuntimeError(f"{case}: the cluster did not converge before the first stall")
     stalled = simulation.random.sample(processes, case.stalled)
-    begun, sent, sent_bytes = simulation.now, simulation.sent, simulation.sent_bytes
-    until = begun + (case.seconds if case.interval else case.stall)
+    started_at, sent, sent_bytes = simulation.now, simulation.sent, simulation.sent_bytes
+    until = started_at + (case.seconds if case.interval else case.stall)
     while simulation.now < until:
-        for each in stalled:
-            simulation.block(each)
+        for process in stalled:
+            simulation.block(process)
         simulation.advance(min(case.stall, until - simulation.now))
-        for each in stalled:
-            simulation.unblock(each)
+        for process in stalled:
+            simulation.unblock(process)
         simulation.advance(min(case.interval, until - simulation.now))
-    subjects = [each.address for each in stalled]
-    healthy = {each.address for each in processes}.difference(subjects)
-    everybody = healthy.union(subjects)
+    subjects = [process.address for process in stalled]
+    healthy = {process.address for process in processes}.difference(subjects)
+    all_nodes = healthy.union(subjects)
     first, full = _detection(between(removals.removals, healthy, subjects), subjects, len(healthy))
     return [
         {
@@ -154,12 +154,12 @@ def run(case: Case) -> list[Row]:
             "stall": case.stall,
             "interval": case.interval,
             "seed": case.seed,
-            "false_positives": len(between(removals.removals, everybody, healthy)),
+            "false_positives": len(between(removals.removals, all_nodes, healthy)),
             "false_positives_at_healthy": len(between(removals.removals, healthy, healthy)),
             "messages": simulation.sent - sent,
             "bytes": simulation.sent_bytes - sent_bytes,
-            "first_detection": None if first is None else first - begun,
-            "full_detection": None if full is None else full - begun,
+            "first_detection": None if first is None else first - started_at,
+            "full_detection": None if full is None else full - started_at,
         }
     ]
 
@@ -172,9 +172,9 @@ def _detection(
     for time, observer, subject in removals:
         times[subject].setdefault(observer, time)
     # A member that was not declared dead by all counts as infinite. The median stays finite if most were.
-    firsts = [min(times[each].values(), default=inf) for each in subjects]
-    lasts = [max(times[each].values()) if len(times[each]) == healthy else inf for each in subjects]
-    first, full = (None if each == inf else each for each in (median(firsts), median(lasts)))
+    firsts = [min(times[address].values(), default=inf) for address in subjects]
+    lasts = [max(times[address].values()) if len(times[address]) == healthy else inf for address in subjects]
+    first, full = (None if duration == inf else duration for duration in (median(firsts), median(lasts)))
     return first, full
 
 
@@ -208,7 +208,7 @@ def _full(rows: Sequence[Row], configuration: str, alpha: float) -> float | None
 def tables(rows: Sequence[Row]) -> list[Table]:
     """Tabulate results relative to plain SWIM, and the effect of shorter suspicion timeouts."""
     runs = sum(1 for row in rows if row["configuration"] == "SWIM" and row["interval"])
-    shares = Table(
+    fractions = Table(
         f"% of plain SWIM, {rows[0]['nodes']} nodes, runs summed: {runs} (α = {ALPHA:g}, β = {BETA:g})",
         ("configuration", "FP", "paper", "FP at healthy", "paper", "messages", "paper", "bytes", "paper"),
         tuple(
@@ -247,16 +247,16 @@ def tables(rows: Sequence[Row]) -> list[Table]:
                     seconds,
                     round(100 * seconds / base, 1) if seconds and base else None,
                     PAPER_ALPHAS.get(alpha, (None, None))[0] if name == "Lifeguard" else None,
-                    share,
+                    fraction,
                     PAPER_ALPHAS.get(alpha, (None, None))[1] if name == "Lifeguard" else None,
                 )
-                for name, alpha, seconds, share, _ in speeds
+                for name, alpha, seconds, fraction, _ in speeds
             ),
         ),
         f"Medians over runs and over members that stall once for {THRESHOLD_SECONDS:g} s. A dash means that "
         "most were not declared dead by all nodes in that time.",
     )
-    return [shares, detection]
+    return [fractions, detection]
 
 
 def plot(rows: Sequence[Row], figure: Figure) -> None:
@@ -268,7 +268,7 @@ def plot(rows: Sequence[Row], figure: Figure) -> None:
             for row in rows:
                 if row["configuration"] == name and row["alpha"] == ALPHA and row["interval"]:
                     totals[int(row["stalled"] or 0)] += float(row[column] or 0)
-            ax.plot(list(totals), [each + 0.5 for each in totals.values()], marker=".", label=name)
+            ax.plot(list(totals), [total + 0.5 for total in totals.values()], marker=".", label=name)
         ax.set(title=title, xlabel="members that stall", yscale="log")
     axes[0].set_ylabel("false positives + ½, all stalls and intervals")
     axes[1].legend()

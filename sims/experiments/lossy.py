@@ -26,7 +26,7 @@ LOSSES = (0.05, 0.10)
 HOUR = 3600.0
 SIZES = ((32, 200), (128, 10))
 """Cluster size and number of one-hour runs."""
-LOSSIER_SHARE = 10
+HIGH_LOSS_DIVISOR = 10
 """Loss rates after the first get fewer runs by this factor."""
 
 
@@ -48,7 +48,7 @@ def cases(scale: Scale) -> Sequence[Case]:
         Case(nodes, loss, HOUR, scale.seed + seed)
         for nodes, runs in SIZES
         for loss in LOSSES
-        for seed in range(runs if loss == LOSSES[0] else max(1, runs // LOSSIER_SHARE))
+        for seed in range(runs if loss == LOSSES[0] else max(1, runs // HIGH_LOSS_DIVISOR))
     ]
 
 
@@ -65,7 +65,7 @@ def run(case: Case) -> Sequence[Row]:
     return [
         {
             **asdict(case),
-            "refutations": sum(each.node.stats.refutations for each in processes),
+            "refutations": sum(process.node.stats.refutations for process in processes),
             "false": len(accused.dead),
             "datagrams": simulation.sent - sent,
             "bytes": simulation.sent_bytes - sent_bytes,
@@ -76,19 +76,19 @@ def run(case: Case) -> Sequence[Row]:
 def tables(rows: Sequence[Row]) -> Sequence[Table]:
     """Tabulate false deaths and traffic by cluster size and loss rate."""
     lines = []
-    for (nodes, loss), some in grouped(rows, "nodes", "loss").items():
-        seconds = sum(numbers(some, "seconds"))
+    for (nodes, loss), subset in grouped(rows, "nodes", "loss").items():
+        seconds = sum(numbers(subset, "seconds"))
         node_seconds = seconds * float(str(nodes))
         lines.append(
             (
                 nodes,
                 f"{float(str(loss)):.0%}",
-                len(some),
+                len(subset),
                 seconds / HOUR,
-                int(sum(numbers(some, "false"))),
-                HOUR * sum(numbers(some, "refutations")) / node_seconds,
-                sum(numbers(some, "datagrams")) / node_seconds,
-                sum(numbers(some, "bytes")) / node_seconds,
+                int(sum(numbers(subset, "false"))),
+                HOUR * sum(numbers(subset, "refutations")) / node_seconds,
+                sum(numbers(subset, "datagrams")) / node_seconds,
+                sum(numbers(subset, "bytes")) / node_seconds,
             )
         )
     columns = (
@@ -108,13 +108,13 @@ def tables(rows: Sequence[Row]) -> Sequence[Table]:
 def plot(rows: Sequence[Row], figure: Figure) -> None:
     """Plot the distribution of refuted suspicions per node-hour."""
     ax = figure.subplots()
-    for (nodes, loss), some in grouped(rows, "nodes", "loss").items():
+    for (nodes, loss), subset in grouped(rows, "nodes", "loss").items():
         rates = sorted(
             HOUR * float(str(row["refutations"])) / float(str(row["seconds"])) / float(str(nodes))
-            for row in some
+            for row in subset
         )
-        shares = [(place + 1) / len(rates) for place in range(len(rates))]
-        ax.step(rates, shares, where="post", label=f"{nodes} nodes, {float(str(loss)):.0%} loss")
+        fractions = [(index + 1) / len(rates) for index in range(len(rates))]
+        ax.step(rates, fractions, where="post", label=f"{nodes} nodes, {float(str(loss)):.0%} loss")
     ax.set(xlabel="refuted suspicions per node-hour", ylabel="fraction of runs", ylim=(0, 1))
     ax.legend()
 

@@ -51,7 +51,7 @@ class Case:
     longest: float = LONGEST
 
 
-class Tellings(Watcher):
+class FailureReports(Watcher):
     """Counts failures reported after healing, distinguishing false from late reports."""
 
     def __init__(self) -> None:
@@ -60,24 +60,26 @@ class Tellings(Watcher):
         self.false = 0
         self.late = 0
         self.applied = 0
-        self._held_dead: set[tuple[Process, str]] | None = None
+        self._considered_dead: set[tuple[Process, str]] | None = None
 
     def healed(self, processes: Sequence[Process]) -> None:
         """Record which nodes are considered dead, and start counting."""
         hosts = [process.host for process in processes]
-        self._held_dead = {
-            (process, host) for process in processes for host in sorted(set(hosts) - _held_live(process))
+        self._considered_dead = {
+            (process, host)
+            for process in processes
+            for host in sorted(set(hosts) - _considered_live(process))
         }
 
     def called(self, process: Process, events: Sequence[Event], outcomes: Sequence[Outcome]) -> None:
-        self.applied += sum(isinstance(each, Applied) for each in outcomes)
-        if self._held_dead is None:
+        self.applied += sum(isinstance(outcome, Applied) for outcome in outcomes)
+        if self._considered_dead is None:
             return
         for event in events:
             if isinstance(event, NodeFailed):
                 self.failed += 1
             elif isinstance(event, MemberLeftGroup) and event.reason == "failed":
-                if (process, event.member_id) in self._held_dead:
+                if (process, event.member_id) in self._considered_dead:
                     self.late += 1
                 else:
                     self.false += 1
@@ -91,78 +93,78 @@ def cases(scale: Scale) -> Sequence[Case]:
 
 def run(case: Case) -> Sequence[Row]:
     """Partition a cluster, change groups on each side, then heal it."""
-    tellings = Tellings()
-    simulation = Simulation(case.seed, Config.lan(), watchers=[tellings])
-    chance = simulation.random
-    processes = start_nodes(simulation, chance.randint(case.smallest, case.largest))
+    reports = FailureReports()
+    simulation = Simulation(case.seed, Config.lan(), watchers=[reports])
+    rng = simulation.random
+    processes = start_nodes(simulation, rng.randint(case.smallest, case.largest))
     join_all(simulation, processes[: len(processes) // 2], GROUPS[0])
     make_whole(simulation)
-    sides = _split(processes, chance)
-    apart = chance.uniform(SHORTEST, case.longest)
+    sides = _split(processes, rng)
+    duration = rng.uniform(SHORTEST, case.longest)
     simulation.medium.partition(*([process.host for process in side] for side in sides))
     simulation.did("partition")
-    tellings.applied = 0
+    reports.applied = 0
     for side in sides:
-        _plan(simulation, side, apart, chance)
-    simulation.advance(apart)
+        _plan(simulation, side, duration, rng)
+    simulation.advance(duration)
     parted = sum(len(process.node.state.live) < len(processes) for process in processes)
-    changes = tellings.applied
-    tellings.healed(processes)
+    changes = reports.applied
+    reports.healed(processes)
     simulation.medium.mend()
     simulation.did("heal")
     healed = simulation.now
     equal = _within(simulation, lambda: _is_equal(processes))
-    whole = _within(simulation, lambda: is_whole(processes))
+    converged_at = _within(simulation, lambda: is_whole(processes))
     return [
         {
             "seed": case.seed,
             "nodes": len(processes),
             "sides": len(sides),
             "smallest_side": min(map(len, sides)),
-            "apart_s": apart,
+            "apart_s": duration,
             "changes": changes,
             "parted": parted,
             "equal_s": None if equal is None else equal - healed,
-            "settled_s": None if whole is None else whole - healed,
-            "false_deaths": tellings.failed,
-            "false_leaves": tellings.false,
-            "late_leaves": tellings.late,
+            "settled_s": None if converged_at is None else converged_at - healed,
+            "false_deaths": reports.failed,
+            "false_leaves": reports.false,
+            "late_leaves": reports.late,
         }
     ]
 
 
-def _split(processes: Sequence[Process], chance: Random) -> list[list[Process]]:
-    count = chance.randint(2, 3)
-    shuffled = chance.sample(processes, len(processes))
-    bounds = [0, *sorted(chance.sample(range(1, len(processes)), count - 1)), len(processes)]
+def _split(processes: Sequence[Process], rng: Random) -> list[list[Process]]:
+    count = rng.randint(2, 3)
+    shuffled = rng.sample(processes, len(processes))
+    bounds = [0, *sorted(rng.sample(range(1, len(processes)), count - 1)), len(processes)]
     return [shuffled[first:last] for first, last in pairwise(bounds)]
 
 
-def _plan(simulation: Simulation, side: Sequence[Process], apart: float, chance: Random) -> None:
+def _plan(simulation: Simulation, side: Sequence[Process], duration: float, rng: Random) -> None:
     """Schedule at least one change on one side, at random times."""
-    at = chance.random() * min(apart, CHANGE_EVERY)
-    while at < apart:
-        simulation.after(at, _change, simulation, chance.choice(side), chance)
-        at += chance.expovariate(1 / CHANGE_EVERY)
+    at = rng.random() * min(duration, CHANGE_EVERY)
+    while at < duration:
+        simulation.after(at, _change, simulation, rng.choice(side), rng)
+        at += rng.expovariate(1 / CHANGE_EVERY)
 
 
-def _change(simulation: Simulation, process: Process, chance: Random) -> None:
-    simulation.submit(process, _draw(process, chance))
+def _change(simulation: Simulation, process: Process, rng: Random) -> None:
+    simulation.submit(process, _draw(process, rng))
 
 
-def _draw(process: Process, chance: Random) -> Command:
+def _draw(process: Process, rng: Random) -> Command:
     """Return a random command that is valid in the process's current view."""
-    group = chance.choice(GROUPS)
+    group = rng.choice(GROUPS)
     state = process.node.state
     view = state.views[group]
     if process.host in view:
         return Leave(group, process.host)
     if group not in _existing(process):
-        return chance.choice((Create(group), Join(group, process.host, NOTHING, create=True)))
-    if not view and chance.random() < 0.5:
+        return rng.choice((Create(group), Join(group, process.host, NOTHING, create=True)))
+    if not view and rng.random() < 0.5:
         return Delete(group)
-    if view and chance.random() < 0.25:
-        return Leave(group, chance.choice(sorted(view)))
+    if view and rng.random() < 0.25:
+        return Leave(group, rng.choice(sorted(view)))
     return Join(group, process.host, NOTHING)
 
 
@@ -170,7 +172,7 @@ def _existing(process: Process) -> set[str]:
     return {group for group, register in process.node.state.replica.groups.items() if register.epoch % 2}
 
 
-def _held_live(process: Process) -> set[str]:
+def _considered_live(process: Process) -> set[str]:
     state = process.node.state
     return {state.replica.nodes[node_id].address.host for node_id in state.live.ids}
 
@@ -189,19 +191,19 @@ def tables(rows: Sequence[Row]) -> Sequence[Table]:
     """Tabulate recovery by partition duration and overall."""
     lines = []
     for first, last in (*BANDS, (SHORTEST, LONGEST + 1)):
-        some = [row for row in rows if first <= number(row, "apart_s") < last]
-        healed = [row for row in some if row["settled_s"] is not None]
-        equal, settled = numbers(some, "equal_s"), numbers(some, "settled_s")
+        subset = [row for row in rows if first <= number(row, "apart_s") < last]
+        healed = [row for row in subset if row["settled_s"] is not None]
+        equal, settled = numbers(subset, "equal_s"), numbers(subset, "settled_s")
         lines.append(
             (
                 f"{first:.0f} to {min(last, LONGEST):.0f} s"
                 if last <= LONGEST or first > SHORTEST
                 else "all",
-                f"{len(healed)} of {len(some)}",
-                *(quantile(equal, share) for share in (0.5, 0.99, 1)),
-                *(quantile(settled, share) for share in (0.5, 0.99, 1)),
+                f"{len(healed)} of {len(subset)}",
+                *(quantile(equal, fraction) for fraction in (0.5, 0.99, 1)),
+                *(quantile(settled, fraction) for fraction in (0.5, 0.99, 1)),
                 *(
-                    int(sum(numbers(some, name)))
+                    int(sum(numbers(subset, name)))
                     for name in ("false_deaths", "false_leaves", "late_leaves", "changes")
                 ),
             )
@@ -238,12 +240,12 @@ def plot(rows: Sequence[Row], figure: Figure) -> None:
     """Plot convergence time against partition duration."""
     left, right = figure.subplots(1, 2)
     for sides, colour in ((2, "tab:blue"), (3, "tab:orange")):
-        some = [row for row in rows if row["sides"] == sides and row["settled_s"] is not None]
-        apart = [number(row, "apart_s") for row in some]
-        settled = [number(row, "settled_s") for row in some]
-        left.scatter(apart, settled, s=6, color=colour, label=f"{sides} sides")
+        subset = [row for row in rows if row["sides"] == sides and row["settled_s"] is not None]
+        duration = [number(row, "apart_s") for row in subset]
+        settled = [number(row, "settled_s") for row in subset]
+        left.scatter(duration, settled, s=6, color=colour, label=f"{sides} sides")
         right.plot(
-            sorted(settled), [(place + 1) / len(settled) for place in range(len(settled))], color=colour
+            sorted(settled), [(index + 1) / len(settled) for index in range(len(settled))], color=colour
         )
     left.set(xlabel="partition duration, s", ylabel="seconds from healing to convergence", ylim=(0, None))
     left.legend()

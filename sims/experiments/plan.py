@@ -33,10 +33,10 @@ if TYPE_CHECKING:
 
 GROUP = "all"
 LOSSES = (0.0, 0.01, 0.05, 0.10)
-CALM_PERIODS = (1.0, 3.0)
+IDLE_PERIODS = (1.0, 3.0)
 """Probe periods between one crash or join and the next."""
 LIMIT_PERIODS = 60.0
-MANY = 10
+MIN_P99_SAMPLES = 10
 """Minimum number of samples for a p99."""
 QUIET_LOSS = 0.01
 """Above this loss rate, suspicion traffic masks the traffic of a change."""
@@ -87,10 +87,10 @@ def run(case: Case) -> Sequence[Row]:
     for loss, figures in steps:
         simulation.medium.line = line.but(loss=loss)
         simulation.advance(2 * config.probe_period)
-        told = plan(config, Network(MEDIANS[case.preset], loss), case.nodes)
+        prediction = plan(config, Network(MEDIANS[case.preset], loss), case.nodes)
         rows += [
             {**asdict(case), "loss": loss, "figure": name, "measured": measured, "predicted": predicted}
-            for name, measured, predicted in figures(told)
+            for name, measured, predicted in figures(prediction)
         ]
     return rows
 
@@ -112,33 +112,33 @@ class _Cluster:
     def __post_init__(self) -> None:
         self.started = self.case.nodes
 
-    def calm(self, told: Plan) -> Found:
+    def calm(self, prediction: Plan) -> Found:
         """Yield the metrics that involve no crashes."""
         if not self.simulation.medium.line.loss:
-            held = sorted(held_bytes(each.node) for each in self.processes)
-            yield "memory, bytes", held[len(held) // 2], told.memory
+            sizes = sorted(held_bytes(process.node) for process in self.processes)
+            yield "memory, bytes", sizes[len(sizes) // 2], prediction.memory
         if self.case.idle_periods:
-            yield from self._idle(told)
-        yield from self._changes(told)
+            yield from self._idle(prediction)
+        yield from self._changes(prediction)
 
-    def crashes(self, told: Plan) -> Found:
+    def crashes(self, prediction: Plan) -> Found:
         """Yield detection times for process crashes, then machine crashes."""
         if self.case.crashes:
-            yield from self._crashes("process", told.process_crash)
-            yield from self._crashes("machine", told.machine_crash)
+            yield from self._crashes("process", prediction.process_crash)
+            yield from self._crashes("machine", prediction.machine_crash)
 
-    def _idle(self, told: Plan) -> Found:
+    def _idle(self, prediction: Plan) -> Found:
         seconds = self.case.idle_periods * self.simulation.config.probe_period
         refutations = self._refutations()
         datagrams, size = self._traffic(seconds)
-        yield "idle, datagrams", datagrams / seconds, told.idle.datagrams
-        yield "idle, bytes", size / seconds, told.idle.bytes
+        yield "idle, datagrams", datagrams / seconds, prediction.idle.datagrams
+        yield "idle, bytes", size / seconds, prediction.idle.bytes
         hours = seconds * self.case.nodes / 3600
         refuted = (self._refutations() - refutations) / hours
-        yield "false suspicions", refuted, told.false_suspicions
+        yield "false suspicions", refuted, prediction.false_suspicions
 
     def _refutations(self) -> int:
-        return sum(each.node.stats.refutations for each in self.processes)
+        return sum(process.node.stats.refutations for process in self.processes)
 
     def _traffic(self, seconds: float) -> tuple[float, float]:
         """Advance by `seconds` and return the datagrams and bytes sent per node."""
@@ -148,36 +148,36 @@ class _Cluster:
         sent, size = simulation.sent - sent, simulation.sent_bytes - size
         return sent / self.case.nodes, (size + HEADER_BYTES * sent) / self.case.nodes
 
-    def _changes(self, told: Plan) -> Found:
+    def _changes(self, prediction: Plan) -> Found:
         simulation, period = self.simulation, self.simulation.config.probe_period
         times: list[float] = []
         datagrams = size = 0.0
         window = 2 * period
-        for place in range(self.case.joins):
-            simulation.advance(period * simulation.random.uniform(*CALM_PERIODS))
+        for index in range(self.case.joins):
+            simulation.advance(period * simulation.random.uniform(*IDLE_PERIODS))
             joiner = self.processes[simulation.random.randrange(len(self.processes))]
-            change = self.settlings.join(joiner, f"member-{place}")
+            change = self.settlings.join(joiner, f"member-{index}")
             sent, bytes_sent = self._traffic(window)
-            datagrams += sent - told.idle.datagrams * window
-            size += bytes_sent - told.idle.bytes * window
+            datagrams += sent - prediction.idle.datagrams * window
+            size += bytes_sent - prediction.idle.bytes * window
             simulation.advance_until(
                 lambda change=change: len(change.told) == len(self.processes),  # type: ignore[misc]
                 within=LIMIT_PERIODS * period,
             )
             times.append(max(change.told.values()))
             simulation.submit(joiner, Leave(GROUP, change.member))
-        yield from _quantiles("change", times, told.change)
+        yield from _quantiles("change", times, prediction.change)
         if simulation.medium.line.loss <= QUIET_LOSS:
-            cost = told.change_cost
+            cost = prediction.change_cost
             yield "change, datagrams", datagrams / self.case.joins, cost.datagrams
             yield "change, bytes", size / self.case.joins, cost.bytes
 
-    def _crashes(self, kind: str, told: Times) -> Found:
+    def _crashes(self, kind: str, prediction: Times) -> Found:
         simulation, processes = self.simulation, self.processes
         period = simulation.config.probe_period
         times: list[float] = []
         for _ in range(self.case.crashes):
-            simulation.advance(period * simulation.random.uniform(*CALM_PERIODS))
+            simulation.advance(period * simulation.random.uniform(*IDLE_PERIODS))
             # Spare the first node, which is the seed.
             victim = processes.pop(simulation.random.randrange(1, len(processes)))
             found = follow_crash(
@@ -194,13 +194,13 @@ class _Cluster:
             replacement = simulation.start(address_of(self.started), seeds=[processes[0].address])
             join_all(simulation, [replacement], GROUP)
             processes.append(replacement)
-        yield from _quantiles(f"{kind} crash", times, told)
+        yield from _quantiles(f"{kind} crash", times, prediction)
 
 
-def _quantiles(what: str, times: Sequence[float], told: Times) -> Found:
-    yield f"{what}, p50", quantile(times, 0.5), told.p50
-    if len(times) >= MANY:
-        yield f"{what}, p99", quantile(times, 0.99), told.p99
+def _quantiles(what: str, times: Sequence[float], prediction: Times) -> Found:
+    yield f"{what}, p50", quantile(times, 0.5), prediction.p50
+    if len(times) >= MIN_P99_SAMPLES:
+        yield f"{what}, p99", quantile(times, 0.99), prediction.p99
 
 
 def tables(rows: Sequence[Row]) -> Sequence[Table]:
@@ -220,15 +220,15 @@ def goal(figure: Cell) -> float | None:
 
 def _summary(rows: Sequence[Row]) -> Table:
     lines: list[tuple[Cell, ...]] = []
-    for (figure,), some in grouped(rows, "figure").items():
-        ratios = sorted(each for each in map(ratio, some) if each is not None)
+    for (figure,), subset in grouped(rows, "figure").items():
+        ratios = sorted(factor for factor in map(ratio, subset) if factor is not None)
         limit = goal(figure)
-        within = None if limit is None else sum(1 - limit <= each <= 1 + limit for each in ratios)
+        within = None if limit is None else sum(1 - limit <= factor <= 1 + limit for factor in ratios)
         lines.append(
             (
                 figure,
                 len(ratios),
-                *(quantile(ratios, share) for share in (0, 0.5, 1)),
+                *(quantile(ratios, fraction) for fraction in (0, 0.5, 1)),
                 None if limit is None else f"{limit:.0%}",
                 None if within is None else f"{within} of {len(ratios)}",
             )
@@ -262,18 +262,18 @@ def plot(rows: Sequence[Row], figure: Figure) -> None:
     """Plot prediction against measurement, for times and for traffic."""
     times, traffic = figure.subplots(1, 2)
     shapes = {8: "o", 16: "o", 32: "s", 128: "^", 512: "D"}
-    for place, ((name,), some) in enumerate(grouped(rows, "figure").items()):
+    for index, ((name,), series) in enumerate(grouped(rows, "figure").items()):
         unit = str(name).rpartition(" ")[2]
         if unit not in GOALS:
             continue
         ax = times if unit.startswith("p") else traffic
-        for turn, ((nodes,), each) in enumerate(grouped(some, "nodes").items()):
-            known = [row for row in each if row["measured"]]
+        for turn, ((nodes,), subset) in enumerate(grouped(series, "nodes").items()):
+            known = [row for row in subset if row["measured"]]
             ax.plot(
                 [number(row, "measured") for row in known],
                 [number(row, "predicted") for row in known],
                 shapes.get(int(str(nodes)), "x"),
-                color=f"C{place % 10}",
+                color=f"C{index % 10}",
                 markersize=4,
                 label=None if turn else name,
             )

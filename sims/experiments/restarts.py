@@ -47,7 +47,7 @@ REST = 15.0
 """Duration of the idle baseline."""
 
 RESTARTS = 20
-AMID = (
+TOMBSTONES = (
     ("crash-loop", 0),
     *(("crash-loop", number) for number in (1_000, 10_000, 86_400)),
     *(("machines", number) for number in (10_000, 86_400)),
@@ -56,7 +56,7 @@ AMID = (
 )
 """Tombstone kinds and counts. 86,400 corresponds to one restart per second for a day."""
 QUICK_RESTARTS = 3
-QUICK_AMID = (("crash-loop", 0), ("crash-loop", 1_000), ("groups", 1_000), ("memberships", 1_000))
+QUICK_TOMBSTONES = (("crash-loop", 0), ("crash-loop", 1_000), ("groups", 1_000), ("memberships", 1_000))
 LABELS = {
     "crash-loop": "dead nodes of a crash loop",
     "machines": "dead machines",
@@ -78,7 +78,7 @@ class Case:
 
 def cases(scale: Scale) -> Sequence[Case]:
     """Return the requested cases, or one per tombstone kind and count by default."""
-    amid = scale.options.get("amid") or (QUICK_AMID if scale.quick else AMID)
+    amid = scale.options.get("amid") or (QUICK_TOMBSTONES if scale.quick else TOMBSTONES)
     restarts = scale.options.get("restarts") or (QUICK_RESTARTS if scale.quick else RESTARTS)
     return [Case(gone, number, restarts, scale.seed) for gone, number in amid]
 
@@ -102,9 +102,9 @@ async def _run(case: Case) -> Sequence[Row]:
             await trio.sleep(REST)
             before = cluster.spent()
             await trio.sleep(REST)
-            at_rest = cluster.spent() - before
+            baseline = cluster.spent() - before
             rows = [
-                {**asdict(case), "restart": number, **await _restart(cluster, at_rest, random)}
+                {**asdict(case), "restart": number, **await _restart(cluster, baseline, random)}
                 for number in range(case.restarts)
             ]
             nursery.cancel_scope.cancel()
@@ -125,7 +125,7 @@ def _own(host: str) -> str:
     return f"only {host}"
 
 
-async def _restart(cluster: _Cluster, at_rest: _Spent, random: Random) -> Row:
+async def _restart(cluster: _Cluster, baseline: _Spent, random: Random) -> Row:
     # Mimic a new process, which has an empty register cache and no garbage to collect.
     decode_register.cache_clear()
     gc.collect()
@@ -135,14 +135,14 @@ async def _restart(cluster: _Cluster, at_rest: _Spent, random: Random) -> Row:
     start = await cluster.start_worker()
     await trio.sleep(WATCHED)
     spent = cluster.spent() - before
-    share = spent.seconds / at_rest.seconds
+    fraction = spent.seconds / baseline.seconds
     return {
         "whole": int(start.is_whole),
         "refused": start.refused,
-        "kept": int(cluster.holds_worker()),
-        "processor_ms": 1000 * (spent.processor - share * at_rest.processor),
-        "bytes": spent.size - share * at_rest.size,
-        "datagrams": spent.datagrams - share * at_rest.datagrams,
+        "kept": int(cluster.all_list_worker()),
+        "processor_ms": 1000 * (spent.processor - fraction * baseline.processor),
+        "bytes": spent.size - fraction * baseline.size,
+        "datagrams": spent.datagrams - fraction * baseline.datagrams,
         "open_s": start.open_s,
         "join_s": start.join_s,
     }
@@ -188,7 +188,7 @@ class _Cluster:
         self._nursery = nursery
         self._live = live
         self._worker: Coordinator | None = None
-        self._looked = 0.0
+        self._check_cpu = 0.0
         """CPU time spent checking the worker's view, which is excluded from the results."""
 
     @property
@@ -229,26 +229,26 @@ class _Cluster:
         since = time.process_time()
         nodes = {node.name for node in coordinator.nodes() if node.status.live} - {WORKER}
         groups = {group: coordinator.get_members(group) - {WORKER} for group in coordinator.get_groups()}
-        self._looked += time.process_time() - since
-        return nodes == set(HOSTS) and groups == {GROUP: set(HOSTS), **{_own(each): {each} for each in HOSTS}}
+        self._check_cpu += time.process_time() - since
+        return nodes == set(HOSTS) and groups == {GROUP: set(HOSTS), **{_own(host): {host} for host in HOSTS}}
 
-    def holds_worker(self) -> bool:
+    def all_list_worker(self) -> bool:
         """Return whether every coordinator lists the worker's current instance in the group."""
         assert self._worker is not None
         try:
-            holders = {each.get_member_info(GROUP, WORKER).node_id for each in self.running}
+            holders = {peer.get_member_info(GROUP, WORKER).node_id for peer in self.running}
         except GossipError:
             return False
         return holders == {self._worker.node.node_id}
 
     def spent(self) -> _Spent:
         """Return the cumulative resource use of the running coordinators."""
-        stats = [each.stats() for each in self.running]
+        stats = [peer.stats() for peer in self.running]
         return _Spent(
             trio.current_time(),
-            time.process_time() - self._looked,
-            sum(each["sent"] for each in stats),
-            sum(each["sent_bytes"] for each in stats),
+            time.process_time() - self._check_cpu,
+            sum(counters["sent"] for counters in stats),
+            sum(counters["sent_bytes"] for counters in stats),
         )
 
 
@@ -272,15 +272,15 @@ def tables(rows: Sequence[Row]) -> Sequence[Table]:
             tuple(
                 (
                     _amid(gone, number),
-                    len(some),
-                    int(sum(numbers(some, "whole"))),
-                    sum(row["refused"] is not None for row in some),
-                    int(sum(numbers(some, "kept"))),
-                    fmean(numbers(some, "processor_ms")),
-                    fmean(numbers(some, "bytes")) / 1000,
-                    *(fmean(numbers(some, column)) for column in ("datagrams", "open_s", "join_s")),
+                    len(subset),
+                    int(sum(numbers(subset, "whole"))),
+                    sum(row["refused"] is not None for row in subset),
+                    int(sum(numbers(subset, "kept"))),
+                    fmean(numbers(subset, "processor_ms")),
+                    fmean(numbers(subset, "bytes")) / 1000,
+                    *(fmean(numbers(subset, column)) for column in ("datagrams", "open_s", "join_s")),
                 )
-                for (gone, number), some in grouped(rows, "gone", "number").items()
+                for (gone, number), subset in grouped(rows, "gone", "number").items()
             ),
             "Complete: `open_coordinator` returned with all nodes, groups and members. Refused: "
             "`join_group` raised or returned false. Kept: the member is in every view. Other columns are "
@@ -297,8 +297,8 @@ def _amid(gone: Cell, number: Cell) -> str:
 def plot(rows: Sequence[Row], figure: Figure) -> None:
     """Plot the CPU time of each restart."""
     ax = figure.subplots()
-    for (gone, number), some in grouped(rows, "gone", "number").items():
-        ax.plot(numbers(some, "restart"), numbers(some, "processor_ms"), "o-", label=_amid(gone, number))
+    for (gone, number), subset in grouped(rows, "gone", "number").items():
+        ax.plot(numbers(subset, "restart"), numbers(subset, "processor_ms"), "o-", label=_amid(gone, number))
     ax.set(xlabel="restart", ylabel="CPU time of all nodes, ms", yscale="log")
     ax.legend(fontsize="small")
 

@@ -28,7 +28,7 @@ if TYPE_CHECKING:
 
 SIZES = (6, 8, 16, 24, 32, 40, 48, 56)
 """The group sizes in the paper's figures."""
-CALM_PERIODS = 20
+IDLE_PERIODS = 20
 LOAD_PERIODS = 60
 CRASHES = 40
 """Sequential crashes per run. Each machine restarts before the next crash."""
@@ -39,7 +39,7 @@ LOSS = 0.1
 """Inbound loss rate at each member."""
 BETWEEN_JOINS = 10
 WATCHED_PERIODS = 500
-AT_ONCE = 1e-6
+IMMEDIATE = 1e-6
 """A suspicion multiplier that leaves no time to refute."""
 TO_ALL = 8
 """A retransmit multiplier with which a rumour is sent once for each other node: 16 times among 17."""
@@ -57,9 +57,9 @@ PLAIN = Config.lan().but(
 KINDS: dict[str, tuple[Config, frozenset[Part]]] = {
     "gossipgroups": (Config.lan().but(connections=0), frozenset()),
     "SWIM, with suspicion": (PLAIN, frozenset(Part)),
-    "SWIM, without suspicion": (PLAIN.but(suspicion_multiplier=AT_ONCE), frozenset(Part)),
+    "SWIM, without suspicion": (PLAIN.but(suspicion_multiplier=IMMEDIATE), frozenset(Part)),
     "basic": (
-        PLAIN.but(suspicion_multiplier=AT_ONCE, fanout=MEMBERS, retransmit_multiplier=TO_ALL),
+        PLAIN.but(suspicion_multiplier=IMMEDIATE, fanout=MEMBERS, retransmit_multiplier=TO_ALL),
         frozenset(Part),
     ),
 }
@@ -81,9 +81,9 @@ def _cluster(case: Case, *watchers: Watcher) -> Simulation:
     config, omit = KINDS[case.kind]
     simulation = Simulation(case.seed, config, watchers=watchers)
     start_nodes(simulation, case.nodes, omit)
-    simulation.advance(CALM_PERIODS * PERIOD)
-    if any(len(each.node.state.live) != case.nodes for each in simulation.processes.values()):
-        raise RuntimeError(f"{case}: the cluster did not converge within {CALM_PERIODS} periods")
+    simulation.advance(IDLE_PERIODS * PERIOD)
+    if any(len(process.node.state.live) != case.nodes for process in simulation.processes.values()):
+        raise RuntimeError(f"{case}: the cluster did not converge within {IDLE_PERIODS} periods")
     return simulation
 
 
@@ -109,10 +109,10 @@ def _detect(case: Case) -> Iterator[tuple[str, float]]:
         first_ping.watch(victim.address)
         crashed = simulation.now
         simulation.crash(victim, silent=True)
-        told = simulation.advance_until(
+        detected = simulation.advance_until(
             lambda: len(removals.removals) >= case.nodes - 1, GIVE_UP_PERIODS * PERIOD, every=PERIOD / 4
         )
-        if not told or first_ping.at is None:
+        if not detected or first_ping.at is None:
             raise RuntimeError(f"{case}: some nodes did not detect a crash within {GIVE_UP_PERIODS} periods")
         deaths = [notice.time for notice in removals.removals]
         suspected = min((notice.time for notice in removals.suspicions), default=deaths[0])
@@ -131,15 +131,15 @@ def _lossy(case: Case) -> Iterator[tuple[str, float]]:
     config, omit = KINDS[case.kind]
     removals = Removals()
     simulation = Simulation(case.seed, config, watchers=[removals])
-    for place in range(case.nodes):
-        address = address_of(place)
+    for index in range(case.nodes):
+        address = address_of(index)
         simulation.medium.ingress[address.host] = CLEAR.but(loss=LOSS, latency=Constant(0.0))
-        simulation.start(address, seeds=[address_of(0)] if place else [], omit=omit)
+        simulation.start(address, seeds=[address_of(0)] if index else [], omit=omit)
         simulation.advance(BETWEEN_JOINS * PERIOD)
     removals.restart()
     for _ in range(WATCHED_PERIODS):
         simulation.advance(PERIOD)
-        yield "size", median(len(each.node.state.live) for each in simulation.processes.values())
+        yield "size", median(len(process.node.state.live) for process in simulation.processes.values())
     # A false death of one member is noticed by each of the others.
     hours = case.nodes * (case.nodes - 1) * WATCHED_PERIODS * PERIOD / 3600
     yield "false removals per member and hour", len(removals.removals) / hours
@@ -181,7 +181,9 @@ def run(case: Case) -> list[Row]:
 
 
 def _values(rows: Sequence[Row], **wanted: str | int) -> list[float]:
-    return [float(row["value"] or 0) for row in rows if all(row[key] == each for key, each in wanted.items())]
+    return [
+        float(row["value"] or 0) for row in rows if all(row[key] == value for key, value in wanted.items())
+    ]
 
 
 def _sizes(rows: Sequence[Row]) -> list[int]:
@@ -264,7 +266,7 @@ def plot(rows: Sequence[Row], figure: Figure) -> None:
                     by_size[int(row["nodes"] or 0)].append(float(row["value"] or 0))
             ax.plot(
                 list(by_size),
-                [mean(each) for each in by_size.values()],
+                [mean(values) for values in by_size.values()],
                 marker=".",
                 label=f"{kind}: {measure}",
             )

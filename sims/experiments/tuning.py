@@ -30,9 +30,9 @@ if TYPE_CHECKING:
     from matplotlib.lines import Line2D
 
 GROUP = "all"
-USUAL = Config.lan().but(connections=0)
+DEFAULT = Config.lan().but(connections=0)
 """TCP connections are disabled, because they detect most crashes regardless of these settings."""
-LOSS, MUCH_LOSS = 0.01, 0.10
+LOSS, HIGH_LOSS = 0.01, 0.10
 CALM = (1.0, 3.0)
 """Seconds between one crash or join and the next."""
 LIMIT = 300.0
@@ -82,13 +82,13 @@ def cases(scale: Scale) -> Sequence[Case]:
 def run(case: Case) -> Sequence[Row]:
     """Run one case and return its row."""
     leaves, accused, settlings = Leaves(), Accused(), Settlings(GROUP)
-    config = USUAL.but(**{case.knob: case.value})
+    config = DEFAULT.but(**{case.knob: case.value})
     simulation = Simulation(case.seed, config, watchers=[leaves, accused, settlings])
     processes = start_nodes(simulation, case.nodes)
     join_all(simulation, processes, GROUP)
     make_whole(simulation)
     cluster = _Cluster(case, simulation, processes, leaves, accused, settlings)
-    simulation.medium.line = Line(loss=MUCH_LOSS)
+    simulation.medium.line = Line(loss=HIGH_LOSS)
     lossy = cluster.idle()
     simulation.medium.line = Line(loss=LOSS)
     simulation.advance(5.0)
@@ -135,15 +135,15 @@ class _Cluster:
         }
 
     def _refutations(self) -> int:
-        return sum(each.node.stats.refutations for each in self.processes)
+        return sum(process.node.stats.refutations for process in self.processes)
 
     def joins(self) -> float | None:
         """Return the median seconds from a join to the last callback."""
         simulation, times = self.simulation, []
-        for place in range(self.case.joins):
+        for index in range(self.case.joins):
             simulation.advance(simulation.random.uniform(*CALM))
             joiner = self.processes[simulation.random.randrange(len(self.processes))]
-            change = self.settlings.join(joiner, f"member-{place}")
+            change = self.settlings.join(joiner, f"member-{index}")
             simulation.advance_until(
                 lambda change=change: len(change.told) == len(self.processes),  # type: ignore[misc]
                 within=LIMIT,
@@ -181,8 +181,8 @@ class _Cluster:
             if found.last_s is not None:
                 times.append(found.last_s)
             self.started += 1
-            place = self.case.nodes + self.started
-            replacement = simulation.start(address_of(place), seeds=[processes[0].address])
+            index = self.case.nodes + self.started
+            replacement = simulation.start(address_of(index), seeds=[processes[0].address])
             join_all(simulation, [replacement], GROUP)
             processes.append(replacement)
         return quantile(times, 0.5)
@@ -207,7 +207,7 @@ def tables(rows: Sequence[Row]) -> Sequence[Table]:
             tuple(
                 (
                     row["knob"],
-                    f"**{row['value']}**" if _is_usual(row) else str(row["value"]),
+                    f"**{row['value']}**" if _is_default(row) else str(row["value"]),
                     row["process_s"],
                     row["machine_s"],
                     None if row["join_s"] is None else 1000 * number(row, "join_s"),
@@ -224,8 +224,8 @@ def tables(rows: Sequence[Row]) -> Sequence[Table]:
     ]
 
 
-def _is_usual(row: Row) -> bool:
-    return number(row, "value") == float(getattr(USUAL, str(row["knob"])))
+def _is_default(row: Row) -> bool:
+    return number(row, "value") == float(getattr(DEFAULT, str(row["knob"])))
 
 
 def plot(rows: Sequence[Row], figure: Figure) -> None:
@@ -235,8 +235,8 @@ def plot(rows: Sequence[Row], figure: Figure) -> None:
     figure.set_size_inches(9.0, 2.3 * height)
     places = iter(figure.subplots(height, COLUMNS, squeeze=False).flat)
     lines: list[Line2D] = []
-    for (knob,), some in knobs.items():
-        lines = _draw(knob, some, next(places))
+    for (knob,), subset in knobs.items():
+        lines = _draw(knob, subset, next(places))
     for turn, ax in enumerate(places):
         ax.set_axis_off()
         if not turn:
@@ -248,18 +248,21 @@ SECONDS = {
     "machine_s": ("machine crash", "C0-"),
     "join_s": ("join", "C2-"),
 }
-TIMES_USUAL = {"suspicions": ("suspicions, × default", "C1-."), "lossy_bytes": ("bytes, × default", "C4-.")}
+RELATIVE_METRICS = {
+    "suspicions": ("suspicions, × default", "C1-."),
+    "lossy_bytes": ("bytes, × default", "C4-."),
+}
 """High-loss metrics that are plotted relative to their value at the default setting."""
 
 
 def _draw(knob: Cell, rows: Sequence[Row], ax: Axes) -> list[Line2D]:
     """Plot times, traffic and suspicions on the left axis, and deaths from pauses on the right."""
     values = numbers(rows, "value")
-    (usual,) = filter(_is_usual, rows)
+    (usual,) = filter(_is_default, rows)
     lines: list[Line2D] = []
     for column, (label, style) in SECONDS.items():
         lines += ax.plot(values, [number(row, column) for row in rows], style, label=label)
-    for column, (label, style) in TIMES_USUAL.items():
+    for column, (label, style) in RELATIVE_METRICS.items():
         unit = number(usual, column) or 1.0
         lines += ax.plot(
             values, [number(row, column) / unit for row in rows], style, label=label, linewidth=0.9

@@ -63,22 +63,22 @@ def run(case: Case) -> list[Row]:
     simulation = Simulation(case.seed, Config.lan(), watchers=[changes])
     simulation.medium.line = Line(latency=LATENCY)
     processes: list[Process] = []
-    for place in range(case.nodes):
-        processes.append(simulation.start(address_of(place), seeds=(address_of(0),) if place else ()))
+    for index in range(case.nodes):
+        processes.append(simulation.start(address_of(index), seeds=(address_of(0),) if index else ()))
         simulation.submit(
-            processes[-1], Join(GROUP, f"member-{place}", encode_capabilities(0.0), create=True)
+            processes[-1], Join(GROUP, f"member-{index}", encode_capabilities(0.0), create=True)
         )
         simulation.advance(STARTING)
     simulation.medium.line = Line(latency=LATENCY, loss=case.loss)
 
-    def update(place: int) -> None:
+    def update(index: int) -> None:
         capabilities = encode_capabilities(simulation.now)
-        simulation.submit(processes[place], Update(GROUP, f"member-{place}", capabilities))
-        simulation.after(1 / case.rate, update, place)
+        simulation.submit(processes[index], Update(GROUP, f"member-{index}", capabilities))
+        simulation.after(1 / case.rate, update, index)
 
     if case.rate:
-        for place in range(case.nodes):
-            simulation.after(place / case.nodes / case.rate, update, place)
+        for index in range(case.nodes):
+            simulation.after(index / case.nodes / case.rate, update, index)
     simulation.advance(WARMING + 1 / (case.rate or 1))
     began, sent, size = simulation.now, simulation.sent, simulation.sent_bytes
     ages: list[float] = []
@@ -92,7 +92,7 @@ def run(case: Case) -> list[Row]:
     seconds = simulation.now - began
     sent, size = simulation.sent - sent, simulation.sent_bytes - size
     simulation.advance(2.0)
-    delays = [each.told_at - each.wanted_at for each in changes.changes if not each.untold]
+    delays = [change.told_at - change.wanted_at for change in changes.changes if not change.untold]
     return [
         {
             "nodes": case.nodes,
@@ -100,7 +100,7 @@ def run(case: Case) -> list[Row]:
             "rate": case.rate,
             "seed": case.seed,
             "changes": len(changes.changes),
-            "untold": sum(each.untold > 0 for each in changes.changes),
+            "untold": sum(change.untold > 0 for change in changes.changes),
             "p50_s": quantile(delays, 0.50),
             "p90_s": quantile(delays, 0.90),
             "age_p50_s": quantile(ages, 0.50) if ages else None,
@@ -115,9 +115,11 @@ def _ages(process: Process, now: float) -> list[float]:
     """Return the ages of a node's copies of remote members' capabilities."""
     view = process.node.state.views[GROUP].values()
     return [
-        now - decode_capabilities(each.capabilities)
-        for each in view
-        if each.capabilities and each.member.startswith("member-") and each.node_id != process.node.node_id
+        now - decode_capabilities(record.capabilities)
+        for record in view
+        if record.capabilities
+        and record.member.startswith("member-")
+        and record.node_id != process.node.node_id
     ]
 
 
@@ -171,11 +173,11 @@ def plot(rows: Sequence[Row], figure: Figure) -> None:
     lines: dict[tuple[Cell, ...], list[Row]] = {}
     for row in sorted(rows, key=lambda row: number(row, "rate")):
         lines.setdefault((row["nodes"], row["loss"]), []).append(row)
-    for (nodes, loss), some in lines.items():
-        rates = [number(row, "rate") for row in some]
+    for (nodes, loss), subset in lines.items():
+        rates = [number(row, "rate") for row in subset]
         label = f"{nodes} nodes, {loss} loss"
-        costs.plot(rates, [number(row, "datagrams") for row in some], "o-", label=label)
-        delays.plot(rates, [1000 * number(row, "p90_s") for row in some], "o-", label=label)
+        costs.plot(rates, [number(row, "datagrams") for row in subset], "o-", label=label)
+        delays.plot(rates, [1000 * number(row, "p90_s") for row in subset], "o-", label=label)
     costs.set(xlabel="updates/s per member", ylabel="datagrams/s per node")
     delays.set(xlabel="updates/s per member", ylabel="p90 of joins and leaves, ms")
     costs.legend(fontsize="small")

@@ -35,23 +35,23 @@ def main() -> int:
     options = parse()
     before = os.getloadavg()[0]
     figures: dict[str, Figure] = {}
-    gave_up: BaseException | None = None
+    error: BaseException | None = None
     try:
         figures = trio.run(_run, options)
     except* WorkerFailed as failures:
-        gave_up = failures
-    if gave_up is not None:
-        while isinstance(gave_up, BaseExceptionGroup):
-            gave_up = gave_up.exceptions[0]
-        print(f"benchmark aborted: {gave_up}", file=sys.stderr)
+        error = failures
+    if error is not None:
+        while isinstance(error, BaseExceptionGroup):
+            error = error.exceptions[0]
+        print(f"benchmark aborted: {error}", file=sys.stderr)
         return 1
-    found = as_object(options, figures, (before, os.getloadavg()[0]))
+    result = as_object(options, figures, (before, os.getloadavg()[0]))
     if options.as_json:
-        print(json.dumps(found))
+        print(json.dumps(result))
     else:
-        table(heading(options, (before, found["load"]["after"])), rows(figures))
+        table(heading(options, (before, result["load"]["after"])), rows(figures))
         print(verdict(figures))
-    return 0 if found["sound"] else 1
+    return 0 if result["sound"] else 1
 
 
 if __name__ == "__main__":

@@ -21,7 +21,7 @@ from sims.loopback.ledger import Ledger, Record
 from sims.loopback.worker import GROUP
 
 ROOT = Path(__file__).parents[2]
-BOOT = 120.0
+WORKER_TIMEOUT = 120.0
 """Seconds allowed for an interpreter to start on a loaded machine."""
 
 
@@ -36,40 +36,40 @@ class WorkerProcess:
         self._process = process
         self._ledger = ledger
         self._number = 0
-        self._answers: dict[int, trio.MemorySendChannel[dict[str, Any]]] = {}
+        self._replies: dict[int, trio.MemorySendChannel[dict[str, Any]]] = {}
         self._writing = trio.Lock()
         self._ready = trio.Event()
         self._ended = False
 
     async def ready(self) -> None:
         """Wait until the worker accepts requests."""
-        with trio.move_on_after(BOOT):
+        with trio.move_on_after(WORKER_TIMEOUT):
             await self._ready.wait()
         if not self._ready.is_set() or self._ended:
-            raise WorkerFailed(f"worker exited or did not start within {BOOT:g} s")
+            raise WorkerFailed(f"worker exited or did not start within {WORKER_TIMEOUT:g} s")
 
-    async def ask(self, do: str, *, within: float, **arguments: object) -> dict[str, Any]:
+    async def request(self, action: str, *, within: float, **arguments: object) -> dict[str, Any]:
         """Send a request to the worker and return its reply. Raises `WorkerFailed`."""
         self._number += 1
         number = self._number
         send, answers = trio.open_memory_channel[dict[str, Any]](1)
-        self._answers[number] = send
-        line = json.dumps({"id": number, "do": do, **arguments}).encode() + b"\n"
+        self._replies[number] = send
+        line = json.dumps({"id": number, "do": action, **arguments}).encode() + b"\n"
         try:
             with trio.fail_after(within):
                 async with self._writing:
                     assert self._process.stdin is not None
                     await self._process.stdin.send_all(line)
-                answer = await answers.receive()
+                reply = await answers.receive()
         except trio.TooSlowError:
-            raise WorkerFailed(f"{do}: no reply from the worker within {within:g} s") from None
+            raise WorkerFailed(f"{action}: no reply from the worker within {within:g} s") from None
         except (trio.EndOfChannel, trio.BrokenResourceError, trio.ClosedResourceError):
-            raise WorkerFailed(f"{do}: the worker exited") from None
+            raise WorkerFailed(f"{action}: the worker exited") from None
         finally:
-            self._answers.pop(number, None)
-        if "error" in answer:
-            raise WorkerFailed(answer["error"])
-        return answer
+            self._replies.pop(number, None)
+        if "error" in reply:
+            raise WorkerFailed(reply["error"])
+        return reply
 
     async def read(self) -> None:
         """Dispatch the worker's output until it exits."""
@@ -84,7 +84,7 @@ class WorkerProcess:
                     self._enter(json.loads(line))
         self._ended = True
         self._ready.set()
-        for answers in self._answers.values():
+        for answers in self._replies.values():
             answers.close()
 
     def _enter(self, message: dict[str, Any]) -> None:
@@ -93,8 +93,8 @@ class WorkerProcess:
                 self._ledger.take(Record(*record))
         elif "ready" in message:
             self._ready.set()
-        elif message["id"] in self._answers:
-            self._answers[message["id"]].send_nowait(message)
+        elif message["id"] in self._replies:
+            self._replies[message["id"]].send_nowait(message)
 
     def signal(self, number: signal.Signals) -> None:
         """Send a signal to the process."""
@@ -113,7 +113,7 @@ class Cluster:
     def __init__(self, preset: str, name: str, ledger: Ledger, nursery: trio.Nursery) -> None:
         self.name = name
         self.ledger = ledger
-        self.seats: dict[str, WorkerProcess] = {}
+        self.worker_of: dict[str, WorkerProcess] = {}
         self.addresses: dict[str, str] = {}
         self.workers: list[WorkerProcess] = []
         self._arguments = (preset, name)
@@ -122,10 +122,10 @@ class Cluster:
     async def spawn(self, count: int = 1, prefix: Sequence[Sequence[str]] = ((),)) -> list[WorkerProcess]:
         """Start worker processes, cycling through the command prefixes in `prefix`."""
         workers = []
-        for place in range(count):
+        for index in range(count):
             process = await trio.lowlevel.open_process(
                 [
-                    *prefix[place % len(prefix)],
+                    *prefix[index % len(prefix)],
                     sys.executable,
                     "-m",
                     "sims.loopback.worker",
@@ -152,57 +152,57 @@ class Cluster:
         **arguments: object,
     ) -> dict[str, Any]:
         """Open coordinators in a worker."""
-        answer = await worker.ask("open", within=within, names=names, seeds=seeds, **arguments)
-        self.seats.update(dict.fromkeys(names, worker))
-        self.addresses.update(answer["addresses"])
-        return answer
+        reply = await worker.request("open", within=within, names=names, seeds=seeds, **arguments)
+        self.worker_of.update(dict.fromkeys(names, worker))
+        self.addresses.update(reply["addresses"])
+        return reply
 
-    async def ask(self, name: str, do: str, *, within: float, **arguments: object) -> dict[str, Any]:
+    async def request(self, name: str, action: str, *, within: float, **arguments: object) -> dict[str, Any]:
         """Send a request to one coordinator."""
-        return await self.seats[name].ask(do, within=within, name=name, **arguments)
+        return await self.worker_of[name].request(action, within=within, name=name, **arguments)
 
-    async def ask_all(self, do: str, *, within: float, **arguments: object) -> list[dict[str, Any]]:
+    async def request_all(self, action: str, *, within: float, **arguments: object) -> list[dict[str, Any]]:
         """Send the same request concurrently to every worker that has a coordinator."""
-        workers = list(dict.fromkeys(self.seats.values()))
+        workers = list(dict.fromkeys(self.worker_of.values()))
         answers: list[dict[str, Any]] = [{} for _ in workers]
         failures: list[WorkerFailed] = []
 
-        async def one(place: int, worker: WorkerProcess) -> None:
+        async def one(index: int, worker: WorkerProcess) -> None:
             try:
-                answers[place] = await worker.ask(do, within=within, **arguments)
+                answers[index] = await worker.request(action, within=within, **arguments)
             except WorkerFailed as failure:
                 failures.append(failure)
 
         async with trio.open_nursery() as nursery:
-            for place, worker in enumerate(workers):
-                nursery.start_soon(one, place, worker)
+            for index, worker in enumerate(workers):
+                nursery.start_soon(one, index, worker)
         if failures:
             raise failures[0]
         return answers
 
     async def observe(self, names: Sequence[str], groups: Sequence[str] = (GROUP,)) -> None:
         """Start recording these coordinators' group events."""
-        for worker in dict.fromkeys(self.seats[name] for name in names):
-            mine = [name for name in names if self.seats[name] is worker]
-            await worker.ask("observe", within=BOOT, names=mine, groups=groups)
+        for worker in dict.fromkeys(self.worker_of[name] for name in names):
+            local_names = [name for name in names if self.worker_of[name] is worker]
+            await worker.request("observe", within=WORKER_TIMEOUT, names=local_names, groups=groups)
 
-    async def whole(self, limit: float, count: int | None = None) -> float | None:
+    async def wait_all_live(self, limit: float, count: int | None = None) -> float | None:
         """Return the time at which all coordinators saw all nodes as live, or `None` on timeout."""
-        count = len(self.seats) if count is None else count
-        give_up = trio.current_time() + limit
-        while (left := give_up - trio.current_time()) > 0:
-            answers = await self.ask_all("whole", within=left + BOOT, count=count, limit=left)
-            if any(answer["at"] is None for answer in answers):
+        count = len(self.worker_of) if count is None else count
+        deadline = trio.current_time() + limit
+        while (left := deadline - trio.current_time()) > 0:
+            answers = await self.request_all("whole", within=left + WORKER_TIMEOUT, count=count, limit=left)
+            if any(reply["at"] is None for reply in answers):
                 return None
             # Poll again to confirm that the condition holds on all nodes simultaneously.
-            again = await self.ask_all("whole", within=BOOT, count=count, limit=0.001)
-            if all(answer["at"] is not None for answer in again):
-                return max(float(answer["at"]) for answer in answers)
+            again = await self.request_all("whole", within=WORKER_TIMEOUT, count=count, limit=0.001)
+            if all(reply["at"] is not None for reply in again):
+                return max(float(reply["at"]) for reply in answers)
         return None
 
     async def end(self, name: str) -> None:
         """Kill a coordinator's worker and remove it from the cluster."""
-        worker = self.seats.pop(name)
+        worker = self.worker_of.pop(name)
         self.addresses.pop(name)
         self.workers.remove(worker)
         await worker.end()

@@ -12,7 +12,7 @@ from collections.abc import Callable, Iterable, Sequence
 
 import trio
 
-from sims.loopback.cluster import BOOT, Cluster
+from sims.loopback.cluster import WORKER_TIMEOUT, Cluster
 from sims.loopback.figures import Blocked, Figure, Skipped, Split, Stopped
 from sims.loopback.flood import measure_flood
 from sims.loopback.group import GRACE, NAMES, changed, group_of
@@ -38,10 +38,10 @@ async def measure_faults(options: Options, progress: Progress) -> dict[str, Figu
         figures["stopped"] = await _stopped(options)
         progress.step()
     if "split" in options.phases:
-        for label, several in (("split, one seed", False), ("split, all seeds", True)):
+        for label, all_seeds in (("split, one seed", False), ("split, all seeds", True)):
             progress.doing(label)
             reason = obstacle()
-            figures[label] = Skipped(reason) if reason else await _split(options, several)
+            figures[label] = Skipped(reason) if reason else await _split(options, all_seeds)
         progress.step()
     if "flood" in options.phases:
         progress.doing("flood")
@@ -71,9 +71,9 @@ async def _blocked(options: Options) -> Blocked:
         ended: list[float] = []
 
         async def block() -> None:
-            within = options.blocked + BOOT
-            answer = await cluster.seats[victim].ask("block", within=within, seconds=options.blocked)
-            ended.append(answer["returned"])
+            within = options.blocked + WORKER_TIMEOUT
+            reply = await cluster.worker_of[victim].request("block", within=within, seconds=options.blocked)
+            ended.append(reply["returned"])
 
         # The blocked application gets these callbacks too, once the block ends.
         own = [ledger.expect(kind, mover, [victim]) for kind in ("left", "joined")]
@@ -82,7 +82,7 @@ async def _blocked(options: Options) -> Blocked:
             await trio.sleep(options.blocked / 3)
             left, _ = await changed(cluster, "left", mover, others, "leave", options.limit)
             joined, since = await changed(cluster, "joined", mover, others, "join", options.limit)
-        told = [await ledger.outcome(change, GRACE) for change in own]
+        delivered = [await ledger.outcome(change, GRACE) for change in own]
         await trio.sleep(GRACE)
         suspicions, failures, leaves = (
             ledger.count(kind, victim) for kind in ("node suspected", "node failed", "failed")
@@ -95,8 +95,8 @@ async def _blocked(options: Options) -> Blocked:
             change_meanwhile=_after(joined, since),
             told_after=_after(own[1], ended[0]),
             sound=not (suspicions or failures or leaves or ledger.unexpected)
-            and all(told)
-            and not (left.owed or joined.owed),
+            and all(delivered)
+            and not (left.pending or joined.pending),
         )
 
 
@@ -107,18 +107,20 @@ async def _stopped(options: Options) -> Stopped:
         others = [name for name in NAMES if name != victim]
         gone = ledger.expect("failed", victim, others)
         stopped_at = time.monotonic()
-        cluster.seats[victim].signal(signal.SIGSTOP)
+        cluster.worker_of[victim].signal(signal.SIGSTOP)
         await trio.sleep(options.stopped)
         back = ledger.expect("joined", victim, others)
         continued_at = time.monotonic()
-        cluster.seats[victim].signal(signal.SIGCONT)
+        cluster.worker_of[victim].signal(signal.SIGCONT)
         await ledger.outcome(back, options.limit)
         await ledger.outcome(gone, 0.001)
         await trio.sleep(GRACE)
         since = [record for record in ledger.records if record.at >= stopped_at]
-        leaves = _counts(since, others, lambda each: each.kind == "failed" and each.subject == victim)
-        joins = _counts(since, others, lambda each: each.kind == "joined" and each.subject == victim)
-        false_leaves = sum(each.observer == victim and each.kind in ("failed", "left") for each in since)
+        leaves = _counts(since, others, lambda record: record.kind == "failed" and record.subject == victim)
+        joins = _counts(since, others, lambda record: record.kind == "joined" and record.subject == victim)
+        false_leaves = sum(
+            record.observer == victim and record.kind in ("failed", "left") for record in since
+        )
         return Stopped(
             seconds=options.stopped,
             leaves=leaves,
@@ -130,9 +132,9 @@ async def _stopped(options: Options) -> Stopped:
         )
 
 
-async def _split(options: Options, several: bool) -> Split:
+async def _split(options: Options, all_seeds: bool) -> Split:
     async with open_network(SIDES) as network:
-        seeds = network.endpoints if several else network.endpoints[:1]
+        seeds = network.endpoints if all_seeds else network.endpoints[:1]
         async with group_of(options, NAMES, network.prefixes, network.endpoints, seeds) as cluster:
             return await _cut_and_heal(options, network, cluster, len(seeds))
 
@@ -142,50 +144,50 @@ async def _cut_and_heal(options: Options, network: Network, cluster: Cluster, se
     left, right = NAMES[: SIDES[0]], NAMES[SIDES[0] :]
     sides = [(left, right), (right, left)]
     ledger.gone.update(NAMES)
-    partings = [ledger.expect("failed", name, here) for here, there in sides for name in there]
+    failures = [ledger.expect("failed", name, here) for here, there in sides for name in there]
     cut_at = time.monotonic()
     await network.cut()
     await trio.sleep(options.split)
     returns = [ledger.expect("joined", name, here) for here, there in sides for name in there]
     healed_at = time.monotonic()
     await network.heal()
-    whole = await cluster.whole(options.limit)
+    converged_at = await cluster.wait_all_live(options.limit)
     for change in returns:
-        await ledger.outcome(change, options.limit if whole is not None else 1)
-    for change in partings:
+        await ledger.outcome(change, options.limit if converged_at is not None else 1)
+    for change in failures:
         await ledger.outcome(change, 0.001)
     await trio.sleep(GRACE)
-    members = [(await cluster.ask(name, "members", within=BOOT))["members"] for name in NAMES]
+    members = [(await cluster.request(name, "members", within=WORKER_TIMEOUT))["members"] for name in NAMES]
     # Include unexpected joins, because a member that was wrongly removed must also return.
-    joined = [each.at for each in ledger.records if each.kind == "joined" and each.at >= healed_at]
-    missed = sum(len(change.owed) for change in (*partings, *returns))
+    joined = [record.at for record in ledger.records if record.kind == "joined" and record.at >= healed_at]
+    missed = sum(len(change.pending) for change in (*failures, *returns))
     return Split(
         seconds=options.split,
         seeds=seeds,
-        parted_after=_last_after(partings, cut_at),
-        views_after=None if whole is None else whole - healed_at,
+        parted_after=_last_after(failures, cut_at),
+        views_after=None if converged_at is None else converged_at - healed_at,
         groups_after=None if missed else max(joined) - healed_at,
         missed=missed,
         unexpected=ledger.unexpected,
-        sound=whole is not None
+        sound=converged_at is not None
         and not missed
         and not ledger.unexpected
-        and all(each == NAMES for each in members),
+        and all(view == NAMES for view in members),
     )
 
 
 def _after(change: Change, since: float) -> float | None:
-    return None if change.last is None or change.owed else change.last - since
+    return None if change.last is None or change.pending else change.last - since
 
 
 def _last_after(changes: Iterable[Change], since: float) -> float | None:
-    each = [_after(change, since) for change in changes]
-    known = [seconds for seconds in each if seconds is not None]
-    return max(known) if len(known) == len(each) else None
+    delays = [_after(change, since) for change in changes]
+    known = [seconds for seconds in delays if seconds is not None]
+    return max(known) if len(known) == len(delays) else None
 
 
 def _counts(
     records: Iterable[Record], observers: Sequence[str], about: Callable[[Record], bool]
 ) -> list[int]:
-    held = [record for record in records if about(record)]
-    return [sum(record.observer == name for record in held) for name in observers]
+    matching = [record for record in records if about(record)]
+    return [sum(record.observer == name for record in matching) for name in observers]

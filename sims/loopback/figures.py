@@ -13,10 +13,10 @@ from dataclasses import dataclass, field
 from sims.loopback.ledger import Change, Record
 
 
-def quantile(values: Iterable[float], share: float) -> float | None:
+def quantile(values: Iterable[float], fraction: float) -> float | None:
     """Return the nearest-rank quantile, or `None` if there are no values."""
     ordered = sorted(values)
-    return ordered[int(share * (len(ordered) - 1) + 0.5)] if ordered else None
+    return ordered[int(fraction * (len(ordered) - 1) + 0.5)] if ordered else None
 
 
 @dataclass(frozen=True, slots=True)
@@ -52,11 +52,11 @@ class Rounds:
     def add(self, change: Change, since: float) -> None:
         """Record a round that completed or timed out."""
         self.count += 1
-        self.missed += len(change.owed)
+        self.missed += len(change.pending)
         self.unconverged += change.unconverged
         if change.last is not None:
             self.seconds.append(change.last - since)
-        self.p50, self.p99, self.max = (quantile(self.seconds, share) for share in (0.5, 0.99, 1))
+        self.p50, self.p99, self.max = (quantile(self.seconds, fraction) for fraction in (0.5, 0.99, 1))
 
     @property
     def sound(self) -> bool:
@@ -190,7 +190,7 @@ class Rotation:
 
 
 @dataclass(frozen=True, slots=True)
-class Assault:
+class AttackResult:
     """The result of one attack. Byte counts exclude IP and UDP headers."""
 
     sent: int
@@ -212,7 +212,7 @@ class Assault:
 
 
 @dataclass(frozen=True, slots=True)
-class Life:
+class Churn:
     """Membership latency and false positives before or during the attacks."""
 
     join: Rounds
@@ -249,7 +249,7 @@ Figure = (
     | Split
     | Flood
     | Rotation
-    | Assault
-    | Life
+    | AttackResult
+    | Churn
     | Skipped
 )

@@ -17,7 +17,7 @@ from pathlib import Path
 import trio
 
 from gossipgroups import Key, KeyFile, KeyRing
-from sims.loopback.cluster import BOOT, ROOT, Cluster
+from sims.loopback.cluster import ROOT, WORKER_TIMEOUT, Cluster
 from sims.loopback.figures import Flood, Rounds
 from sims.loopback.group import GRACE, NAMES, changed, group_of
 from sims.loopback.options import Options
@@ -37,7 +37,7 @@ async def measure_flood(options: Options) -> Flood:
 
 async def _flooded(options: Options, cluster: Cluster, key: Key) -> Flood:
     ledger = cluster.ledger
-    before = await _held(cluster)
+    before = await _read_stats(cluster)
     rounds = {"leave": Rounds(), "join": Rounds()}
     command = [
         *(sys.executable, "-m", "sims.loopback.flooder", cluster.addresses[FLOODED]),
@@ -49,15 +49,15 @@ async def _flooded(options: Options, cluster: Cluster, key: Key) -> Flood:
         until = time.monotonic() + options.flood
         while time.monotonic() < until:
             name = random.choice(NAMES)
-            for kind, do in (("left", "leave"), ("joined", "join")):
-                change, since = await changed(cluster, kind, name, NAMES, do, options.limit)
-                rounds[do].add(change, since)
+            for kind, action in (("left", "leave"), ("joined", "join")):
+                change, since = await changed(cluster, kind, name, NAMES, action, options.limit)
+                rounds[action].add(change, since)
                 await trio.sleep(random.random() / 2)
         printed = b""
         while chunk := await flooder.stdout.receive_some():
             printed += chunk
     await trio.sleep(GRACE)
-    after = await _held(cluster)
+    after = await _read_stats(cluster)
     suspicions, failures = (ledger.false_accusations(kind) for kind in ("node suspected", "node failed"))
     return Flood(
         seconds=options.flood,
@@ -69,14 +69,14 @@ async def _flooded(options: Options, cluster: Cluster, key: Key) -> Flood:
         failures=failures,
         memory_before=before["rss"],
         memory_after=after["rss"],
-        sound=not (failures or ledger.unexpected) and all(each.sound for each in rounds.values()),
+        sound=not (failures or ledger.unexpected) and all(result.sound for result in rounds.values()),
     )
 
 
-async def _held(cluster: Cluster) -> dict[str, int]:
+async def _read_stats(cluster: Cluster) -> dict[str, int]:
     """Return the flooded process's counters and memory."""
-    seat = cluster.seats[FLOODED]
+    worker = cluster.worker_of[FLOODED]
     return {
-        **await seat.ask("counters", within=BOOT),
-        **await seat.ask("memory", within=BOOT),
+        **await worker.request("counters", within=WORKER_TIMEOUT),
+        **await worker.request("memory", within=WORKER_TIMEOUT),
     }

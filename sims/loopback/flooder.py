@@ -18,31 +18,31 @@ from gossipgroups.discovery.url import parse_endpoint
 
 STEP = 0.002
 """Seconds between bursts."""
-DIFFERENT = 512
+DISTINCT_DATAGRAMS = 512
 """Number of distinct datagrams, which are sent repeatedly."""
 
 
-def garbage(chance: random.Random, key_id: bytes) -> bytes:
+def garbage(rng: random.Random, key_id: bytes) -> bytes:
     """Return a datagram that no node can open."""
-    head = chance.choice((b"", b"\x01", b"\x02", b"\x02" + key_id, b"\x03"))
+    head = rng.choice((b"", b"\x01", b"\x02", b"\x02" + key_id, b"\x03"))
     sizes = (0, 1, 20, 60, 200, 1200, DATAGRAM_BYTES - len(head), DATAGRAM_BYTES, 9000)
-    return head + chance.randbytes(chance.choice(sizes))
+    return head + rng.randbytes(rng.choice(sizes))
 
 
 def flood(target: tuple[str, int], rate: int, seconds: float, key_id: bytes) -> int:
     """Flood an address and return the number of datagrams sent."""
     if not ip_address(target[0]).is_loopback:
         raise SystemExit(f"cannot flood {target[0]}: only loopback addresses are allowed")
-    chance = random.Random(1)
-    datagrams = [garbage(chance, key_id) for _ in range(DIFFERENT)]
+    rng = random.Random(1)
+    datagrams = [garbage(rng, key_id) for _ in range(DISTINCT_DATAGRAMS)]
     sent = 0
-    begun = time.monotonic()
+    started_at = time.monotonic()
     family = socket.AF_INET6 if ":" in target[0] else socket.AF_INET
     with socket.socket(family, socket.SOCK_DGRAM) as sock:
-        while (passed := time.monotonic() - begun) < seconds:
+        while (passed := time.monotonic() - started_at) < seconds:
             while sent < rate * passed:
                 try:
-                    sock.sendto(datagrams[sent % DIFFERENT], target)
+                    sock.sendto(datagrams[sent % DISTINCT_DATAGRAMS], target)
                 except OSError:  # the kernel's buffer is full, or the port was closed
                     time.sleep(STEP)
                 sent += 1

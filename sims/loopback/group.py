@@ -9,11 +9,11 @@ from typing import Any
 
 import trio
 
-from sims.loopback.cluster import BOOT, Cluster, WorkerFailed, open_cluster
+from sims.loopback.cluster import WORKER_TIMEOUT, Cluster, WorkerFailed, open_cluster
 from sims.loopback.ledger import Change
 from sims.loopback.options import Options
 
-NAMES = [f"node-{place}" for place in range(5)]
+NAMES = [f"node-{index}" for index in range(5)]
 GRACE = 5.0
 """Seconds to keep watching for unexpected events after a fault."""
 
@@ -36,28 +36,28 @@ async def group_of(
     async with open_cluster(options.preset, f"loopback-{random.getrandbits(48):x}") as cluster:
         workers = await cluster.spawn(len(names), prefix)
         known = list(seeds)
-        for place, (worker, name) in enumerate(zip(workers, names, strict=True)):
-            bind = "127.0.0.1:0" if binds is None else binds[place]
+        for index, (worker, name) in enumerate(zip(workers, names, strict=True)):
+            bind = "127.0.0.1:0" if binds is None else binds[index]
             file = None if keys is None else keys[name]
-            await cluster.open(worker, [name], known, BOOT, bind=bind, keys=file)
+            await cluster.open(worker, [name], known, WORKER_TIMEOUT, bind=bind, keys=file)
             known = known or [cluster.addresses[name]]
-        if await cluster.whole(options.limit) is None:
+        if await cluster.wait_all_live(options.limit) is None:
             raise WorkerFailed(f"{len(names)} nodes did not see each other within {options.limit:g} s")
-        await cluster.ask(names[0], "create", within=BOOT)
+        await cluster.request(names[0], "create", within=WORKER_TIMEOUT)
         await cluster.observe(names)
         for name in names:
             change = cluster.ledger.expect("joined", name, names)
-            await cluster.ask(name, "join", within=BOOT)
+            await cluster.request(name, "join", within=WORKER_TIMEOUT)
             await cluster.ledger.outcome(change, options.limit)
         await trio.sleep(2)
         yield cluster
 
 
 async def changed(
-    cluster: Cluster, kind: str, name: str, observers: Sequence[str], do: str, limit: float
+    cluster: Cluster, kind: str, name: str, observers: Sequence[str], action: str, limit: float
 ) -> tuple[Change, float]:
     """Join or leave, wait for the callbacks, and return the change with its start time."""
     change = cluster.ledger.expect(kind, name, observers)
-    answer: dict[str, Any] = await cluster.ask(name, do, within=limit)
+    reply: dict[str, Any] = await cluster.request(name, action, within=limit)
     await cluster.ledger.outcome(change, limit)
-    return change, float(answer["called"])
+    return change, float(reply["called"])

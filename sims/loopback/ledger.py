@@ -31,21 +31,21 @@ class Change:
 
     kind: str
     subject: str
-    owed: set[str]
-    welcome: set[str]
+    pending: set[str]
+    optional: set[str]
     records: dict[str, Record] = field(default_factory=dict)
     complete: trio.Event = field(default_factory=trio.Event)
 
     def take(self, record: Record) -> bool:
         """Record a callback. Return false if it is a duplicate or its observer is unexpected."""
-        if record.observer in self.welcome:
-            self.welcome.discard(record.observer)
+        if record.observer in self.optional:
+            self.optional.discard(record.observer)
             return True
-        if record.observer not in self.owed:
+        if record.observer not in self.pending:
             return False
-        self.owed.discard(record.observer)
+        self.pending.discard(record.observer)
         self.records[record.observer] = record
-        if not self.owed:
+        if not self.pending:
             self.complete.set()
         return True
 
@@ -74,10 +74,10 @@ class Ledger:
         self._is_closed = False
 
     def expect(
-        self, kind: str, subject: str, observers: Iterable[str], welcome: Iterable[str] = ()
+        self, kind: str, subject: str, observers: Iterable[str], optional: Iterable[str] = ()
     ) -> Change:
         """Register an upcoming change, with its required and optional observers."""
-        change = Change(kind, subject, set(observers), set(welcome))
+        change = Change(kind, subject, set(observers), set(optional))
         self._expected.setdefault((kind, subject), []).append(change)
         return change
 

@@ -41,7 +41,7 @@ class Network:
     def __init__(self, name: str, sides: Sequence[int]) -> None:
         self._hub = f"{name}-hub"
         self._sides = [side for side, size in enumerate(sides) for _ in range(size)]
-        self._nodes = [f"{name}-{place}" for place in range(len(self._sides))]
+        self._nodes = [f"{name}-{index}" for index in range(len(self._sides))]
 
     @property
     def prefixes(self) -> list[list[str]]:
@@ -61,9 +61,9 @@ class Network:
     @property
     def endpoints(self) -> list[str]:
         """The address of each node."""
-        return [f"10.77.0.{place + 1}:{PORT}" for place in range(len(self._nodes))]
+        return [f"10.77.0.{index + 1}:{PORT}" for index in range(len(self._nodes))]
 
-    async def lay(self) -> None:
+    async def create(self) -> None:
         """Create the namespaces, bridges and links."""
         hub = ["-n", self._hub]
         for name in (self._hub, *self._nodes):
@@ -74,11 +74,11 @@ class Network:
         await _ip(*hub, "link", "add", "cable0", "type", "veth", "peer", "name", "cable1")
         for side in (0, 1):
             await _ip(*hub, "link", "set", f"cable{side}", "master", f"bridge{side}", "up")
-        for place, (node, side) in enumerate(zip(self._nodes, self._sides, strict=True)):
-            port = f"port{place}"
+        for index, (node, side) in enumerate(zip(self._nodes, self._sides, strict=True)):
+            port = f"port{index}"
             await _ip(*hub, "link", "add", port, "type", "veth", "peer", "name", "eth0", "netns", node)
             await _ip(*hub, "link", "set", port, "master", f"bridge{side}", "up")
-            await _ip("-n", node, "address", "add", f"10.77.0.{place + 1}/24", "dev", "eth0")
+            await _ip("-n", node, "address", "add", f"10.77.0.{index + 1}/24", "dev", "eth0")
             await _ip("-n", node, "link", "set", "eth0", "up")
             await _ip("-n", node, "link", "set", "lo", "up")
 
@@ -101,7 +101,7 @@ async def open_network(sides: Sequence[int]) -> AsyncIterator[Network]:
     """Create a network with the given number of nodes on each of two sides."""
     network = Network(f"gg{os.getpid()}", sides)
     try:
-        await network.lay()
+        await network.create()
         yield network
     finally:
         with trio.CancelScope(shield=True):

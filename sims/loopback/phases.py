@@ -13,7 +13,7 @@ from collections.abc import Sequence
 import trio
 
 from gossipgroups.config import PRESETS
-from sims.loopback.cluster import BOOT, Cluster, WorkerFailed, open_cluster
+from sims.loopback.cluster import WORKER_TIMEOUT, Cluster, WorkerFailed, open_cluster
 from sims.loopback.figures import Figure, Idle, Memory, Rounds, Start, Strays
 from sims.loopback.ledger import Change
 from sims.loopback.options import Options
@@ -39,7 +39,7 @@ async def measure(options: Options, progress: Progress) -> dict[str, Figure]:
             progress.step()
             figures["start"] = Start.of(starts, cpu)
             if run + 1 == options.runs and starts[-1] is not None:
-                figures |= await bench.rest()
+                figures |= await bench.run_remaining()
     return figures
 
 
@@ -56,7 +56,7 @@ class Bench:
         self._options = options
         self._cluster = cluster
         self._progress = progress
-        self._names = [f"node-{place:03}" for place in range(options.nodes)]
+        self._names = [f"node-{index:03}" for index in range(options.nodes)]
         self._memory_before: list[dict[str, int | None]] = []
         self._rounds: dict[str, Rounds] = {}
         self.start_cpu: float = 0.0
@@ -66,28 +66,30 @@ class Bench:
         """Start a seed, then all other nodes concurrently; return the seconds to full discovery."""
         cluster, names, limit = self._cluster, self._names, self._options.limit
         workers = await cluster.spawn(1 if self._options.in_process else len(names))
-        self._memory_before = [await worker.ask("memory", within=BOOT) for worker in workers]
-        await cluster.open(workers[0], names[:1], [], BOOT)
+        self._memory_before = [await worker.request("memory", within=WORKER_TIMEOUT) for worker in workers]
+        await cluster.open(workers[0], names[:1], [], WORKER_TIMEOUT)
         seeds = [cluster.addresses[names[0]]]
-        before = [await worker.ask("counters", within=BOOT) for worker in workers]
+        before = [await worker.request("counters", within=WORKER_TIMEOUT) for worker in workers]
         called: list[float] = []
 
-        async def one(place: int, mine: Sequence[str]) -> None:
-            answer = await cluster.open(workers[place], mine, seeds, limit + BOOT)
-            called.append(answer["called"])
+        async def one(index: int, local_names: Sequence[str]) -> None:
+            reply = await cluster.open(workers[index], local_names, seeds, limit + WORKER_TIMEOUT)
+            called.append(reply["called"])
 
         async with trio.open_nursery() as nursery:
             if self._options.in_process:
                 nursery.start_soon(one, 0, names[1:])
             else:
-                for place in range(1, len(names)):
-                    nursery.start_soon(one, place, names[place : place + 1])
-        at = await cluster.whole(limit)
-        after = await cluster.ask_all("counters", within=BOOT)
-        self.start_cpu = sum(each["cpu"] for each in after) - sum(each["cpu"] for each in before)
+                for index in range(1, len(names)):
+                    nursery.start_soon(one, index, names[index : index + 1])
+        at = await cluster.wait_all_live(limit)
+        after = await cluster.request_all("counters", within=WORKER_TIMEOUT)
+        self.start_cpu = sum(counters["cpu"] for counters in after) - sum(
+            counters["cpu"] for counters in before
+        )
         return None if at is None else at - max(called)
 
-    async def rest(self) -> dict[str, Figure]:
+    async def run_remaining(self) -> dict[str, Figure]:
         """Run the remaining phases."""
         phases = set(self._options.phases)
         figures: dict[str, Figure] = {}
@@ -98,7 +100,7 @@ class Bench:
             figures["idle"] = await self._idle()
             figures["memory"] = await self._memory()
             self._progress.step()
-        await self._come_and_go(phases)
+        await self._leave_and_rejoin(phases)
         if "stop" in phases:
             await self._stops()
         if "kill" in phases:
@@ -116,7 +118,7 @@ class Bench:
     async def _gather(self) -> None:
         """Make every coordinator watch and join the group."""
         self._progress.doing("forming the group")
-        await self._cluster.ask(self._names[0], "create", within=BOOT)
+        await self._cluster.request(self._names[0], "create", within=WORKER_TIMEOUT)
         await self._cluster.observe(self._names)
         async with trio.open_nursery() as nursery:
             for name in self._names:
@@ -127,9 +129,9 @@ class Bench:
 
     async def _idle(self) -> Idle:
         await trio.sleep(self._options.drain)
-        before = await self._cluster.ask_all("counters", within=BOOT)
+        before = await self._cluster.request_all("counters", within=WORKER_TIMEOUT)
         await trio.sleep(self._options.window)
-        after = await self._cluster.ask_all("counters", within=BOOT)
+        after = await self._cluster.request_all("counters", within=WORKER_TIMEOUT)
         nodes = len(self._names)
         spans = [(old, new, new["at"] - old["at"]) for old, new in zip(before, after, strict=True)]
 
@@ -146,19 +148,19 @@ class Bench:
         )
 
     async def _memory(self) -> Memory:
-        now = await self._cluster.ask_all("memory", within=BOOT)
+        now = await self._cluster.request_all("memory", within=WORKER_TIMEOUT)
         nodes = len(self._names)
 
-        def each(kind: str) -> float | None:
-            held = [answer[kind] for answer in now]
-            if None in held:
+        def per_node(kind: str) -> float | None:
+            sizes = [reply[kind] for reply in now]
+            if None in sizes:
                 return None
-            base = sum(answer[kind] or 0 for answer in self._memory_before) if self._options.in_process else 0
-            return float(sum(held) - base) / nodes
+            base = sum(reply[kind] or 0 for reply in self._memory_before) if self._options.in_process else 0
+            return float(sum(sizes) - base) / nodes
 
-        return Memory(each("rss"), each("pss"))
+        return Memory(per_node("rss"), per_node("pss"))
 
-    async def _come_and_go(self, phases: set[str]) -> None:
+    async def _leave_and_rejoin(self, phases: set[str]) -> None:
         """Measure a member leaving and rejoining the group."""
         if not phases & {"join", "leave"}:
             return
@@ -178,12 +180,12 @@ class Bench:
         for number in range(self._options.rounds):
             self._progress.doing(f"stop {number + 1}")
             name = random.choice(self._names)
-            worker = self._cluster.seats[name]
+            worker = self._cluster.worker_of[name]
             await self._pause()
             others = self._others(name)
             await self._change("stop", "left", name, others, "close")
-            del self._cluster.seats[name]
-            await self._cluster.open(worker, [name], self._seeds(name), BOOT)
+            del self._cluster.worker_of[name]
+            await self._cluster.open(worker, [name], self._seeds(name), WORKER_TIMEOUT)
             await self._cluster.observe([name])
             await self._change("join after stop", "joined", name, self._names, "join")
             self._progress.step()
@@ -210,17 +212,17 @@ class Bench:
     async def _admit(self, name: str) -> None:
         """Start a coordinator in a new process and join the group."""
         [worker] = await self._cluster.spawn()
-        await self._cluster.open(worker, [name], self._seeds(name), BOOT)
+        await self._cluster.open(worker, [name], self._seeds(name), WORKER_TIMEOUT)
         await self._cluster.observe([name])
         await self._change("join after kill", "joined", name, {*self._names, name}, "join")
 
     async def _change(
-        self, label: str, kind: str, name: str, observers: Sequence[str] | set[str], do: str
+        self, label: str, kind: str, name: str, observers: Sequence[str] | set[str], action: str
     ) -> None:
         # A stopping member may exit before it receives its own leave callback.
         change = self._cluster.ledger.expect(kind, name, observers, {name}.difference(observers))
-        answer = await self._cluster.ask(name, do, within=self._options.limit)
-        await self._wait(label, change, answer["called"])
+        reply = await self._cluster.request(name, action, within=self._options.limit)
+        await self._wait(label, change, reply["called"])
 
     async def _wait(self, label: str, change: Change, since: float) -> None:
         await self._cluster.ledger.outcome(change, self._options.limit)
@@ -231,7 +233,7 @@ class Bench:
         await trio.sleep(random.random() * PRESETS[self._options.preset]().probe_period)
 
     def _others(self, name: str) -> list[str]:
-        return [other for other in self._cluster.seats if other != name]
+        return [other for other in self._cluster.worker_of if other != name]
 
     def _seeds(self, name: str) -> list[str]:
         return [self._cluster.addresses[random.choice(self._others(name))]]

@@ -10,12 +10,12 @@ from typing import Any
 
 import gossipgroups
 from sims.loopback.figures import (
-    Assault,
+    AttackResult,
     Blocked,
+    Churn,
     Figure,
     Flood,
     Idle,
-    Life,
     Memory,
     Rotation,
     Rounds,
@@ -92,8 +92,8 @@ def table(title: str, lines: list[Row]) -> None:
     except ImportError:
         widths = [max(len(line[column]) for line in lines) for column in (0, 1)]
         print(title)
-        for what, value, remark in lines:
-            print(f"{what:<{widths[0]}}  {value:<{widths[1]}}  {remark}".rstrip())
+        for label, value, remark in lines:
+            print(f"{label:<{widths[0]}}  {value:<{widths[1]}}  {remark}".rstrip())
         return
     shown = rich_table.Table(title=title, show_header=False, title_justify="left")
     for line in lines:
@@ -107,68 +107,68 @@ def table(title: str, lines: list[Row]) -> None:
 def _cells(figure: Figure) -> tuple[str, str]:
     match figure:
         case Start():
-            runs = " ".join(_seconds(each) for each in figure.runs)
+            runs = " ".join(_seconds(duration) for duration in figure.runs)
             cpu = " ".join(map(_seconds, figure.cpu))
-            found = f"median {_seconds(figure.median)}", f"runs {runs}; CPU time {cpu}"
+            result = f"median {_seconds(figure.median)}", f"runs {runs}; CPU time {cpu}"
         case Rounds():
             times = f"p50 {_seconds(figure.p50)}  p99 {_seconds(figure.p99)}  max {_seconds(figure.max)}"
-            found = times, f"{figure.count} rounds, {figure.missed} missed, {figure.unconverged} unconverged"
+            result = times, f"{figure.count} rounds, {figure.missed} missed, {figure.unconverged} unconverged"
         case Idle():
             rates = f"{figure.cpu_ms:.2f} ms CPU  {figure.datagrams:.2f} datagrams  {figure.bytes:.0f} bytes"
-            found = rates, f"per node per second, {figure.seconds:.0f} s; {figure.stalls} stalls"
+            result = rates, f"per node per second, {figure.seconds:.0f} s; {figure.stalls} stalls"
         case Memory():
-            found = f"RSS {_kib(figure.rss)}", f"PSS {_kib(figure.pss)}"
+            result = f"RSS {_kib(figure.rss)}", f"PSS {_kib(figure.pss)}"
         case Strays():
-            found = (
+            result = (
                 str(len(figure.unexpected)),
                 f"{figure.suspected} false suspicions, {figure.failed} false deaths",
             )
         case Blocked():
-            meanwhile, told = _seconds(figure.change_meanwhile), _seconds(figure.told_after)
-            found = (
+            meanwhile, delivered = _seconds(figure.change_meanwhile), _seconds(figure.told_after)
+            result = (
                 f"{figure.suspicions} suspicions, {figure.failures} deaths, {figure.leaves} leaves",
-                f"{figure.seconds:g} s; concurrent change {meanwhile}, delivered {told} after unblocking",
+                f"{figure.seconds:g} s; change during block {meanwhile}, delivered {delivered} after it",
             )
         case Stopped():
             left, back = _seconds(figure.left_after), _seconds(figure.back_after)
-            found = (
+            result = (
                 f"leaves {figure.leaves}  joins {figure.joins}",
                 f"{figure.seconds:g} s; left after {left}, back {back}; saw {figure.false_leaves} leaves",
             )
         case Split():
             healed = f"views {_seconds(figure.views_after)}  groups {_seconds(figure.groups_after)}"
             counts = f"{figure.missed} missed, {len(figure.unexpected)} unexpected"
-            found = healed, f"{figure.seconds:g} s, detected after {_seconds(figure.parted_after)}; {counts}"
+            result = healed, f"{figure.seconds:g} s, detected after {_seconds(figure.parted_after)}; {counts}"
         case Flood():
             joins = f"join p50 {_seconds(figure.join.p50)}  p99 {_seconds(figure.join.p99)}"
             leaves = f"leave p50 {_seconds(figure.leave.p50)}  p99 {_seconds(figure.leave.p99)}"
             missed = figure.join.missed + figure.leave.missed
             memory = f"memory {_kib(figure.memory_before)}, then {_kib(figure.memory_after)}"
-            found = (
+            result = (
                 f"{joins}  {leaves}",
                 f"{figure.seconds:g} s, {figure.sent} datagrams, {figure.refused} of them read and rejected; "
                 f"{figure.join.count} rounds, {missed} missed; {figure.suspicions} false suspicions, "
                 f"{figure.failures} false deaths; {memory}",
             )
         case Rotation():
-            steps = "  ".join(_seconds(each) for each in figure.seconds)
+            steps = "  ".join(_seconds(duration) for duration in figure.seconds)
             noticed = (
                 f"{figure.callbacks} callbacks, {figure.suspicions} suspicions, {figure.failures} deaths"
             )
-            found = (
+            result = (
                 f"steps {steps}",
                 f"{figure.nodes} nodes; {noticed}, {figure.refused} datagrams rejected; afterwards "
                 f"{figure.unknown_after} reject the old key",
             )
-        case Assault():
+        case AttackResult():
             late = [f"{figure.late} accepted late"] if figure.late else []
             reasons = ", ".join(f"{why} {count}" for why, count in sorted(figure.refused.items()))
-            found = (
+            result = (
                 f"sent {figure.sent}, {figure.sent_bytes} bytes  back {figure.returned}, "
                 f"{figure.returned_bytes} bytes",
                 "; ".join((f"refused: {reasons or 'none'}", *late, *_broken(figure.broken))),
             )
-        case Life():
+        case Churn():
             joins = f"join p50 {_seconds(figure.join.p50)}  max {_seconds(figure.join.max)}"
             leaves = f"leave p50 {_seconds(figure.leave.p50)}  max {_seconds(figure.leave.max)}"
             kills = f"kill p50 {_seconds(figure.kill.p50)}  max {_seconds(figure.kill.max)}"
@@ -176,17 +176,17 @@ def _cells(figure: Figure) -> tuple[str, str]:
             counts = f"{figure.join.count} rounds, {figure.kill.count} kills, {missed} missed"
             strays = f"{figure.suspicions} false suspicions, {figure.failures} false deaths"
             memory = f"memory growth up to {_kib(figure.growth)}"
-            found = (
+            result = (
                 f"{joins}  {leaves}  {kills}",
                 "; ".join((counts, strays, memory, *_broken(figure.broken))),
             )
         case Skipped():
-            found = "skipped", figure.reason
-    return found
+            result = "skipped", figure.reason
+    return result
 
 
 def _broken(broken: list[str]) -> list[str]:
-    return [f"BROKEN: {each}" for each in broken]
+    return [f"BROKEN: {message}" for message in broken]
 
 
 def _seconds(value: float | None) -> str:

@@ -21,15 +21,15 @@ from gossipgroups import Key, KeyFile, KeyRing
 from gossipgroups.discovery.url import parse_endpoint
 from gossipgroups.protocol.wire.header import HEADER_BYTES
 from gossipgroups.protocol.wire.seal import make_seal
-from sims.loopback.cluster import BOOT, Cluster
+from sims.loopback.cluster import WORKER_TIMEOUT, Cluster
 from sims.loopback.figures import Rotation
 from sims.loopback.group import GRACE, group_of
 from sims.loopback.options import Options
 
-LOOK = 0.1
+POLL_INTERVAL = 0.1
 """Seconds between polls of the nodes' key ids."""
 UNKNOWN = "unknown key"
-NONSENSE = bytes(64)
+INVALID_PAYLOAD = bytes(64)
 """An invalid payload. The rejection reason reveals whether the node has the key."""
 
 Refused = dict[str, dict[str, int]]
@@ -38,7 +38,7 @@ Refused = dict[str, dict[str, int]]
 
 async def measure_rotation(options: Options) -> Rotation:
     """Rotate the key of a cluster of `options.nodes` processes."""
-    names = [f"node-{place:03}" for place in range(options.nodes)]
+    names = [f"node-{index:03}" for index in range(options.nodes)]
     old, new = (Key.generate(os.urandom) for _ in range(2))
     with tempfile.TemporaryDirectory() as folder:
         files = {name: KeyFile(Path(folder, f"{name}.keys")) for name in names}
@@ -53,9 +53,9 @@ async def _rotate(
     options: Options, cluster: Cluster, files: Mapping[str, KeyFile], old: Key, new: Key
 ) -> Rotation:
     # Check that all nodes recognise the old key first; otherwise its later rejection proves nothing.
-    before = await _stranger(options, cluster, old)
+    before = await _probe_with_key(options, cluster, old)
     known_before = sum(not refused.get(UNKNOWN) for refused in before.values())
-    told = len(cluster.ledger.records)
+    baseline = len(cluster.ledger.records)
     steps: list[tuple[Callable[[KeyRing], KeyRing], tuple[str, ...]]] = [
         (lambda ring: ring.add(new), (old.id, new.id)),
         (lambda ring: ring.use(new.id), (new.id, old.id)),
@@ -66,16 +66,16 @@ async def _rotate(
         since = time.monotonic()
         for file in random.sample(list(files.values()), len(files)):
             file.write(change(file.read()))
-            await trio.sleep(random.random() * LOOK)
-        seconds.append(await _until_held(cluster, wanted, since, options.limit))
+            await trio.sleep(random.random() * POLL_INTERVAL)
+        seconds.append(await _wait_for_keys(cluster, wanted, since, options.limit))
         if seconds[-1] is None:
             break
     await trio.sleep(GRACE)
-    records = cluster.ledger.records[told:]
-    meanwhile = await _refused(cluster)
-    after = await _stranger(options, cluster, old)
+    records = cluster.ledger.records[baseline:]
+    during = await _refused(cluster)
+    after = await _probe_with_key(options, cluster, old)
     accusations = {
-        kind: sum(each.kind == kind for each in records) for kind in ("node suspected", "node failed")
+        kind: sum(record.kind == kind for record in records) for kind in ("node suspected", "node failed")
     }
     return Rotation(
         nodes=len(files),
@@ -83,45 +83,52 @@ async def _rotate(
         callbacks=len(records) - sum(accusations.values()),
         suspicions=accusations["node suspected"],
         failures=accusations["node failed"],
-        refused=sum(_total(meanwhile[name]) - _total(before[name]) for name in files),
+        refused=sum(_total(during[name]) - _total(before[name]) for name in files),
         known_before=known_before,
-        unknown_after=sum(
-            after[name].get(UNKNOWN, 0) == meanwhile[name].get(UNKNOWN, 0) + 1 for name in files
-        ),
+        unknown_after=sum(after[name].get(UNKNOWN, 0) == during[name].get(UNKNOWN, 0) + 1 for name in files),
     )
 
 
-async def _until_held(cluster: Cluster, wanted: tuple[str, ...], since: float, limit: float) -> float | None:
+async def _wait_for_keys(
+    cluster: Cluster, wanted: tuple[str, ...], since: float, limit: float
+) -> float | None:
     """Return the seconds until every node sees these keys on all nodes, or `None` on timeout."""
     with trio.move_on_after(limit):
-        while not await _is_held(cluster, wanted):
-            await trio.sleep(LOOK)
+        while not await _all_have_keys(cluster, wanted):
+            await trio.sleep(POLL_INTERVAL)
         return time.monotonic() - since
     return None
 
 
-async def _is_held(cluster: Cluster, wanted: tuple[str, ...]) -> bool:
-    for name in cluster.seats:
-        held = (await cluster.ask(name, "keys", within=BOOT))["held"]
-        if held.keys() != cluster.seats.keys() or any(tuple(each) != wanted for each in held.values()):
+async def _all_have_keys(cluster: Cluster, wanted: tuple[str, ...]) -> bool:
+    for name in cluster.worker_of:
+        key_rings = (await cluster.request(name, "keys", within=WORKER_TIMEOUT))["held"]
+        if key_rings.keys() != cluster.worker_of.keys() or any(
+            tuple(key_ids) != wanted for key_ids in key_rings.values()
+        ):
             return False
     return True
 
 
 async def _refused(cluster: Cluster) -> Refused:
-    return {name: (await cluster.ask(name, "keys", within=BOOT))["refused"] for name in cluster.seats}
+    return {
+        name: (await cluster.request(name, "keys", within=WORKER_TIMEOUT))["refused"]
+        for name in cluster.worker_of
+    }
 
 
-async def _stranger(options: Options, cluster: Cluster, key: Key) -> Refused:
+async def _probe_with_key(options: Options, cluster: Cluster, key: Key) -> Refused:
     """Send each node a datagram encrypted with `key` and return the updated rejection counters."""
     before = await _refused(cluster)
     seal = make_seal(cluster.name, KeyRing([key]), os.urandom)
     with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as sock:
         for address in cluster.addresses.values():
-            sock.sendto(seal.seal(os.urandom(HEADER_BYTES), NONSENSE), parse_endpoint(address))
+            sock.sendto(seal.seal(os.urandom(HEADER_BYTES), INVALID_PAYLOAD), parse_endpoint(address))
     with suppress(trio.TooSlowError), trio.fail_after(options.limit):
-        while any(_total(each) <= _total(before[name]) for name, each in (await _refused(cluster)).items()):
-            await trio.sleep(LOOK)
+        while any(
+            _total(counts) <= _total(before[name]) for name, counts in (await _refused(cluster)).items()
+        ):
+            await trio.sleep(POLL_INTERVAL)
     return await _refused(cluster)
 
 

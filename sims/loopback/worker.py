@@ -35,14 +35,14 @@ POLL = 0.01
 BATCHING = 0.02
 """Seconds for which records are batched, so that output does not delay callbacks."""
 JOIN_TIMEOUT = 300.0
-NOTHING = b"\xc0"
+NO_CAPABILITIES = b"\xc0"
 """The encoding of empty capabilities."""
 
 stamp = time.monotonic
 
 
 @dataclass(slots=True)
-class Seat:
+class Instance:
     """An open coordinator and its shutdown signals."""
 
     coordinator: Coordinator
@@ -60,12 +60,12 @@ class Worker:
         self._nursery = nursery
         self._output = trio.lowlevel.FdStream(os.dup(sys.stdout.fileno()))
         self._writing = trio.Lock()
-        self._seats: dict[str, Seat] = {}
+        self._instances: dict[str, Instance] = {}
         self._records: list[tuple[object, ...]] = []
         self._recorded = trio.Event()
         self.requests: dict[str, Callable[..., Awaitable[dict[str, Any]]]] = {
             "open": self._open,
-            "whole": self._whole,
+            "whole": self._wait_all_live,
             "observe": self._observe,
             "create": partial(self._operate, Coordinator.create_group),
             "join": partial(self._operate, Coordinator.join_group),
@@ -90,12 +90,12 @@ class Worker:
                 self._nursery.start_soon(self._answer, json.loads(line))
 
     async def _answer(self, request: dict[str, Any]) -> None:
-        number, do = request.pop("id"), request.pop("do")
+        number, action = request.pop("id"), request.pop("do")
         try:
-            answer = await self.requests[do](**request)
+            reply = await self.requests[action](**request)
         except Exception as error:
-            answer = {"error": f"{do}: {error!r}"}
-        await self._write({"id": number, **answer})
+            reply = {"error": f"{action}: {error!r}"}
+        await self._write({"id": number, **reply})
 
     async def _write(self, message: dict[str, Any]) -> None:
         async with self._writing:
@@ -122,14 +122,14 @@ class Worker:
         called = stamp()
         async with trio.open_nursery() as nursery:
             for name in names:
-                nursery.start_soon(self._nursery.start, self._occupy, name, seeds, bind, keys)
+                nursery.start_soon(self._nursery.start, self._run_coordinator, name, seeds, bind, keys)
         return {
             "called": called,
             "returned": stamp(),
             "addresses": {name: self._address(name) for name in names},
         }
 
-    async def _occupy(
+    async def _run_coordinator(
         self, name: str, seeds: list[str], bind: str, keys: str | None, task_status: trio.TaskStatus[None]
     ) -> None:
         opening = gossipgroups.open_coordinator(
@@ -142,38 +142,41 @@ class Worker:
             keys=keys,
         )
         async with opening as coordinator, trio.open_nursery() as nursery:
-            seat = self._seats[name] = Seat(coordinator, nursery)
+            instance = self._instances[name] = Instance(coordinator, nursery)
             task_status.started()
-            await seat.leave.wait()
+            await instance.leave.wait()
             nursery.cancel_scope.cancel()
-        seat.closed.set()
+        instance.closed.set()
 
     def _address(self, name: str) -> str:
-        for node in self._seats[name].coordinator.nodes():
+        for node in self._instances[name].coordinator.nodes():
             if node.name == name and node.status.live:
                 return str(node.address)
         raise LookupError(f"{name} is missing from its own live set")
 
-    async def _whole(self, count: int, limit: float) -> dict[str, Any]:
+    async def _wait_all_live(self, count: int, limit: float) -> dict[str, Any]:
         """Return the time at which all local coordinators saw `count` live nodes, or null on timeout."""
         with trio.move_on_after(limit):
             while True:
-                for seat in self._seats.values():
-                    while _live(seat.coordinator) != count:
+                for instance in self._instances.values():
+                    while _live(instance.coordinator) != count:
                         await trio.sleep(POLL)
                 at = stamp()
-                if all(_live(seat.coordinator) == count for seat in self._seats.values()):
+                if all(_live(instance.coordinator) == count for instance in self._instances.values()):
                     return {"at": at}
-        return {"at": None, "held": sorted(_live(seat.coordinator) for seat in self._seats.values())}
+        return {
+            "at": None,
+            "held": sorted(_live(instance.coordinator) for instance in self._instances.values()),
+        }
 
     async def _observe(self, names: list[str], groups: list[str]) -> dict[str, Any]:
         """Start recording these coordinators' group events and accusations."""
         for name in names:
-            seat = self._seats[name]
+            instance = self._instances[name]
             for group in groups:
-                seat.coordinator.watch_join_group(group, partial(self._on_join, name))
-                seat.coordinator.watch_leave_group(group, partial(self._on_leave, name))
-            seat.nursery.start_soon(self._accusations, name, seat.coordinator)
+                instance.coordinator.watch_join_group(group, partial(self._on_join, name))
+                instance.coordinator.watch_leave_group(group, partial(self._on_leave, name))
+            instance.nursery.start_soon(self._accusations, name, instance.coordinator)
         return {"at": stamp()}
 
     def _on_join(self, observer: str, event: MemberJoinedGroup) -> None:
@@ -194,25 +197,25 @@ class Worker:
     async def _operate(
         self, operation: Callable[[Coordinator, str], Awaitable[bool]], name: str, group: str = GROUP
     ) -> dict[str, Any]:
-        coordinator = self._seats[name].coordinator
+        coordinator = self._instances[name].coordinator
         called = stamp()
         await operation(coordinator, group)
         return {"called": called, "returned": stamp()}
 
     async def _close(self, name: str) -> dict[str, Any]:
         """Stop a coordinator gracefully, as leaving its block does."""
-        seat = self._seats.pop(name)
+        instance = self._instances.pop(name)
         called = stamp()
-        seat.leave.set()
-        await seat.closed.wait()
+        instance.leave.set()
+        await instance.closed.wait()
         return {"called": called, "returned": stamp()}
 
     async def _members(self, name: str, group: str = GROUP) -> dict[str, Any]:
-        return {"members": sorted(self._seats[name].coordinator.get_members(group))}
+        return {"members": sorted(self._instances[name].coordinator.get_members(group))}
 
     async def _keys(self, name: str) -> dict[str, Any]:
         """Return the TCP listener port, each live node's key ids and the rejection counters."""
-        coordinator = self._seats[name].coordinator
+        coordinator = self._instances[name].coordinator
         return {
             "listener": int.from_bytes(coordinator.node.node_id[-2:], "big"),
             "held": {node.name: node.key_ids for node in coordinator.nodes() if node.status.live},
@@ -222,12 +225,12 @@ class Worker:
     async def _counters(self) -> dict[str, Any]:
         """Return cumulative CPU and traffic counters, and each coordinator's live node count."""
         totals = {"sent": 0, "sent_bytes": 0, "stalls": 0, "refutations": 0, "refused": 0}
-        for seat in self._seats.values():
-            stats = seat.coordinator.stats()
+        for instance in self._instances.values():
+            stats = instance.coordinator.stats()
             stats["refused"] = sum(stats["refused"].values())
             for key in totals:
                 totals[key] += stats[key]
-        live = [_live(seat.coordinator) for seat in self._seats.values()]
+        live = [_live(instance.coordinator) for instance in self._instances.values()]
         return {"at": stamp(), "cpu": time.process_time(), "live": live, **totals}
 
     async def _memory(self) -> dict[str, Any]:
@@ -240,7 +243,7 @@ class Worker:
         return {
             "rss": _kib("/proc/self/status", "VmRSS:"),
             "pss": _kib(rollup, "Pss:"),
-            "uss": None if None in own else sum(each or 0 for each in own),
+            "uss": None if None in own else sum(kib or 0 for kib in own),
             "blocks": sys.getallocatedblocks(),
         }
 
@@ -251,7 +254,7 @@ class Worker:
         """
         for clock in range(1, 2 * REGISTER_CACHE + 1):
             node_id = NodeId(clock.to_bytes(NODE_ID_BYTES, "big"))
-            decode_register(PresenceRegister(GROUP, "node-0", clock, node_id, 1, NOTHING).packed)
+            decode_register(PresenceRegister(GROUP, "node-0", clock, node_id, 1, NO_CAPABILITIES).packed)
         return {}
 
     async def _block(self, seconds: float) -> dict[str, Any]:

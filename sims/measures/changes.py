@@ -38,22 +38,24 @@ class Changes(Watcher):
         self.unconverged = 0
         """Group events reported before they had converged."""
         self._group = group
-        self._untold: dict[Process, dict[Change, None]] = {}
+        self._unreported: dict[Process, dict[Change, None]] = {}
 
     def began(self, simulation: Simulation) -> None:
         self._simulation = simulation
 
     def started(self, process: Process) -> None:
-        self._untold[process] = {}
+        self._unreported[process] = {}
 
     def submit(self, process: Process, command: Join | Leave, wanted_at: float) -> Change:
         """Submit a join or leave and start tracking it."""
         simulation = self._simulation
         simulation.submit(process, command)
         presence = process.node.state.replica.presences[self._group][command.member]
-        change = Change(command.member, wanted_at, presence.clock, simulation.now, untold=len(self._untold))
+        change = Change(
+            command.member, wanted_at, presence.clock, simulation.now, untold=len(self._unreported)
+        )
         self.changes.append(change)
-        for untold in self._untold.values():
+        for untold in self._unreported.values():
             untold[change] = None
         self.called(process, (), ())
         return change
@@ -65,12 +67,12 @@ class Changes(Watcher):
                     self.converged += 1
                 else:
                     self.unconverged += 1
-        untold = self._untold[process]
+        untold = self._unreported[process]
         if not untold or self._group in process.node._reports.pending:
             return
-        held = process.node.state.replica.presences.get(self._group, {})
+        stored = process.node.state.replica.presences.get(self._group, {})
         for change in list(untold):
-            presence = held.get(change.member)
+            presence = stored.get(change.member)
             if presence is not None and presence.clock >= change.clock:
                 del untold[change]
                 change.untold -= 1

@@ -21,8 +21,8 @@ NOTHING = b"\xc0"
 def start_nodes(simulation: Simulation, nodes: int, omit: Collection[Part] = ()) -> list[Process]:
     """Start nodes simultaneously, with the first as the seed."""
     return [
-        simulation.start(address_of(place), seeds=[address_of(0)] if place else [], omit=omit)
-        for place in range(nodes)
+        simulation.start(address_of(index), seeds=[address_of(0)] if index else [], omit=omit)
+        for index in range(nodes)
     ]
 
 

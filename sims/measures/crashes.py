@@ -36,11 +36,11 @@ def follow_crash(
     leaves.restart()
     simulation.crash(victim, silent=silent)
     simulation.advance_until(lambda: not leaves.missed(witnesses, member), within)
-    told = leaves.times(witnesses, member)
+    times = leaves.times(witnesses, member)
     missed = leaves.missed(witnesses, member)
     return Crash(
-        told[0] - at if told else None,
-        None if missed else told[-1] - at,
+        times[0] - at if times else None,
+        None if missed else times[-1] - at,
         missed,
         sum((witness, member) in leaves.unconverged for witness in witnesses),
     )

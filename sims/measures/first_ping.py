@@ -26,5 +26,5 @@ class FirstPing(Watcher):
     def sent(self, process: Process, datagram: bytes, target: Address, arrivals: Sequence[float]) -> None:
         if target == self._target and self.at is None:
             sections = process.node.read(datagram).sections
-            if any(isinstance(each, Ping) for each in sections):
+            if any(isinstance(section, Ping) for section in sections):
                 self.at = self._simulation.now

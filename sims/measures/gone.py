@@ -42,8 +42,8 @@ def remember(coordinators: Iterable[Coordinator], gone: Sequence[Register]) -> N
     for coordinator in coordinators:
         wake_runner: Any = coordinator._handle._wake_runner  # a partial of a method of the node's runner
         state = wake_runner.args[0].__self__._node.state
-        for place, register in enumerate(gone):
-            state.merge(register, now, NEWEST + (OLDEST - NEWEST) * place / len(gone))
+        for index, register in enumerate(gone):
+            state.merge(register, now, NEWEST + (OLDEST - NEWEST) * index / len(gone))
         # Evict the excess now, as the nodes would have done gradually over several hours.
         while too_many := state.tombstones.expired(now):
             for register in too_many:
@@ -52,20 +52,20 @@ def remember(coordinators: Iterable[Coordinator], gone: Sequence[Register]) -> N
 
 def crash_loop(number: int, member: str, host: str, random: Random) -> Iterator[Register]:
     """Yield the tombstones of a crash-looping process that gets a new port on each start."""
-    for place in range(number):
-        yield _dead(Address(host, PORTS[place % len(PORTS)]), member, random)
+    for index in range(number):
+        yield _dead(Address(host, PORTS[index % len(PORTS)]), member, random)
 
 
 def machines(number: int, member: str, host: str, random: Random) -> Iterator[Register]:
     """Yield the tombstones of machines with distinct names and addresses."""
-    for place in range(1, number + 1):
-        yield _dead(Address(str(MACHINES + place), 7946), f"host-{place}", random)
+    for index in range(1, number + 1):
+        yield _dead(Address(str(MACHINES + index), 7946), f"host-{index}", random)
 
 
 def groups(number: int, member: str, host: str, random: Random) -> Iterator[Register]:
     """Yield the tombstones of deleted groups."""
-    for place in range(number):
-        yield GroupRegister(f"job-{place}", 2)
+    for index in range(number):
+        yield GroupRegister(f"job-{index}", 2)
 
 
 def memberships(number: int, member: str, host: str, random: Random) -> Iterator[Register]:
@@ -75,10 +75,10 @@ def memberships(number: int, member: str, host: str, random: Random) -> Iterator
     """
     node = _dead(Address(host, PORTS[0]), member, random)
     yield node
-    for place in range(number):
-        group = f"job-{place}"
+    for index in range(number):
+        group = f"job-{index}"
         yield GroupRegister(group, 2)
-        if place % 2:
+        if index % 2:
             yield PresenceRegister(group, member, 1, node.node_id, 1, JOINED)
         else:
             yield PresenceRegister(group, member, 2, node.node_id, 1, None)

@@ -38,8 +38,10 @@ class Leaves(Watcher):
 
     def times(self, observers: Iterable[Process], member: str) -> list[float]:
         """Return the sorted times at which these observers reported the member's leave."""
-        return sorted(self.told[each, member] for each in observers if (each, member) in self.told)
+        return sorted(
+            self.told[observer, member] for observer in observers if (observer, member) in self.told
+        )
 
     def missed(self, observers: Iterable[Process], member: str) -> int:
         """Count the observers that have not reported the member's leave."""
-        return sum((each, member) not in self.told for each in observers)
+        return sum((observer, member) not in self.told for observer in observers)

@@ -93,15 +93,15 @@ class Membership(Watcher):
 
     def sizes(self, without: Collection[Address] = NOBODY) -> int:
         """Count the distinct observed sizes."""
-        return len(set[int]().union(*(each.sizes for each in self.of(without))))
+        return len(set[int]().union(*(history.sizes for history in self.of(without))))
 
     def logged(self, without: Collection[Address] = NOBODY) -> int:
         """Count the distinct sampled sizes."""
-        return len(set[int]().union(*(each.logged for each in self.of(without))))
+        return len(set[int]().union(*(history.logged for history in self.of(without))))
 
     def settled(self, without: Collection[Address] = NOBODY) -> int:
         """Count the distinct converged live sets."""
-        return len(set[int]().union(*(each.settled for each in self.of(without))))
+        return len(set[int]().union(*(history.settled for history in self.of(without))))
 
     def _log(self, process: Process) -> None:
         if not process.running:

@@ -22,10 +22,10 @@ def held_bytes(node: Node) -> int:
     waiting: list[Any] = [node]
     total = 0
     while waiting:
-        each = waiting.pop()
-        if id(each) in seen or isinstance(each, CODE):
+        obj = waiting.pop()
+        if id(obj) in seen or isinstance(obj, CODE):
             continue
-        seen.add(id(each))
-        total += sys.getsizeof(each)
-        waiting += gc.get_referents(each)
+        seen.add(id(obj))
+        total += sys.getsizeof(obj)
+        waiting += gc.get_referents(obj)
     return total

@@ -46,12 +46,12 @@ class Removals(Watcher):
 
     def restart(self) -> None:
         """Reset the counts."""
-        for each in (self.suspicions, self.removals, self.returns):
-            each.clear()
+        for notices in (self.suspicions, self.removals, self.returns):
+            notices.clear()
 
 
 def between(
     notices: Sequence[Notice], observers: Collection[Address], subjects: Collection[Address]
 ) -> list[Notice]:
     """Filter notices by observer and subject."""
-    return [each for each in notices if each.observer in observers and each.subject in subjects]
+    return [notice for notice in notices if notice.observer in observers and notice.subject in subjects]

@@ -100,12 +100,12 @@ class Settlings(Watcher):
         if change is None:
             return
         if process in change.unlearnt and change.member in process.node.state.views[self._group]:
-            self._learns(process, change)
+            self._received_change(process, change)
         for event in events:
             if isinstance(event, MemberJoinedGroup) and event.member_id == change.member:
-                self._told(process, change, event.converged)
+                self._reported(process, change, event.converged)
 
-    def _learns(self, process: Process, change: Change) -> None:
+    def _received_change(self, process: Process, change: Change) -> None:
         simulation = self._simulation
         del change.unlearnt[process]
         change.learnt[process] = simulation.now - change.at
@@ -122,20 +122,20 @@ class Settlings(Watcher):
             if simulation.now < until:
                 simulation.at(until, self._waited, process, change, rule)
                 return
-        self._says(rule.name, process, change)
+        self._declare(rule.name, process, change)
 
-    def _told(self, process: Process, change: Change, converged: bool) -> None:
+    def _reported(self, process: Process, change: Change, converged: bool) -> None:
         change.told.setdefault(process, self._simulation.now - change.at)
         if converged:
-            self._says(SETTLED, process, change)
+            self._declare(SETTLED, process, change)
         else:
             change.unconverged += 1
 
-    def _says(self, name: str, process: Process, change: Change) -> None:
+    def _declare(self, name: str, process: Process, change: Change) -> None:
         verdict = change.verdicts[name]
         verdict.said.setdefault(process, self._simulation.now - change.at)
         nodes = process.node.state.replica.nodes
         verdict.early += any(
-            (register := nodes.get(each.node.node_id)) is not None and register.status is Status.ALIVE
-            for each in change.unlearnt
+            (register := nodes.get(peer.node.node_id)) is not None and register.status is Status.ALIVE
+            for peer in change.unlearnt
         )

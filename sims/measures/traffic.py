@@ -61,11 +61,11 @@ def _add(windows: array[int], time: float, size: int) -> None:
 
 def _rate(windows: dict[Address, array[int]], first: int, last: int, without: Collection[Address]) -> Rate:
     counts: list[int] = []
-    for address, each in windows.items():
+    for address, per_second in windows.items():
         if address not in without:
-            some = each[first:last]
-            counts += some
-            counts += [0] * (last - first - len(some))
+            subset = per_second[first:last]
+            counts += subset
+            counts += [0] * (last - first - len(subset))
     if not counts:
         return Rate(0.0, 0.0, 0.0)
     p99 = quantile(counts, 0.99) or 0.0

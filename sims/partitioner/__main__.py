@@ -15,10 +15,10 @@ import rich
 import trio
 
 from sims.loopback.progress import Progress, open_progress
-from sims.partitioner.measure import CHANGE_SECONDS, Found, churn, failover
+from sims.partitioner.measure import CHANGE_SECONDS, Result, churn, failover
 from sims.partitioner.seed import running_seed
 
-Measure = Callable[[str, Progress], Awaitable[Found]]
+Measure = Callable[[str, Progress], Awaitable[Result]]
 
 
 @click.group(help=__doc__)
@@ -70,9 +70,9 @@ def _measure(url: str | None, steps: int, measure: Measure) -> None:
         progress = stack.enter_context(open_progress(steps))
         found = trio.run(measure, url, progress)
     rich.print(found.table.rich())
-    for trouble in found.troubles:
-        click.echo(trouble, err=True)
-    sys.exit(bool(found.troubles))
+    for problem in found.problems:
+        click.echo(problem, err=True)
+    sys.exit(bool(found.problems))
 
 
 if __name__ == "__main__":

@@ -34,7 +34,7 @@ class Member:
     leaving: bool = False
     """Whether a graceful stop was requested."""
     ended: trio.Event = field(default_factory=trio.Event)
-    troubles: list[str] = field(default_factory=list)
+    problems: list[str] = field(default_factory=list)
 
 
 class Crew:
@@ -95,7 +95,7 @@ class Crew:
                     await member.ended.wait()
         for member in self.all:
             if member.leaving and not member.ended.is_set():
-                member.troubles.append(f"{member.name} was asked to stop but did not exit within {LIMIT:g} s")
+                member.problems.append(f"{member.name} was asked to stop but did not exit within {LIMIT:g} s")
 
     async def _listen(self, member: Member) -> None:
         assert member.process.stdout is not None
@@ -103,25 +103,25 @@ class Crew:
         with suppress(trio.BrokenResourceError, trio.ClosedResourceError):
             async for chunk in member.process.stdout:
                 *lines, buffered = (buffered + chunk).split(b"\n")
-                for said in map(json.loads, lines):
-                    if member.ring != frozenset(said["ring"]):
-                        member.ring, member.at = frozenset(said["ring"]), said["at"]
-                    if said["trouble"]:
-                        member.troubles.append(f"{member.name}: {said['trouble']}")
+                for report in map(json.loads, lines):
+                    if member.ring != frozenset(report["ring"]):
+                        member.ring, member.at = frozenset(report["ring"]), report["at"]
+                    if report["trouble"]:
+                        member.problems.append(f"{member.name}: {report['trouble']}")
                 self._changed.set()
         status = await member.process.wait()
         if member in self.live:
-            member.troubles.append(f"{member.name} exited with status {status}")
+            member.problems.append(f"{member.name} exited with status {status}")
             self.live.remove(member)
             self._changed.set()
         elif member.leaving and status:
-            member.troubles.append(f"{member.name} was asked to stop and exited with status {status}")
+            member.problems.append(f"{member.name} was asked to stop and exited with status {status}")
         member.ended.set()
 
 
-def troubles(members: Iterable[Member]) -> list[str]:
+def problems(members: Iterable[Member]) -> list[str]:
     """Return the errors of all given members."""
-    return [trouble for member in members for trouble in member.troubles]
+    return [problem for member in members for problem in member.problems]
 
 
 @asynccontextmanager

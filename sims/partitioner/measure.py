@@ -9,25 +9,25 @@ import trio
 
 from sims.loopback.figures import quantile
 from sims.loopback.progress import Progress
-from sims.partitioner.crew import open_crew, troubles
+from sims.partitioner.crew import open_crew, problems
 from sims.tables import Table
 
 MEMBERS = 3
-FEWEST, MOST = 2, 8
+MIN_MEMBERS, MAX_MEMBERS = 2, 8
 """Bounds on the group size during churn."""
 CHANGE_SECONDS = 0.5
 """Mean interval between changes during churn."""
 
 
 @dataclass(frozen=True, slots=True)
-class Found:
+class Result:
     """A benchmark's results and errors."""
 
     table: Table
-    troubles: tuple[str, ...]
+    problems: tuple[str, ...]
 
 
-async def failover(url: str, poll: float, runs: int, chance: random.Random, progress: Progress) -> Found:
+async def failover(url: str, poll: float, runs: int, rng: random.Random, progress: Progress) -> Result:
     """Repeatedly kill one of three members and measure the time until the others own all partitions."""
     took: list[float] = []
     missed = 0
@@ -39,8 +39,8 @@ async def failover(url: str, poll: float, runs: int, chance: random.Random, prog
             if await crew.agree() is None:
                 missed += 1
                 break
-            await trio.sleep(chance.uniform(0, 2 * poll + 1))
-            killed = crew.kill(chance.choice(crew.live))
+            await trio.sleep(rng.uniform(0, 2 * poll + 1))
+            killed = crew.kill(rng.choice(crew.live))
             taken = await crew.agree()
             if taken is None:
                 missed += 1
@@ -51,32 +51,32 @@ async def failover(url: str, poll: float, runs: int, chance: random.Random, prog
     table = Table(
         "From kill -9 of one of three members until the others own every partition, in seconds",
         ("runs", "p50", "p99", "max"),
-        ((len(took), *(quantile(took, share) for share in (0.5, 0.99, 1))),),
+        ((len(took), *(quantile(took, fraction) for fraction in (0.5, 0.99, 1))),),
         f"run_watchers every {poll:g} s.",
     )
-    return Found(table, (*troubles(crew.all), *(["the rings did not converge"] * missed)))
+    return Result(table, (*problems(crew.all), *(["the rings did not converge"] * missed)))
 
 
-async def churn(url: str, poll: float, seconds: float, chance: random.Random, progress: Progress) -> Found:
+async def churn(url: str, poll: float, seconds: float, rng: random.Random, progress: Progress) -> Result:
     """Start, stop and kill members at random, then compare every ring with the live members."""
     done = {"join": 0, "stop": 0, "kill": 0}
     async with open_crew(url, poll) as crew:
-        for _ in range(FEWEST):
+        for _ in range(MIN_MEMBERS):
             await crew.join()
         progress.doing("joins, stops and kills")
         until = trio.current_time() + seconds
         while trio.current_time() < until:
-            what = _draw(len(crew.live), chance)
-            done[what] += 1
-            if what == "join":
+            action = _draw(len(crew.live), rng)
+            done[action] += 1
+            if action == "join":
                 await crew.join()
             else:
-                member = chance.choice(crew.live)
-                if what == "stop":
+                member = rng.choice(crew.live)
+                if action == "stop":
                     await crew.stop(member)
                 else:
                     crew.kill(member)
-            await trio.sleep(chance.expovariate(1 / CHANGE_SECONDS))
+            await trio.sleep(rng.expovariate(1 / CHANGE_SECONDS))
             progress.step()
         ended = trio.current_time()
         progress.doing("waiting for the rings to converge")
@@ -85,8 +85,8 @@ async def churn(url: str, poll: float, seconds: float, chance: random.Random, pr
         progress.doing("waiting for stopped members to exit")
         await crew.gone()
         size = len(crew.live)
-    raised = troubles(crew.all)
-    unknown = sum("UnknownNode" in each for each in raised)
+    raised = problems(crew.all)
+    unknown = sum("UnknownNode" in message for message in raised)
     table = Table(
         "Rings after churn",
         (
@@ -113,12 +113,12 @@ async def churn(url: str, poll: float, seconds: float, chance: random.Random, pr
         ),
         f"run_watchers every {poll:g} s. Right: every live member's ring is the live set.",
     )
-    return Found(table, (*raised, *(["the rings did not converge"] if equal is None else [])))
+    return Result(table, (*raised, *(["the rings did not converge"] if equal is None else [])))
 
 
-def _draw(live: int, chance: random.Random) -> str:
-    if live <= FEWEST:
+def _draw(live: int, rng: random.Random) -> str:
+    if live <= MIN_MEMBERS:
         return "join"
-    if live >= MOST:
-        return chance.choice(("stop", "kill"))
-    return chance.choice(("join", "join", "stop", "kill"))
+    if live >= MAX_MEMBERS:
+        return rng.choice(("stop", "kill"))
+    return rng.choice(("join", "join", "stop", "kill"))

@@ -17,28 +17,28 @@ from tooz import coordination
 
 def main(url: str, member: str, group: str, seconds: str) -> None:
     """Run one member until the input ends."""
-    over = threading.Event()
+    stopping = threading.Event()
 
     def read() -> None:
         sys.stdin.read()
-        over.set()
+        stopping.set()
 
     threading.Thread(target=read, daemon=True).start()
     coordinator = coordination.get_coordinator(url, member.encode())
     coordinator.start(start_heart=True)
     partitioner = coordinator.join_partitioned_group(group.encode())
-    told: tuple[object, ...] = ()
-    while not over.is_set():
-        trouble = None
+    last_report: tuple[object, ...] = ()
+    while not stopping.is_set():
+        problem = None
         try:
             coordinator.run_watchers()
         except Exception as error:
-            trouble = f"{type(error).__name__}: {error}"
-        ring = sorted(each.decode() for each in partitioner.ring.nodes)
-        if (ring, trouble) != told:
-            told = ring, trouble
-            print(json.dumps({"at": time.monotonic(), "ring": ring, "trouble": trouble}), flush=True)
-        over.wait(float(seconds))
+            problem = f"{type(error).__name__}: {error}"
+        ring = sorted(node_id.decode() for node_id in partitioner.ring.nodes)
+        if (ring, problem) != last_report:
+            last_report = ring, problem
+            print(json.dumps({"at": time.monotonic(), "ring": ring, "trouble": problem}), flush=True)
+        stopping.wait(float(seconds))
     coordinator.stop()
 
 

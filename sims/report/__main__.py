@@ -43,8 +43,8 @@ def main(results: Path, out: Path | None, seed: int, document: Path | None) -> N
             f"{str(out)!r}: folder {str(out.parent)!r} does not exist", param_hint="'--out'"
         )
     found, missing = find(results, NAMES)
-    for each in missing:
-        click.echo(f"{each.name}: {each.why}; {each.command}", err=True)
+    for result in missing:
+        click.echo(f"{result.name}: {result.why}; {result.command}", err=True)
     if document is not None:
         document.write_text(filled(document.read_text("utf-8"), found), "utf-8")
         click.echo(f"{document}: {len(found)} of {len(NAMES)} experiments")

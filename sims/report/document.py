@@ -29,12 +29,12 @@ def names_in(text: str) -> list[str]:
 
 def filled(text: str, results: Sequence[Found]) -> str:
     """Return the document with the result tables inserted. Raises `ClickException`."""
-    unplaced = [each.experiment.name for each in results if each.experiment.name not in names_in(text)]
+    unplaced = [result.experiment.name for result in results if result.experiment.name not in names_in(text)]
     if unplaced:
         raise click.ClickException(
             f"no markers for {', '.join(unplaced)}: add <!-- tables: {unplaced[0]} --> and <!-- end -->"
         )
-    parts = {each.experiment.name: _part(each) for each in results}
+    parts = {result.experiment.name: _part(result) for result in results}
 
     def fill(match: re.Match[str]) -> str:
         part = parts.get(match["name"])
@@ -44,5 +44,5 @@ def filled(text: str, results: Sequence[Found]) -> str:
 
 
 def _part(found: Found) -> str:
-    tables = "\n".join(each.markdown() for each in found.tables)
+    tables = "\n".join(table.markdown() for table in found.tables)
     return f"```sh\n{found.command}\n```\n\n{found.facts}.\n\n{tables}"

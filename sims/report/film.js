@@ -6,11 +6,11 @@
   const film = JSON.parse(document.getElementById("record").textContent);
   const find = (id) => document.getElementById(id);
   const stage = find("stage");
-  const pen = stage.getContext("2d");
+  const context = stage.getContext("2d");
   const count = film.nodes.length;
   const LONGEST = film.datagrams.reduce((most, [sent, arrives]) => Math.max(most, arrives - sent), 0);
   const LOST_AFTER = 150; // milliseconds that a lost datagram is shown, travelling half of its path
-  const TOLD_FOR = 600; // milliseconds that a delivered event is highlighted
+  const HIGHLIGHT_MS = 600; // milliseconds that a delivered event is highlighted
   const KEY_STEP = 100;
   const STATUS = { a: "alive", s: "suspect", d: "dead", l: "left", "-": "unknown" };
   const SHAPES = { probe: "circle", rumour: "triangle", settling: "square", repair: "diamond" };
@@ -49,7 +49,7 @@
         holds: note ? note[3] : "-".repeat(count),
         members: note ? note[4] : null,
         settled: note ? note[5] === 1 : false,
-        told: mark && time - mark[0] < TOLD_FOR ? 1 - (time - mark[0]) / TOLD_FOR : 0,
+        told: mark && time - mark[0] < HIGHLIGHT_MS ? 1 - (time - mark[0]) / HIGHLIGHT_MS : 0,
       };
     });
   }
@@ -91,7 +91,7 @@
   function tabulate(nodes) {
     const rows = find("nodes").rows;
     nodes.forEach((node, at) => {
-      const counted = (letter) => [...node.holds].filter((each) => each === letter).length;
+      const counted = (letter) => [...node.holds].filter((status) => status === letter).length;
       const cells = node.state === null
         ? [node.name, node.process, "–", "–", "–", "–", "–", "–"]
         : [node.name, node.process, node.state, node.members, counted("a"), counted("s"), counted("d"),
@@ -112,40 +112,40 @@
   // Neighbouring numbers get distant hues.
   const hue = (state) => `hsl(${(state * 137.508) % 360} 55% 46%)`;
 
-  const angle = (place) => (place / count) * 2 * Math.PI - Math.PI / 2;
-  function spot(place, size, radius = 0.4) {
-    return [size / 2 + Math.cos(angle(place)) * size * radius, size / 2 + Math.sin(angle(place)) * size * radius];
+  const angle = (index) => (index / count) * 2 * Math.PI - Math.PI / 2;
+  function spot(index, size, radius = 0.4) {
+    return [size / 2 + Math.cos(angle(index)) * size * radius, size / 2 + Math.sin(angle(index)) * size * radius];
   }
 
   function shape(kind, x, y, r) {
-    pen.beginPath();
+    context.beginPath();
     const form = SHAPES[kind];
-    if (form === "circle") pen.arc(x, y, r, 0, 2 * Math.PI);
-    else if (form === "square") pen.rect(x - r, y - r, 2 * r, 2 * r);
+    if (form === "circle") context.arc(x, y, r, 0, 2 * Math.PI);
+    else if (form === "square") context.rect(x - r, y - r, 2 * r, 2 * r);
     else {
-      pen.moveTo(x, y - 1.3 * r);
-      if (form === "triangle") { pen.lineTo(x + 1.2 * r, y + r); pen.lineTo(x - 1.2 * r, y + r); }
-      else { pen.lineTo(x + 1.3 * r, y); pen.lineTo(x, y + 1.3 * r); pen.lineTo(x - 1.3 * r, y); }
-      pen.closePath();
+      context.moveTo(x, y - 1.3 * r);
+      if (form === "triangle") { context.lineTo(x + 1.2 * r, y + r); context.lineTo(x - 1.2 * r, y + r); }
+      else { context.lineTo(x + 1.3 * r, y); context.lineTo(x, y + 1.3 * r); context.lineTo(x - 1.3 * r, y); }
+      context.closePath();
     }
-    pen.fill();
+    context.fill();
   }
 
   function drawSides(size) {
     const note = last(film.sides, now);
     if (!note || new Set(note[1]).size < 2) return;
-    pen.strokeStyle = palette.dead;
-    pen.lineWidth = 2;
-    pen.setLineDash([8, 6]);
-    for (let place = 0; place < count; place++) {
-      if (note[1][place] !== note[1][(place + 1) % count]) {
-        pen.beginPath();
-        pen.moveTo(size / 2, size / 2);
-        pen.lineTo(...spot(place + 0.5, size, 0.49));
-        pen.stroke();
+    context.strokeStyle = palette.dead;
+    context.lineWidth = 2;
+    context.setLineDash([8, 6]);
+    for (let index = 0; index < count; index++) {
+      if (note[1][index] !== note[1][(index + 1) % count]) {
+        context.beginPath();
+        context.moveTo(size / 2, size / 2);
+        context.lineTo(...spot(index + 0.5, size, 0.49));
+        context.stroke();
       }
     }
-    pen.setLineDash([]);
+    context.setLineDash([]);
   }
 
   function drawDatagrams(size) {
@@ -158,51 +158,51 @@
       if (way > 1) continue;
       const [x0, y0] = spot(source, size), [x1, y1] = spot(target, size);
       const along = lost ? way / 2 : way;
-      pen.globalAlpha = lost ? 1 - way : 1;
-      pen.fillStyle = palette[film.kinds[kind]];
+      context.globalAlpha = lost ? 1 - way : 1;
+      context.fillStyle = palette[film.kinds[kind]];
       shape(film.kinds[kind], x0 + (x1 - x0) * along, y0 + (y1 - y0) * along, size / 130);
     }
-    pen.globalAlpha = 1;
+    context.globalAlpha = 1;
   }
 
-  function drawNode(node, place, size) {
-    const [x, y] = spot(place, size);
+  function drawNode(node, index, size) {
+    const [x, y] = spot(index, size);
     const r = size * 0.036;
     const dim = node.state === null;
     if (node.told) {
-      pen.globalAlpha = node.told * 0.6;
-      pen.fillStyle = palette.accent;
-      pen.beginPath(); pen.arc(x, y, r * (2.6 - node.told * 0.6), 0, 2 * Math.PI); pen.fill();
-      pen.globalAlpha = 1;
+      context.globalAlpha = node.told * 0.6;
+      context.fillStyle = palette.accent;
+      context.beginPath(); context.arc(x, y, r * (2.6 - node.told * 0.6), 0, 2 * Math.PI); context.fill();
+      context.globalAlpha = 1;
     }
-    pen.fillStyle = palette.ground;
-    pen.beginPath(); pen.arc(x, y, r * 1.75, 0, 2 * Math.PI); pen.fill();
-    pen.fillStyle = dim ? palette.unknown : hue(node.state);
-    pen.beginPath(); pen.arc(x, y, r, 0, 2 * Math.PI); pen.fill();
+    context.fillStyle = palette.ground;
+    context.beginPath(); context.arc(x, y, r * 1.75, 0, 2 * Math.PI); context.fill();
+    context.fillStyle = dim ? palette.unknown : hue(node.state);
+    context.beginPath(); context.arc(x, y, r, 0, 2 * Math.PI); context.fill();
     if (!dim) {
-      pen.lineWidth = r * 0.34;
+      context.lineWidth = r * 0.34;
       for (let subject = 0; subject < count; subject++) {
-        pen.strokeStyle = palette[STATUS[node.holds[subject]]];
-        pen.beginPath();
-        pen.arc(x, y, r * 1.32, angle(subject - 0.42), angle(subject + 0.42));
-        pen.stroke();
+        context.strokeStyle = palette[STATUS[node.holds[subject]]];
+        context.beginPath();
+        context.arc(x, y, r * 1.32, angle(subject - 0.42), angle(subject + 0.42));
+        context.stroke();
       }
-      pen.strokeStyle = node.settled ? palette.text : palette.line;
-      pen.lineWidth = node.settled ? 1.5 : 1;
-      pen.setLineDash(node.settled ? [] : [3, 4]);
-      pen.beginPath(); pen.arc(x, y, r * 1.7, 0, 2 * Math.PI); pen.stroke();
-      pen.setLineDash([]);
+      context.strokeStyle = node.settled ? palette.text : palette.line;
+      context.lineWidth = node.settled ? 1.5 : 1;
+      context.setLineDash(node.settled ? [] : [3, 4]);
+      context.beginPath(); context.arc(x, y, r * 1.7, 0, 2 * Math.PI); context.stroke();
+      context.setLineDash([]);
     }
-    pen.fillStyle = dim ? palette.faint : "#ffffff";
-    pen.font = `600 ${Math.round(r * 1.1)}px system-ui, sans-serif`;
-    pen.textAlign = "center";
-    pen.textBaseline = "middle";
+    context.fillStyle = dim ? palette.faint : "#ffffff";
+    context.font = `600 ${Math.round(r * 1.1)}px system-ui, sans-serif`;
+    context.textAlign = "center";
+    context.textBaseline = "middle";
     const inside = { down: "×", paused: "‖", "not started": "" }[node.process];
-    pen.fillText(inside === undefined ? String(node.members ?? "") : inside, x, y);
-    pen.fillStyle = dim ? palette.faint : palette.text;
-    pen.font = `${Math.max(10, Math.round(size * 0.022))}px system-ui, sans-serif`;
+    context.fillText(inside === undefined ? String(node.members ?? "") : inside, x, y);
+    context.fillStyle = dim ? palette.faint : palette.text;
+    context.font = `${Math.max(10, Math.round(size * 0.022))}px system-ui, sans-serif`;
     // Labels fit best above the upper nodes and below the others.
-    pen.fillText(node.name, x, y + (Math.sin(angle(place)) < -0.1 ? -2.3 : 2.3) * r);
+    context.fillText(node.name, x, y + (Math.sin(angle(index)) < -0.1 ? -2.3 : 2.3) * r);
   }
 
   function show() {
@@ -211,11 +211,11 @@
     const scale = window.devicePixelRatio || 1;
     const pixels = Math.round(size * scale);
     if (stage.width !== pixels) stage.width = stage.height = pixels;
-    pen.setTransform(scale, 0, 0, scale, 0, 0);
-    pen.clearRect(0, 0, size, size);
+    context.setTransform(scale, 0, 0, scale, 0, 0);
+    context.clearRect(0, 0, size, size);
     drawSides(size);
     drawDatagrams(size); // below the nodes, which stay readable
-    nodes.forEach((node, place) => drawNode(node, place, size));
+    nodes.forEach((node, index) => drawNode(node, index, size));
     describe(nodes);
   }
 

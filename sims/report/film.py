@@ -29,13 +29,13 @@ from sims.engine import Process, Simulation, Watcher
 KINDS = ("probe", "rumour", "settling", "repair")
 """Datagram kinds. A datagram with several kinds of section is drawn as the last one listed."""
 _KIND: dict[type, int] = {
-    each: KINDS.index(kind)
+    section: KINDS.index(kind)
     for kind, sections in (
         ("rumour", (Rumours, Accusations)),
         ("settling", (Settling, AskSettling)),
         ("repair", (Buckets, Hashes, Want, Repair)),
     )
-    for each in sections
+    for section in sections
 }
 LOST = -1
 """Sentinel arrival time for a lost datagram."""
@@ -74,14 +74,14 @@ class Film:
         return json.dumps(asdict(self) | {"kinds": KINDS}, separators=(",", ":"))
 
 
-class Camera(Watcher):
+class Recorder(Watcher):
     """Records the processes at the given addresses."""
 
     def __init__(self, places: Iterable[Address], group: str) -> None:
-        self._places = {address: place for place, address in enumerate(places)}
-        self._hosts = [address.host for address in self._places]
+        self._indices = {address: index for index, address in enumerate(places)}
+        self._hosts = [address.host for address in self._indices]
         self._group = group
-        self._names = [""] * len(self._places)
+        self._names = [""] * len(self._indices)
         self._numbers: dict[int, int] = {}
         self._last: dict[int, tuple[int, str, int, int]] = {}
         self._chapters: list[tuple[int, str]] = []
@@ -96,29 +96,29 @@ class Camera(Watcher):
         self._simulation = simulation
 
     def started(self, process: Process) -> None:
-        place = self._places[process.address]
-        self._names[place] = process.node.state.own.name
-        self._conditions.append((self._now, place, "up"))
+        index = self._indices[process.address]
+        self._names[index] = process.node.state.own.name
+        self._conditions.append((self._now, index, "up"))
 
     def called(self, process: Process, events: Sequence[Event], outcomes: Sequence[Outcome]) -> None:
-        place = self._places[process.address]
-        if any(isinstance(each, GroupEvent) and each.converged for each in events):
-            self._told.append((self._now, place))
+        index = self._indices[process.address]
+        if any(isinstance(event, GroupEvent) and event.converged for event in events):
+            self._told.append((self._now, index))
         node = process.node
         number = self._numbers.setdefault(node.state.replica.digest, len(self._numbers))
-        statuses = [UNKNOWN] * len(self._places)
+        statuses = [UNKNOWN] * len(self._indices)
         for register in node.state.replica.nodes.values():
-            statuses[self._places[register.address]] = _LETTERS[register.status]
+            statuses[self._indices[register.address]] = _LETTERS[register.status]
         members = len(node.state.views[self._group])
         state = (number, "".join(statuses), members, int(not node._convergence.open))
-        if self._last.get(place) != state:
-            self._last[place] = state
-            self._held.append((self._now, place, *state))
+        if self._last.get(index) != state:
+            self._last[index] = state
+            self._held.append((self._now, index, *state))
 
     def sent(self, process: Process, datagram: bytes, target: Address, arrivals: Sequence[float]) -> None:
         sections = process.node.read(datagram).sections
-        kind = max((_KIND.get(type(each), 0) for each in sections), default=0)
-        ends = (self._places[process.address], self._places[target])
+        kind = max((_KIND.get(type(section), 0) for section in sections), default=0)
+        ends = (self._indices[process.address], self._indices[target])
         sent_at = _ms(max(self._simulation.now, process.busy_until))
         for arrival in arrivals or (None,):
             self._datagrams.append((sent_at, LOST if arrival is None else _ms(arrival), *ends, kind))
@@ -133,7 +133,7 @@ class Camera(Watcher):
             "stopped, not told": "down",
         }.get(what)
         if condition is not None and process is not None:
-            self._conditions.append((self._now, self._places[process.address], condition))
+            self._conditions.append((self._now, self._indices[process.address], condition))
         sides = "".join(str(self._simulation.medium.sides.get(host, 0)) for host in self._hosts)
         if not self._sides or self._sides[-1][1] != sides:
             self._sides.append((self._now, sides))

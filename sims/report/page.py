@@ -26,7 +26,7 @@ def page(found: Sequence[Found], missing: Sequence[Missing], film: Film) -> str:
         seed=film.seed,
         group=escape(film.group),
         contents="".join(_contents(found, missing)),
-        experiments="".join(part for each in found for part in _experiment(each)),
+        experiments="".join(part for result in found for part in _experiment(result)),
     )
 
 
@@ -38,9 +38,9 @@ def _contents(found: Sequence[Found], missing: Sequence[Missing]) -> Iterator[st
     yield '<section id="experiments"><h2>Experiments</h2>'
     if found:
         yield '<nav aria-label="Experiments"><ul>'
-        for each in found:
-            name = escape(each.experiment.name)
-            yield f'<li><a href="#{name}">{name}</a>: {escape(each.experiment.title)}</li>'
+        for result in found:
+            name = escape(result.experiment.name)
+            yield f'<li><a href="#{name}">{name}</a>: {escape(result.experiment.title)}</li>'
         yield "</ul></nav>"
     if missing:
         yield "<p>Missing results:</p><ul class='missing'>"
@@ -50,16 +50,16 @@ def _contents(found: Sequence[Found], missing: Sequence[Missing]) -> Iterator[st
     yield "</section>"
 
 
-def _experiment(each: Found) -> Iterator[str]:
-    experiment = each.experiment
+def _experiment(result: Found) -> Iterator[str]:
+    experiment = result.experiment
     yield f'<section id="{escape(experiment.name)}"><h2>{escape(experiment.title)}</h2>'
     for paragraph in filter(None, experiment.about.split("\n\n")):
         yield f"<p>{escape(paragraph)}</p>"
     yield f"<p>Compared with: {escape(experiment.source)}</p>"
-    yield f'<p class="facts"><code>{escape(each.command)}</code><br>{escape(each.facts)}</p>'
-    for table in each.tables:
+    yield f'<p class="facts"><code>{escape(result.command)}</code><br>{escape(result.facts)}</p>'
+    for table in result.tables:
         yield f'<div class="scroll">{table.html()}</div>'
     # Embed plots as images, so that their SVG ids cannot clash.
-    plot = b64encode(each.plot).decode("ascii")
+    plot = b64encode(result.plot).decode("ascii")
     yield f'<img class="plot" alt="Plot: {escape(experiment.title)}" src="data:image/svg+xml;base64,{plot}">'
     yield "</section>"

@@ -18,7 +18,7 @@ from sims.experiments.experiment import PLOT, ROWS, RUN, Experiment, read_rows
 from sims.experiments.journal import CASES
 from sims.tables import Table
 
-BROKEN_OFF = "interrupted"
+INTERRUPTED = "interrupted"
 
 
 @dataclass(frozen=True, slots=True)
@@ -43,7 +43,7 @@ class Missing:
     @property
     def command(self) -> str:
         """The command that produces the missing results."""
-        return f"python -m sims.experiments.{self.name}" + (" --resume" if self.why == BROKEN_OFF else "")
+        return f"python -m sims.experiments.{self.name}" + (" --resume" if self.why == INTERRUPTED else "")
 
 
 def find(folder: Path, names: Sequence[str]) -> tuple[list[Found], list[Missing]]:
@@ -51,27 +51,27 @@ def find(folder: Path, names: Sequence[str]) -> tuple[list[Found], list[Missing]
     found: list[Found] = []
     missing: list[Missing] = []
     for name in names:
-        place = folder / name
-        if (place / RUN).is_file():
-            found.append(_read(load(name), place))
+        run_folder = folder / name
+        if (run_folder / RUN).is_file():
+            found.append(_read(load(name), run_folder))
         else:
-            missing.append(Missing(name, BROKEN_OFF if (place / CASES).is_file() else "not run"))
+            missing.append(Missing(name, INTERRUPTED if (run_folder / CASES).is_file() else "not run"))
     return found, missing
 
 
-def _read(experiment: Experiment, place: Path) -> Found:
+def _read(experiment: Experiment, run_folder: Path) -> Found:
     try:
-        run = json.loads((place / RUN).read_text("utf-8"))
+        run = json.loads((run_folder / RUN).read_text("utf-8"))
         return Found(
             experiment,
             run["command"],
             _facts(run),
-            tuple(experiment.tables(read_rows(place / ROWS))),
-            (place / PLOT).read_bytes(),
+            tuple(experiment.tables(read_rows(run_folder / ROWS))),
+            (run_folder / PLOT).read_bytes(),
         )
     except (OSError, KeyError, ValueError, TypeError) as error:
         raise click.ClickException(
-            f"cannot read the results in {place} ({type(error).__name__}: {error}). "
+            f"cannot read the results in {run_folder} ({type(error).__name__}: {error}). "
             f"Run it again: python -m sims.experiments.{experiment.name}"
         ) from error
 

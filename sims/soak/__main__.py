@@ -16,7 +16,7 @@ from gossipgroups.config import PRESETS
 from sims.loopback.cluster import WorkerFailed
 from sims.loopback.progress import open_progress
 from sims.soak import real, virtual
-from sims.soak.growth import LEAST
+from sims.soak.growth import MIN_SAMPLES
 from sims.tables import Table
 
 REAL_SAMPLES = 240
@@ -44,17 +44,17 @@ def main() -> None:
 @click.option("--seed", type=click.IntRange(0), default=0, show_default=True)
 def _virtual(hours: float, nodes: int, forget_after: float, loss: float, seed: int) -> None:
     """Soak a simulated cluster in virtual time."""
-    every = min(120.0, hours * virtual.HOUR / LEAST)
+    every = min(120.0, hours * virtual.HOUR / MIN_SAMPLES)
     try:
         plan = virtual.Plan(hours, nodes, forget_after, every, loss, seed)
     except ValueError as error:
         raise click.UsageError(str(error)) from None
-    begun = time.monotonic()
+    started_at = time.monotonic()
     soak = virtual.Soak(plan)
     with open_progress(plan.samples) as progress:
         progress.doing("virtual hours")
         soak.run(progress.step)
-    _show(soak.tables(), soak.troubles(), f"{hours:g} virtual hours", begun)
+    _show(soak.tables(), soak.problems(), f"{hours:g} virtual hours", started_at)
 
 
 @main.command("real")
@@ -70,10 +70,10 @@ def _virtual(hours: float, nodes: int, forget_after: float, loss: float, seed: i
 def _real(minutes: float, rate: float, preset: str) -> None:
     """Soak an encrypted five-process cluster on loopback in real time."""
     seconds = 60 * minutes
-    plan = real.Plan(seconds, rate, max(seconds / REAL_SAMPLES, min(1.0, seconds / LEAST)), preset)
-    begun = time.monotonic()
+    plan = real.Plan(seconds, rate, max(seconds / REAL_SAMPLES, min(1.0, seconds / MIN_SAMPLES)), preset)
+    started_at = time.monotonic()
     failed: BaseException | None = None
-    found: real.Found | None = None
+    found: real.Result | None = None
     try:
         with open_progress(real.samples_of(plan)) as progress:
             found = trio.run(real.soak, plan, progress)
@@ -83,22 +83,22 @@ def _real(minutes: float, rate: float, preset: str) -> None:
         while isinstance(failed, BaseExceptionGroup):
             failed = failed.exceptions[0]
         raise click.ClickException(f"soak test aborted: {failed}")
-    _show(found.tables(), found.troubles(), f"{minutes:g} minutes", begun)
+    _show(found.tables(), found.problems(), f"{minutes:g} minutes", started_at)
 
 
-def _show(tables: list[Table], troubles: list[str], what: str, begun: float) -> None:
+def _show(tables: list[Table], problems: list[str], what: str, started_at: float) -> None:
     """Print the results and exit with the corresponding status."""
     console = Console()
     if not console.is_terminal:
         console.width = 160  # files and pipes have no width limit
-    for each in tables:
-        console.print(each.rich())
-    for trouble in troubles:
-        click.echo(trouble, err=True)
+    for table in tables:
+        console.print(table.rich())
+    for problem in problems:
+        click.echo(problem, err=True)
     click.echo(
-        f"{what} in {time.monotonic() - begun:,.0f} s: {'nothing grew' if not troubles else 'not sound'}"
+        f"{what} in {time.monotonic() - started_at:,.0f} s: {'nothing grew' if not problems else 'not sound'}"
     )
-    sys.exit(bool(troubles))
+    sys.exit(bool(problems))
 
 
 if __name__ == "__main__":

@@ -25,15 +25,15 @@ PACKAGE = "gossipgroups."
 def tables_of(node: Node) -> dict[str, float]:
     """Return the length of each collection in a node. Nested collections are summed under `[]`."""
     counts: dict[str, float] = {}
-    for path, found in _walk(node):
-        if isinstance(found, TABLES):
-            counts[path] = counts.get(path, 0) + len(found)
+    for path, obj in _walk(node):
+        if isinstance(obj, TABLES):
+            counts[path] = counts.get(path, 0) + len(obj)
     return counts
 
 
 def bytes_of(node: Node) -> int:
     """Return a node's size in bytes, including any registers that it shares with other nodes."""
-    return sum(sys.getsizeof(found) for _, found in _walk(node))
+    return sum(sys.getsizeof(obj) for _, obj in _walk(node))
 
 
 def _walk(node: Node) -> Iterator[tuple[str, Any]]:
@@ -41,32 +41,32 @@ def _walk(node: Node) -> Iterator[tuple[str, Any]]:
     seen = {id(node)}
     waiting: deque[tuple[str, Any]] = deque([("", node)])
     while waiting:
-        path, found = waiting.popleft()
-        yield path, found
-        for name, part in parts_of(found):
+        path, obj = waiting.popleft()
+        yield path, obj
+        for name, part in parts_of(obj):
             if id(part) not in seen and not isinstance(part, FOREIGN):
                 seen.add(id(part))
                 inner = f"{path}.{name}" if path and name != "[]" else path + name
                 waiting.append((inner, part))
 
 
-def parts_of(found: Any) -> Iterator[tuple[str, Any]]:
+def parts_of(obj: Any) -> Iterator[tuple[str, Any]]:
     """Yield the attributes of a library object by name, and the items of a collection under `[]`."""
-    if isinstance(found, dict):
-        for key, value in found.items():
+    if isinstance(obj, dict):
+        for key, value in obj.items():
             yield "[]", key
             yield "[]", value
-    elif isinstance(found, (*TABLES, tuple)):
-        for each in found:
-            yield "[]", each
-    if type(found).__module__.startswith(PACKAGE):
-        for name in _attributes(found):
-            if hasattr(found, name):
-                yield name, getattr(found, name)
+    elif isinstance(obj, (*TABLES, tuple)):
+        for item in obj:
+            yield "[]", item
+    if type(obj).__module__.startswith(PACKAGE):
+        for name in _attributes(obj):
+            if hasattr(obj, name):
+                yield name, getattr(obj, name)
 
 
-def _attributes(found: Any) -> Iterator[str]:
-    yield from vars(found) if hasattr(found, "__dict__") else ()
-    for kind in type(found).__mro__:
+def _attributes(obj: Any) -> Iterator[str]:
+    yield from vars(obj) if hasattr(obj, "__dict__") else ()
+    for kind in type(obj).__mro__:
         slots = kind.__dict__.get("__slots__", ())
         yield from (slots,) if isinstance(slots, str) else slots

@@ -12,7 +12,7 @@ from statistics import median
 
 from sims.tables import Cell, Table
 
-LEAST = 9
+MIN_SAMPLES = 9
 """Minimum number of samples: three per third."""
 
 
@@ -60,9 +60,9 @@ class Verdict:
 
 
 def judge(name: str, samples: Sequence[float], tolerance: Tolerance) -> Verdict:
-    """Check evenly spaced samples for growth. Raises `ValueError` if there are fewer than `LEAST`."""
-    if len(samples) < LEAST:
-        raise ValueError(f"{name}: need at least {LEAST} samples, got {len(samples)}")
+    """Check evenly spaced samples for growth. Raises `ValueError` if there are fewer than `MIN_SAMPLES`."""
+    if len(samples) < MIN_SAMPLES:
+        raise ValueError(f"{name}: need at least {MIN_SAMPLES} samples, got {len(samples)}")
     third = len(samples) // 3
     middle, last = samples[third : 2 * third], samples[-third:]
     return Verdict(name, median(middle), median(last), max(middle), max(last), tolerance)
@@ -78,15 +78,15 @@ def table(title: str, verdicts: Iterable[Verdict], note: str) -> Table:
     """Tabulate the verdicts, omitting series that stayed at 0."""
     rows: list[tuple[Cell, ...]] = [
         (
-            each.name,
-            each.middle,
-            each.last,
-            each.middle_peak,
-            each.last_peak,
-            "grew" if each.grew else "no",
+            verdict.name,
+            verdict.middle,
+            verdict.last,
+            verdict.middle_peak,
+            verdict.last_peak,
+            "grew" if verdict.grew else "no",
         )
-        for each in verdicts
-        if each.grew or each.middle_peak or each.last_peak
+        for verdict in verdicts
+        if verdict.grew or verdict.middle_peak or verdict.last_peak
     ]
     head = (
         "what",

@@ -17,7 +17,7 @@ from typing import Any
 import trio
 
 from gossipgroups import Key, KeyFile, KeyRing
-from sims.loopback.cluster import BOOT, Cluster
+from sims.loopback.cluster import WORKER_TIMEOUT, Cluster
 from sims.loopback.group import GRACE, NAMES, group_of
 from sims.loopback.options import Options
 from sims.loopback.progress import Progress
@@ -51,7 +51,7 @@ class Plan:
 
 
 @dataclass(slots=True)
-class Found:
+class Result:
     """The samples of each process, and any errors."""
 
     changes: int = 0
@@ -68,24 +68,24 @@ class Found:
         verdicts = []
         for kind, title in KINDS.items():
             for name, samples in self.samples.items():
-                held = [sample[kind] for sample in samples]
-                if None not in held:
-                    verdicts.append(judge(f"{title}: {name}", held, TOLERANCES[kind]))
+                values = [sample[kind] for sample in samples]
+                if None not in values:
+                    verdicts.append(judge(f"{title}: {name}", values, TOLERANCES[kind]))
         return verdicts
 
-    def troubles(self) -> list[str]:
+    def problems(self) -> list[str]:
         """Return a message for each failed check."""
-        troubles = [each.complaint for each in self.verdicts() if each.grew]
+        problems = [verdict.complaint for verdict in self.verdicts() if verdict.grew]
         if not self.changes:
-            troubles.append("no membership changes occurred during the soak")
+            problems.append("no membership changes occurred during the soak")
         if self.failures:
-            troubles.append(f"{self.failures} false deaths")
+            problems.append(f"{self.failures} false deaths")
         for name, samples in self.samples.items():
             if short := sum(sample["live"] != [len(NAMES)] for sample in samples):
-                troubles.append(f"{name} had an incomplete live set in {short} of {len(samples)} samples")
+                problems.append(f"{name} had an incomplete live set in {short} of {len(samples)} samples")
             if refused := samples[-1]["refused"]:
-                troubles.append(f"{name} rejected {refused} datagrams")
-        return troubles + self.differences
+                problems.append(f"{name} rejected {refused} datagrams")
+        return problems + self.differences
 
     def tables(self) -> list[Table]:
         """Return the memory and activity tables."""
@@ -100,7 +100,7 @@ class Found:
             "refused",
         )
         false = f"{self.suspicions} false suspicions, {self.failures} false deaths"
-        cache = [sum(each or 0 for each in some) // len(NAMES) for some in _halves(self.cache)]
+        cache = [sum(kib or 0 for kib in subset) // len(NAMES) for subset in _halves(self.cache)]
         return [
             table(
                 "Memory of each process",
@@ -134,7 +134,7 @@ def _rates(samples: Sequence[dict[str, Any]]) -> tuple[float, ...]:
     )
 
 
-async def soak(plan: Plan, progress: Progress) -> Found:
+async def soak(plan: Plan, progress: Progress) -> Result:
     """Run the soak, advancing `progress` on each sample. Raises `WorkerFailed`."""
     with tempfile.TemporaryDirectory() as folder:
         path = Path(folder, "cluster.keys")
@@ -143,23 +143,23 @@ async def soak(plan: Plan, progress: Progress) -> Found:
         progress.doing("starting five processes")
         async with group_of(options, keys=dict.fromkeys(NAMES, str(path))) as cluster:
             for group in GROUPS[1:]:
-                await cluster.ask(NAMES[0], "create", within=BOOT, group=group)
+                await cluster.request(NAMES[0], "create", within=WORKER_TIMEOUT, group=group)
             await cluster.observe(NAMES, GROUPS[1:])
-            found = Found()
+            found = Result()
             await _fill_caches(cluster, found)
             await _keep_busy(plan, cluster, found, progress)
             return found
 
 
-async def _fill_caches(cluster: Cluster, found: Found) -> None:
+async def _fill_caches(cluster: Cluster, found: Result) -> None:
     """Prefill the caches, which would otherwise grow for an hour and resemble a leak."""
     for after in (False, True):
         if after:
-            await cluster.ask_all("fill", within=BOOT)
-        found.cache += [each["rss"] for each in await cluster.ask_all("memory", within=BOOT)]
+            await cluster.request_all("fill", within=WORKER_TIMEOUT)
+        found.cache += [usage["rss"] for usage in await cluster.request_all("memory", within=WORKER_TIMEOUT)]
 
 
-async def _keep_busy(plan: Plan, cluster: Cluster, found: Found, progress: Progress) -> None:
+async def _keep_busy(plan: Plan, cluster: Cluster, found: Result, progress: Progress) -> None:
     members = {group: set(NAMES if group == GROUP else ()) for group in GROUPS}
     async with trio.open_nursery() as nursery:
         nursery.start_soon(_churn, plan, cluster, members, found)
@@ -171,9 +171,12 @@ async def _keep_busy(plan: Plan, cluster: Cluster, found: Found, progress: Progr
         nursery.cancel_scope.cancel()
     await trio.sleep(GRACE)
     for group in GROUPS:
-        held = [(await cluster.ask(name, "members", within=BOOT, group=group))["members"] for name in NAMES]
-        if any(each != held[0] for each in held):
-            found.differences.append(f"the members of {group} differ between nodes: {held}")
+        values = [
+            (await cluster.request(name, "members", within=WORKER_TIMEOUT, group=group))["members"]
+            for name in NAMES
+        ]
+        if any(view != values[0] for view in values):
+            found.differences.append(f"the members of {group} differ between nodes: {values}")
     ledger = cluster.ledger
     found.suspicions, found.failures = (
         ledger.false_accusations(kind) for kind in ("node suspected", "node failed")
@@ -185,19 +188,22 @@ def samples_of(plan: Plan) -> int:
     return round(plan.seconds / plan.every)
 
 
-async def _churn(plan: Plan, cluster: Cluster, members: dict[str, set[str]], found: Found) -> None:
+async def _churn(plan: Plan, cluster: Cluster, members: dict[str, set[str]], found: Result) -> None:
     """Make random members join or leave random groups, one at a time."""
     while True:
         await trio.sleep(random.expovariate(plan.rate))
         group, name = random.choice(GROUPS), random.choice(NAMES)
-        do = "leave" if name in members[group] else "join"
-        await cluster.ask(name, do, within=plan.limit, group=group)
+        action = "leave" if name in members[group] else "join"
+        await cluster.request(name, action, within=plan.limit, group=group)
         members[group] ^= {name}
         found.changes += 1
 
 
-async def _sample(cluster: Cluster, found: Found) -> None:
+async def _sample(cluster: Cluster, found: Result) -> None:
     for name in NAMES:
-        seat = cluster.seats[name]
-        counters, memory = await seat.ask("counters", within=BOOT), await seat.ask("memory", within=BOOT)
+        identity = cluster.worker_of[name]
+        counters, memory = (
+            await identity.request("counters", within=WORKER_TIMEOUT),
+            await identity.request("memory", within=WORKER_TIMEOUT),
+        )
         found.samples[name].append({**counters, **memory})

@@ -37,14 +37,14 @@ STALL = 20.0
 
 
 @dataclass(frozen=True, slots=True)
-class Seat:
+class Identity:
     """A node's address and member id."""
 
     address: Address
     member: str
 
 
-class Weather:
+class Workload:
     """Generates load for a simulation. `tally` counts the events by kind."""
 
     def __init__(self, simulation: Simulation, nodes: int) -> None:
@@ -52,11 +52,11 @@ class Weather:
         self._serial = 0
         self._jobs = 0
         self._ends = 0
-        self._seats: dict[Process, Seat] = {}
+        self._identities: dict[Process, Identity] = {}
         self.tally: Counter[str] = Counter()
         for _ in range(nodes):
-            self._start(self._new_seat())
-        self.steady = list(self._seats)[: (nodes + 1) // 2]
+            self._start(self._new_identity())
+        self.steady = list(self._identities)[: (nodes + 1) // 2]
         """The processes that are never terminated."""
 
     def begin(self) -> None:
@@ -79,52 +79,52 @@ class Weather:
         self._simulation.submit(process, command)
         self.tally[what] += 1
 
-    def _new_seat(self) -> Seat:
-        seat = Seat(address_of(self._serial), f"member-{self._serial}")
+    def _new_identity(self) -> Identity:
+        identity = Identity(address_of(self._serial), f"member-{self._serial}")
         self._serial += 1
-        return seat
+        return identity
 
-    def _start(self, seat: Seat) -> None:
-        seeds = [process.address for process in list(self._seats)[:1]]
-        self._seats[self._simulation.start(seat.address, seat.member, seeds=seeds)] = seat
+    def _start(self, identity: Identity) -> None:
+        seeds = [process.address for process in list(self._identities)[:1]]
+        self._identities[self._simulation.start(identity.address, identity.member, seeds=seeds)] = identity
         self.tally["node started"] += 1
 
     def _up(self) -> list[Process]:
-        return [process for process in self._seats if process.is_up and not process.paused]
+        return [process for process in self._identities if process.is_up and not process.paused]
 
     def _any(self) -> Process:
         return self._simulation.random.choice(self._up())
 
     def _member(self) -> None:
         process, group = self._any(), self._simulation.random.choice(GROUPS)
-        member = self._seats[process].member
-        held = process.node.state.views[group].get(member)
-        if held is not None and held.node_id == process.node.node_id:
+        member = self._identities[process].member
+        record = process.node.state.views[group].get(member)
+        if record is not None and record.node_id == process.node.node_id:
             self._submit(process, Leave(group, member), "member left")
         else:
             self._submit(process, Join(group, member, CAPABILITIES), "member joined")
 
     def _end_node(self) -> None:
         """Terminate a node, cycling through graceful stop, process crash and machine loss."""
-        mortal = [process for process in self._up() if process not in self.steady]
-        if not mortal:
+        candidates = [process for process in self._up() if process not in self.steady]
+        if not candidates:
             return
-        process = self._simulation.random.choice(mortal)
-        seat = self._seats.pop(process)
+        process = self._simulation.random.choice(candidates)
+        identity = self._identities.pop(process)
         self._ends += 1
         match self._ends % 3:
             case 0:
                 self._simulation.stop(process)
                 self.tally["node stopped"] += 1
-                seat = self._new_seat()
+                identity = self._new_identity()
             case 1:
                 self._simulation.crash(process)
                 self.tally["node crashed, started again"] += 1
             case 2:
                 self._simulation.crash(process, silent=True)
                 self.tally["machine lost"] += 1
-                seat = self._new_seat()
-        self._simulation.after(DOWN, self._start, seat)
+                identity = self._new_identity()
+        self._simulation.after(DOWN, self._start, identity)
 
     def _stall(self) -> None:
         process = self._any()
@@ -137,7 +137,7 @@ class Weather:
         self._jobs += 1
         group, up = f"job-{self._jobs}", self._up()
         for process in self._simulation.random.sample(up, min(JOB_MEMBERS, len(up))):
-            join = Join(group, self._seats[process].member, CAPABILITIES, create=True)
+            join = Join(group, self._identities[process].member, CAPABILITIES, create=True)
             self._submit(process, join, "job joined")
         self._simulation.after(JOB, self._end_job, group)
 

@@ -60,10 +60,10 @@ class Cluster(Watcher):
             self.simulation.submit(self.nodes[0], command)
         make_whole(self.simulation)
         profile.disable()
-        done = [each for each in self.outcomes if isinstance(each, Done)]
+        done = [outcome for outcome in self.outcomes if isinstance(outcome, Done)]
         self.outcomes.clear()
         assert len(done) == len(commands)
-        assert all(each.converged for each in done)
+        assert all(outcome.converged for outcome in done)
         calls: int = pstats.Stats(profile).total_calls  # type: ignore[attr-defined]
         return calls
 
@@ -72,14 +72,14 @@ class Cluster(Watcher):
 @pytest.mark.parametrize(
     "command",
     [
-        lambda each: Create(f"g{each}"),
-        lambda each: Join(f"g{each}", "member", NOTHING, create=True),
-        lambda each: Join("g", f"member-{each}", NOTHING, create=True),
+        lambda index: Create(f"g{index}"),
+        lambda index: Join(f"g{index}", "member", NOTHING, create=True),
+        lambda index: Join("g", f"member-{index}", NOTHING, create=True),
     ],
     ids=["create groups", "join groups", "join one group"],
 )
 def test_operation_cost_is_independent_of_batch_size(command: Callable[[int], Create | Join]) -> None:
-    few, many = (Cluster().run([command(each) for each in range(count)]) for count in (FEW, MANY))
+    few, many = (Cluster().run([command(index) for index in range(count)]) for count in (FEW, MANY))
     assert many / MANY <= GROWTH * few / FEW
 
 
@@ -88,8 +88,8 @@ def test_join_cost_is_independent_of_group_count() -> None:
 
     def join_some(name: str) -> int:
         """Sum over many joins, because a single join may coincide with a probe."""
-        return sum(cluster.run([Join(f"{name}-{each}", "a", NOTHING, create=True)]) for each in range(50))
+        return sum(cluster.run([Join(f"{name}-{index}", "a", NOTHING, create=True)]) for index in range(50))
 
     first = join_some("first")
-    cluster.run([Create(f"g{each}") for each in range(MANY)])
+    cluster.run([Create(f"g{index}") for index in range(MANY)])
     assert join_some("last") <= GROWTH * first

@@ -17,9 +17,9 @@ from gossipgroups.protocol.ids import Address
 from gossipgroups.protocol.keys import Key, KeyRing
 from gossipgroups.protocol.wire.codec import unpack_payload
 from gossipgroups.protocol.wire.seal import TaggedSeal, make_seal
-from sims.loopback.figures import Assault, Figure, Life, Skipped
+from sims.loopback.figures import AttackResult, Churn, Figure, Skipped
 from sims.loopback.hostile import measure
-from sims.loopback.hostile.packets import Pen, flood_of
+from sims.loopback.hostile.packets import PacketBuilder, flood_of
 from sims.loopback.hostile.scene import Source
 from sims.loopback.hostile.wire import packet, udp
 from sims.loopback.namespaces import obstacle
@@ -35,12 +35,12 @@ async def attack(*names: str, keyed: bool, prefix: tuple[str, ...] = ()) -> dict
     """Run the attacks and return their results, with the encryption prefix removed from each label."""
     found = await measure.measure_hostile(SMALL, lambda text: None, keyed=keyed, names=names, prefix=prefix)
     label = "with keys: " if keyed else "without keys: "
-    assert list(found) == [label + each for each in ("before", *names, "meanwhile")]
+    assert list(found) == [label + name for name in ("before", *names, "meanwhile")]
     return {name.removeprefix(label): figure for name, figure in found.items()}
 
 
-def assault(figure: Figure) -> Assault:
-    assert isinstance(figure, Assault)
+def assault(figure: Figure) -> AttackResult:
+    assert isinstance(figure, AttackResult)
     return figure
 
 
@@ -66,7 +66,7 @@ def _no_network(monkeypatch: pytest.MonkeyPatch) -> None:
 
 @pytest.fixture
 def _few_kills(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(measure, "CALM_KILLS", 1)
+    monkeypatch.setattr(measure, "BASELINE_KILLS", 1)
 
 
 pytestmark = pytest.mark.usefixtures("_few_kills")
@@ -84,7 +84,7 @@ async def test_unencrypted_cluster_withstands_attacks() -> None:
     assert {"replayed", "for another", "own datagram"} <= replays.refused.keys()
     flood = assault(found["flood, tiny"])
     assert flood.returned == 0 < flood.refused["size"] < flood.sent
-    assert isinstance(life, Life)
+    assert isinstance(life, Churn)
     assert life.kill.count == 4 - (obstacle() is not None)
     assert life.join.count == life.leave.count > 0
     assert life.join.missed == life.leave.missed == life.kill.missed == life.failures == 0
@@ -99,9 +99,9 @@ async def test_unencrypted_cluster_withstands_attacks() -> None:
 @pytest.mark.usefixtures("_no_network")
 async def test_relay_records_traffic_when_namespaces_are_unavailable() -> None:
     found = await attack("misshapen", "forged source", "connections", "replays", keyed=True)
-    misshapen, replays = assault(found["misshapen"]), assault(found["replays"])
-    assert misshapen.sound, misshapen.broken
-    assert misshapen.returned == 0
+    malformed, replays = assault(found["misshapen"]), assault(found["replays"])
+    assert malformed.sound, malformed.broken
+    assert malformed.returned == 0
     assert found["forged source"] == Skipped("pretended")
     connections = assault(found["connections"])
     assert connections.sound, connections.broken
@@ -123,7 +123,7 @@ async def test_node_that_accepts_replays_is_detected(tmp_path: Path) -> None:
     )
     prefix = faulty(tmp_path, patch)
     replays = assault((await attack("replays", keyed=True, prefix=prefix))["replays"])
-    assert any(" accepted " in each for each in replays.broken), replays.broken
+    assert any(" accepted " in message for message in replays.broken), replays.broken
     assert not replays.sound
 
 
@@ -134,7 +134,7 @@ async def test_node_that_amplifies_traffic_is_detected(tmp_path: Path) -> None:
         ("DatagramFilter._needs_proof = lambda *arguments: False", "Outbox.limit = lambda *arguments: None")
     )
     questions = assault((await attack("questions", keyed=False, prefix=faulty(tmp_path, patch)))["questions"])
-    assert any("bytes and got" in each for each in questions.broken), questions.broken
+    assert any("bytes and got" in message for message in questions.broken), questions.broken
 
 
 # Packet builders.
@@ -143,22 +143,22 @@ async def test_node_that_amplifies_traffic_is_detected(tmp_path: Path) -> None:
 def test_malformed_datagrams_are_always_rejected() -> None:
     for key in (None, KEY):
         ring = None if key is None else KeyRing([key])
-        pen, seal = Pen("c", key, random.Random(1)), make_seal("c", ring, bytes)
+        builder, seal = PacketBuilder("c", key, random.Random(1)), make_seal("c", ring, bytes)
         reasons = set()
         for _ in range(300):
             with pytest.raises(BadPacket) as refusal:
-                unpack_payload(seal.open(pen.misshapen(an_id(1)))[1])
+                unpack_payload(seal.open(builder.malformed(an_id(1)))[1])
             reasons.add(refusal.value.reason)
         assert {"size", "version"} < reasons
 
 
 def test_attacker_requests_decode_only_without_encryption() -> None:
     others = [an_id(number) for number in range(5)]
-    plain = Pen("c", None, random.Random(1))
-    keyed, seal = Pen("c", KEY, random.Random(1)), make_seal("c", KeyRing([KEY]), bytes)
+    plain = PacketBuilder("c", None, random.Random(1))
+    keyed, seal = PacketBuilder("c", KEY, random.Random(1)), make_seal("c", KeyRing([KEY]), bytes)
     reasons = set()
     for _ in range(300):
-        for sections in (plain.repair(), plain.question(an_address(1), others, bytes(8))):
+        for sections in (plain.repair(), plain.request(an_address(1), others, bytes(8))):
             datagram = plain.write(an_id(1), sections)
             assert len(datagram) <= DATAGRAM_BYTES
             assert unpack_payload(TaggedSeal("c").open(datagram)[1]) == sections
@@ -169,9 +169,9 @@ def test_attacker_requests_decode_only_without_encryption() -> None:
 
 
 def test_flood_datagrams_have_the_requested_size() -> None:
-    chance = random.Random(1)
+    rng = random.Random(1)
     for size in (24, DATAGRAM_BYTES):
-        assert {len(flood_of(size, KEY, chance)) for _ in range(100)} == {size}
+        assert {len(flood_of(size, KEY, rng)) for _ in range(100)} == {size}
 
 
 def test_raw_packet_carries_the_requested_source_address() -> None:
@@ -193,7 +193,7 @@ def test_source_counts_sent_and_received_traffic() -> None:
 
 
 def test_violated_limit_is_reported_as_a_failure() -> None:
-    figure = Assault(1, 60, 1, 61, {"unproved": 1}, ["10.0.0.1:9 sent 60 bytes and got 61"])
+    figure = AttackResult(1, 60, 1, 61, {"unproved": 1}, ["10.0.0.1:9 sent 60 bytes and got 61"])
     assert not figure.sound
     ((_, value, remark),) = rows({"without keys: questions": figure})
     assert value == "sent 1, 60 bytes  back 1, 61 bytes"

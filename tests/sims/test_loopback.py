@@ -154,8 +154,8 @@ def test_duplicate_and_spurious_callbacks_are_unexpected() -> None:
     ledger = Ledger()
     ledger.expect("joined", "c", ["a"])
     stray = [record("a", "joined", "c"), record("b", "joined", "c"), record("a", "failed", "c")]
-    for each in (record("a", "joined", "c"), *stray):
-        ledger.take(each)
+    for entry in (record("a", "joined", "c"), *stray):
+        ledger.take(entry)
     assert ledger.unexpected == stray
 
 
@@ -192,8 +192,8 @@ def test_only_accusations_against_healthy_nodes_are_false() -> None:
 
 
 def test_quantile_uses_nearest_rank() -> None:
-    values = [float(each) for each in range(101)]
-    assert [quantile(values, share) for share in (0, 0.5, 0.99, 1)] == [0, 50, 99, 100]
+    values = [float(index) for index in range(101)]
+    assert [quantile(values, fraction) for fraction in (0, 0.5, 0.99, 1)] == [0, 50, 99, 100]
     assert quantile([], 0.5) is None
 
 

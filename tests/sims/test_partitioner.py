@@ -10,24 +10,24 @@ import pytest
 import trio
 
 from sims.loopback.progress import Progress
-from sims.partitioner.crew import Member, open_crew, troubles
+from sims.partitioner.crew import Member, open_crew, problems
 from sims.partitioner.measure import churn, failover
 from sims.partitioner.seed import running_seed
 
-CHANCE = 1
+SEED = 1
 
 
 async def test_survivors_take_over_from_a_killed_member() -> None:
     with running_seed() as seed:
-        found = await failover(f"gossip://{seed}?preset=local", 0.05, 2, random.Random(CHANCE), Progress())
-    assert found.troubles == ()
+        found = await failover(f"gossip://{seed}?preset=local", 0.05, 2, random.Random(SEED), Progress())
+    assert found.problems == ()
     assert found.table.rows[0][0] == 2, "runs"
 
 
 async def test_rings_converge_after_churn() -> None:
     with running_seed() as seed:
-        found = await churn(f"gossip://{seed}?preset=local", 0.05, 4, random.Random(CHANCE), Progress())
-    assert found.troubles == ()
+        found = await churn(f"gossip://{seed}?preset=local", 0.05, 4, random.Random(SEED), Progress())
+    assert found.problems == ()
     assert "right" in found.table.rows[0]
 
 
@@ -35,7 +35,7 @@ async def test_unexpected_member_exit_is_reported(capfd: pytest.CaptureFixture[s
     async with open_crew("gossip://127.0.0.1:1?join_timeout=0.2", 0.05) as crew:
         member: Member = await crew.join()
         assert await crew.agree() is not None, "an empty group should agree trivially"
-        assert troubles([member]) == [f"{member.name} exited with status 1"]
+        assert problems([member]) == [f"{member.name} exited with status 1"]
     assert "no answer" in capfd.readouterr().err
 
 
@@ -64,4 +64,4 @@ async def test_unclean_member_shutdown_is_reported(
     async with open_crew("gossip://", 0.05) as crew:
         await crew.stop(await crew.join())
         await crew.gone()
-        assert troubles(crew.all) == found
+        assert problems(crew.all) == found

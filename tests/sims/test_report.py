@@ -53,7 +53,7 @@ def film() -> Film:
 # The recording.
 
 
-def held_at(film: Film, time: int) -> dict[int, tuple[int, str, int, int]]:
+def states_at(film: Film, time: int) -> dict[int, tuple[int, str, int, int]]:
     """Return each running node's state id, peer statuses, member count and convergence flag."""
     conditions = {node: what for at, node, what in film.conditions if at <= time}
     notes = {note[1]: note[2:] for note in film.held if note[0] <= time}
@@ -91,14 +91,14 @@ def test_recording_shows_each_chapter(film: Film) -> None:
         chapter(film, start) for start in ("node-4 stalls", "node-4 resumes", "The network p")
     )
     heal = chapter(film, "The network heals")
-    assert all(note[1][7] == "d" for note in held_at(film, stall).values()), "the crash was not detected"
-    others = {node: note for node, note in held_at(film, refute).items() if node != 3}
+    assert all(note[1][7] == "d" for note in states_at(film, stall).values()), "the crash was not detected"
+    others = {node: note for node, note in states_at(film, refute).items() if node != 3}
     assert all(note[1][3] == "s" for note in others.values()), "all peers should suspect the stalled node"
-    assert all(note[1][3] == "a" for note in held_at(film, part).values()), "the suspicion was not refuted"
+    assert all(note[1][3] == "a" for note in states_at(film, part).values()), "the suspicion was not refuted"
     assert not any(note[3][3] == "d" for note in film.held if note[0] < part), "stall caused a false death"
-    parted = held_at(film, heal)
+    partitioned = states_at(film, heal)
     one, other = (
-        {note for node, note in parted.items() if (node < FIRST_SIDE) is side} for side in (True, False)
+        {note for node, note in partitioned.items() if (node < FIRST_SIDE) is side} for side in (True, False)
     )
     assert len(one) == len(other) == 1, "each side should converge to one state"
     assert one.isdisjoint(other)
@@ -108,19 +108,21 @@ def test_recording_shows_each_chapter(film: Film) -> None:
         if arrives == LOST and part < sent < heal
     ]
     assert lost, "the partition should drop datagrams"
-    at_rest = set(held_at(film, film.end).values())
+    final = set(states_at(film, film.end).values())
     # Eight members joined, one crashed, one left, and a ninth joined.
-    assert {(note[1].replace("a", ""), note[2], note[3]) for note in at_rest} == {("d", 7, 1)}
-    assert len(at_rest) == 1
-    assert len(held_at(film, film.end)) == NODES - 1
+    assert {(note[1].replace("a", ""), note[2], note[3]) for note in final} == {("d", 7, 1)}
+    assert len(final) == 1
+    assert len(states_at(film, film.end)) == NODES - 1
     assert film.told[-1][0] > heal, "no converged event was delivered after healing"
 
 
 def test_recording_tracks_pauses_and_crashes(film: Film) -> None:
-    course = {node: [what for _, each, what in film.conditions if each == node] for node in range(NODES)}
+    course = {
+        node: [what for _, subject, what in film.conditions if subject == node] for node in range(NODES)
+    }
     assert course.pop(3) == ["up", "paused", "up"]
     assert course.pop(7) == ["up", "down"]
-    assert all(each == ["up"] for each in course.values())
+    assert all(states == ["up"] for states in course.values())
 
 
 def test_recording_does_not_affect_the_run(film: Film) -> None:
@@ -169,16 +171,16 @@ def test_find_distinguishes_complete_interrupted_and_absent_runs(
     shutil.copytree(results / "tiny", tmp_path / "broken")
     (tmp_path / "broken" / RUN).rename(tmp_path / "broken" / CASES)
     shutil.copytree(results / "tiny", tmp_path / "whole")
-    whole, missing = find(tmp_path, ["whole", "broken", "absent"])
-    assert [each.experiment.name for each in whole] == ["whole"]
+    complete, missing = find(tmp_path, ["whole", "broken", "absent"])
+    assert [result.experiment.name for result in complete] == ["whole"]
     assert missing == [Missing("broken", "interrupted"), Missing("absent", "not run")]
-    assert [each.command for each in missing] == [
+    assert [result.command for result in missing] == [
         "python -m sims.experiments.broken --resume",
         "python -m sims.experiments.absent",
     ]
-    assert whole[0].command == "python -m sims.experiments.tiny --quick --seed 1"
+    assert complete[0].command == "python -m sims.experiments.tiny --quick --seed 1"
     assert re.fullmatch(
-        r"gossipgroups [^,]+(, commit [\w.-]+)?, CPython \S+, 6 cases, \d+ seconds", whole[0].facts
+        r"gossipgroups [^,]+(, commit [\w.-]+)?, CPython \S+, 6 cases, \d+ seconds", complete[0].facts
     )
 
 
@@ -252,7 +254,9 @@ def test_page_loads_no_external_resources(found: list[Found], film: Film) -> Non
             value = attributes.get(name) or "#"
             assert value.startswith(("data:", "#")), f"<{tag} {name}={value}>"
     policies = [
-        each["content"] for tag, each in read.elements if each.get("http-equiv") == "Content-Security-Policy"
+        attrs["content"]
+        for tag, attrs in read.elements
+        if attrs.get("http-equiv") == "Content-Security-Policy"
     ]
     assert len(policies) == 1
     assert "default-src 'none'" in str(policies[0])
@@ -382,8 +386,8 @@ def player(film: Film, results: Path, tmp_path_factory: pytest.TempPathFactory) 
     folder = tmp_path_factory.mktemp("browser")
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr("sims.report.results.load", lambda name: EXPERIMENT)
-        whole, missing = find(results, ["tiny", "absent"])
-    (folder / "report.html").write_text(page(whole, missing, film), "utf-8")
+        complete, missing = find(results, ["tiny", "absent"])
+    (folder / "report.html").write_text(page(complete, missing, film), "utf-8")
     with chromium(folder / "profile") as browser:
         yield Player(browser, (folder / "report.html").as_uri())
 
@@ -465,10 +469,10 @@ def test_datagrams_move(player: Player, film: Film) -> None:
 
 def shown(film: Film, time: int) -> list[list[str]]:
     """Return the expected state table at `time`."""
-    held = held_at(film, time)
+    states = states_at(film, time)
     conditions = {node: what for at, node, what in film.conditions if at <= time}
     return [
-        [name, conditions[node], *(_cells(*held[node]) if node in held else ["–"] * 6)]
+        [name, conditions[node], *(_cells(*states[node]) if node in states else ["–"] * 6)]
         for node, name in enumerate(film.nodes)
     ]
 
@@ -477,7 +481,7 @@ def _cells(state: int, statuses: str, members: int, settled: int) -> list[str]:
     return [
         str(state),
         str(members),
-        *(str(statuses.count(each)) for each in "asd"),
+        *(str(statuses.count(letter)) for letter in "asd"),
         "yes" if settled else "no",
     ]
 

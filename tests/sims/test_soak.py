@@ -14,7 +14,7 @@ from sims.loopback.progress import Progress
 from sims.soak import real
 from sims.soak.__main__ import main
 from sims.soak.graph import bytes_of, tables_of
-from sims.soak.growth import LEAST, Tolerance, Verdict, judge, series_of
+from sims.soak.growth import MIN_SAMPLES, Tolerance, Verdict, judge, series_of
 from sims.soak.virtual import Plan, Soak
 from tests.support.nodes import Wire
 
@@ -29,9 +29,9 @@ def verdict(samples: list[float], tolerance: Tolerance = TOLERANCE) -> Verdict:
 
 
 def test_growth_is_detected_but_oscillation_is_not() -> None:
-    assert verdict([float(each) for each in range(90)]).grew
-    assert not verdict([100.0 + each % 7 for each in range(90)]).grew
-    assert not verdict([float(each) for each in range(30)] + [30.0] * 60).grew, "warm-up"
+    assert verdict([float(index) for index in range(90)]).grew
+    assert not verdict([100.0 + index % 7 for index in range(90)]).grew
+    assert not verdict([float(index) for index in range(30)] + [30.0] * 60).grew, "warm-up"
     assert not verdict([100.0] * 60 + [105.0] * 30).grew, "tolerated"
     assert verdict([100.0] * 60 + [108.0] * 30).grew
 
@@ -43,13 +43,13 @@ def test_peak_growth_is_detected_with_a_constant_median() -> None:
 
 def test_bounded_collection_may_fill_to_capacity() -> None:
     bounded = Tolerance(0, 0, 0, 0, bound=89)
-    assert not verdict([float(each) for each in range(90)], bounded).grew
-    assert verdict([float(each) for each in range(91)], bounded).grew
+    assert not verdict([float(index) for index in range(90)], bounded).grew
+    assert verdict([float(index) for index in range(91)], bounded).grew
 
 
 def test_too_few_samples_are_rejected() -> None:
     with pytest.raises(ValueError, match="samples"):
-        verdict([1.0] * (LEAST - 1))
+        verdict([1.0] * (MIN_SAMPLES - 1))
 
 
 def test_missing_sample_values_default_to_zero() -> None:
@@ -72,38 +72,38 @@ def test_each_node_collection_is_counted_once() -> None:
 
 def test_virtual_soak_reports_only_the_injected_leak() -> None:
     soak = Soak(SHORT)
-    node = soak.weather.steady[0].node
+    node = soak.workload.steady[0].node
     node.unseen = []  # type: ignore[attr-defined]
     soak.run(lambda: node.unseen.append(len(node.unseen)))  # type: ignore[attr-defined]
     assert len(soak.samples) == SHORT.samples
-    troubles = soak.troubles()
-    assert len(troubles) == 1, "only the injected leak should grow"
-    assert troubles[0].startswith("unseen grew")
+    problems = soak.problems()
+    assert len(problems) == 1, "only the injected leak should grow"
+    assert problems[0].startswith("unseen grew")
     tombstones = [sample["tombstones"] for sample in soak.samples]
-    gone = soak.weather.tally["group deleted"] + soak.weather.tally["machine lost"]
+    gone = soak.workload.tally["group deleted"] + soak.workload.tally["machine lost"]
     assert gone > 0
     assert any(new < old for old, new in pairwise(tombstones)), "tombstones should expire"
     assert "unseen" in {row[0] for row in soak.tables()[0].rows}
-    soak.weather.tally.pop("machine lost")
-    assert "machine lost" in soak.troubles()[-1]
+    soak.workload.tally.pop("machine lost")
+    assert "machine lost" in soak.problems()[-1]
 
 
 def test_virtual_soak_names_a_collection_that_is_never_cleared(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(Convergence, "forget", lambda self, group: None)
     soak = Soak(SHORT)
     soak.run()
-    (trouble,) = soak.troubles()
-    assert trouble.startswith("_convergence._scopes grew")
+    (problem,) = soak.problems()
+    assert problem.startswith("_convergence._scopes grew")
 
 
 @pytest.mark.parametrize(
-    ("hours", "status", "said"), [("0.6", 0, "nothing grew"), ("0.2", 1, "never occurred:")]
+    ("hours", "status", "message"), [("0.6", 0, "nothing grew"), ("0.2", 1, "never occurred:")]
 )
-def test_exit_status_reflects_the_result(hours: str, status: int, said: str) -> None:
+def test_exit_status_reflects_the_result(hours: str, status: int, message: str) -> None:
     arguments = ["virtual", "--hours", hours, "--nodes", "5", "--forget-after", "120", "--seed", "1"]
     result = CliRunner().invoke(main, arguments)
     assert result.exit_code == status, result.output
-    assert said in result.output
+    assert message in result.output
 
 
 def test_virtual_soak_too_short_for_warm_up_is_rejected() -> None:
@@ -118,14 +118,14 @@ async def test_short_real_soak_passes() -> None:
     assert found.changes > 0
     assert [len(samples) for samples in found.samples.values()] == [9] * 5
     # Such a short run is all warm-up, so memory may grow, but every other check must pass.
-    assert [each for each in found.troubles() if " grew: " not in each] == []
+    assert [message for message in found.problems() if " grew: " not in message] == []
     assert all(sample["blocks"] > 0 for samples in found.samples.values() for sample in samples)
     assert [len(table.rows) for table in found.tables()][1] == 5
 
 
-def a_finding(**changes: list[Any]) -> real.Found:
+def make_result(**changes: list[Any]) -> real.Result:
     """Return the results of a passing run, with some series of one process replaced."""
-    found = real.Found(changes=1, cache=[1] * 10)
+    found = real.Result(changes=1, cache=[1] * 10)
     for name in found.samples:
         found.samples[name] = [
             {
@@ -141,13 +141,13 @@ def a_finding(**changes: list[Any]) -> real.Found:
 
 
 def test_stable_results_pass_all_checks() -> None:
-    assert a_finding().troubles() == []
-    assert len(a_finding().tables()[0].rows) == 4 * 5
-    assert a_finding(rss=[None] * 30).troubles() == [], "unavailable metrics should be ignored"
+    assert make_result().problems() == []
+    assert len(make_result().tables()[0].rows) == 4 * 5
+    assert make_result(rss=[None] * 30).problems() == [], "unavailable metrics should be ignored"
 
 
 @pytest.mark.parametrize(
-    ("key", "values", "said"),
+    ("key", "values", "message"),
     [
         ("rss", [40_000 + 100 * number for number in range(30)], "RSS, KiB: node-3 grew"),
         ("blocks", [250_000 + 200 * number for number in range(30)], "allocated blocks: node-3 grew"),
@@ -155,13 +155,13 @@ def test_stable_results_pass_all_checks() -> None:
         ("refused", [0] * 29 + [1], "node-3 rejected 1 datagrams"),
     ],
 )
-def test_real_soak_enforces_each_limit(key: str, values: list[Any], said: str) -> None:
-    (trouble,) = a_finding(**{key: values}).troubles()
-    assert trouble.startswith(said)
+def test_real_soak_enforces_each_limit(key: str, values: list[Any], message: str) -> None:
+    (problem,) = make_result(**{key: values}).problems()
+    assert problem.startswith(message)
 
 
 def test_false_deaths_divergence_and_inactivity_are_reported() -> None:
-    found = a_finding()
+    found = make_result()
     found.changes, found.failures = 0, 2
     found.differences.append("the members of workers differ between nodes")
-    assert [each.split()[0] for each in found.troubles()] == ["no", "2", "the"]
+    assert [message.split()[0] for message in found.problems()] == ["no", "2", "the"]

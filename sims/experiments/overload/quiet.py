@@ -4,7 +4,7 @@ A cluster is quiet from the first of `HOLD` consecutive seconds in which:
 
 - all nodes consider each other alive, and all state has converged;
 - there are no suspicions, deaths or refutations;
-- traffic is at most `LOUDEST` times the idle rate.
+- traffic is at most `MAX_TRAFFIC_RATIO` times the idle rate.
 """
 
 from __future__ import annotations
@@ -16,7 +16,7 @@ from gossipgroups.events import Event, NodeFailed, NodeSuspected
 from gossipgroups.protocol.convergence.operations import Outcome
 from sims.engine import Process, Simulation, Watcher
 
-LOUDEST = 1.2
+MAX_TRAFFIC_RATIO = 1.2
 HOLD = 5
 DATAGRAMS_EACH = 2.0
 """Datagrams that an idle node sends per probe period: one ping and one ack."""
@@ -40,13 +40,13 @@ class Second:
     settled: bool
     """Whether no node is suspected and everything has converged."""
 
-    def is_calm(self, idle: float) -> bool:
+    def is_quiet(self, idle: float) -> bool:
         """Return whether this second is quiet, given an idle rate of `idle` datagrams per second."""
         accused = self.suspicions + self.deaths + self.refutations
-        return not accused and not self.blind and self.settled and self.sent <= LOUDEST * idle
+        return not accused and not self.blind and self.settled and self.sent <= MAX_TRAFFIC_RATIO * idle
 
 
-class Loudness(Watcher):
+class Sampler(Watcher):
     """Samples a cluster every second. No node crashes, so all suspicions and deaths are false."""
 
     def __init__(self) -> None:
@@ -58,14 +58,14 @@ class Loudness(Watcher):
 
     def began(self, simulation: Simulation) -> None:
         self._simulation = simulation
-        simulation.after(1.0, self._look)
+        simulation.after(1.0, self._sample)
 
     def called(self, process: Process, events: Sequence[Event], outcomes: Sequence[Outcome]) -> None:
-        for each in events:
-            self._suspicions += isinstance(each, NodeSuspected)
-            self._deaths += isinstance(each, NodeFailed)
+        for event in events:
+            self._suspicions += isinstance(event, NodeSuspected)
+            self._deaths += isinstance(event, NodeFailed)
 
-    def _look(self) -> None:
+    def _sample(self) -> None:
         simulation = self._simulation
         nodes = [process.node for process in simulation.processes.values()]
         scores = [node._prober.awareness.score for node in nodes]
@@ -85,13 +85,13 @@ class Loudness(Watcher):
         )
         self._suspicions = self._deaths = 0
         self._refutations, self._sent = refutations, simulation.sent
-        simulation.after(1.0, self._look)
+        simulation.after(1.0, self._sample)
 
 
 def quiet_since(seconds: Sequence[Second], idle: float) -> int | None:
     """Return the index where the trailing quiet period starts, or `None` if it is shorter than `HOLD`."""
     start = len(seconds)
-    while start and seconds[start - 1].is_calm(idle):
+    while start and seconds[start - 1].is_quiet(idle):
         start -= 1
     return start if len(seconds) - start >= HOLD else None
 
@@ -99,8 +99,8 @@ def quiet_since(seconds: Sequence[Second], idle: float) -> int | None:
 def first_quiet(seconds: Sequence[Second], idle: float) -> int | None:
     """Return the index of the first run of `HOLD` quiet seconds."""
     run = 0
-    for place, each in enumerate(seconds):
-        run = run + 1 if each.is_calm(idle) else 0
+    for index, sample in enumerate(seconds):
+        run = run + 1 if sample.is_quiet(idle) else 0
         if run == HOLD:
-            return place + 1 - HOLD
+            return index + 1 - HOLD
     return None

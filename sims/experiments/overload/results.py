@@ -46,7 +46,7 @@ def tables(rows: Sequence[Row]) -> Sequence[Table]:
                 *("suspicions per node", "deaths per node", "refutations per node"),
                 "worst mean score",
             ),
-            tuple(_loudness(kind, some) for kind, some in grouped(rows, *KINDS).items()),
+            tuple(_traffic(kind, subset) for kind, subset in grouped(rows, *KINDS).items()),
             "Cluster-wide datagrams per second, maximum over all runs. Suspicions and deaths are counted "
             "at each observer and refutations at the refuting node, averaged over the runs. During its "
             "storms, memberlist sent 1,000 to 3,400 datagrams per second indefinitely with 256 nodes.",
@@ -56,20 +56,20 @@ def tables(rows: Sequence[Row]) -> Sequence[Table]:
 
 def _ending(kind: tuple[Cell, ...], runs: dict[tuple[Cell, ...], list[Row]]) -> tuple[Cell, ...]:
     config, nodes = Config.lan(), int(str(kind[1]))
-    endings = [some[0] for some in runs.values()]
+    endings = [subset[0] for subset in runs.values()]
     quiet, trusted = numbers(endings, "quiet_s"), numbers(endings, "trusted_s")
     return (
         *_named(kind),
         f"{len(quiet)} of {len(endings)}",
-        *(quantile(quiet, share) for share in (0.5, 1)),
+        *(quantile(quiet, fraction) for fraction in (0.5, 1)),
         quiet_bound(config, nodes),
         int(sum(numbers(endings, "relapses"))),
-        *(quantile(trusted, share) for share in (0.5, 1)),
+        *(quantile(trusted, fraction) for fraction in (0.5, 1)),
         trust_bound(config, nodes),
     )
 
 
-def _loudness(kind: tuple[Cell, ...], rows: Sequence[Row]) -> tuple[Cell, ...]:
+def _traffic(kind: tuple[Cell, ...], rows: Sequence[Row]) -> tuple[Cell, ...]:
     runs, nodes = len(grouped(rows, "seed")), float(str(kind[1]))
     totals = [
         sum(number(row, name) * number(row, "lasted_s") for row in rows) / runs / nodes
@@ -89,8 +89,8 @@ def _loudness(kind: tuple[Cell, ...], rows: Sequence[Row]) -> tuple[Cell, ...]:
 
 def _named(kind: tuple[Cell, ...]) -> tuple[Cell, ...]:
     *names, supply = kind
-    share = float(str(supply))
-    return (*names, f"× {share:g}" if share >= 1 else f"1/{1 / share:.0f}")
+    fraction = float(str(supply))
+    return (*names, f"× {fraction:g}" if fraction >= 1 else f"1/{1 / fraction:.0f}")
 
 
 def plot(rows: Sequence[Row], figure: Figure) -> None:
@@ -99,12 +99,12 @@ def plot(rows: Sequence[Row], figure: Figure) -> None:
     panels = {("start", "all"): 0, ("run", "all"): 1, ("run", "quarter"): 2}
     axes = figure.subplots(2, len(panels), sharex="col", squeeze=False)
     for (scenario, starved), column in panels.items():
-        some = [
+        subset = [
             row
             for row in rows
             if (row["scenario"], row["starved"], row["nodes"]) == (scenario, starved, shown)
         ]
-        _panel(axes[0][column], axes[1][column], some)
+        _panel(axes[0][column], axes[1][column], subset)
         who = "all" if starved == "all" else "a quarter"
         axes[0][column].set_title(
             f"{'start of' if scenario == 'start' else 'running'} {shown:.0f}, {who} starved"
@@ -114,18 +114,18 @@ def plot(rows: Sequence[Row], figure: Figure) -> None:
 
 
 def _panel(above: Axes, below: Axes, rows: Sequence[Row]) -> None:
-    colours = {supply: f"C{place}" for place, supply in enumerate(grouped(rows, "supply"))}
-    for (machines, supply), some in grouped(rows, "machines", "supply").items():
-        first = next(iter(grouped(some, "seed").values()))
+    colours = {supply: f"C{index}" for index, supply in enumerate(grouped(rows, "supply"))}
+    for (machines, supply), subset in grouped(rows, "machines", "supply").items():
+        first = next(iter(grouped(subset, "seed").values()))
         style = "-" if machines == "own" else "--"
         at, colour = numbers(first, "at_s"), colours[(supply,)]
         label = f"{_named((supply,))[0]}, {machines}"
-        above.plot(at, [max(1.0, each) for each in numbers(first, "datagrams")], style, c=colour, label=label)
+        above.plot(at, [max(1.0, rate) for rate in numbers(first, "datagrams")], style, c=colour, label=label)
         below.plot(at, numbers(first, "awareness"), style, c=colour)
     above.set_yscale("log")
     if rows:
         above.axhline(number(rows[0], "idle"), color="grey", linewidth=0.6)
         above.legend(fontsize="xx-small", ncols=2)
-    for each in (above, below):
-        each.axvline(0, color="grey", linewidth=0.6)
+    for ax in (above, below):
+        ax.axvline(0, color="grey", linewidth=0.6)
     below.set(xlabel="seconds from the release", ylim=(0, None))

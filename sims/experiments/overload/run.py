@@ -15,12 +15,14 @@ from gossipgroups.protocol.convergence.tracker import LONGEST_RETRY
 from sims.engine import Cost, Process, address_of
 from sims.experiments.experiment import Row
 from sims.experiments.overload.machines import CrowdedSimulation, Machine
-from sims.experiments.overload.quiet import DATAGRAMS_EACH, Loudness, Second, first_quiet, quiet_since
+from sims.experiments.overload.quiet import DATAGRAMS_EACH, Sampler, Second, first_quiet, quiet_since
 
 COST = Cost(turn=0.0002, received=0.00002, sent=0.00002)
-"""As measured on a real coordinator with a real socket, two cores, Python 3.11: 160 to 230 µs for a turn with
-one ping and its ack, 15 to 20 µs for each further ping of the same turn, as much for each further ack. An
-idle node has 3.2 turns, 2 datagrams in and 2 out a second: 0.72 ms, where docs/performance.md has 0.80 ms."""
+"""CPU cost measured on a real coordinator and socket, with two cores and Python 3.11.
+
+A turn with one ping and its ack takes 160 to 230 µs, plus 15 to 20 µs per additional ping or ack. An idle
+node runs 3.2 turns per second, with 2 datagrams in and 2 out: 0.72 ms in this model, versus 0.80 ms measured.
+"""
 IDLE_NEED = 3.2 * COST.turn + 2 * COST.received + 2 * COST.sent
 """CPU seconds that an idle node needs per probe period."""
 PROCESSORS = 2
@@ -76,8 +78,8 @@ class Cluster:
     """The nodes of a case, on their machines."""
 
     def __init__(self, case: Case) -> None:
-        self.loudness = Loudness()
-        self.simulation = CrowdedSimulation(case.seed, Config.lan(), cost=COST, watchers=[self.loudness])
+        self.sampler = Sampler()
+        self.simulation = CrowdedSimulation(case.seed, Config.lan(), cost=COST, watchers=[self.sampler])
         self.idle = case.nodes * DATAGRAMS_EACH / self.simulation.config.probe_period
         self._case = case
         self._count = case.nodes if case.starved == "all" else case.nodes // 4
@@ -89,9 +91,9 @@ class Cluster:
 
     def start(self) -> None:
         """Start all nodes simultaneously, with the first as the seed."""
-        for place in range(self._case.nodes):
-            process = self.simulation.start(address_of(place), seeds=[address_of(0)] if place else [])
-            self._place(process, place)
+        for index in range(self._case.nodes):
+            process = self.simulation.start(address_of(index), seeds=[address_of(0)] if index else [])
+            self._place(process, index)
 
     def starve(self) -> None:
         """Throttle the machines selected for starvation."""
@@ -105,9 +107,9 @@ class Cluster:
         for machine in self._starving:
             self.simulation.set_speed(machine, 1.0)
 
-    def _place(self, process: Process, place: int) -> None:
+    def _place(self, process: Process, index: int) -> None:
         # The seed, at index 0, is never in the starved quarter.
-        number = place - (self._case.nodes - self._count)
+        number = index - (self._case.nodes - self._count)
         if number >= 0:
             self.simulation.place(process, self._starving[number % len(self._starving)])
         elif self._case.machines == "shared":
@@ -117,7 +119,7 @@ class Cluster:
 def run(case: Case) -> Sequence[Row]:
     """Run one overload until recovery or timeout, and return a row for every `BIN` seconds."""
     cluster = Cluster(case)
-    simulation, seconds = cluster.simulation, cluster.loudness.seconds
+    simulation, seconds = cluster.simulation, cluster.sampler.seconds
     if case.scenario == "start":
         cluster.starve()
         cluster.start()
@@ -145,32 +147,32 @@ def _over(seconds: Sequence[Second], idle: float) -> bool:
 
 
 def _rows(case: Case, seconds: Sequence[Second], released: float, idle: float) -> list[Row]:
-    after = [each for each in seconds if each.until > released]
+    after = [sample for sample in seconds if sample.until > released]
     quiet, trusted = first_quiet(after, idle), None
     if after and not after[-1].worst:
-        trusted = next(place for place in range(len(after), 0, -1) if place == 1 or after[place - 2].worst)
+        trusted = next(index for index in range(len(after), 0, -1) if index == 1 or after[index - 2].worst)
     outcome = {
         "quiet_s": quiet,
         "trusted_s": trusted,
-        "relapses": None if quiet is None else sum(not each.is_calm(idle) for each in after[quiet:]),
+        "relapses": None if quiet is None else sum(not sample.is_quiet(idle) for sample in after[quiet:]),
         "idle": idle,
     }
     rows: list[Row] = []
     for first in range(0, len(seconds), BIN):
-        some = seconds[first : first + BIN]
+        subset = seconds[first : first + BIN]
         rows.append(
             {
                 **asdict(case),
                 **outcome,
-                "at_s": round(some[-1].until - released),
-                "lasted_s": len(some),
-                "datagrams": sum(each.sent for each in some) / len(some),
-                "suspicions": sum(each.suspicions for each in some) / len(some),
-                "deaths": sum(each.deaths for each in some) / len(some),
-                "refutations": sum(each.refutations for each in some) / len(some),
-                "awareness": some[-1].awareness,
-                "worst": some[-1].worst,
-                "blind": some[-1].blind,
+                "at_s": round(subset[-1].until - released),
+                "lasted_s": len(subset),
+                "datagrams": sum(sample.sent for sample in subset) / len(subset),
+                "suspicions": sum(sample.suspicions for sample in subset) / len(subset),
+                "deaths": sum(sample.deaths for sample in subset) / len(subset),
+                "refutations": sum(sample.refutations for sample in subset) / len(subset),
+                "awareness": subset[-1].awareness,
+                "worst": subset[-1].worst,
+                "blind": subset[-1].blind,
             }
         )
     return rows

@@ -79,11 +79,11 @@ def kill(run: Run) -> None:
 def flip(run: Run) -> None:
     """Alternately block and restore inbound traffic for 20 s."""
     simulation = run.simulation
-    deaf = CLEAR.but(loss=1.0)
+    blackhole = CLEAR.but(loss=1.0)
     hosts = [process.host for process in run.faulty]
 
     def close() -> None:
-        simulation.medium.ingress.update(dict.fromkeys(hosts, deaf))
+        simulation.medium.ingress.update(dict.fromkeys(hosts, blackhole))
         simulation.after(FLIP, open_again)
 
     def open_again() -> None:
@@ -144,11 +144,11 @@ def _start(case: Case) -> Run:
     simulation.advance(HEAD_START)
     membership.restart()
     spread = SPREADS.get(case.scenario, 0.0)
-    for wait, place in sorted((simulation.random.random() * spread, place) for place in range(1, case.nodes)):
+    for wait, index in sorted((simulation.random.random() * spread, index) for index in range(1, case.nodes)):
         simulation.advance_to(HEAD_START + wait)
-        processes.append(simulation.start(address_of(place), seeds=(address_of(0),)))
+        processes.append(simulation.start(address_of(index), seeds=(address_of(0),)))
     simulation.advance_until(
-        lambda: all(each.size == case.nodes for each in membership.of()), within=BOOT_LIMIT, every=1.0
+        lambda: all(history.size == case.nodes for history in membership.of()), within=BOOT_LIMIT, every=1.0
     )
     return Run(case, simulation, membership, removals, traffic, processes)
 
@@ -158,9 +158,17 @@ def _started(run: Run) -> Iterator[Figure]:
     simulation, membership = run.simulation, run.membership
     simulation.advance_to(max(simulation.now, HEAD_START + SPREADS[run.case.scenario]) + AFTER_START)
     sights = list(membership.of())
-    complete = all(each.size == run.case.nodes for each in sights)
-    yield "all see all, s", None, max(each.changed_at for each in sights) - HEAD_START if complete else None
-    yield "all settled, s", None, max(each.settled_at for each in sights) - HEAD_START if complete else None
+    complete = all(history.size == run.case.nodes for history in sights)
+    yield (
+        "all see all, s",
+        None,
+        max(history.changed_at for history in sights) - HEAD_START if complete else None,
+    )
+    yield (
+        "all settled, s",
+        None,
+        max(history.settled_at for history in sights) - HEAD_START if complete else None,
+    )
     yield "removals", None, len(run.removals.removals)
     yield from _views(run, frozenset())
     yield from _rates(run, HEAD_START, frozenset())
@@ -186,7 +194,7 @@ def _fault(run: Run) -> Iterator[Figure]:
     yield "first removal, s", None, gone[0].time - began if gone else None
     yield "all ten known to all, s", None, max(first.values()) - began if known_by_all else None
     yield "removals of each faulty", None, len(gone) / len(healthy) / len(faulty)
-    yield "held live at the end", None, _held_live(run, healthy, faulty)
+    yield "held live at the end", None, _considered_live(run, healthy, faulty)
     yield "suspicions of healthy", None, len(between(removals.suspicions, healthy, healthy))
     yield "false removals", None, len(between(removals.removals, healthy, healthy))
     yield "removals of healthy by faulty", None, len(between(removals.removals, faulty, healthy))
@@ -203,7 +211,7 @@ def _first_of_each(notices: list[Notice]) -> dict[tuple[Address, Address], float
     return first
 
 
-def _held_live(run: Run, healthy: set[Address], faulty: set[Address]) -> float:
+def _considered_live(run: Run, healthy: set[Address], faulty: set[Address]) -> float:
     """Return the fraction of faulty nodes that healthy nodes consider live."""
     live = sum(
         register.status.live
@@ -217,12 +225,12 @@ def _held_live(run: Run, healthy: set[Address], faulty: set[Address]) -> float:
 
 def _views(run: Run, faulty: set[Address] | frozenset[Address]) -> Iterator[Figure]:
     membership = run.membership
-    everybody = set(membership.sights)
+    all_nodes = set(membership.sights)
     yield "sizes shown", None, membership.sizes(faulty)
     yield "sizes logged", None, membership.logged(faulty)
     yield "settled views", None, membership.settled(faulty)
-    yield "settled views at the faulty", None, membership.settled(everybody - faulty)
-    yield "told unsettled", None, sum(each.unconverged for each in membership.of(faulty))
+    yield "settled views at the faulty", None, membership.settled(all_nodes - faulty)
+    yield "told unsettled", None, sum(history.unconverged for history in membership.of(faulty))
 
 
 def _rates(run: Run, since: float, faulty: set[Address] | frozenset[Address]) -> Iterator[Figure]:

@@ -28,12 +28,12 @@ def tables(rows: Sequence[Row]) -> Sequence[Table]:
             tuple(
                 (
                     *_named(kind),
-                    len(some),
-                    *_quantiles(some, "last_s"),
-                    quantile([_over_least(row) for row in some if row["last_s"] is not None], 0.5),
-                    *_sums(some, "missed", "unconverged"),
+                    len(subset),
+                    *_quantiles(subset, "last_s"),
+                    quantile([_over_least(row) for row in subset if row["last_s"] is not None], 0.5),
+                    *_sums(subset, "missed", "unconverged"),
                 )
-                for kind, some in _of(rows, "change").items()
+                for kind, subset in _of(rows, "change").items()
             ),
             "The lower bound is the earliest time at which the last node can know that all others have the "
             "change: 0.25 to 0.33 s, depending on its origin. Missed and unconverged count individual "
@@ -50,13 +50,13 @@ def tables(rows: Sequence[Row]) -> Sequence[Table]:
                     *kind[:2],
                     CRASHED[what],
                     *_named(kind)[2:],
-                    len(some),
-                    quantile(numbers(some, "first_s"), 0.5),
-                    *_quantiles(some, "last_s"),
-                    *_sums(some, "missed", "unconverged"),
+                    len(subset),
+                    quantile(numbers(subset, "first_s"), 0.5),
+                    *_quantiles(subset, "last_s"),
+                    *_sums(subset, "missed", "unconverged"),
                 )
                 for what in CRASHED
-                for kind, some in _of(rows, what).items()
+                for kind, subset in _of(rows, what).items()
             ),
         ),
         Table(
@@ -73,7 +73,7 @@ def tables(rows: Sequence[Row]) -> Sequence[Table]:
                 ),
                 *("reported late, %", "convergence, s: p50", "max", "false leaves"),
             ),
-            tuple(_cut(kind, some) for kind, some in _of(rows, "cut", "seconds").items()),
+            tuple(_cut(kind, subset) for kind, subset in _of(rows, "cut", "seconds").items()),
             "Reported: the percentage of expected leaves delivered before healing, outside and inside the "
             "isolated region, and the worst time to deliver all of them. Late: delivered after healing. "
             "Convergence: from healing until all nodes are alive and all events are delivered. False "
@@ -87,9 +87,9 @@ def tables(rows: Sequence[Row]) -> Sequence[Table]:
                 *("datagrams/s per node", "across, %", "bytes/s per node", "across, % "),
             ),
             tuple(
-                (*kind[:2], between, *_rest(kind, some))
+                (*kind[:2], between, *_rest(kind, subset))
                 for what in ("rest", "spikes")
-                for kind, some in _of(rows, what).items()
+                for kind, subset in _of(rows, what).items()
                 for between in ("high jitter" if what == "spikes" else f"{_named(kind)[2]} lost",)
             ),
             "Suspicions and deaths count once per node and incarnation, and are all false because no node "
@@ -112,7 +112,7 @@ def _named(kind: tuple[Cell, ...]) -> tuple[Cell, ...]:
 
 def _quantiles(rows: Sequence[Row], column: str) -> tuple[float | None, ...]:
     seconds = numbers(rows, column)
-    return tuple(quantile(seconds, share) for share in SHARES)
+    return tuple(quantile(seconds, fraction) for fraction in SHARES)
 
 
 def _sums(rows: Sequence[Row], *columns: str) -> tuple[int, ...]:
@@ -127,8 +127,8 @@ def _cut(kind: tuple[Cell, ...], rows: Sequence[Row]) -> tuple[Cell, ...]:
     return (
         *_named(kind),
         len(rows),
-        *_told(rows, "others_told"),
-        *_told(rows, "one_told"),
+        *_reported(rows, "others_told"),
+        *_reported(rows, "one_told"),
         100 * fmean(numbers(rows, "late")),
         quantile(numbers(rows, "whole_s"), 0.5),
         _longest(rows, "whole_s"),
@@ -136,7 +136,7 @@ def _cut(kind: tuple[Cell, ...], rows: Sequence[Row]) -> tuple[Cell, ...]:
     )
 
 
-def _told(rows: Sequence[Row], column: str) -> tuple[float, float | None]:
+def _reported(rows: Sequence[Row], column: str) -> tuple[float, float | None]:
     return 100 * fmean(numbers(rows, column)), _longest(rows, f"{column}_s")
 
 
@@ -160,16 +160,18 @@ def _rest(kind: tuple[Cell, ...], rows: Sequence[Row]) -> tuple[Cell, ...]:
 def plot(rows: Sequence[Row], figure: Figure) -> None:
     """Plot the cumulative distribution of callback latency for changes and crashes."""
     axes = figure.subplots(1, 3, sharey=True)
-    for each, what in zip(axes, ("change", *CRASHED), strict=True):
-        for (preset, nodes, loss), some in _of(rows, what).items():
-            seconds = sorted(numbers(some, "last_s"))
-            shares = [(place + 1) / len(some) for place in range(len(seconds))]
-            colour = f"C{('lan', 'wan').index(str(preset)) * 2 + (number(some[0], 'nodes') > 100)}"
+    for ax, what in zip(axes, ("change", *CRASHED), strict=True):
+        for (preset, nodes, loss), subset in _of(rows, what).items():
+            seconds = sorted(numbers(subset, "last_s"))
+            fractions = [(index + 1) / len(subset) for index in range(len(seconds))]
+            colour = f"C{('lan', 'wan').index(str(preset)) * 2 + (number(subset[0], 'nodes') > 100)}"
             style = {0.0: "-", 0.01: "--"}.get(float(str(loss)), ":")
-            each.step(seconds, shares, style, color=colour, label=f"{preset} {nodes}, {float(str(loss)):.0%}")
-        each.set(
+            ax.step(
+                seconds, fractions, style, color=colour, label=f"{preset} {nodes}, {float(str(loss)):.0%}"
+            )
+        ax.set(
             title=CRASHED.get(what, "joins and leaves"), xlabel="seconds to the last callback", xscale="log"
         )
-        each.grid(alpha=0.3)
+        ax.grid(alpha=0.3)
     axes[0].set_ylabel("share")
     axes[0].legend(fontsize="xx-small")

@@ -23,9 +23,9 @@ from sims.measures.leaves import Leaves
 from sims.tables import Cell
 
 GROUP = "all"
-CHANGE_LIMIT, WHOLE_LIMIT = 60.0, 300.0
+CHANGE_LIMIT, CONVERGENCE_LIMIT = 60.0, 300.0
 """Timeouts in seconds for reporting a change and for converging after a partition."""
-CALM_PERIODS, LIMIT_PERIODS = 10.0, 120.0
+IDLE_PERIODS, LIMIT_PERIODS = 10.0, 120.0
 """Mean delay before a crash, and the timeout for reporting it, in probe periods."""
 CUT, LONG_CUT = 60.0, 180.0
 """Seconds that a region is cut off."""
@@ -161,7 +161,7 @@ def crashes(run: Run, *, silent: bool) -> Iterator[Row]:
     """Crash nodes sequentially, replacing each once its crash is detected."""
     simulation, period = run.simulation, run.simulation.config.probe_period
     for _ in range(run.case.crashes):
-        simulation.advance(period * CALM_PERIODS * simulation.random.uniform(0.5, 1.5))
+        simulation.advance(period * IDLE_PERIODS * simulation.random.uniform(0.5, 1.5))
         # Spare the first node, which is the seed.
         victim = run.processes.pop(simulation.random.randrange(1, len(run.processes)))
         yield follow_crash(
@@ -198,18 +198,18 @@ def _cut(run: Run, region: str, seconds: float) -> Row:
     simulation.medium.mend()
     simulation.did("heal")
     healed = simulation.now
-    whole = simulation.advance_until(lambda: is_whole(run.processes), WHOLE_LIMIT)
-    owed = len(one) * len(others)
-    told = len(_times(leaves, one, others)) + len(_times(leaves, others, one))
+    converged = simulation.advance_until(lambda: is_whole(run.processes), CONVERGENCE_LIMIT)
+    expected = len(one) * len(others)
+    reported = len(_times(leaves, one, others)) + len(_times(leaves, others, one))
     return {
         "seconds": seconds,
-        "one_told": len(at_one) / owed,
-        "one_told_s": max(at_one) - cut if len(at_one) == owed else None,
-        "others_told": len(at_others) / owed,
-        "others_told_s": max(at_others) - cut if len(at_others) == owed else None,
-        "late": (told - len(at_one) - len(at_others)) / (2 * owed),
+        "one_told": len(at_one) / expected,
+        "one_told_s": max(at_one) - cut if len(at_one) == expected else None,
+        "others_told": len(at_others) / expected,
+        "others_told_s": max(at_others) - cut if len(at_others) == expected else None,
+        "late": (reported - len(at_one) - len(at_others)) / (2 * expected),
         "inside": len(_times(leaves, one, one)) + len(_times(leaves, others, others)),
-        "whole_s": simulation.now - healed if whole else None,
+        "whole_s": simulation.now - healed if converged else None,
     }
 
 

@@ -34,9 +34,9 @@ SPIKE_EVERY, SPIKE = 30.0, 5.0
 """Period and duration of jitter spikes, in seconds."""
 
 
-def region_of(place: int) -> str:
+def region_of(index: int) -> str:
     """Return the region of a host index."""
-    return REGIONS[place % len(REGIONS)]
+    return REGIONS[index % len(REGIONS)]
 
 
 def one_way(source: str, target: str) -> float:
@@ -60,31 +60,33 @@ class World:
     def __init__(self, simulation: Simulation, places: int) -> None:
         self._simulation = simulation
         self._loss = 0.0
-        self.region_of = {host_of(place): region_of(place) for place in range(places)}
+        self.region_of = {host_of(index): region_of(index) for index in range(places)}
         """The region of each host."""
         simulation.medium.line = Line(latency=INSIDE)
-        self._lay()
+        self._configure_links()
 
-    def lose(self, share: float) -> None:
+    def lose(self, fraction: float) -> None:
         """Set the loss rate between regions."""
-        self._loss = share
-        self._lay()
+        self._loss = fraction
+        self._configure_links()
 
     def spike(self) -> None:
         """Start periodic jitter spikes, each on the links of one random region."""
-        self._lay(shaken=self._simulation.random.choice(REGIONS))
-        self._simulation.after(SPIKE, self._lay)
+        self._configure_links(spiking=self._simulation.random.choice(REGIONS))
+        self._simulation.after(SPIKE, self._configure_links)
         self._simulation.after(SPIKE_EVERY, self.spike)
 
     def cut_off(self, region: str) -> None:
         """Isolate a region until `Medium.mend` is called."""
-        self._simulation.medium.partition([host for host, its in self.region_of.items() if its == region])
+        self._simulation.medium.partition(
+            [host for host, host_region in self.region_of.items() if host_region == region]
+        )
 
-    def _lay(self, shaken: str | None = None) -> None:
+    def _configure_links(self, spiking: str | None = None) -> None:
         lines = {
             (source, target): Line(
                 latency=LogNormal(
-                    one_way(source, target), SPIKE_JITTER if shaken in (source, target) else JITTER
+                    one_way(source, target), SPIKE_JITTER if spiking in (source, target) else JITTER
                 ),
                 loss=self._loss,
             )

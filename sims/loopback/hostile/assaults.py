@@ -16,19 +16,19 @@ import trio
 
 from gossipgroups.protocol.ids import ANYBODY, NODE_ID_BYTES, Address, NodeId
 from gossipgroups.protocol.wire.messages import COOKIE_BYTES
-from sims.loopback.cluster import BOOT
-from sims.loopback.figures import Assault
+from sims.loopback.cluster import WORKER_TIMEOUT
+from sims.loopback.figures import AttackResult
 from sims.loopback.group import NAMES
-from sims.loopback.hostile.churn import FLOODED, Life
+from sims.loopback.hostile.churn import FLOODED, Churn
 from sims.loopback.hostile.packets import flood_of
-from sims.loopback.hostile.scene import PATIENCE, Refused, Scene, Source
+from sims.loopback.hostile.scene import REPLY_TIMEOUT, Refused, Scene, Source
 
-BEAT = 0.02
+BURST_INTERVAL = 0.02
 """Seconds between bursts."""
-DIFFERENT = 512
+DISTINCT_DATAGRAMS = 512
 """Number of distinct flood datagrams, which are sent repeatedly."""
 TINY = 24
-MANNERS = (b"", b"GET / HTTP/1.1\r\n\r\n", None)
+TCP_PAYLOADS = (b"", b"GET / HTTP/1.1\r\n\r\n", None)
 """Payloads for the attacker's TCP connections; `None` closes the connection immediately."""
 SOURCES = 4
 """Number of source addresses that the attacker uses."""
@@ -38,30 +38,30 @@ Attack = Callable[[], None]
 
 
 async def assault(
-    scene: Scene, life: Life, attack: Attack, seconds: float, *, flood: bool = False
-) -> Assault:
+    scene: Scene, churn: Churn, attack: Attack, seconds: float, *, flood: bool = False
+) -> AttackResult:
     """Run an attack while members join and leave, killing one process in the second half."""
-    victim = scene.chance.choice([name for name in NAMES if name != FLOODED])
+    victim = scene.rng.choice([name for name in NAMES if name != FLOODED])
     broken: list[str] = []
     refused: Counter[str] = Counter()
     for killed in (None, victim):
         scene.sent.clear()
         before = await scene.refused()
-        async with life.going_on(killed) as back:
+        async with churn.running(killed) as back:
             until = time.monotonic() + seconds / 2
             while time.monotonic() < until or not back.is_set():
                 attack()
-                await trio.sleep(BEAT)
-        await trio.sleep(PATIENCE)
+                await trio.sleep(BURST_INTERVAL)
+        await trio.sleep(REPLY_TIMEOUT)
         after = await scene.refused()
         if killed is not None:
             before[killed] = Counter()
-        each = {name: after[name] - before[name] for name in NAMES}
-        refused += sum(each.values(), Counter())
+        rejected = {name: after[name] - before[name] for name in NAMES}
+        refused += sum(rejected.values(), Counter())
         if not flood:
             broken += [
                 f"{name} was sent {scene.sent[name]} datagrams but rejected {scene.sent[name] - missing}"
-                for name, missing in unrefused(scene, each, killed).items()
+                for name, missing in unrefused(scene, rejected, killed).items()
             ]
     return tally(scene, list(scene.sources), refused, broken)
 
@@ -79,7 +79,7 @@ def unrefused(scene: Scene, refused: Refused, killed: str | None) -> Counter[str
 
 def tally(
     scene: Scene, sources: list[Source], refused: Counter[str], broken: list[str], *, answers: bool = False
-) -> Assault:
+) -> AttackResult:
     """Close the sources and return their traffic totals.
 
     With `answers`, even an encrypted cluster may reply, with at most as many bytes as it was sent.
@@ -91,7 +91,7 @@ def tally(
             broken.append(f"{source.address} sent {source.sent_bytes} bytes and got {source.returned_bytes}")
         source.close()
         scene.sources.remove(source)
-    return Assault(
+    return AttackResult(
         sent=sum(source.sent for source in sources),
         sent_bytes=sum(source.sent_bytes for source in sources),
         returned=sum(source.returned for source in sources),
@@ -101,89 +101,91 @@ def tally(
     )
 
 
-def flooding(scene: Scene, size: int) -> Attack:
+def flood_attack(scene: Scene, size: int) -> Attack:
     """Return an attack that floods one node with fixed-size garbage."""
-    source = scene.stranger()
-    datagrams = [flood_of(size, scene.key, scene.chance) for _ in range(DIFFERENT)]
-    count = max(1, int(scene.options.rate * BEAT))
-    begun, sent = time.monotonic(), 0
+    source = scene.attacker()
+    datagrams = [flood_of(size, scene.key, scene.rng) for _ in range(DISTINCT_DATAGRAMS)]
+    count = max(1, int(scene.options.rate * BURST_INTERVAL))
+    started_at, sent = time.monotonic(), 0
 
-    def beat() -> None:
+    def burst() -> None:
         nonlocal sent
-        due = min(int((time.monotonic() - begun) / BEAT) * count, sent + 4 * count)
+        due = min(int((time.monotonic() - started_at) / BURST_INTERVAL) * count, sent + 4 * count)
         while sent < due:
-            scene.send(source, datagrams[sent % DIFFERENT], FLOODED)
+            scene.send(source, datagrams[sent % DISTINCT_DATAGRAMS], FLOODED)
             sent += 1
         source.collect()
 
-    return beat
+    return burst
 
 
-def misshaping(scene: Scene) -> Attack:
+def malformed_attack(scene: Scene) -> Attack:
     """Return an attack that sends truncated, oversized or wrong-version datagrams to every node."""
-    source, pen = scene.stranger(), scene.pen()
+    source, builder = scene.attacker(), scene.builder()
 
-    def beat() -> None:
+    def burst() -> None:
         for name in NAMES:
-            scene.send(source, pen.misshapen(NodeId(os.urandom(NODE_ID_BYTES))), name)
+            scene.send(source, builder.malformed(NodeId(os.urandom(NODE_ID_BYTES))), name)
         source.collect()
 
-    return beat
+    return burst
 
 
-async def repairing(scene: Scene) -> Attack:
+async def repair_attack(scene: Scene) -> Attack:
     """Return an attack that sends occasional repair requests from unvalidated addresses."""
-    source = scene.stranger()
+    source = scene.attacker()
     ids = await scene.ids(source)
-    pens = [scene.pen() for _ in range(SOURCES)]
+    builders = [scene.builder() for _ in range(SOURCES)]
 
-    def beat() -> None:
-        name, pen = scene.chance.choice(NAMES), scene.chance.choice(pens)
+    def burst() -> None:
+        name, builder = scene.rng.choice(NAMES), scene.rng.choice(builders)
         receiver = ids[name][0] if name in ids else ANYBODY
-        scene.send(source, pen.write(receiver, pen.repair()), name)
+        scene.send(source, builder.write(receiver, builder.repair()), name)
         source.collect()
 
-    return beat
+    return burst
 
 
-async def asking(scene: Scene) -> Attack:
+async def amplification_attack(scene: Scene) -> Attack:
     """Return an attack that tests for amplification, counting each source address separately."""
-    return await _asking(scene, [scene.stranger() for _ in range(SOURCES)])
+    return await _request_attack(scene, [scene.attacker() for _ in range(SOURCES)])
 
 
-async def forging(scene: Scene) -> Attack:
+async def spoofing_attack(scene: Scene) -> Attack:
     """Return an amplification test that spoofs the address of a bystander."""
-    return await _asking(scene, [scene.victim()])
+    return await _request_attack(scene, [scene.victim()])
 
 
-async def connecting(scene: Scene) -> Attack:
+async def connection_attack(scene: Scene) -> Attack:
     """Return an attack that opens TCP connections, which idle, send data or close immediately."""
-    ports = {name: (await scene.cluster.ask(name, "keys", within=BOOT))["listener"] for name in NAMES}
+    ports = {
+        name: (await scene.cluster.request(name, "keys", within=WORKER_TIMEOUT))["listener"] for name in NAMES
+    }
     caller = scene.caller()
 
-    def beat() -> None:
-        name = scene.chance.choice(NAMES)
-        caller.call(Address(scene.address(name).host, ports[name]), scene.chance.choice(MANNERS))
+    def burst() -> None:
+        name = scene.rng.choice(NAMES)
+        caller.call(Address(scene.address(name).host, ports[name]), scene.rng.choice(TCP_PAYLOADS))
         caller.collect()
 
-    return beat
+    return burst
 
 
-async def _asking(scene: Scene, sources: list[Source]) -> Attack:
+async def _request_attack(scene: Scene, sources: list[Source]) -> Attack:
     # These cookies were given to another address, so nodes must not accept them from here.
-    other = scene.stranger()
+    other = scene.attacker()
     ids = await scene.ids(other)
     others = [node_id for node_id, _ in ids.values()]
-    pens = [scene.pen() for _ in sources]
+    builders = [scene.builder() for _ in sources]
 
-    def beat() -> None:
-        for source, pen in zip(sources, pens, strict=True):
-            name = scene.chance.choice(NAMES)
+    def burst() -> None:
+        for source, builder in zip(sources, builders, strict=True):
+            name = scene.rng.choice(NAMES)
             node_id, cookie = ids.get(name, (ANYBODY, bytes(COOKIE_BYTES)))
-            anybody = scene.chance.random() < 0.5
-            question = pen.question(source.address, others, cookie)
-            datagram = pen.write(ANYBODY if anybody else node_id, question)
+            anybody = scene.rng.random() < 0.5
+            request = builder.request(source.address, others, cookie)
+            datagram = builder.write(ANYBODY if anybody else node_id, request)
             scene.send(source, datagram, name, answered=anybody and scene.key is None)
             source.collect()
 
-    return beat
+    return burst

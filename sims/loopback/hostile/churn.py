@@ -14,7 +14,7 @@ from contextlib import asynccontextmanager
 import trio
 
 from gossipgroups.config import PRESETS
-from sims.loopback.cluster import BOOT, WorkerProcess
+from sims.loopback.cluster import WORKER_TIMEOUT, WorkerProcess
 from sims.loopback.figures import Rounds
 from sims.loopback.group import NAMES, changed
 from sims.loopback.hostile.scene import Scene
@@ -23,7 +23,7 @@ FLOODED = NAMES[0]
 """The flood target, which is never killed."""
 
 
-class Life:
+class Churn:
     """Drives membership changes and kills in one cluster, and records their latency."""
 
     def __init__(self, scene: Scene) -> None:
@@ -38,7 +38,7 @@ class Life:
         """Peak growth of each process over its baseline, in KiB."""
 
     @asynccontextmanager
-    async def going_on(self, victim: str | None = None) -> AsyncIterator[trio.Event]:
+    async def running(self, victim: str | None = None) -> AsyncIterator[trio.Event]:
         """Run churn in the background. The yielded event is set once the killed victim has rejoined."""
         ending, back = trio.Event(), trio.Event()
 
@@ -60,42 +60,44 @@ class Life:
         """Stop a coordinator gracefully and return its now idle worker."""
         others = [other for other in NAMES if other != name]
         change = self._cluster.ledger.expect("left", name, others, {name})
-        await self._cluster.ask(name, "close", within=BOOT)
+        await self._cluster.request(name, "close", within=WORKER_TIMEOUT)
         await self._cluster.ledger.outcome(change, self._scene.options.limit)
-        self.leave.missed += len(change.owed)
-        return self._cluster.seats.pop(name)
+        self.leave.missed += len(change.pending)
+        return self._cluster.worker_of.pop(name)
 
     async def open(self, name: str, worker: WorkerProcess) -> None:
         """Reopen a coordinator at its previous address and join the group."""
         scene = self._scene
-        seeds = [scene.binds[random.choice([other for other in self._cluster.seats if other != name])]]
+        seeds = [scene.binds[random.choice([other for other in self._cluster.worker_of if other != name])]]
         if scene.relay is not None:
             seeds.append(str(scene.relay.address))  # so that its traffic is recorded
         keys = None if scene.path is None else str(scene.path)
-        await self._cluster.open(worker, [name], seeds, BOOT, bind=scene.binds[name], keys=keys)
+        await self._cluster.open(worker, [name], seeds, WORKER_TIMEOUT, bind=scene.binds[name], keys=keys)
         await self._cluster.observe([name])
         change, _ = await changed(self._cluster, "joined", name, NAMES, "join", scene.options.limit)
-        self.join.missed += len(change.owed)
+        self.join.missed += len(change.pending)
 
-    async def weigh(self) -> None:
+    async def sample_memory(self) -> None:
         """Record each process's memory growth over its baseline."""
-        for name, worker in self._cluster.seats.items():
-            rss = (await worker.ask("memory", within=BOOT))["rss"]
+        for name, worker in self._cluster.worker_of.items():
+            rss = (await worker.request("memory", within=WORKER_TIMEOUT))["rss"]
             if rss is not None:
                 base = self.memory.setdefault(name, rss)
                 self.growth[name] = max(self.growth.get(name, 0), rss - base)
 
     async def agree(self) -> bool:
         """Return whether every node sees all nodes and members."""
-        if await self._cluster.whole(self._scene.options.limit, len(NAMES)) is None:
+        if await self._cluster.wait_all_live(self._scene.options.limit, len(NAMES)) is None:
             return False
-        each = [(await self._cluster.ask(name, "members", within=BOOT))["members"] for name in NAMES]
-        return all(members == NAMES for members in each)
+        views = [
+            (await self._cluster.request(name, "members", within=WORKER_TIMEOUT))["members"] for name in NAMES
+        ]
+        return all(members == NAMES for members in views)
 
     async def _round(self, name: str) -> None:
         limit = self._scene.options.limit
-        for rounds, kind, do in ((self.leave, "left", "leave"), (self.join, "joined", "join")):
-            change, since = await changed(self._cluster, kind, name, NAMES, do, limit)
+        for rounds, kind, action in ((self.leave, "left", "leave"), (self.join, "joined", "join")):
+            change, since = await changed(self._cluster, kind, name, NAMES, action, limit)
             rounds.add(change, since)
             await trio.sleep(random.random() / 2)
 

@@ -17,10 +17,10 @@ import trio
 from gossipgroups import Key, KeyFile, KeyRing
 from gossipgroups.config import DATAGRAM_BYTES
 from sims.loopback import figures
-from sims.loopback.figures import Assault, Figure, Rounds, Skipped
+from sims.loopback.figures import AttackResult, Figure, Rounds, Skipped
 from sims.loopback.group import NAMES, group_of
 from sims.loopback.hostile import assaults
-from sims.loopback.hostile.churn import FLOODED, Life
+from sims.loopback.hostile.churn import FLOODED, Churn
 from sims.loopback.hostile.relay import free_addresses, relaying
 from sims.loopback.hostile.replays import replay
 from sims.loopback.hostile.scene import Scene
@@ -29,45 +29,49 @@ from sims.loopback.options import Options
 
 SIDES = (len(NAMES), 2)
 """Hosts on each bridge: the cluster on one, the attacker and the spoofed bystander on the other."""
-CALM_KILLS = 5
-GROWTH = 2048
+BASELINE_KILLS = 5
+MAX_GROWTH_KIB = 2048
 """Allowed memory growth per process in KiB, which covers the interpreter's one-off allocations."""
 
-Measure = Callable[[Scene, Life, float], Awaitable[Assault]]
+Measure = Callable[[Scene, Churn, float], Awaitable[AttackResult]]
 
 
-async def _full(scene: Scene, life: Life, seconds: float) -> Assault:
-    return await assaults.assault(scene, life, assaults.flooding(scene, DATAGRAM_BYTES), seconds, flood=True)
+async def _full(scene: Scene, churn: Churn, seconds: float) -> AttackResult:
+    return await assaults.assault(
+        scene, churn, assaults.flood_attack(scene, DATAGRAM_BYTES), seconds, flood=True
+    )
 
 
-async def _tiny(scene: Scene, life: Life, seconds: float) -> Assault:
-    return await assaults.assault(scene, life, assaults.flooding(scene, assaults.TINY), seconds, flood=True)
+async def _tiny(scene: Scene, churn: Churn, seconds: float) -> AttackResult:
+    return await assaults.assault(
+        scene, churn, assaults.flood_attack(scene, assaults.TINY), seconds, flood=True
+    )
 
 
-async def _misshapen(scene: Scene, life: Life, seconds: float) -> Assault:
-    return await assaults.assault(scene, life, assaults.misshaping(scene), seconds)
+async def _malformed(scene: Scene, churn: Churn, seconds: float) -> AttackResult:
+    return await assaults.assault(scene, churn, assaults.malformed_attack(scene), seconds)
 
 
-async def _repairs(scene: Scene, life: Life, seconds: float) -> Assault:
-    return await assaults.assault(scene, life, await assaults.repairing(scene), seconds)
+async def _repairs(scene: Scene, churn: Churn, seconds: float) -> AttackResult:
+    return await assaults.assault(scene, churn, await assaults.repair_attack(scene), seconds)
 
 
-async def _questions(scene: Scene, life: Life, seconds: float) -> Assault:
-    return await assaults.assault(scene, life, await assaults.asking(scene), seconds)
+async def _questions(scene: Scene, churn: Churn, seconds: float) -> AttackResult:
+    return await assaults.assault(scene, churn, await assaults.amplification_attack(scene), seconds)
 
 
-async def _connections(scene: Scene, life: Life, seconds: float) -> Assault:
-    return await assaults.assault(scene, life, await assaults.connecting(scene), seconds)
+async def _connections(scene: Scene, churn: Churn, seconds: float) -> AttackResult:
+    return await assaults.assault(scene, churn, await assaults.connection_attack(scene), seconds)
 
 
-async def _forged(scene: Scene, life: Life, seconds: float) -> Assault:
-    return await assaults.assault(scene, life, await assaults.forging(scene), seconds)
+async def _forged(scene: Scene, churn: Churn, seconds: float) -> AttackResult:
+    return await assaults.assault(scene, churn, await assaults.spoofing_attack(scene), seconds)
 
 
-ASSAULTS: dict[str, Measure] = {
+ATTACKS: dict[str, Measure] = {
     "flood, full size": _full,
     "flood, tiny": _tiny,
-    "misshapen": _misshapen,
+    "misshapen": _malformed,
     "repairs of a stranger": _repairs,
     "questions": _questions,
     "forged source": _forged,
@@ -82,35 +86,35 @@ async def measure_hostile(
     doing: Callable[[str], None],
     *,
     keyed: bool,
-    names: Sequence[str] = tuple(ASSAULTS),
+    names: Sequence[str] = tuple(ATTACKS),
     prefix: Sequence[str] = (),
 ) -> dict[str, Figure]:
     """Run the named attacks against one cluster, prepending `prefix` to each worker's command line."""
     label = "with keys" if keyed else "without keys"
-    found: dict[str, Figure] = {}
+    result: dict[str, Figure] = {}
     async with open_scene(options, keyed=keyed, prefix=prefix) as scene:
-        calm, life = Life(scene), Life(scene)
+        baseline, churn = Churn(scene), Churn(scene)
         doing(f"{label}: before")
-        await calm.weigh()
-        for victim in scene.chance.choices([name for name in NAMES if name != FLOODED], k=CALM_KILLS):
-            async with calm.going_on(victim) as back:
+        await baseline.sample_memory()
+        for victim in scene.rng.choices([name for name in NAMES if name != FLOODED], k=BASELINE_KILLS):
+            async with baseline.running(victim) as back:
                 await back.wait()
-                await trio.sleep(options.seconds / len(names) / CALM_KILLS)
-        await calm.weigh()
-        found[f"{label}: before"] = _life(scene, calm, [])
-        await life.weigh()
+                await trio.sleep(options.seconds / len(names) / BASELINE_KILLS)
+        await baseline.sample_memory()
+        result[f"{label}: before"] = _churn_result(scene, baseline, [])
+        await churn.sample_memory()
         disagreed = []
         for name in names:
             doing(f"{label}: {name}")
             if name in NEED_NETWORK and scene.network is None:
-                found[f"{label}: {name}"] = Skipped(obstacle() or "spoofing requires network namespaces")
+                result[f"{label}: {name}"] = Skipped(obstacle() or "spoofing requires network namespaces")
                 continue
-            found[f"{label}: {name}"] = await ASSAULTS[name](scene, life, options.seconds / len(names))
-            await life.weigh()
-            if not await life.agree():
+            result[f"{label}: {name}"] = await ATTACKS[name](scene, churn, options.seconds / len(names))
+            await churn.sample_memory()
+            if not await churn.agree():
                 disagreed.append(f"views differ after: {name}")
-        found[f"{label}: meanwhile"] = _life(scene, life, disagreed, calm)
-    return found
+        result[f"{label}: meanwhile"] = _churn_result(scene, churn, disagreed, baseline)
+    return result
 
 
 @asynccontextmanager
@@ -126,7 +130,7 @@ async def open_scene(options: Options, *, keyed: bool, prefix: Sequence[str] = (
         if obstacle() is None:
             network = await stack.enter_async_context(open_network(SIDES))
             binds, seeds = network.endpoints[: len(NAMES)], network.endpoints[:1]
-            prefixes = [[*each, *prefix] for each in network.prefixes[: len(NAMES)]]
+            prefixes = [[*enter, *prefix] for enter in network.prefixes[: len(NAMES)]]
         else:
             network, prefixes = None, [[*prefix]]
             binds = [str(address) for address in free_addresses(len(NAMES))]
@@ -140,9 +144,11 @@ async def open_scene(options: Options, *, keyed: bool, prefix: Sequence[str] = (
         yield scene
 
 
-def _life(scene: Scene, life: Life, broken: list[str], calm: Life | None = None) -> figures.Life:
+def _churn_result(
+    scene: Scene, churn: Churn, broken: list[str], baseline: Churn | None = None
+) -> figures.Churn:
     ledger, bound = scene.cluster.ledger, scene.options.bound
-    missed = life.join.missed + life.leave.missed + life.kill.missed
+    missed = churn.join.missed + churn.leave.missed + churn.kill.missed
     suspicions, failures = (ledger.false_accusations(kind) for kind in ("node suspected", "node failed"))
     if missed:
         broken.append(f"{missed} callbacks missed")
@@ -154,19 +160,23 @@ def _life(scene: Scene, life: Life, broken: list[str], calm: Life | None = None)
         )
     if suspicions or failures:
         broken.append("healthy nodes were suspected or declared dead")
-    growth = max(life.growth.values(), default=None)
-    if calm is not None:
-        for label, rounds in (("join", life.join), ("leave", life.leave)):
+    growth = max(churn.growth.values(), default=None)
+    if baseline is not None:
+        for label, rounds in (("join", churn.join), ("leave", churn.leave)):
             if _exceeds(rounds, bound):
                 broken.append(f"a {label} took {rounds.max:.2f} s, exceeding {bound:g} s")
-        late = None if life.kill.p50 is None or calm.kill.p50 is None else life.kill.p50 - calm.kill.p50
+        late = (
+            None
+            if churn.kill.p50 is None or baseline.kill.p50 is None
+            else churn.kill.p50 - baseline.kill.p50
+        )
         if late is not None and late > bound:
             broken.append(f"kill detection slowed by {late:.2f} s, exceeding {bound:g} s")
-        if growth is not None and growth > GROWTH:
-            broken.append(f"a process grew by {growth} KiB, exceeding {GROWTH} KiB")
+        if growth is not None and growth > MAX_GROWTH_KIB:
+            broken.append(f"a process grew by {growth} KiB, exceeding {MAX_GROWTH_KIB} KiB")
     ledger.unexpected.clear()
     ledger.accusations.clear()
-    return figures.Life(life.join, life.leave, life.kill, suspicions, failures, growth, broken)
+    return figures.Churn(churn.join, churn.leave, churn.kill, suspicions, failures, growth, broken)
 
 
 def _exceeds(rounds: Rounds, bound: float) -> bool:

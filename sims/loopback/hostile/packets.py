@@ -40,19 +40,19 @@ from gossipgroups.protocol.wire.messages import (
 )
 from gossipgroups.protocol.wire.seal import make_seal
 
-LARGEST = 65_507
+MAX_UDP_PAYLOAD = 65_507
 """Maximum UDP payload over IPv4, in bytes."""
-MANY = 20
+SECTION_REPEATS = 20
 """Number of times a section is repeated in one datagram."""
 ALL = 2**64 - 1
 
 
-class Pen:
+class PacketBuilder:
     """Builds the datagrams of one attacker."""
 
-    def __init__(self, cluster: str, key: Key | None, chance: random.Random) -> None:
+    def __init__(self, cluster: str, key: Key | None, rng: random.Random) -> None:
         self._key = key
-        self._chance = chance
+        self._chance = rng
         self._plain = make_seal(cluster, None, os.urandom)
         self._seal = (
             self._plain
@@ -69,23 +69,23 @@ class Pen:
         payload = pack_payload([pack_section(section) for section in sections])
         if self._key is None:
             return self._seal.seal(header, payload)
-        way = self._chance.randrange(3)
-        datagram = (self._plain if way == 0 else self._seal).seal(header, payload)
-        return datagram if way < 2 else datagram[:1] + self._key.packed_id + datagram[1 + KEY_ID_BYTES :]
+        variant = self._chance.randrange(3)
+        datagram = (self._plain if variant == 0 else self._seal).seal(header, payload)
+        return datagram if variant < 2 else datagram[:1] + self._key.packed_id + datagram[1 + KEY_ID_BYTES :]
 
-    def misshapen(self, receiver: NodeId) -> bytes:
+    def malformed(self, receiver: NodeId) -> bytes:
         """Return a datagram with an invalid size, version or payload."""
-        chance = self._chance
-        good = self.write(receiver, [Ping(chance.getrandbits(32), 0, 0)])
-        return chance.choice(
+        rng = self._chance
+        good = self.write(receiver, [Ping(rng.getrandbits(32), 0, 0)])
+        return rng.choice(
             (
                 b"",
-                bytes((chance.randrange(256),)),
-                good[: chance.randrange(1, len(good))],
+                bytes((rng.randrange(256),)),
+                good[: rng.randrange(1, len(good))],
                 good + bytes(1 + DATAGRAM_BYTES - len(good)),
                 good + bytes(8000),
-                chance.randbytes(LARGEST),
-                bytes((chance.choice((0, 3, 255)),)) + good[1:],
+                rng.randbytes(MAX_UDP_PAYLOAD),
+                bytes((rng.choice((0, 3, 255)),)) + good[1:],
                 good + b"\x00",
                 good[:1] + bytes(8) + good[9:],
             )
@@ -93,57 +93,57 @@ class Pen:
 
     def repair(self) -> list[Section]:
         """Return a repair request that decodes correctly but may be semantically invalid."""
-        chance = self._chance
-        some = chance.randbytes(8 * 100)
-        overlapping = [Interval(0, ALL, b"")] * MANY
-        request: Section = chance.choice(
+        rng = self._chance
+        subset = rng.randbytes(8 * 100)
+        overlapping = [Interval(0, ALL, b"")] * SECTION_REPEATS
+        request: Section = rng.choice(
             (
                 Buckets(0, b""),
-                Buckets(ALL, some[: 8 * 64]),
-                Buckets(3, some[:8]),
+                Buckets(ALL, subset[: 8 * 64]),
+                Buckets(3, subset[:8]),
                 Hashes([Interval(0, ALL, b"")]),
-                Hashes([Interval(0, ALL, some)]),
+                Hashes([Interval(0, ALL, subset)]),
                 Hashes(overlapping),
-                Want(some),
+                Want(subset),
                 Want(b""),
             )
         )
-        return chance.choice(([request], [Ping(chance.getrandbits(32), 0, 0), request]))
+        return rng.choice(([request], [Ping(rng.getrandbits(32), 0, 0), request]))
 
-    def question(self, own: Address, others: Sequence[NodeId], foreign_cookie: bytes) -> list[Section]:
+    def request(self, own: Address, others: Sequence[NodeId], foreign_cookie: bytes) -> list[Section]:
         """Return a request that might elicit a larger reply. `own` is the address to advertise."""
-        chance = self._chance
-        number = chance.getrandbits(32)
-        ping = Ping(number, chance.getrandbits(64), 0)
+        rng = self._chance
+        number = rng.getrandbits(32)
+        ping = Ping(number, rng.getrandbits(64), 0)
         register = NodeRegister(self.node_id, 0, Status.ALIVE, own, "s").packed
-        proof = Proof(chance.choice((NO_COOKIE, chance.randbytes(COOKIE_BYTES), foreign_cookie)))
-        ask = AskSettling(0, [Entry(ROOT, 0, 0, b"")])
-        charges = Accusations([Accusation(each, 0, self.node_id, REFUSED) for each in others])
-        questions: tuple[list[Section], ...] = (
+        proof = Proof(rng.choice((NO_COOKIE, rng.randbytes(COOKIE_BYTES), foreign_cookie)))
+        request = AskSettling(0, [Entry(ROOT, 0, 0, b"")])
+        accusations = Accusations([Accusation(peer, 0, self.node_id, REFUSED) for peer in others])
+        requests: tuple[list[Section], ...] = (
             [Ping(1, 0, 0)],
             [Ping(number, 0, 0)],
             [ping],
             [proof, ping],
-            [ping] * MANY,
+            [ping] * SECTION_REPEATS,
             [Buckets(0, b"")],
             [ping, Buckets(0, b"")],
             [proof, ping, Buckets(0, b""), Rumours([register])],
             [Rumours([register]), Buckets(0, b"")],
             [Repair([register], []), ping],
-            [ask],
-            [ping, ask],
-            [ask] * MANY,
-            [Want(chance.randbytes(8 * 100))],
+            [request],
+            [ping, request],
+            [request] * SECTION_REPEATS,
+            [Want(rng.randbytes(8 * 100))],
             [ping, Hashes([Interval(0, ALL, b"")])],
-            [Ack(number, chance.getrandbits(64)), Buckets(0, b"")],
-            [charges, ping],
+            [Ack(number, rng.getrandbits(64)), Buckets(0, b"")],
+            [accusations, ping],
             [PingReq(number, other) for other in others],
         )
-        return chance.choice(questions)
+        return rng.choice(requests)
 
 
-def flood_of(size: int, key: Key | None, chance: random.Random) -> bytes:
+def flood_of(size: int, key: Key | None, rng: random.Random) -> bytes:
     """Return an invalid datagram of random bytes with a plausible prefix."""
     heads = [b"\x01", b"\x02", b"\x03", b""] + ([] if key is None else [b"\x02" + key.packed_id])
-    head = chance.choice(heads)
-    return (head + chance.randbytes(size))[:size]
+    head = rng.choice(heads)
+    return (head + rng.randbytes(size))[:size]

@@ -12,10 +12,10 @@ from gossipgroups.protocol.ids import Address, NodeId
 from gossipgroups.protocol.keys import KEY_ID_BYTES
 from gossipgroups.protocol.wire.header import HEADER_BYTES, Header, unpack_header
 from gossipgroups.protocol.wire.seal import SEALED, TAG_BYTES
-from sims.loopback.hostile.scene import STRANGER, Scene
-from sims.loopback.hostile.wire import Recorded, heard, listening
+from sims.loopback.hostile.scene import ATTACKER, Scene
+from sims.loopback.hostile.wire import Recorded, listening, read_captured
 
-KEPT = 20_000
+MAX_RECORDS = 20_000
 """Maximum number of recorded datagrams; the oldest are evicted first."""
 
 
@@ -24,7 +24,7 @@ class Recorder:
 
     def __init__(self, scene: Scene) -> None:
         self._names = {scene.address(name): name for name in scene.binds}
-        self.records: deque[Recorded] = deque(maxlen=KEPT)
+        self.records: deque[Recorded] = deque(maxlen=MAX_RECORDS)
         self.fresh: list[Recorded] = []
         """Datagrams captured since this list was last cleared."""
         self.ids: dict[str, NodeId] = {}
@@ -32,15 +32,15 @@ class Recorder:
 
     def take(self, records: list[Recorded]) -> None:
         """Store the captured datagrams that passed between cluster nodes."""
-        for each in records:
+        for record in records:
             if (
-                each.source in self._names
-                and each.target in self._names
-                and len(each.datagram) > HEADER_BYTES
+                record.source in self._names
+                and record.target in self._names
+                and len(record.datagram) > HEADER_BYTES
             ):
-                self.ids[self._names[each.source]] = header_of(each.datagram).sender
-                self.records.append(each)
-                self.fresh.append(each)
+                self.ids[self._names[record.source]] = header_of(record.datagram).sender
+                self.records.append(record)
+                self.fresh.append(record)
 
     def name(self, address: Address) -> str:
         """Return the name of the node at `address`."""
@@ -65,7 +65,7 @@ async def recording(scene: Scene) -> AsyncIterator[Recorder]:
                 async def listen() -> None:
                     while True:
                         await trio.lowlevel.wait_readable(sock)
-                        recorder.take(heard(sock, f"port{STRANGER}"))
+                        recorder.take(read_captured(sock, f"port{ATTACKER}"))
 
                 nursery.start_soon(listen)
                 yield recorder

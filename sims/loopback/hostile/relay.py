@@ -26,24 +26,24 @@ class Relay:
         self._node = node
         self._stack = stack
         self._nursery = nursery
-        self._door = stack.enter_context(udp(None, Address(LOOPBACK, 0)))
-        self._ways: dict[Address, socket.socket] = {}
-        self.address = Address(*self._door.getsockname())
+        self._frontend = stack.enter_context(udp(None, Address(LOOPBACK, 0)))
+        self._backends: dict[Address, socket.socket] = {}
+        self.address = Address(*self._frontend.getsockname())
 
     async def inwards(self) -> None:
         """Forward inbound datagrams to the node."""
         while True:
-            datagram, source = await _receive(self._door)
+            datagram, source = await _receive(self._frontend)
             client = Address(*source)
-            if client not in self._ways:
-                self._ways[client] = self._stack.enter_context(udp(None, Address(LOOPBACK, 0)))
+            if client not in self._backends:
+                self._backends[client] = self._stack.enter_context(udp(None, Address(LOOPBACK, 0)))
                 self._nursery.start_soon(self._outwards, client)
-            self._pass(self._ways[client], Recorded(client, self._node, datagram))
+            self._pass(self._backends[client], Recorded(client, self._node, datagram))
 
     async def _outwards(self, client: Address) -> None:
         while True:
-            datagram, _ = await _receive(self._ways[client])
-            self._pass(self._door, Recorded(self._node, client, datagram))
+            datagram, _ = await _receive(self._backends[client])
+            self._pass(self._frontend, Recorded(self._node, client, datagram))
 
     def _pass(self, sock: socket.socket, recorded: Recorded) -> None:
         self.records.append(recorded)

@@ -23,18 +23,18 @@ from gossipgroups.protocol.wire.codec import unpack_payload
 from gossipgroups.protocol.wire.header import HEADER_BYTES, unpack_header
 from gossipgroups.protocol.wire.messages import Cookie, Ping
 from gossipgroups.protocol.wire.seal import TAGGED_BYTES
-from sims.loopback.cluster import BOOT, Cluster
+from sims.loopback.cluster import WORKER_TIMEOUT, Cluster
 from sims.loopback.group import NAMES
-from sims.loopback.hostile.packets import Pen
+from sims.loopback.hostile.packets import PacketBuilder
 from sims.loopback.hostile.relay import Relay
 from sims.loopback.hostile.wire import packet, raw, tcp, udp
 from sims.loopback.namespaces import Network
 from sims.loopback.options import Options
 
-STRANGER, VICTIM = len(NAMES), len(NAMES) + 1
+ATTACKER, VICTIM = len(NAMES), len(NAMES) + 1
 """Host indices in the network."""
 VICTIM_PORT = 5353
-PATIENCE = 0.5
+REPLY_TIMEOUT = 0.5
 """Seconds to wait for a reply."""
 
 Refused = dict[str, Counter[str]]
@@ -71,10 +71,10 @@ class Source:
             return
         with suppress(OSError):
             while True:
-                answer = self._sock.recv(65_535)
+                reply = self._sock.recv(65_535)
                 self.returned += 1
-                self.returned_bytes += len(answer)
-                self.answers.append(answer)
+                self.returned_bytes += len(reply)
+                self.answers.append(reply)
 
     def close(self) -> None:
         """Close the source's socket, if it has one."""
@@ -82,7 +82,7 @@ class Source:
             self._sock.close()
 
 
-class Caller(Source):
+class TcpClient(Source):
     """A TCP client host. `sent` counts connections and `sent_bytes` their payload."""
 
     def __init__(self, namespace: str | None, address: Address) -> None:
@@ -90,32 +90,32 @@ class Caller(Source):
         self._namespace = namespace
         self._calls: list[tuple[socket.socket, bytes]] = []
 
-    def call(self, listener: Address, says: bytes | None) -> None:
+    def call(self, listener: Address, payload: bytes | None) -> None:
         """Connect and queue a payload, or close immediately if the payload is `None`."""
         sock = tcp(self._namespace, self.address.host)
         sock.connect_ex(listener)
         self.sent += 1
-        if says is None:
+        if payload is None:
             sock.close()
         else:
-            self._calls.append((sock, says))
+            self._calls.append((sock, payload))
 
     def collect(self) -> None:
         """Send queued payloads, count replies and close finished connections."""
         calls, self._calls = self._calls, []
-        for sock, says in calls:
+        for sock, payload in calls:
             try:
-                if says:
-                    self.sent_bytes += sock.send(says)
-                    says = b""  # noqa: PLW2901
-                answer = sock.recv(65_535)
+                if payload:
+                    self.sent_bytes += sock.send(payload)
+                    payload = b""  # noqa: PLW2901
+                reply = sock.recv(65_535)
             except (BlockingIOError, InterruptedError):  # idle or still connecting
-                self._calls.append((sock, says))
+                self._calls.append((sock, payload))
                 continue
             except OSError:
-                answer = b""
-            self.returned += bool(answer)
-            self.returned_bytes += len(answer)
+                reply = b""
+            self.returned += bool(reply)
+            self.returned_bytes += len(reply)
             sock.close()
 
     def close(self) -> None:
@@ -146,25 +146,25 @@ class Scene:
         self.key = key
         self.path = path
         self.binds = dict(zip(NAMES, binds, strict=True))
-        self.prefixes = {name: prefixes[place % len(prefixes)] for place, name in enumerate(NAMES)}
-        self.chance = random.Random()
+        self.prefixes = {name: prefixes[index % len(prefixes)] for index, name in enumerate(NAMES)}
+        self.rng = random.Random()
         self.sent: Counter[str] = Counter()
         """Number of datagrams that each node is expected to reject."""
         self.sources: list[Source] = []
-        self._forger = None if network is None else raw(network.namespaces[STRANGER])
+        self._forger = None if network is None else raw(network.namespaces[ATTACKER])
 
-    def stranger(self) -> Source:
+    def attacker(self) -> Source:
         """Open a new source address on the attacker's host."""
         host, namespace = "127.0.0.1", None
         if self.network is not None:
-            host, namespace = parse_endpoint(self.network.endpoints[STRANGER])[0], self._stranger
+            host, namespace = parse_endpoint(self.network.endpoints[ATTACKER])[0], self._attacker
         sock = udp(namespace, Address(host, 0))
         return self._add(Source(sock, Address(*sock.getsockname()), None))
 
-    def caller(self) -> Caller:
+    def caller(self) -> TcpClient:
         """Return a TCP client on the attacker's host."""
-        stranger = self.stranger()
-        caller = Caller(None if self.network is None else self._stranger, stranger.address)
+        attacker = self.attacker()
+        caller = TcpClient(None if self.network is None else self._attacker, attacker.address)
         self._add(caller)
         return caller
 
@@ -179,9 +179,9 @@ class Scene:
         """Return a source that spoofs `address` and cannot observe replies."""
         return self._add(Source(None, address, self._forger))
 
-    def pen(self) -> Pen:
+    def builder(self) -> PacketBuilder:
         """Return a packet builder with a new attacker identity."""
-        return Pen(self.cluster.name, self.key, self.chance)
+        return PacketBuilder(self.cluster.name, self.key, self.rng)
 
     def send(self, source: Source, datagram: bytes, name: str, *, answered: bool = False) -> None:
         """Send to a node. With `answered`, a cookie reply is allowed and no rejection is expected."""
@@ -194,28 +194,28 @@ class Scene:
 
     async def ids(self, source: Source) -> dict[str, tuple[NodeId, bytes]]:
         """Request each node's id and a cookie, which an unencrypted cluster gives to any sender."""
-        found: dict[str, tuple[NodeId, bytes]] = {}
-        pen = self.pen()
+        result: dict[str, tuple[NodeId, bytes]] = {}
+        builder = self.builder()
         for name in NAMES if self.key is None else ():
             source.answers.clear()
-            source.send(pen.write(ANYBODY, [Ping(1, 2**64 - 1, 2**40)]), self.address(name))
-            with trio.move_on_after(PATIENCE):
+            source.send(builder.write(ANYBODY, [Ping(1, 2**64 - 1, 2**40)]), self.address(name))
+            with trio.move_on_after(REPLY_TIMEOUT):
                 while not source.answers:
                     await trio.sleep(0.01)
                     source.collect()
-            for answer in source.answers:
-                header = unpack_header(answer[TAGGED_BYTES - HEADER_BYTES : TAGGED_BYTES])
+            for reply in source.answers:
+                header = unpack_header(reply[TAGGED_BYTES - HEADER_BYTES : TAGGED_BYTES])
                 with suppress(BadPacket):
-                    for section in unpack_payload(answer[TAGGED_BYTES:]):
+                    for section in unpack_payload(reply[TAGGED_BYTES:]):
                         if isinstance(section, Cookie):
-                            found[name] = header.sender, section.cookie
-        return found
+                            result[name] = header.sender, section.cookie
+        return result
 
     async def refused(self) -> Refused:
         """Return each node's rejection counters."""
         return {
-            name: Counter((await self.cluster.ask(name, "keys", within=BOOT))["refused"])
-            for name in self.cluster.seats
+            name: Counter((await self.cluster.request(name, "keys", within=WORKER_TIMEOUT))["refused"])
+            for name in self.cluster.worker_of
         }
 
     def close(self) -> None:
@@ -226,9 +226,9 @@ class Scene:
             self._forger.close()
 
     @property
-    def _stranger(self) -> str:
+    def _attacker(self) -> str:
         assert self.network is not None
-        return self.network.namespaces[STRANGER]
+        return self.network.namespaces[ATTACKER]
 
     def _add(self, source: Source) -> Source:
         self.sources.append(source)

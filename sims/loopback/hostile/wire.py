@@ -23,7 +23,7 @@ _ETHERNET = 14
 """Ethernet header size. The last two bytes are the EtherType."""
 _OUTGOING = 4
 """`PACKET_OUTGOING`. These frames were already captured on ingress."""
-ROOMY = 8 << 20
+RECEIVE_BUFFER_BYTES = 8 << 20
 """Receive buffer size in bytes, large enough that no replies are dropped."""
 
 
@@ -35,7 +35,7 @@ class Recorded(NamedTuple):
     datagram: bytes
 
 
-def made_in(namespace: str | None, make: Callable[[], socket.socket]) -> socket.socket:
+def create_in_namespace(namespace: str | None, make: Callable[[], socket.socket]) -> socket.socket:
     """Create a socket in `namespace`, or in the current namespace if it is `None`."""
     if namespace is None:
         return make()
@@ -64,12 +64,12 @@ def udp(namespace: str | None, address: Address) -> socket.socket:
 
     def make() -> socket.socket:
         sock = socket.socket(socket.AF_INET, socket.SOCK_DGRAM)
-        sock.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, ROOMY)
+        sock.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, RECEIVE_BUFFER_BYTES)
         sock.bind(address)
         sock.setblocking(False)
         return sock
 
-    return made_in(namespace, make)
+    return create_in_namespace(namespace, make)
 
 
 def tcp(namespace: str | None, host: str) -> socket.socket:
@@ -81,12 +81,14 @@ def tcp(namespace: str | None, host: str) -> socket.socket:
         sock.setblocking(False)
         return sock
 
-    return made_in(namespace, make)
+    return create_in_namespace(namespace, make)
 
 
 def raw(namespace: str) -> socket.socket:
     """Return a raw IPv4 socket, which allows any source address."""
-    return made_in(namespace, lambda: socket.socket(socket.AF_INET, socket.SOCK_RAW, socket.IPPROTO_RAW))
+    return create_in_namespace(
+        namespace, lambda: socket.socket(socket.AF_INET, socket.SOCK_RAW, socket.IPPROTO_RAW)
+    )
 
 
 def listening(namespace: str) -> socket.socket:
@@ -94,11 +96,11 @@ def listening(namespace: str) -> socket.socket:
 
     def make() -> socket.socket:
         sock = socket.socket(socket.AF_PACKET, socket.SOCK_RAW, socket.htons(_ETH_P_ALL))
-        sock.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, ROOMY)
+        sock.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, RECEIVE_BUFFER_BYTES)
         sock.setblocking(False)
         return sock
 
-    return made_in(namespace, make)
+    return create_in_namespace(namespace, make)
 
 
 def packet(source: Address, target: Address, datagram: bytes) -> bytes:
@@ -114,18 +116,18 @@ def packet(source: Address, target: Address, datagram: bytes) -> bytes:
     )
 
 
-def heard(sock: socket.socket, deaf_to: str) -> list[Recorded]:
+def read_captured(sock: socket.socket, ignored_interface: str) -> list[Recorded]:
     """Return the UDP datagrams captured since the last call, ignoring one interface."""
-    found: list[Recorded] = []
+    result: list[Recorded] = []
     while True:
         try:
             frame, (interface, _, kind, *_) = sock.recvfrom(65_535)
         except BlockingIOError:
-            return found
-        if kind != _OUTGOING and interface.startswith("port") and interface != deaf_to:
+            return result
+        if kind != _OUTGOING and interface.startswith("port") and interface != ignored_interface:
             recorded = _unpack(frame[_ETHERNET:]) if frame[12:_ETHERNET] == b"\x08\x00" else None
             if recorded is not None:
-                found.append(recorded)
+                result.append(recorded)
 
 
 def _unpack(content: bytes) -> Recorded | None:

@@ -13,28 +13,28 @@ from sims.measures.rows import number
 
 pytestmark = pytest.mark.usefixtures("untraced")
 
-AT_ONCE = Case(nodes=8, loss=0.05, rate=60.0, hold_back=0.0, seconds=4.0, seed=2)
-HELD_BACK = replace(AT_ONCE, hold_back=HOLD_BACK)
+IMMEDIATE = Case(nodes=8, loss=0.05, rate=60.0, hold_back=0.0, seconds=4.0, seed=2)
+DEFERRED = replace(IMMEDIATE, hold_back=HOLD_BACK)
 
 
 @pytest.fixture(scope="module")
 def rows() -> list[Row]:
-    return [*run(AT_ONCE), *run(HELD_BACK)]
+    return [*run(IMMEDIATE), *run(DEFERRED)]
 
 
 def test_both_variants_make_and_report_the_same_changes(rows: list[Row]) -> None:
-    at_once, held_back = rows
-    assert at_once["changes"] == held_back["changes"]
-    assert 150 < number(at_once, "changes") < 350
-    assert at_once["untold"] == held_back["untold"] == 0
+    immediate, deferred = rows
+    assert immediate["changes"] == deferred["changes"]
+    assert 150 < number(immediate, "changes") < 350
+    assert immediate["untold"] == deferred["untold"] == 0
 
 
 def test_deferral_reduces_unconverged_events(rows: list[Row]) -> None:
-    at_once, held_back = rows
-    assert at_once["held_s"] == 0
-    assert 0 < number(held_back, "held_s") < HOLD_BACK
+    immediate, deferred = rows
+    assert immediate["held_s"] == 0
+    assert 0 < number(deferred, "held_s") < HOLD_BACK
     # At this rate and loss a member changes again before its last change is reported.
-    assert number(at_once, "unconverged") > number(held_back, "unconverged")
+    assert number(immediate, "unconverged") > number(deferred, "unconverged")
 
 
 def test_all_changes_converge_at_a_low_rate() -> None:

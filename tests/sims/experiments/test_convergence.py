@@ -15,7 +15,7 @@ from sims.measures.settling import NAMES, RULES, SETTLED
 pytestmark = pytest.mark.usefixtures("untraced")
 
 BAD_CASE = Case(nodes=8, loss=0.0, one_bad=True, changes=10, seed=4)
-CALM_CASE = Case(nodes=8, loss=0.0, one_bad=False, changes=2, seed=1)
+LOSSLESS_CASE = Case(nodes=8, loss=0.0, one_bad=False, changes=2, seed=1)
 
 
 def total(rows: Iterable[Row], rule: str, column: str) -> float:
@@ -34,34 +34,38 @@ def test_only_simpler_rules_fire_early_with_a_lossy_node() -> None:
 
 
 def test_lossless_convergence_is_fastest_and_has_bounded_traffic() -> None:
-    rows = run(CALM_CASE)
-    for change in range(CALM_CASE.changes):
+    rows = run(LOSSLESS_CASE)
+    for change in range(LOSSLESS_CASE.changes):
         last = {row["rule"]: number(row, "last_s") for row in rows if row["change"] == change}
-        assert last[SETTLED] == min(last.values()), (CALM_CASE, last)
-        assert last[SETTLED] < 0.1, (CALM_CASE, last)
+        assert last[SETTLED] == min(last.values()), (LOSSLESS_CASE, last)
+        assert last[SETTLED] < 0.1, (LOSSLESS_CASE, last)
     for row in rows:
         assert row["early"] == 0
-        assert row["said"] == CALM_CASE.nodes
+        assert row["said"] == LOSSLESS_CASE.nodes
         assert (row["bytes"] is None) == (row["rule"] != SETTLED)
         if row["bytes"] is not None:
             # Seven of eight nodes receive the update, and bitmaps travel up and down the tree, sometimes in
             # the same datagram. Half of the nodes gossip to one extra peer.
-            assert 2.5 * 7 / 8 <= number(row, "datagrams") <= 3 * 7 / 8 + 1, (CALM_CASE, row)
+            assert 2.5 * 7 / 8 <= number(row, "datagrams") <= 3 * 7 / 8 + 1, (LOSSLESS_CASE, row)
 
 
 def test_measured_delays_match_each_rule() -> None:
-    rows = run(CALM_CASE)
+    rows = run(LOSSLESS_CASE)
     for rule in RULES:
         for row in rows:
             if row["rule"] == rule.name:
                 learnt = number(row, "learnt_s")
-                expected = rule.wait(CALM_CASE.nodes, 0.2)
+                expected = rule.wait(LOSSLESS_CASE.nodes, 0.2)
                 slack = 0.2 if rule.since_heard else 0.0
                 assert expected <= number(row, "last_s") <= expected + learnt + slack + 1e-6, (rule, row)
 
 
 def test_tables_and_plot() -> None:
-    rows = [*run(CALM_CASE), *run(Case(nodes=8, loss=0.05, one_bad=False, changes=1, seed=1)), *run(BAD_CASE)]
+    rows = [
+        *run(LOSSLESS_CASE),
+        *run(Case(nodes=8, loss=0.05, one_bad=False, changes=1, seed=1)),
+        *run(BAD_CASE),
+    ]
     times, rules = EXPERIMENT.tables(rows)
     assert [row[:3] for row in times.rows] == [(8, "0% loss", 2), (8, "5% loss", 1), (8, BAD, 10)]
     assert len(rules.rows) == 3 * len(NAMES)

@@ -97,7 +97,7 @@ def test_output_files_contain_results_and_metadata(tmp_path: Path) -> None:
 
 def test_interrupted_run_removes_the_completion_marker(tmp_path: Path) -> None:
     EXPERIMENT.carry_out(QUICK, Where(), tmp_path)
-    break_off(tmp_path)
+    interrupt_run(tmp_path)
     assert not (tmp_path / RUN).exists()
 
 
@@ -112,7 +112,7 @@ def commit(monkeypatch: pytest.MonkeyPatch) -> Callable[[str], None]:
     return say
 
 
-def break_off(folder: Path) -> None:
+def interrupt_run(folder: Path) -> None:
     """Interrupt a run at the second of six cases."""
     with pytest.raises(CaseFailed, match="seed 4"):
         replace(EXPERIMENT, run=fails_at_seed_4).carry_out(QUICK, Where(), folder)
@@ -134,7 +134,7 @@ def resumed(folder: Path, scale: Scale = QUICK) -> tuple[list[Row], list[Case]]:
 def test_resume_skips_completed_cases(tmp_path: Path) -> None:
     EXPERIMENT.carry_out(QUICK, Where(), tmp_path / "whole")
     broken = tmp_path / "broken"
-    break_off(broken)
+    interrupt_run(broken)
     rows, ran = resumed(broken)
     assert Case(2, 3) not in ran
     assert len(ran) == 5
@@ -183,7 +183,7 @@ def test_invalid_row_aborts_the_run_immediately(tmp_path: Path) -> None:
 
 @pytest.mark.usefixtures("commit")
 def test_resume_reruns_a_truncated_case(tmp_path: Path) -> None:
-    break_off(tmp_path)
+    interrupt_run(tmp_path)
     journal = tmp_path / CASES
     whole = journal.read_text()
     journal.write_text(whole + whole.splitlines()[1][:-7])
@@ -192,7 +192,7 @@ def test_resume_reruns_a_truncated_case(tmp_path: Path) -> None:
 
 
 def test_resume_rejects_a_different_command_or_commit(tmp_path: Path, commit: Callable[[str], None]) -> None:
-    break_off(tmp_path)
+    interrupt_run(tmp_path)
     with pytest.raises(OtherRun, match=r"command was '.* --seed 3', is '.* --seed 4'.*Without --resume"):
         resumed(tmp_path, Scale(True, 4))
     commit("def5678")
@@ -204,7 +204,7 @@ def test_resume_rejects_a_different_command_or_commit(tmp_path: Path, commit: Ca
 
 def test_resume_rejects_a_dirty_tree(tmp_path: Path, commit: Callable[[str], None]) -> None:
     commit("abc1234-dirty")
-    break_off(tmp_path)
+    interrupt_run(tmp_path)
     with pytest.raises(OtherRun, match="uncommitted changes"):
         resumed(tmp_path)
 
@@ -223,7 +223,7 @@ def test_stale_compiled_modules_are_rejected(tmp_path: Path, monkeypatch: pytest
 
 def test_resume_requires_a_checkout(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(experiment, "_commit", lambda: None)
-    break_off(tmp_path)
+    interrupt_run(tmp_path)
     with pytest.raises(OtherRun, match="outside of a checkout"):
         resumed(tmp_path)
 
@@ -256,12 +256,12 @@ def test_resume_rejects_a_corrupt_journal(tmp_path: Path) -> None:
 
 @pytest.mark.usefixtures("commit")
 def test_command_resumes_an_interrupted_run(tmp_path: Path) -> None:
-    break_off(tmp_path / "tiny")
+    interrupt_run(tmp_path / "tiny")
     arguments = ("--quick", "--seed", "3", "--jobs", "1", "--out", str(tmp_path))
     result = invoke(*arguments, "--resume")
     assert result.exit_code == 0, result.output
     assert "tiny: 1 of 6 cases already completed" in result.stderr
-    break_off(tmp_path / "tiny")
+    interrupt_run(tmp_path / "tiny")
     refused = invoke("--jobs", "1", "--out", str(tmp_path), "--resume")
     assert refused.exit_code == 1
     assert "cases was 6, is 9" in refused.stderr

@@ -56,7 +56,7 @@ def test_only_long_stalls_are_detected() -> None:
 
 def test_undetected_stalls_count_as_infinite(rows: dict[str, Row]) -> None:
     def shown(*times: float | None) -> object:
-        stalls = [{**rows["SWIM"], "interval": 0.0, "full_detection": each} for each in times]
+        stalls = [{**rows["SWIM"], "interval": 0.0, "full_detection": duration} for duration in times]
         return lifeguard.tables([*rows.values(), *stalls])[1].rows[0][2]
 
     assert shown(10.0, None, 30.0) == 30.0
@@ -67,23 +67,23 @@ def test_all_configurations_get_the_same_stalls() -> None:
     cases = lifeguard.cases(Scale(quick=False, seed=7))
     stalls = {
         name: [
-            (each.stalled, each.stall, each.interval, each.seed)
-            for each in cases
-            if each.configuration == name and each.alpha == lifeguard.ALPHA
+            (case.stalled, case.stall, case.interval, case.seed)
+            for case in cases
+            if case.configuration == name and case.alpha == lifeguard.ALPHA
         ]
         for name in CONFIGURATIONS
     }
-    assert all(each == stalls["SWIM"] for each in stalls.values())
-    assert {each[:2] for each in stalls["SWIM"] if each[2]} == {
+    assert all(params == stalls["SWIM"] for params in stalls.values())
+    assert {params[:2] for params in stalls["SWIM"] if params[2]} == {
         (count, stall) for count in lifeguard.STALLED for stall in lifeguard.DURATIONS
     }
 
 
 def test_tables_and_plot(rows: dict[str, Row]) -> None:
     measured = list(rows.values())
-    shares, detection = lifeguard.tables(measured)
-    assert [row[0] for row in shares.rows] == list(CONFIGURATIONS)
-    assert shares.rows[0][1] == 100.0
+    fractions, detection = lifeguard.tables(measured)
+    assert [row[0] for row in fractions.rows] == list(CONFIGURATIONS)
+    assert fractions.rows[0][1] == 100.0
     assert detection.rows[0][0] == "SWIM"
     figure = Figure()
     lifeguard.plot(measured, figure)

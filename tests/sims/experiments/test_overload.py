@@ -42,8 +42,8 @@ def test_machine_schedules_its_cores_in_fifo_order() -> None:
     turns = Turns()
     simulation = CrowdedSimulation(1, Config.lan(), cost=Cost(turn=0.1), watchers=[turns])
     machine = Machine(processors=2, speed=0.5)
-    for place in range(5):
-        simulation.place(simulation.start(address_of(place)), machine)
+    for index in range(5):
+        simulation.place(simulation.start(address_of(index)), machine)
     turns.at.clear()
     simulation.advance(0.5)
     # Each turn occupies a core for 0.1 / 0.5 s, so two begin every 0.2 s.
@@ -56,8 +56,8 @@ def test_speed_change_runs_waiting_processes_immediately() -> None:
     turns = Turns()
     simulation = CrowdedSimulation(1, Config.lan(), cost=Cost(turn=0.1), watchers=[turns])
     machine = Machine(processors=1, speed=0.001)
-    for place in range(3):
-        simulation.place(simulation.start(address_of(place)), machine)
+    for index in range(3):
+        simulation.place(simulation.start(address_of(index)), machine)
     simulation.advance(1.0)
     turns.at.clear()
     simulation.set_speed(machine, 1.0)
@@ -85,8 +85,8 @@ def test_recovery_requires_consecutive_quiet_seconds() -> None:
     [{"sent": 25}, {"suspicions": 1}, {"deaths": 1}, {"refutations": 1}, {"blind": 1}, {"settled": False}],
 )
 def test_any_disturbance_makes_a_second_not_quiet(unrest: dict[str, Any]) -> None:
-    assert CALM.is_calm(IDLE)
-    assert not replace(CALM, **unrest).is_calm(IDLE)
+    assert CALM.is_quiet(IDLE)
+    assert not replace(CALM, **unrest).is_quiet(IDLE)
 
 
 def test_starved_quarter_is_declared_dead_and_recovers_in_time() -> None:

@@ -21,7 +21,9 @@ def rows() -> list[Row]:
 
 def test_metrics_are_measured_at_each_applicable_loss_rate(rows: list[Row]) -> None:
     figures = grouped(rows, "figure")
-    everywhere = {name for (name,), some in figures.items() if [row["loss"] for row in some] == list(LOSSES)}
+    everywhere = {
+        name for (name,), subset in figures.items() if [row["loss"] for row in subset] == list(LOSSES)
+    }
     assert everywhere == {
         *("idle, datagrams", "idle, bytes", "false suspicions", "change, p50", "change, p99"),
         *("process crash, p50", "machine crash, p50"),
@@ -46,7 +48,7 @@ def test_zero_measurement_has_no_ratio(rows: list[Row]) -> None:
 def test_tables_and_plot(rows: list[Row]) -> None:
     summary, misses = EXPERIMENT.tables(rows)
     within = [str(row[-1]).split(" of ") for row in summary.rows if row[-1] is not None]
-    assert len(misses.rows) == sum(int(all_) - int(some) for some, all_ in within)
+    assert len(misses.rows) == sum(int(all_) - int(subset) for subset, all_ in within)
     counted = {row[0]: row[-1] for row in summary.rows}
     assert counted["idle, datagrams"] == "4 of 4"
     assert counted["false suspicions"] is None

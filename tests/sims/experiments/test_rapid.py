@@ -100,15 +100,15 @@ def test_traffic_matches_node_counters() -> None:
     traffic = Traffic()
     simulation = Simulation(2, Config.lan(), line=Line(loss=0.2), watchers=[traffic])
     processes = [
-        simulation.start(address_of(place), seeds=[address_of(0)] if place else []) for place in (0, 1, 2)
+        simulation.start(address_of(index), seeds=[address_of(0)] if index else []) for index in (0, 1, 2)
     ]
     simulation.advance(6.0)
     simulation.medium.line = Line(loss=1.0)
     simulation.advance(2.0)
     received, sent = traffic.rates(0, 8)
     for rate, count, size in ((received, "received", "received_bytes"), (sent, "sent", "sent_bytes")):
-        total = sum(getattr(each.node.stats, size) for each in processes)
-        headers = HEADER_BYTES * sum(getattr(each.node.stats, count) for each in processes)
+        total = sum(getattr(process.node.stats, size) for process in processes)
+        headers = HEADER_BYTES * sum(getattr(process.node.stats, count) for process in processes)
         assert rate.mean * 1000 * 8 * len(processes) == pytest.approx(total + headers)
         assert rate.mean <= rate.highest
     assert received.mean < sent.mean

@@ -39,11 +39,11 @@ def test_every_region_pair_has_an_rtt() -> None:
 def test_link_conditions_depend_on_endpoint_regions() -> None:
     simulation = Simulation(1)
     world = World(simulation, 10)
-    chance = Random(1)
+    rng = Random(1)
     for source in range(10):
         for target in set(range(10)) - {source}:
             times = sorted(
-                simulation.medium.carry(address_of(source), address_of(target), 100, 0.0, chance)[0]
+                simulation.medium.carry(address_of(source), address_of(target), 100, 0.0, rng)[0]
                 for _ in range(201)
             )
             assert times[100] == pytest.approx(one_way(region_of(source), region_of(target)), rel=0.2)
@@ -137,7 +137,7 @@ def test_crossings_counts_inter_region_traffic() -> None:
     crossings = Crossings()
     simulation = Simulation(1, watchers=[crossings])
     crossings.region_of = World(simulation, 10).region_of
-    one, same, other = (simulation.start(address_of(place)) for place in (0, 5, 1))
+    one, same, other = (simulation.start(address_of(index)) for index in (0, 5, 1))
     crossings.restart()
     for target in (same, other):
         crossings.sent(one, b"12", Address(target.host, 1), ())

@@ -33,7 +33,7 @@ def test_crashed_node_is_pinged_then_suspected_then_declared_dead(monkeypatch: p
     monkeypatch.setattr(swim, "CRASHES", 5)
     rows = swim.run(Case("detect", "gossipgroups", 6, seed=2))
     for pinged, suspected, dead in zip(
-        *(_value(rows, each) for each in ("first ping", "first suspicion", "first death")), strict=True
+        *(_value(rows, measure) for measure in ("first ping", "first suspicion", "first death")), strict=True
     ):
         # With evenly spread probes, a ping arrives within a period, and suspicion three timeouts later.
         assert 0 <= pinged <= 1.1
@@ -67,13 +67,13 @@ def test_suspicion_prevents_false_removals_under_loss(
 def test_basic_protocol_broadcasts_each_change() -> None:
     targets: list[Address] = []
 
-    class Told(Watcher):
+    class Recipients(Watcher):
         def sent(self, process: Process, datagram: bytes, target: Address, arrivals: Sequence[float]) -> None:
             if b"news" in datagram and process is first:
                 targets.append(target)
 
     first: Process | None = None
-    simulation = swim._cluster(Case("lossy", "basic", swim.MEMBERS, seed=5), Told())
+    simulation = swim._cluster(Case("lossy", "basic", swim.MEMBERS, seed=5), Recipients())
     first = next(iter(simulation.processes.values()))
     simulation.submit(first, Create("news"))
     simulation.advance(0.1)

@@ -48,6 +48,6 @@ def test_tables_and_plot(rows: list[Row]) -> None:
 def test_each_cluster_is_also_measured_without_updates() -> None:
     for quick in (True, False):
         cases = EXPERIMENT.cases(Scale(quick, 0))
-        assert {(each.nodes, each.loss) for each in cases} == {
-            (each.nodes, each.loss) for each in cases if not each.rate
+        assert {(case.nodes, case.loss) for case in cases} == {
+            (case.nodes, case.loss) for case in cases if not case.rate
         }
