@@ -121,7 +121,9 @@ def test_disruptive_or_incomplete_rotation_fails(changes: dict[str, Any]) -> Non
     assert not replace(SMOOTH, **changes).sound
 
 
-def test_flooder_rejects_non_loopback_targets() -> None:
+def test_flooder_rejects_non_loopback_targets(monkeypatch: pytest.MonkeyPatch) -> None:
+    # Nothing may leave this machine, even if the check is broken.
+    monkeypatch.setattr("sims.loopback.flooder.socket", None)
     with pytest.raises(SystemExit, match="loopback"):
         flood(("192.0.2.1", 9), 1, 0.01, b"")
 

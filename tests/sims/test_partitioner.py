@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import random
+import socket
 import sys
 from typing import Any
 
@@ -32,10 +33,13 @@ async def test_rings_converge_after_churn() -> None:
 
 
 async def test_unexpected_member_exit_is_reported(capfd: pytest.CaptureFixture[str]) -> None:
-    async with open_crew("gossip://127.0.0.1:1?join_timeout=0.2", 0.05) as crew:
-        member: Member = await crew.join()
-        assert await crew.agree() is not None, "an empty group should agree trivially"
-        assert problems([member]) == [f"{member.name} exited with status 1"]
+    with socket.socket(type=socket.SOCK_DGRAM) as silent_seed:
+        silent_seed.bind(("127.0.0.1", 0))
+        port = silent_seed.getsockname()[1]
+        async with open_crew(f"gossip://127.0.0.1:{port}?join_timeout=0.2", 0.05) as crew:
+            member: Member = await crew.join()
+            assert await crew.agree() is not None, "an empty group should agree trivially"
+            assert problems([member]) == [f"{member.name} exited with status 1"]
     assert "no answer" in capfd.readouterr().err
 
 
