@@ -69,8 +69,8 @@ def cases(scale: Scale) -> list[Case]:
 def tables(rows: Sequence[Row]) -> list[Table]:
     """Tabulate startup, faults and traffic."""
     figures = _figures(rows)
-    starts = {key: each for key, each in figures.items() if key[0] in SPREADS}
-    faults = {key: each for key, each in figures.items() if key[0] in FAULTS}
+    starts = {key: metrics for key, metrics in figures.items() if key[0] in SPREADS}
+    faults = {key: metrics for key, metrics in figures.items() if key[0] in FAULTS}
     return [
         Table(
             "Bootstrap: one seed, then all other nodes 10 s later",
@@ -82,9 +82,9 @@ def tables(rows: Sequence[Row]) -> list[Table]:
                     (
                         name,
                         f"{nodes:,}",
-                        *_picked(each, "all see all, s", "sizes shown", "sizes logged", "settled views"),
+                        *_picked(metrics, "all see all, s", "sizes shown", "sizes logged", "settled views"),
                     )
-                    for (name, nodes), each in starts.items()
+                    for (name, nodes), metrics in starts.items()
                 ),
             ),
             "Medians over the runs. Logged: each process samples its cluster size once per second, as in "
@@ -111,10 +111,12 @@ def tables(rows: Sequence[Row]) -> list[Table]:
                 (
                     name,
                     nodes,
-                    *_picked(each, "first removal, s", "all ten known to all, s", "removals of each faulty"),
-                    _percent(each["held live at the end"]),
                     *_picked(
-                        each,
+                        metrics, "first removal, s", "all ten known to all, s", "removals of each faulty"
+                    ),
+                    _percent(metrics["held live at the end"]),
+                    *_picked(
+                        metrics,
                         "suspicions of healthy",
                         "false removals",
                         "sizes logged",
@@ -122,7 +124,7 @@ def tables(rows: Sequence[Row]) -> list[Table]:
                         "told unsettled",
                     ),
                 )
-                for (name, nodes), each in faults.items()
+                for (name, nodes), metrics in faults.items()
             ),
             "The healthy nodes' view of the ten faulty ones; false suspicions and removals concern other "
             "healthy nodes. Converged views include the one before the fault. Ingress flips: inbound "
@@ -133,7 +135,10 @@ def tables(rows: Sequence[Row]) -> list[Table]:
             ("what", "nodes", *RATE_COLUMNS),
             (
                 *((name, None, *rates) for name, rates in RATES.items()),
-                *((name, nodes, *_picked(each, *RATE_COLUMNS)) for (name, nodes), each in figures.items()),
+                *(
+                    (name, nodes, *_picked(metrics, *RATE_COLUMNS))
+                    for (name, nodes), metrics in figures.items()
+                ),
             ),
             "Over all one-second windows and healthy processes after the start or fault, including IPv4 "
             "and UDP headers. During startup, the maximum occurs at the seed.",
