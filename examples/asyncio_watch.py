@@ -1,6 +1,6 @@
-"""Groups in asyncio: join one, and print who joins and leaves it.
+"""Join a group from asyncio and print joins and leaves.
 
-`gossip://` alone finds the coordinators of this user on this machine; run it twice to see the two meet:
+A bare `gossip://` URL discovers the current user's coordinators on this machine. Run this in two terminals:
 
     python examples/asyncio_watch.py --seconds 10
 """
@@ -15,27 +15,25 @@ from gossipgroups import MemberJoinedGroup, MemberLeftGroup, get_coordinator
 
 
 async def main(url: str, seconds: float) -> None:
-    told: asyncio.Queue[MemberJoinedGroup | MemberLeftGroup] = asyncio.Queue()
+    events: asyncio.Queue[MemberJoinedGroup | MemberLeftGroup] = asyncio.Queue()
 
     async with get_coordinator(url, f"host-{os.getpid()}") as coordinator:
-        coordinator.watch_join_group("workers", told.put_nowait)
-        coordinator.watch_leave_group("workers", told.put_nowait)
+        coordinator.watch_join_group("workers", events.put_nowait)
+        coordinator.watch_leave_group("workers", events.put_nowait)
         await coordinator.join_group("workers", create=True)
         print("members:", *sorted(await coordinator.get_members("workers")), flush=True)
         try:
             async with asyncio.timeout(seconds):
                 while True:
-                    event = await told.get()
-                    what = "joined:" if isinstance(event, MemberJoinedGroup) else "left:"
-                    print(what, event.member_id, flush=True)
+                    event = await events.get()
+                    label = "joined:" if isinstance(event, MemberJoinedGroup) else "left:"
+                    print(label, event.member_id, flush=True)
         except TimeoutError:
             pass
 
 
 if __name__ == "__main__":
-    parser = argparse.ArgumentParser(
-        description="Join a group from asyncio, and print who joins and leaves it."
-    )
+    parser = argparse.ArgumentParser(description="Join a group from asyncio and print joins and leaves.")
     parser.add_argument("url", nargs="?", default="gossip://", help="the cluster (default: %(default)s)")
     parser.add_argument(
         "--seconds", type=float, default=10.0, help="how long to watch (default: %(default)s)"

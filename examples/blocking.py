@@ -1,6 +1,7 @@
-"""Groups without trio: a coordinator from a URL, requests with `.get()`, callbacks on a thread of their own.
+"""The blocking API: open a coordinator from a URL, wait with `.get()`, and receive callbacks on a thread.
 
-`gossip://` alone finds the coordinators of this user on this machine; a URL with addresses finds any others:
+A bare `gossip://` URL discovers the current user's coordinators on this machine. Add seed addresses to join
+any other cluster:
 
     python examples/blocking.py
     python examples/blocking.py 'gossip://127.0.0.1:7946/cluster'
@@ -16,26 +17,26 @@ import gossipgroups
 
 
 def main(url: str) -> None:
-    told: queue.SimpleQueue[gossipgroups.MemberJoinedGroup] = queue.SimpleQueue()
+    events: queue.SimpleQueue[gossipgroups.MemberJoinedGroup] = queue.SimpleQueue()
     coordinator = gossipgroups.get_coordinator(url, f"host-{os.getpid()}")
     coordinator.start()
 
     try:
         coordinator.create_group("workers").get(timeout=5)
     except gossipgroups.GroupAlreadyExists:
-        print("another one has created the group")
+        print("the group already exists")
 
-    coordinator.watch_join_group("workers", told.put)
-    # Without .get() it is on its way; operations of one coordinator apply in the order of the calls.
+    coordinator.watch_join_group("workers", events.put)
+    # There is no need to wait for the join: a coordinator applies operations in call order.
     _ = coordinator.join_group("workers", capabilities={"slots": 4})
     update = coordinator.update_capabilities("workers", {"slots": 2})
     update.get(timeout=5)
-    print("a callback was told:", told.get(timeout=5).member_id, "has joined")
+    print("callback:", events.get(timeout=5).member_id, "joined")
 
     for member in sorted(coordinator.get_members("workers").get()):
         print(member, "offers", coordinator.get_member_capabilities("workers", member).get())
 
-    coordinator.stop()  # leaves all groups, and returns when the others know
+    coordinator.stop()  # leaves all groups and waits until the other nodes know
 
 
 if __name__ == "__main__":

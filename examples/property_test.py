@@ -1,10 +1,10 @@
-"""An asyncio agent that owns shards, and a test that looks for faults that break it.
+"""An asyncio agent that owns shards, and a property test that searches for faults that break it.
 
-    python examples/property_test.py              # 100 random schedules of faults: nothing is found
-    python examples/property_test.py --defect     # the agent forgets something: hypothesis finds out when
+    python examples/property_test.py              # passes 100 random fault schedules
+    python examples/property_test.py --defect     # Hypothesis finds an injected lost-wakeup bug
 
-The agent is an ordinary program, which knows nothing of a test. pytest runs the test, too:
-`pytest examples/property_test.py`. Needs the extra `testing`.
+The agent is an ordinary program with no test hooks. You can also run the test with `pytest
+examples/property_test.py`. Requires the `testing` extra.
 """
 
 from __future__ import annotations
@@ -23,9 +23,9 @@ SHARDS = [f"shard-{number}" for number in range(12)]
 
 
 async def agent(host: str, owned: dict[str, set[str]], has_defect: bool = False) -> None:
-    """Own the shards for which this member is responsible, and take over those of others."""
+    """Recompute this member's shards whenever the membership changes."""
     changed = asyncio.Event()
-    seeds = ",".join(f"{each}:7946" for each in HOSTS)
+    seeds = ",".join(f"{name}:7946" for name in HOSTS)
     async with get_coordinator(f"gossip://{seeds}/shop?bind=0.0.0.0:7946", host) as coordinator:
         coordinator.watch_join_group("workers", lambda event: changed.set())
         coordinator.watch_leave_group("workers", lambda event: changed.set())
@@ -34,15 +34,15 @@ async def agent(host: str, owned: dict[str, set[str]], has_defect: bool = False)
             if not has_defect:
                 changed.clear()
             members = await coordinator.get_members("workers")
-            await asyncio.sleep(0.5)  # here it would load the new shards
+            await asyncio.sleep(0.5)  # a real agent would load its new shards here
             owned[host] = {shard for shard in SHARDS if owner(members, shard) == host}
             if has_defect:
-                changed.clear()  # what has changed while it loaded is forgotten
+                changed.clear()  # the bug: discards changes that arrived during loading
             await changed.wait()
 
 
 def play(schedule: Schedule, has_defect: bool = False) -> None:
-    """Every shard must have one owner soon after calm."""
+    """Check that every shard has exactly one owner soon after the faults stop."""
     owned: dict[str, set[str]] = {}
 
     def every_shard_has_one_owner(up: frozenset[str]) -> bool:
@@ -58,7 +58,7 @@ def play(schedule: Schedule, has_defect: bool = False) -> None:
 
 @settings(PATIENT, max_examples=100)
 @given(schedules(HOSTS))
-def test_every_shard_has_one_owner_soon_after_calm(schedule: Schedule) -> None:
+def test_every_shard_has_one_owner_after_faults_stop(schedule: Schedule) -> None:
     play(schedule)
 
 
@@ -69,9 +69,9 @@ def find_the_defect(schedule: Schedule) -> None:
 
 
 if __name__ == "__main__":
-    parser = argparse.ArgumentParser(description="Look for faults that break an agent.")
-    parser.add_argument("--defect", action="store_true", help="let the agent forget something")
+    parser = argparse.ArgumentParser(description="Search for faults that break an agent.")
+    parser.add_argument("--defect", action="store_true", help="inject a lost-wakeup bug")
     if parser.parse_args().defect:
         find_the_defect()
-    test_every_shard_has_one_owner_soon_after_calm()
-    print("100 schedules of faults, and every shard had one owner soon after each")
+    test_every_shard_has_one_owner_after_faults_stop()
+    print("passed 100 fault schedules: every shard had one owner after recovery")

@@ -1,12 +1,12 @@
-"""An agent that owns shards of the work, and a simulation in which one of several crashes.
+"""Agents that own shards, and a simulation in which one of them crashes.
 
-Each shard belongs to the member that rendezvous hashing gives it, so all agents that see the same members
-agree without a word. The agent knows nothing of a simulation; `tests/integration/test_example_agent.py` tests it in one.
+Rendezvous hashing assigns the shards, so agents with the same membership view agree without communicating.
+The agent has no simulation-specific code; `tests/integration/test_example_agent.py` shows how to test it.
 
     python examples/simulated_agent.py
 
-runs a few of them on a simulated network, in virtual time: shows who owns what, crashes one, and shows who
-has taken over, and after how many virtual seconds. The same seed gives the same figures, each time.
+This runs a few agents on a simulated network in virtual time, crashes one, and prints the assignments before
+and after, with the failover time. The output is deterministic for a given seed.
 """
 
 from __future__ import annotations
@@ -26,12 +26,12 @@ GROUP = "shards"
 
 
 def owner(shard: int, members: Iterable[str]) -> str:
-    """Who owns a shard, among these members: only the shards of a member that goes change hands."""
+    """Return a shard's owner. When a member leaves, only its own shards move."""
     return max(members, key=lambda member: blake2b(f"{shard} {member}".encode()).digest())
 
 
 class Agent:
-    """Owns its share of the shards for as long as it runs."""
+    """Tracks the shards assigned to one member."""
 
     def __init__(self, name: str, shards: int) -> None:
         self.name = name
@@ -46,15 +46,15 @@ class Agent:
             await coordinator.join_group(GROUP, create=True)
             while True:
                 members = coordinator.get_members(GROUP)
-                # A real agent would take up and drop work here.
+                # A real agent would start and stop work here.
                 self.owned = {shard for shard in range(self.shards) if owner(shard, members) == self.name}
                 await anext(events)
 
 
 def complete(agents: Iterable[Agent]) -> bool:
-    """Whether each shard has exactly one owner."""
+    """Return whether each shard has exactly one owner."""
     agents = list(agents)
-    return sorted(shard for each in agents for shard in each.owned) == list(range(agents[0].shards))
+    return sorted(shard for agent in agents for shard in agent.owned) == list(range(agents[0].shards))
 
 
 async def until_complete(agents: Iterable[Agent]) -> None:
@@ -64,17 +64,17 @@ async def until_complete(agents: Iterable[Agent]) -> None:
 
 
 def show(agents: Iterable[Agent]) -> None:
-    for each in agents:
-        print(f"  {each.name}: {' '.join(map(str, sorted(each.owned)))}")
+    for agent in agents:
+        print(f"  {agent.name}: {' '.join(map(str, sorted(agent.owned)))}")
 
 
 async def simulate(seed: int, count: int, shards: int) -> None:
     agents = [Agent(f"agent-{number}", shards) for number in range(1, count + 1)]
-    hosts = [each.name for each in agents]
+    hosts = [agent.name for agent in agents]
     with SimulatedNetwork(seed, hosts=hosts) as network:
         async with trio.open_nursery() as nursery:
-            for each in agents:
-                nursery.start_soon(network.run, each.name, each.run, hosts[:2])
+            for agent in agents:
+                nursery.start_soon(network.run, agent.name, agent.run, hosts[:2])
             await until_complete(agents)
             print(f"{count} agents own {shards} shards:")
             show(agents)
@@ -88,9 +88,9 @@ async def simulate(seed: int, count: int, shards: int) -> None:
 
 if __name__ == "__main__":
     parser = argparse.ArgumentParser(description="Agents that own shards, on a simulated network.")
-    parser.add_argument("--seed", type=int, default=1, help="of all chance (default: %(default)s)")
-    parser.add_argument("--agents", type=int, default=4, help="how many (default: %(default)s)")
-    parser.add_argument("--shards", type=int, default=24, help="how many (default: %(default)s)")
+    parser.add_argument("--seed", type=int, default=1, help="random seed (default: %(default)s)")
+    parser.add_argument("--agents", type=int, default=4, help="number of agents (default: %(default)s)")
+    parser.add_argument("--shards", type=int, default=24, help="number of shards (default: %(default)s)")
     options = parser.parse_args()
     if options.agents < 2:
         sys.exit("--agents must be at least 2: one crashes, and another takes over")

@@ -1,7 +1,7 @@
-"""A group by OpenStack tooz, without a server: create a group, join it, see who is there, stop.
+"""Create, join and list a group through OpenStack tooz, without a server.
 
-The steps are those of tooz's own tutorial on group membership; all that is ours is the URL. Run
-tooz_watch.py in another terminal to see this member come and go:
+This follows tooz's group membership tutorial; only the URL is specific to gossipgroups. Run tooz_watch.py in
+another terminal to see this member join and leave:
 
     python examples/tooz_group.py
     python examples/tooz_group.py 'gossip://127.0.0.1:7946/cluster'
@@ -22,7 +22,7 @@ def main(url: str, group: str) -> None:
     try:
         coordinator.create_group(group.encode()).get()
     except coordination.GroupAlreadyExist:
-        print("another one has created the group")
+        print("the group already exists")
 
     coordinator.join_group(group.encode(), {"slots": 4}).get()
     for member in sorted(coordinator.get_members(group.encode()).get()):

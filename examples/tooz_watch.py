@@ -1,8 +1,7 @@
-"""Watch a group by OpenStack tooz, without a server: say who joins and who leaves.
+"""Print a group's joins and leaves through OpenStack tooz, without a server.
 
-The steps are those of tooz's own tutorial on watching groups; all that is ours is the URL. It prints nothing
-about members unless somebody joins, such as tooz_group.py in another terminal. It ends once somebody has
-left, or after some seconds:
+This follows tooz's tutorial on watching groups; only the URL is specific to gossipgroups. Run tooz_group.py
+in another terminal to generate events. The program exits after the first leave, or after a timeout:
 
     python examples/tooz_watch.py
     python examples/tooz_watch.py 'gossip://127.0.0.1:7946/cluster' --seconds 60
@@ -32,7 +31,7 @@ def main(url: str, group: str, seconds: float) -> None:
     try:
         coordinator.create_group(group.encode()).get()
     except coordination.GroupAlreadyExist:
-        print("another one has created the group")
+        print("the group already exists")
 
     coordinator.watch_join_group(group.encode(), on_join)
     coordinator.watch_leave_group(group.encode(), on_leave)
@@ -50,6 +49,6 @@ if __name__ == "__main__":
     parser = argparse.ArgumentParser(description="Watch a group through tooz.")
     parser.add_argument("url", nargs="?", default="gossip://", help="the cluster (default: %(default)s)")
     parser.add_argument("--group", default="workers", help="the group (default: %(default)s)")
-    parser.add_argument("--seconds", type=float, default=10, help="how long (default: %(default)g)")
+    parser.add_argument("--seconds", type=float, default=10, help="how long to watch (default: %(default)g)")
     arguments = parser.parse_args()
     main(arguments.url, arguments.group, arguments.seconds)

@@ -1,13 +1,13 @@
 """A pool of workers that split jobs among themselves: no server, no queue, no lock.
 
-Each worker is a process and a member of one group. Every job belongs to the member that consistent hashing
-(uhashring) gives it, so all workers that see the same members agree without a word. Join and leave callbacks
-rebalance. Each worker tells its share as its capabilities, where anybody can read it.
+Each worker is a process and a group member. Consistent hashing (uhashring) assigns the jobs, so workers with
+the same membership view agree without communicating. Join and leave callbacks trigger a rebalance, and each
+worker advertises its job count in its capabilities.
 
     python examples/worker_pool.py
 
-starts the workers, shows their shares, kills one, and shows where its share went. The exit status is 0 if all
-jobs were in good hands each time, and no job moved that did not have to.
+This starts the workers, kills one, and prints the job counts before and after. The exit status is 0 if all
+jobs were assigned both times and no surviving worker's count fell.
 """
 
 from __future__ import annotations
@@ -22,25 +22,25 @@ from uhashring import HashRing
 from gossipgroups import Coordinator, GroupEvent, open_coordinator
 
 GROUP = "workers"
-SECONDS = 60.0
-"""After this long something is wrong."""
+TIMEOUT = 60.0
+"""Seconds to wait for the pool to balance and rebalance."""
 
 
 async def work(member_id: str, seed: str, jobs: int) -> None:
-    """One worker: keep a share of the jobs until standard input ends."""
+    """Run one worker until standard input is closed."""
     async with open_coordinator(member_id, seeds=[seed]) as coordinator:
         await share(coordinator, member_id, jobs)
         await trio.to_thread.run_sync(sys.stdin.read)
 
 
 async def share(coordinator: Coordinator, member_id: str, jobs: int) -> None:
-    """Take a share of the jobs, and change it whenever a worker comes or goes."""
+    """Claim a share of the jobs, and rebalance whenever a worker joins or leaves."""
 
     async def rebalance(event: GroupEvent | None = None) -> None:
         members = sorted(coordinator.get_members(GROUP))
         ring = HashRing(members)
         mine = [job for job in range(jobs) if ring.get_node(f"job-{job}") == member_id]
-        # A real worker would take up or drop jobs here.
+        # A real worker would start and stop jobs here.
         await coordinator.update_capabilities(GROUP, {"jobs": len(mine), "among": len(members)})
 
     await coordinator.join_group(GROUP, {"jobs": 0, "among": 0})
@@ -50,22 +50,22 @@ async def share(coordinator: Coordinator, member_id: str, jobs: int) -> None:
 
 
 async def balanced(coordinator: Coordinator, workers: int) -> dict[str, int]:
-    """Wait until so many workers have shared the jobs among themselves; how many jobs each of them has."""
+    """Wait until the jobs are split among `workers` members, and return each member's job count."""
     async with coordinator.events(GROUP) as events:
         while True:
-            told = {
+            advertised = {
                 member: coordinator.get_member_capabilities(GROUP, member)
                 for member in sorted(coordinator.get_members(GROUP))
             }
-            if [share["among"] for share in told.values()] == [workers] * workers:
-                return {member: share["jobs"] for member, share in told.items()}
+            if [share["among"] for share in advertised.values()] == [workers] * workers:
+                return {member: share["jobs"] for member, share in advertised.items()}
             await anext(events)
 
 
 async def show(workers: int, jobs: int) -> bool:
-    """Start the workers, kill one, and see its share move."""
+    """Start the workers, kill one, and check that its jobs are reassigned."""
     processes: dict[str, subprocess.Popen[bytes]] = {}
-    async with open_coordinator("pool", seeds=()) as coordinator:  # an observer: in no group
+    async with open_coordinator("pool", seeds=()) as coordinator:  # observes without joining
         await coordinator.create_group(GROUP)
         try:
             for number in range(1, workers + 1):
@@ -74,7 +74,7 @@ async def show(workers: int, jobs: int) -> bool:
                 processes[name] = subprocess.Popen(
                     [sys.executable, __file__, "--worker", *arguments], stdin=subprocess.PIPE
                 )
-            with trio.fail_after(SECONDS):
+            with trio.fail_after(TIMEOUT):
                 before = await balanced(coordinator, workers)
                 print(f"{workers} workers share {jobs} jobs:")
                 for member, share in before.items():
@@ -87,7 +87,7 @@ async def show(workers: int, jobs: int) -> bool:
                     print(f"  {member}  {share:5}  {share - before[member]:+}")
         finally:
             for process in processes.values():
-                process.communicate()  # ends its standard input, so it leaves; and waits for it
+                process.communicate()  # closing standard input makes the worker leave and exit
     complete = sum(before.values()) == sum(after.values()) == jobs
     return complete and all(after[member] >= before[member] for member in after)
 
@@ -97,7 +97,7 @@ if __name__ == "__main__":
     parser.add_argument("--workers", type=int, default=4, help="how many processes (default: %(default)s)")
     parser.add_argument("--jobs", type=int, default=1000, help="how many jobs (default: %(default)s)")
     parser.add_argument(
-        "--worker", metavar="NAME", help="be one worker of that name (used by the pool itself)"
+        "--worker", metavar="NAME", help="run a single worker with this name (used internally)"
     )
     parser.add_argument("--seed", metavar="HOST:PORT", help="with --worker: the address of any coordinator")
     options = parser.parse_args()

@@ -1,10 +1,10 @@
-"""Agents that find each other by skill, with A2A. One is killed, and the others do its tasks.
+"""Discover A2A agents by skill, kill one, and fail its tasks over to the others.
 
     python -m pip install '.[examples]'
     python -m examples.agents
 
-starts three agents on this machine, which review some files of gossipgroups. `agent.py` is an agent, and
-`client.py` finds agents and sends them tasks.
+This starts three local agents that review gossipgroups' own source files. `agent.py` implements an agent;
+`client.py` discovers agents and sends them tasks.
 """
 
 from __future__ import annotations
@@ -28,8 +28,8 @@ AGENTS = {
     "agent-3": ["longest-function", "undocumented"],
 }
 TASKS = 30
-START_LIMIT = 60.0
-"""Seconds. If the agents take longer to start, something is wrong."""
+START_TIMEOUT = 60.0
+"""Seconds to wait for all agents to join."""
 
 
 async def main() -> None:
@@ -49,10 +49,10 @@ async def main() -> None:
             for name, skills in AGENTS.items():
                 command = [sys.executable, "-m", "examples.agents.agent", cluster, name, *skills]
                 processes[name] = subprocess.Popen(command)
-            async with asyncio.timeout(START_LIMIT):
+            async with asyncio.timeout(START_TIMEOUT):
                 for _ in AGENTS:
                     event = await joined.get()
-                    print(event.member_id, "has joined, with the skills", *event.capabilities["skills"])
+                    print(event.member_id, "joined with skills", *event.capabilities["skills"])
 
             answer = await client.ask("undocumented", sources[0])
             print(f"a task for the skill undocumented goes to {answer.agent}")
@@ -60,7 +60,7 @@ async def main() -> None:
             tasks = [asyncio.create_task(client.ask("longest-function", source)) for source in sources]
             first = await next(asyncio.as_completed(tasks))
             processes[first.agent].kill()
-            print(f"{first.agent} is killed, with {len(client.pending[first.agent])} of {len(tasks)} tasks")
+            print(f"{first.agent} was killed with {len(client.pending[first.agent])} of {len(tasks)} tasks")
 
             answers = await asyncio.gather(*tasks)
             done = Counter(answer.agent for answer in answers)

@@ -1,7 +1,6 @@
-"""An agent that reviews Python files: an A2A server, and a member of a group.
+"""An A2A server that reviews Python files and registers itself in a group.
 
-The group tells others that the agent is alive, and its capabilities tell where it is, what it can do and how
-busy it is:
+Group membership shows that the agent is alive, and its capabilities advertise its URL, skills and load:
 
     python -m examples.agents.agent gossip:///reviews reviewer-1 longest-function undocumented
 """
@@ -31,11 +30,11 @@ from gossipgroups import BlockingCoordinator, get_coordinator
 
 GROUP = "agents"
 REPORT_INTERVAL = 1.0
-"""Seconds between two reports of how busy an agent is. Each report goes to every coordinator."""
+"""Seconds between load reports. Each report is gossiped to every coordinator."""
 
 
 def longest_function(source: str) -> str:
-    """Returns the length of the longest function in a file, and its name."""
+    """Return the length and name of the longest function in a file."""
     functions = [
         (node.end_lineno - node.lineno + 1, node.name)
         for node in ast.walk(ast.parse(source))
@@ -46,7 +45,7 @@ def longest_function(source: str) -> str:
 
 
 def undocumented(source: str) -> str:
-    """Returns the public functions and classes of a file that have no docstring."""
+    """Return the public functions and classes that have no docstring."""
     return " ".join(
         node.name
         for node in ast.parse(source).body
@@ -63,16 +62,16 @@ SKILLS: dict[str, Callable[[str], str]] = {
 
 
 class Reviewer(AgentExecutor):
-    """Does one task after the other."""
+    """Runs review tasks one at a time."""
 
     def __init__(self) -> None:
         self.tasks = 0
-        self._turn = asyncio.Lock()
+        self._lock = asyncio.Lock()
 
     async def execute(self, context: RequestContext, event_queue: EventQueue) -> None:
         self.tasks += 1
         try:
-            async with self._turn:
+            async with self._lock:
                 review = SKILLS[context.metadata["skill"]]
                 answer = await asyncio.to_thread(review, context.get_user_input())
         finally:
@@ -86,7 +85,7 @@ class Reviewer(AgentExecutor):
 async def report_tasks(
     coordinator: BlockingCoordinator, reviewer: Reviewer, capabilities: dict[str, Any]
 ) -> None:
-    """Tells the group how many tasks the agent has, when that has changed."""
+    """Publish the agent's task count whenever it changes."""
     reported = 0
     while True:
         await asyncio.sleep(REPORT_INTERVAL)
@@ -96,8 +95,8 @@ async def report_tasks(
 
 
 def serve(cluster: str, name: str, skills: list[str]) -> None:
-    """Runs the agent until the process is told to end."""
-    # It listens already, so whoever reads the URL in the group can connect.
+    """Run the agent until the process is terminated."""
+    # Listen before joining, so that the URL accepts connections as soon as it is advertised.
     listener = socket.create_server(("127.0.0.1", 0))
     url = f"http://127.0.0.1:{listener.getsockname()[1]}/"
     card = AgentCard(
@@ -109,8 +108,8 @@ def serve(cluster: str, name: str, skills: list[str]) -> None:
         default_input_modes=["text/plain"],
         default_output_modes=["text/plain"],
         skills=[
-            AgentSkill(id=each, name=each, description=SKILLS[each].__doc__, tags=["python"])
-            for each in skills
+            AgentSkill(id=skill, name=skill, description=SKILLS[skill].__doc__, tags=["python"])
+            for skill in skills
         ],
     )
     reviewer = Reviewer()
@@ -132,8 +131,8 @@ def serve(cluster: str, name: str, skills: list[str]) -> None:
 
 if __name__ == "__main__":
     parser = argparse.ArgumentParser(description="Run an agent that reviews Python files.")
-    parser.add_argument("cluster", help="the cluster, such as gossip:///reviews")
+    parser.add_argument("cluster", help="cluster URL, such as gossip:///reviews")
     parser.add_argument("name", help="the name of the agent")
-    parser.add_argument("skills", nargs="+", choices=SKILLS, help="what it can do")
+    parser.add_argument("skills", nargs="+", choices=SKILLS, help="skills to offer")
     arguments = parser.parse_args()
     serve(arguments.cluster, arguments.name, arguments.skills)

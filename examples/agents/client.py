@@ -1,4 +1,4 @@
-"""Sends tasks to the agents of a group, each to the least busy one that has the skill."""
+"""Routes each task to the least busy agent that has the required skill."""
 
 from __future__ import annotations
 
@@ -17,27 +17,27 @@ from gossipgroups import BlockingCoordinator, MemberLeftGroup
 
 
 class Answer(NamedTuple):
-    """What an agent has answered."""
+    """An agent's reply."""
 
     agent: str
     text: str
 
 
 class AgentClient:
-    """Finds agents by skill. If an agent fails, its tasks go to others.
+    """Finds agents by skill and retries a failed agent's tasks elsewhere.
 
-    No task is lost, but one may be done twice: an agent that is only cut off goes on with its tasks.
+    Tasks run at least once: a partitioned agent keeps working on tasks that have been reassigned.
     """
 
     def __init__(self, coordinator: BlockingCoordinator, http: httpx.AsyncClient) -> None:
         self.pending: defaultdict[str, set[asyncio.Timeout]] = defaultdict(set)
-        """The tasks that each agent has from this client."""
+        """This client's in-flight tasks, by agent."""
         self._coordinator = coordinator
         self._config = ClientConfig(streaming=False, httpx_client=http)
         coordinator.watch_leave_group(GROUP, self._on_leave)
 
     async def ask(self, skill: str, text: str) -> Answer:
-        """Has a task done by an agent. Raises `LookupError` if none that answers has the skill."""
+        """Run a task on an agent. Raise `LookupError` if no reachable agent has the skill."""
         failed: set[str] = set()
         while True:
             agent, url = await self.find(skill, failed)
@@ -51,27 +51,27 @@ class AgentClient:
                 self.pending[agent].discard(attempt)
 
     async def find(self, skill: str, failed: Collection[str] = ()) -> tuple[str, str]:
-        """Returns the name and the URL of the least busy agent that has the skill."""
+        """Return the name and URL of the least busy agent that has the skill."""
         members = await self._coordinator.get_members_with_capabilities(GROUP)
-        # What the group says about tasks is up to a second old, so this client counts its own, too.
-        able = {
+        # The advertised load is up to a second old, so also count our own in-flight tasks.
+        loads = {
             name: max(agent["tasks"], len(self.pending[name]))
             for name, agent in members.items()
             if skill in agent["skills"] and name not in failed
         }
-        if not able:
-            raise LookupError(f"no agent that answers has the skill {skill}")
-        name = min(able, key=able.__getitem__)
+        if not loads:
+            raise LookupError(f"no reachable agent has the skill {skill}")
+        name = min(loads, key=loads.__getitem__)
         return name, members[name]["url"]
 
     async def _send(self, url: str, skill: str, text: str) -> str:
         client = await create_client(url, self._config)  # reads the agent card
         message = new_text_message(text, role=Role.ROLE_USER)
         request = SendMessageRequest(message=message, metadata={"skill": skill})
-        (response,) = [each async for each in client.send_message(request)]
+        (response,) = [reply async for reply in client.send_message(request)]
         return get_stream_response_text(response)
 
     def _on_leave(self, event: MemberLeftGroup) -> None:
-        # A machine that is gone closes no connection: without this, its tasks would wait for ever.
+        # A lost machine never closes its connections, so its tasks would otherwise hang forever.
         for attempt in self.pending[event.member_id]:
             attempt.reschedule(0)

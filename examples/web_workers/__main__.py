@@ -3,8 +3,7 @@
     python -m pip install '.[examples]'
     python -m examples.web_workers
 
-starts the service on this machine, kills the worker that runs the job, and shows which one takes over.
-`service.py` is the service.
+This starts `service.py` locally, kills the worker that runs the job, and shows which worker takes over.
 """
 
 from __future__ import annotations
@@ -21,21 +20,21 @@ from typing import Any
 import httpx
 
 WORKERS = 3
-LIMIT = 60.0
-"""Seconds. If the workers take longer to agree, something is wrong."""
+TIMEOUT = 60.0
+"""Seconds to wait for the workers to converge."""
 
 
 def wait_for_workers(url: str, without: str | None = None) -> tuple[str, dict[str, Any]]:
-    """Waits until all workers are there, and one of them runs the job. Returns that one, and all workers."""
-    until = time.monotonic() + LIMIT
-    while time.monotonic() < until:
-        with suppress(httpx.TransportError):  # the worker that was asked has died
-            workers = httpx.get(url, timeout=LIMIT, trust_env=False).json()
+    """Wait until all workers are up and exactly one runs the job. Return its name and all workers."""
+    deadline = time.monotonic() + TIMEOUT
+    while time.monotonic() < deadline:
+        with suppress(httpx.TransportError):  # the worker serving this request died
+            workers = httpx.get(url, timeout=TIMEOUT, trust_env=False).json()
             running = [name for name, worker in workers.items() if worker["runs_job"]]
             if len(workers) == WORKERS and len(running) == 1 and without not in workers:
                 return running[0], workers
         time.sleep(0.1)
-    raise TimeoutError(f"the workers do not agree within {LIMIT:g} s")
+    raise TimeoutError(f"the workers did not converge within {TIMEOUT:g} s")
 
 
 def main() -> None:

@@ -28,7 +28,7 @@ logger = logging.getLogger("uvicorn.error")
 
 
 async def send_reminders(coordinator: BlockingCoordinator) -> None:
-    """The job. A real service would send mails here, and note in its database which are sent."""
+    """Run the periodic job. A real service would send emails and record them in its database."""
     await coordinator.update_capabilities(GROUP, capabilities(runs_job=True))
     try:
         while True:
@@ -39,13 +39,13 @@ async def send_reminders(coordinator: BlockingCoordinator) -> None:
 
 
 def capabilities(runs_job: bool) -> dict[str, Any]:
-    """What a worker tells the others about itself."""
+    """Return the capabilities that this worker advertises."""
     return {"pid": os.getpid(), "runs_job": runs_job}
 
 
 @asynccontextmanager
 async def membership(app: FastAPI) -> AsyncIterator[dict[str, Any]]:
-    """Each worker is a member for as long as it serves."""
+    """Keep this worker in the group while it serves requests."""
     async with get_coordinator(CLUSTER, f"{socket.gethostname()}-{os.getpid()}") as coordinator:
         await coordinator.join_group(GROUP, capabilities(runs_job=False), create=True)
         job = partial(send_reminders, coordinator)
@@ -60,6 +60,6 @@ app = FastAPI(lifespan=membership)
 
 @app.get("/workers")
 async def workers(request: Request) -> dict[str, Any]:
-    """Returns the workers that are alive, whichever of them is asked."""
+    """Return the live workers. Any worker can serve this request."""
     coordinator: BlockingCoordinator = request.state.coordinator
     return await coordinator.get_members_with_capabilities(GROUP)

@@ -1,6 +1,6 @@
-"""How a user tests an agent: `examples/simulated_agent.py` under crash, partition, pause and loss.
+"""Tests `examples/simulated_agent.py` as a user would, under crashes, partitions, pauses and packet loss.
 
-Law: the agent is tested as it is, with nothing replaced but the network and the clock.
+The agent runs unmodified; only the network and the clock are replaced.
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ NAMES = ("one", "two", "three", "four", "five")
 
 
 class Cluster:
-    """The agents, each on a host of its own name."""
+    """A set of agents, each on a host named after it."""
 
     def __init__(self, network: SimulatedNetwork, nursery: trio.Nursery) -> None:
         self.network = network
@@ -50,14 +50,14 @@ async def cluster(autojump_clock: MockClock) -> AsyncIterator[Cluster]:
             nursery.cancel_scope.cancel()
 
 
-async def test_the_others_take_over_the_shards_of_a_crashed_agent(
+async def test_survivors_take_over_shards_of_crashed_agent(
     cluster: Cluster, autojump_clock: MockClock
 ) -> None:
     before = cluster.owned()
     cluster.network.crash("three")
     await until_complete(cluster.without("three"))
     for agent in cluster.without("three"):
-        assert agent.owned >= before[agent.name], "no shard changes hands that need not"
+        assert agent.owned >= before[agent.name], "survivors must keep their shards"
     cluster.start("three")
     await eventually(lambda: cluster.owned() == before, cluster.owned)
 
@@ -70,19 +70,19 @@ async def test_each_side_of_a_partition_owns_everything(cluster: Cluster, autoju
     await until_complete(cluster.without())
 
 
-async def test_a_hung_agent_keeps_its_shards_until_it_goes_on(
+async def test_paused_agent_keeps_its_shards_until_resumed(
     cluster: Cluster, autojump_clock: MockClock
 ) -> None:
     hung = cluster.agents["four"]
     before = set(hung.owned)
     cluster.network.pause("four")
     await until_complete(cluster.without("four"))
-    assert hung.owned == before, "a shard may have two owners: work on it must bear that"
+    assert hung.owned == before, "a shard can temporarily have two owners"
     cluster.network.resume("four")
     await until_complete(cluster.without())
 
 
-async def test_loss_alone_moves_nothing(cluster: Cluster, autojump_clock: MockClock) -> None:
+async def test_packet_loss_moves_no_shards(cluster: Cluster, autojump_clock: MockClock) -> None:
     before = cluster.owned()
     cluster.network.line = Line(loss=0.1)
     for _ in range(60):

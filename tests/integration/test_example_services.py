@@ -1,4 +1,4 @@
-"""The examples with several processes: the command in their first lines runs from the root of a checkout."""
+"""Runs the multi-process examples from the repository root, using the commands in their docstrings."""
 
 from __future__ import annotations
 
@@ -21,11 +21,11 @@ from tests.support.waiting import LIMIT, wait_until
 
 ROOT = Path(__file__).parents[2]
 imports_a2a = pytest.mark.filterwarnings("ignore:Legacy A2A tracing:DeprecationWarning")
-"""For tests that import a2a. It warns when it is first imported."""
+"""Silences the warning that a2a emits on first import."""
 
 
 def is_running(group: int) -> bool:
-    """Returns whether any process of a process group runs."""
+    """Return whether any process in a process group is running."""
     try:
         os.killpg(group, 0)
     except ProcessLookupError:
@@ -34,7 +34,7 @@ def is_running(group: int) -> bool:
 
 
 def run(folder: str) -> list[str]:
-    """Runs the command in the docstring of an example. Returns what it prints."""
+    """Run the command in an example's docstring and return its output lines."""
     docstring = ast.get_docstring(ast.parse((ROOT / "examples" / folder / "__main__.py").read_text()))
     assert docstring
     install, command = re.findall(r"^    python (.+)$", docstring, re.MULTILINE)
@@ -50,7 +50,7 @@ def run(folder: str) -> list[str]:
     ) as process:
         try:
             output, errors = process.communicate(timeout=5 * LIMIT)
-            wait_until(lambda: not is_running(process.pid), "a process of the example still runs")
+            wait_until(lambda: not is_running(process.pid), "all of the example's processes exit")
         finally:
             with suppress(ProcessLookupError):
                 os.killpg(process.pid, signal.SIGKILL)
@@ -58,15 +58,15 @@ def run(folder: str) -> list[str]:
     return output.splitlines()
 
 
-def test_the_tasks_of_a_killed_agent_go_to_others() -> None:
+def test_tasks_of_killed_agent_are_reassigned() -> None:
     *joined, skilled, killed, done = run("agents")
     assert sorted(joined) == [
-        "agent-1 has joined, with the skills longest-function",
-        "agent-2 has joined, with the skills longest-function",
-        "agent-3 has joined, with the skills longest-function undocumented",
+        "agent-1 joined with skills longest-function",
+        "agent-2 joined with skills longest-function",
+        "agent-3 joined with skills longest-function undocumented",
     ]
     assert skilled == "a task for the skill undocumented goes to agent-3"
-    match = re.fullmatch(r"(agent-\d) is killed, with (\d+) of 30 tasks", killed)
+    match = re.fullmatch(r"(agent-\d) was killed with (\d+) of 30 tasks", killed)
     assert match, killed
     assert int(match[2]) > 0
     assert done.startswith("30 tasks are done: ")
@@ -87,7 +87,7 @@ def test_another_worker_takes_over_the_job() -> None:
 
 
 @imports_a2a
-def test_a_review_finds_what_it_should() -> None:
+def test_review_skills_return_expected_results() -> None:
     from examples.agents.agent import longest_function, undocumented
 
     source = 'def a():\n    """Says."""\n\nclass B:\n    def c(self):\n        return (\n            1)\n'
@@ -97,7 +97,7 @@ def test_a_review_finds_what_it_should() -> None:
 
 
 @imports_a2a
-def test_a_task_goes_to_the_least_busy_agent_and_to_another_when_that_one_leaves(
+def test_task_goes_to_least_busy_agent_and_fails_over(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     from examples.agents.agent import GROUP
@@ -106,7 +106,7 @@ def test_a_task_goes_to_the_least_busy_agent_and_to_another_when_that_one_leaves
     async def send(self: AgentClient, url: str, skill: str, text: str) -> str:
         if url == "idle":
             sent.set()
-            await asyncio.Event().wait()  # as a machine that is gone: nothing closes the connection
+            await asyncio.Event().wait()  # like a lost machine, which never closes the connection
         return text.upper()
 
     async def main() -> None:
@@ -117,9 +117,9 @@ def test_a_task_goes_to_the_least_busy_agent_and_to_another_when_that_one_leaves
             get_coordinator(url, "busy") as busy,
             get_coordinator(url, "idle") as idle,
         ):
-            for each, tasks in (busy, 3), (idle, 0):
-                capabilities = {"url": each.member_id, "skills": ["shout"], "tasks": tasks}
-                await each.join_group(GROUP, capabilities, create=True)
+            for agent, tasks in (busy, 3), (idle, 0):
+                capabilities = {"url": agent.member_id, "skills": ["shout"], "tasks": tasks}
+                await agent.join_group(GROUP, capabilities, create=True)
             client = AgentClient(coordinator, http)
             answer = asyncio.create_task(client.ask("shout", "text"))
             await asyncio.wait_for(sent.wait(), LIMIT)

@@ -1,4 +1,4 @@
-"""Every example runs as its docstring says, and shows what it promises."""
+"""Runs every example as documented and checks its output."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ SCRIPTS = sorted(path.name for path in EXAMPLES.glob("*.py") if path.name != "__
 
 
 def run(script: str, *arguments: str) -> list[str]:
-    """The lines that an example prints; it must end well, and say nothing on standard error."""
+    """Return an example's output lines, asserting that it succeeds with empty standard error."""
     result = subprocess.run(
         [sys.executable, str(EXAMPLES / script), *arguments],
         capture_output=True,
@@ -33,14 +33,14 @@ def run(script: str, *arguments: str) -> list[str]:
 
 
 @pytest.mark.parametrize("script", SCRIPTS)
-def test_each_example_says_what_it_shows(script: str) -> None:
+def test_example_has_docstring_and_help(script: str) -> None:
     docstring = ast.get_docstring(ast.parse((EXAMPLES / script).read_text()))
-    assert docstring, "a stranger reads this first"
+    assert docstring, "every example needs a docstring"
     assert f"python examples/{script}" in docstring
     assert run(script, "--help")[0].startswith(f"usage: {script}")
 
 
-def test_there_are_no_examples_without_a_test() -> None:
+def test_every_example_has_a_test() -> None:
     assert SCRIPTS == [
         "asyncio_watch.py",
         "blocking.py",
@@ -53,22 +53,22 @@ def test_there_are_no_examples_without_a_test() -> None:
     ]
 
 
-def hold_first_group(lines: list[str]) -> None:
-    assert lines[-1] == "host-1 is told: host-2 is gone from workers, it has left"
+def check_first_group(lines: list[str]) -> None:
+    assert lines[-1] == "host-1 callback: host-2 left workers (reason: left)"
     assert sorted(lines[:-1]) == [
-        "host-1 is told: host-2 has joined workers",
+        "host-1 callback: host-2 joined workers",
         "host-2 offers {'slots': 4}",
         "members: host-2",
     ]
 
 
 def test_first_group_alone() -> None:
-    hold_first_group(run("first_group.py"))
+    check_first_group(run("first_group.py"))
 
 
-def test_first_group_in_a_cluster_that_runs_already() -> None:
+def test_first_group_in_existing_cluster() -> None:
     with gossipgroups.get_coordinator("gossip://", "host-0") as seed:
-        hold_first_group(run("first_group.py", str(address_of(seed))))
+        check_first_group(run("first_group.py", str(address_of(seed))))
         assert {node.name for node in seed.nodes()} == {"host-0", "host-1", "host-2"}
 
 
@@ -81,26 +81,26 @@ def test_asyncio_watch() -> None:
             own = first.stdout.readline().split()[1]
             members, *_ = run("asyncio_watch.py", url, "--seconds", "0.1")
             (other,) = set(members.split()[1:]) - {own}
-            told = [first.stdout.readline() for _ in range(3)]
+            output = [first.stdout.readline() for _ in range(3)]
         finally:
             first.kill()
-    assert told == [f"joined: {own}\n", f"joined: {other}\n", f"left: {other}\n"]
+    assert output == [f"joined: {own}\n", f"joined: {other}\n", f"left: {other}\n"]
 
 
 def test_blocking() -> None:
     joined, offers = run("blocking.py")
-    name = re.fullmatch(r"a callback was told: (host-\d+) has joined", joined)
+    name = re.fullmatch(r"callback: (host-\d+) joined", joined)
     assert name, joined
     assert offers == f"{name[1]} offers {{'slots': 2}}"
 
 
-def test_blocking_with_others_there() -> None:
+def test_blocking_in_existing_cluster() -> None:
     with gossipgroups.get_coordinator("gossip:///pair?preset=local", "neighbour") as neighbour:
         neighbour.join_group("workers", "advice", create=True).get(LIMIT)
         lines = run("blocking.py", f"gossip://{address_of(neighbour)}/pair")
-        assert lines[0] == "another one has created the group"
+        assert lines[0] == "the group already exists"
         assert lines[-1] == "neighbour offers advice"
-        assert neighbour.get_members("workers").get(LIMIT) == {"neighbour"}, "the other has left"
+        assert neighbour.get_members("workers").get(LIMIT) == {"neighbour"}, "the example must leave on exit"
 
 
 def test_simulated_agent() -> None:
@@ -124,7 +124,7 @@ def test_tooz_watch_alone() -> None:
     assert lines == ["watching workers"]
 
 
-def test_tooz_watch_is_told_of_tooz_group() -> None:
+def test_tooz_watch_sees_tooz_group_join_and_leave() -> None:
     url = f"gossip:///tooz-both-{os.getpid()}"
     command = [sys.executable, str(EXAMPLES / "tooz_watch.py"), url, "--seconds", str(2 * LIMIT)]
     with subprocess.Popen(command, stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True) as watch:
@@ -132,12 +132,12 @@ def test_tooz_watch_is_told_of_tooz_group() -> None:
             assert watch.stdout is not None
             assert watch.stdout.readline() == "watching workers\n"
             found, member = run("tooz_group.py", url)
-            told, errors = watch.communicate(timeout=4 * LIMIT)
+            output, errors = watch.communicate(timeout=4 * LIMIT)
         finally:
             watch.kill()
     name = member.removeprefix("member: ")
-    assert found == "another one has created the group"
-    assert told.splitlines() == [f"joined: {name}", f"left: {name}"]
+    assert found == "the group already exists"
+    assert output.splitlines() == [f"joined: {name}", f"left: {name}"]
     assert (watch.returncode, errors) == (0, "")
 
 
@@ -152,12 +152,12 @@ def test_worker_pool() -> None:
     assert sum(before.values()) == sum(share for share, _ in after.values()) == 300
     assert all(share == before[name] + more for name, (share, more) in after.items())
     assert sum(more for _, more in after.values()) == before["worker-3"]
-    assert all(more >= 0 for _, more in after.values()), "consistent hashing moves no job that need not move"
+    assert all(more >= 0 for _, more in after.values()), "surviving workers must keep their jobs"
 
 
 @pytest.mark.long
-def test_the_property_holds_and_a_defect_is_found_and_printed_as_code() -> None:
-    assert run("property_test.py")[-1].startswith("100 schedules of faults, and every shard had one owner")
+def test_property_test_passes_and_prints_reproducer_for_injected_bug() -> None:
+    assert run("property_test.py")[-1].startswith("passed 100 fault schedules: every shard had one owner")
     command = [sys.executable, str(EXAMPLES / "property_test.py"), "--defect"]
     found = subprocess.run(command, capture_output=True, text=True, timeout=4 * LIMIT, check=False)
     assert found.returncode == 1
