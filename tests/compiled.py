@@ -1,8 +1,7 @@
-"""The compiled protocol against its source: `tox -e compiled`.
+"""Compares the compiled protocol with its source: `tox -e compiled`.
 
-Law: one seed, one trace. The protocol that is installed must be machine code, and send the same datagrams at
-the same times as the source in this tree, in clusters that lose datagrams, crash, stall, change their groups
-and use keys.
+For a given seed, the installed mypyc build must send the same datagrams at the same times as the source in
+this tree. The scenarios cover packet loss, crashes, stalls, group changes and encryption.
 """
 
 from __future__ import annotations
@@ -30,21 +29,21 @@ ROOT = Path(__file__).parent.parent
 SEEDS = range(4)
 NODES = 48
 KEYS = KeyRing([Key(bytes(range(32)))])
-INSTALLED = f"import sys; sys.path.append({str(ROOT)!r}); from tests.compiled import tell; tell()"
-"""Run with -P: the installed package is found first, the simulator in this tree."""
+INSTALLED = f"import sys; sys.path.append({str(ROOT)!r}); from tests.compiled import report; report()"
+"""Runs with -P, so that the package comes from the installation and the simulator from this tree."""
 
 
 def trace(seed: int) -> str:
-    """What a cluster with all kinds of trouble sends, as a hash."""
+    """Return the trace hash of a cluster under mixed faults."""
     line = Line(loss=0.05, duplication=0.02, reordering=0.02)
     simulation = Simulation(seed, Config.lan(), line=line, keys=KEYS if seed % 2 else None)
     processes = start_nodes(simulation, NODES)
     join_all(simulation, processes, "all")
     make_whole(simulation)
-    chance = random.Random(seed)
+    rng = random.Random(seed)
     for _ in range(4):
-        crashed, stalled, leaver = (processes.pop(chance.randrange(1, len(processes))) for _ in range(3))
-        simulation.crash(crashed, silent=chance.random() < 0.5)
+        crashed, stalled, leaver = (processes.pop(rng.randrange(1, len(processes))) for _ in range(3))
+        simulation.crash(crashed, silent=rng.random() < 0.5)
         simulation.pause(stalled)
         simulation.submit(leaver, Leave("all", leaver.host))
         simulation.advance(5)
@@ -53,26 +52,26 @@ def trace(seed: int) -> str:
     return simulation.trace_hash
 
 
-def tell() -> None:
-    """Print where the protocol is, and its traces; what users keep of a cluster must be theirs to copy."""
+def report() -> None:
+    """Print the protocol's location and trace hashes, and check that `NodeInfo` can be pickled and copied."""
     info = NodeInfo.of(NodeRegister(NodeId(bytes(range(8))), 0, Status.ALIVE, address_of(0), "node"))
     assert pickle.loads(pickle.dumps(info)) == deepcopy(info) == info  # noqa: S301  (our own bytes)
     print(node.__file__, *map(trace, SEEDS), sep="\n")
 
 
 def main() -> None:
-    """Compare, and exit with an error unless all is as it should be."""
+    """Exit with an error if the compiled and source traces differ."""
     if not node.__file__.endswith(".py"):
-        sys.exit(f"{node.__file__} is no source: delete all *.so in this tree")
+        sys.exit(f"{node.__file__} is not a source file: delete all *.so in this tree")
     command = [sys.executable, "-P", "-c", INSTALLED]
     found = subprocess.run(command, check=True, capture_output=True, text=True, cwd=ROOT)
-    place, *traces = found.stdout.splitlines()
-    if place.endswith(".py"):
-        sys.exit(f"{place} is source: install with HATCH_BUILD_HOOK_ENABLE_MYPYC=1")
-    differing = [seed for seed, each in zip(SEEDS, traces, strict=True) if each != trace(seed)]
+    location, *traces = found.stdout.splitlines()
+    if location.endswith(".py"):
+        sys.exit(f"{location} is not compiled: install with HATCH_BUILD_HOOK_ENABLE_MYPYC=1")
+    differing = [seed for seed, digest in zip(SEEDS, traces, strict=True) if digest != trace(seed)]
     if differing:
-        sys.exit(f"the compiled protocol sends something else with seeds {differing}")
-    print(f"{place} sends what the source does, in {len(traces)} clusters of {NODES} nodes")
+        sys.exit(f"compiled and source traces differ for seeds {differing}")
+    print(f"{location} matches the source in {len(traces)} clusters of {NODES} nodes")
 
 
 if __name__ == "__main__":

@@ -42,9 +42,9 @@ def pytest_itemcollected(item):
 
 @pytest.fixture(autouse=True, scope="session")
 def runtime_directory(tmp_path_factory: pytest.TempPathFactory) -> Iterator[str]:
-    """A per-user directory of this test process alone, which child processes inherit.
+    """A runtime directory private to this test process and its children.
 
-    Without it, coordinators with no seeds would find those of parallel test processes and of the user.
+    Without it, seedless coordinators would discover those of parallel test processes and of the user.
     """
     directory = tmp_path_factory.mktemp("runtime")
     directory.chmod(0o700)
@@ -80,10 +80,10 @@ def _unexpected_errors():
 
 @pytest.fixture
 def lab() -> Iterator[Lab]:
-    """A place for hosts. The test is skipped where none can be made, unless networks are required."""
-    from tests.support.hosts import Lab, what_is_missing  # here, as few test processes need it
+    """A network namespace lab. Skips the test if unavailable, unless GOSSIPGROUPS_NETWORKS=required."""
+    from tests.support.hosts import Lab, missing_requirement  # lazy, because few tests need it
 
-    if missing := what_is_missing():
+    if missing := missing_requirement():
         if os.environ.get("GOSSIPGROUPS_NETWORKS") == "required":
             pytest.fail(missing)
         pytest.skip(missing)
@@ -93,7 +93,7 @@ def lab() -> Iterator[Lab]:
 
 @contextmanager
 def no_trace() -> Iterator[None]:
-    """Measure no coverage: simulations of many nodes would take several times as long."""
+    """Suspend coverage tracing, which makes large simulations several times slower."""
     trace = sys.gettrace()
     sys.settrace(None)
     try:
@@ -104,13 +104,13 @@ def no_trace() -> Iterator[None]:
 
 @pytest.fixture(scope="module")
 def untraced() -> Iterator[None]:
-    """Measure no coverage from here to the end of the module, nor in its own fixtures."""
+    """Suspend coverage tracing for the rest of the module, including its fixtures."""
     with no_trace():
         yield
 
 
 @pytest.fixture
 def untraced_test() -> Iterator[None]:
-    """Measure no coverage in one test. The others of its module are what covers the code."""
+    """Suspend coverage tracing for one test."""
     with no_trace():
         yield

@@ -1,7 +1,7 @@
-"""The installed package, as its users have it: `python -m tests.installed compiled`, or `pure`.
+"""Smoke test of the installed package: `python -m tests.installed compiled` (or `pure`).
 
-Law: what was installed is what runs. So run it where `tests/` and `pyproject.toml` are, but not the package.
-In a checkout, its source would be found first, and the wheel would not be tested at all.
+Run it in a directory that has `tests/` and `pyproject.toml` but not the package. In a checkout, the source
+would shadow the installed wheel.
 """
 
 from __future__ import annotations
@@ -21,10 +21,10 @@ QUICK = [f"tests/api/test_{name}.py" for name in ("blocking", "asyncio", "coordi
 
 
 def check(kind: str) -> None:
-    """Exit with an error unless the package is an installed one, and compiled as far as it should be."""
-    place = Path(gossipgroups.__file__).parent
-    if place.parent not in {Path(sysconfig.get_path(each)) for each in ("purelib", "platlib")}:
-        sys.exit(f"{place} is not the installed package")
+    """Exit with an error unless the package is installed and exactly the expected modules are compiled."""
+    location = Path(gossipgroups.__file__).parent
+    if location.parent not in {Path(sysconfig.get_path(key)) for key in ("purelib", "platlib")}:
+        sys.exit(f"{location} is not the installed package")
     targets = tomllib.loads(Path("pyproject.toml").read_text())["tool"]["hatch"]["build"]["targets"]
     source_only = targets["wheel"]["hooks"]["mypyc"]["exclude"]
     count = 0
@@ -34,11 +34,11 @@ def check(kind: str) -> None:
         if is_compiled != (kind == "compiled" and f"{file.name.split('.')[0]}.py" not in source_only):
             sys.exit(f"the package is not {kind}: {module.name} is {file}")
         count += is_compiled
-    print(f"{place} is {kind}, with {count} modules of machine code", flush=True)
+    print(f"{location} is {kind}, with {count} compiled modules", flush=True)
 
 
 def main(kind: str) -> None:
-    """Check what is installed, and use it."""
+    """Check the installation, then run the demo and the quick API tests."""
     check(kind)
     subprocess.run([Path(sysconfig.get_path("scripts"), "gossipgroups"), "demo"], check=True)
     subprocess.run([sys.executable, "-m", "pytest", "-q", "-n", "2", "-m", "not long", *QUICK], check=True)

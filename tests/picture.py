@@ -1,7 +1,6 @@
-"""Makes the picture of the live page in the README: `python -m tests.picture docs/live-page.png`.
+"""Generates the README screenshot: `python -m tests.picture docs/live-page.png`.
 
-It is what `gossipgroups demo --http` shows after its last step. Needs Chromium, and the extras `sims` and
-`test`.
+It shows `gossipgroups demo --http` after the last step. Requires Chromium and the `sims` and `test` extras.
 """
 
 from __future__ import annotations

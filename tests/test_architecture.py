@@ -1,4 +1,4 @@
-"""The rooms: the pure ones touch no clock, chance, socket or thread, and imports point only downwards."""
+"""Layering rules: imports point downwards, and sans-I/O modules use no clock, RNG, socket or thread."""
 
 from __future__ import annotations
 
@@ -65,10 +65,11 @@ LAYERS = [
     ["error_boundary"],
     ["errors", "green_threads", "logs"],
 ]
-"""From the command line down to the foundations: a room imports from layers below, or its own folder. A new
-file of `protocol` is a foundation until it has a place of its own."""
+"""Layers from top to bottom. A module may import from lower layers, or from its own package within its layer.
+Unlisted `protocol` modules belong to the layer of `protocol` itself.
+"""
 
-PURE_ROOMS = (
+PURE_PREFIXES = (
     *("config", "errors", "events", "plan", "protocol", "testing.latency", "testing.medium"),
     *(
         f"diagnostics.{name}"
@@ -83,20 +84,20 @@ def _name(path: Path) -> str:
 
 
 MODULES = {_name(path): path for path in sorted(ROOT.rglob("*.py"))}
-PURE = [name for name in MODULES if name.removeprefix("gossipgroups.").startswith(PURE_ROOMS)]
+PURE = [name for name in MODULES if name.removeprefix("gossipgroups.").startswith(PURE_PREFIXES)]
 
 
 def imports(source: str) -> set[str]:
-    """Every module that a source imports, wherever it does; of `from a import b` both a and a.b."""
+    """Return all modules imported anywhere in `source`. `from a import b` yields both `a` and `a.b`."""
     found: set[str] = set()
     for node in ast.walk(ast.parse(source)):
         match node:
             case ast.Import(names):
-                found |= {each.name for each in names}
+                found |= {alias.name for alias in names}
             case ast.ImportFrom(str(module), names, 0):
-                found |= {module, *(f"{module}.{each.name}" for each in names)}
+                found |= {module, *(f"{module}.{alias.name}" for alias in names)}
             case ast.ImportFrom():
-                raise AssertionError("a relative import")
+                raise AssertionError("relative imports are not allowed")
             case ast.Call(ast.Name("__import__")) | ast.Attribute(attr="import_module"):
                 found.add("importlib")
     return found
@@ -107,20 +108,20 @@ def _forbidden(source: str) -> set[str]:
 
 
 def _layer(module: str) -> int | None:
-    """The place among the layers of the innermost room that a module is in; 0 is the top."""
-    places = {name: place for place, layer in enumerate(LAYERS) for name in layer}
+    """Return the layer index of the module's longest listed prefix; 0 is the top layer."""
+    depths = {name: depth for depth, layer in enumerate(LAYERS) for name in layer}
     parts = module.split(".")[1:]
-    rooms = [".".join(parts[:length]) for length in range(len(parts), 0, -1)] or [""]
-    return next((places[room] for room in rooms if room in places), None)
+    prefixes = [".".join(parts[:length]) for length in range(len(parts), 0, -1)] or [""]
+    return next((depths[prefix] for prefix in prefixes if prefix in depths), None)
 
 
 @pytest.mark.parametrize("module", PURE)
-def test_a_pure_room_touches_no_clock_chance_socket_or_thread(module: str) -> None:
+def test_sans_io_module_has_no_forbidden_imports(module: str) -> None:
     assert _forbidden(MODULES[module].read_text("utf-8")) == set()
 
 
 @pytest.mark.parametrize("module", MODULES)
-def test_every_room_has_its_layer_and_imports_only_from_below(module: str) -> None:
+def test_module_imports_respect_layers(module: str) -> None:
     mine = _layer(module)
     assert mine is not None, f"{module} is in no layer"
     folder = module if MODULES[module].name == "__init__.py" else module.rpartition(".")[0]
@@ -130,27 +131,27 @@ def test_every_room_has_its_layer_and_imports_only_from_below(module: str) -> No
         if other not in MODULES or other == module:
             continue
         same_folder = folder != "gossipgroups" and f"{other}.".startswith(f"{folder}.")
-        assert other != "gossipgroups" or mine == 0, f"{module} imports the package as a whole"
+        assert other != "gossipgroups" or mine == 0, f"{module} imports the top-level package"
         theirs = _layer(other)
         assert theirs is not None
         assert theirs > mine or (theirs == mine and (same_folder or mine == 0)), f"{module} imports {other}"
 
 
-def test_no_room_imports_itself_by_a_detour() -> None:
-    below = {
-        name: {each for each in imports(path.read_text("utf-8")) if each in MODULES and each != name}
+def test_no_import_cycles() -> None:
+    dependencies = {
+        name: {module for module in imports(path.read_text("utf-8")) if module in MODULES and module != name}
         for name, path in MODULES.items()
     }
     done: set[str] = set()
 
-    def visit(name: str, above: tuple[str, ...]) -> None:
-        assert name not in above, " imports ".join([*above, name])
+    def visit(name: str, importers: tuple[str, ...]) -> None:
+        assert name not in importers, " imports ".join([*importers, name])
         if name not in done:
-            for each in sorted(below[name]):
-                visit(each, (*above, name))
+            for module in sorted(dependencies[name]):
+                visit(module, (*importers, name))
             done.add(name)
 
-    for name in below:
+    for name in dependencies:
         visit(name, ())
 
 
@@ -166,11 +167,11 @@ def test_no_room_imports_itself_by_a_detour() -> None:
         "import importlib\nimportlib.import_module('os')",
     ],
 )
-def test_the_check_finds_what_is_forbidden(source: str) -> None:
+def test_forbidden_imports_are_detected(source: str) -> None:
     assert _forbidden(source)
 
 
-def test_the_check_passes_what_is_allowed() -> None:
+def test_allowed_imports_are_accepted() -> None:
     assert not _forbidden(
         "import msgpack\nfrom gossipgroups.protocol.ids import Random\nfrom math import log"
     )

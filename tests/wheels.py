@@ -1,7 +1,7 @@
-"""Builds wheels as a release has them, and tries each as a user would: `tox -e wheels`.
+"""Builds, installs and tests the wheels and the sdist: `tox -e wheels`.
 
-Law: only who builds a wheel needs a compiler. pip must find a wheel for everybody, and the source
-distribution must install without a compiler, too. So all installations here have none in their path.
+Only building a compiled wheel may need a compiler, so every installation runs without one on PATH. pip must
+also find a suitable wheel for every platform.
 """
 
 from __future__ import annotations
@@ -15,8 +15,8 @@ from pathlib import Path
 
 ROOT = Path(__file__).parent.parent
 VERSIONS = ("3.11", "3.12", "3.13", "3.14")
-ELSEWHERE = ("--only-binary", ":all:", "--platform", "win_arm64", "--python-version", "3.12")
-"""A platform that no compiled wheel is built for, as arguments of pip."""
+OTHER_PLATFORM = ("--only-binary", ":all:", "--platform", "win_arm64", "--python-version", "3.12")
+"""pip arguments that select a platform with no compiled wheel."""
 
 
 def run(*command: str | Path, cwd: Path = ROOT, **environment: str) -> None:
@@ -25,37 +25,37 @@ def run(*command: str | Path, cwd: Path = ROOT, **environment: str) -> None:
 
 
 def interpreters(versions: list[str]) -> dict[str, str]:
-    """Each of these versions of CPython that is installed, in the path or by pyenv."""
+    """Map each requested CPython version to its executable, if found on PATH or in pyenv."""
     pyenv = Path(os.environ.get("PYENV_ROOT", Path.home() / ".pyenv"), "versions")
-    # pyenv's own commands in the path are there for all versions, but only run those that are chosen.
+    # Bypass pyenv's shims, which exist for all versions but run only the selected ones.
     path = os.pathsep.join([*map(str, sorted(pyenv.glob("3.*/bin"))), os.environ["PATH"]])
     found = {version: shutil.which(f"python{version}", path=path) for version in versions}
     return {version: python for version, python in found.items() if python}
 
 
 def build_compiled(python: str, source: Path, wheels: Path, scratch: Path) -> Path:
-    """Compile a wheel, and give it the tag of all Linux systems that it runs on."""
+    """Build a compiled wheel and give it a portable Linux platform tag."""
     run(python, "-m", "venv", scratch / "env")
     # Without a cache: pip would keep the compiled wheel, and could install it in place of the source.
     pip = (scratch / "env/bin/python", "-m", "pip", "wheel", "--quiet", "--no-cache-dir", "--no-deps")
     run(*pip, "--wheel-dir", scratch, source, HATCH_BUILD_HOOK_ENABLE_MYPYC="1")
     [built] = scratch.glob("*.whl")
     run("auditwheel", "repair", "--wheel-dir", scratch / "repaired", built)
-    # PyPI refuses the tag `linux`, which is left when a wheel needs libraries of this machine.
+    # A wheel that depends on local libraries keeps the plain `linux` tag, which PyPI rejects.
     [repaired] = scratch.glob("repaired/*-m*linux*.whl")
     return Path(shutil.copy(repaired, wheels))
 
 
 def install(python: str, package: Path, environment: Path) -> Path:
-    """Install a package in a new environment, without a compiler. Returns the folder of its commands."""
+    """Install a package in a new virtual environment without a compiler, and return its `bin` directory."""
     run(python, "-m", "venv", environment)
     commands = environment / "bin"
     run(commands / "python", "-m", "pip", "install", "--quiet", f"{package}[cli,test]", PATH=str(commands))
     return commands
 
 
-def chosen(python: str | Path, wheels: Path, target: Path, *platform: str) -> str:
-    """The file that pip takes for an interpreter, or for another platform."""
+def selected_file(python: str | Path, wheels: Path, target: Path, *platform: str) -> str:
+    """Return the name of the file that pip selects for an interpreter or platform."""
     pip = (python, "-m", "pip", "download", "--quiet", "--no-index", "--no-deps", "--pre")
     run(*pip, "--find-links", wheels, "--dest", target, *platform, "gossipgroups")
     [file] = target.iterdir()
@@ -63,10 +63,10 @@ def chosen(python: str | Path, wheels: Path, target: Path, *platform: str) -> st
 
 
 def main(versions: list[str]) -> None:
-    """Build and try all; ends with an error at the first thing that is wrong."""
+    """Build and test all distributions, stopping at the first failure."""
     pythons = interpreters(versions)
     if not pythons:
-        sys.exit(f"no CPython is installed of the versions {', '.join(versions)}")
+        sys.exit(f"none of these CPython versions is installed: {', '.join(versions)}")
     with tempfile.TemporaryDirectory() as name:
         scratch = Path(name)
         wheels = scratch / "wheels"
@@ -78,25 +78,25 @@ def main(versions: list[str]) -> None:
         }
         run(sys.executable, "-m", "twine", "check", "--strict", *wheels.iterdir())
 
-        # The tests without the package beside them, so that they import the installed one.
-        beside = scratch / "beside"
-        shutil.copytree(ROOT / "tests", beside / "tests", ignore=shutil.ignore_patterns("__pycache__"))
-        shutil.copy(ROOT / "pyproject.toml", beside)
+        # Copy the tests away from the source, so that they import the installed package.
+        test_root = scratch / "beside"
+        shutil.copytree(ROOT / "tests", test_root / "tests", ignore=shutil.ignore_patterns("__pycache__"))
+        shutil.copy(ROOT / "pyproject.toml", test_root)
         for version, wheel in compiled.items():
             commands = install(pythons[version], wheel, scratch / version)
-            assert chosen(commands / "python", wheels, scratch / f"for-{version}") == wheel.name
-            run(commands / "python", "-m", "tests.installed", "compiled", cwd=beside)
-        assert chosen(sys.executable, wheels, scratch / "elsewhere", *ELSEWHERE) == pure.name
+            assert selected_file(commands / "python", wheels, scratch / f"for-{version}") == wheel.name
+            run(commands / "python", "-m", "tests.installed", "compiled", cwd=test_root)
+        assert selected_file(sys.executable, wheels, scratch / "elsewhere", *OTHER_PLATFORM) == pure.name
         run(
             install(sys.executable, pure, scratch / "pure") / "python",
             "-m",
             "tests.installed",
             "pure",
-            cwd=beside,
+            cwd=test_root,
         )
-        run(install(sys.executable, source, scratch / "source") / "gossipgroups", "demo", cwd=beside)
+        run(install(sys.executable, source, scratch / "source") / "gossipgroups", "demo", cwd=test_root)
         print(
-            *sorted(f"{each.stat().st_size:>10,} bytes  {each.name}" for each in wheels.iterdir()), sep="\n"
+            *sorted(f"{path.stat().st_size:>10,} bytes  {path.name}" for path in wheels.iterdir()), sep="\n"
         )
 
 

@@ -4,8 +4,8 @@ griffe reads the source of each released commit and of this one, without importi
 and base classes that were removed, and arguments that were removed, renamed, moved or made required. New
 names, new optional arguments, other defaults and other internal base classes are allowed.
 
-The released commits come out of git. With GOSSIPGROUPS_RELEASED=required these tests fail, and are not
-skipped, where one is missing.
+Released commits are extracted from git. If one is missing, the tests are skipped, or fail when
+GOSSIPGROUPS_RELEASED=required.
 """
 
 from __future__ import annotations
@@ -30,12 +30,12 @@ PACKAGES = (
     "gossipgroups.web",
     "sims.engine",
 )
-"""All names in the `__all__` of these are public."""
+"""Packages whose entire `__all__` is public."""
 NAMES = (
     "gossipgroups.protocol.node.Node",
     "gossipgroups.testing.strategies.PATIENT",
     "gossipgroups.testing.strategies.schedules",
-    # What else docs/internals/simulation.md shows for scenarios of one's own.
+    # Documented for custom scenarios in docs/internals/simulation.md.
     *(
         f"gossipgroups.protocol.groups.rules.{name}"
         for name in ("Create", "Delete", "Join", "Leave", "Update")
@@ -62,7 +62,7 @@ INTERNAL = {
 
 @cache
 def load(root: Path) -> griffe.ModulesCollection:
-    """Read the source in a folder."""
+    """Parse the packages under `root`."""
     loader = griffe.GriffeLoader(search_paths=[root], allow_inspection=False)
     for package in ("gossipgroups", "sims"):
         loader.load(package, try_relative_path=False)
@@ -81,11 +81,11 @@ def existing(source, paths):
 
 
 def find_breakages(old: griffe.ModulesCollection, new: griffe.ModulesCollection) -> list[str]:
-    """Return what breaks programs that use the public names of `old`, a line for each."""
+    """Return one line for each breaking change to the public names of `old`."""
     for owner, methods in INTERNAL.items():
         for method in old[owner].all_members.keys() & methods:
             old[owner].all_members[method].final_target.public = False
-    # One module with all public names, so that griffe looks at nothing else.
+    # Collect the public names in one module, so that griffe compares nothing else.
     before, after = griffe.Module("before"), griffe.Module("after")
     exported = [f"{package}.{name}" for package in existing(old, PACKAGES) for name in old[package].exports]
     for path in (*exported, *existing(old, NAMES)):
@@ -112,14 +112,14 @@ def public_bases(cls: griffe.Class, public: griffe.Module) -> set[str]:
 
     These are the classes in `public`, and those of Python and of other libraries.
     """
-    ancestors = {each.canonical_path for each in cls.mro()}
+    ancestors = {ancestor.canonical_path for ancestor in cls.mro()}
     named = {
         base if isinstance(base, str) else base.canonical_path
-        for each in (cls, *cls.mro())
-        for base in each.bases
+        for ancestor in (cls, *cls.mro())
+        for base in ancestor.bases
     }
     foreign = {path for path in named if path.partition(".")[0] not in cls.modules_collection}
-    return foreign | {path for path, each in public.members.items() if each.canonical_path in ancestors}
+    return foreign | {path for path, member in public.members.items() if member.canonical_path in ancestors}
 
 
 @pytest.fixture(scope="module")
@@ -129,7 +129,7 @@ def released(tmp_path_factory: pytest.TempPathFactory) -> Path:
 
 
 @pytest.mark.parametrize("commit", COMMITS)
-def test_programs_written_to_the_released_api_keep_working(commit, released, tmp_path):
+def test_released_api_has_no_breaking_changes(commit, released, tmp_path):
     source = released if commit == COMMITS[0] else Release.from_git(commit, tmp_path).folder
     assert find_breakages(load(source), load(ROOT)) == []
 
@@ -139,7 +139,7 @@ def test_all_listed_public_names_exist():
 
 
 def edited(source: Path, copy: Path, *edits: tuple[str, str, str]) -> Path:
-    """Copy the source. Each edit names a file of the package, a text in it, and what replaces that."""
+    """Copy the source and apply `(file, old text, new text)` edits."""
     shutil.copytree(source, copy)
     for file, old, new in edits:
         path = copy / "gossipgroups" / file
@@ -149,7 +149,7 @@ def edited(source: Path, copy: Path, *edits: tuple[str, str, str]) -> Path:
     return copy
 
 
-def test_only_a_base_class_that_programs_can_name_must_stay(released: Path, tmp_path: Path) -> None:
+def test_only_removal_of_public_base_classes_is_reported(released: Path, tmp_path: Path) -> None:
     changed = edited(
         released,
         tmp_path / "changed",
@@ -165,7 +165,7 @@ def test_only_a_base_class_that_programs_can_name_must_stay(released: Path, tmp_
     ]
 
 
-def test_what_breaks_programs_is_found(released: Path, tmp_path: Path) -> None:
+def test_breaking_changes_are_detected(released: Path, tmp_path: Path) -> None:
     changed = edited(
         released,
         tmp_path / "changed",

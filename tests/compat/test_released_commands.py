@@ -1,7 +1,7 @@
 """Command lines that worked with any release must keep working.
 
-`released_commands.txt` has them: each command with only what it requires, and then with all of its options.
-There is a line for each value of a choice, and for both ends of a range. It is the union over all releases.
+`released_commands.txt` lists each command with its required arguments only, and then with all options. It
+covers every value of a choice and both ends of a range, for all releases.
 After a release, run this at the released commit and append the new lines, with a valid value wherever an
 option rejects the placeholder "text":
 
@@ -31,10 +31,7 @@ read_arguments = argparse.ArgumentParser.parse_args
 
 
 def start(line: str, on_click: tuple[str, Callable[..., Any]], on_argparse: Callable[..., Any]) -> Any:
-    """Run `python -m …` with a method of click's commands, and argparse's `parse_args`, replaced.
-
-    Returns the exit status.
-    """
+    """Run `python -m …` with click and argparse patched, and return the exit status."""
     _, _, module, *arguments = shlex.split(line)
     with pytest.MonkeyPatch.context() as patch, warnings.catch_warnings():
         patch.chdir(ROOT)
@@ -48,7 +45,7 @@ def start(line: str, on_click: tuple[str, Callable[..., Any]], on_argparse: Call
 
 
 def parse(line: str) -> Any:
-    """Return the exit status of a command that ends when it has parsed its arguments."""
+    """Parse a command line without running the command, and return the exit status."""
 
     def parse_only(parser: argparse.ArgumentParser, *arguments: Any) -> None:
         read_arguments(parser, *arguments)
@@ -59,32 +56,34 @@ def parse(line: str) -> Any:
 
 
 def test_released_command_lines_are_accepted(capsys: pytest.CaptureFixture[str]) -> None:
-    refused = []
+    rejected = []
     for line in RELEASED.read_text("utf-8").splitlines():
         status = parse(line)
         printed = capsys.readouterr()
         if status:
-            refused.append(f"{line}\n{printed.err}")
-    assert not refused, "\n".join(refused)
+            rejected.append(f"{line}\n{printed.err}")
+    assert not rejected, "\n".join(rejected)
 
 
 @pytest.mark.parametrize("command", ["gossipgroups.cli node", "sims.explore", "sims.loopback"])
-def test_a_command_line_with_an_option_that_is_gone_is_refused(command: str) -> None:
+def test_unknown_option_is_rejected(command: str) -> None:
     assert parse(f"python -m {command} --gone") == 2
 
 
 def write_lines(line: str, parser: Parser) -> Iterator[str]:
     """Yield command lines for a command and its subcommands."""
     if isinstance(parser, click.Command):
-        options = [(_uses_in_click(each), each.required) for each in parser.params]
+        options = [(_uses_in_click(parameter), parameter.required) for parameter in parser.params]
     else:
         options = [
-            (_uses_in_argparse(each), each.required) for each in parser._actions if each.dest != "help"
+            (_uses_in_argparse(action), action.required)
+            for action in parser._actions
+            if action.dest != "help"
         ]
     if not isinstance(parser, click.Group):
         yield " ".join([line, *(uses[0] for uses, required in options if required)])
-    for place in range(max((len(uses) for uses, _ in options), default=0)):
-        yield " ".join([line, *(uses[min(place, len(uses) - 1)] for uses, _ in options)])
+    for index in range(max((len(uses) for uses, _ in options), default=0)):
+        yield " ".join([line, *(uses[min(index, len(uses) - 1)] for uses, _ in options)])
     for name, subcommand in getattr(parser, "commands", {}).items():
         yield from write_lines(f"{line} {name}", subcommand)
 
@@ -117,8 +116,8 @@ def _uses_in_argparse(action: argparse.Action) -> list[str]:
 
 
 def main() -> None:
-    """Write the command lines of all commands that the documents name."""
-    documents = "".join(path.read_text("utf-8") for path in (ROOT / "docs").glob("*.md"))
+    """Print command lines for every documented command."""
+    documents = "".join(path.read_text("utf-8") for path in (ROOT / "docs").rglob("*.md"))
     modules = {"gossipgroups.cli", *re.findall(r"python -m (sims[\w.]*\w)", documents)}
     for module in sorted(modules):
         found: list[Parser] = []

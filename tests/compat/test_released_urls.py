@@ -1,7 +1,7 @@
 """Options in `gossip://` URLs that worked with any release must keep working.
 
-Unknown options are ignored, so a removed one would go unnoticed. Each is therefore tried with a right value,
-and with a wrong one that must be refused.
+Unknown options are ignored, so a removed one would go unnoticed. Each is therefore tested with a valid value
+and with an invalid one, which must be rejected.
 """
 
 from __future__ import annotations
@@ -25,7 +25,7 @@ OPTIONS = (
     *(f"start_alone={value}" for value in ("yes", "no", "true", "false", "on", "off", "1", "0")),
 )
 TOOZ_URL = "gossip://[::1]:7946,127.0.0.1:7946/blue"
-"""tooz reads it by the standard library, which since Python 3.11.12 refuses brackets behind other hosts."""
+"""tooz parses URLs with urllib, which since Python 3.11.12 rejects a bracketed host after another host."""
 TOOZ_OPTIONS = (*OPTIONS, "timeout=5", "leader=none", "leader=advisory")
 
 

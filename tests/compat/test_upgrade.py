@@ -1,7 +1,6 @@
-"""A running cluster takes in the next release one process at a time, and goes back.
+"""Rolling upgrades and rollbacks of a running cluster.
 
-Otherwise an upgrade would have to stop all processes at once. With GOSSIPGROUPS_RELEASED=required these tests
-fail, and are not skipped, where git does not have a released commit.
+If git lacks a released commit, the tests are skipped, or fail when GOSSIPGROUPS_RELEASED=required.
 """
 
 from __future__ import annotations
@@ -37,7 +36,7 @@ def released(request, releases):
     [(COMMITS[0], False), *((commit, True) for commit in COMMITS)],
     indirect=["released"],
 )
-def test_processes_change_over_one_by_one_and_back(released: Release, tmp_path: Path, has_keys: bool) -> None:
+def test_rolling_upgrade_and_rollback(released: Release, tmp_path: Path, has_keys: bool) -> None:
     settings = {}
     if has_keys:
         keys = tmp_path / "cluster.keys"
@@ -69,7 +68,7 @@ def test_processes_change_over_one_by_one_and_back(released: Release, tmp_path: 
 
 
 def change_groups(group: Cluster, one: str, other: str) -> None:
-    """Make every kind of change. The two members run different releases, and change what is the other's."""
+    """Make every kind of change, with members of different releases modifying each other's state."""
     group.update(one, {"slots": 4})
     group.remove(other, one)
     group.join(one)
@@ -79,8 +78,8 @@ def change_groups(group: Cluster, one: str, other: str) -> None:
 
 
 @linux_only
-def test_a_killed_process_is_found_on_the_word_of_both_releases(released: Release, tmp_path: Path) -> None:
-    """Two nodes must have found its port closed, and here they are of different releases."""
+def test_mixed_releases_jointly_detect_killed_process(released: Release, tmp_path: Path) -> None:
+    """Detection needs two closed-port reports, which here come from different releases."""
     with cluster(tmp_path.name) as group:
         group.start("a", released)
         group.start("b", PRESENT)
@@ -100,7 +99,7 @@ def test_check_diagnoses_a_released_cluster(released: Release, tmp_path: Path) -
 
         def check(name: str) -> list[dict[str, Any]]:
             answer = json.loads(invoke("check", "--json", *seeds, "--cluster", name).stdout)
-            return [each for each in answer["findings"] if each["level"] != "ok"]
+            return [finding for finding in answer["findings"] if finding["level"] != "ok"]
 
         causes = {finding["cause"] for finding in check(tmp_path.name)}
         assert causes <= {"version", "keys"}
@@ -113,7 +112,7 @@ def test_check_diagnoses_a_released_cluster(released: Release, tmp_path: Path) -
         group.check()
 
 
-def test_schedules_that_were_saved_by_a_release_can_be_loaded(released: Release) -> None:
+def test_schedules_saved_by_a_release_still_load(released: Release) -> None:
     program = "from sims.schedules import *; print(*(dump(draw(seed, 0)) for seed in range(100)), sep='---')"
     for schedule in released.run("-c", program).split("---"):
         assert load(schedule).steps

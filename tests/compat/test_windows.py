@@ -1,4 +1,4 @@
-"""Windows, as far as it can be tested elsewhere: without the names that Python does not have there."""
+"""Approximates Windows by removing the standard library names that are unavailable there."""
 
 from __future__ import annotations
 
@@ -39,7 +39,7 @@ with get_coordinator(url, "a") as one, get_coordinator(url, "b") as other:
 """
 
 
-def test_two_coordinators_with_keys_meet_without_what_windows_lacks(tmp_path: Path) -> None:
+def test_encrypted_cluster_forms_without_posix_only_apis(tmp_path: Path) -> None:
     program = [sys.executable, "-c", PROGRAM, str(tmp_path)]
     environment = os.environ | {"XDG_RUNTIME_DIR": str(tmp_path)}
     done = subprocess.run(program, env=environment, capture_output=True, text=True, timeout=120, check=False)

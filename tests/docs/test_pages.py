@@ -1,6 +1,6 @@
-"""What the documents show is true: every Python block runs, and every command that they name exists.
+"""Checks that documented Python blocks run, commands exist and links resolve.
 
-A block that cannot run here is marked in the line before it: `<!-- not run: reason -->`.
+To skip a block, put `<!-- not run: reason -->` on the line before it.
 """
 
 from __future__ import annotations
@@ -27,21 +27,21 @@ _LINK = re.compile(r"\[[^\]]*\]\((?P<target>[^)\s]+)\)")
 
 @dataclass(frozen=True)
 class Block:
-    """A fenced block of a document."""
+    """A fenced code block."""
 
     document: Path
     line: int
     language: str
     code: str
     skipped: str | None
-    """Why it is not run."""
+    """The reason for skipping the block, if any."""
 
     def __str__(self) -> str:
         return f"{self.document.relative_to(ROOT)}:{self.line}"
 
 
 def blocks_of(document: Path) -> list[Block]:
-    """The fenced blocks of a document, in order."""
+    """Return a document's fenced code blocks in order."""
     blocks: list[Block] = []
     fence: str | None = None
     code: list[str] = []
@@ -61,7 +61,7 @@ def blocks_of(document: Path) -> list[Block]:
             fence, previous = None, ""
         else:
             code.append(line)
-    assert fence is None, f"{document.name}:{start}: this block does not end"
+    assert fence is None, f"{document.name}:{start}: unterminated code block"
     return blocks
 
 
@@ -71,12 +71,12 @@ SHELL = [block for block in BLOCKS if block.language in ("console", "sh", "shell
 
 
 def commands_of(block: Block) -> list[list[str]]:
-    """The commands of a block as words: each one of a pipe or a chain, without variables and comments."""
+    """Split a shell block into argument lists, dropping variable assignments and comments."""
     prompted = block.language == "console"
     commands: list[list[str]] = []
     for line in block.code.replace("\\\n", " ").splitlines():
         if prompted and not line.startswith("$ "):
-            continue  # what a command has printed
+            continue  # command output
         lexer = shlex.shlex(line.removeprefix("$ "), posix=True, punctuation_chars="|&;")
         lexer.whitespace_split = True
         words: list[str] = []
@@ -132,7 +132,7 @@ def test_commands_exist(pair: tuple[Block, list[str]]) -> None:
 
 @cache
 def help_of(*program: str) -> str:
-    """What a program prints for --help. The documents name many of them several times."""
+    """Return a program's --help output, cached because many programs appear repeatedly."""
     result = subprocess.run(
         [sys.executable, *program, "--help"],
         cwd=ROOT,
@@ -146,16 +146,16 @@ def help_of(*program: str) -> str:
 
 
 def check_command_line(words: list[str], where: str) -> None:
-    """Hold that the subcommand exists and knows the options named."""
+    """Assert that the subcommand exists and accepts the given options."""
     subcommand = next((word for word in words if not word.startswith("-")), None)
     text = help_of("-m", "gossipgroups.cli", *([subcommand] if subcommand else []))
     known = set(re.findall(r"(?<![\w-])--?[a-z][\w-]*", text)) | {"--version"}
     given = {word.partition("=")[0] for word in words if re.match(r"--?[a-z]", word)}
-    assert given <= known, f"{where}: {sorted(given - known)} is no option of {subcommand}"
+    assert given <= known, f"{where}: unknown options for {subcommand}: {sorted(given - known)}"
 
 
 def check_python(words: list[str], where: str) -> None:
-    """Hold that the module or script exists; pip and venv are not ours."""
+    """Assert that the module or script exists, and check its options if it belongs to this project."""
     if words[:1] == ["-m"]:
         assert find_spec(words[1]) is not None or words[1] == "tox", f"{where}: no module {words[1]}"
         if words[1].partition(".")[0] in ("sims", "gossipgroups"):
@@ -172,7 +172,7 @@ def check_help(program: list[str], words: list[str], where: str) -> None:
     assert not unknown, f"{where}: {sorted(unknown)} is not in --help"
 
 
-def test_skipped_blocks_say_why() -> None:
+def test_skipped_blocks_give_a_reason() -> None:
     for document in DOCUMENTS:
         for number, line in enumerate(document.read_text(encoding="utf-8").splitlines(), 1):
             if "not run" in line and line.lstrip().startswith("<!--"):
@@ -180,13 +180,13 @@ def test_skipped_blocks_say_why() -> None:
 
 
 def _anchors(document: Path) -> set[str]:
-    """The headings of a document, as links name them: lower case, without signs, blanks as hyphens."""
+    """Return a document's heading anchors: lower case, without punctuation, with hyphens for spaces."""
     prose = re.sub(r"^```.*?^```$", "", document.read_text(encoding="utf-8"), flags=re.M | re.S)
     headings = re.findall(r"^#+ (.+)$", prose, flags=re.M)
-    return {re.sub(r"[^\w\- ]", "", each.lower()).replace(" ", "-") for each in headings}
+    return {re.sub(r"[^\w\- ]", "", heading.lower()).replace(" ", "-") for heading in headings}
 
 
-def test_links_lead_somewhere() -> None:
+def test_relative_links_resolve() -> None:
     missing = []
     for document in DOCUMENTS:
         for match in _LINK.finditer(document.read_text(encoding="utf-8")):
@@ -199,6 +199,6 @@ def test_links_lead_somewhere() -> None:
     assert missing == []
 
 
-def test_the_blocks_are_found() -> None:
+def test_parser_finds_known_blocks() -> None:
     assert any(block.document.name == "README.md" for block in PYTHON)
     assert any(command[:2] == ["gossipgroups", "demo"] for _, command in COMMANDS)

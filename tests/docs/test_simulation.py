@@ -1,4 +1,4 @@
-"""The schedules that `docs/internals/simulation.md` shows are schedules, and come to rest."""
+"""The schedules in `docs/internals/simulation.md` load, replay and converge."""
 
 from __future__ import annotations
 
@@ -22,5 +22,5 @@ def test_schedules_replay(block: Block) -> None:
     assert views == [["member-0", "member-3"]] * 4, f"seed {schedule.seed}"
 
 
-def test_there_is_one() -> None:
+def test_page_contains_a_schedule() -> None:
     assert SCHEDULES

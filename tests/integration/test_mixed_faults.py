@@ -1,4 +1,4 @@
-"""Thirty hosts on which much goes wrong end in one view, and no callback is missed or called twice."""
+"""Thirty hosts converge after mixed faults, with no missed or duplicate callbacks."""
 
 from __future__ import annotations
 
@@ -21,12 +21,12 @@ GROUP = "workers"
 
 
 class Agent:
-    """A program whose callbacks keep a set of members, as applications do."""
+    """A typical application that tracks the member set through callbacks."""
 
     def __init__(self) -> None:
         self.coordinator: Coordinator
         self.members: set[str] = set()
-        self.wrong: list[str] = []
+        self.violations: list[str] = []
 
     async def run(self, name: str, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED) -> None:
         async with open_coordinator(name, bind="0.0.0.0:7946", seeds=SEEDS, start_alone=True) as coordinator:
@@ -41,17 +41,17 @@ class Agent:
 
     def joined(self, member: str) -> None:
         if member in self.members:
-            self.wrong.append(f"{member} joined twice")
+            self.violations.append(f"{member} joined twice")
         self.members.add(member)
 
     def left(self, member: str) -> None:
         if member not in self.members:
-            self.wrong.append(f"{member} left without a join")
+            self.violations.append(f"{member} left without a join")
         self.members.discard(member)
 
 
 class Faults:
-    """Draws faults of hosts. Each is over before the next."""
+    """Injects random faults, one at a time."""
 
     def __init__(self, seed: int, network: SimulatedNetwork, start: Callable[[str], None]) -> None:
         self.random = random.Random(seed)
@@ -92,14 +92,14 @@ class Faults:
             self.moves += 1
             self.network.move(host, f"10.1.0.{self.moves}")
 
-    async def bad_line(self) -> None:
+    async def degrade_links(self) -> None:
         self.network.line = Line(loss=0.2, duplication=0.1, latency=Uniform(0.001, 0.1))
         await trio.sleep(10)
         self.network.line = Line()
 
 
 @pytest.mark.parametrize("seed", [1, 2])
-async def test_thirty_hosts_with_mixed_faults_end_in_one_view(seed: int, autojump_clock: MockClock) -> None:
+async def test_thirty_hosts_converge_after_mixed_faults(seed: int, autojump_clock: MockClock) -> None:
     agents: dict[str, Agent] = {}
     with SimulatedNetwork(seed, hosts=HOSTS) as network:
         async with trio.open_nursery() as nursery:
@@ -112,13 +112,20 @@ async def test_thirty_hosts_with_mixed_faults_end_in_one_view(seed: int, autojum
                 start(host)
             await trio.sleep(5)
             faults = Faults(seed, network, start)
-            kinds = [faults.cut, faults.partition, faults.pause, faults.crash, faults.move, faults.bad_line]
+            kinds = [
+                faults.cut,
+                faults.partition,
+                faults.pause,
+                faults.crash,
+                faults.move,
+                faults.degrade_links,
+            ]
             for fault in faults.random.sample(kinds, len(kinds)):
                 await fault()
                 await trio.sleep(faults.random.choice((0.5, 3)))
             await trio.sleep(60)
             for host, agent in agents.items():
-                assert agent.wrong == [], host
+                assert agent.violations == [], host
                 assert agent.members == set(HOSTS), host
                 assert set(agent.coordinator.get_members(GROUP)) == set(HOSTS), host
                 assert {node.name for node in agent.coordinator.nodes()} == set(HOSTS), host

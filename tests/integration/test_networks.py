@@ -1,6 +1,6 @@
-"""Networks as people have them: translated, changing, missing and narrow, made of network namespaces.
+"""Realistic networks built from namespaces: NAT, address changes, missing routes and small MTUs.
 
-With GOSSIPGROUPS_NETWORKS=required these tests fail, and are not skipped, where no hosts can be made.
+Without network namespaces, the tests are skipped, or fail when GOSSIPGROUPS_NETWORKS=required.
 """
 
 from __future__ import annotations
@@ -19,13 +19,13 @@ from tests.support.waiting import wait_until
 
 pytestmark = pytest.mark.long
 
-WATCHED = 6.0
-"""Seconds in which a node that its peers do not reach would be held dead: twice as long as that takes."""
+OBSERVATION_PERIOD = 6.0
+"""Seconds to watch for false failures: twice the time needed to declare an unreachable node dead."""
 
 
 @pytest.fixture(params=["without keys", "with keys"])
 def keys(request: pytest.FixtureRequest, tmp_path: Path) -> tuple[str, ...]:
-    """Options that give a process the keys of the cluster."""
+    """Command-line options that supply the cluster keys."""
     if request.param == "without keys":
         return ()
     path = tmp_path / "keys"
@@ -35,12 +35,12 @@ def keys(request: pytest.FixtureRequest, tmp_path: Path) -> tuple[str, ...]:
 
 
 def start(lab: Lab, host: Host, name: str, *options: str) -> Process:
-    """Start a process that joins group `g` under a member id."""
+    """Start a process that joins group `g` as `name`."""
     return lab.start(host, "--member-id", name, "--group", "g", *options)
 
 
-def all_see_all(processes: list[Process]) -> None:
-    """Wait until each process sees a member of each."""
+def wait_for_convergence(processes: list[Process]) -> None:
+    """Wait until every process sees all members."""
 
     def views() -> list[set[str]]:
         return [members(process, "g") for process in processes]
@@ -54,14 +54,14 @@ def errors(processes: list[Process]) -> list[list[str]]:
     return [process.errors for process in processes]
 
 
-def nobody_fails(processes: list[Process]) -> None:
-    """Watch the processes for a while."""
-    time.sleep(WATCHED)
+def assert_no_failures(processes: list[Process]) -> None:
+    """Assert that no node is declared dead by the end of the observation period."""
+    time.sleep(OBSERVATION_PERIOD)
     assert [process.count("NodeFailed") for process in processes] == [0] * len(processes), errors(processes)
 
 
 def redirect(host: Host, published: int) -> None:
-    """Publish port 7946 of a host's process under another one, as containers do."""
+    """Redirect a published port to 7946, as container runtimes do."""
     host.nft(
         "add table ip n\n"
         "add chain ip n p { type nat hook prerouting priority -100; }\n"
@@ -73,50 +73,50 @@ def redirect(host: Host, published: int) -> None:
 def test_published_ports(lab: Lab, keys: tuple[str, ...], count: int) -> None:
     hosts = lab.hosts(count, "10.5.0.{}/24")
     processes = []
-    for place, host in enumerate(hosts, 1):
+    for index, host in enumerate(hosts, 1):
         redirect(host, 17946)
-        seeds = ("--alone",) if place == 1 else ("--seeds", "10.5.0.1:17946")
-        bind = ("--bind", "0.0.0.0:7946", "--advertise", f"10.5.0.{place}:17946")
-        processes.append(start(lab, host, f"m{place}", *bind, *seeds, *keys))
+        seeds = ("--alone",) if index == 1 else ("--seeds", "10.5.0.1:17946")
+        bind = ("--bind", "0.0.0.0:7946", "--advertise", f"10.5.0.{index}:17946")
+        processes.append(start(lab, host, f"m{index}", *bind, *seeds, *keys))
         processes[-1].wait_for("OperationDone")
-    all_see_all(processes)
-    nobody_fails(processes)
+    wait_for_convergence(processes)
+    assert_no_failures(processes)
 
 
-def test_hosts_that_masquerade(lab: Lab) -> None:
-    """Each host is reached at one address, and sends from another, with the same port."""
+def test_hosts_behind_source_nat(lab: Lab) -> None:
+    """Each host receives at one address and sends from another, on the same port."""
     hosts = lab.hosts(3, "10.5.0.{}/24", "10.6.0.{}/24")
     processes = []
-    for place, host in enumerate(hosts, 1):
+    for index, host in enumerate(hosts, 1):
         host.nft(
             "add table ip n\n"
             "add chain ip n p { type nat hook postrouting priority 100; }\n"
-            f"add rule ip n p ip daddr 10.5.0.0/24 udp dport 7946 snat to 10.6.0.{place}"
+            f"add rule ip n p ip daddr 10.5.0.0/24 udp dport 7946 snat to 10.6.0.{index}"
         )
-        seeds = ("--alone",) if place == 1 else ("--seeds", "10.5.0.1:7946")
-        bind = ("--bind", "0.0.0.0:7946", "--advertise", f"10.5.0.{place}:7946")
-        processes.append(start(lab, host, f"m{place}", *bind, *seeds))
+        seeds = ("--alone",) if index == 1 else ("--seeds", "10.5.0.1:7946")
+        bind = ("--bind", "0.0.0.0:7946", "--advertise", f"10.5.0.{index}:7946")
+        processes.append(start(lab, host, f"m{index}", *bind, *seeds))
         processes[-1].wait_for("OperationDone")
-    all_see_all(processes)
-    nobody_fails(processes)
+    wait_for_convergence(processes)
+    assert_no_failures(processes)
 
 
-def test_a_second_network_that_comes_later(lab: Lab) -> None:
+def test_second_network_added_at_runtime(lab: Lab) -> None:
     one, other = lab.hosts(2, "10.1.0.{}/24")
     processes = [start(lab, one, "m1", "--bind", "0.0.0.0:7946", "--alone")]
     processes[0].wait_for("OperationDone")
     processes.append(start(lab, other, "m2", "--bind", "0.0.0.0:7946", "--seeds", "10.1.0.1:7946"))
-    all_see_all(processes)
+    wait_for_convergence(processes)
     # Each now sends to the other's old address from its new one.
     switch = lab.switch()
-    for place, host in enumerate((one, other), 1):
-        lab.plug(switch, host, "eth1", f"10.2.0.{place}/24")
-        host.ip(f"route add 10.1.0.{3 - place}/32 dev eth1 src 10.2.0.{place}")
-    nobody_fails(processes)
+    for index, host in enumerate((one, other), 1):
+        lab.plug(switch, host, "eth1", f"10.2.0.{index}/24")
+        host.ip(f"route add 10.1.0.{3 - index}/32 dev eth1 src 10.2.0.{index}")
+    assert_no_failures(processes)
 
 
 @pytest.mark.parametrize("version", [4, 6])
-def test_a_path_of_1280_bytes_whose_routers_say_nothing(lab: Lab, version: int) -> None:
+def test_path_mtu_black_hole_at_1280_bytes(lab: Lab, version: int) -> None:
     one, left, right, other = (lab.host() for _ in range(4))
     lab.cable(one, "eth0", left, "in")
     lab.cable(left, "out", right, "out", mtu=1280)
@@ -124,7 +124,7 @@ def test_a_path_of_1280_bytes_whose_routers_say_nothing(lab: Lab, version: int) 
     network, length, seed = (
         ("fd00:{}::{}", 64, "[fd00:1::2]") if version == 6 else ("10.{}.0.{}", 24, "10.1.0.2")
     )
-    for host, interface, net, place in (
+    for host, interface, net, index in (
         (one, "eth0", 1, 2),
         (left, "in", 1, 1),
         (left, "out", 9, 1),
@@ -132,7 +132,7 @@ def test_a_path_of_1280_bytes_whose_routers_say_nothing(lab: Lab, version: int) 
         (right, "in", 2, 1),
         (other, "eth0", 2, 2),
     ):
-        host.add_address(interface, f"{network.format(net, place)}/{length}")
+        host.add_address(interface, f"{network.format(net, index)}/{length}")
     for host, to, via in (
         (one, "default", network.format(1, 1)),
         (other, "default", network.format(2, 1)),
@@ -150,23 +150,23 @@ def test_a_path_of_1280_bytes_whose_routers_say_nothing(lab: Lab, version: int) 
         )
     groups = [option for number in range(30) for option in ("--group", f"g{number}")]
     bind = "[::]:7946" if version == 6 else "0.0.0.0:7946"
-    whole = ("--alone", *groups, "--capabilities", json.dumps("x" * 380))
-    first = start(lab, one, "m1", "--bind", bind, *whole)
+    large_state = ("--alone", *groups, "--capabilities", json.dumps("x" * 380))
+    first = start(lab, one, "m1", "--bind", bind, *large_state)
     first.wait_for("OperationDone", group_id="g29")
     second = start(lab, other, "m2", "--bind", bind, "--seeds", f"{seed}:7946")
-    all_see_all([first, second])
+    wait_for_convergence([first, second])
 
 
-def test_hosts_that_start_alone_before_their_names_have_ipv6_addresses(lab: Lab) -> None:
+def test_seed_names_resolve_to_ipv6_only_after_startup(lab: Lab) -> None:
     hosts = lab.hosts(2, "fd00::{}/64")
     for host in hosts:
         host.name_hosts("127.0.0.1 localhost\n")
     options = ("--bind", "0.0.0.0:7946", "--alone", "--seeds", "one,two", "--join-timeout", "20")
-    processes = [start(lab, host, f"m{place}", *options) for place, host in enumerate(hosts, 1)]
+    processes = [start(lab, host, f"m{index}", *options) for index, host in enumerate(hosts, 1)]
     time.sleep(1)
     for host in hosts:
         host.name_hosts("127.0.0.1 localhost\nfd00::1 one\nfd00::2 two\n")
-    all_see_all(processes)
+    wait_for_convergence(processes)
 
 
 def test_no_default_route(lab: Lab) -> None:
@@ -174,11 +174,11 @@ def test_no_default_route(lab: Lab) -> None:
     first = start(lab, one, "m1", "--bind", "0.0.0.0:7946", "--alone")
     first.wait_for("OperationDone")
     second = start(lab, other, "m2", "--bind", "0.0.0.0:7946", "--seeds", "10.7.0.1:7946")
-    all_see_all([first, second])
-    nobody_fails([first, second])
+    wait_for_convergence([first, second])
+    assert_no_failures([first, second])
 
 
-def test_a_service_that_starts_before_its_network(lab: Lab) -> None:
+def test_service_starts_before_network_is_up(lab: Lab) -> None:
     switch = lab.switch()
     one, other = lab.host(), lab.host()
     lab.plug(switch, one, "eth0")
@@ -188,30 +188,30 @@ def test_a_service_that_starts_before_its_network(lab: Lab) -> None:
     second = start(lab, other, "m2", *options)
     second.wait_for("OperationDone")
     one.add_address("eth0", "10.3.0.1/24")
-    all_see_all([first, second])
+    wait_for_convergence([first, second])
 
 
 @pytest.mark.parametrize("count", [2, 3])
-def test_a_host_that_gets_another_address(lab: Lab, keys: tuple[str, ...], count: int) -> None:
+def test_host_address_change_causes_no_failures(lab: Lab, keys: tuple[str, ...], count: int) -> None:
     hosts = lab.hosts(count, "10.4.0.{}/24")
     processes = []
-    for place, host in enumerate(hosts, 1):
+    for index, host in enumerate(hosts, 1):
         host.ip("route add default via 10.4.0.254")
-        seeds = ("--alone",) if place == 1 else ("--seeds", "10.4.0.1:7946")
-        processes.append(start(lab, host, f"m{place}", "--bind", "0.0.0.0:7946", *seeds, *keys))
+        seeds = ("--alone",) if index == 1 else ("--seeds", "10.4.0.1:7946")
+        processes.append(start(lab, host, f"m{index}", "--bind", "0.0.0.0:7946", *seeds, *keys))
         processes[-1].wait_for("OperationDone")
-    all_see_all(processes)
+    wait_for_convergence(processes)
     mover = hosts[-1]
     mover.ip("addr flush dev eth0 scope global")
     mover.add_address("eth0", "10.4.0.77/24")
     mover.ip("route replace default via 10.4.0.254")
-    time.sleep(WATCHED)
-    all_see_all(processes)
+    time.sleep(OBSERVATION_PERIOD)
+    wait_for_convergence(processes)
     for process in processes:
         assert process.count("NodeFailed", "MemberLeftGroup") == 0, errors(processes)
 
 
-def test_an_address_that_leads_nowhere(lab: Lab, keys: tuple[str, ...]) -> None:
+def test_unreachable_advertised_address_is_reported(lab: Lab, keys: tuple[str, ...]) -> None:
     one, other = lab.hosts(2, "10.5.0.{}/24")
     start(lab, one, "m1", "--bind", "0.0.0.0:7946", "--alone", *keys).wait_for("OperationDone")
     wrong = ("--bind", "0.0.0.0:7946", "--advertise", "10.5.0.2:9", "--seeds", "10.5.0.1:7946", *keys)
@@ -219,22 +219,22 @@ def test_an_address_that_leads_nowhere(lab: Lab, keys: tuple[str, ...]) -> None:
         second = start(lab, other, "m2", *wrong)
         wait_until(lambda: any("10.5.0.2:9" in line for line in second.errors), lambda: second.errors)
     else:
-        # It must be open before it finds out, which takes 3 s: no event is told before.
+        # Events are emitted only once the coordinator is open, so open before the 3 s detection.
         second = start(lab, other, "m2", *wrong, "--join-timeout", "1")
         assert second.wait_for("AddressUnreachable")["address"] == "10.5.0.2:9"
 
 
 @pytest.mark.parametrize("seed", ["[fd00::1]", "one"])
-def test_a_seed_with_an_ipv6_address_only(lab: Lab, seed: str) -> None:
+def test_ipv6_only_seed(lab: Lab, seed: str) -> None:
     one, other = lab.hosts(2, "fd00::{}/64", "10.8.0.{}/24")
     other.name_hosts("127.0.0.1 localhost\nfd00::1 one\n")
     first = start(lab, one, "m1", "--bind", "[::]:7946", "--alone")
     first.wait_for("OperationDone")
     second = start(lab, other, "m2", "--bind", "0.0.0.0:7946", "--seeds", f"{seed}:7946")
-    all_see_all([first, second])
+    wait_for_convergence([first, second])
 
 
-CROWD = """
+MANY_COORDINATORS = """
 import sys, trio
 from gossipgroups import open_coordinator
 
@@ -253,23 +253,23 @@ trio.run(main)
 """
 
 
-def test_a_process_with_many_coordinators_dies_on_another_host(lab: Lab) -> None:
-    """Linux reports six closed ports to another host at once, and then one a second."""
-    many = 40
+def test_crash_of_remote_process_with_many_coordinators_is_detected(lab: Lab) -> None:
+    """Linux limits ICMP port-unreachable errors per host to a burst of six, then one per second."""
+    count = 40
     one, other = lab.hosts(2, "10.1.0.{}/24")
     watcher = lab.start(other, "--member-id", "m", "--bind", "10.1.0.2:7946", "--alone")
     watcher.wait_for("Started")
-    command = [*one.within, sys.executable, "-c", CROWD, str(many)]
+    command = [*one.within, sys.executable, "-c", MANY_COORDINATORS, str(count)]
     with subprocess.Popen(command) as crowd:
         try:
-            wait_until(lambda: watcher.count("NodeJoined") == many, lambda: watcher.count("NodeJoined"))
+            wait_until(lambda: watcher.count("NodeJoined") == count, lambda: watcher.count("NodeJoined"))
         finally:
             crowd.kill()
-    # Twenty seconds, not two: a busy machine is slow. Without the rule it takes a minute.
-    wait_until(lambda: watcher.count("NodeFailed") == many, lambda: watcher.count("NodeFailed"))
+    # This normally takes two seconds; waiting for one ICMP error per port would take a minute.
+    wait_until(lambda: watcher.count("NodeFailed") == count, lambda: watcher.count("NodeFailed"))
 
 
-def test_a_product_that_may_merge_with_another_is_told(lab: Lab) -> None:
+def test_unnamed_cluster_logs_a_warning(lab: Lab) -> None:
     (host,) = lab.hosts(1, "10.0.0.{}/24")
     named = lab.start(host, "--bind", "10.0.0.1:0", "--alone", "--cluster", "blue")
     unnamed = lab.start(host, "--bind", "10.0.0.1:0", "--alone")
@@ -280,27 +280,27 @@ def test_a_product_that_may_merge_with_another_is_told(lab: Lab) -> None:
     assert "Give it a cluster name" not in named.errors[0]
 
 
-def test_neighbours_find_each_other_without_any_address(lab: Lab, keys: tuple[str, ...]) -> None:
+def test_mdns_discovery_needs_no_seed_addresses(lab: Lab, keys: tuple[str, ...]) -> None:
     one, two, three = lab.hosts(3, "10.0.0.{}/24", "fd00::{}/64")
-    found = ("--seeds", "_gossip._udp.local", "--group", "g", *keys)
+    options = ("--seeds", "_gossip._udp.local", "--group", "g", *keys)
     processes = [
-        lab.start(one, "--member-id", "a", "--bind", "0.0.0.0:0", *found),
-        lab.start(two, "--member-id", "b", "--bind", "0.0.0.0:0", *found),
+        lab.start(one, "--member-id", "a", "--bind", "0.0.0.0:0", *options),
+        lab.start(two, "--member-id", "b", "--bind", "0.0.0.0:0", *options),
     ]
     wait_until(lambda: all(members(process, "g") == {"a", "b"} for process in processes))
-    processes.append(lab.start(three, "--member-id", "c", "--bind", "0.0.0.0:0", *found))
-    other = lab.start(three, "--member-id", "d", "--bind", "0.0.0.0:0", "--cluster", "other", *found)
+    processes.append(lab.start(three, "--member-id", "c", "--bind", "0.0.0.0:0", *options))
+    other = lab.start(three, "--member-id", "d", "--bind", "0.0.0.0:0", "--cluster", "other", *options)
     wait_until(lambda: all(members(process, "g") == {"a", "b", "c"} for process in processes))
     wait_until(lambda: members(other, "g"))
-    assert members(other, "g") == {"d"}, "another cluster, on the same network"
+    assert members(other, "g") == {"d"}, "clusters on the same network must stay separate"
 
 
-def test_a_firewall_that_rejects_all_datagrams_for_a_moment(lab: Lab) -> None:
+def test_brief_firewall_rejection_causes_no_failures(lab: Lab) -> None:
     hosts = lab.hosts(4, "10.5.0.{}/24")
     seeds = ("--bind", "0.0.0.0:7946", "--seeds", "10.5.0.1,10.5.0.2")
     processes = [start(lab, host, f"m{number}", *seeds) for number, host in enumerate(hosts)]
-    all_see_all(processes)
-    time.sleep(WATCHED)  # by then, all have answered all
+    wait_for_convergence(processes)
+    time.sleep(OBSERVATION_PERIOD)  # lets every node receive an ack from every peer
     for _ in range(3):
         for host in hosts:
             host.nft("add table inet t")

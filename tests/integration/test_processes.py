@@ -1,7 +1,7 @@
-"""Real processes on loopback: killed, stopped and continued, restarted, blocked.
+"""Real processes on loopback that are killed, paused, restarted or blocked.
 
-What exactly was told is looked at only after a later change of the same group was told too: by then nothing
-of what came before can still be on its way.
+Event sequences are checked only after a later change to the same group has been delivered. That change acts
+as a barrier: no earlier event can still be in flight.
 """
 
 from __future__ import annotations
@@ -22,18 +22,18 @@ from tests.support.waiting import LIMIT, wait_until
 
 pytestmark = pytest.mark.skipif(not hasattr(signal, "SIGSTOP"), reason="needs POSIX signals")
 
-PATIENT = {"probe_period": 1.0, "probe_timeout": 0.6, "suspicion_multiplier": 2.0}
-"""For tests in which nobody may be suspected: what a busy machine needs."""
-ONLY_WORDS = {"suspicion_multiplier": 10_000.0, "refused_timeout": 10_000.0}
-"""For tests in which neither time nor the kernel may settle a node's fate."""
+RELAXED_TIMEOUTS = {"probe_period": 1.0, "probe_timeout": 0.6, "suspicion_multiplier": 2.0}
+"""Avoids false suspicions on a busy machine."""
+NO_TIMEOUTS = {"suspicion_multiplier": 10_000.0, "refused_timeout": 10_000.0}
+"""Prevents suspicion timeouts and closed ports from declaring a node dead."""
 
 
 class Process:
-    """A coordinator in a process of its own; `told` is what it has printed."""
+    """A coordinator in a subprocess. `output` collects the JSON objects that it prints."""
 
     def __init__(self, member_id: str, **settings: Any) -> None:
         self.member_id = member_id
-        self.told: list[dict[str, Any]] = []
+        self.output: list[dict[str, Any]] = []
         arguments = [
             sys.executable,
             "-m",
@@ -49,48 +49,47 @@ class Process:
     def _read(self) -> None:
         assert self._process.stdout is not None
         for line in self._process.stdout:
-            self.told.append(json.loads(line))
+            self.output.append(json.loads(line))
 
     def __repr__(self) -> str:
-        return f"{self.member_id}: {self.told}"
+        return f"{self.member_id}: {self.output}"
 
     @property
     def address(self) -> str:
-        """Where it is, once it is ready."""
-        wait_until(lambda: self.told, f"{self.member_id} is ready")
-        address: str = self.told[0]["ready"]
+        """The coordinator's address. Blocks until it is ready."""
+        wait_until(lambda: self.output, f"{self.member_id} is ready")
+        address: str = self.output[0]["ready"]
         return address
 
     def do(self, command: str) -> dict[str, Any]:
-        """Have a command carried out; what it says when it is done."""
+        """Run a command and return its reply."""
         self.begin(command)
         return self.finish(command)
 
     def begin(self, command: str) -> None:
-        """Give a command."""
+        """Send a command without waiting for it."""
         assert self._process.stdin is not None
         self._process.stdin.write(command + "\n")
 
     def finish(self, command: str) -> dict[str, Any]:
-        """Wait until the command given last is done."""
+        """Wait for a command to complete and return its reply."""
         wait_until(lambda: self._done(command), lambda: (command, self))
         return self._done(command)[-1]
 
     def _done(self, command: str) -> list[dict[str, Any]]:
-        return [each for each in list(self.told) if each.get("done") == command]
+        return [record for record in list(self.output) if record.get("done") == command]
 
     def signal(self, number: signal.Signals) -> None:
-        """Send a signal."""
         os.kill(self._process.pid, number)
 
     def stop(self) -> int:
-        """Let it leave gracefully; its exit status."""
+        """Stop the process gracefully and return its exit status."""
         assert self._process.stdin is not None
         self._process.stdin.close()
         return self._process.wait(LIMIT)
 
     def end(self) -> None:
-        """Make sure that it is gone, and nothing of it is left open."""
+        """Kill the process and close its pipes."""
         self._process.kill()
         self._process.wait(LIMIT)
         self._reader.join(LIMIT)
@@ -98,17 +97,17 @@ class Process:
             if pipe is not None and not pipe.closed:
                 pipe.close()
 
-    def heard(self, *kinds: str, **fields: object) -> list[dict[str, Any]]:
-        """The events of some kinds that have these fields."""
+    def events(self, *kinds: str, **fields: object) -> list[dict[str, Any]]:
+        """Return the events of the given kinds that match `fields`."""
         return [
-            each
-            for each in list(self.told)
-            if each.get("event") in kinds and all(each.get(key) == value for key, value in fields.items())
+            record
+            for record in list(self.output)
+            if record.get("event") in kinds and all(record.get(key) == value for key, value in fields.items())
         ]
 
-    def about(self, member_id: str) -> list[str]:
-        """The joins and leaves of a member of the group "workers"."""
-        events = self.heard("MemberJoinedGroup", "MemberLeftGroup", group_id="workers", member_id=member_id)
+    def history(self, member_id: str) -> list[str]:
+        """Return a member's joins and leaves in the "workers" group."""
+        events = self.events("MemberJoinedGroup", "MemberLeftGroup", group_id="workers", member_id=member_id)
         assert all(event["converged"] for event in events), events
         return ["joined" if event["event"] == "MemberJoinedGroup" else event["reason"] for event in events]
 
@@ -122,10 +121,10 @@ def cluster(count: int, **settings: Any) -> Iterator[list[Process]]:
             processes.append(Process(f"host-{number}", seeds=seeds, join_timeout=LIMIT, **settings))
         for process in processes:
             assert process.address
-        # Whoever joins late could be told of this group by a report of its own: so once all are there.
+        # Create the group only after all nodes are up, so that they all emit the same events.
         assert processes[0].do("create workers")["result"] is True
         for process in processes:
-            wait_until(lambda: process.heard("GroupCreated"), process)  # noqa: B023
+            wait_until(lambda: process.events("GroupCreated"), process)  # noqa: B023
         yield processes
     finally:
         for process in processes:
@@ -133,54 +132,54 @@ def cluster(count: int, **settings: Any) -> Iterator[list[Process]]:
 
 
 def join(member: Process, observers: list[Process]) -> None:
-    """Have a member join, and all observers told so."""
+    """Join the group and wait until all observers report the join."""
     assert member.do("join workers") == {"done": "join workers", "result": True}
-    for each in observers:
-        wait_until(lambda: each.about(member.member_id)[-1:] == ["joined"], lambda: each)  # noqa: B023
+    for observer in observers:
+        wait_until(lambda: observer.history(member.member_id)[-1:] == ["joined"], lambda: observer)  # noqa: B023
 
 
-def mark_the_end(member: Process, observers: list[Process]) -> None:
-    """After this, observers have been told all that happened in the group before."""
+def flush_events(member: Process, observers: list[Process]) -> None:
+    """Use a join as a barrier, after which observers have delivered all earlier group events."""
     join(member, observers)
 
 
 def wait_for(observers: list[Process], member_id: str, *events: str) -> None:
-    for each in observers:
-        wait_until(lambda: len(each.about(member_id)) >= len(events), lambda: each)  # noqa: B023
+    for observer in observers:
+        wait_until(lambda: len(observer.history(member_id)) >= len(events), lambda: observer)  # noqa: B023
 
 
-def hold(observers: list[Process], member_id: str, *events: str) -> None:
-    assert {each.member_id: tuple(each.about(member_id)) for each in observers} == {
-        each.member_id: events for each in observers
+def assert_history(observers: list[Process], member_id: str, *events: str) -> None:
+    assert {observer.member_id: tuple(observer.history(member_id)) for observer in observers} == {
+        observer.member_id: events for observer in observers
     }
 
 
-def test_a_killed_process_is_a_leave_at_every_observer() -> None:
+def test_every_observer_reports_killed_process_as_failed() -> None:
     with cluster(4) as processes:
         *observers, victim = processes
         join(victim, processes)
         victim.signal(signal.SIGKILL)
         wait_for(observers, victim.member_id, "joined", "failed")
-        mark_the_end(observers[0], observers)
-        hold(observers, victim.member_id, "joined", "failed")
-        for each in observers:
-            assert len(each.heard("NodeFailed")) == 1
+        flush_events(observers[0], observers)
+        assert_history(observers, victim.member_id, "joined", "failed")
+        for observer in observers:
+            assert len(observer.events("NodeFailed")) == 1
 
 
-def test_a_process_that_stops_gracefully_has_left() -> None:
+def test_graceful_stop_is_reported_as_left() -> None:
     with cluster(4) as processes:
         *observers, leaver = processes
         join(leaver, processes)
         assert leaver.stop() == 0
         wait_for(observers, leaver.member_id, "joined", "left")
-        mark_the_end(observers[0], observers)
-        hold(observers, leaver.member_id, "joined", "left")
-        for each in observers:
-            assert len(each.heard("NodeLeft")) == 1
-            assert not each.heard("NodeFailed")
+        flush_events(observers[0], observers)
+        assert_history(observers, leaver.member_id, "joined", "left")
+        for observer in observers:
+            assert len(observer.events("NodeLeft")) == 1
+            assert not observer.events("NodeFailed")
 
 
-def test_a_stopped_process_comes_back_by_itself() -> None:
+def test_paused_process_rejoins_automatically() -> None:
     with cluster(4) as processes:
         *observers, victim = processes
         join(victim, processes)
@@ -189,56 +188,56 @@ def test_a_stopped_process_comes_back_by_itself() -> None:
         wait_for(observers, victim.member_id, "joined", "failed")
         victim.signal(signal.SIGCONT)
         wait_for(observers, victim.member_id, "joined", "failed", "joined")
-        mark_the_end(observers[0], processes)
-        hold(observers, victim.member_id, "joined", "failed", "joined")
-        assert not victim.heard("NodeFailed"), "it accuses nobody of its own sleep"
-        hold([victim], observers[1].member_id, "joined")
+        flush_events(observers[0], processes)
+        assert_history(observers, victim.member_id, "joined", "failed", "joined")
+        assert not victim.events("NodeFailed"), "a paused node must not blame its peers"
+        assert_history([victim], observers[1].member_id, "joined")
 
 
-def test_a_restart_under_the_same_member_id_takes_it_over_at_once() -> None:
-    with cluster(3, config=ONLY_WORDS) as processes:
+def test_restarted_process_reclaims_member_id_immediately() -> None:
+    with cluster(3, config=NO_TIMEOUTS) as processes:
         *observers, victim = processes
         join(victim, processes)
         victim.signal(signal.SIGKILL)
-        again = Process(victim.member_id, seeds=[observers[0].address], config=ONLY_WORDS)
+        restarted = Process(victim.member_id, seeds=[observers[0].address], config=NO_TIMEOUTS)
         try:
-            assert again.do("join workers") == {"done": "join workers", "result": True}
+            assert restarted.do("join workers") == {"done": "join workers", "result": True}
             wait_for(observers, victim.member_id, "joined", "failed", "joined")
-            mark_the_end(observers[0], observers)
-            hold(observers, victim.member_id, "joined", "failed", "joined")
+            flush_events(observers[0], observers)
+            assert_history(observers, victim.member_id, "joined", "failed", "joined")
         finally:
-            again.end()
+            restarted.end()
 
 
-def test_a_restart_on_the_same_port_settles_the_old_nodes_fate() -> None:
-    with cluster(3, config=ONLY_WORDS) as processes:
+def test_restart_on_same_port_marks_old_node_dead() -> None:
+    with cluster(3, config=NO_TIMEOUTS) as processes:
         *observers, victim = processes
         join(victim, processes)
         address = victim.address
         victim.end()
-        again = Process("reborn", bind=address, seeds=[observers[0].address], config=ONLY_WORDS)
+        restarted = Process("reborn", bind=address, seeds=[observers[0].address], config=NO_TIMEOUTS)
         try:
-            assert again.address == address
+            assert restarted.address == address
             wait_for(observers, victim.member_id, "joined", "failed")
-            mark_the_end(again, observers)
-            hold(observers, victim.member_id, "joined", "failed")
+            flush_events(restarted, observers)
+            assert_history(observers, victim.member_id, "joined", "failed")
         finally:
-            again.end()
+            restarted.end()
 
 
 @pytest.mark.parametrize("isolation", ["thread", "task"])
-def test_an_application_that_blocks_its_loop(isolation: str) -> None:
-    """With the gossip thread nobody notices. In the caller's own loop it is a failure: the test can fail."""
-    with cluster(4, config=PATIENT, isolation=isolation) as processes:
+def test_blocked_event_loop_fails_node_only_without_gossip_thread(isolation: str) -> None:
+    """Task isolation is the control case: it shows that the block is long enough to be detected."""
+    with cluster(4, config=RELAXED_TIMEOUTS, isolation=isolation) as processes:
         *observers, blocked = processes
         join(blocked, processes)
-        blocked.begin("block 5")  # suspicion: a probe in a second at most, 2 s with two accusers
+        blocked.begin("block 5")  # detection takes up to 1 s for a probe plus 2 s of suspicion
         if isolation == "task":
             wait_for(observers, blocked.member_id, "joined", "failed")
             return
         blocked.finish("block 5")
-        mark_the_end(observers[0], processes)
-        for each in observers:
-            assert not each.heard("NodeSuspected", name=blocked.member_id)
-            assert not each.heard("NodeFailed")
-        hold(observers, blocked.member_id, "joined")
+        flush_events(observers[0], processes)
+        for observer in observers:
+            assert not observer.events("NodeSuspected", name=blocked.member_id)
+            assert not observer.events("NodeFailed")
+        assert_history(observers, blocked.member_id, "joined")

@@ -1,4 +1,4 @@
-"""Many capability updates: made together, so that they cost little and hold up no join or leave."""
+"""Capability updates are batched, so that they use few datagrams and never delay joins or leaves."""
 
 from __future__ import annotations
 
@@ -29,53 +29,53 @@ from gossipgroups.protocol.swim.order import ProbeOrder
 from tests.support.nodes import NOTHING, Wire, a_live_set, an_id
 
 RATE = 5
-"""Updates of each member in a second."""
+"""Updates per member per second."""
 
 
 def a_group(nodes: int, *, seed: int = 1) -> Wire:
-    """Nodes that each have a member `m<place>` in the group `g`."""
+    """Return a cluster in which each node has a member `m<index>` in group `g`."""
     wire = Wire(nodes, seed=seed)
     assert wire.run_until(wire.agree, 10)
-    for place, node in enumerate(wire.nodes):
-        wire.submit(node, Join("g", f"m{place}", NOTHING, create=True))
+    for index, node in enumerate(wire.nodes):
+        wire.submit(node, Join("g", f"m{index}", NOTHING, create=True))
         wire.run(0.1)
     assert wire.run_until(wire.agree, 10)
     return wire
 
 
 def update_all(wire: Wire, seconds: float) -> None:
-    """Let each member update its capabilities `RATE` times a second, one after the other."""
+    """Update each member's capabilities `RATE` times per second, round robin."""
     for _ in range(round(seconds * RATE)):
-        for place, node in enumerate(wire.nodes):
-            if node not in wire.crashed and f"m{place}" in node.state.views["g"]:
-                wire.submit(node, Update("g", f"m{place}", encode_capabilities(wire.now)))
+        for index, node in enumerate(wire.nodes):
+            if node not in wire.crashed and f"m{index}" in node.state.views["g"]:
+                wire.submit(node, Update("g", f"m{index}", encode_capabilities(wire.now)))
             wire.run(1 / RATE / len(wire.nodes))
 
 
 def seconds_until_done(wire: Wire, node: Node, command: Command) -> float:
-    began, number = wire.now, wire.submit(node, command)
+    started, number = wire.now, wire.submit(node, command)
     assert wire.run_until(lambda: Done(number, True) in wire.outcomes[node], 10)
-    return wire.now - began
+    return wire.now - started
 
 
-def shown(node: Node, member: str) -> object:
-    """The capabilities of a member as the application sees them."""
+def visible(node: Node, member: str) -> object:
+    """Return a member's capabilities as the application sees them."""
     node.state.changed_groups.add("g")
     return Snapshot().next(node.state, 0).capabilities("g", member)
 
 
 def make_busy(node: Node, now: float) -> None:
-    """Let a node believe that many members update their capabilities."""
+    """Enable batching on a node by recording updates from many members."""
     for number in range(100):
         node._updater.schedule.updated("g", f"another {number}", now)
 
 
-def test_a_single_update_is_made_at_once() -> None:
+def test_single_update_is_written_immediately() -> None:
     wire = a_group(3)
     assert seconds_until_done(wire, wire.nodes[0], Update("g", "m0", b"\x01")) < 0.05
 
 
-def test_a_member_that_waits_for_each_of_its_updates_is_not_slowed_down() -> None:
+def test_sequential_awaited_updates_are_not_delayed() -> None:
     wire = a_group(3)
     for number in range(100):
         capabilities = encode_capabilities(number)
@@ -83,7 +83,7 @@ def test_a_member_that_waits_for_each_of_its_updates_is_not_slowed_down() -> Non
 
 
 @pytest.mark.usefixtures("untraced_test")
-def test_many_updates_take_few_datagrams(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_batching_reduces_datagram_count(monkeypatch: pytest.MonkeyPatch) -> None:
     sent = []
     for is_on in (BatchSchedule.is_on, lambda self, now: False):
         monkeypatch.setattr(BatchSchedule, "is_on", is_on)
@@ -96,7 +96,7 @@ def test_many_updates_take_few_datagrams(monkeypatch: pytest.MonkeyPatch) -> Non
 
 
 @pytest.mark.usefixtures("untraced_test")
-def test_joins_and_leaves_do_not_wait_for_many_updates() -> None:
+def test_batching_does_not_delay_joins_or_leaves() -> None:
     wire = a_group(16)
     update_all(wire, 2)
     for node in wire.nodes[:5]:
@@ -108,34 +108,36 @@ def test_joins_and_leaves_do_not_wait_for_many_updates() -> None:
 @pytest.mark.usefixtures("untraced_test")
 @pytest.mark.parametrize("loss", [0.0, 0.1])
 def test_all_nodes_get_the_last_update_of_each_member(loss: float) -> None:
-    wire, chance = a_group(20), random.Random(1)
-    wire.cut = lambda source, target: chance.random() < loss
+    wire, rng = a_group(20), random.Random(1)
+    wire.cut = lambda source, target: rng.random() < loss
     update_all(wire, 3)
     last = {}
-    for place, node in enumerate(wire.nodes):
-        last[f"m{place}"] = f"last of {place}"
-        wire.submit(node, Update("g", f"m{place}", encode_capabilities(last[f"m{place}"])))
+    for index, node in enumerate(wire.nodes):
+        last[f"m{index}"] = f"last of {index}"
+        wire.submit(node, Update("g", f"m{index}", encode_capabilities(last[f"m{index}"])))
     wire.run(5)
     assert wire.agree()
     for node in wire.nodes:
-        assert {member: shown(node, member) for member in last} == last
+        assert {member: visible(node, member) for member in last} == last
 
 
 @pytest.mark.usefixtures("untraced_test")
-def test_a_node_that_dies_does_not_cut_off_those_below_it_in_the_tree() -> None:
+def test_crashed_node_does_not_isolate_its_subtree() -> None:
     wire = a_group(20)
     update_all(wire, 1)
     for node in wire.nodes[:3]:
         wire.crash(node)
     update_all(wire, 3)
-    held = [{member: each.clock for member, each in node.state.views["g"].items()} for node in wire.running]
-    assert all(set(each) == {f"m{place}" for place in range(3, 20)} for each in held)
+    stored = [
+        {member: record.clock for member, record in node.state.views["g"].items()} for node in wire.running
+    ]
+    assert all(set(view) == {f"m{index}" for index in range(3, 20)} for view in stored)
     assert all(
-        max(clocks) - min(clocks) <= 3 for clocks in zip(*(each.values() for each in held), strict=True)
+        max(clocks) - min(clocks) <= 3 for clocks in zip(*(view.values() for view in stored), strict=True)
     )
 
 
-def test_of_several_updates_the_last_is_written_and_the_application_sees_it_at_once() -> None:
+def test_updates_are_coalesced_but_immediately_visible_locally() -> None:
     wire = a_group(3)
     node = wire.nodes[0]
     make_busy(node, wire.now)
@@ -144,24 +146,24 @@ def test_of_several_updates_the_last_is_written_and_the_application_sees_it_at_o
     for value in (1, 2, 3):
         numbers.append(wire.submit(node, Update("g", "m0", encode_capabilities(value))))
         assert wire.outcomes[node][-1] == Applied(numbers[-1])
-        assert shown(node, "m0") == value
+        assert visible(node, "m0") == value
     assert node.state.views["g"]["m0"] == before
     wire.run(1)
     assert {Done(number, True) for number in numbers} <= set(wire.outcomes[node])
-    assert [shown(each, "m0") for each in wire.nodes] == [3, 3, 3]
+    assert [visible(peer, "m0") for peer in wire.nodes] == [3, 3, 3]
     assert node.state.views["g"]["m0"].clock == before.clock + 1
 
 
-def test_settle_waits_for_updates_that_were_not_written_yet() -> None:
+def test_settle_waits_for_pending_updates() -> None:
     wire = a_group(3)
     node = wire.nodes[0]
     make_busy(node, wire.now)
     wire.submit(node, Update("g", "m0", encode_capabilities("new")))
     seconds_until_done(wire, node, Settle())
-    assert [shown(each, "m0") for each in wire.nodes] == ["new"] * 3
+    assert [visible(peer, "m0") for peer in wire.nodes] == ["new"] * 3
 
 
-def test_a_member_that_leaves_meanwhile_is_not_brought_back() -> None:
+def test_pending_update_does_not_resurrect_departed_member() -> None:
     wire = a_group(3)
     node = wire.nodes[0]
     make_busy(node, wire.now)
@@ -169,47 +171,47 @@ def test_a_member_that_leaves_meanwhile_is_not_brought_back() -> None:
     seconds_until_done(wire, node, Leave("g", "m0"))
     wire.run(1)
     assert Done(update, True) in wire.outcomes[node]
-    assert all("m0" not in each.state.views["g"] for each in wire.nodes)
+    assert all("m0" not in peer.state.views["g"] for peer in wire.nodes)
 
 
-def test_a_member_whose_id_another_node_had_for_a_moment_gets_its_update() -> None:
+def test_pending_update_survives_brief_member_id_takeover() -> None:
     wire = a_group(3)
     node, other = wire.nodes[:2]
     make_busy(node, wire.now)
     update = wire.submit(node, Update("g", "m0", encode_capabilities("new")))
-    held = node.state.views["g"]["m0"]
-    node._merge(PresenceRegister("g", "m0", held.clock + 9, other.node_id, held.epoch, NOTHING), wire.now)
+    stored = node.state.views["g"]["m0"]
+    node._merge(PresenceRegister("g", "m0", stored.clock + 9, other.node_id, stored.epoch, NOTHING), wire.now)
     wire.run(1)
     assert Done(update, True) in wire.outcomes[node]
-    assert [shown(each, "m0") for each in wire.nodes] == ["new"] * 3
+    assert [visible(peer, "m0") for peer in wire.nodes] == ["new"] * 3
 
 
-def test_an_update_that_cannot_be_written_any_more_is_refused() -> None:
+def test_pending_update_fails_when_clock_is_exhausted() -> None:
     wire = a_group(3)
     node = wire.nodes[0]
     make_busy(node, wire.now)
     update = wire.submit(node, Update("g", "m0", b"\x01"))
-    held = node.state.views["g"]["m0"]
-    node._merge(replace(held, clock=MAX_COUNTER), wire.now)
+    stored = node.state.views["g"]["m0"]
+    node._merge(replace(stored, clock=MAX_COUNTER), wire.now)
     wire.run(1)
-    (refused,) = (each for each in wire.outcomes[node] if isinstance(each, Refused))
+    (refused,) = (outcome for outcome in wire.outcomes[node] if isinstance(outcome, Refused))
     assert (refused.number, type(refused.error)) == (update, LimitExceeded)
 
 
-def test_an_update_is_refused_if_the_member_id_is_lost_to_another_node_meanwhile() -> None:
+def test_pending_update_fails_when_member_id_is_lost() -> None:
     wire = a_group(3)
     node, other = wire.nodes[:2]
     make_busy(node, wire.now)
     update = wire.submit(node, Update("g", "m0", b"\x01"))
-    node.state.memberships.replaced("g", "m0")  # as when the other node has answered that it holds the member
-    held = node.state.views["g"]["m0"]
-    node._merge(PresenceRegister("g", "m0", held.clock + 9, other.node_id, held.epoch, NOTHING), wire.now)
+    node.state.memberships.replaced("g", "m0")  # as if the other node had confirmed its ownership
+    stored = node.state.views["g"]["m0"]
+    node._merge(PresenceRegister("g", "m0", stored.clock + 9, other.node_id, stored.epoch, NOTHING), wire.now)
     wire.run(1)
-    (refused,) = (each for each in wire.outcomes[node] if isinstance(each, Refused))
+    (refused,) = (outcome for outcome in wire.outcomes[node] if isinstance(outcome, Refused))
     assert (refused.number, type(refused.error)) == (update, MemberNotJoined)
 
 
-def test_a_group_that_does_not_settle_holds_up_its_own_updates_only_and_not_for_long() -> None:
+def test_unconverged_group_briefly_delays_only_its_own_updates() -> None:
     schedule = BatchSchedule(ProbeOrder(an_id(1), 1.0), a_live_set(1, 2), Config.lan())
     delayed = DelayedUpdates(schedule, lambda group: group == "quiet")
     delayed.add("open", "a", 1, 0.0)
@@ -223,7 +225,7 @@ def test_a_group_that_does_not_settle_holds_up_its_own_updates_only_and_not_for_
     assert delayed.deadline == float("inf")
 
 
-def test_settle_does_not_wait_for_updates_that_come_after_it() -> None:
+def test_settle_ignores_later_updates() -> None:
     wire = a_group(3)
     node = wire.nodes[0]
     make_busy(node, wire.now)
@@ -236,32 +238,32 @@ def test_settle_does_not_wait_for_updates_that_come_after_it() -> None:
 
 
 @pytest.mark.usefixtures("untraced_test")
-def test_updates_of_one_node_reach_all_others_without_repair() -> None:
+def test_batched_updates_reach_all_nodes_without_repair() -> None:
     wire = a_group(40)
     node = wire.nodes[7]
     for member in ("a", "b"):
         seconds_until_done(wire, node, Join("g", member, NOTHING))
-    for number in range(60):  # so many that all nodes know of batches
+    for number in range(60):  # enough to enable batching on all nodes
         wire.submit(node, Update("g", "ab"[number % 2], encode_capabilities(-number)))
         wire.run(0.02)
-    before = sum(each._reconciler.started for each in wire.nodes)
+    before = sum(peer._reconciler.started for peer in wire.nodes)
     for number in range(20):
         for member in ("a", "b"):
             wire.submit(node, Update("g", member, encode_capabilities(number)))
         wire.run(0.2)
     wire.run(0.2)
-    assert all(shown(each, "a") == 19 for each in wire.nodes)
-    # A ping that overtakes an update may start one. If updates came only by repair, there would be 780.
-    assert sum(each._reconciler.started for each in wire.nodes) - before < 200
+    assert all(visible(peer, "a") == 19 for peer in wire.nodes)
+    # A ping that overtakes an update may trigger a repair. Repair alone would need 780.
+    assert sum(peer._reconciler.started for peer in wire.nodes) - before < 200
 
 
 @pytest.mark.usefixtures("untraced_test")
-def test_members_that_have_left_do_not_come_back_with_a_later_batch() -> None:
+def test_later_batch_does_not_resurrect_departed_members() -> None:
     wire = a_group(20)
     update_all(wire, 1)
-    gone = {f"m{place}" for place in range(5)}
-    for place in range(5):
-        seconds_until_done(wire, wire.nodes[place], Leave("g", f"m{place}"))
+    gone = {f"m{index}" for index in range(5)}
+    for index in range(5):
+        seconds_until_done(wire, wire.nodes[index], Leave("g", f"m{index}"))
     for node in wire.nodes:
         for presence in list(node.state.replica.presences["g"].values()):
             if presence.member in gone:
@@ -269,12 +271,12 @@ def test_members_that_have_left_do_not_come_back_with_a_later_batch() -> None:
         node.events()
         wire.events[node].clear()
     update_all(wire, 1)
-    told = [event for node in wire.nodes for event in wire.events[node]]
-    assert not any(isinstance(event, MemberJoinedGroup) for event in told)
+    events = [event for node in wire.nodes for event in wire.events[node]]
+    assert not any(isinstance(event, MemberJoinedGroup) for event in events)
 
 
 @pytest.mark.usefixtures("untraced_test")
-def test_a_node_that_leaves_amid_a_batch_comes_to_rest() -> None:
+def test_node_leaving_during_batch_becomes_idle() -> None:
     wire = a_group(20)
     update_all(wire, 1)
     while not any(node._spreader.deadline < float("inf") for node in wire.nodes):
@@ -288,25 +290,25 @@ def test_a_node_that_leaves_amid_a_batch_comes_to_rest() -> None:
 
 
 @pytest.mark.usefixtures("untraced_test")
-def test_what_comes_from_above_goes_down_also_with_something_from_below() -> None:
+def test_mixed_parent_and_child_updates_are_forwarded_to_children() -> None:
     wire = a_group(40)
     make_busy(wire.nodes[0], wire.now)
     node, live = wire.nodes[0], wire.nodes[0].state.live
     now = node._updater.schedule.next(wire.now)
-    place, tree = live.place(node.node_id), tree_of(live, node._updater.schedule.root(now))
-    assert place is not None
-    while not (above := list(tree.next_above(place))) or not (below := list(tree.next_below(place))):
+    index, tree = live.place(node.node_id), tree_of(live, node._updater.schedule.root(now))
+    assert index is not None
+    while not (above := list(tree.next_above(index))) or not (below := list(tree.next_below(index))):
         now = node._updater.schedule.next(now)
         tree = tree_of(live, node._updater.schedule.root(now))
     views = node.state.views["g"].values()
     for sender in (live.ids[above[0]], live.ids[below[0]]):
-        node._spreader.add(next(each for each in views if each.node_id == sender), sender)
+        node._spreader.add(next(record for record in views if record.node_id == sender), sender)
     node._spreader.send(now)
     addressed = {address for _, address in node.datagrams(now)}
-    assert {node.state.replica.nodes[live.ids[each]].address for each in below} <= addressed
+    assert {node.state.replica.nodes[live.ids[child]].address for child in below} <= addressed
 
 
-def test_an_update_to_the_capabilities_that_are_there_waits_until_all_nodes_have_them() -> None:
+def test_no_op_update_still_waits_for_convergence() -> None:
     wire = a_group(3)
     node = wire.nodes[0]
     make_busy(node, wire.now)
@@ -316,24 +318,22 @@ def test_an_update_to_the_capabilities_that_are_there_waits_until_all_nodes_have
     assert late.node_id not in node.state.live or late.state.views["g"] == node.state.views["g"]
 
 
-def test_a_node_that_leaves_refuses_the_updates_that_wait() -> None:
+def test_leaving_node_rejects_pending_updates() -> None:
     wire = a_group(3)
     node = wire.nodes[0]
     make_busy(node, wire.now)
     update = wire.submit(node, Update("g", "m0", b"\x01"))
     node.leave(wire.now)
     wire.turn(node)
-    (refused,) = (each for each in wire.outcomes[node] if isinstance(each, Refused))
+    (refused,) = (outcome for outcome in wire.outcomes[node] if isinstance(outcome, Refused))
     assert (refused.number, type(refused.error)) == (update, CoordinatorClosed)
 
 
 @given(st.floats(0, 1e6), st.lists(st.floats(0, 0.3), max_size=200), st.sampled_from([2, 17, 18, 300]))
-def test_batches_are_at_common_times_and_no_more_often_than_the_rate_allows(
-    start: float, gaps: list[float], members: int
-) -> None:
+def test_batch_times_are_aligned_and_rate_limited(start: float, gaps: list[float], members: int) -> None:
     config, live = Config.lan(), a_live_set(*range(members))
     one, other = (
-        BatchSchedule(ProbeOrder(an_id(each), config.probe_period), live, config) for each in (1, 2)
+        BatchSchedule(ProbeOrder(an_id(number), config.probe_period), live, config) for number in (1, 2)
     )
     now, batches = start, []
     for gap in gaps:
@@ -351,7 +351,7 @@ def test_batches_are_at_common_times_and_no_more_often_than_the_rate_allows(
     assert all(after - before >= least - 1e-3 for before, after in pairwise(batches))
 
 
-def test_in_a_small_cluster_an_update_takes_a_fraction_of_the_interval() -> None:
+def test_small_cluster_uses_shorter_batch_interval() -> None:
     live = a_live_set(*range(17))
     schedule = BatchSchedule(ProbeOrder(an_id(1), 1.0), live, Config.lan())
     assert schedule.interval < Config.lan().gossip_interval / 2

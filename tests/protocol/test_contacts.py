@@ -1,4 +1,4 @@
-"""Contacts: seeds until they answer and now and then after, and each dead node about once per interval."""
+"""The schedule for contacting seeds and dead nodes."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ SEED, OTHER_SEED = an_address(100), an_address(101)
 
 
 class Rig:
-    """The contacts of node 0 among n."""
+    """The `Contacts` of node 0 in a cluster of the given size."""
 
     def __init__(self, nodes: int = 1) -> None:
         self.state = State(an_id(ME), 1000.0)
@@ -51,7 +51,7 @@ class Rig:
         self.contacts.on_ack(an_id(99), Ack(number, digest))
 
     def times(self, until: float, now: float = 0.0) -> list[float]:
-        """When something is due, up to a time."""
+        """Return the times at which contacts are due, up to `until`."""
         times = []
         while (due := self.contacts.deadline) <= until:
             now = max(now, due)
@@ -60,7 +60,7 @@ class Rig:
         return times
 
 
-def test_without_seeds_nobody_is_contacted() -> None:
+def test_no_contacts_without_seeds() -> None:
     rig = Rig(3)
     assert rig.contacts.deadline == inf
     assert rig.due(100.0) == []
@@ -69,7 +69,7 @@ def test_without_seeds_nobody_is_contacted() -> None:
     assert rig.contacts.hopeless
 
 
-def test_seeds_are_asked_at_once_and_often_and_then_ever_more_seldom() -> None:
+def test_seeds_are_pinged_immediately_then_with_jittered_backoff() -> None:
     rig = Rig()
     rig.contacts.seek((SEED,), 0.0)
     times = rig.times(100.0)
@@ -82,13 +82,13 @@ def test_seeds_are_asked_at_once_and_often_and_then_ever_more_seldom() -> None:
     assert len(set(gaps)) == len(gaps)
 
 
-def test_while_it_joins_it_asks_live_seeds_too_for_their_answer_may_be_lost() -> None:
+def test_joining_node_also_pings_live_seeds() -> None:
     rig = Rig(2)
     rig.contacts.seek((an_address(ME), an_address(1), SEED), 0.0)
     assert set(rig.due(0.0)) == {an_address(1), SEED}
 
 
-def test_only_seeds_that_are_neither_us_nor_live_nodes_are_asked_after_it() -> None:
+def test_joined_node_skips_itself_and_live_seeds() -> None:
     rig = Rig(2)
     rig.contacts.joined = True
     rig.contacts.seek((an_address(ME), an_address(1), SEED), 0.0)
@@ -97,7 +97,7 @@ def test_only_seeds_that_are_neither_us_nor_live_nodes_are_asked_after_it() -> N
     assert set(rig.due(100.0)) == {an_address(1), SEED}
 
 
-def test_while_every_seed_is_live_nothing_is_due() -> None:
+def test_nothing_is_due_while_all_seeds_are_live() -> None:
     rig = Rig(2)
     rig.contacts.joined = True
     rig.contacts.seek((an_address(1),), 0.0)
@@ -108,11 +108,11 @@ def test_while_every_seed_is_live_nothing_is_due() -> None:
     rig.contacts.seek((an_address(1),), 100.0)
     assert (rig.due(200.0), rig.contacts.deadline) == ([], inf)
     rig.state.merge(a_node(1, 0, Status.LEFT), 200.0)
-    assert rig.contacts.deadline < inf, "it may come back, and nobody calls those who left"
+    assert rig.contacts.deadline < inf, "a departed seed may return, and only seed pings would find it"
     assert rig.due(300.0) == [an_address(1)]
 
 
-def test_an_answer_is_noted_and_new_seeds_are_then_asked_in_their_turn() -> None:
+def test_new_seeds_keep_the_schedule_after_joining() -> None:
     rig = Rig()
     rig.contacts.seek((SEED,), 0.0)
     rig.answer(0.0, rig.state.replica.digest)
@@ -126,7 +126,7 @@ def test_an_answer_is_noted_and_new_seeds_are_then_asked_in_their_turn() -> None
     assert rig.contacts.deadline == due
 
 
-def test_new_seeds_are_asked_at_once_while_none_has_answered() -> None:
+def test_new_seeds_are_pinged_immediately_until_one_replies() -> None:
     rig = Rig()
     rig.contacts.seek((SEED,), 0.0)
     rig.due(0.0)
@@ -136,7 +136,7 @@ def test_new_seeds_are_asked_at_once_while_none_has_answered() -> None:
     assert rig.due(0.1) == [SEED, OTHER_SEED]
 
 
-def test_an_answer_of_a_stranger_does_not_count() -> None:
+def test_unsolicited_ack_is_ignored() -> None:
     rig = Rig()
     rig.contacts.seek((SEED,), 0.0)
     ((_, number, _),) = rig.contacts.due(0.0)
@@ -144,7 +144,7 @@ def test_an_answer_of_a_stranger_does_not_count() -> None:
     assert not rig.contacts.answered
 
 
-def test_a_joiner_asks_again_at_once_until_it_has_what_the_other_has_and_not_for_ever() -> None:
+def test_digest_mismatch_triggers_bounded_immediate_retries() -> None:
     rig = Rig()
     rig.contacts.seek((SEED,), 0.0)
     for _ in range(CATCH_UP):
@@ -159,8 +159,8 @@ def test_a_joiner_asks_again_at_once_until_it_has_what_the_other_has_and_not_for
     rig.contacts.turn_ended()
 
 
-def test_before_a_seed_has_answered_the_ack_of_any_node_counts() -> None:
-    """As when a seed restarts in a running cluster, and the other seed is down."""
+def test_ack_from_any_node_counts_until_a_seed_replies() -> None:
+    """This happens when a seed restarts in a running cluster while the other seed is down."""
     rig = Rig(100)
     rig.contacts.seek((an_address(ME), SEED), 0.0)
     rig.due(0.0)
@@ -170,7 +170,7 @@ def test_before_a_seed_has_answered_the_ack_of_any_node_counts() -> None:
     assert rig.contacts.joined
 
 
-def test_once_answered_the_seeds_are_asked_at_their_interval() -> None:
+def test_joined_node_pings_seeds_at_seed_interval() -> None:
     rig = Rig()
     rig.contacts.seek((SEED,), 0.0)
     rig.answer(0.0, rig.state.replica.digest)
@@ -181,7 +181,7 @@ def test_once_answered_the_seeds_are_asked_at_their_interval() -> None:
     assert len(gaps) > 10
 
 
-def test_it_is_hopeless_when_every_seed_is_us_or_a_closed_port() -> None:
+def test_join_is_hopeless_if_all_seeds_are_self_or_closed() -> None:
     rig = Rig()
     rig.contacts.seek((an_address(ME), SEED), 0.0)
     assert not rig.contacts.hopeless
@@ -194,21 +194,21 @@ def test_it_is_hopeless_when_every_seed_is_us_or_a_closed_port() -> None:
     assert not rig.contacts.hopeless
 
 
-def test_a_seed_that_brings_our_own_datagram_back_is_us() -> None:
+def test_seed_that_echoes_own_ping_is_recognised_as_self() -> None:
     rig = Rig()
     rig.contacts.seek((SEED,), 0.0)
     ((_, number, _),) = rig.contacts.due(0.0)
     rig.contacts.on_own([Ping(number + 1, 0, 0)], SEED)
     assert not rig.contacts.own_seed
     rig.contacts.on_own([Ping(number, 0, 0)], an_address(77))
-    assert not rig.contacts.own_seed, "it came back from elsewhere"
+    assert not rig.contacts.own_seed, "the echo came from a different address"
     rig.contacts.on_own([Ping(number, 0, 0)], SEED)
     assert rig.contacts.own_seed
     assert rig.contacts.hopeless
 
 
-def test_a_seed_that_seemed_to_be_us_is_asked_on_and_may_answer() -> None:
-    """A stranger that has recorded a question can send it back, be it sealed."""
+def test_seed_mistaken_for_self_is_still_pinged() -> None:
+    """An attacker can reflect a recorded ping, even an encrypted one."""
     rig = Rig()
     rig.contacts.seek((SEED,), 0.0)
     ((_, number, _),) = rig.contacts.due(0.0)
@@ -221,7 +221,7 @@ def test_a_seed_that_seemed_to_be_us_is_asked_on_and_may_answer() -> None:
     assert not rig.contacts.hopeless
 
 
-def test_a_closed_port_that_answers_later_is_not_hopeless() -> None:
+def test_reply_from_previously_closed_port_resumes_join() -> None:
     rig = Rig()
     rig.contacts.seek((SEED,), 0.0)
     rig.contacts.on_refused(SEED)
@@ -230,41 +230,41 @@ def test_a_closed_port_that_answers_later_is_not_hopeless() -> None:
 
 
 @pytest.mark.parametrize(("live", "dead"), [(1, 1), (1, 4), (5, 1), (20, 10)])
-def test_each_dead_node_is_called_about_once_per_interval_by_somebody(live: int, dead: int) -> None:
+def test_cluster_contacts_each_dead_node_about_once_per_interval(live: int, dead: int) -> None:
     rig = Rig(live + dead)
     for number in range(live, live + dead):
         rig.kill(number)
-    called = len(rig.times(2000.0))
-    # This node's share; each call is to one of the dead. With more dead than live it calls one each time.
+    contacted = len(rig.times(2000.0))
+    # This node's fraction of the contacts, capped at one per interval.
     expected = 2000 / CONFIG.reach_interval * min(1.0, dead / live)
-    assert 0.85 * expected < called < 1.15 * expected
+    assert 0.85 * expected < contacted < 1.15 * expected
 
 
-def test_calls_go_to_all_the_dead() -> None:
+def test_all_dead_nodes_are_contacted() -> None:
     rig = Rig(4)
     for number in (1, 2, 3):
         rig.kill(number)
-    called = set()
+    contacted = set()
     for _ in range(100):
         due = rig.contacts.deadline
-        called |= set(rig.due(due))
-    assert called == {an_address(1), an_address(2), an_address(3)}
+        contacted |= set(rig.due(due))
+    assert contacted == {an_address(1), an_address(2), an_address(3)}
 
 
-def test_the_dead_whose_port_is_closed_are_called_rarely() -> None:
+def test_dead_nodes_with_closed_ports_are_contacted_rarely() -> None:
     rig = Rig(2)
     rig.kill(1)
     often = len(rig.times(10_000.0))
     rig.contacts.on_refused(an_address(1))
     rarely = len(rig.times(110_000.0, 10_000.0))
-    # Its port may be closed, or a firewall says so that is opened again one day.
+    # The rejection may come from a firewall rule that is later removed.
     assert often / 2 < rarely < 2 * often
     rig.contacts.forget(an_id(1))
     rig.times(120_000.0, 110_000.0)
     assert rig.contacts.deadline == inf
 
 
-def test_who_is_found_dead_once_more_is_called_as_often_as_others() -> None:
+def test_repeated_death_restores_normal_contact_rate() -> None:
     rig = Rig(2)
     rig.kill(1)
     rig.contacts.on_refused(an_address(1))
@@ -273,7 +273,7 @@ def test_who_is_found_dead_once_more_is_called_as_often_as_others() -> None:
     assert rig.times(20.0, 1.0) != []
 
 
-def test_nodes_that_a_firewall_parts_by_rejecting_come_together_again() -> None:
+def test_partition_by_rejecting_firewall_heals() -> None:
     wire = Wire(3)
     wire.run(3)
     seed, *others = wire.nodes
@@ -289,11 +289,11 @@ def test_nodes_that_a_firewall_parts_by_rejecting_come_together_again() -> None:
     assert [len(node.state.live) for node in others] == [1, 1]
     wire.cut = lambda source, target: False
     wire._at.update(open_ports)
-    # Each calls the other in one of ten intervals, on average.
+    # On average, each node contacts the other once in ten intervals.
     assert wire.run_until(lambda: [len(node.state.live) for node in others] == [2, 2], 600)
 
 
-def test_live_nodes_that_refuse_are_not_taken_for_gone() -> None:
+def test_refusal_from_live_node_does_not_slow_later_contacts() -> None:
     rig = Rig(2)
     rig.contacts.on_refused(an_address(1))
     rig.kill(1)
@@ -301,7 +301,7 @@ def test_live_nodes_that_refuse_are_not_taken_for_gone() -> None:
 
 
 @pytest.mark.parametrize("taken_by", [ME, 2])
-def test_the_dead_whose_address_another_has_are_called_no_more(taken_by: int) -> None:
+def test_dead_node_with_reused_address_is_not_contacted(taken_by: int) -> None:
     rig = Rig(3)
     moved = NodeRegister(an_id(1), 0, Status.DEAD, an_address(taken_by), "n1")
     rig.state.merge(moved, 0.0)
@@ -310,14 +310,14 @@ def test_the_dead_whose_address_another_has_are_called_no_more(taken_by: int) ->
     assert rig.contacts.deadline == inf
 
 
-def test_the_departed_are_not_called() -> None:
+def test_departed_nodes_are_not_contacted() -> None:
     rig = Rig(2)
     rig.state.merge(a_node(1, 0, Status.LEFT), 0.0)
     rig.contacts.status_changed(an_id(1), Status.LEFT, 0.0)
     assert rig.contacts.deadline == inf
 
 
-def test_a_node_that_came_back_after_a_refusal_is_called_when_it_is_cut_off_later() -> None:
+def test_recovery_clears_earlier_closed_port_status() -> None:
     rig = Rig(2)
     rig.kill(1)
     rig.contacts.on_refused(an_address(1))

@@ -1,4 +1,4 @@
-"""A node at rest leaves out most of its turn. That must change nothing of what it sends."""
+"""The idle fast path skips most of a turn, and must not change what a node sends."""
 
 from __future__ import annotations
 
@@ -11,32 +11,30 @@ from sims.schedules.schedule import replay
 
 
 def _trace(seed: int) -> str:
-    """What a cluster sends in a random schedule of operations and faults, as a hash."""
+    """Return the trace hash of a random schedule of operations and faults."""
     return replay(draw(seed, large_share=0)).simulation.trace_hash
 
 
 @pytest.mark.usefixtures("untraced_test")
-@pytest.mark.parametrize("seed", [504, *(pytest.param(each, marks=pytest.mark.long) for each in range(12))])
-def test_a_short_turn_leaves_out_only_what_would_do_nothing(
-    seed: int, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    # A node that wakes up for nothing is told another lag then, and asks at another time.
+@pytest.mark.parametrize("seed", [504, *(pytest.param(seed, marks=pytest.mark.long) for seed in range(12))])
+def test_idle_fast_path_preserves_trace(seed: int, monkeypatch: pytest.MonkeyPatch) -> None:
+    # Otherwise a spurious wake-up would draw a different lag and shift the node's retries.
     monkeypatch.setattr(simulation, "LAGS", (0.0,))
     shortened = _trace(seed)
-    rests = 0
+    idle_turns = 0
     is_resting = Node._is_resting
 
     def never(node: Node, now: float) -> bool:
-        nonlocal rests
-        rests += is_resting(node, now)
+        nonlocal idle_turns
+        idle_turns += is_resting(node, now)
         return False
 
     monkeypatch.setattr(Node, "_is_resting", never)
     assert _trace(seed) == shortened
-    assert rests > 0
+    assert idle_turns > 0
 
 
-def test_node_finishes_startup_as_soon_as_its_only_seed_turns_out_to_be_itself():
+def test_startup_finishes_immediately_when_only_seed_is_self():
     own, alias = address_of(0), address_of(1)
     cluster = Simulation(0)
     node = cluster.start(own, seeds=[alias]).node

@@ -1,4 +1,4 @@
-"""When a node counts as joined, if datagrams of its seed are lost, or the seed is down or dies."""
+"""Join completion when the seed is down, crashes or loses datagrams."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from gossipgroups.protocol.node import Node
 from tests.support.nodes import Wire
 
 GROUPS = 600
-"""So many take nine datagrams."""
+"""Enough groups to fill nine datagrams."""
 
 
 def cluster(nodes: int, random_seed: int) -> Wire:
@@ -27,7 +27,7 @@ def cluster(nodes: int, random_seed: int) -> Wire:
 
 
 def add_joiners(wire: Wire, number: int, passing: int, seconds: float) -> list[Node]:
-    """Start nodes. For some seconds, each gets only the first `passing` datagrams of the seed."""
+    """Start nodes that receive only the seed's first `passing` datagrams until `seconds` have passed."""
     seed, until = wire.nodes[0], wire.now + seconds
     sent = {wire.add(seeds=[seed]): count() for _ in range(number)}
     wire.cut = lambda source, target: (
@@ -37,7 +37,7 @@ def add_joiners(wire: Wire, number: int, passing: int, seconds: float) -> list[N
 
 
 def have_joined(nodes: list[Node]) -> bool:
-    """Whether all have joined. Fails if one has joined without all groups."""
+    """Return whether all nodes have joined, asserting that none joined with incomplete state."""
     assert {len(node.state.replica.groups) for node in nodes if node.joined} <= {GROUPS}
     return all(node.joined for node in nodes)
 
@@ -50,7 +50,7 @@ def have_joined(nodes: list[Node]) -> bool:
     seconds=st.floats(0, 3),
 )
 @example(random_seed=0, joiners=12, passing=4, seconds=3.0)
-def test_nodes_that_lack_the_same_groups_do_not_make_each_other_joined(
+def test_joiners_with_partial_state_cannot_complete_each_others_join(
     random_seed: int, joiners: int, passing: int, seconds: float
 ) -> None:
     wire = cluster(1, random_seed)
@@ -59,7 +59,7 @@ def test_nodes_that_lack_the_same_groups_do_not_make_each_other_joined(
 
 
 @pytest.mark.parametrize("is_port_closed", [False, True])
-def test_a_node_whose_seed_never_answers_does_not_join_through_its_own_joiner(is_port_closed: bool) -> None:
+def test_node_cannot_join_through_its_own_joiner(is_port_closed: bool) -> None:
     wire = Wire(1)
     wire.closed_ports_answer = is_port_closed
     wire.crash(wire.nodes[0])
@@ -71,12 +71,12 @@ def test_a_node_whose_seed_never_answers_does_not_join_through_its_own_joiner(is
 
 @pytest.mark.parametrize("random_seed", range(5))
 @pytest.mark.parametrize(("is_port_closed", "within"), [(False, 10.0), (True, 1.0)])
-def test_a_node_whose_seed_dies_while_it_answers_joins_through_others(
+def test_join_completes_through_peers_if_seed_crashes_mid_reply(
     random_seed: int, is_port_closed: bool, within: float
 ) -> None:
     wire = cluster(4, random_seed)
     wire.closed_ports_answer = is_port_closed
     nodes = add_joiners(wire, 1, passing=6, seconds=within)
-    wire.run(3.5 * wire.delay)  # the answer is on its way
+    wire.run(3.5 * wire.delay)  # the reply is in flight
     wire.crash(wire.nodes[0])
     assert wire.run_until(lambda: have_joined(nodes), within)

@@ -86,7 +86,7 @@ def test_seed_that_opened_alone_does_not_delay_joiners(seed):
     assert all_join(wire, start(wire, [[0]]), 0.01)
 
 
-def test_nodes_that_skip_the_mark_still_join(seed, monkeypatch):
+def test_nodes_that_ignore_joining_section_still_join(seed, monkeypatch):
     monkeypatch.delitem(CHECKS, KINDS[Joining])
     wire = Wire(seed=seed)
     assert all_join(wire, start(wire, [range(4)] * 3), 0.05)

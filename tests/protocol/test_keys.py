@@ -1,4 +1,4 @@
-"""Keys and rings: what is in them stays in them, and a ring always has one key that seals."""
+"""Keys and key rings never leak secrets, and a ring always has a primary key."""
 
 from __future__ import annotations
 
@@ -25,13 +25,13 @@ rings = st.lists(keys, min_size=1, max_size=MAX_KEYS, unique_by=lambda key: key.
 
 
 @given(keys)
-def test_a_key_is_its_text(key: Key) -> None:
+def test_key_round_trips_through_text(key: Key) -> None:
     assert Key.parse(key.text) == Key.parse(f" {key.text}\n") == key
     assert Key.parse(key.text).id == key.id
 
 
 @given(secrets.map(Key))
-def test_a_key_does_not_show_itself(key: Key) -> None:
+def test_key_does_not_leak_through_repr_or_pickle(key: Key) -> None:
     shown = [repr(key), str(key), f"{key}", repr(KeyRing([key])), repr([key]), repr({"keys": KeyRing([key])})]
     for text in shown:
         assert key.text not in text
@@ -44,7 +44,7 @@ def test_a_key_does_not_show_itself(key: Key) -> None:
 
 
 @given(secrets.map(Key), st.text(alphabet="!é=A", min_size=1, max_size=3))
-def test_a_text_that_is_no_key_is_refused_and_not_shown(key: Key, wrong: str) -> None:
+def test_invalid_key_error_does_not_leak_input(key: Key, wrong: str) -> None:
     text = wrong + key.text
     with pytest.raises(InvalidValue) as caught:
         KeyRing.parse(f"# a comment\n\n{text}\n")
@@ -54,21 +54,21 @@ def test_a_text_that_is_no_key_is_refused_and_not_shown(key: Key, wrong: str) ->
 
 
 @pytest.mark.parametrize("secret", [b"", bytes(31), bytes(33), "x" * 32, bytearray(32), None, 7])
-def test_a_key_has_32_bytes(secret: object) -> None:
+def test_key_has_32_bytes(secret: object) -> None:
     with pytest.raises(InvalidValue, match="32 random bytes"):
         Key(secret)  # type: ignore[arg-type]
 
 
 @given(rings)
-def test_a_ring_is_its_text(ring: KeyRing) -> None:
+def test_ring_round_trips_through_text(ring: KeyRing) -> None:
     assert KeyRing.parse(ring.text) == ring
     assert KeyRing.parse("# the cluster's\n" + ring.text.replace("\n", "\n\n")) == ring
     assert unpack_key_ids(ring.packed_ids) == ring.ids
 
 
 @given(rings, keys)
-def test_a_rotation_ends_with_the_new_key_alone(ring: KeyRing, key: Key) -> None:
-    if len(ring.keys) == MAX_KEYS or key.packed_id in {each.packed_id for each in ring.keys}:
+def test_rotation_leaves_only_the_new_key(ring: KeyRing, key: Key) -> None:
+    if len(ring.keys) == MAX_KEYS or key.packed_id in {candidate.packed_id for candidate in ring.keys}:
         return
     changed = ring.add(key)
     assert changed.ids == (*ring.ids, key.id)
@@ -81,19 +81,19 @@ def test_a_rotation_ends_with_the_new_key_alone(ring: KeyRing, key: Key) -> None
 
 
 @given(rings)
-def test_the_key_that_seals_is_not_removed(ring: KeyRing) -> None:
+def test_primary_key_cannot_be_removed(ring: KeyRing) -> None:
     with pytest.raises(KeyInUse, match="use another key first"):
         ring.remove(ring.ids[0])
 
 
-def test_a_key_that_is_not_there_is_said_with_those_that_are() -> None:
+def test_unknown_key_error_lists_available_keys() -> None:
     ring = KeyRing([Key(bytes(32))])
     for change in (ring.use, ring.remove):
         with pytest.raises(UnknownKey, match=ring.ids[0]):
             change("ffff")
 
 
-def test_a_ring_is_not_empty_not_endless_and_has_each_id_once() -> None:
+def test_empty_oversized_and_duplicate_rings_are_rejected() -> None:
     key = Key(bytes(32))
     with pytest.raises(InvalidValue, match="at least one"):
         KeyRing([])
@@ -101,28 +101,30 @@ def test_a_ring_is_not_empty_not_endless_and_has_each_id_once() -> None:
         KeyRing.parse("# nothing\n")
     with pytest.raises(InvalidValue, match="have the id"):
         KeyRing([key, key])
-    chance = random.Random(1)
-    many = {each.id: each for each in (Key.generate(chance.randbytes) for _ in range(MAX_KEYS + 5))}
+    rng = random.Random(1)
+    many = {
+        candidate.id: candidate for candidate in (Key.generate(rng.randbytes) for _ in range(MAX_KEYS + 5))
+    }
     with pytest.raises(LimitExceeded, match="keys"):
         KeyRing(list(many.values())[: MAX_KEYS + 1])
 
 
-def test_plain_is_no_key_that_anybody_could_encrypt_with() -> None:
+def test_plain_has_no_secret() -> None:
     with pytest.raises(InvalidValue, match="no key"):
         _ = PLAIN.secret
     assert KeyRing.parse("plain\n").keys == (PLAIN,)
     assert not KeyRing([Key(bytes(32))]).accepts_plain
 
 
-def test_no_new_key_has_the_id_of_plain() -> None:
+def test_generated_key_id_never_collides_with_plain() -> None:
     secrets = (number.to_bytes(KEY_BYTES, "big") for number in count())
     taken = next(key for key in map(Key, secrets) if key.packed_id == PLAIN.packed_id)
-    given_out = iter([taken.secret, bytes(KEY_BYTES)])
-    assert Key.generate(lambda size: next(given_out)) == Key(bytes(KEY_BYTES))
-    assert KeyRing.parse(taken.text).keys == (taken,), "files that have one are still read"
+    entropy = iter([taken.secret, bytes(KEY_BYTES)])
+    assert Key.generate(lambda size: next(entropy)) == Key(bytes(KEY_BYTES))
+    assert KeyRing.parse(taken.text).keys == (taken,), "existing key files must still load"
 
 
-async def test_an_old_key_with_the_id_of_plain_can_still_be_changed(autojump_clock: MockClock) -> None:
+async def test_existing_key_with_plain_id_can_be_rotated(autojump_clock: MockClock) -> None:
     old, new = Key((75214).to_bytes(KEY_BYTES, "big")), Key(bytes(KEY_BYTES))
     assert old.packed_id == PLAIN.packed_id
     ring = KeyRing([new, old])

@@ -1,4 +1,4 @@
-"""Counters and clocks at values that no simulation has the time to count up to."""
+"""Counters and clocks at values too large for a simulation to reach by counting."""
 
 import pytest
 

@@ -1,4 +1,4 @@
-"""Moves: a node whose address changes stays the same node, and nobody else can move it."""
+"""A node keeps its identity when its address changes, and other nodes cannot change that address."""
 
 from __future__ import annotations
 
@@ -14,8 +14,8 @@ from gossipgroups.protocol.swim.moves import Moves
 from sims.engine import Simulation, address_of, host_of
 from tests.support.nodes import Wire, an_id
 
-UNNOTICED = 0.3
-"""Seconds until a node has noticed that its address is gone."""
+DETECTION_DELAY = 0.3
+"""Seconds that a node takes to notice an address change."""
 
 
 def a_cluster(count: int) -> Wire:
@@ -25,8 +25,8 @@ def a_cluster(count: int) -> Wire:
     return wire
 
 
-def move(wire: Wire, *nodes: Node, unnoticed: float = UNNOTICED) -> None:
-    """Give nodes new addresses. For a moment nothing passes to them or from them."""
+def move(wire: Wire, *nodes: Node, unnoticed: float = DETECTION_DELAY) -> None:
+    """Give nodes new addresses, dropping their traffic until they notice."""
     addresses = [Address(f"10.9.0.{number}", 7946) for number in range(1, len(nodes) + 1)]
     for node, address in zip(nodes, addresses, strict=True):
         del wire._at[node.state.own.address]
@@ -44,7 +44,7 @@ def failures(wire: Wire) -> int:
 
 
 @pytest.mark.parametrize(("count", "moved"), [(2, 1), (3, 1), (8, 1), (8, 4), (32, 1)])
-def test_a_node_that_moves_stays_alive(count: int, moved: int) -> None:
+def test_node_that_moves_stays_alive(count: int, moved: int) -> None:
     wire = a_cluster(count)
     move(wire, *wire.nodes[-moved:])
     assert wire.run_until(wire.agree, 5)
@@ -52,7 +52,7 @@ def test_a_node_that_moves_stays_alive(count: int, moved: int) -> None:
 
 
 @pytest.mark.parametrize("count", [2, 3])
-def test_a_suspect_has_time_to_prove_its_new_address(count: int) -> None:
+def test_suspect_has_time_to_validate_new_address(count: int) -> None:
     for phase in range(20):
         wire = a_cluster(count)
         wire.run(phase * 0.05)
@@ -61,7 +61,7 @@ def test_a_suspect_has_time_to_prove_its_new_address(count: int) -> None:
         assert failures(wire) == 0
 
 
-def test_all_move_at_once_and_find_each_other_by_the_name_of_a_seed() -> None:
+def test_nodes_reconnect_through_seed_after_all_addresses_change() -> None:
     wire = a_cluster(2)
     move(wire, *wire.nodes)
     wire.run(1)
@@ -72,14 +72,14 @@ def test_all_move_at_once_and_find_each_other_by_the_name_of_a_seed() -> None:
 
 
 @pytest.mark.parametrize("keys", [None, KeyRing([Key(bytes(32))])])
-def test_two_behind_routers_that_both_move_find_each_other(keys: KeyRing | None) -> None:
+def test_two_nodes_behind_nat_reconnect_after_both_move(keys: KeyRing | None) -> None:
     simulation = Simulation(1, keys=keys)
     first = simulation.start(address_of(0))
     second = simulation.start(address_of(1), seeds=[first.address])
     simulation.advance(5)
-    for place, process in enumerate((first, second), 2):
-        simulation.translate(host_of(place))
-        simulation.move(process, address_of(place))
+    for index, process in enumerate((first, second), 2):
+        simulation.translate(host_of(index))
+        simulation.move(process, address_of(index))
     simulation.seek(first, [second.address])
     simulation.seek(second, [first.address])
     assert simulation.advance_until(
@@ -93,28 +93,28 @@ def test_two_behind_routers_that_both_move_find_each_other(keys: KeyRing | None)
 
 
 @pytest.mark.parametrize("count", [3, 8, 32])
-def test_a_lie_about_an_address_is_refuted_before_anybody_is_held_dead(count: int) -> None:
+def test_forged_address_is_refuted_without_false_failures(count: int) -> None:
     wire = a_cluster(count)
-    liar, victim = wire.nodes[-1], wire.nodes[1]
+    attacker, victim = wire.nodes[-1], wire.nodes[1]
     for _ in range(10):
-        held = liar.state.replica.nodes[victim.node_id]
-        lie = NodeRegister(
-            held.node_id, held.incarnation + 1, Status.ALIVE, Address("10.66.0.6", 7946), held.name
+        stored = attacker.state.replica.nodes[victim.node_id]
+        forged = NodeRegister(
+            stored.node_id, stored.incarnation + 1, Status.ALIVE, Address("10.66.0.6", 7946), stored.name
         )
-        liar._merge(lie, wire.now)
-        wire.turn(liar)
+        attacker._merge(forged, wire.now)
+        wire.turn(attacker)
         wire.run(1)
     assert wire.run_until(wire.agree, 5)
     assert wire.nodes[0].state.replica.nodes[victim.node_id].address == victim.state.own.address
     assert failures(wire) == 0
 
 
-def test_a_result_counts_for_the_address_that_was_probed() -> None:
+def test_probe_result_applies_only_to_probed_address() -> None:
     probed: list[NodeId] = []
     moves = Moves(lambda node_id, purpose, now: probed.append(node_id))
     old, new = (Peer(an_id(1), Address("10.0.0.1", port)) for port in (1, 2))
     assert not moves.has_moved_away(old, 0.0)
-    assert not moves.has_moved_away(new, 0.1)  # its register has changed meanwhile
+    assert not moves.has_moved_away(new, 0.1)  # the register changed during the probe
     moves.answered(an_id(1), is_there=False)
     assert moves.has_moved_away(old, 0.2)
     assert not moves.has_moved_away(new, 0.2)

@@ -1,7 +1,6 @@
-"""Translated addresses: nodes whose datagrams come from another address than they are reached at.
+"""NAT: nodes whose source address differs from their advertised address.
 
-So it is with containers whose published port is not the bound one, with hosts that masquerade, and with a
-second network between two hosts.
+This happens with published container ports, masquerading hosts, and a second network between two hosts.
 """
 
 from __future__ import annotations
@@ -21,11 +20,11 @@ from tests.support.nodes import Wire
 
 
 class Published(Wire):
-    """Nodes behind published ports. Only what answers a datagram seems to come from the published port."""
+    """Nodes behind published ports, where only replies appear to come from the published port."""
 
     def source_of(self, node: Node, target: Address) -> Address:
-        is_answer = target == self.translated.get(self._at.get(target, node))
-        return node.state.own.address if is_answer else super().source_of(node, target)
+        is_reply = target == self.translated.get(self._at.get(target, node))
+        return node.state.own.address if is_reply else super().source_of(node, target)
 
 
 def translate(wire: Wire, node: Node, port: int = 17946) -> None:
@@ -39,12 +38,12 @@ def failures(wire: Wire) -> int:
 
 @pytest.mark.parametrize("count", [2, 3, 8])
 @pytest.mark.parametrize("kind", [Wire, Published])
-def test_nodes_that_all_speak_from_elsewhere_find_and_keep_each_other(kind: type[Wire], count: int) -> None:
+def test_cluster_behind_nat_forms_and_stays_stable(kind: type[Wire], count: int) -> None:
     wire = kind()
     for _ in range(count):
         node = wire.add()
         translate(wire, node)
-        node.seek(tuple(each.state.own.address for each in wire.nodes[:1] if each is not node), wire.now)
+        node.seek(tuple(peer.state.own.address for peer in wire.nodes[:1] if peer is not node), wire.now)
         wire.turn(node)
     assert wire.run_until(wire.agree, 2)
     wire.run(60)
@@ -53,7 +52,7 @@ def test_nodes_that_all_speak_from_elsewhere_find_and_keep_each_other(kind: type
 
 
 @pytest.mark.parametrize("count", [2, 3, 8])
-def test_a_second_network_between_running_nodes_fails_nobody(count: int) -> None:
+def test_adding_second_network_causes_no_failures(count: int) -> None:
     wire = Wire(count)
     assert wire.run_until(wire.agree, 10)
     wire.run(5)
@@ -64,8 +63,8 @@ def test_a_second_network_between_running_nodes_fails_nobody(count: int) -> None
     assert wire.agree()
 
 
-class Told(Watcher):
-    """Keeps the events of all nodes."""
+class EventRecorder(Watcher):
+    """Records the events of all nodes."""
 
     def __init__(self) -> None:
         self.events: list[Event] = []
@@ -75,19 +74,19 @@ class Told(Watcher):
 
 
 @pytest.mark.parametrize("behind", [5, 15])
-def test_nodes_behind_routers_are_not_suspected_when_they_first_meet_others(behind: int) -> None:
-    # Such a router gives each connection another port. So others reject the first ping, and ask for proof.
-    told = Told()
-    simulation = Simulation(1, Config.lan().but(connections=0), watchers=[told])
+def test_first_contact_through_nat_causes_no_suspicion(behind: int) -> None:
+    # Symmetric NAT uses a new port per peer, so the first ping is rejected pending address validation.
+    recorder = EventRecorder()
+    simulation = Simulation(1, Config.lan().but(connections=0), watchers=[recorder])
     processes = start_nodes(simulation, 20)
     make_whole(simulation)
     for process in processes[:behind]:
         simulation.translate(process.host)
     simulation.advance(60)
-    assert not any(isinstance(event, NodeSuspected) for event in told.events)
+    assert not any(isinstance(event, NodeSuspected) for event in recorder.events)
 
 
-def test_a_node_that_speaks_from_two_addresses_in_turn_is_not_suspected() -> None:
+def test_alternating_source_addresses_cause_no_suspicion() -> None:
     wire = Wire(3)
     assert wire.run_until(wire.agree, 10)
     node = wire.nodes[0]
@@ -98,5 +97,5 @@ def test_a_node_that_speaks_from_two_addresses_in_turn_is_not_suspected() -> Non
             wire.translated.pop(node, None)
         wire.run(0.7)
         if turn == 3:
-            wire.events = {each: [] for each in wire.nodes}
+            wire.events = {peer: [] for peer in wire.nodes}
     assert not any(isinstance(event, NodeSuspected) for events in wire.events.values() for event in events)

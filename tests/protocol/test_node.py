@@ -1,4 +1,4 @@
-"""Whole nodes in virtual time: joining, leaving, taking over, stalls, cuts, forgetting, and what is told."""
+"""Complete nodes in virtual time: joins, leaves, takeovers, stalls, partitions, expiry and events."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ from gossipgroups.events import (
     NodeLeft,
     NodeSuspected,
 )
-from gossipgroups.protocol import anti_entropy as reconcile
+from gossipgroups.protocol import anti_entropy
 from gossipgroups.protocol.anti_entropy import Reconciler
 from gossipgroups.protocol.convergence.operations import Applied, Done, Refused
 from gossipgroups.protocol.gossip import CHATTER_ROUNDS
@@ -80,7 +80,7 @@ LAN = Config.lan()
 
 
 def _cluster(size: int, *, config: Config = LAN, seed: int = 1) -> Wire:
-    """Nodes that know each other and are quiet."""
+    """Return a converged, idle cluster."""
     wire = Wire(size, config=config, seed=seed)
     assert wire.run_until(wire.agree, 10)
     wire.run(3)
@@ -91,21 +91,23 @@ def _cluster(size: int, *, config: Config = LAN, seed: int = 1) -> Wire:
     return wire
 
 
-def _told(wire: Wire, node: Node, kind: type[Any]) -> list[Any]:
+def _events(wire: Wire, node: Node, kind: type[Any]) -> list[Any]:
     return [event for event in wire.events[node] if isinstance(event, kind)]
 
 
 def _group_events(wire: Wire, node: Node) -> list[GroupEvent]:
-    return _told(wire, node, GroupEvent)
+    return _events(wire, node, GroupEvent)
 
 
 def _done(wire: Wire, node: Node, number: int) -> Done | None:
-    outcomes = [each for each in wire.outcomes[node] if isinstance(each, Done) and each.number == number]
+    outcomes = [
+        outcome for outcome in wire.outcomes[node] if isinstance(outcome, Done) and outcome.number == number
+    ]
     return outcomes[0] if outcomes else None
 
 
 def _do(wire: Wire, node: Node, *commands: Any) -> None:
-    """Carry operations out, each to its converged end."""
+    """Run commands in order, waiting for each to converge."""
     for command in commands:
         _finish(wire, node, wire.submit(node, command))
 
@@ -119,40 +121,40 @@ def _finish(wire: Wire, node: Node, number: int) -> None:
 
 
 @pytest.mark.parametrize("size", [2, 3, 8, 24])
-def test_nodes_that_are_given_one_seed_find_each_other(size: int) -> None:
+def test_cluster_forms_from_one_seed(size: int) -> None:
     wire = Wire(size)
     assert wire.run_until(wire.agree, 5)
     wire.run(1)
     for node in wire.nodes:
-        assert len(_told(wire, node, NodeJoined)) == size - 1
+        assert len(_events(wire, node, NodeJoined)) == size - 1
         assert node._convergence.is_settled(ROOT)
     assert all(node.answered and node.joined for node in wire.nodes[1:])
 
 
-def test_a_joiner_gets_everything_at_once() -> None:
+def test_joiner_receives_full_state_promptly() -> None:
     wire = _cluster(3)
     _do(wire, wire.nodes[0], Create("g"), *(Join("g", f"m{number}", NOTHING) for number in range(200)))
     joiner = wire.add(seeds=[wire.nodes[1]])
     start = wire.now
     assert wire.run_until(lambda: joiner.joined and wire.agree(), 2)
     assert len(joiner.state.views["g"]) == 200
-    assert wire.run_until(lambda: len(_told(wire, joiner, MemberJoinedGroup)) == 200, 2)
+    assert wire.run_until(lambda: len(_events(wire, joiner, MemberJoinedGroup)) == 200, 2)
     assert _group_events(wire, joiner)[0] == GroupCreated("g", True)
     assert wire.now - start < LAN.seed_interval
 
 
-def test_news_of_a_joiner_is_not_used_up_on_the_many_datagrams_that_it_is_given() -> None:
+def test_state_transfer_does_not_exhaust_join_rumour_retransmissions() -> None:
     wire = _cluster(6)
-    large = encode_capabilities("x" * 200)  # each of its datagrams has room left for a rumour
+    large = encode_capabilities("x" * 200)  # leaves space to piggyback a rumour on each datagram
     _do(wire, wire.nodes[0], Create("g"), *(Join("g", f"m{number}", large) for number in range(80)))
     wire.run(3)
     start = wire.now
     joiner = wire.add(seeds=[wire.nodes[0]])
     assert wire.run_until(lambda: all(joiner.node_id in node.state.live for node in wire.nodes), 1)
-    assert wire.now - start < LAN.gossip_interval / 4, "what waits for a repair waits longer"
+    assert wire.now - start < LAN.gossip_interval / 4, "the join must spread by gossip, not by repair"
 
 
-def test_a_node_alone_settles_at_once_and_waits_for_nothing() -> None:
+def test_single_node_converges_immediately_and_sets_no_timer() -> None:
     wire = Wire(1)
     node = wire.nodes[0]
     number = wire.submit(node, Join("g", "m", NOTHING, create=True))
@@ -164,7 +166,7 @@ def test_a_node_alone_settles_at_once_and_waits_for_nothing() -> None:
     assert wire.sent == []
 
 
-def test_a_seed_that_is_there_only_later_is_found() -> None:
+def test_late_starting_seed_is_found() -> None:
     wire = Wire(1)
     late = an_address(50)
     wire.nodes[0].seek((late,), wire.now)
@@ -177,7 +179,7 @@ def test_a_seed_that_is_there_only_later_is_found() -> None:
     assert wire.nodes[0].answered
 
 
-def test_closed_ports_of_all_seeds_are_known_to_be_hopeless() -> None:
+def test_node_is_alone_when_all_seed_ports_are_closed() -> None:
     wire = Wire(1)
     wire.closed_ports_answer = True
     node = wire.nodes[0]
@@ -190,13 +192,13 @@ def test_closed_ports_of_all_seeds_are_known_to_be_hopeless() -> None:
 # Groups.
 
 
-def test_a_change_is_told_to_everybody_once_and_as_converged() -> None:
+def test_every_node_emits_each_change_once_as_converged() -> None:
     wire = _cluster(5)
     first, second = wire.nodes[0], wire.nodes[3]
     _do(wire, first, Create("g"), Join("g", "a", NOTHING))
     for command in (Join("g", "b", NOTHING), Update("g", "b", b"\x07"), Leave("g", "b")):
         _do(wire, second, command)
-        wire.run(0.1)  # the last hears a hop or two later that it has settled
+        wire.run(0.1)  # the last node learns of convergence a hop or two later
     _do(wire, first, Leave("g", "a"), Delete("g"))
     wire.run(1)
     for node in wire.nodes:
@@ -212,15 +214,15 @@ def test_a_change_is_told_to_everybody_once_and_as_converged() -> None:
     assert wire.agree()
 
 
-def test_a_settled_report_was_preceded_by_everybody_holding_it() -> None:
+def test_operation_completes_only_after_all_nodes_apply_it() -> None:
     wire = _cluster(7)
     node = wire.nodes[2]
     number = wire.submit(node, Join("g", "a", NOTHING, create=True))
     assert wire.run_until(lambda: _done(wire, node, number) is not None, 2)
-    assert all("a" in each.state.views["g"] for each in wire.nodes)
+    assert all("a" in peer.state.views["g"] for peer in wire.nodes)
 
 
-def test_many_changes_at_once_settle() -> None:
+def test_many_concurrent_changes_converge() -> None:
     wire = _cluster(6)
     for node in wire.nodes:
         for number in range(10):
@@ -228,7 +230,7 @@ def test_many_changes_at_once_settle() -> None:
             node.submit(Join(f"g{name}", f"m{name}", NOTHING, create=True), wire.now)
         wire.turn(node)
     assert wire.run_until(
-        lambda: all(len(_told(wire, node, MemberJoinedGroup)) == 60 for node in wire.nodes), 5
+        lambda: all(len(_events(wire, node, MemberJoinedGroup)) == 60 for node in wire.nodes), 5
     )
     assert all(event.converged for node in wire.nodes for event in _group_events(wire, node))
 
@@ -237,7 +239,7 @@ def test_many_changes_at_once_settle() -> None:
 
 
 @pytest.mark.parametrize("size", [1, 2, 5])
-def test_a_graceful_leave_is_known_to_the_others_before_it_counts_as_done(size: int) -> None:
+def test_graceful_leave_completes_only_after_peers_know(size: int) -> None:
     wire = _cluster(size)
     leaver = wire.nodes[-1]
     _do(wire, leaver, Join("g", "a", NOTHING, create=True))
@@ -252,12 +254,12 @@ def test_a_graceful_leave_is_known_to_the_others_before_it_counts_as_done(size: 
     wire.crash(leaver)
     wire.run(3)
     for node in wire.nodes[:-1]:
-        assert len(_told(wire, node, NodeLeft)) == 1
-        assert _told(wire, node, NodeFailed) == _told(wire, node, NodeSuspected) == []
+        assert len(_events(wire, node, NodeLeft)) == 1
+        assert _events(wire, node, NodeFailed) == _events(wire, node, NodeSuspected) == []
         assert _group_events(wire, node)[-1] == MemberLeftGroup("g", True, "a", "left")
 
 
-def test_a_leaver_that_nobody_hears_has_not_departed() -> None:
+def test_unacknowledged_leave_does_not_complete() -> None:
     wire = _cluster(3)
     leaver = wire.nodes[0]
     wire.cut = lambda source, target: source is leaver
@@ -269,7 +271,7 @@ def test_a_leaver_that_nobody_hears_has_not_departed() -> None:
     assert wire.run_until(lambda: leaver.departed, LAN.leave_timeout)
 
 
-def test_one_that_has_left_does_not_refute() -> None:
+def test_departed_node_does_not_refute() -> None:
     wire = _cluster(2)
     leaver = wire.nodes[1]
     leaver.leave(wire.now)
@@ -283,91 +285,91 @@ def test_one_that_has_left_does_not_refute() -> None:
 # Failures.
 
 
-def test_a_crashed_node_is_suspected_and_then_dead_and_its_members_leave() -> None:
+def test_crash_causes_suspicion_then_failure_and_member_leaves() -> None:
     wire = _cluster(5)
     _do(wire, wire.nodes[4], Join("g", "a", NOTHING, create=True))
     wire.crash(wire.nodes[4])
-    assert wire.run_until(lambda: all(_told(wire, node, NodeFailed) for node in wire.running), 15)
+    assert wire.run_until(lambda: all(_events(wire, node, NodeFailed) for node in wire.running), 15)
     wire.run(1)
     for node in wire.running:
-        assert len(_told(wire, node, NodeSuspected)) == len(_told(wire, node, NodeFailed)) == 1
+        assert len(_events(wire, node, NodeSuspected)) == len(_events(wire, node, NodeFailed)) == 1
         assert _group_events(wire, node)[-1] == MemberLeftGroup("g", True, "a", "failed")
     assert wire.agree()
 
 
-def test_a_closed_port_is_noticed_within_a_probe() -> None:
+def test_closed_port_is_detected_within_one_probe_period() -> None:
     wire = _cluster(5)
     wire.closed_ports_answer = True
     wire.crash(wire.nodes[4])
     start = wire.now
-    assert wire.run_until(lambda: all(_told(wire, node, NodeFailed) for node in wire.running), 15)
+    assert wire.run_until(lambda: all(_events(wire, node, NodeFailed) for node in wire.running), 15)
     assert wire.now - start <= LAN.probe_period + LAN.refused_timeout + 0.1
 
 
-def test_a_restart_on_the_same_port_settles_the_old_nodes_fate() -> None:
+def test_restart_on_same_port_marks_old_node_dead() -> None:
     wire = _cluster(4)
     old = wire.nodes[3]
     address = old.state.own.address
     wire.crash(old)
     new = wire.add(seeds=[wire.nodes[0]], address=address)
     start = wire.now
-    assert wire.run_until(lambda: all(_told(wire, node, NodeFailed) for node in wire.nodes[:3]), 5)
+    assert wire.run_until(lambda: all(_events(wire, node, NodeFailed) for node in wire.nodes[:3]), 5)
     assert wire.now - start <= LAN.probe_period + 0.1
     assert wire.run_until(wire.agree, 2)
     assert new.node_id != old.node_id
 
 
-def test_a_false_accusation_is_refuted() -> None:
+def test_false_accusation_is_refuted() -> None:
     wire = _cluster(4)
-    victim, liar = wire.nodes[1], wire.nodes[2]
-    charge = Accusation(victim.node_id, 0, liar.node_id, 0)
+    victim, accuser = wire.nodes[1], wire.nodes[2]
+    accusation = Accusation(victim.node_id, 0, accuser.node_id, 0)
     meet(victim, 7, wire.now, address=an_address(70))
-    victim.receive(sealed(7, victim.node_id, Accusations([charge])), an_address(70), wire.now)
+    victim.receive(sealed(7, victim.node_id, Accusations([accusation])), an_address(70), wire.now)
     wire.turn(victim)
     assert victim.state.own.incarnation == 1
     assert victim.stats.refutations == 1
     assert victim._prober.awareness.score == 1
-    victim.receive(sealed(7, victim.node_id, Accusations([charge])), an_address(70), wire.now)
+    victim.receive(sealed(7, victim.node_id, Accusations([accusation])), an_address(70), wire.now)
     assert victim.state.own.incarnation == 1
     assert wire.run_until(wire.agree, 3)
     assert all(node.state.replica.nodes[victim.node_id].incarnation == 1 for node in wire.nodes)
 
 
-def test_a_storm_of_requests_for_repair_is_answered_over_several_turns(
+def test_repair_request_flood_is_served_over_several_turns(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     wire = _cluster(2)
     node = wire.nodes[0]
     monkeypatch.setattr(Reconciler, "_is_proved", lambda self, peer: True)
-    monkeypatch.setattr(reconcile, "ANSWERS_A_TURN", 100)
+    monkeypatch.setattr(anti_entropy, "ANSWERS_A_TURN", 100)
     for number in range(100, 300):
         node._reconciler.on_buckets(a_peer(number), Buckets(0, b""))
-    node._receiver.has_only_probes = False  # as after receiving them
+    node._receiver.has_only_probes = False  # as if the requests had arrived in datagrams
     turns = 0
     while True:
         node.tick(wire.now)
-        answers = len(node.datagrams(wire.now))
+        replies = len(node.datagrams(wire.now))
         turns += 1
-        assert answers <= 100 + 16
+        assert replies <= 100 + 16
         if node.next_deadline() > wire.now:
             break
     assert turns == 2
 
 
-def test_a_node_that_joins_asks_once_for_a_state_of_many_datagrams() -> None:
+def test_joiner_requests_large_state_only_once() -> None:
     wire = _cluster(1)
     for number in range(600):
         wire.nodes[0].submit(Join("g", f"m{number}", NOTHING, create=True), wire.now)
     wire.run(3)
     node = wire.add(seeds=wire.nodes[:1])
-    assert wire.run_until(lambda: node.joined, 4.01 * wire.delay), "a cookie, and the answer"
+    assert wire.run_until(lambda: node.joined, 4.01 * wire.delay), "two round trips: cookie, then state"
     assert wire.agree()
     wire.run(1)
-    sections = [each for *_, datagram, _ in wire.sent for each in opened(datagram).sections]
-    assert sum(isinstance(each, Buckets) for each in sections) == 1
+    sections = [section for *_, datagram, _ in wire.sent for section in opened(datagram).sections]
+    assert sum(isinstance(section, Buckets) for section in sections) == 1
 
 
-def test_the_ack_of_a_probe_goes_before_the_answers_to_joiners() -> None:
+def test_probe_ack_is_sent_before_state_transfers() -> None:
     wire = _cluster(1)
     seed = wire.nodes[0]
     for number in range(10, 20):
@@ -377,81 +379,81 @@ def test_the_ack_of_a_probe_goes_before_the_answers_to_joiners() -> None:
         seed.receive(sealed(number, seed.node_id, *greeting), own.address, wire.now)
     meet(seed, 7, wire.now)
     seed.receive(sealed(7, seed.node_id, Ping(1, seed.state.replica.digest, 0)), an_address(7), wire.now)
-    (_, first), *answers = seed.datagrams(wire.now)
+    (_, first), *replies = seed.datagrams(wire.now)
     assert first == an_address(7)
-    assert sum(isinstance(opened(each).sections[0], Repair) for each, _ in answers) == 10
+    assert sum(isinstance(opened(datagram).sections[0], Repair) for datagram, _ in replies) == 10
 
 
-def test_of_many_registers_of_one_key_in_a_datagram_the_highest_is_learnt_at_once(
+def test_only_highest_register_per_key_in_datagram_is_merged(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     wire = _cluster(1)
     node = wire.nodes[0]
     meet(node, 7, wire.now, address=an_address(70))
     steps = [GroupRegister("g", epoch).packed for epoch in (1, 5, 3, 4, 2)]
-    learnt: list[Register] = []
-    monkeypatch.setattr(StateUpdater, "receive", lambda self, register, *rest: learnt.append(register))
+    merged: list[Register] = []
+    monkeypatch.setattr(StateUpdater, "receive", lambda self, register, *rest: merged.append(register))
     node.receive(sealed(7, node.node_id, Rumours(steps)), an_address(70), wire.now)
-    assert learnt == [GroupRegister("g", 5)]
+    assert merged == [GroupRegister("g", 5)]
 
 
-def test_an_accusation_at_an_incarnation_that_the_node_never_had_does_not_raise_it() -> None:
+def test_accusation_with_future_incarnation_is_ignored() -> None:
     wire = _cluster(4)
-    victim, liar = wire.nodes[1], wire.nodes[2]
+    victim, accuser = wire.nodes[1], wire.nodes[2]
     meet(victim, 7, wire.now, address=an_address(70))
     for incarnation in (1, MAX_COUNTER):
-        charge = Accusation(victim.node_id, incarnation, liar.node_id, 0)
-        victim.receive(sealed(7, victim.node_id, Accusations([charge])), an_address(70), wire.now)
+        accusation = Accusation(victim.node_id, incarnation, accuser.node_id, 0)
+        victim.receive(sealed(7, victim.node_id, Accusations([accusation])), an_address(70), wire.now)
     assert victim.state.own.incarnation == 0
     assert victim.stats.refutations == 0
 
 
-def test_a_node_that_is_held_dead_is_told_so_when_it_speaks() -> None:
+def test_node_declared_dead_is_notified_and_refutes() -> None:
     wire = _cluster(3)
     victim, other = wire.nodes[1], wire.nodes[2]
     other._merge(victim.state.own.become(Status.DEAD), wire.now, tell=False)
     wire.turn(other)
     assert wire.run_until(lambda: victim.stats.refutations == 1, 2 * LAN.probe_period)
     assert wire.run_until(wire.agree, 3)
-    joins = _told(wire, other, NodeJoined)
+    joins = _events(wire, other, NodeJoined)
     assert [event.node_id for event in joins] == [victim.node_id]
 
 
-def test_every_datagram_of_a_dead_node_is_answered_with_its_death() -> None:
+def test_datagram_from_dead_node_gets_death_rumour_in_reply() -> None:
     wire = _cluster(2)
     node = wire.nodes[0]
     dead = a_node(40, 2, Status.DEAD)
     node._merge(dead, wire.now, tell=False)
     node.receive(sealed(40, node.node_id, Ack(1, 0), Want(bytes(80))), an_address(40), wire.now)
     node.tick(wire.now)
-    answers = [
+    replies = [
         section
         for datagram, address in node.datagrams(wire.now)
         for section in opened(datagram).sections
         if address == an_address(40)
     ]
-    assert Rumours([dead.packed]) in answers
+    assert Rumours([dead.packed]) in replies
 
 
-def test_loss_of_one_link_only_makes_no_false_deaths() -> None:
+def test_single_link_failure_causes_no_false_deaths() -> None:
     wire = _cluster(5)
     one, other = wire.nodes[0], wire.nodes[1]
     wire.cut = lambda source, target: {source, target} == {one, other}
     wire.run(40)
-    assert all(_told(wire, node, NodeFailed) == [] for node in wire.nodes)
+    assert all(_events(wire, node, NodeFailed) == [] for node in wire.nodes)
 
 
 # Member ids.
 
 
-def test_a_member_id_of_a_live_node_is_refused() -> None:
+def test_member_id_owned_by_live_node_is_rejected() -> None:
     wire = _cluster(4)
     _do(wire, wire.nodes[0], Join("g", "a", NOTHING, create=True))
-    thief = wire.nodes[2]
-    number = wire.submit(thief, Join("g", "a", b"\x01"))
-    assert wire.outcomes[thief] == []
-    assert wire.run_until(lambda: bool(wire.outcomes[thief]), 1)
-    (refused,) = wire.outcomes[thief]
+    claimant = wire.nodes[2]
+    number = wire.submit(claimant, Join("g", "a", b"\x01"))
+    assert wire.outcomes[claimant] == []
+    assert wire.run_until(lambda: bool(wire.outcomes[claimant]), 1)
+    (refused,) = wire.outcomes[claimant]
     assert isinstance(refused, Refused)
     assert refused.number == number
     assert isinstance(refused.error, MemberAlreadyJoined)
@@ -459,28 +461,28 @@ def test_a_member_id_of_a_live_node_is_refused() -> None:
 
 
 @pytest.mark.parametrize("closed", [True, False])
-def test_a_member_id_of_a_dead_node_is_taken_over_before_its_death_is_known(closed: bool) -> None:
+def test_member_id_is_taken_over_from_undetected_dead_node(closed: bool) -> None:
     wire = _cluster(4)
     wire.closed_ports_answer = closed
-    holder, heir = wire.nodes[0], wire.nodes[2]
+    holder, successor = wire.nodes[0], wire.nodes[2]
     _do(wire, holder, Join("g", "a", NOTHING, create=True))
     wire.run(1)
     wire.crash(holder)
     start = wire.now
-    number = wire.submit(heir, Join("g", "a", b"\x01"))
-    assert wire.run_until(lambda: Applied(number) in wire.outcomes[heir], 2)
+    number = wire.submit(successor, Join("g", "a", b"\x01"))
+    assert wire.run_until(lambda: Applied(number) in wire.outcomes[successor], 2)
     assert wire.now - start <= (0.1 if closed else LAN.probe_period + 0.1)
-    assert wire.run_until(lambda: _done(wire, heir, number) == Done(number, True), 2)
+    assert wire.run_until(lambda: _done(wire, successor, number) == Done(number, True), 2)
     wire.run(1)
     for node in wire.running:
-        assert node.state.views["g"]["a"].node_id == heir.node_id
+        assert node.state.views["g"]["a"].node_id == successor.node_id
         assert [(type(event), event.converged) for event in _group_events(wire, node)[-2:]] == [
             (MemberLeftGroup, True),
             (MemberJoinedGroup, True),
         ]
 
 
-def test_two_joins_of_one_member_id_at_once_leave_one_holder_everywhere() -> None:
+def test_concurrent_joins_with_same_id_converge_on_one_owner() -> None:
     wire = _cluster(5)
     _do(wire, wire.nodes[0], Create("g"))
     for node in wire.nodes[1:3]:
@@ -499,10 +501,10 @@ def test_two_joins_of_one_member_id_at_once_leave_one_holder_everywhere() -> Non
 # Convergence and its deadline.
 
 SLOW = LAN.but(probe_period=100, probe_timeout=50, convergence_deadline=2)
-"""Nobody is suspected within the test, so a silent node holds every settling up."""
+"""Too slow to suspect any node during a test, so a silent node blocks convergence."""
 
 
-def test_a_change_that_does_not_converge_is_told_at_its_deadline_and_says_so() -> None:
+def test_unconverged_change_is_emitted_at_deadline() -> None:
     wire = _cluster(4, config=SLOW)
     silent, node = wire.nodes[3], wire.nodes[0]
     wire.cut = lambda source, target: silent in (source, target)
@@ -515,43 +517,44 @@ def test_a_change_that_does_not_converge_is_told_at_its_deadline_and_says_so() -
     wire.cut = lambda source, target: False
     assert wire.run_until(lambda: len(_group_events(wire, silent)) == 2, 10)
     wire.run(5)
-    # What was told once, converged or not, is not told again.
+    # An event is never emitted twice, even if it was unconverged the first time.
     assert len(_group_events(wire, node)) == 2
 
 
-def test_a_suspect_holds_nobody_up() -> None:
+def test_suspect_does_not_block_convergence() -> None:
     wire = _cluster(4)
     wire.crash(wire.nodes[3])
     node = wire.nodes[0]
-    assert wire.run_until(lambda: bool(_told(wire, node, NodeSuspected)), 10)
+    assert wire.run_until(lambda: bool(_events(wire, node, NodeSuspected)), 10)
     number = wire.submit(node, Join("g", "a", NOTHING, create=True))
     assert wire.run_until(lambda: _done(wire, node, number) is not None, 2)
     assert _done(wire, node, number) == Done(number, True)
     assert node.state.replica.nodes[wire.nodes[3].node_id].status is Status.SUSPECT
 
 
-def test_a_leaver_that_asks_is_answered_when_its_leave_has_settled() -> None:
+def test_convergence_replies_to_departed_nodes_are_bounded() -> None:
     wire = _cluster(3)
     node = wire.nodes[0]
-    for stranger in range(60, 60 + 40):
-        node._merge(a_node(stranger, 0, Status.LEFT), wire.now, tell=False)
-        meet(node, stranger, wire.now)
+    for leaver in range(60, 60 + 40):
+        node._merge(a_node(leaver, 0, Status.LEFT), wire.now, tell=False)
+        meet(node, leaver, wire.now)
         ask = AskSettling(node.state.live.digest, [Entry(ROOT, 0, 12345, b"")])
-        node.receive(sealed(stranger, node.node_id, ask), an_address(stranger), wire.now)
+        node.receive(sealed(leaver, node.node_id, ask), an_address(leaver), wire.now)
     node.tick(wire.now)
-    answers = [
+    replies = [
         address
         for datagram, address in node.datagrams(wire.now)
-        if address.port == 7946 and any(isinstance(each, Settling) for each in opened(datagram).sections)
+        if address.port == 7946
+        and any(isinstance(section, Settling) for section in opened(datagram).sections)
     ]
-    assert len(answers) == 16
+    assert len(replies) == 16
 
 
-def test_a_join_and_leave_in_one_turn_converge() -> None:
+def test_join_and_leave_in_one_turn_converge() -> None:
     wire = _cluster(3)
     holder, node = wire.nodes[0], wire.nodes[1]
     _do(wire, holder, Join("g", "taken", NOTHING, create=True), Create("h"))
-    # The first waits for an answer of the holder, and the other two then run at once.
+    # The first command waits for the holder's reply; the other two then run in the same turn.
     node.submit(Join("g", "taken", NOTHING), wire.now)
     node.submit(Join("h", "a", NOTHING), wire.now)
     last = node.submit(Leave("h", "a"), wire.now)
@@ -560,7 +563,7 @@ def test_a_join_and_leave_in_one_turn_converge() -> None:
     assert _done(wire, node, last) == Done(last, True)
 
 
-def test_a_view_that_changed_and_changed_back_leaves_no_deadline_behind() -> None:
+def test_reverted_view_change_clears_its_deadline() -> None:
     wire = _cluster(3)
     node, other = wire.nodes[0], wire.nodes[1]
     _do(wire, other, Join("g", "a", NOTHING, create=True))
@@ -574,10 +577,10 @@ def test_a_view_that_changed_and_changed_back_leaves_no_deadline_behind() -> Non
     assert node._reports.deadline == inf
 
 
-# The clock of a process that was stopped.
+# Stalls.
 
 
-def test_a_process_that_was_stopped_accuses_nobody() -> None:
+def test_paused_process_suspects_no_peers() -> None:
     wire = _cluster(5)
     stopped = wire.nodes[2]
     wire.pause(stopped)
@@ -587,12 +590,12 @@ def test_a_process_that_was_stopped_accuses_nobody() -> None:
     assert wire.run_until(wire.agree, 5)
     wire.run(10)
     for node in wire.nodes:
-        assert _told(wire, node, NodeFailed) == []
-    assert _told(wire, stopped, NodeSuspected) == []
+        assert _events(wire, node, NodeFailed) == []
+    assert _events(wire, stopped, NodeSuspected) == []
     assert stopped._prober.awareness.score == 0
 
 
-def test_a_process_that_was_stopped_for_long_is_dead_meanwhile_and_comes_back_by_itself() -> None:
+def test_process_is_declared_dead_during_long_pause_and_rejoins() -> None:
     wire = _cluster(5)
     stopped = wire.nodes[2]
     others = [node for node in wire.nodes if node is not stopped]
@@ -601,7 +604,7 @@ def test_a_process_that_was_stopped_for_long_is_dead_meanwhile_and_comes_back_by
     for node in wire.nodes:
         wire.events[node].clear()
     wire.pause(stopped)
-    assert wire.run_until(lambda: all(_told(wire, node, NodeFailed) for node in others), 20)
+    assert wire.run_until(lambda: all(_events(wire, node, NodeFailed) for node in others), 20)
     wire.run(5)
     wire.resume(stopped)
     assert wire.run_until(wire.agree, 5)
@@ -611,11 +614,11 @@ def test_a_process_that_was_stopped_for_long_is_dead_meanwhile_and_comes_back_by
             MemberLeftGroup("g", True, "a", "failed"),
             MemberJoinedGroup("g", True, "a"),
         ]
-    assert _told(wire, stopped, NodeFailed) == _told(wire, stopped, NodeSuspected) == []
+    assert _events(wire, stopped, NodeFailed) == _events(wire, stopped, NodeSuspected) == []
     assert _group_events(wire, stopped) == []
 
 
-def test_the_own_clock_stands_still_over_a_stall_and_never_goes_back() -> None:
+def test_node_clock_excludes_stalls_and_is_monotonic() -> None:
     wire = _cluster(2)
     node = wire.nodes[0]
     due = node.next_deadline()
@@ -628,7 +631,7 @@ def test_the_own_clock_stands_still_over_a_stall_and_never_goes_back() -> None:
     assert (node.stats.stalls, node._prober.awareness.score) == (1, 1)
 
 
-def test_a_stall_after_a_call_is_a_stall_too() -> None:
+def test_stall_after_submit_is_detected() -> None:
     wire = _cluster(2)
     node = wire.nodes[0]
     due = node.next_deadline()
@@ -638,7 +641,7 @@ def test_a_stall_after_a_call_is_a_stall_too() -> None:
     assert node.stats.stalls == 2
 
 
-def test_nodes_at_rest_wake_up_together_but_who_waits_for_an_ack_in_time() -> None:
+def test_idle_wakeups_are_coalesced_but_ack_timeouts_are_exact() -> None:
     wire = _cluster(3, config=LAN.but(probe_timeout=0.47, probe_timeout_min=0.47))
     asking, other, gone = wire.nodes
     wire.slack = 0.1
@@ -656,42 +659,44 @@ def test_nodes_at_rest_wake_up_together_but_who_waits_for_an_ack_in_time() -> No
     assert asked == pytest.approx(pinged + 0.47)
 
 
-# News, repair and budgets.
+# Gossip, anti-entropy repair and rate limits.
 
 
-def test_news_crosses_an_idle_cluster_in_a_few_delays() -> None:
+def test_update_crosses_idle_cluster_in_a_few_hops() -> None:
     wire = _cluster(16)
     start = wire.now
     wire.submit(wire.nodes[5], Create("g"))
     assert wire.run_until(lambda: all(node.state.replica.groups for node in wire.nodes), 1)
     assert wire.now - start <= 6 * wire.delay
-    assert wire.run_until(lambda: all(_told(wire, node, GroupCreated) for node in wire.nodes), 1)
+    assert wire.run_until(lambda: all(_events(wire, node, GroupCreated) for node in wire.nodes), 1)
     assert wire.now - start < LAN.gossip_interval
 
 
-def test_a_storm_of_news_stays_within_the_budget() -> None:
+def test_update_flood_respects_gossip_rate_limit() -> None:
     config = LAN.but(news_rate=60)
     wire = _cluster(10, config=config)
     node = wire.nodes[0]
     seconds = 3
-    alone = 0
+    gossip_only = 0
     for step in range(seconds * 200):
         now = wire.now + step / 200
         node.submit(Create(f"g{step}"), now)
         node.tick(now)
         for datagram, _ in node.datagrams(now):
-            alone += all(isinstance(each, Rumours | Accusations) for each in opened(datagram).sections)
+            gossip_only += all(
+                isinstance(section, Rumours | Accusations) for section in opened(datagram).sections
+            )
         node.next_deadline()
     burst = max(config.news_rate / 4, config.fanout)
     repeats = (seconds / config.gossip_interval + 1) * config.fanout
-    assert alone <= burst + config.news_rate * seconds + repeats
+    assert gossip_only <= burst + config.news_rate * seconds + repeats
 
 
-def test_nodes_that_refute_over_and_over_do_not_keep_the_others_busy() -> None:
+def test_gossip_about_flapping_nodes_is_rate_limited() -> None:
     wire = _cluster(10)
     node = wire.nodes[0]
-    others = [each.state.own for each in wire.nodes[1:]]
-    seconds, alone = 3, 0
+    others = [peer.state.own for peer in wire.nodes[1:]]
+    seconds, gossip_only = 3, 0
     meet(node, 90, wire.now)
     for step in range(seconds * 100):
         now = wire.now + step / 100
@@ -700,16 +705,16 @@ def test_nodes_that_refute_over_and_over_do_not_keep_the_others_busy() -> None:
         node.receive(sealed(90, node.node_id, Rumours([refuted.packed])), an_address(90), now)
         node.tick(now)
         for datagram, _ in node.datagrams(now):
-            alone += all(isinstance(each, Rumours) for each in opened(datagram).sections)
+            gossip_only += all(isinstance(section, Rumours) for section in opened(datagram).sections)
         node.next_deadline()
     rounds = seconds / LAN.gossip_interval + 1
-    assert alone <= (rounds + CHATTER_ROUNDS + rounds) * LAN.fanout
-    # News goes on at once nevertheless.
+    assert gossip_only <= (rounds + CHATTER_ROUNDS + rounds) * LAN.fanout
+    # Other updates are still gossiped immediately.
     node.submit(Create("g"), now)
     assert node._gossip.deadline(now) == now
 
 
-def test_rumours_end() -> None:
+def test_idle_cluster_sends_only_pings_and_acks() -> None:
     wire = _cluster(8)
     wire.submit(wire.nodes[0], Join("g", "a", NOTHING, create=True))
     wire.run(5)
@@ -721,7 +726,7 @@ def test_rumours_end() -> None:
     assert len(wire.sent) == pytest.approx(2 * 8 * 10 / LAN.probe_period, rel=0.1)
 
 
-def test_a_difference_is_repaired_when_a_probe_shows_it() -> None:
+def test_digest_mismatch_in_probe_triggers_repair() -> None:
     wire = _cluster(4)
     lone = wire.nodes[3]
     for number in range(20):
@@ -731,7 +736,7 @@ def test_a_difference_is_repaired_when_a_probe_shows_it() -> None:
     assert len(wire.nodes[0].state.replica.groups) == 20
 
 
-def test_one_who_has_begun_to_repair_is_not_asked_to_repair_as_well() -> None:
+def test_no_repair_starts_if_peer_already_started_one() -> None:
     wire = _cluster(2)
     node = wire.nodes[0]
     wire.run(5)
@@ -743,7 +748,7 @@ def test_one_who_has_begun_to_repair_is_not_asked_to_repair_as_well() -> None:
         assert node._reconciler.started - before == repairs
 
 
-def test_fresh_news_is_awaited_before_a_difference_is_repaired() -> None:
+def test_repair_waits_for_recent_gossip_to_spread() -> None:
     wire = _cluster(2, config=LAN.but(stall_tolerance=1.0))
     node = wire.nodes[0]
     wire.run(5)
@@ -758,14 +763,14 @@ def test_fresh_news_is_awaited_before_a_difference_is_repaired() -> None:
     assert node._reconciler.started == started + 1
 
 
-def test_a_leaver_refuses_what_is_queued_and_takes_nothing_over() -> None:
+def test_leaving_node_rejects_queued_operations_and_aborts_takeover() -> None:
     wire = _cluster(4)
     holder, leaver = wire.nodes[0], wire.nodes[2]
     _do(wire, holder, Join("g", "a", NOTHING, create=True))
     wire.run(1)
     wire.crash(holder)
     numbers = [wire.submit(leaver, command) for command in (Join("g", "a", b"\x01"), Create("h"))]
-    assert wire.outcomes[leaver] == [], "the holder is challenged"
+    assert wire.outcomes[leaver] == [], "the join must wait while the holder is probed"
     leaver.leave(wire.now)
     wire.turn(leaver)
     assert [outcome.number for outcome in wire.outcomes[leaver]] == numbers
@@ -779,32 +784,32 @@ def test_a_leaver_refuses_what_is_queued_and_takes_nothing_over() -> None:
         assert "h" not in node.state.replica.groups
 
 
-def test_a_death_that_was_doubted_and_is_believed_is_told_on() -> None:
+def test_verified_death_report_is_gossiped() -> None:
     wire = _cluster(4)
-    hearer, witness, other, victim = wire.nodes
+    receiver, witness, other, victim = wire.nodes
     wire.crash(victim)
     death = victim.state.own.become(Status.DEAD)
-    header = Header(witness.node_id, hearer.node_id, 10**6)
-    hearer.receive(sealed_as(header, Rumours([death.packed])), witness.state.own.address, wire.now)
-    wire.turn(hearer)
-    assert hearer.state.replica.nodes[victim.node_id].status is Status.ALIVE, "it is doubted"
-    quoted = wire.last_sent(hearer, victim)
+    header = Header(witness.node_id, receiver.node_id, 10**6)
+    receiver.receive(sealed_as(header, Rumours([death.packed])), witness.state.own.address, wire.now)
+    wire.turn(receiver)
+    assert receiver.state.replica.nodes[victim.node_id].status is Status.ALIVE, "not yet verified"
+    quoted = wire.last_sent(receiver, victim)
     wire.sent.clear()
-    hearer.refused(victim.state.own.address, quoted, wire.now)
-    wire.turn(hearer)
-    assert hearer.state.replica.nodes[victim.node_id].status is Status.DEAD
+    receiver.refused(victim.state.own.address, quoted, wire.now)
+    wire.turn(receiver)
+    assert receiver.state.replica.nodes[victim.node_id].status is Status.DEAD
     wire.run(0.5)
-    told = {
+    targets = {
         target
         for _, node, datagram, target in wire.sent
-        if node is hearer
+        if node is receiver
         for section in opened(datagram).sections
         if isinstance(section, Rumours) and death.packed in section.registers
     }
-    assert told & {witness.state.own.address, other.state.own.address}
+    assert targets & {witness.state.own.address, other.state.own.address}
 
 
-def test_pings_for_another_are_answered_not_me() -> None:
+def test_ping_for_another_node_gets_not_me_reply() -> None:
     wire = _cluster(2)
     node = wire.nodes[0]
     meet(node, 9, wire.now)
@@ -824,39 +829,39 @@ def test_pings_for_another_are_answered_not_me() -> None:
 
 
 def _split(wire: Wire, left: int) -> None:
-    side = {node: place < left for place, node in enumerate(wire.nodes)}
+    side = {node: index < left for index, node in enumerate(wire.nodes)}
     wire.cut = lambda source, target: side[source] != side[target]
 
 
-def test_after_a_heal_nobody_is_taken_for_dead_on_the_word_of_the_other_side() -> None:
+def test_stale_death_reports_cause_no_failures_after_heal() -> None:
     wire = _cluster(6)
-    for place, node in enumerate(wire.nodes):
-        _do(wire, node, Join("g", f"m{place}", NOTHING, create=True))
+    for index, node in enumerate(wire.nodes):
+        _do(wire, node, Join("g", f"m{index}", NOTHING, create=True))
     _split(wire, 3)
     wire.run(40)
-    before = {node: len(_told(wire, node, Event)) for node in wire.nodes}
+    before = {node: len(_events(wire, node, Event)) for node in wire.nodes}
     wire.cut = lambda source, target: False
     assert wire.run_until(wire.agree, 5)
     wire.run(1)
     for node in wire.nodes:
-        since = _told(wire, node, Event)[before[node] :]
+        since = _events(wire, node, Event)[before[node] :]
         assert {type(event) for event in since} == {DeclaredDead, NodeJoined, MemberJoinedGroup}
 
 
-def test_each_side_of_a_cut_settles_its_own_view_and_the_heal_settles_the_union() -> None:
+def test_partition_sides_converge_separately_then_merge() -> None:
     wire = _cluster(5)
     _do(wire, wire.nodes[0], Create("g"))
-    for place, node in enumerate(wire.nodes):
-        _do(wire, node, Join("g", f"m{place}", NOTHING))
+    for index, node in enumerate(wire.nodes):
+        _do(wire, node, Join("g", f"m{index}", NOTHING))
     wire.run(1)
     _split(wire, 3)
     wire.run(40)
-    for place, node in enumerate(wire.nodes):
-        side = {0, 1, 2} if place < 3 else {3, 4}
-        assert set(node.state.views["g"]) == {f"m{each}" for each in side}
+    for index, node in enumerate(wire.nodes):
+        side = {0, 1, 2} if index < 3 else {3, 4}
+        assert set(node.state.views["g"]) == {f"m{number}" for number in side}
         assert node._convergence.is_settled("g")
     wire.cut = lambda source, target: False
-    everybody = {f"m{place}" for place in range(5)}
+    everybody = {f"m{index}" for index in range(5)}
     assert wire.run_until(
         lambda: wire.agree() and all(set(node._reports.reported("g")) == everybody for node in wire.nodes), 5
     )
@@ -873,12 +878,12 @@ def test_each_side_of_a_cut_settles_its_own_view_and_the_heal_settles_the_union(
         assert present == everybody
 
 
-def test_what_both_sides_did_is_merged() -> None:
+def test_changes_from_both_partition_sides_are_merged() -> None:
     wire = _cluster(4)
     _split(wire, 2)
     wire.run(30)
-    for place in (0, 2):
-        _do(wire, wire.nodes[place], Join("g", f"m{place}", NOTHING, create=True), Create(f"only{place}"))
+    for index in (0, 2):
+        _do(wire, wire.nodes[index], Join("g", f"m{index}", NOTHING, create=True), Create(f"only{index}"))
     wire.cut = lambda source, target: False
     assert wire.run_until(wire.agree, 5)
     for node in wire.nodes:
@@ -886,10 +891,10 @@ def test_what_both_sides_did_is_merged() -> None:
         assert set(node.state.replica.groups) == {"g", "only0", "only2"}
 
 
-# Forgetting.
+# Tombstone expiry.
 
 
-def test_after_a_while_the_gone_are_forgotten_by_all() -> None:
+def test_tombstones_expire_on_all_nodes() -> None:
     config = LAN.but(forget_after=30)
     wire = _cluster(4, config=config)
     _do(wire, wire.nodes[0], Create("gone"), Create("g"), Delete("gone"))
@@ -903,7 +908,7 @@ def test_after_a_while_the_gone_are_forgotten_by_all() -> None:
     assert wire.agree()
     for node in wire.running:
         replica = node.state.replica
-        assert set(replica.nodes) == {each.node_id for each in wire.running}
+        assert set(replica.nodes) == {peer.node_id for peer in wire.running}
         assert set(replica.groups) == {"g"}
         assert set(replica.presences["g"]) == {"b"}
         assert len(node.state.tombstones) == 0
@@ -911,7 +916,7 @@ def test_after_a_while_the_gone_are_forgotten_by_all() -> None:
 
 
 @pytest.mark.parametrize("seed", range(4))
-def test_what_hangs_on_the_dead_is_forgotten_with_them_by_all(seed: int) -> None:
+def test_membership_records_expire_with_their_dead_node(seed: int) -> None:
     wire = _cluster(5, config=LAN.but(forget_after=30), seed=seed)
     dead = wire.nodes[4]
     _do(wire, dead, Create("g"), *(Join("g", f"m{number}", NOTHING) for number in range(5)))
@@ -919,13 +924,13 @@ def test_what_hangs_on_the_dead_is_forgotten_with_them_by_all(seed: int) -> None
     wire.crash(dead)
     wire.run(80)
     for node in wire.running:
-        assert set(node.state.replica.nodes) == {each.node_id for each in wire.running}
+        assert set(node.state.replica.nodes) == {peer.node_id for peer in wire.running}
         assert node.state.replica.presences == {}
     assert wire.agree()
 
 
 @pytest.mark.parametrize("late", [20, 32.3])
-def test_a_node_that_came_later_forgets_with_the_others(late: float) -> None:
+def test_tombstones_also_expire_on_late_joiner(late: float) -> None:
     wire = _cluster(3, config=LAN.but(forget_after=100))
     dead = wire.nodes[2]
     _do(wire, dead, Create("g"), *(Join("g", f"m{number}", NOTHING) for number in range(5)))
@@ -935,12 +940,12 @@ def test_a_node_that_came_later_forgets_with_the_others(late: float) -> None:
     wire.add(seeds=[wire.nodes[0]])
     wire.run(130)
     for node in wire.running:
-        assert set(node.state.replica.nodes) == {each.node_id for each in wire.running}
+        assert set(node.state.replica.nodes) == {peer.node_id for peer in wire.running}
         assert node.state.replica.presences == {}
     assert wire.agree()
 
 
-def test_a_group_that_was_forgotten_can_be_made_again() -> None:
+def test_expired_group_can_be_recreated() -> None:
     wire = _cluster(3, config=LAN.but(forget_after=20))
     _do(wire, wire.nodes[0], Create("g"), Delete("g"))
     wire.run(40)
@@ -956,7 +961,7 @@ def test_a_group_that_was_forgotten_can_be_made_again() -> None:
         ]
 
 
-def test_a_node_never_forgets_itself() -> None:
+def test_own_node_register_never_expires() -> None:
     wire = _cluster(2, config=LAN.but(forget_after=5))
     leaver = wire.nodes[1]
     leaver.leave(wire.now)
@@ -968,7 +973,7 @@ def test_a_node_never_forgets_itself() -> None:
 # Sizes.
 
 
-def _fed(node: Node, registers: list[Any]) -> None:
+def _feed(node: Node, registers: list[Any]) -> None:
     for at in range(0, len(registers), 4):
         packed = [register.packed for register in registers[at : at + 4]]
         node.receive(sealed(9, node.node_id, Repair(packed, [])), an_address(9), 0.0)
@@ -990,22 +995,24 @@ def test_no_datagram_is_over_the_limit(nodes: int, length: int) -> None:
         name="n", address=address, seal=TaggedSeal(CLUSTER), config=LAN, random=random.Random(1), now=0.0
     )
     meet(node, 9)
-    _fed(node, [a_node(number) for number in range(nodes)])
+    _feed(node, [a_node(number) for number in range(nodes)])
     names = [f"{number}".ljust(length, "x") for number in range(7)]
-    _fed(node, [GroupRegister(name, 1) for name in names])
-    _fed(node, [PresenceRegister(name, "m", 1, an_id(1), 1, NOTHING) for name in names])
+    _feed(node, [GroupRegister(name, 1) for name in names])
+    _feed(node, [PresenceRegister(name, "m", 1, an_id(1), 1, NOTHING) for name in names])
     now = 0.0
     settling = 0
     for _ in range(20):
         for datagram, _ in node.datagrams(now):
             assert len(datagram) <= DATAGRAM_BYTES
-            settling += any(isinstance(each, Settling | AskSettling) for each in opened(datagram).sections)
+            settling += any(
+                isinstance(section, Settling | AskSettling) for section in opened(datagram).sections
+            )
         now += 0.05
         node.tick(now)
     assert settling
 
 
-def test_what_is_sent_and_received_is_counted() -> None:
+def test_stats_count_sent_and_received_traffic() -> None:
     wire = _cluster(3)
     assert sum(node.stats.received for node in wire.nodes) == sum(node.stats.sent for node in wire.nodes)
     assert sum(node.stats.received_bytes for node in wire.nodes) == sum(
@@ -1014,7 +1021,7 @@ def test_what_is_sent_and_received_is_counted() -> None:
     assert all(not node.stats.refused for node in wire.nodes)
 
 
-def test_own_register_of_a_higher_rank_is_overruled() -> None:
+def test_higher_ranked_register_about_self_is_refuted() -> None:
     wire = _cluster(3)
     node = wire.nodes[0]
     own = node.state.own
@@ -1027,19 +1034,19 @@ def test_own_register_of_a_higher_rank_is_overruled() -> None:
     assert node.state.own.incarnation == 4
 
 
-def test_a_node_whose_clone_has_used_up_its_incarnation_and_ended_comes_back() -> None:
+def test_node_recovers_after_clone_dies_with_same_incarnation() -> None:
     wire = Wire(3)
     assert wire.run_until(wire.agree, 10)
     node, *others = wire.nodes
-    # What the clone told: the same incarnation as the original, at an address where nobody is any more.
-    told = replace(node.state.own, address=an_address(99))
+    # The clone advertised the original's incarnation at an address that is now unused.
+    cloned = replace(node.state.own, address=an_address(99))
     for other in others:
-        other._merge(told.become(Status.DEAD), wire.now)
+        other._merge(cloned.become(Status.DEAD), wire.now)
         assert other.state.replica.nodes[node.node_id].address == an_address(99)
     assert wire.run_until(wire.agree, 60)
 
 
-def test_an_operation_is_done_when_its_group_is_forgotten_before_it_was_reported() -> None:
+def test_operation_completes_if_group_expires_before_being_reported() -> None:
     wire = Wire(2, config=LAN.but(forget_after=1.0))
     assert wire.run_until(wire.agree, 10)
     wire.cut = lambda source, target: True
@@ -1048,17 +1055,17 @@ def test_an_operation_is_done_when_its_group_is_forgotten_before_it_was_reported
     numbers = [wire.submit(node, command) for command in (Leave("g", "a"), Delete("g"))]
     wire.run(5)
     assert "g" not in node.state.replica.groups
-    done = [each.number for each in wire.outcomes[node] if isinstance(each, Done)]
+    done = [outcome.number for outcome in wire.outcomes[node] if isinstance(outcome, Done)]
     assert numbers[0] in done
 
 
-def test_a_node_that_others_do_not_reach_at_its_address_says_so_once() -> None:
+def test_unreachable_address_is_reported_once() -> None:
     wire = Wire(2)
     wrong, real = an_address(7), an_address(8)
     node = wire.add(seeds=wire.nodes[:1], address=wrong)
     wire._at[real] = wire._at.pop(wrong)
     wire.translated[node] = real
     wire.run(20)
-    told = [event for event in wire.events[node] if isinstance(event, AddressUnreachable)]
-    assert told == [AddressUnreachable(node.node_id, node.state.own.name, wrong)]
+    events = [event for event in wire.events[node] if isinstance(event, AddressUnreachable)]
+    assert events == [AddressUnreachable(node.node_id, node.state.own.name, wrong)]
     assert not node.stats.is_reachable

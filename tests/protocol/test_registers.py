@@ -1,4 +1,4 @@
-"""Registers: one encoding each, a total order per key, and strict decoding."""
+"""Registers: canonical encoding, a total order per key, and strict decoding."""
 
 from __future__ import annotations
 
@@ -35,10 +35,10 @@ ids = st.binary(min_size=8, max_size=8)
 names = st.binary(min_size=1, max_size=MAX_NAME).map(lambda name: name.decode("utf-8", "surrogateescape"))
 ports = st.integers(0, 65535)
 addresses = st.builds(Address, st.ip_addresses().map(lambda ip: ip.compressed), ports)
-somebody = ids.filter(lambda node_id: node_id != ANYBODY)
+node_ids = ids.filter(lambda node_id: node_id != ANYBODY)
 any_register: st.SearchStrategy[Register] = st.one_of(
     st.builds(
-        NodeRegister, somebody, counters, st.sampled_from(Status), addresses, names, st.integers(0, 255)
+        NodeRegister, node_ids, counters, st.sampled_from(Status), addresses, names, st.integers(0, 255)
     ),
     st.builds(GroupRegister, names, counters),
     st.builds(
@@ -54,17 +54,17 @@ any_register: st.SearchStrategy[Register] = st.one_of(
 
 
 @given(any_register)
-def test_a_register_is_read_back_from_its_bytes(register: Register) -> None:
-    again = decode_register(register.packed)
-    assert again is not None
-    assert again == register
-    assert dataclasses.astuple(again) == dataclasses.astuple(register)
-    assert again.hash == register.hash == hash_bytes(register.packed)
-    assert hash(again) == hash(register)
+def test_register_round_trips(register: Register) -> None:
+    decoded = decode_register(register.packed)
+    assert decoded is not None
+    assert decoded == register
+    assert dataclasses.astuple(decoded) == dataclasses.astuple(register)
+    assert decoded.hash == register.hash == hash_bytes(register.packed)
+    assert hash(decoded) == hash(register)
 
 
 @given(st.binary(max_size=80) | any_register.map(lambda register: register.packed), st.data())
-def test_bytes_are_refused_or_are_the_one_encoding_of_a_register(packed: bytes, data: st.DataObject) -> None:
+def test_decoder_accepts_only_canonical_encodings(packed: bytes, data: st.DataObject) -> None:
     if packed:
         at = data.draw(st.integers(0, len(packed) - 1))
         packed = packed[:at] + data.draw(st.binary(max_size=2)) + packed[at + data.draw(st.integers(0, 2)) :]
@@ -77,7 +77,7 @@ def test_bytes_are_refused_or_are_the_one_encoding_of_a_register(packed: bytes, 
 
 
 @given(registers, registers)
-def test_ranks_of_one_key_are_in_one_order(one: Register, other: Register) -> None:
+def test_ranks_are_totally_ordered_per_key(one: Register, other: Register) -> None:
     if one.key != other.key:
         assert one != other
         return
@@ -85,21 +85,21 @@ def test_ranks_of_one_key_are_in_one_order(one: Register, other: Register) -> No
     assert (ranks[0] < ranks[1]) + (ranks[0] > ranks[1]) + (one == other) == 1
 
 
-def test_a_higher_incarnation_wins_over_any_status_and_then_the_worse_status_wins() -> None:
+def test_node_registers_rank_by_incarnation_then_status() -> None:
     ordered = [a_node(1, incarnation, status) for incarnation in (0, 1) for status in sorted(Status)]
     assert all(lower.rank < higher.rank for lower, higher in pairwise(ordered))
 
 
-def test_a_higher_clock_wins_and_then_the_higher_node_id() -> None:
+def test_membership_records_rank_by_clock_then_node_id() -> None:
     first = a_presence("g", "a", 9, clock=1)
     assert a_presence("g", "a", 1, clock=2).rank > first.rank > a_presence("g", "a", 8, clock=1).rank
-    # A later epoch wins whatever the clock: the earlier presence is void.
+    # A later epoch wins regardless of the clock, because it invalidates the earlier record.
     assert a_presence("g", "a", 1, clock=1, epoch=3).rank > first.rank
-    # The rule "one writer per rank" is broken here: the encoding decides, alike everywhere.
+    # If two writes share a clock and node id, the encoding breaks the tie deterministically.
     assert a_presence("g", "a", 9, capabilities=b"\x01").rank != first.rank
 
 
-def test_a_register_is_equal_to_its_like_only_and_cannot_be_changed() -> None:
+def test_registers_are_immutable_and_compare_by_value() -> None:
     register = GroupRegister("g", 1)
     assert register == GroupRegister("g", 1)
     assert register != GroupRegister("g", 2)
@@ -109,7 +109,7 @@ def test_a_register_is_equal_to_its_like_only_and_cannot_be_changed() -> None:
         register.epoch = 3  # type: ignore[misc]
 
 
-def test_become_changes_status_and_incarnation_alone() -> None:
+def test_become_changes_only_status_and_incarnation() -> None:
     node = a_node(1, 4)
     assert node.become(Status.DEAD) == a_node(1, 4, Status.DEAD)
     assert node.become(Status.ALIVE, 7) == a_node(1, 7)
@@ -123,11 +123,11 @@ NODE = (0, an_id(1), 0, 0, bytes(6), b"n", 0x11)
 PRESENCE = (2, b"g", b"a", 1, an_id(1), 1, NOTHING)
 
 
-def _with(values: tuple[Any, ...], place: int, value: Any) -> bytes:
-    return _packed(*values[:place], value, *values[place + 1 :])
+def _with(values: tuple[Any, ...], index: int, value: Any) -> bytes:
+    return _packed(*values[:index], value, *values[index + 1 :])
 
 
-def test_the_examples_below_are_well_formed_but_for_what_they_change() -> None:
+def test_unmodified_templates_are_well_formed() -> None:
     assert isinstance(decode_register(_packed(*NODE)), NodeRegister)
     assert isinstance(decode_register(_packed(1, b"g", 1)), GroupRegister)
     assert isinstance(decode_register(_packed(*PRESENCE)), PresenceRegister)
@@ -174,13 +174,13 @@ def test_the_examples_below_are_well_formed_but_for_what_they_change() -> None:
         (_with(PRESENCE, 4, None), "node id"),
     ],
 )
-def test_a_malformed_register_is_refused_with_its_reason(packed: bytes, reason: str) -> None:
+def test_malformed_register_is_rejected_with_reason(packed: bytes, reason: str) -> None:
     with pytest.raises(BadPacket, match=reason):
         decode_register(packed)
 
 
 @pytest.mark.parametrize("value", [None, 1, -1.5, "é", b"\xff", [1, [2, {}]], {"slots": 4, 7: None}])
-def test_capabilities_come_back_as_they_were_and_fresh(value: object) -> None:
+def test_capabilities_round_trip_as_fresh_copies(value: object) -> None:
     packed = encode_capabilities(value)
     assert decode_capabilities(packed) == value
     if isinstance(value, list | dict):
@@ -188,19 +188,19 @@ def test_capabilities_come_back_as_they_were_and_fresh(value: object) -> None:
 
 
 @pytest.mark.parametrize("fields", [(), (b"g", 1), ([[1]], None, -5, True)])
-def test_a_kind_that_only_a_later_version_knows_is_no_error(fields: tuple[Any, ...]) -> None:
+def test_unknown_register_kind_is_ignored(fields: tuple[Any, ...]) -> None:
     assert decode_register(_packed(3, *fields)) is None
     assert decode_register(_packed(-1, *fields)) is None
 
 
-def test_counters_grow_by_one_up_to_their_limit() -> None:
+def test_counters_increment_up_to_limit() -> None:
     assert successor(0, "the epoch") == 1
     assert successor(MAX_COUNTER - 1, "the epoch") == MAX_COUNTER
     with pytest.raises(LimitExceeded, match="the epoch has"):
         successor(MAX_COUNTER, "the epoch")
 
 
-def test_capabilities_up_to_the_limit_and_not_over_it() -> None:
+def test_capabilities_size_limit_is_exact() -> None:
     assert len(encode_capabilities(bytes(MAX_CAPABILITIES - 3))) == MAX_CAPABILITIES
     with pytest.raises(LimitExceeded) as caught:
         encode_capabilities(bytes(MAX_CAPABILITIES - 2))
@@ -208,35 +208,35 @@ def test_capabilities_up_to_the_limit_and_not_over_it() -> None:
 
 
 @pytest.mark.parametrize("value", [object(), {1, 2}, 2**70, "\ud800", [object()]])
-def test_capabilities_that_msgpack_cannot_hold_are_refused(value: object) -> None:
+def test_unserialisable_capabilities_are_rejected(value: object) -> None:
     with pytest.raises(InvalidValue, match="cannot be encoded"):
         encode_capabilities(value)
 
 
-def test_capabilities_that_hold_themselves_are_refused() -> None:
-    endless: list[object] = []
-    endless.append(endless)
+def test_cyclic_capabilities_are_rejected() -> None:
+    cyclic: list[object] = []
+    cyclic.append(cyclic)
     with pytest.raises(InvalidValue, match="cannot be encoded"):
-        encode_capabilities(endless)
+        encode_capabilities(cyclic)
 
 
-def test_an_error_does_not_repeat_large_capabilities(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_error_message_truncates_large_capabilities(monkeypatch: pytest.MonkeyPatch) -> None:
     with pytest.raises(InvalidValue) as caught:
         encode_capabilities({"text": "x" * 10**6, "odd": object()})
     assert len(str(caught.value)) < 500
-    monkeypatch.setattr(msgpack, "packb", msgpack.fallback.Packer().pack)  # as where it is not compiled
-    endless: list[object] = []
-    endless.append(endless)
+    monkeypatch.setattr(msgpack, "packb", msgpack.fallback.Packer().pack)  # pure-Python msgpack
+    cyclic: list[object] = []
+    cyclic.append(cyclic)
     with pytest.raises(InvalidValue, match="cannot be encoded") as caught:
-        encode_capabilities(endless)
+        encode_capabilities(cyclic)
     assert len(str(caught.value)) < 500
 
 
-def test_capabilities_that_cannot_be_read_back_are_refused() -> None:
+def test_capabilities_that_cannot_round_trip_are_rejected() -> None:
     with pytest.raises(InvalidValue):
         encode_capabilities({(1, 2): 3})
 
 
 @pytest.mark.parametrize("packed", [b"", b"\xc1", b"\x92\x01", b"\x01\x01", b"\xa1\xff"])
-def test_capabilities_of_a_stranger_that_cannot_be_decoded_come_back_as_bytes(packed: bytes) -> None:
+def test_undecodable_remote_capabilities_are_returned_as_bytes(packed: bytes) -> None:
     assert decode_capabilities(packed) == packed

@@ -1,4 +1,4 @@
-"""Snapshots: frozen, complete, and a new one for each change."""
+"""Snapshots are immutable and complete, and each change produces a new one."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ def _state() -> State:
     return state
 
 
-def test_a_snapshot_has_groups_members_and_nodes() -> None:
+def test_snapshot_has_groups_members_and_nodes() -> None:
     snapshot = Snapshot().next(_state(), 7)
     assert snapshot.sequence == 7
     assert snapshot.groups() == {"g", "empty"}
@@ -48,17 +48,17 @@ def test_capabilities_are_a_fresh_copy_each_time() -> None:
     assert snapshot.capabilities("g", "a") == {"slots": [4]}
 
 
-def test_what_is_not_there_is_said() -> None:
+def test_missing_group_or_member_raises() -> None:
     snapshot = Snapshot().next(_state(), 0)
-    for ask in (snapshot.view, lambda group: snapshot.member(group, "a")):
+    for query in (snapshot.view, lambda group: snapshot.member(group, "a")):
         with pytest.raises(GroupNotCreated):
-            ask("gone")
-    for ask_member in (snapshot.member, snapshot.capabilities):
+            query("gone")
+    for query_member in (snapshot.member, snapshot.capabilities):
         with pytest.raises(MemberNotJoined):
-            ask_member("g", "c")
+            query_member("g", "c")
 
 
-def test_a_snapshot_never_changes_and_the_next_one_has_the_changes() -> None:
+def test_changes_appear_only_in_next_snapshot() -> None:
     state = _state()
     first = Snapshot().next(state, 1)
     state.merge(GroupRegister("empty", 2), 1.0)
@@ -75,7 +75,7 @@ def test_a_snapshot_never_changes_and_the_next_one_has_the_changes() -> None:
         first.view("g")["c"] = a_presence("g", "c", 1)  # type: ignore[index]
 
 
-def test_without_changes_the_maps_are_shared() -> None:
+def test_unchanged_maps_are_shared_between_snapshots() -> None:
     state = _state()
     first = Snapshot().next(state, 1)
     second = first.next(state, 2)

@@ -1,4 +1,4 @@
-"""The state of a node: live set, views, digests and node events follow from exactly the registers held."""
+"""A node's live set, views, digests and node events are derived from its stored registers."""
 
 from __future__ import annotations
 
@@ -28,19 +28,19 @@ def _state() -> State:
 
 
 @given(st.lists(st.tuples(st.booleans(), registers), max_size=40))
-def test_what_is_derived_is_that_of_the_registers_held(taken: list[tuple[bool, Register]]) -> None:
+def test_derived_state_matches_stored_registers(steps: list[tuple[bool, Register]]) -> None:
     state = _state()
-    for forget, register in taken:
+    for forget, register in steps:
         if forget:
-            held = state.replica.find(register) == register
-            assert state.forget(register) == held
+            stored = state.replica.find(register) == register
+            assert state.forget(register) == stored
         else:
             state.merge(register, 1.0)
         nodes = state.replica.nodes.values()
-        assert state.live.ids == sorted(each.node_id for each in nodes if each.status.live)
-        assert state.live.suspects == {each.node_id for each in nodes if each.status is Status.SUSPECT}
+        assert state.live.ids == sorted(node.node_id for node in nodes if node.status.live)
+        assert state.live.suspects == {node.node_id for node in nodes if node.status is Status.SUSPECT}
         assert state.epochs_digest == reduce(
-            xor, (each.hash for each in state.replica.groups.values() if each.epoch % 2), 0
+            xor, (group.hash for group in state.replica.groups.values() if group.epoch % 2), 0
         )
         assert all(state.views[group] == view_of(state.replica, group) for group in "gh")
     joined: dict[bytes, bool] = {}
@@ -58,21 +58,25 @@ def test_what_is_derived_is_that_of_the_registers_held(taken: list[tuple[bool, R
 
 
 @given(
-    st.lists(st.lists(registers | st.builds(a_node, st.integers(1, 9)), unique_by=lambda each: each.key)),
+    st.lists(
+        st.lists(registers | st.builds(a_node, st.integers(1, 9)), unique_by=lambda register: register.key)
+    ),
     st.builds(Limits, st.integers(2, 9), *[st.just(9)] * 3),
 )
-def test_to_add_nodes_does_what_merges_do(datagrams: list[list[Register]], limits: Limits) -> None:
-    quick, plain = State(an_id(ME), 100.0, limits), State(an_id(ME), 100.0, limits)
+def test_add_nodes_is_equivalent_to_individual_merges(
+    datagrams: list[list[Register]], limits: Limits
+) -> None:
+    batched, plain = State(an_id(ME), 100.0, limits), State(an_id(ME), 100.0, limits)
     datagrams = [[a_node(ME)], *datagrams]
-    for taken in datagrams:
-        for register in taken[len(quick.add_nodes(taken)) :]:
-            quick.merge(register, 1.0)
-        for register in taken:
+    for batch in datagrams:
+        for register in batch[len(batched.add_nodes(batch)) :]:
+            batched.merge(register, 1.0)
+        for register in batch:
             plain.merge(register, 1.0)
-        assert _everything(quick) == _everything(plain)
+        assert _observable_state(batched) == _observable_state(plain)
 
 
-def _everything(state: State) -> tuple[object, ...]:
+def _observable_state(state: State) -> tuple[object, ...]:
     replica, live = state.replica, state.live
     return (
         *(replica.by_hash, replica.compared, replica.tree.root, replica.tree.buckets, replica.changes),
@@ -82,29 +86,29 @@ def _everything(state: State) -> tuple[object, ...]:
     )
 
 
-def _told(state: State, register: Register) -> list[type[Event]]:
+def _merge_events(state: State, register: Register) -> list[type[Event]]:
     state.merge(register, 0.0)
-    told = [type(event) for event in state.events]
+    emitted = [type(event) for event in state.events]
     state.events.clear()
-    return told
+    return emitted
 
 
-def test_each_change_of_a_node_is_told_once() -> None:
+def test_each_node_transition_emits_events_once() -> None:
     state = _state()
-    assert _told(state, a_node(1)) == [NodeJoined]
-    assert _told(state, a_node(1)) == []
-    assert _told(state, a_node(1, 0, Status.SUSPECT)) == [NodeSuspected]
-    assert _told(state, a_node(1, 1)) == []
-    assert _told(state, a_node(1, 1, Status.SUSPECT)) == [NodeSuspected]
-    assert _told(state, a_node(1, 2, Status.SUSPECT)) == []
-    assert _told(state, a_node(1, 2, Status.DEAD)) == [NodeFailed]
-    assert _told(state, a_node(1, 3)) == [NodeJoined]
-    assert _told(state, a_node(1, 3, Status.LEFT)) == [NodeLeft]
-    assert _told(state, a_node(2, 0, Status.SUSPECT)) == [NodeJoined, NodeSuspected]
-    assert _told(state, a_node(3, 0, Status.DEAD)) == []
+    assert _merge_events(state, a_node(1)) == [NodeJoined]
+    assert _merge_events(state, a_node(1)) == []
+    assert _merge_events(state, a_node(1, 0, Status.SUSPECT)) == [NodeSuspected]
+    assert _merge_events(state, a_node(1, 1)) == []
+    assert _merge_events(state, a_node(1, 1, Status.SUSPECT)) == [NodeSuspected]
+    assert _merge_events(state, a_node(1, 2, Status.SUSPECT)) == []
+    assert _merge_events(state, a_node(1, 2, Status.DEAD)) == [NodeFailed]
+    assert _merge_events(state, a_node(1, 3)) == [NodeJoined]
+    assert _merge_events(state, a_node(1, 3, Status.LEFT)) == [NodeLeft]
+    assert _merge_events(state, a_node(2, 0, Status.SUSPECT)) == [NodeJoined, NodeSuspected]
+    assert _merge_events(state, a_node(3, 0, Status.DEAD)) == []
 
 
-def test_suspects_are_those_of_the_moment() -> None:
+def test_suspect_set_tracks_current_status() -> None:
     state = _state()
     for status, incarnation, suspects in (
         (Status.SUSPECT, 0, {an_id(1)}),
@@ -120,14 +124,14 @@ def test_suspects_are_those_of_the_moment() -> None:
     assert an_id(1) not in state.live
 
 
-def test_nothing_is_told_about_this_node_itself() -> None:
+def test_no_events_are_emitted_for_local_node() -> None:
     state = _state()
     for status in (Status.SUSPECT, Status.DEAD, Status.LEFT):
-        assert _told(state, a_node(ME, 0, status)) == []
+        assert _merge_events(state, a_node(ME, 0, status)) == []
     assert state.own.status is Status.LEFT
 
 
-def test_changed_groups_and_nodes_are_noted_for_the_snapshot() -> None:
+def test_changed_groups_and_nodes_are_flagged_for_snapshot() -> None:
     state = _state()
     state.nodes_changed = False
     state.merge(GroupRegister("g", 1), 0.0)
@@ -138,13 +142,13 @@ def test_changed_groups_and_nodes_are_noted_for_the_snapshot() -> None:
 
 
 @pytest.mark.parametrize("age", [0.0, 99.0, 100.0])
-def test_a_tombstone_that_others_have_forgotten_is_not_taken_in_again(age: float) -> None:
+def test_expired_tombstone_is_not_accepted(age: float) -> None:
     state = _state()
-    taken = state.merge(a_presence("g", "a", 1, capabilities=None), 0.0, age) is not None
-    assert taken == (age < 100.0)
+    accepted = state.merge(a_presence("g", "a", 1, capabilities=None), 0.0, age) is not None
+    assert accepted == (age < 100.0)
 
 
-def test_what_another_has_replaced_is_not_forgotten() -> None:
+def test_forget_ignores_superseded_register() -> None:
     state = _state()
     state.merge(a_node(1, 1), 0.0)
     assert not state.forget(a_node(1))

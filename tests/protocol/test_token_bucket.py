@@ -1,4 +1,4 @@
-"""The budget: over any span of t seconds at most burst + rate · t is spent, and waiting is enough."""
+"""The token bucket grants at most burst + rate · t tokens in any t seconds."""
 
 from __future__ import annotations
 
@@ -14,15 +14,15 @@ from gossipgroups.protocol.token_bucket import Budget
     st.floats(1, 1000),
     st.lists(st.tuples(st.floats(0, 2), st.floats(0.01, 300)), min_size=1, max_size=40),
 )
-def test_no_span_spends_more_than_burst_and_rate(
-    rate: float, burst: float, asked: list[tuple[float, float]]
+def test_spending_never_exceeds_burst_plus_rate(
+    rate: float, burst: float, requests: list[tuple[float, float]]
 ) -> None:
-    budget = Budget(rate, burst)
+    bucket = Budget(rate, burst)
     now = 100.0
     spent: list[tuple[float, float]] = []
-    for gap, amount in asked:
+    for gap, amount in requests:
         now += gap
-        if budget.spend(amount, now):
+        if bucket.spend(amount, now):
             spent.append((now, amount))
     for first in range(len(spent)):
         total = 0.0
@@ -32,36 +32,36 @@ def test_no_span_spends_more_than_burst_and_rate(
 
 
 @given(st.floats(0.1, 1000), st.floats(1, 100), st.floats(0.1, 1), st.floats(0, 1e6))
-def test_waiting_until_it_is_ready_is_enough(rate: float, burst: float, share: float, now: float) -> None:
-    budget = Budget(rate, burst)
-    while budget.spend(burst * share, now):
+def test_tokens_are_available_at_ready_time(rate: float, burst: float, fraction: float, now: float) -> None:
+    bucket = Budget(rate, burst)
+    while bucket.spend(burst * fraction, now):
         pass
-    ready = budget.ready_at(burst * share, now)
+    ready = bucket.ready_at(burst * fraction, now)
     assert ready >= now
-    assert budget.spend(burst * share, ready)
+    assert bucket.spend(burst * fraction, ready)
 
 
 @pytest.mark.parametrize("rate", [400, 400_000])
 @pytest.mark.parametrize("days", [1, 30, 400, 36_500])
 def test_tokens_are_available_at_ready_time_after_long_uptime(rate, days):
-    budget, now = Budget(rate, 100), days * 86_400.0
+    bucket, now = Budget(rate, 100), days * 86_400.0
     for amount in range(1, 100):
-        now = budget.ready_at(amount, now)
-        assert budget.spend(amount, now)
+        now = bucket.ready_at(amount, now)
+        assert bucket.spend(amount, now)
 
 
-def test_what_is_not_spent_is_saved_up_to_the_burst() -> None:
-    budget = Budget(10, 20)
-    assert budget.ready_at(20, 0.0) == 0.0
-    assert not budget.spend(21, 1e6)
-    assert budget.spend(20, 1e6)
-    assert not budget.spend(1, 1e6)
-    assert budget.ready_at(5, 1e6) == pytest.approx(1e6 + 0.5)
+def test_unused_tokens_accumulate_up_to_burst() -> None:
+    bucket = Budget(10, 20)
+    assert bucket.ready_at(20, 0.0) == 0.0
+    assert not bucket.spend(21, 1e6)
+    assert bucket.spend(20, 1e6)
+    assert not bucket.spend(1, 1e6)
+    assert bucket.ready_at(5, 1e6) == pytest.approx(1e6 + 0.5)
 
 
-def test_a_clock_that_goes_back_gives_nothing() -> None:
-    budget = Budget(10, 20)
-    assert budget.spend(20, 50.0)
-    assert not budget.spend(1, 40.0)
-    assert not budget.spend(1, 50.0)
-    assert budget.spend(1, 50.1)
+def test_backward_clock_step_adds_no_tokens() -> None:
+    bucket = Budget(10, 20)
+    assert bucket.spend(20, 50.0)
+    assert not bucket.spend(1, 40.0)
+    assert not bucket.spend(1, 50.0)
+    assert bucket.spend(1, 50.1)

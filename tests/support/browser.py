@@ -1,4 +1,4 @@
-"""Chromium for tests of pages. Without it they are skipped, or fail if GOSSIPGROUPS_BROWSER is "required"."""
+"""Chromium for browser tests. If it is missing they skip, or fail when GOSSIPGROUPS_BROWSER=required."""
 
 from __future__ import annotations
 
@@ -13,12 +13,12 @@ from selenium import webdriver
 from selenium.webdriver.chrome.service import Service
 
 WAIT = 60.0
-"""Seconds that the browser may take for anything."""
+"""Timeout for browser operations, in seconds."""
 
 
 @contextmanager
 def chromium(profile: Path) -> Iterator[webdriver.Chrome]:
-    """Run a browser with a new profile in this folder."""
+    """Run a headless browser with a fresh profile in the `profile` directory."""
     binary, driver = shutil.which("chromium"), shutil.which("chromedriver")
     if binary is None or driver is None:
         reason = "needs Chromium: apt-get install chromium chromium-driver"
@@ -29,7 +29,7 @@ def chromium(profile: Path) -> Iterator[webdriver.Chrome]:
     options.binary_location = binary
     for argument in (
         "--headless=new",
-        "--no-sandbox",  # it has none for root, and reads nothing but our page
+        "--no-sandbox",  # the sandbox is unavailable to root, and only our own page is loaded
         "--disable-dev-shm-usage",
         "--disable-gpu",
         "--disable-background-networking",
@@ -47,7 +47,7 @@ def chromium(profile: Path) -> Iterator[webdriver.Chrome]:
 
 
 def emulate(browser: webdriver.Chrome, width: int, height: int, **media: str) -> None:
-    """Give the window a size and media features: `prefers_reduced_motion="reduce"`."""
+    """Set the viewport size and media features, such as `prefers_reduced_motion="reduce"`."""
     features = [{"name": name.replace("_", "-"), "value": value} for name, value in media.items()]
     browser.execute_cdp_cmd("Emulation.setEmulatedMedia", {"features": features})
     browser.execute_cdp_cmd(
@@ -57,5 +57,5 @@ def emulate(browser: webdriver.Chrome, width: int, height: int, **media: str) ->
 
 
 def complaints(browser: webdriver.Chrome) -> list[str]:
-    """What went wrong, as the browser's console has it since the last call."""
+    """Return the browser console messages logged since the last call."""
     return [entry["message"] for entry in browser.get_log("browser")]  # type: ignore[no-untyped-call]

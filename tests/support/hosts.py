@@ -1,6 +1,6 @@
-"""Hosts on one machine: network namespaces with switches, cables and routers between them.
+"""Virtual hosts, switches and routers built from network namespaces.
 
-Needs Linux, root, iproute2 and nftables. All that a test makes is gone when its `Lab` is closed.
+Requires Linux, root, iproute2 and nftables. Closing a `Lab` removes everything that it created.
 """
 
 from __future__ import annotations
@@ -22,20 +22,20 @@ from tests.support.waiting import wait_until
 PROGRAM = (sys.executable, "-m", "gossipgroups.cli")
 
 
-def what_is_missing() -> str:
-    """Why no hosts can be made here; empty if they can."""
+def missing_requirement() -> str:
+    """Return the reason why namespaces are unavailable, or an empty string."""
     if sys.platform != "linux" or os.geteuid() != 0:
-        return "needs Linux, and root"
+        return "needs Linux and root"
     missing = [tool for tool in ("ip", "nft") if shutil.which(tool) is None]
     if missing:
         return f"needs {' and '.join(missing)}: install iproute2 and nftables"
     name = f"gg{os.getpid()}-0"
-    made = _succeeds("ip", "netns", "add", name) and _succeeds("ip", "netns", "del", name)
-    return "" if made else "may make no network namespaces"
+    created = _succeeds("ip", "netns", "add", name) and _succeeds("ip", "netns", "del", name)
+    return "" if created else "needs permission to create network namespaces"
 
 
 class Process:
-    """One `gossipgroups node` on a host. `lines` are what it has printed, `errors` what it has logged."""
+    """A `gossipgroups node` process. `lines` collects its events and `errors` its log lines."""
 
     def __init__(self, host: Host, *options: str) -> None:
         self.host = host
@@ -54,10 +54,10 @@ class Process:
             reader.start()
 
     def wait_for(self, event: str, **values: Any) -> dict[str, Any]:
-        """The first event of this kind with these values."""
+        """Wait for the first matching event and return it."""
         found: list[dict[str, Any]] = []
 
-        def is_there() -> bool:
+        def found_or_exited() -> bool:
             found[:] = [
                 line
                 for line in list(self.lines)
@@ -65,16 +65,16 @@ class Process:
             ]
             return bool(found) or self._process.poll() is not None
 
-        wait_until(is_there)
+        wait_until(found_or_exited)
         assert found, f"no {event}: {self.lines} {self.errors}"
         return found[0]
 
     def count(self, *events: str) -> int:
-        """How many events of these kinds it has printed."""
+        """Return the number of events of the given kinds so far."""
         return sum(line["event"] in events for line in list(self.lines))
 
     def kill(self) -> None:
-        """End it without a word."""
+        """Kill the process with SIGKILL."""
         if self._process.poll() is None:
             os.killpg(self._process.pid, signal.SIGKILL)
         self._process.wait()
@@ -95,7 +95,7 @@ class Process:
 
 
 class Host:
-    """A host with a network of its own, and nothing plugged in."""
+    """A network namespace that initially has only a loopback interface."""
 
     def __init__(self, name: str) -> None:
         self.name = name
@@ -104,20 +104,20 @@ class Host:
         _run("ip", "netns", "add", name)
         self.ip("link set lo up")
 
-    def ip(self, words: str) -> None:
+    def ip(self, arguments: str) -> None:
         """Run `ip` on this host."""
-        _run("ip", "-n", self.name, *words.split())
+        _run("ip", "-n", self.name, *arguments.split())
 
     def nft(self, rules: str) -> None:
-        """Load rules of nftables."""
+        """Load nftables rules."""
         _run(*self.within, "nft", "-f", "-", text=rules)
 
     def sysctl(self, setting: str) -> None:
-        """Change a setting of the kernel."""
+        """Set a kernel parameter."""
         _run(*self.within, "sysctl", "-qw", setting)
 
     def name_hosts(self, lines: str) -> None:
-        """Give this host an /etc/hosts of its own, which `ip netns exec` puts in place."""
+        """Write this host's /etc/hosts, which `ip netns exec` bind-mounts."""
         self._files.mkdir(parents=True, exist_ok=True)
         (self._files / "hosts").write_text(lines)
 
@@ -127,12 +127,12 @@ class Host:
         shutil.rmtree(self._files, ignore_errors=True)
 
     def add_address(self, interface: str, address: str) -> None:
-        """Give an interface an address such as 10.0.0.1/24. An IPv6 address can be used at once."""
+        """Add an address such as 10.0.0.1/24, skipping duplicate address detection for IPv6."""
         self.ip(f"addr add {address} dev {interface}" + (" nodad" if ":" in address else ""))
 
 
 class Lab:
-    """Makes hosts and processes, and ends them all."""
+    """Creates hosts and processes, and cleans them up on exit."""
 
     _numbers = count(1)
 
@@ -152,28 +152,28 @@ class Lab:
             host.remove()
 
     def host(self) -> Host:
-        """One more host."""
+        """Create an unconnected host."""
         host = Host(f"gg{os.getpid()}-{next(self._numbers)}")
         self._hosts.append(host)
         return host
 
     def hosts(self, number: int, *networks: str) -> list[Host]:
-        """Hosts on one switch. Host 1 has the address `networks[0].format(1)`, and so on."""
+        """Create hosts on one switch. Host n, counting from 1, gets `network.format(n)` in each network."""
         switch = self.switch()
         hosts = [self.host() for _ in range(number)]
-        for place, host in enumerate(hosts, 1):
-            self.plug(switch, host, "eth0", *(network.format(place) for network in networks))
+        for index, host in enumerate(hosts, 1):
+            self.plug(switch, host, "eth0", *(network.format(index) for network in networks))
         return hosts
 
     def switch(self) -> Host:
-        """A switch to plug hosts into."""
+        """Create a switch."""
         switch = self.host()
         switch.ip("link add br0 type bridge")
         switch.ip("link set br0 up")
         return switch
 
     def plug(self, switch: Host, host: Host, interface: str, *addresses: str) -> None:
-        """Plug an interface of a host into a switch."""
+        """Connect a host to a switch through a new interface."""
         port = f"port{next(self._numbers)}"
         host.ip(f"link add {interface} type veth peer name {port} netns {switch.name}")
         switch.ip(f"link set {port} master br0 up")
@@ -182,7 +182,7 @@ class Lab:
             host.add_address(interface, address)
 
     def cable(self, one: Host, interface: str, other: Host, other_interface: str, mtu: int = 1500) -> None:
-        """Lay a cable between two hosts."""
+        """Connect two hosts directly with a veth pair."""
         one.ip(f"link add {interface} type veth peer name {other_interface} netns {other.name}")
         one.ip(f"link set {interface} mtu {mtu} up")
         other.ip(f"link set {other_interface} mtu {mtu} up")
@@ -195,7 +195,7 @@ class Lab:
 
 
 def members(process: Process, group: str) -> set[str]:
-    """The members of a group, as one process has reported them."""
+    """Return a group's members according to one process's events."""
     seen: set[str] = set()
     for line in list(process.lines):
         if line["event"] == "Started":

@@ -1,8 +1,8 @@
-"""One coordinator in a process of its own, for tests: `python -m tests.support.node_process SETTINGS`.
+"""Runs a coordinator as a test subprocess: `python -m tests.support.node_process SETTINGS`.
 
-SETTINGS is a JSON object: the arguments of `open_coordinator`, with `config` as the fields that differ from
-`Config.local()`. Commands come in on standard input, one a line; one JSON object a line goes out: `ready`
-with the address, every event by the name of its class, and each command when it is done, or its error.
+SETTINGS is a JSON object of `open_coordinator` arguments, in which `config` overrides fields of
+`Config.local()`. Standard input takes one command per line. Standard output has one JSON object per line:
+`ready` with the address, each event with its class name, and each command's result or error.
 """
 
 from __future__ import annotations
@@ -19,12 +19,12 @@ import trio
 from gossipgroups import Config, Coordinator, EventStream, GossipError, open_coordinator
 
 
-def tell(**fields: object) -> None:
+def emit(**fields: object) -> None:
     print(json.dumps(fields, default=lambda value: value.hex()), flush=True)
 
 
 async def block(coordinator: Coordinator, seconds: str) -> None:
-    time.sleep(float(seconds))  # what an application should not do, and does
+    time.sleep(float(seconds))  # deliberately blocks the event loop
 
 
 COMMANDS: dict[str, Callable[..., Awaitable[object]]] = {
@@ -35,27 +35,27 @@ COMMANDS: dict[str, Callable[..., Awaitable[object]]] = {
 }
 
 
-async def show(events: EventStream) -> None:
+async def emit_events(events: EventStream) -> None:
     async for event in events:
-        tell(event=type(event).__name__, **asdict(event))
+        emit(event=type(event).__name__, **asdict(event))
 
 
-async def obey(coordinator: Coordinator) -> None:
+async def run_commands(coordinator: Coordinator) -> None:
     async for line in trio.wrap_file(sys.stdin):
         name, *arguments = line.split()
         try:
-            tell(done=line.strip(), result=await COMMANDS[name](coordinator, *arguments))
+            emit(done=line.strip(), result=await COMMANDS[name](coordinator, *arguments))
         except GossipError as error:
-            tell(done=line.strip(), error=type(error).__name__)
+            emit(done=line.strip(), error=type(error).__name__)
 
 
 async def main(settings: dict[str, Any]) -> None:
     settings["config"] = Config.local().but(**settings.get("config", {}))
     async with open_coordinator(**settings) as coordinator, coordinator.events() as events:
-        tell(ready=str(coordinator.node.address))
+        emit(ready=str(coordinator.node.address))
         async with trio.open_nursery() as nursery:
-            nursery.start_soon(show, events)
-            await obey(coordinator)
+            nursery.start_soon(emit_events, events)
+            await run_commands(coordinator)
             nursery.cancel_scope.cancel()
 
 

@@ -1,23 +1,22 @@
-"""Coordinators of any release, each in a process of its own: `python -P tests/support/release_process.py`.
+"""Fork server for coordinators of any release: `python -P tests/support/release_process.py`.
 
-PYTHONPATH says where `gossipgroups` is. Released code runs this program too: it may use only what
-`gossipgroups` exports in every release that takes part.
+PYTHONPATH selects the release, so this program may use only names that every tested release exports.
 
-Standard input is a Unix socket. With each byte comes a file descriptor, also of a socket. The program forks
-a process that has this as its standard input, output and error, and answers with the process id. So each
-release is imported once, and not by each process, which would take most of the time.
+Standard input is a Unix socket on which each byte carries a socket descriptor. The server forks a child with
+that socket as its standard streams and replies with the child's pid. Each release is thus imported only once,
+which saves most of the run time.
 
-The first line on the standard input of a process is a JSON object: the arguments of `open_coordinator`, with
-`config` as the fields that differ from `Config.local()`. Each later line is a command, as a JSON list of its
-name and its arguments. When standard input ends, the coordinator leaves.
+A child's first input line is a JSON object of `open_coordinator` arguments, in which `config` overrides
+fields of `Config.local()`. Each later line is a command: a JSON list of its name and arguments. The
+coordinator leaves at end of input.
 
-Each line on standard output is a JSON object:
+A child prints one JSON object per line:
 
-- `ready`: the coordinator runs, at this address;
-- `callback`: one for a group that it watches;
+- `ready`: the coordinator is running at this address;
+- `callback`: a join or leave in a watched group;
 - `event`: any other event;
-- `refused`: how many datagrams were refused, by reason, each time that there is a new reason;
-- `result` or `error`: of a command;
+- `refused`: rejected datagram counts by reason, whenever a new reason appears;
+- `result` or `error`: the outcome of a command;
 - `stopped`: the coordinator has left.
 
 Other lines are the log.
@@ -61,7 +60,7 @@ def write_callback(event: Event) -> None:
 
 
 async def write_events(events: EventStream) -> None:
-    """Write what no callback is for."""
+    """Write the events that the callbacks do not cover."""
     async for event in events:
         if not isinstance(event, MemberJoinedGroup | MemberLeftGroup):
             write(event=type(event).__name__, **asdict(event))
@@ -83,24 +82,24 @@ async def watch(coordinator: Coordinator, group: str) -> None:
 
 
 def get_groups(coordinator: Coordinator) -> dict[str, dict[str, Any]]:
-    """The groups, each with its members and their capabilities."""
+    """Return each group's members and their capabilities."""
     return {group: coordinator.get_members_with_capabilities(group) for group in coordinator.get_groups()}
 
 
 def get_keys(coordinator: Coordinator) -> list[list[str]]:
-    """The ids of the keys that each live node holds, that of the one that it seals with first."""
+    """Return each live node's key ids, primary key first."""
     return [list(node.key_ids) for node in coordinator.nodes() if node.status is Status.ALIVE]
 
 
 GETTERS: dict[str, Callable[[Coordinator], object]] = {"groups": get_groups, "keys": get_keys}
 
 
-async def wait(coordinator: Coordinator, what: str, expected: object, seconds: float) -> object:
-    """Wait until a getter returns what is expected, or the time is over. Returns what it returned last."""
+async def wait(coordinator: Coordinator, getter: str, expected: object, seconds: float) -> object:
+    """Poll a getter until it returns `expected` or the timeout expires, and return its last value."""
     with trio.move_on_after(seconds):
-        while GETTERS[what](coordinator) != expected:
+        while GETTERS[getter](coordinator) != expected:
             await trio.sleep(0.01)
-    return GETTERS[what](coordinator)
+    return GETTERS[getter](coordinator)
 
 
 COMMANDS: dict[str, Callable[..., Awaitable[object]]] = {
@@ -114,7 +113,7 @@ COMMANDS: dict[str, Callable[..., Awaitable[object]]] = {
 }
 
 
-async def carry_out_commands(coordinator: Coordinator) -> None:
+async def run_commands(coordinator: Coordinator) -> None:
     async for line in trio.wrap_file(sys.stdin):
         name, *arguments = json.loads(line)
         try:
@@ -131,14 +130,14 @@ async def main(config: dict[str, Any], **settings: Any) -> None:
         async with trio.open_nursery() as nursery:
             nursery.start_soon(write_events, events)
             nursery.start_soon(write_refused, coordinator)
-            await carry_out_commands(coordinator)
+            await run_commands(coordinator)
             nursery.cancel_scope.cancel()
     write(stopped=True)
 
 
 def fork_processes() -> bool:
-    """Fork a process for each request. Returns true in such a process, and false when requests end."""
-    signal.signal(signal.SIGCHLD, signal.SIG_IGN)  # nobody waits for them
+    """Fork a child for each request. Return True in the child, and False in the parent at end of input."""
+    signal.signal(signal.SIGCHLD, signal.SIG_IGN)  # reap children automatically
     requests = socket.socket(fileno=sys.stdin.fileno())
     while descriptors := socket.recv_fds(requests, 1, 1)[1]:
         pid = os.fork()

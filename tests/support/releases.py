@@ -1,6 +1,6 @@
-"""Clusters whose processes run the code of different releases.
+"""Mixed-version clusters of real processes.
 
-A test that fails shows the log of its cluster: what each process was told to do, what it printed, and when.
+A failing test shows a timestamped log of every process's commands and output.
 """
 
 from __future__ import annotations
@@ -40,8 +40,9 @@ CONFIG = {
     "suspicion_multiplier": 10_000.0,
     "leave_timeout": LIMIT,
 }
-"""Nobody is suspected for being slow, as processes of a busy machine are. Nobody fails for being silent: a
-killed process is found by its closed port, within about a `probe_period`, or too late for the test."""
+"""Long timeouts, so that a busy machine causes no suspicions. Silence never fails a node, so a killed process
+must be detected by its closed port, which takes about one `probe_period`.
+"""
 
 
 @dataclass(frozen=True)
@@ -50,7 +51,7 @@ class Release:
 
     name: str
     folder: Path
-    """Where its packages `gossipgroups` and `sims` are."""
+    """The directory that contains `gossipgroups` and `sims`."""
 
     @classmethod
     def from_git(cls, commit: str, folder: Path) -> Release:
@@ -61,7 +62,7 @@ class Release:
         unavailable = pytest.fail if os.environ.get("GOSSIPGROUPS_RELEASED") == "required" else pytest.skip
         git = shutil.which("git")
         if git is None:
-            unavailable("needs git, and a checkout")
+            unavailable("needs git and a checkout")
         command = [git, "archive", "--format=zip", commit, "gossipgroups", "sims"]
         archive = subprocess.run(command, cwd=PROGRAM.parents[2], capture_output=True, check=False)
         if archive.returncode != 0:
@@ -75,13 +76,13 @@ class Release:
 
     @property
     def environment(self) -> dict[str, str]:
-        """For processes that run this code, whatever else is installed."""
-        # Coverage would import and measure the package of the tree.
+        """Environment variables that select this release over any installed version."""
+        # Coverage would import and measure the working tree's package.
         kept = {name: value for name, value in os.environ.items() if not name.startswith("COV")}
         return kept | {"PYTHONPATH": str(self.folder)}
 
     def run(self, *arguments: str | Path) -> str:
-        """Run Python with this code. Returns the output."""
+        """Run Python with this release and return its output."""
         command = [sys.executable, "-P", *map(str, arguments)]
         done = subprocess.run(
             command, env=self.environment, capture_output=True, text=True, timeout=LIMIT, check=False
@@ -90,7 +91,7 @@ class Release:
         return done.stdout
 
     def run_cli(self, *arguments: str | Path) -> str:
-        """Run the command line `gossipgroups` of this release. Returns its output."""
+        """Run this release's CLI and return its output."""
         return self.run("-m", "gossipgroups.cli", *arguments)
 
 
@@ -98,7 +99,7 @@ PRESENT = Release("present", Path(gossipgroups.__file__).parents[1])
 
 
 class Launcher:
-    """Starts processes of one release. Only the first has to import its code, which takes longest."""
+    """Starts processes of one release through a fork server, to avoid repeating the slow import."""
 
     def __init__(self, release: Release) -> None:
         self._release = release
@@ -110,7 +111,7 @@ class Launcher:
             )
 
     def start(self) -> tuple[int, socket.socket]:
-        """Start a process. Returns its id, and the socket that it reads and writes."""
+        """Start a process, and return its pid and a socket connected to its standard streams."""
         ours, theirs = socket.socketpair()
         try:
             with theirs:
@@ -119,17 +120,17 @@ class Launcher:
         except (OSError, ValueError):
             ours.close()
             raise AssertionError(
-                f"the {self._release.name} code does not start: standard error may say why"
+                f"release {self._release.name} failed to start; see standard error"
             ) from None
 
     def stop(self) -> None:
-        """Start no more processes. Those that run go on."""
+        """Stop the fork server, leaving its children running."""
         self._socket.close()
         self._process.wait(LIMIT)
 
 
 class Process:
-    """One coordinator in a process of its own, which runs the code of a release."""
+    """A coordinator subprocess that runs a given release."""
 
     def __init__(
         self, member_id: str, release: Release, launcher: Launcher, log: Callable[[str], None]
@@ -138,9 +139,9 @@ class Process:
         self.release = release
         self.printed: list[dict[str, Any]] = []
         self.expected: list[tuple[str, str]] = []
-        """What callbacks must have reported: members, each with "joined" or the reason why it left."""
+        """Expected callbacks, as pairs of a member id and either "joined" or the leave reason."""
         self._log = log
-        self._answered = 0
+        self._command_count = 0
         self._pid, self._socket = launcher.start()
         self._lines = self._socket.makefile(encoding="utf-8", errors="replace")
         self._reader = threading.Thread(target=self._read, daemon=True)
@@ -157,61 +158,59 @@ class Process:
 
     def _write(self, line: object) -> None:
         text = json.dumps(line)
-        self._log(f"{self} is told: {text}")
+        self._log(f"{self} input: {text}")
         self._socket.sendall(text.encode() + b"\n")
 
     def select(self, *keys: str) -> list[dict[str, Any]]:
-        """What it has printed that has one of these keys."""
-        return [each for each in list(self.printed) if any(key in each for key in keys)]
+        """Return the output records that contain any of `keys`."""
+        return [record for record in list(self.printed) if any(key in record for key in keys)]
 
     def _wait_for_line(self, count: int, *keys: str) -> dict[str, Any]:
-        """Wait until it has printed so many objects with one of these keys. Returns the last of them."""
+        """Wait for the `count`-th record that contains any of `keys`, and return it."""
         wait_until(
             lambda: len(self.select(*keys)) >= count or not self._reader.is_alive(),
             f"{self} prints {' or '.join(keys)}",
         )
         found = self.select(*keys)
-        assert len(found) >= count, f"{self} has ended, and has not printed {' or '.join(keys)}"
+        assert len(found) >= count, f"{self} exited without printing {' or '.join(keys)}"
         return found[count - 1]
 
     def open(self, settings: dict[str, Any]) -> None:
-        """Open its coordinator, and see that it runs the code that it should."""
+        """Open the coordinator and verify that it runs the intended release."""
         self._write({"member_id": self.member_id, "config": CONFIG, "join_timeout": LIMIT} | settings)
         code = self._wait_for_line(1, "ready")["code"]
         assert code == str(self.release.folder), f"{self} runs the code in {code}"
 
     @property
     def address(self) -> str:
-        """Where its coordinator is."""
         address: str = self._wait_for_line(1, "ready")["ready"]
         return address
 
     @property
     def node_id(self) -> str:
-        """The id of its node."""
         node_id: str = self._wait_for_line(1, "ready")["node_id"]
         return node_id
 
     def do(self, *command: object) -> Any:
-        """Have a command carried out. Returns its result."""
+        """Run a command and return its result."""
         self._write(command)
-        self._answered += 1
-        answer = self._wait_for_line(self._answered, "result", "error")
-        assert "error" not in answer, f"{self}, {command}: {answer['error']}"
-        return answer["result"]
+        self._command_count += 1
+        reply = self._wait_for_line(self._command_count, "result", "error")
+        assert "error" not in reply, f"{self}, {command}: {reply['error']}"
+        return reply["result"]
 
-    def wait_for(self, what: str, expected: object) -> Any:
-        """Wait until its coordinator holds what is expected, or for long enough. Returns what it holds."""
-        return self.do("wait", what, expected, LIMIT / 2)
+    def wait_for(self, getter: str, expected: object) -> Any:
+        """Wait until a getter returns `expected` or the timeout expires, and return its last value."""
+        return self.do("wait", getter, expected, LIMIT / 2)
 
     def stop(self) -> None:
-        """Let its coordinator leave."""
+        """Stop the coordinator gracefully."""
         self._socket.shutdown(socket.SHUT_WR)
         self._wait_for_line(1, "stopped")
         self.kill()
 
     def kill(self) -> None:
-        """End it with SIGKILL if it still runs, and read what it has printed."""
+        """Send SIGKILL if the process is still running, and drain its output."""
         if self._reader.is_alive():
             with suppress(ProcessLookupError):
                 os.kill(self._pid, signal.SIGKILL)
@@ -221,27 +220,28 @@ class Process:
 
 
 class Cluster:
-    """Processes that are members of one group, and what they must report and hold after each change."""
+    """Processes in one group, with a model of their expected state and callbacks."""
 
     def __init__(self, name: str, settings: dict[str, Any]) -> None:
         self.running: dict[str, Process] = {}
         self._processes: list[Process] = []
-        """All, also those that have ended."""
+        """All processes, including those that have exited."""
         self.groups: dict[str, dict[str, Any]] = {}
-        """All groups, each with its members and their capabilities."""
+        """The expected members and capabilities of each group."""
         self.log: list[str] = []
         self._settings = {"cluster": name} | settings
         self._launchers: dict[str, Launcher] = {}
         self._killed: set[str] = set()
-        """The ids of killed nodes, which alone may be suspected and fail."""
+        """Ids of killed nodes. No other node may be suspected or declared dead."""
         self._replaced: set[str] = set()
-        """Members that were killed and back at once. Others report the leave as converged or not, and the new
-        process may report that the old one joined and failed: it depends on who had noticed the kill."""
-        self._began = time.monotonic()
+        """Members that were killed and restarted immediately. Depending on which nodes noticed the kill, the
+        leave may be unconverged, and the new process may report that its predecessor joined and failed.
+        """
+        self._started_at = time.monotonic()
 
     def write_log(self, line: str) -> None:
-        """Add a line, with its time."""
-        self.log.append(f"{time.monotonic() - self._began:7.3f}  {line}")
+        """Append a timestamped line to the log."""
+        self.log.append(f"{time.monotonic() - self._started_at:7.3f}  {line}")
 
     def start(self, member_id: str, release: Release, **settings: Any) -> None:
         """Start a process that watches the group and joins it. The first one creates it."""
@@ -252,14 +252,14 @@ class Cluster:
         self.running[member_id] = process
         process.open(self._settings | settings)
         if self.groups:
-            self._check_groups(process)  # callbacks report what comes after this
+            self._check_groups(process)  # so that callbacks report only later changes
         else:
             self.create(member_id, GROUP)
         process.do("watch", GROUP)
         self.join(member_id)
 
     def stop(self, member_id: str) -> str:
-        """Let a process leave. Returns its address, which is free then."""
+        """Stop a process gracefully and return the address that it released."""
         process = self.running.pop(member_id)
         address = process.address
         process.stop()
@@ -268,20 +268,20 @@ class Cluster:
         return address
 
     def restart(self, member_id: str, release: Release) -> None:
-        """Let a process leave, and start one of another release at its address."""
-        self.write_log(f"--- {member_id} changes over to the {release.name} code")
+        """Stop a process gracefully and restart it at the same address with another release."""
+        self.write_log(f"--- {member_id} switches to release {release.name}")
         address = self.stop(member_id)
         self.check()
         self.start(member_id, release, bind=address)
         self.check()
 
     def kill(self, member_id: str) -> None:
-        """End a process with SIGKILL."""
+        """Kill a process with SIGKILL."""
         self._kill(member_id)
         self._expect(member_id, "failed")
 
     def kill_and_start(self, member_id: str, release: Release) -> None:
-        """End a process with SIGKILL, and start the next before the others have noticed."""
+        """Kill a process and start its replacement before the other nodes notice."""
         self._kill(member_id)
         self._replaced.add(member_id)
         self.start(member_id, release)
@@ -295,28 +295,28 @@ class Cluster:
         del self.groups[GROUP][member_id]
 
     def create(self, by: str, group: str) -> None:
-        """Let a member create a group."""
+        """Create a group from member `by`."""
         self.groups[group] = {}
         self._change(by, "create", group)
 
     def delete(self, by: str, group: str) -> None:
-        """Let a member delete a group."""
+        """Delete a group from member `by`."""
         del self.groups[group]
         self._change(by, "delete", group)
 
     def join(self, member_id: str) -> None:
-        """Let a member join the group."""
+        """Add a member to the group."""
         self.groups[GROUP][member_id] = capabilities = {"release": self.running[member_id].release.name}
         self._expect(member_id, "joined")
         self._change(member_id, "join", GROUP, capabilities)
 
     def update(self, member_id: str, capabilities: object) -> None:
-        """Let a member change its capabilities."""
+        """Update a member's capabilities."""
         self.groups[GROUP][member_id] = capabilities
         self._change(member_id, "update", GROUP, capabilities)
 
     def remove(self, by: str, member_id: str) -> None:
-        """Let a member take another one out of the group."""
+        """Make member `by` remove another member from the group."""
         del self.groups[GROUP][member_id]
         self._expect(member_id, "left")
         self._change(by, "leave", GROUP, member_id)
@@ -326,51 +326,51 @@ class Cluster:
             process.expected.append((member_id, change))
 
     def _change(self, by: str, *command: object) -> None:
-        """Carry out a command, and see that it converges."""
+        """Run a command and assert that it converges."""
         process = self.running[by]
         assert process.do(*command) is True, f"{process}, {command}: did not converge"
-        for each in self.running.values():
-            self._check_groups(each)
+        for peer in self.running.values():
+            self._check_groups(peer)
 
     def _check_groups(self, process: Process) -> None:
-        # A node tells others that it holds a view just before its getters show it.
-        held = process.wait_for("groups", self.groups)
-        assert held == self.groups, f"{process} holds the groups {held}, not {self.groups}"
+        # A node acknowledges a view just before its getters expose it, so poll.
+        actual = process.wait_for("groups", self.groups)
+        assert actual == self.groups, f"{process} has groups {actual}, expected {self.groups}"
 
     def check_keys(self, key_ids: list[str]) -> None:
-        """Wait until each node knows that each holds these keys, and seals with the first."""
+        """Wait until every node sees these keys on all nodes, with the first as the primary key."""
         expected = [key_ids] * len(self.running)
         for process in self.running.values():
-            held = process.wait_for("keys", expected)
-            assert held == expected, f"{process} knows that nodes hold the keys {held}, not {expected}"
+            actual = process.wait_for("keys", expected)
+            assert actual == expected, f"{process} sees keys {actual}, expected {expected}"
 
     def check(self) -> None:
-        """Wait until all changes are reported. Nothing else may be, and nobody may fail but the killed."""
+        """Wait for exactly the expected callbacks, and assert that only killed nodes were suspected."""
         for process in self.running.values():
             wait_until(
                 lambda: len(self._reported(process)) >= len(process.expected),  # noqa: B023
-                lambda: f"{process} reports {process.expected}, but only {self._reported(process)}",  # noqa: B023
+                lambda: f"{process}: expected {process.expected}, got {self._reported(process)}",  # noqa: B023
             )
             reported = self._reported(process)
             assert reported == process.expected, f"{process} reports {reported}, not {process.expected}"
-            for each in process.select("event"):
-                assert each.get("converged", True), f"{process} reports without convergence: {each}"
-                if each["event"] in ("NodeSuspected", "NodeFailed"):
-                    assert each["node_id"] in self._killed, f"{process} reports of a running node: {each}"
+            for event in process.select("event"):
+                assert event.get("converged", True), f"{process} emitted an unconverged event: {event}"
+                if event["event"] in ("NodeSuspected", "NodeFailed"):
+                    assert event["node_id"] in self._killed, f"{process} suspected a running node: {event}"
 
     def _reported(self, process: Process) -> list[tuple[str, str]]:
-        """What the callbacks of a process have reported, in the form of `expected`."""
+        """Return a process's callbacks in the format of `Process.expected`."""
         changes = []
-        for each in process.select("callback"):
-            change = each.get("reason", "joined")
-            if each["member_id"] in self._replaced and (change == "failed" or not each["converged"]):
+        for event in process.select("callback"):
+            change = event.get("reason", "joined")
+            if event["member_id"] in self._replaced and (change == "failed" or not event["converged"]):
                 continue
-            assert each["converged"], f"{process} reports without convergence: {each}"
-            changes.append((each["member_id"], change))
+            assert event["converged"], f"{process} emitted an unconverged event: {event}"
+            changes.append((event["member_id"], change))
         return changes
 
     def end(self) -> None:
-        """End all processes, and print the log."""
+        """Kill all processes and print the log."""
         for process in self._processes:
             process.kill()
         for launcher in self._launchers.values():
@@ -380,7 +380,7 @@ class Cluster:
 
 @contextmanager
 def cluster(name: str, **settings: Any) -> Iterator[Cluster]:
-    """A cluster, still without processes."""
+    """Yield an empty cluster, and kill its processes on exit."""
     cluster = Cluster(name, settings)
     try:
         yield cluster

@@ -1,6 +1,7 @@
-"""A small experiment for the tests of sweeps, experiments and the report, and cases that end badly.
+"""A small experiment and some failing cases, for testing sweeps, experiments and reports.
 
-How long does a cluster take until all see all? Other processes import this module to run its cases.
+The experiment measures a new cluster's convergence time. Worker processes import this module to run its
+cases.
 """
 
 from __future__ import annotations
@@ -31,21 +32,21 @@ class Case:
 
 
 def run(case: Case) -> list[Row]:
-    """Start the nodes at once; the row holds a hash of all that they sent."""
+    """Start all nodes concurrently, and return the convergence time and trace hash."""
     simulation = Simulation(case.seed, Config.local())
     processes = [
-        simulation.start(address_of(place), seeds=[address_of(0)][:place]) for place in range(case.nodes)
+        simulation.start(address_of(index), seeds=[address_of(0)][:index]) for index in range(case.nodes)
     ]
     simulation.advance_until(
-        lambda: all(len(each.node.state.live) == case.nodes for each in processes), 10, every=0.001
+        lambda: all(len(process.node.state.live) == case.nodes for process in processes), 10, every=0.001
     )
-    whole = simulation.now
+    converged_at = simulation.now
     simulation.advance(0.5)
     return [
         {
             "nodes": case.nodes,
             "seed": case.seed,
-            "seconds": whole,
+            "seconds": converged_at,
             "trace": f"x{simulation.trace_hash}",
             "remark": None,
         }
@@ -89,7 +90,7 @@ EXPERIMENT = Experiment(
 
 @dataclass(frozen=True)
 class Fate:
-    """A case that ends in one of several ways."""
+    """A sweep case that returns, raises, exits or hangs on request."""
 
     what: str
     seed: int
@@ -112,6 +113,6 @@ def meet(fate: Fate) -> int:
 
 
 if __name__ == "__main__":
-    # To be interrupted: of three processes two hang, and one has nothing to do.
+    # For interrupt tests: two workers hang and the third is idle.
     fates = [Fate(what, seed, sys.argv[1]) for seed, what in enumerate(("hang", "hang", "note"))]
     list(sweep(meet, fates, Where(jobs=3), label="hang"))

@@ -1,7 +1,6 @@
-"""Waiting for a condition, with a deadline, and where coordinators are. Shared by tests.
+"""Polling and address helpers shared by the tests.
 
-Law: nothing here sleeps and hopes. A condition that does not come true in time fails the test, which says
-what was waited for: a text, or a function that gives one at that time.
+A wait that times out fails the test with `what`: a description, or a function that returns one.
 """
 
 from __future__ import annotations
@@ -17,32 +16,33 @@ import trio
 from gossipgroups import Address, BlockingCoordinator, Coordinator
 
 LIMIT = 60.0
-"""Seconds that any wait may take: a busy machine is slow, but not that slow."""
+"""Default timeout in seconds, generous enough for a busy machine."""
 PAUSE = 0.005
-"""Seconds between two looks at a condition."""
+"""Polling interval in seconds."""
 
 
 async def eventually(
     condition: Callable[[], object], what: object = "", limit: float = LIMIT, pause: float = PAUSE
 ) -> None:
-    """Return once the condition holds; fail when it does not within the limit (seconds on trio's clock)."""
+    """Wait until `condition` is true, failing after `limit` seconds on trio's clock."""
     with trio.move_on_after(limit):
         while not condition():
             await trio.sleep(pause)
         return
-    raise AssertionError(f"not within {limit:g} s: {what() if callable(what) else what}")
+    raise AssertionError(f"timed out after {limit:g} s: {what() if callable(what) else what}")
 
 
 def wait_until(condition: Callable[[], object], what: object = "", limit: float = LIMIT) -> None:
-    """The same for a thread without trio."""
-    until = time.monotonic() + limit
+    """Block until `condition` is true, failing after `limit` seconds."""
+    deadline = time.monotonic() + limit
     while not condition():
-        assert time.monotonic() < until, f"not within {limit:g} s: {what() if callable(what) else what}"
+        assert time.monotonic() < deadline, (
+            f"timed out after {limit:g} s: {what() if callable(what) else what}"
+        )
         time.sleep(PAUSE)
 
 
 def address_of(coordinator: Coordinator | BlockingCoordinator) -> Address:
-    """Where a coordinator is."""
     return coordinator.node.address
 
 

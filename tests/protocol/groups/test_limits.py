@@ -1,6 +1,6 @@
-"""Limits on what is held: which registers are kept, that all replicas keep the same, and what it costs.
+"""State size limits: which registers are kept, whether replicas agree, and the cost of eviction.
 
-Law: what is kept is what the rule of the document keeps, computed here in the plainest way, from the set.
+Replicas are compared with a naive model of the documented eviction rule.
 """
 
 from __future__ import annotations
@@ -19,8 +19,8 @@ from gossipgroups.config import Config
 from gossipgroups.errors import LimitExceeded
 from gossipgroups.events import Event, GroupCreated, GroupDeleted, NodeFailed, NodeJoined, NodeLeft
 from gossipgroups.protocol.convergence.operations import Applied, Done, Refused
-from gossipgroups.protocol.groups import limits as rule
-from gossipgroups.protocol.groups import replica as replicas
+from gossipgroups.protocol.groups import limits as limits_module
+from gossipgroups.protocol.groups import replica as replica_module
 from gossipgroups.protocol.groups.limits import _STALE, Limits, place
 from gossipgroups.protocol.groups.memberships import Memberships
 from gossipgroups.protocol.groups.replica import Crowded, Replica
@@ -49,7 +49,7 @@ from tests.support.nodes import (
     sealed_as,
 )
 
-GROUPS = [f"g{each}" for each in range(5)]
+GROUPS = [f"g{index}" for index in range(5)]
 counts = st.integers(0, 2)
 tiny = st.builds(Limits, *[st.integers(1, 4)] * 3, st.integers(1, 7))
 registers: st.SearchStrategy[Register] = st.one_of(
@@ -68,39 +68,39 @@ registers: st.SearchStrategy[Register] = st.one_of(
 many = st.lists(registers, max_size=60)
 
 
-def kept(learnt: Iterable[Register], limits: Limits) -> set[Register]:
-    """The rule, as the document has it."""
+def kept(incoming: Iterable[Register], limits: Limits) -> set[Register]:
+    """Return the registers that the documented eviction rule keeps."""
     best: dict[object, Register] = {}
-    for register in learnt:
-        held = best.get(register.key)
-        if held is None or register.rank > held.rank:
+    for register in incoming:
+        current = best.get(register.key)
+        if current is None or register.rank > current.rank:
             best[register.key] = register
     chosen: list[Register] = []
     for register in sorted(best.values(), key=place):
-        alike = [each for each in chosen if each.KIND == register.KIND]
+        same_kind = [other for other in chosen if other.KIND == register.KIND]
         if isinstance(register, PresenceRegister):
-            mates = [each for each in alike if each.key[1] == register.group]
-            room = len(mates) < limits.members and len(alike) < limits.presences
+            same_group = [other for other in same_kind if other.key[1] == register.group]
+            fits = len(same_group) < limits.members and len(same_kind) < limits.presences
         else:
-            room = len(alike) < (limits.nodes if isinstance(register, NodeRegister) else limits.groups)
-        if room:
+            fits = len(same_kind) < (limits.nodes if isinstance(register, NodeRegister) else limits.groups)
+        if fits:
             chosen.append(register)
     return set(chosen)
 
 
-def held(replica: Replica) -> set[Register]:
+def stored(replica: Replica) -> set[Register]:
     return set(replica.by_hash.values())
 
 
-def a_replica(limits: Limits, learnt: Iterable[Register]) -> Replica:
+def a_replica(limits: Limits, incoming: Iterable[Register]) -> Replica:
     replica = Replica(limits)
-    for register in learnt:
+    for register in incoming:
         replica.merge(register)
     return replica
 
 
 def exchange(one: Replica, other: Replica) -> None:
-    """What a repair does."""
+    """Merge two replicas into each other, as anti-entropy repair does."""
     theirs = list(other.by_hash.values())
     for register in list(one.by_hash.values()):
         other.merge(register)
@@ -109,32 +109,32 @@ def exchange(one: Replica, other: Replica) -> None:
 
 
 def check_maps(replica: Replica) -> None:
-    """The maps, the index by hash, the digest and the index by node are of the same registers."""
+    """Assert that the maps, the digest and both indexes describe the same registers."""
     maps: list[Register] = [*replica.nodes.values(), *replica.groups.values()]
-    presences = [each for members in replica.presences.values() for each in members.values()]
+    presences = [register for members in replica.presences.values() for register in members.values()]
     assert len(maps + presences) == len(replica.by_hash) + replica.aside
-    assert held(replica) <= {*maps, *presences}
+    assert stored(replica) <= {*maps, *presences}
     assert set(replica._group_crowds) <= set(replica.presences)
     digest = 0
-    for each in replica.by_hash.values():
-        digest ^= each.hash
+    for register in replica.by_hash.values():
+        digest ^= register.hash
     assert replica.digest == digest
     assert {key for keys in replica.held_by.values() for key in keys} == {
-        (each.group, each.member) for each in presences
+        (register.group, register.member) for register in presences
     }
 
 
-# The rule.
+# The eviction rule.
 
 
 @given(many, tiny, st.randoms(use_true_random=False))
-def test_what_is_kept_is_a_function_of_the_set(
-    learnt: list[Register], limits: Limits, chance: random.Random
+def test_retained_registers_are_independent_of_merge_order(
+    incoming: list[Register], limits: Limits, rng: random.Random
 ) -> None:
-    again = learnt + chance.choices(learnt, k=9) if learnt else []
-    chance.shuffle(again)
-    one, other = a_replica(limits, learnt), a_replica(limits, again)
-    assert held(one) == held(other) == kept(learnt, limits)
+    again = incoming + rng.choices(incoming, k=9) if incoming else []
+    rng.shuffle(again)
+    one, other = a_replica(limits, incoming), a_replica(limits, again)
+    assert stored(one) == stored(other) == kept(incoming, limits)
     assert one.digest == other.digest
     assert one.tree.buckets == other.tree.buckets
     check_maps(one)
@@ -147,10 +147,10 @@ def test_merging_within_limits_is_commutative_associative_and_idempotent(
     def union(one: Replica, other: Replica) -> Replica:
         return a_replica(limits, [*one.by_hash.values(), *other.by_hash.values()])
 
-    one, two, three = (a_replica(limits, each) for each in (a, b, c))
-    assert held(union(one, two)) == held(union(two, one)) == kept(a + b, limits)
-    assert held(union(union(one, two), three)) == held(union(one, union(two, three)))
-    assert held(union(one, one)) == held(one)
+    one, two, three = (a_replica(limits, batch) for batch in (a, b, c))
+    assert stored(union(one, two)) == stored(union(two, one)) == kept(a + b, limits)
+    assert stored(union(union(one, two), three)) == stored(union(one, union(two, three)))
+    assert stored(union(one, one)) == stored(one)
 
 
 @given(
@@ -164,39 +164,39 @@ def test_merging_within_limits_is_commutative_associative_and_idempotent(
     ),
     tiny,
 )
-def test_replicas_that_exchange_until_quiet_are_equal(
+def test_replicas_converge_after_repeated_exchanges(
     steps: list[tuple[str, int, object]], limits: Limits
 ) -> None:
     sides = [Replica(limits, an_id(number)) for number in range(3)]
     for number, side in enumerate(sides):
         side.merge(a_node(number))
-    for step, at, what in steps:
+    for step, at, operand in steps:
         side = sides[at]
-        if isinstance(what, int) and step == "exchange":
-            exchange(side, sides[what])
-        elif isinstance(what, int):
-            # Whatever is forgotten by one and not by another.
-            dropped = [each for each in held(side) if each.key[1] != an_id(at)]
+        if isinstance(operand, int) and step == "exchange":
+            exchange(side, sides[operand])
+        elif isinstance(operand, int):
+            # Expire an arbitrary register on one replica only.
+            dropped = [register for register in stored(side) if register.key[1] != an_id(at)]
             if dropped:
-                side.drop(sorted(dropped, key=place)[what % len(dropped)])
+                side.drop(sorted(dropped, key=place)[operand % len(dropped)])
         else:
-            assert isinstance(what, NodeRegister | GroupRegister | PresenceRegister)
-            side.merge(what)
+            assert isinstance(operand, NodeRegister | GroupRegister | PresenceRegister)
+            side.merge(operand)
         check_maps(side)
-    # What is held aside is told to nobody, but counts again where there is room.
-    union = [each for side in sides for each in side.by_hash.values()]
+    # An evicted local register is not gossiped, but is readmitted when capacity allows.
+    union = [register for side in sides for register in side.by_hash.values()]
     for _ in range(4):
         for one, other in ((0, 1), (1, 2), (2, 0)):
             exchange(sides[one], sides[other])
-    assert [held(side) for side in sides] == [kept(union, limits)] * 3
+    assert [stored(side) for side in sides] == [kept(union, limits)] * 3
     assert len({side.digest for side in sides}) == 1
     for number, side in enumerate(sides):
         own = side.nodes[an_id(number)]
-        assert side.aside == (own not in held(side))
+        assert side.aside == (own not in stored(side))
         check_maps(side)
 
 
-def test_the_places_of_keys_are_those_of_the_document() -> None:
+def test_eviction_priority_matches_specification() -> None:
     for register, key in (
         (a_node(1), b"\x92\x00\xc4\x08" + an_id(1)),
         (GroupRegister("g", 7), b"\x92\x01\xc4\x01g"),
@@ -205,29 +205,29 @@ def test_the_places_of_keys_are_those_of_the_document() -> None:
         assert place(register) == int.from_bytes(blake2b(key, digest_size=16).digest(), "big")
 
 
-def test_a_tombstone_is_not_put_out_while_an_older_state_stays() -> None:
+def test_eviction_never_replaces_tombstone_with_older_state() -> None:
     limits = Limits(groups=2)
-    names = sorted((f"g{each}" for each in range(9)), key=lambda name: place(GroupRegister(name, 1)))
-    replica = a_replica(limits, [GroupRegister(names[0], 2), *(GroupRegister(each, 1) for each in names)])
+    names = sorted((f"g{index}" for index in range(9)), key=lambda name: place(GroupRegister(name, 1)))
+    replica = a_replica(limits, [GroupRegister(names[0], 2), *(GroupRegister(name, 1) for name in names)])
     replica.merge(GroupRegister(names[0], 1))
-    assert {each.epoch for each in replica.groups.values() if each.group == names[0]} == {2}
+    assert {group.epoch for group in replica.groups.values() if group.group == names[0]} == {2}
     assert set(replica.groups) == set(names[:2])
 
 
-def test_keys_that_come_and_go_below_a_limit_that_was_reached_leave_nothing_behind() -> None:
+def test_key_churn_does_not_grow_eviction_heap() -> None:
     replica = Replica(Limits(groups=4))
     for number in range(5):
         replica.merge(GroupRegister(f"g{number}", 1))
     for register in list(replica.groups.values())[:2]:
         replica.drop(register)
     for number in range(100):
-        passing = GroupRegister(f"x{number}", 1)
-        replica.merge(passing)
-        replica.drop(passing)
+        transient = GroupRegister(f"x{number}", 1)
+        replica.merge(transient)
+        replica.drop(transient)
         assert len(replica._crowds[1]._heap or ()) <= _STALE * 4
 
 
-def test_a_register_at_the_limit_costs_no_scan(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_merge_at_limit_needs_no_full_scan(monkeypatch: pytest.MonkeyPatch) -> None:
     count = 0
 
     def counted(register: Register) -> int:
@@ -235,20 +235,22 @@ def test_a_register_at_the_limit_costs_no_scan(monkeypatch: pytest.MonkeyPatch) 
         count += 1
         return place(register)
 
-    monkeypatch.setattr(rule, "place", counted)
-    monkeypatch.setattr(replicas, "place", counted)
+    monkeypatch.setattr(limits_module, "place", counted)
+    monkeypatch.setattr(replica_module, "place", counted)
     limits = Limits(300, 300, 100, 300)
     replica = Replica(limits)
-    learnt: list[Register] = [a_presence(f"g{each % 4}", f"m{each}", 1) for each in range(299)]
-    learnt += [a_node(each) for each in range(300)] + [GroupRegister(f"g{each}", 1) for each in range(300)]
-    for register in learnt:
+    incoming: list[Register] = [a_presence(f"g{index % 4}", f"m{index}", 1) for index in range(299)]
+    incoming += [a_node(index) for index in range(300)] + [
+        GroupRegister(f"g{index}", 1) for index in range(300)
+    ]
+    for register in incoming:
         replica.merge(register)
-    assert count <= 4 * limits.members + 12  # four groups that are full were looked at once, nothing else
+    assert count <= 4 * limits.members + 12  # at most one scan of each of the four groups
     count = 0
-    flood: list[Register] = [a_presence(f"g{each % 9}", f"m{each}", 1) for each in range(1000, 3000)]
-    flood += [a_node(each) for each in range(1000, 3000)]
-    flood += [GroupRegister(f"g{each}", 1) for each in range(1000, 3000)]
-    # The worst case: each takes the room of another.
+    flood: list[Register] = [a_presence(f"g{index % 9}", f"m{index}", 1) for index in range(1000, 3000)]
+    flood += [a_node(index) for index in range(1000, 3000)]
+    flood += [GroupRegister(f"g{index}", 1) for index in range(1000, 3000)]
+    # Worst case: every register evicts another.
     flood.sort(key=place, reverse=True)
     for register in flood:
         replica.merge(register)
@@ -256,35 +258,35 @@ def test_a_register_at_the_limit_costs_no_scan(monkeypatch: pytest.MonkeyPatch) 
     assert replica.over_limit.total() > len(flood) / 2
 
 
-# What is computed from the replica.
+# Derived state.
 
 
 @given(st.lists(st.tuples(registers, st.integers(0, 3)), max_size=60), tiny)
-def test_what_is_derived_is_that_of_the_registers_held(
-    taken: list[tuple[Register, int]], limits: Limits
-) -> None:
+def test_derived_state_matches_stored_registers(steps: list[tuple[Register, int]], limits: Limits) -> None:
     state = State(an_id(0), 20.0, limits)
     state.merge(a_node(0), 0.0)
     joined: set[bytes] = set()
     now = 0.0
-    for register, wait in taken:
+    for register, wait in steps:
         now += wait
         state.merge(register, now)
         for expired in state.tombstones.expired(now):
             if expired.key != state.own.key:
                 state.forget(expired)
         replica = state.replica
-        everything = [*held(replica), *([state.own] if replica.aside else [])]
+        everything = [*stored(replica), *([state.own] if replica.aside else [])]
         nodes = replica.nodes.values()
-        assert state.live.ids == sorted(each.node_id for each in nodes if each.status.live)
-        assert state.live.suspects == {each.node_id for each in nodes if each.status is Status.SUSPECT}
+        assert state.live.ids == sorted(node.node_id for node in nodes if node.status.live)
+        assert state.live.suspects == {node.node_id for node in nodes if node.status is Status.SUSPECT}
         digest = 0
         for group in replica.groups.values():
             digest ^= group.hash if group.epoch % 2 else 0
         assert state.epochs_digest == digest
         assert all(state.views[group] == view_of(replica, group) for group in GROUPS)
-        spent = {each for each in everything if is_tombstone(replica, each) and each.key != state.own.key}
-        assert len(state.tombstones) - (state.own.hash in state.tombstones._since) == len(spent)
+        tombstones = {
+            entry for entry in everything if is_tombstone(replica, entry) and entry.key != state.own.key
+        }
+        assert len(state.tombstones) - (state.own.hash in state.tombstones._since) == len(tombstones)
         for event in state.events:
             match event:
                 case NodeJoined(node_id):
@@ -296,13 +298,13 @@ def test_what_is_derived_is_that_of_the_registers_held(
     assert joined - {an_id(0)} == set(state.live.ids) - {an_id(0)}
 
 
-# What an application may ask for.
+# Application commands.
 
 
-def the_rules(limits: Limits, learnt: Iterable[Register]) -> Rules:
+def make_rules(limits: Limits, incoming: Iterable[Register]) -> Rules:
     replica = Replica(limits, an_id(0))
     views = Views(replica)
-    for register in [a_node(0), *learnt]:
+    for register in [a_node(0), *incoming]:
         change = replica.merge(register)
         if change is not None:
             views.apply(change)
@@ -333,12 +335,10 @@ IN_FULL: list[Register] = [
         (Create("g"), []),
     ],
 )
-def test_an_operation_without_room_is_refused_where_it_is_asked_for(
-    command: Command, parts: list[str]
-) -> None:
-    rules = the_rules(FULL, IN_FULL)
+def test_operation_over_limit_is_rejected_locally(command: Command, parts: list[str]) -> None:
+    rules = make_rules(FULL, IN_FULL)
     if isinstance(command, Create) and command.group == "g":
-        rules = the_rules(FULL, [GroupRegister("g", 2), GroupRegister("h", 1)])  # a key that is held
+        rules = make_rules(FULL, [GroupRegister("g", 2), GroupRegister("h", 1)])  # an existing key
     if not parts:
         assert len(rules.registers(command)) == 1
         return
@@ -359,92 +359,99 @@ def sealed_by(sender: NodeId, to: NodeId, section: Section) -> bytes:
     return sealed_as(Header(sender, to, next(_numbers)), section)
 
 
-def flood(node: Node, learnt: Iterable[Register], wire: Wire) -> None:
-    """What a program does that goes round its own library."""
-    for register in learnt:
+def flood(node: Node, incoming: Iterable[Register], wire: Wire) -> None:
+    """Merge registers directly, bypassing the API's limit checks."""
+    for register in incoming:
         node._merge(register, wire.now)
     wire.turn(node)
 
 
-def test_a_flood_of_groups_leaves_all_replicas_equal_and_settled() -> None:
+def test_replicas_converge_after_group_flood() -> None:
     wire = Wire(3, limits=Limits(groups=100))
     wire.run_until(wire.agree, 10)
     for node in wire.nodes:
         wire.submit(node, Create(f"own-{node.state.own.name}"))
-    learnt: list[Register] = [GroupRegister(f"flood-{each}", 1) for each in range(1000)]
-    own = [GroupRegister(f"own-n{each}", 1) for each in range(3)]
-    flood(wire.nodes[2], learnt, wire)
-    assert set(wire.nodes[2]._rumours._told) <= {each.key for each in held(wire.nodes[2].state.replica)}
+    incoming: list[Register] = [GroupRegister(f"flood-{index}", 1) for index in range(1000)]
+    own = [GroupRegister(f"own-n{index}", 1) for index in range(3)]
+    flood(wire.nodes[2], incoming, wire)
+    assert set(wire.nodes[2]._rumours._told) <= {
+        register.key for register in stored(wire.nodes[2].state.replica)
+    }
     assert wire.run_until(wire.agree, 60)
     for node in wire.nodes:
-        assert held(node.state.replica) >= kept([*learnt, *own], wire.limits)
+        assert stored(node.state.replica) >= kept([*incoming, *own], wire.limits)
         assert len(node.state.replica.groups) == 100
     numbers = [wire.submit(node, Settle()) for node in wire.nodes]
     done = [Done(number, converged=True) for number in numbers]
     assert wire.run_until(
-        lambda: all(each in wire.outcomes[node] for node, each in zip(wire.nodes, done, strict=True)), 30
+        lambda: all(outcome in wire.outcomes[node] for node, outcome in zip(wire.nodes, done, strict=True)),
+        30,
     )
     for node in wire.nodes:
         refused = wire.submit(node, Create("one more"))
-        assert isinstance(next(each for each in wire.outcomes[node] if each.number == refused), Refused)
-        created = {each.group_id for each in wire.events[node] if isinstance(each, GroupCreated)}
-        created -= {each.group_id for each in wire.events[node] if isinstance(each, GroupDeleted)}
+        assert isinstance(
+            next(outcome for outcome in wire.outcomes[node] if outcome.number == refused), Refused
+        )
+        created = {event.group_id for event in wire.events[node] if isinstance(event, GroupCreated)}
+        created -= {event.group_id for event in wire.events[node] if isinstance(event, GroupDeleted)}
         assert created == set(node.state.replica.groups)
         assert set(map(str, node._convergence._scopes)) <= {"0", "1", *node.state.replica.groups}
-    # What is refused is not asked for or pushed for ever.
+    # Rejected registers must not trigger endless repairs.
     before = [node._reconciler.started for node in wire.nodes]
     wire.run(30)
     assert [node._reconciler.started for node in wire.nodes] == before
 
 
-def test_two_that_were_each_over_the_limits_are_equal_after_a_repair() -> None:
+def test_two_overfull_replicas_converge_after_repair() -> None:
     wire = Wire(2, limits=Limits(groups=40, members=30, presences=50))
     assert wire.run_until(wire.agree, 10)
     wire.cut = lambda source, target: True
     for number, node in enumerate(wire.nodes):
-        learnt: list[Register] = [GroupRegister(f"{number}-{each}", 1) for each in range(100)]
-        learnt += [GroupRegister(f"both-{each}", 1 + 2 * number) for each in range(100)]
-        learnt += [a_presence(f"both-{each % 3}", f"m{each}-{number}", number) for each in range(100)]
-        flood(node, learnt, wire)
+        incoming: list[Register] = [GroupRegister(f"{number}-{index}", 1) for index in range(100)]
+        incoming += [GroupRegister(f"both-{index}", 1 + 2 * number) for index in range(100)]
+        incoming += [a_presence(f"both-{index % 3}", f"m{index}-{number}", number) for index in range(100)]
+        flood(node, incoming, wire)
     one, other = (node.state.replica for node in wire.nodes)
     assert one.digest != other.digest
-    union = held(one) | held(other)
+    union = stored(one) | stored(other)
     wire.cut = lambda source, target: False
     assert wire.run_until(lambda: one.digest == other.digest, 30)
     assert compared(one) == compared(other)
     # Both have raised their incarnations meanwhile.
-    assert {each.key for each in compared(one)} <= {each.key for each in kept(union, wire.limits)}
+    assert {register.key for register in compared(one)} <= {
+        register.key for register in kept(union, wire.limits)
+    }
     before = [node._reconciler.started for node in wire.nodes]
     wire.run(20)
     assert [node._reconciler.started for node in wire.nodes] == before
 
 
-def test_where_a_limit_is_reached_old_tombstones_make_room_and_no_member_does() -> None:
+def test_old_tombstones_are_evicted_instead_of_members() -> None:
     wire = Wire(1, limits=Limits(nodes=20, groups=10, members=10, presences=15))
     node = wire.nodes[0]
     joined = wire.submit(node, Join("mine", "a", NOTHING, create=True))
     assert Applied(joined) in wire.outcomes[node]
-    flood(node, [GroupRegister(f"old-{each}", 2) for each in range(20)], wire)
+    flood(node, [GroupRegister(f"old-{index}", 2) for index in range(20)], wire)
     assert len(node.state.replica.groups) == 10
     early = wire.submit(node, Create("early"))
-    assert isinstance(next(each for each in wire.outcomes[node] if each.number == early), Refused)
+    assert isinstance(next(outcome for outcome in wire.outcomes[node] if outcome.number == early), Refused)
     wire.run(YOUNG + 1)
-    for each in range(9):
-        assert Applied(wire.submit(node, Create(f"new-{each}"))) in wire.outcomes[node]
-    assert set(node.state.replica.groups) == {"mine", *(f"new-{each}" for each in range(9))}
+    for index in range(9):
+        assert Applied(wire.submit(node, Create(f"new-{index}"))) in wire.outcomes[node]
+    assert set(node.state.replica.groups) == {"mine", *(f"new-{index}" for index in range(9))}
     assert set(node.state.views["mine"]) == {"a"}
     late = wire.submit(node, Create("one more"))
-    assert isinstance(next(each for each in wire.outcomes[node] if each.number == late), Refused)
+    assert isinstance(next(outcome for outcome in wire.outcomes[node] if outcome.number == late), Refused)
 
 
-def test_changes_without_end_cost_the_others_no_more_than_their_budgets() -> None:
+def test_continuous_changes_respect_peer_rate_limits() -> None:
     config = Config.lan().but(news_rate=60)
     wire = Wire(8, config=config)
     assert wire.run_until(wire.agree, 10)
     busy, node = wire.nodes[:2]
     wire.submit(busy, Join("g", "a", NOTHING, create=True))
     wire.run(5)
-    seconds, news, settling = 3, 0, 0
+    seconds, gossip, settling = 3, 0, 0
     own = busy.state.own
     for step in range(seconds * 300):
         now = wire.now + step / 300
@@ -453,16 +460,16 @@ def test_changes_without_end_cost_the_others_no_more_than_their_budgets() -> Non
         node.tick(now)
         for datagram, _ in node.datagrams(now):
             sections = opened(datagram).sections
-            news += all(isinstance(each, Rumours) for each in sections)
-            settling += any(isinstance(each, Settling | AskSettling) for each in sections)
+            gossip += all(isinstance(section, Rumours) for section in sections)
+            settling += any(isinstance(section, Settling | AskSettling) for section in sections)
         assert len(node._rumours) <= 2
     burst = max(config.news_rate / 4, config.fanout)
     repeats = (seconds / config.gossip_interval + 1) * config.fanout
-    assert config.news_rate <= news <= burst + config.news_rate * seconds + repeats
+    assert config.news_rate <= gossip <= burst + config.news_rate * seconds + repeats
     assert settling <= 3 * (seconds / config.settle_pace + 1) + 2 * (seconds / config.settle_retry + 1)
 
 
-def test_a_node_beyond_the_limit_holds_itself_aside() -> None:
+def test_node_over_limit_keeps_own_register_locally() -> None:
     wire = Wire(3, limits=Limits(nodes=2))
     wire.run(10)
     aside = [node for node in wire.nodes if node.state.replica.aside]
@@ -470,19 +477,19 @@ def test_a_node_beyond_the_limit_holds_itself_aside() -> None:
     assert len(aside) == 1
     assert len({node.state.replica.digest for node in wire.nodes}) == 1
     for node in inside:
-        assert set(node.state.replica.nodes) == {each.node_id for each in inside}
-    assert set(aside[0].state.replica.nodes) == {each.node_id for each in wire.nodes}
+        assert set(node.state.replica.nodes) == {peer.node_id for peer in inside}
+    assert set(aside[0].state.replica.nodes) == {peer.node_id for peer in wire.nodes}
     wire.submit(inside[0], Join("g", "a", NOTHING, create=True))
     assert wire.run_until(lambda: "a" in aside[0].state.views["g"], 5)
     wire.submit(aside[0], Join("g", "b", NOTHING))
-    (refused,) = [each for each in wire.outcomes[aside[0]] if isinstance(each, Refused)]
+    (refused,) = [outcome for outcome in wire.outcomes[aside[0]] if isinstance(outcome, Refused)]
     assert isinstance(refused.error, LimitExceeded)
     assert "the cluster has 3 nodes, the limit is 2: this one is beyond it" in str(refused.error)
-    # Room is made, by one that has left and is forgotten: it is taken in.
+    # The node is admitted once a dead node's tombstone expires and frees capacity.
     wire.crash(inside[1])
     gone = inside[1].node_id
-    assert wire.run_until(lambda: all(gone not in each.state.live for each in (inside[0], aside[0])), 60)
-    wire.run(10)  # nobody speaks of it any more
+    assert wire.run_until(lambda: all(gone not in peer.state.live for peer in (inside[0], aside[0])), 60)
+    wire.run(10)  # let rumours about the dead node die out
     for node in (inside[0], aside[0]):
         node._updater.forget(node.state.replica.nodes[gone])
         wire.turn(node)
@@ -490,18 +497,18 @@ def test_a_node_beyond_the_limit_holds_itself_aside() -> None:
     assert wire.run_until(wire.agree, 30)
 
 
-def test_a_node_that_is_put_out_while_it_is_suspected_leaves_nothing_behind() -> None:
+def test_evicting_suspect_clears_its_state() -> None:
     wire = Wire(2, limits=Limits(nodes=3))
     assert wire.run_until(wire.agree, 10)
     observer = wire.nodes[0]
-    strangers = sorted((a_node(number) for number in range(500, 600)), key=place)
+    candidates = sorted((a_node(number) for number in range(500, 600)), key=place)
     last = max(place(node.state.own) for node in wire.nodes)
-    victim = next(each for each in strangers if place(each) > last)
+    victim = next(candidate for candidate in candidates if place(candidate) > last)
     wire.crashed.add(wire.nodes[1])
     flood(observer, [GroupRegister("g", 1), victim, a_presence("g", "a", 0)], wire)
     flood(observer, [victim.become(Status.SUSPECT)], wire)
     assert victim.node_id in observer._detector.suspicions
-    lower = next(each for each in strangers if place(each) < place(victim))
+    lower = next(candidate for candidate in candidates if place(candidate) < place(victim))
     meet(observer, 7, wire.now)
     observer.receive(sealed(7, observer.node_id, Rumours([lower.packed])), an_address(7), wire.now)
     wire.turn(observer)
@@ -509,24 +516,24 @@ def test_a_node_that_is_put_out_while_it_is_suspected_leaves_nothing_behind() ->
     assert victim.node_id not in observer._detector.suspicions
     assert victim.node_id not in observer.state.live
     assert NodeFailed in [
-        type(each) for each in wire.events[observer] if getattr(each, "node_id", None) == victim.node_id
+        type(event) for event in wire.events[observer] if getattr(event, "node_id", None) == victim.node_id
     ]
     wire.run(60)
 
 
-def test_a_group_that_is_put_out_is_told_to_be_gone_and_its_operations_end() -> None:
+def test_evicting_group_emits_deletion_and_completes_its_operations() -> None:
     wire = Wire(2, limits=Limits(groups=1))
     assert wire.run_until(wire.agree, 10)
-    names = sorted((f"g{each}" for each in range(9)), key=lambda name: place(GroupRegister(name, 1)))
+    names = sorted((f"g{index}" for index in range(9)), key=lambda name: place(GroupRegister(name, 1)))
     one, other = wire.nodes
     wire.submit(one, Join(names[5], "a", NOTHING, create=True))
-    assert wire.run_until(lambda: any(isinstance(each, Done) for each in wire.outcomes[one]), 10)
+    assert wire.run_until(lambda: any(isinstance(outcome, Done) for outcome in wire.outcomes[one]), 10)
     wire.cut = lambda source, target: True
     number = wire.submit(one, Join(names[5], "b", NOTHING))
     stamp, digest = (one._convergence.entry(WHOLE).stamp, one._convergence[WHOLE].digest)
     one._updater.clean_up_evicted(GroupRegister(names[5], 1), wire.now)
     assert one._convergence[WHOLE].digest != digest
-    assert one._convergence[WHOLE].stamp > stamp  # at one stamp a node holds one view
+    assert one._convergence[WHOLE].stamp > stamp  # a stamp identifies exactly one view
     flood(one, [GroupRegister(names[0], 1)], wire)
     assert Done(number, converged=False) in wire.outcomes[one]
     wire.cut = lambda source, target: False
@@ -534,18 +541,18 @@ def test_a_group_that_is_put_out_is_told_to_be_gone_and_its_operations_end() -> 
     assert wire.run_until(lambda: one.state.replica.digest == other.state.replica.digest, 30)
     wire.run(20)
     for node in wire.nodes:
-        told: list[type[Event]] = [
-            type(each) for each in wire.events[node] if getattr(each, "group_id", None) == names[5]
+        emitted: list[type[Event]] = [
+            type(event) for event in wire.events[node] if getattr(event, "group_id", None) == names[5]
         ]
-        assert (told.count(GroupCreated), told.count(GroupDeleted)) == (1, 1)
-        assert told[-1] is GroupDeleted
+        assert (emitted.count(GroupCreated), emitted.count(GroupDeleted)) == (1, 1)
+        assert emitted[-1] is GroupDeleted
         assert names[5] not in node._convergence._scopes
 
 
-# What is said.
+# Logging.
 
 
-def test_a_limit_is_said_once_for_each_tenfold_and_names_who_took_the_room(
+def test_limit_warning_backs_off_tenfold_and_names_top_writer(
     caplog: pytest.LogCaptureFixture,
 ) -> None:
     caplog.set_level(logging.WARNING, "gossipgroups")
@@ -560,7 +567,8 @@ def test_a_limit_is_said_once_for_each_tenfold_and_names_who_took_the_room(
         log.say(replica, 0.0)
     assert len(caplog.messages) == 3  # at 1, 10 and 100
     assert all(
-        "of group 'g'; most, 5, were written by node 'n1' at 10.0.0.2" in each for each in caplog.messages
+        "of group 'g'; most, 5, were written by node 'n1' at 10.0.0.2" in message
+        for message in caplog.messages
     )
     for number in range(4, 40):
         replica.merge(GroupRegister(f"flood-{number}", 1))
@@ -574,6 +582,6 @@ def test_a_limit_is_said_once_for_each_tenfold_and_names_who_took_the_room(
     assert "it is itself beyond it" in caplog.messages[-1]
 
 
-def test_a_deletion_and_a_leave_have_room_always() -> None:
-    rules = the_rules(FULL, [GroupRegister("g", 1), GroupRegister("h", 1)])
+def test_deletion_is_allowed_at_limit() -> None:
+    rules = make_rules(FULL, [GroupRegister("g", 1), GroupRegister("h", 1)])
     assert rules.registers(Delete("g")) == [GroupRegister("g", 2)]

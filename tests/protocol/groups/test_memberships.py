@@ -1,4 +1,4 @@
-"""Memberships: what ends the join of this node's application, and what does not."""
+"""Which remote changes end a local member's join, and which do not."""
 
 from __future__ import annotations
 
@@ -20,18 +20,18 @@ from tests.support.nodes import NOTHING, Quoted, Wire, a_node, a_presence, an_id
 
 ME, OTHER = 0, 1
 OLD = replace(a_node(OTHER), protocols=0x11)
-"""A node that cannot say which join a leave ends."""
+"""A node of an older release, whose leaves do not identify the join that they end."""
 
 
 class Side:
-    """One node that has joined a group, and what it holds of it."""
+    """The state of one node that has joined a group."""
 
-    def __init__(self, *held: Register) -> None:
+    def __init__(self, *stored: Register) -> None:
         self.state = State(an_id(ME), 100.0)
         self.own_ids = HolderChecks(lambda *probe: None, Purpose.DEFEND)
         others = HolderChecks(lambda *probe: None, Purpose.CHALLENGE)
         self.operations = Operations(self.state, self.learn, others, self.own_ids, delayed_updates(ME))
-        for register in (a_node(ME), a_node(OTHER), GroupRegister("g", 1), *held):
+        for register in (a_node(ME), a_node(OTHER), GroupRegister("g", 1), *stored):
             self.learn(register)
         self.join()
 
@@ -50,8 +50,8 @@ class Side:
         self.operations.run(0.0)
         return self.state.replica.presences["g"]["a"]
 
-    def hear(self, *registers: Register) -> None:
-        """What another node has sent."""
+    def receive(self, *registers: Register) -> None:
+        """Merge registers as if another node had sent them."""
         for register in registers:
             self.learn(register)
             if isinstance(register, PresenceRegister) and register.node_id == an_id(ME):
@@ -72,70 +72,70 @@ class Side:
         GroupRegister("g", 2),
         GroupRegister("g", 3),
     ],
-    ids=["a leave", "a presence of the dead", "a later epoch", "a deletion", "a new making"],
+    ids=["leave", "record of dead node", "later epoch", "deletion", "re-creation"],
 )
-def test_whatever_outranks_a_join_without_knowing_of_it_the_member_stays(outranking: Register) -> None:
+def test_join_survives_higher_ranked_concurrent_register(outranking: Register) -> None:
     side = Side()
-    side.hear(outranking)
+    side.receive(outranking)
     assert side.state.views["g"]["a"].node_id == an_id(ME)
 
 
 @pytest.mark.parametrize("first", [0, 1])
-def test_the_end_and_the_leave_each_take_a_member_out(first: int) -> None:
+def test_either_end_marker_or_leave_removes_member(first: int) -> None:
     side = Side()
-    side.hear(registers_to_take_out(side.run())[first])
+    side.receive(registers_to_take_out(side.run())[first])
     assert not side.is_member
     assert ("g", "a") not in side.state.memberships
 
 
-def test_an_update_at_the_same_moment_does_not_hide_the_end() -> None:
+def test_concurrent_update_does_not_mask_end_marker() -> None:
     side = Side()
     end, leave = registers_to_take_out(side.run())
     side.learn(replace(side.run(), clock=leave.clock, capabilities=b"\x01"))
-    side.hear(leave, end)
+    side.receive(leave, end)
     assert not side.is_member
 
 
-def test_the_end_of_an_earlier_join_does_not_reach_a_later_one() -> None:
+def test_end_marker_does_not_affect_later_join() -> None:
     side = Side()
     first = registers_to_take_out(side.run())
     side.leave()
     for presence in list(side.state.replica.presences["g"].values()):
-        side.state.forget(presence)  # as after a day
+        side.state.forget(presence)  # as if the tombstone had expired
     side.join()
-    side.hear(*first)
+    side.receive(*first)
     assert side.is_member
 
 
-def test_an_end_stands_until_the_node_of_the_member_has_answered_it() -> None:
+def test_end_marker_stays_open_until_owner_acknowledges_it() -> None:
     side = Side()
     end, _ = registers_to_take_out(side.run())
     assert is_open_end(end, a_node(ME))
     assert not is_open_end(end, a_node(ME, 0, Status.DEAD))
-    side.hear(end)
-    answer = side.state.replica.find(end)
-    assert answer == answer_to(end)
-    assert answer.rank > end.rank
+    side.receive(end)
+    ack = side.state.replica.find(end)
+    assert ack == answer_to(end)
+    assert ack.rank > end.rank
     assert not is_open_end(answer_to(end), a_node(ME))
     later, _ = registers_to_take_out(a_presence("g", "a", ME, clock=9))
-    assert later.rank > answer.rank
+    assert later.rank > ack.rank
 
 
 @pytest.mark.parametrize(("clock", "is_member"), [(1, True), (2, False), (3, True)])
-def test_the_leave_of_an_old_node_counts_if_it_may_have_known(clock: int, is_member: bool) -> None:
+def test_legacy_leave_applies_only_with_next_clock_value(clock: int, is_member: bool) -> None:
     side = Side()
     side.learn(replace(OLD, incarnation=1))
-    side.hear(a_presence("g", "a", OTHER, clock=clock, capabilities=None))
+    side.receive(a_presence("g", "a", OTHER, clock=clock, capabilities=None))
     assert side.is_member == is_member
 
 
-def test_a_presence_that_comes_back_after_its_leave_was_forgotten_is_left_again() -> None:
+def test_record_resurrected_after_tombstone_expiry_is_removed_again() -> None:
     side = Side()
     joined = side.run()
     side.leave()
     for presence in list(side.state.replica.presences["g"].values()):
         side.state.forget(presence)
-    side.hear(joined)
+    side.receive(joined)
     assert not side.is_member
     left = side.state.replica.presences["g"]["a"]
     assert left.capabilities is None
@@ -143,11 +143,11 @@ def test_a_presence_that_comes_back_after_its_leave_was_forgotten_is_left_again(
 
 
 @pytest.mark.parametrize("leave", [Leave("g", "a"), Leave("g", "a", own=True), LeaveAll("a")])
-def test_who_leaves_while_another_has_taken_the_member_id_is_not_back_when_that_one_dies(
+def test_leave_during_takeover_persists_after_new_owner_dies(
     leave: Leave | LeaveAll,
 ) -> None:
     side = Side()
-    side.hear(a_presence("g", "a", OTHER, clock=7))
+    side.receive(a_presence("g", "a", OTHER, clock=7))
     side.operations.submit(leave)
     side.operations.run(0.0)
     side.learn(a_node(OTHER, 0, Status.DEAD))
@@ -156,25 +156,25 @@ def test_who_leaves_while_another_has_taken_the_member_id_is_not_back_when_that_
     assert not side.is_member
 
 
-def test_a_clock_that_is_used_up_in_one_group_leaves_the_others_usable() -> None:
+def test_exhausted_clock_does_not_affect_other_groups() -> None:
     side = Side()
-    side.hear(a_presence("g", "a", OTHER, clock=MAX_COUNTER - 1, capabilities=None))
+    side.receive(a_presence("g", "a", OTHER, clock=MAX_COUNTER - 1, capabilities=None))
     assert side.run().clock == MAX_COUNTER
     side.operations.submit(Join("h", "a", NOTHING, create=True))
     side.operations.run(0.0)
     assert side.state.replica.presences["h"]["a"].clock < MAX_COUNTER // 2
 
 
-def test_a_group_that_is_made_again_for_one_member_has_the_others_of_its_node_too() -> None:
+def test_recreating_group_restores_all_local_members() -> None:
     side = Side()
     side.operations.submit(Join("g", "b", NOTHING))
     side.operations.run(0.0)
-    side.hear(a_presence("g", "a", 5, clock=7, epoch=3))
+    side.receive(a_presence("g", "a", 5, clock=7, epoch=3))
     assert set(side.state.views["g"]) == {"a", "b"}
 
 
 class RejectingWire(Wire):
-    """Between two nodes a firewall rejects all datagrams; each reaches the others."""
+    """A network in which a firewall rejects all datagrams between two of the nodes."""
 
     apart: tuple[Node, ...] = ()
 
@@ -187,7 +187,7 @@ class RejectingWire(Wire):
             super()._push(at, node, datagram, address)
 
 
-def test_two_that_cannot_reach_each_other_do_not_take_a_member_id_over_and_over() -> None:
+def test_member_id_does_not_flap_between_mutually_unreachable_nodes() -> None:
     wire = RejectingWire(5)
     assert wire.run_until(wire.agree, 10)
     one, other, third = wire.nodes[:3]
@@ -203,9 +203,9 @@ def test_two_that_cannot_reach_each_other_do_not_take_a_member_id_over_and_over(
 
 
 @pytest.mark.parametrize("is_alive", [True, False])
-def test_a_join_is_not_done_while_another_node_that_has_taken_the_id_may_be_dead(is_alive: bool) -> None:
+def test_join_waits_for_liveness_check_of_competing_owner(is_alive: bool) -> None:
     side = Side()
-    side.hear(a_presence("g", "a", OTHER, clock=7))
+    side.receive(a_presence("g", "a", OTHER, clock=7))
     side.operations.reported("g", converged=True)
     assert side.operations.outcomes == [Applied(1)]
     side.own_ids.answered(an_id(OTHER), is_alive)

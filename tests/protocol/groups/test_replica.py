@@ -1,4 +1,4 @@
-"""The replica as a lattice, its digest, and the views computed from it."""
+"""The replica's CRDT merge, its digest and its derived views."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ shuffles = st.randoms(use_true_random=False)
 GROUPS = ("g", "h")
 
 
-def _held(replica: Replica) -> set[Register]:
+def _stored(replica: Replica) -> set[Register]:
     maps: list[Register] = [*replica.nodes.values(), *replica.groups.values()]
     for members in replica.presences.values():
         maps += members.values()
@@ -35,12 +35,12 @@ def _union(one: Replica, other: Replica) -> Replica:
 
 
 @given(lists, shuffles)
-def test_the_order_and_number_of_merges_do_not_matter(learnt: list[Register], chance: random.Random) -> None:
-    once = replica_of(learnt)
-    again = learnt + chance.choices(learnt, k=5) if learnt else []
-    chance.shuffle(again)
+def test_merge_ignores_order_and_duplicates(incoming: list[Register], rng: random.Random) -> None:
+    once = replica_of(incoming)
+    again = incoming + rng.choices(incoming, k=5) if incoming else []
+    rng.shuffle(again)
     other = replica_of(again)
-    assert _held(once) == _held(other)
+    assert _stored(once) == _stored(other)
     assert once.digest == other.digest
     assert once.tree.buckets == other.tree.buckets
     assert all(view_of(once, group) == view_of(other, group) for group in GROUPS)
@@ -51,17 +51,17 @@ def test_merging_replicas_is_commutative_associative_and_idempotent(
     a: list[Register], b: list[Register], c: list[Register]
 ) -> None:
     one, two, three = replica_of(a), replica_of(b), replica_of(c)
-    assert _held(_union(one, two)) == _held(_union(two, one))
-    assert _held(_union(_union(one, two), three)) == _held(_union(one, _union(two, three)))
-    assert _held(_union(one, one)) == _held(one)
-    if _held(one) != _held(two):
+    assert _stored(_union(one, two)) == _stored(_union(two, one))
+    assert _stored(_union(_union(one, two), three)) == _stored(_union(one, _union(two, three)))
+    assert _stored(_union(one, one)) == _stored(one)
+    if _stored(one) != _stored(two):
         assert one.digest != two.digest
 
 
 @given(lists)
-def test_ranks_only_rise_and_a_merge_says_what_it_replaced(learnt: list[Register]) -> None:
+def test_merge_is_monotonic_and_returns_replaced_register(incoming: list[Register]) -> None:
     replica = Replica()
-    for register in learnt:
+    for register in incoming:
         before = replica.find(register)
         change = replica.merge(register)
         if change is None:
@@ -79,35 +79,35 @@ steps = st.lists(st.tuples(st.booleans(), registers), max_size=40)
 
 
 @given(steps)
-def test_all_indexes_are_those_of_exactly_the_registers_held(taken: list[tuple[bool, Register]]) -> None:
+def test_indexes_match_stored_registers(operations: list[tuple[bool, Register]]) -> None:
     replica = Replica()
-    for drop, register in taken:
+    for drop, register in operations:
         if drop:
-            held = replica.find(register) == register
-            assert (replica.drop(register) == Change(register, None)) == held
-            assert (replica.find(register) is None) or not held
+            stored = replica.find(register) == register
+            assert (replica.drop(register) == Change(register, None)) == stored
+            assert (replica.find(register) is None) or not stored
         else:
             replica.merge(register)
-        held_now = _held(replica)
-        assert set(replica.by_hash.values()) == held_now
-        assert replica.digest == reduce(xor, (each.hash for each in held_now), 0)
+        current = _stored(replica)
+        assert set(replica.by_hash.values()) == current
+        assert replica.digest == reduce(xor, (entry.hash for entry in current), 0)
         assert all(
-            bucket == reduce(xor, (each.hash for each in held_now if each.hash >> 58 == index), 0)
+            bucket == reduce(xor, (entry.hash for entry in current if entry.hash >> 58 == index), 0)
             for index, bucket in enumerate(replica.tree.buckets)
         )
         by_node: dict[NodeId, set[tuple[str, str]]] = {}
-        for each in held_now:
-            if isinstance(each, PresenceRegister):
-                by_node.setdefault(each.node_id, set()).add((each.group, each.member))
-        assert {node_id: set(held) for node_id, held in replica.held_by.items()} == by_node
+        for entry in current:
+            if isinstance(entry, PresenceRegister):
+                by_node.setdefault(entry.node_id, set()).add((entry.group, entry.member))
+        assert {node_id: set(stored) for node_id, stored in replica.held_by.items()} == by_node
         assert all(replica.presences.values())
 
 
 @given(steps)
-def test_views_step_by_step_are_those_of_the_maps(taken: list[tuple[bool, Register]]) -> None:
+def test_incremental_views_match_recomputed_views(operations: list[tuple[bool, Register]]) -> None:
     replica = Replica()
     views = Views(replica)
-    for drop, register in taken:
+    for drop, register in operations:
         before = {group: dict(views[group]) for group in GROUPS}
         change = replica.drop(register) if drop else replica.merge(register)
         if change is not None:
@@ -115,7 +115,7 @@ def test_views_step_by_step_are_those_of_the_maps(taken: list[tuple[bool, Regist
         for group in GROUPS:
             view = view_of(replica, group)
             assert views[group] == view
-            assert views.digests.get(group, 0) == reduce(xor, (each.hash for each in view.values()), 0)
+            assert views.digests.get(group, 0) == reduce(xor, (entry.hash for entry in view.values()), 0)
             assert (group in views.touched) == (before[group] != view)
         views.touched.clear()
 
@@ -125,7 +125,7 @@ MEMBER = a_presence("g", "a", 1)
 
 
 @pytest.mark.parametrize(
-    ("held", "present"),
+    ("stored", "present"),
     [
         ([GROUP, MEMBER, a_node(1)], True),
         ([GROUP, MEMBER, a_node(1, 0, Status.SUSPECT)], True),
@@ -140,14 +140,14 @@ MEMBER = a_presence("g", "a", 1)
         ([GROUP, a_presence("g", "a", 2), a_node(1)], False),
     ],
 )
-def test_who_is_in_a_view(held: list[Register], present: bool) -> None:
-    replica = replica_of(held)
+def test_view_requires_live_node_and_current_epoch(stored: list[Register], present: bool) -> None:
+    replica = replica_of(stored)
     assert ("a" in view_of(replica, "g")) == present
     presence = replica.presences["g"]["a"]
     assert is_present(replica, presence) == present
 
 
-def test_a_member_vanishes_with_its_node_and_comes_back_unchanged() -> None:
+def test_member_disappears_and_returns_with_its_node() -> None:
     replica = Replica()
     views = Views(replica)
 
@@ -166,13 +166,13 @@ def test_a_member_vanishes_with_its_node_and_comes_back_unchanged() -> None:
     assert views["g"]["a"] is MEMBER
 
 
-def test_a_member_taken_over_belongs_to_its_new_node_alone() -> None:
+def test_takeover_moves_member_to_new_node() -> None:
     replica = replica_of([GROUP, a_node(1), a_node(2), MEMBER, a_presence("g", "a", 2, clock=2)])
     assert replica.held_by == {an_id(2): {("g", "a"): None}}
     assert view_of(replica, "g")["a"].node_id == an_id(2)
 
 
-def test_what_is_held_is_found_by_any_register_of_its_key() -> None:
+def test_find_looks_up_register_by_key() -> None:
     replica = replica_of([GROUP, MEMBER, a_node(1)])
     assert replica.find(a_node(1, 9)) == a_node(1)
     assert replica.find(GroupRegister("g", 9)) == GROUP

@@ -1,4 +1,4 @@
-"""Epochs, and what an application may do to groups: each rule with what it makes or why it refuses."""
+"""Group epochs and commands: the registers that each command writes, or the error that it raises."""
 
 from __future__ import annotations
 
@@ -37,29 +37,29 @@ ONE = b"\x01"
 class Side:
     """One replica with its views and rules."""
 
-    def __init__(self, *held: Register) -> None:
+    def __init__(self, *stored: Register) -> None:
         self.replica = Replica()
         self.views = Views(self.replica)
         self.rules = Rules(an_id(ME), self.replica, self.views, Memberships(an_id(ME)), lambda register: None)
-        self.learn(a_node(ME), a_node(OTHER), *held)
+        self.learn(a_node(ME), a_node(OTHER), *stored)
 
-    def learn(self, *held: Register) -> None:
-        for register in held:
+    def learn(self, *stored: Register) -> None:
+        for register in stored:
             change = self.replica.merge(register)
             if change is not None:
                 self.views.apply(change)
 
     def do(self, command: Command, *, took_over: bool = False) -> list[Register]:
-        made = self.rules.registers(command, took_over)
-        self.learn(*made)
-        return made
+        written = self.rules.registers(command, took_over)
+        self.learn(*written)
+        return written
 
 
 EXISTS = GroupRegister("g", 1)
 GONE = GroupRegister("g", 2)
 
 
-def test_an_epoch_is_odd_while_its_group_exists_and_only_grows() -> None:
+def test_epoch_increases_and_is_odd_while_group_exists() -> None:
     side = Side()
     assert epoch_of(side.replica, "g") == 0
     for epoch in range(1, 7):
@@ -69,14 +69,14 @@ def test_an_epoch_is_odd_while_its_group_exists_and_only_grows() -> None:
         side.learn(register)
 
 
-def test_two_concurrent_creations_are_one() -> None:
+def test_concurrent_creations_merge() -> None:
     one, other = Side(), Side()
     one.learn(*other.do(Create("g")))
     other.learn(*Side().do(Create("g")))
     assert one.replica.groups == other.replica.groups == {"g": EXISTS}
 
 
-def test_a_deletion_voids_a_concurrent_join() -> None:
+def test_deletion_voids_a_concurrent_join() -> None:
     deleter, joiner = Side(EXISTS), Side(EXISTS)
     joined = joiner.do(Join("g", "a", NOTHING))
     deleter.learn(*joined, *Side(EXISTS).do(Delete("g")))
@@ -87,7 +87,7 @@ def test_a_deletion_voids_a_concurrent_join() -> None:
 
 
 @pytest.mark.parametrize(
-    ("held", "command", "made"),
+    ("stored", "command", "written"),
     [
         ([], Create("g"), [EXISTS]),
         ([GONE], Create("g"), [GroupRegister("g", 3)]),
@@ -127,14 +127,14 @@ def test_a_deletion_voids_a_concurrent_join() -> None:
         ),
     ],
 )
-def test_an_operation_makes_these_registers(
-    held: list[Register], command: Command, made: list[Register]
+def test_operation_writes_expected_registers(
+    stored: list[Register], command: Command, written: list[Register]
 ) -> None:
-    assert Side(*held).do(command) == made
+    assert Side(*stored).do(command) == written
 
 
 @pytest.mark.parametrize(
-    ("held", "command", "error"),
+    ("stored", "command", "error"),
     [
         ([EXISTS], Create("g"), GroupAlreadyExists),
         ([], Delete("g"), GroupNotCreated),
@@ -152,39 +152,41 @@ def test_an_operation_makes_these_registers(
         ([EXISTS, a_presence("g", "a", OTHER)], Update("g", "a", ONE), MemberNotJoined),
     ],
 )
-def test_an_operation_is_refused(held: list[Register], command: Command, error: type[GossipError]) -> None:
-    side = Side(*held)
+def test_invalid_operation_is_rejected(
+    stored: list[Register], command: Command, error: type[GossipError]
+) -> None:
+    side = Side(*stored)
     before = set(side.replica.by_hash)
     with pytest.raises(error):
         side.rules.registers(command)
     assert set(side.replica.by_hash) == before
 
 
-def test_a_refused_deletion_says_how_many_members_there_are() -> None:
+def test_group_not_empty_error_reports_member_count() -> None:
     side = Side(EXISTS, a_presence("g", "a", OTHER), a_presence("g", "b", ME))
     with pytest.raises(GroupNotEmpty, match="2 member") as caught:
         side.rules.registers(Delete("g"))
     assert caught.value.members == 2
 
 
-def test_a_join_follows_a_presence_of_a_later_epoch_and_brings_its_group_along() -> None:
+def test_join_adopts_later_epoch_from_existing_record() -> None:
     side = Side(EXISTS, a_presence("g", "a", OTHER, clock=5, epoch=3))
-    made = side.do(Join("g", "a", ONE), took_over=True)
-    assert made == [GroupRegister("g", 3), a_presence("g", "a", ME, clock=6, epoch=3, capabilities=ONE)]
-    assert side.views["g"] == {"a": made[1]}
+    written = side.do(Join("g", "a", ONE), took_over=True)
+    assert written == [GroupRegister("g", 3), a_presence("g", "a", ME, clock=6, epoch=3, capabilities=ONE)]
+    assert side.views["g"] == {"a": written[1]}
 
 
-def test_the_holder_of_a_wanted_member_id_is_another_live_node() -> None:
+def test_holder_is_reported_only_for_other_live_nodes() -> None:
     join = Join("g", "a", NOTHING)
-    held = a_presence("g", "a", OTHER)
-    assert Side(EXISTS, held).rules.holder(join) == an_id(OTHER)
+    stored = a_presence("g", "a", OTHER)
+    assert Side(EXISTS, stored).rules.holder(join) == an_id(OTHER)
     assert Side(EXISTS).rules.holder(join) is None
     assert Side(EXISTS, a_presence("g", "a", ME)).rules.holder(join) is None
-    assert Side(EXISTS, held, a_node(OTHER, 0, Status.DEAD)).rules.holder(join) is None
-    assert Side(EXISTS, held).rules.holder(Leave("g", "a")) is None
+    assert Side(EXISTS, stored, a_node(OTHER, 0, Status.DEAD)).rules.holder(join) is None
+    assert Side(EXISTS, stored).rules.holder(Leave("g", "a")) is None
 
 
-def test_a_member_id_is_taken_over_once_its_holder_was_found_dead() -> None:
+def test_member_id_is_taken_over_from_dead_holder() -> None:
     side = Side(EXISTS, a_presence("g", "a", OTHER, clock=6))
     assert side.do(Join("g", "a", ONE), took_over=True) == [
         a_presence("g", "a", ME, clock=7, capabilities=ONE)
@@ -202,18 +204,18 @@ commands: st.SearchStrategy[Command] = st.one_of(
 
 
 @given(st.lists(registers, max_size=8), st.lists(st.tuples(commands, st.booleans()), max_size=12))
-def test_whatever_is_held_an_accepted_operation_takes_effect_at_once(
-    held: list[Register], taken: list[tuple[Command, bool]]
+def test_accepted_operation_takes_effect_immediately_in_any_state(
+    stored: list[Register], steps: list[tuple[Command, bool]]
 ) -> None:
-    side = Side(*held)
+    side = Side(*stored)
     side.learn(a_node(ME, 9))
-    for command, took_over in taken:
+    for command, took_over in steps:
         try:
-            made = side.do(command, took_over=took_over)
+            written = side.do(command, took_over=took_over)
         except GossipError:
             continue
-        assert all(side.replica.find(register) is register for register in made)
-        assert all(decode_register(register.packed) == register for register in made)
+        assert all(side.replica.find(register) is register for register in written)
+        assert all(decode_register(register.packed) == register for register in written)
         epoch = epoch_of(side.replica, "g")
         match command:
             case Create():
@@ -228,13 +230,13 @@ def test_whatever_is_held_an_accepted_operation_takes_effect_at_once(
 
 
 @pytest.mark.parametrize(
-    ("held", "command"),
+    ("stored", "command"),
     [
         ([GroupRegister("g", MAX_COUNTER)], Delete("g")),
         ([EXISTS, a_presence("g", "a", ME, clock=MAX_COUNTER, capabilities=None)], Join("g", "a", ONE)),
         ([EXISTS, a_presence("g", "a", OTHER, clock=MAX_COUNTER)], Leave("g", "a")),
     ],
 )
-def test_no_register_is_made_that_others_would_refuse(held: list[Register], command: Command) -> None:
+def test_counter_overflow_is_rejected(stored: list[Register], command: Command) -> None:
     with pytest.raises(LimitExceeded):
-        Side(*held).rules.registers(command)
+        Side(*stored).rules.registers(command)

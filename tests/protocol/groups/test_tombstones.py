@@ -1,4 +1,4 @@
-"""Tombstones are each node's own: no digest has them, no joiner gets them, and who needs one is told."""
+"""Tombstones are local: they are excluded from digests and state transfers, and sent on demand."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ from dataclasses import replace
 import pytest
 
 from gossipgroups.protocol.convergence.operations import Done
-from gossipgroups.protocol.groups import tombstones as forgetting
+from gossipgroups.protocol.groups import tombstones
 from gossipgroups.protocol.groups.epochs import epoch_of, exists
 from gossipgroups.protocol.groups.rules import Create, Delete, Join, Leave
 from gossipgroups.protocol.receiving.receiver import INTRODUCED
@@ -17,14 +17,14 @@ from gossipgroups.protocol.status import Status
 from tests.support.nodes import NOTHING, Wire, a_node, a_presence, an_id, compared
 
 GONE: list[Register] = [
-    *(a_node(100 + each, 0, Status.DEAD) for each in range(500)),
-    *(GroupRegister(f"old-{each}", 2) for each in range(500)),
-    *(a_presence("g", f"old-{each}", 100 + each, clock=7) for each in range(500)),
+    *(a_node(100 + index, 0, Status.DEAD) for index in range(500)),
+    *(GroupRegister(f"old-{index}", 2) for index in range(500)),
+    *(a_presence("g", f"old-{index}", 100 + index, clock=7) for index in range(500)),
 ]
 
 
-def remembering(count: int) -> Wire:
-    """Nodes that remember what is gone, and have a group with each of them."""
+def cluster_with_tombstones(count: int) -> Wire:
+    """Return a cluster whose nodes store many tombstones and have each joined group `g`."""
     wire = Wire(count)
     assert wire.run_until(wire.agree, 10)
     for node in wire.nodes:
@@ -35,8 +35,8 @@ def remembering(count: int) -> Wire:
     return wire
 
 
-def test_who_joins_is_whole_at_once_and_gets_few_tombstones() -> None:
-    wire = remembering(3)
+def test_joiner_gets_full_live_state_but_few_tombstones() -> None:
+    wire = cluster_with_tombstones(3)
     before = len(wire.sent)
     joiner = wire.add(seeds=wire.nodes[:1])
     at = joiner.state.own.address
@@ -44,15 +44,17 @@ def test_who_joins_is_whole_at_once_and_gets_few_tombstones() -> None:
     assert set(joiner.state.views["g"]) == {"n0", "n1", "n2"}
     wire.run(10)
     assert wire.agree()
-    told = set(GONE) & set(joiner.state.replica.by_hash.values())
-    assert all(isinstance(each, NodeRegister) for each in told)
-    assert len(told) == INTRODUCED
-    of_joiner = (len(datagram) for _, node, datagram, to in wire.sent[before:] if node is joiner or to == at)
-    assert sum(of_joiner) < 15_000
+    received = set(GONE) & set(joiner.state.replica.by_hash.values())
+    assert all(isinstance(register, NodeRegister) for register in received)
+    assert len(received) == INTRODUCED
+    joiner_bytes = (
+        len(datagram) for _, node, datagram, to in wire.sent[before:] if node is joiner or to == at
+    )
+    assert sum(joiner_bytes) < 15_000
 
 
-def test_who_makes_again_what_it_does_not_know_to_be_gone_is_told_and_keeps_it() -> None:
-    wire = remembering(3)
+def test_join_overrides_tombstone_unknown_to_joiner() -> None:
+    wire = cluster_with_tombstones(3)
     joiner = wire.add(seeds=wire.nodes[:1])
     assert wire.run_until(lambda: joiner.joined, 1)
     wire.submit(joiner, Join("old-3", "a", NOTHING, create=True))
@@ -63,13 +65,13 @@ def test_who_makes_again_what_it_does_not_know_to_be_gone_is_told_and_keeps_it()
         assert node.state.views["g"]["old-3"].node_id == joiner.node_id
 
 
-def test_who_was_cut_off_brings_back_nothing_that_is_gone() -> None:
+def test_partitioned_node_does_not_resurrect_deleted_state() -> None:
     wire = Wire(4)
     assert wire.run_until(wire.agree, 10)
-    *others, lone = wire.nodes
-    wire.submit(lone, Create("g"))
+    *others, isolated = wire.nodes
+    wire.submit(isolated, Create("g"))
     assert wire.run_until(wire.agree, 10)
-    wire.cut = lambda source, target: lone in (source, target)
+    wire.cut = lambda source, target: isolated in (source, target)
     wire.run(20)
     wire.crash(others[0])
     wire.submit(others[1], Delete("g"))
@@ -79,13 +81,13 @@ def test_who_was_cut_off_brings_back_nothing_that_is_gone() -> None:
     wire.cut = lambda source, target: False
     wire.run(40)
     assert wire.agree()
-    for node in (*others[1:], lone, newcomer):
+    for node in (*others[1:], isolated, newcomer):
         assert not exists(epoch_of(node.state.replica, "g"))
-        assert set(node.state.live.ids) == {each.node_id for each in wire.running}
+        assert set(node.state.live.ids) == {peer.node_id for peer in wire.running}
 
 
-def test_a_group_is_made_though_the_maker_did_not_know_that_one_was_deleted() -> None:
-    wire = remembering(3)
+def test_create_overrides_deletion_unknown_to_creator() -> None:
+    wire = cluster_with_tombstones(3)
     joiner = wire.add(seeds=wire.nodes[:1])
     assert wire.run_until(lambda: joiner.joined, 1)
     number = wire.submit(joiner, Create("old-3"))
@@ -93,7 +95,7 @@ def test_a_group_is_made_though_the_maker_did_not_know_that_one_was_deleted() ->
     assert all(node.state.replica.groups["old-3"].epoch == 3 for node in wire.nodes)
 
 
-def test_a_deletion_converges_though_a_newcomer_has_never_heard_of_the_group() -> None:
+def test_deletion_converges_when_newcomer_never_knew_the_group() -> None:
     wire = Wire(3)
     assert wire.run_until(wire.agree, 10)
     one, other, slow = wire.nodes
@@ -104,7 +106,7 @@ def test_a_deletion_converges_though_a_newcomer_has_never_heard_of_the_group() -
     wire.run(1)
     newcomer = wire.add(seeds=[other])
     assert wire.run_until(lambda: newcomer.joined, 1)
-    newcomer._updater.forget(GroupRegister("g", 2))  # if some rumour has still brought it
+    newcomer._updater.forget(GroupRegister("g", 2))  # in case a late rumour delivered it
     wire.resume(slow)
     assert wire.run_until(lambda: len(wire.outcomes[one]) == 6, 5)
     assert "g" not in newcomer.state.replica.groups
@@ -112,22 +114,22 @@ def test_a_deletion_converges_though_a_newcomer_has_never_heard_of_the_group() -
     assert wire.run_until(lambda: not one._convergence.open, 5)
 
 
-def test_the_sides_of_a_partition_meet_again_though_all_of_one_were_restarted() -> None:
+def test_partition_heals_after_one_side_is_fully_replaced() -> None:
     wire = Wire(4)
     assert wire.run_until(wire.agree, 10)
     one, other = wire.nodes[:2], wire.nodes[2:]
     wire.cut = lambda source, target: (source in other) != (target in other)
     wire.run(30)
     for node in one:
-        fresh = wire.add(seeds=[each for each in wire.running if each not in other][-1:])
+        fresh = wire.add(seeds=[peer for peer in wire.running if peer not in other][-1:])
         wire.run(5)
         wire.crash(node)
         assert fresh.joined
     wire.cut = lambda source, target: False
-    assert wire.run_until(lambda: all(len(each.state.live) == 4 for each in wire.running), 60)
+    assert wire.run_until(lambda: all(len(peer.state.live) == 4 for peer in wire.running), 60)
 
 
-def test_while_an_old_node_lives_tombstones_are_compared() -> None:
+def test_tombstones_are_compared_while_legacy_node_is_live() -> None:
     state = State(an_id(0), 100.0)
     old = replace(a_node(1), protocols=0x11)
     living: list[Register] = [a_node(0), a_node(2)]
@@ -140,17 +142,17 @@ def test_while_an_old_node_lives_tombstones_are_compared() -> None:
     assert compared(state.replica) == set(living)
 
 
-def test_of_dead_nodes_the_last_are_remembered() -> None:
+def test_oldest_dead_nodes_expire_beyond_limit() -> None:
     state = State(an_id(0), 100.0)
     state.merge(a_node(0), 0.0)
-    dead = [a_node(each, 0, Status.DEAD) for each in range(1, forgetting.MAX_DEAD_NODES + 11)]
+    dead = [a_node(index, 0, Status.DEAD) for index in range(1, tombstones.MAX_DEAD_NODES + 11)]
     for register in dead:
         state.merge(register, 0.0)
     assert state.tombstones.expired(1.0) == dead[:10]
 
 
 @pytest.mark.usefixtures("untraced_test")
-def test_a_large_state_is_there_when_a_node_has_joined() -> None:
+def test_join_completes_only_after_large_state_transfer() -> None:
     wire = Wire(1)
     for number in range(20_000):
         wire.nodes[0]._merge(GroupRegister(f"g{number}", 1), wire.now)
@@ -160,7 +162,7 @@ def test_a_large_state_is_there_when_a_node_has_joined() -> None:
     assert len(joiner.state.replica.groups) == 20_000
 
 
-def test_a_node_joins_though_others_never_cease_to_change() -> None:
+def test_join_completes_under_continuous_changes() -> None:
     wire = Wire(2)
     assert wire.run_until(wire.agree, 10)
     busy = wire.nodes[0]

@@ -1,4 +1,4 @@
-"""Nodes of unequal limits repair each other in vain, within their budget."""
+"""Nodes with different limits never converge, but their repair traffic stays rate limited."""
 
 from __future__ import annotations
 
@@ -12,13 +12,13 @@ from tests.support.nodes import Wire
 pytestmark = pytest.mark.usefixtures("untraced")
 
 
-def test_one_without_limits_costs_the_others_no_more_than_their_budget() -> None:
+def test_peer_with_higher_limits_causes_bounded_repair_traffic() -> None:
     wire = Wire(3, limits=Limits(groups=20))
     assert wire.run_until(wire.agree, 10)
     wire.limits = LIMITS
     rogue = wire.add(seeds=wire.nodes[:1])
     honest = wire.nodes[:3]
-    flood(rogue, [GroupRegister(f"flood-{each}", 1) for each in range(200)], wire)
+    flood(rogue, [GroupRegister(f"flood-{index}", 1) for index in range(200)], wire)
     wire.run(20)
     assert len(rogue.state.replica.groups) == 200
     assert len({node.state.replica.digest for node in honest}) == 1
@@ -28,5 +28,5 @@ def test_one_without_limits_costs_the_others_no_more_than_their_budget() -> None
     wire.run(20)
     assert sum(node._reconciler.started for node in honest) - before <= 3 * 20 * wire.config.repair_rate
     assert all(len(node._rumours) == 0 for node in honest)
-    told = [datagram for at, node, datagram, _ in wire.sent[sent:] if node in honest]
-    assert len(told) < 20 * 3 * 50, "probes, asks and repairs of three nodes"
+    datagrams = [datagram for at, node, datagram, _ in wire.sent[sent:] if node in honest]
+    assert len(datagrams) < 20 * 3 * 50, "traffic must be limited to probes, requests and repairs"
