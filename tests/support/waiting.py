@@ -5,11 +5,10 @@ A wait that times out fails the test with `what`: a description, or a function t
 
 from __future__ import annotations
 
-import random
 import socket
 import time
 from collections.abc import Callable
-from contextlib import ExitStack, suppress
+from contextlib import suppress
 
 import trio
 
@@ -19,6 +18,8 @@ LIMIT = 60.0
 """Default timeout in seconds, generous enough for a busy machine."""
 PAUSE = 0.005
 """Polling interval in seconds."""
+PORTS = range(20_000, 26_000)
+"""Ports for `free_port`. They and their guards lie below the ephemeral range, which port 0 draws from."""
 
 
 async def eventually(
@@ -47,13 +48,17 @@ def address_of(coordinator: Coordinator | BlockingCoordinator) -> Address:
 
 
 def free_port() -> int:
-    """A port that nobody holds now, neither for UDP nor for TCP.
+    """Return a port that is free for UDP and TCP, and reserve it until this process exits.
 
-    It is none of those that the system gives to whoever names none, as other tests do all the time.
+    The port itself must stay unbound, so the reservation is a socket on a matching guard port. The kernel
+    grants that bind only once, which excludes later calls, other xdist workers and concurrent test runs.
     """
-    while True:
-        port = random.randrange(20_000, 32_000)
-        with suppress(OSError), ExitStack() as stack:
+    for port in PORTS:
+        with suppress(OSError), socket.socket(type=socket.SOCK_DGRAM) as guard:
+            guard.bind(("127.0.0.1", port + len(PORTS)))
             for kind in (socket.SOCK_DGRAM, socket.SOCK_STREAM):
-                stack.enter_context(socket.socket(socket.AF_INET, kind)).bind(("", port))
+                with socket.socket(type=kind) as probe:
+                    probe.bind(("", port))
+            guard.detach()  # keep the descriptor open
             return port
+    raise RuntimeError(f"no free port between {PORTS[0]} and {PORTS[-1]}")
