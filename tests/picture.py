@@ -28,7 +28,7 @@ def main(path: Path) -> None:
         chromium(Path(profile)) as browser,
     ):
         url = ESCAPES.sub("", demo.line("live page: ")).split("live page: ")[1].strip()
-        demo.line("The page stays until Ctrl-C")
+        demo.line("serving the page until Ctrl-C")
         emulate(browser, WIDTH, 800, prefers_color_scheme="light", prefers_reduced_motion="reduce")
         browser.get(url)
         WebDriverWait(browser, WAIT).until(lambda _: "node-5 left" in browser.page_source)

@@ -253,13 +253,12 @@ def _try_directory() -> None:
 
 async def _try_to_bind(bind: Address) -> tuple[Address, OSError]:
     """Bind and release the address. Return the bound address and an error, which is empty on success."""
-    async with trio.open_nursery() as nursery:
-        try:
-            datagrams = await open_datagrams(bind, nursery)
-        except OSError as error:
-            return bind, error
-        datagrams.close()
-        return datagrams.address, OSError()
+    try:
+        datagrams = open_datagrams(bind)
+    except OSError as error:
+        return bind, error
+    datagrams.close()
+    return datagrams.address, OSError()
 
 
 async def _advertised_address(

@@ -300,7 +300,7 @@ class SimulatedNetwork:
 
     # Implementation of `gossipgroups.transport.network.Network`.
 
-    async def bind(self, bind: Address, nursery: trio.Nursery) -> SimulatedDatagrams:
+    async def bind(self, bind: Address) -> SimulatedDatagrams:
         """Open a socket on the calling program's host."""
         await trio.lowlevel.checkpoint()
         program = _program.get()

@@ -10,7 +10,7 @@ import multiprocessing
 import socket
 import time
 from collections.abc import Sequence
-from contextlib import ExitStack
+from contextlib import ExitStack, closing
 from selectors import EVENT_READ, DefaultSelector
 
 import trio
@@ -74,8 +74,7 @@ async def _measure(nodes: int, keys: KeyRing | None, members: int, count: int, r
         socks = [stack.enter_context(socket.socket(type=socket.SOCK_DGRAM)) for _ in range(members)]
         for sock in socks:
             sock.bind(LOOPBACK)
-        async with trio.open_nursery() as nursery:
-            datagrams = await open_datagrams(LOOPBACK, nursery)
+        with closing(open_datagrams(LOOPBACK)) as datagrams:
             assert isinstance(datagrams, KernelDatagrams)
             sources = [Address(*sock.getsockname()) for sock in socks]
             scene = Scene(nodes, keys, datagrams.address, sources)
@@ -90,5 +89,4 @@ async def _measure(nodes: int, keys: KeyRing | None, members: int, count: int, r
             client.start()
             costs = serve_pings(scene, datagrams, [count * members] * runs)
             client.join()
-            datagrams.close()
     return costs

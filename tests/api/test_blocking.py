@@ -782,7 +782,9 @@ def test_start_recovers_from_descriptor_or_thread_exhaustion(
                 coordinator.start()
     with monkeypatch.context() as patch:
         patch.setattr(threading.Thread, "start", _no_thread)
-        with pytest.raises(OSError, match=r"thread 'gossipgroups' cannot be started.*end other threads"):
+        with pytest.raises(
+            OSError, match=r"thread 'gossipgroups' cannot be started.*reduce the number of threads"
+        ):
             coordinator.start()
     with coordinator:
         assert coordinator.create_group("workers").get(LIMIT) is True

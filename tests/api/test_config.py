@@ -58,7 +58,7 @@ def test_only_optional_fields_accept_zero() -> None:
 
 
 def test_integer_fields_reject_fractions() -> None:
-    with pytest.raises(InvalidValue, match=r"Config\.fanout is 2\.5: it must be a whole number"):
+    with pytest.raises(InvalidValue, match=r"Config\.fanout is 2\.5: it must be an integer"):
         Config(fanout=2.5)  # type: ignore[arg-type]
     assert Config(probe_period=2).probe_period == 2
 

@@ -47,7 +47,7 @@ def test_add_use_and_remove_update_the_key_file(path: Path, tmp_path: Path) -> N
     assert ids(path) == [new, old]
     assert shown.splitlines()[2].split() == [new, "encrypts", "and", "decrypts"]
     refused = invoke("keys", "remove", str(path), new)
-    assert (refused.exit_code, "still seals" in refused.stderr) == (1, True)
+    assert (refused.exit_code, "cannot remove key" in refused.stderr) == (1, True)
     assert invoke("keys", "remove", str(path), old).exit_code == 0
     assert ids(path) == [new]
     unknown = invoke("keys", "use", str(path), old)
@@ -84,7 +84,7 @@ def test_key_passed_as_argument_is_rejected_and_redacted(path: Path, arguments: 
     for text in ("AbCd" * 11, *(invoke("keygen").stdout.strip() for _ in range(10))):
         result = invoke(*(word.replace("KEY", text).replace("FILE", str(path)) for word in arguments.split()))
         assert result.exit_code == status
-        assert "key itself" in result.stderr or "hexadecimal" in result.stderr
+        assert "literal key" in result.stderr or "hexadecimal" in result.stderr
         assert text.strip("=") not in result.stderr + result.stdout
 
 

@@ -89,9 +89,9 @@ def test_permission_change_alone_triggers_warning(
 @pytest.mark.parametrize(
     ("content", "message"),
     [
-        (b"", "there is no key"),
-        ("# für später\n".encode(), "there is no key"),
-        (b"\xff\xfe", "there is no key"),
+        (b"", "no keys found"),
+        ("# für später\n".encode(), "no keys found"),
+        (b"\xff\xfe", "no keys found"),
         (b"\xe9\n", "line 1"),
         (ONE.text.encode()[:-4], "line 1"),
         (b"#" * (FILE_BYTES + 1), "more than"),

@@ -276,8 +276,8 @@ def test_unnamed_cluster_logs_a_warning(lab: Lab) -> None:
     named.wait_for("Started")
     unnamed.wait_for("Started")
     wait_until(lambda: named.errors and unnamed.errors)
-    assert "Give it a cluster name" in unnamed.errors[0]
-    assert "Give it a cluster name" not in named.errors[0]
+    assert "Also set a cluster name" in unnamed.errors[0]
+    assert "Also set a cluster name" not in named.errors[0]
 
 
 def test_mdns_discovery_needs_no_seed_addresses(lab: Lab, keys: tuple[str, ...]) -> None:

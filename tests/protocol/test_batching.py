@@ -67,7 +67,7 @@ def visible(node: Node, member: str) -> object:
 def make_busy(node: Node, now: float) -> None:
     """Enable batching on a node by recording updates from many members."""
     for number in range(100):
-        node._updater.schedule.updated("g", f"another {number}", now)
+        node._updater.propagation.schedule.updated("g", f"another {number}", now)
 
 
 def test_single_update_is_written_immediately() -> None:
@@ -294,12 +294,12 @@ def test_mixed_parent_and_child_updates_are_forwarded_to_children() -> None:
     wire = a_group(40)
     make_busy(wire.nodes[0], wire.now)
     node, live = wire.nodes[0], wire.nodes[0].state.live
-    now = node._updater.schedule.next(wire.now)
-    index, tree = live.place(node.node_id), tree_of(live, node._updater.schedule.root(now))
+    now = node._updater.propagation.schedule.next(wire.now)
+    index, tree = live.place(node.node_id), tree_of(live, node._updater.propagation.schedule.root(now))
     assert index is not None
     while not (above := list(tree.next_above(index))) or not (below := list(tree.next_below(index))):
-        now = node._updater.schedule.next(now)
-        tree = tree_of(live, node._updater.schedule.root(now))
+        now = node._updater.propagation.schedule.next(now)
+        tree = tree_of(live, node._updater.propagation.schedule.root(now))
     views = node.state.views["g"].values()
     for sender in (live.ids[above[0]], live.ids[below[0]]):
         node._spreader.add(next(record for record in views if record.node_id == sender), sender)

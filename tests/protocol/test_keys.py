@@ -82,7 +82,7 @@ def test_rotation_leaves_only_the_new_key(ring: KeyRing, key: Key) -> None:
 
 @given(rings)
 def test_primary_key_cannot_be_removed(ring: KeyRing) -> None:
-    with pytest.raises(KeyInUse, match="use another key first"):
+    with pytest.raises(KeyInUse, match="switch to another key first"):
         ring.remove(ring.ids[0])
 
 

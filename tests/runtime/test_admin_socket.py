@@ -125,17 +125,17 @@ def test_query_reports_its_target_and_ask_selects_another() -> None:
             wait_until(lambda: len(list_sockets()) == 2, "both admin sockets")
             result = invoke("groups")
             assert "asked one (" in result.stderr
-            assert "--ask NAME asks another of the 2" in result.stderr
+            assert "--ask NAME selects one of the 2" in result.stderr
             for name in ("two", second["node_id"], str(second["pid"])):
                 assert "asked two (" in invoke("members", "workers", "--ask", name).stderr
             unknown = invoke("nodes", "--ask", "three")
             assert unknown.exit_code == 1
-            assert "Those that do: 'one', 'two'" in unknown.stderr
+            assert "available nodes: 'one', 'two'" in unknown.stderr
             elsewhere = invoke("nodes", "--cluster", "blue", "--join-timeout", "0.2")
             assert elsewhere.exit_code == 1
             assert "no other node of cluster 'blue'" in elsewhere.stderr
             remote = invoke("nodes", "--seeds", first["address"])
-            assert remote.stderr == f"asked one ({first['address']}) from afar\n"
+            assert remote.stderr == f"asked one ({first['address']}) over the network\n"
             assert two.stop()[0] == 0
         one.event("NodeLeft", name="two")
         for option, names in (("--dead", ["two"]), ("--all", ["one", "two"])):
@@ -162,7 +162,7 @@ def test_cluster_defaults_to_that_of_local_nodes() -> None:
         assert [row["name"] for row in rows("nodes")] == ["one"]
         assert invoke("check").exit_code == 0
         assert "cluster 'prod'" in invoke("members", "workesr").stderr
-        assert "Those that do: 'one'" in invoke("nodes", "--ask", "three").stderr
+        assert "available nodes: 'one'" in invoke("nodes", "--ask", "three").stderr
         assert "of cluster 'default'" in invoke("groups", "--cluster", "default").stderr
         with node("two", "--cluster", "blue") as two:
             ready(two)
@@ -214,7 +214,7 @@ def test_hung_process_is_reported_and_skipped() -> None:
             one.popen.send_signal(signal.SIGSTOP)
             try:
                 result = invoke("nodes", "--all")
-                assert f"process {hanging} has not answered for {ANSWER_SECONDS:g} s" in result.stderr
+                assert f"process {hanging} did not respond within {ANSWER_SECONDS:g} s" in result.stderr
                 assert "asked two (" in result.stderr
                 assert result.exit_code == 0
 
@@ -242,7 +242,7 @@ def watch_failures(command: tuple[str, ...]) -> int:
                 two.popen.kill()
                 watch.line("dead")
                 one.popen.kill()
-                watch.line("does not run any more")
+                watch.line("is no longer running")
                 return watch.stop(signal.SIGINT)[0]
 
 
@@ -256,7 +256,7 @@ def test_watch_works_in_terminal() -> None:
 
 def test_watch_rejects_json_flag() -> None:
     result = invoke("nodes", "--watch", "--json")
-    assert (result.exit_code, "--watch prints no JSON" in result.stderr) == (2, True)
+    assert (result.exit_code, "--watch does not support --json" in result.stderr) == (2, True)
 
 
 def test_partial_reply_is_completed_after_another_process_times_out(
@@ -474,7 +474,7 @@ async def test_idle_client_does_not_delay_shutdown(caplog, monkeypatch) -> None:
         streams = [await trio.open_unix_socket(target.path) for _ in range(8)]
     for stream in streams:
         await stream.aclose()
-    with pytest.raises(GossipError, match="does not run any more"):
+    with pytest.raises(GossipError, match="is no longer running"):
         await trio.to_thread.run_sync(target.read, "nodes")
     assert not caplog.records
 

@@ -117,7 +117,7 @@ def test_unprintable_value_does_not_raise(caplog: pytest.LogCaptureFixture) -> N
             """A bound method's repr includes that of its instance."""
 
     FieldLogger("gossipgroups.test").warning("%(callback)s failed", callback=Row().on_event)
-    assert caplog.messages == ["<method that cannot be shown> failed"]
+    assert caplog.messages == ["<unprintable method> failed"]
 
 
 async def run_partition(seconds: float = 60) -> None:
@@ -173,5 +173,5 @@ async def test_status_change_reasons_are_logged_at_debug(
         (record["status"], record["why"], record["by"]) for record in found if record["coordinator"] == "a"
     ]
     assert ("suspect", "no answer", ["a"]) in changes
-    assert ("dead", "it has not refuted in time", ["a"]) in changes
-    assert ("alive", "it refutes what others hold it for", ["b"]) in changes
+    assert ("dead", "suspicion timed out", ["a"]) in changes
+    assert ("alive", "refuting an accusation", ["b"]) in changes

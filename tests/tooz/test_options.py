@@ -67,7 +67,7 @@ def test_bind_failure_raises_connection_error(site: Site) -> None:
         ({"keys": ""}, "keys is empty"),
         ({"keys": "/no/such/file"}, "key file '/no/such/file' cannot be read"),
         ({"keys": "env:NO_SUCH_VARIABLE"}, "NO_SUCH_VARIABLE"),
-        ({"keys": "QUFBQUFBQUFBQUFBQUFBQUFBQUFBQUFBQUFBQUFBQUE="}, "key itself"),
+        ({"keys": "QUFBQUFBQUFBQUFBQUFBQUFBQUFBQUFBQUFBQUFBQUE="}, "literal key"),
     ],
 )
 def test_invalid_option_is_rejected(options: dict[str, Any], message: str) -> None:

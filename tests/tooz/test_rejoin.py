@@ -68,7 +68,7 @@ def test_heartbeat_rejoins_before_the_expiry_timer_fires(worker, leases, caplog)
     leases[0]._until = 0  # as after SIGCONT, before the timer has fired
     worker.heartbeat()
     assert members(worker) == {b"worker": {"weight": 1}}
-    assert "leaves all groups" in caplog.text
+    assert "is leaving all groups" in caplog.text
 
 
 def test_group_left_while_expired_is_not_rejoined(worker, expire):

@@ -92,7 +92,7 @@ async def _query(observer: Observer, seeds: Seeds, endpoint: str) -> None:
         return first if named is None else named.known
 
     async with trio.open_nursery() as nursery:
-        with closing(await open_datagrams(wildcard_for(bind[0], first), nursery)) as datagrams:
+        with closing(open_datagrams(wildcard_for(bind[0], first))) as datagrams:
             if named is not None:
                 nursery.start_soon(named.poll, RETRY_INTERVAL)
             # The directory may contain only stale entries.

@@ -114,7 +114,7 @@ def test_conflicting_joins_keep_one_owner_and_notify_the_loser() -> None:
 def test_checker_detects_unreported_member_id_takeover(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(Kept, "reported", lambda *_: None)
     joins = (operate("join or create", slot, shared=True) for slot in (0, 1))
-    with pytest.raises(Broken, match=r"^kept: one holder: .* shows shared in red .* was not told$"):
+    with pytest.raises(Broken, match=r"^kept: one holder: .* shows shared in red .* was not notified$"):
         run(CUT_OFF, *joins, LONG)
 
 
@@ -125,11 +125,9 @@ def test_checker_detects_member_present_after_leave(monkeypatch: pytest.MonkeyPa
         return [] if isinstance(command, Leave) else rule(self, command, *arguments)
 
     monkeypatch.setattr(Rules, "registers", broken)
-    with pytest.raises(
-        Broken, match=r"^kept: leaves: .* shows member-0 in red, but the application of node-0"
-    ):
+    with pytest.raises(Broken, match=r"^kept: leaves: .* shows member-0 in red, but node-0:1000 left"):
         run(JOIN, WAIT, operate("leave", 0))
-    with pytest.raises(Broken, match=r"^kept: leaves: .* but node-1:1000 saw the join of node-0:1000"):
+    with pytest.raises(Broken, match=r"^kept: leaves: .* but node-1:1000 observed the join by node-0:1000"):
         run(JOIN, WAIT, clear(1))
 
 

@@ -484,7 +484,7 @@ def test_node_over_limit_keeps_own_register_locally() -> None:
     wire.submit(aside[0], Join("g", "b", NOTHING))
     (refused,) = [outcome for outcome in wire.outcomes[aside[0]] if isinstance(outcome, Refused)]
     assert isinstance(refused.error, LimitExceeded)
-    assert "the cluster has 3 nodes, the limit is 2: this one is beyond it" in str(refused.error)
+    assert "the cluster has 3 nodes, the limit is 2: this node is over the limit" in str(refused.error)
     # The node is admitted once a dead node's tombstone expires and frees capacity.
     wire.crash(inside[1])
     gone = inside[1].node_id
@@ -567,19 +567,19 @@ def test_limit_warning_backs_off_tenfold_and_names_top_writer(
         log.say(replica, 0.0)
     assert len(caplog.messages) == 3  # at 1, 10 and 100
     assert all(
-        "of group 'g'; most, 5, were written by node 'n1' at 10.0.0.2" in message
+        "of group 'g'; the most records (5) were written by node 'n1' at 10.0.0.2" in message
         for message in caplog.messages
     )
     for number in range(4, 40):
         replica.merge(GroupRegister(f"flood-{number}", 1))
     log.say(replica, 0.0)
-    assert "as many groups" in caplog.messages[-1]
+    assert "limit on groups" in caplog.messages[-1]
     assert "group 'flood-" in caplog.messages[-1]
     while not replica.aside:
         number += 1
         replica.merge(a_node(number))
     log.say(replica, 0.0)
-    assert "it is itself beyond it" in caplog.messages[-1]
+    assert "this node is itself over the limit" in caplog.messages[-1]
 
 
 def test_deletion_is_allowed_at_limit() -> None:

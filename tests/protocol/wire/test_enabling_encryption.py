@@ -22,9 +22,9 @@ from gossipgroups.protocol.wire.header import Header
 from gossipgroups.protocol.wire.messages import NO_COOKIE, Ping, Proof
 from gossipgroups.protocol.wire.seal import TaggedSeal, make_seal
 from gossipgroups.testing import Line
+from sims.engine import Watcher
 from sims.engine.process import Process
 from sims.engine.simulation import CLUSTER, Simulation, address_of
-from sims.engine.watching import Watcher
 
 pytestmark = pytest.mark.usefixtures("untraced")
 KEY = Key(bytes(range(32)))

@@ -163,7 +163,7 @@ async def test_key_file_is_reloaded_unless_invalid(
     async with AsyncExitStack() as stack:
         one, two = await open_all(stack, network, file, 2)
         path.write_text("no key\n")
-        await eventually(lambda: "keeps its keys" in caplog.text, "warning logged", limit=LIMIT)
+        await eventually(lambda: "cannot reload its keys" in caplog.text, "warning logged", limit=LIMIT)
         assert one.node.key_ids == (OLD.id,)
         file.write(KeyRing([OLD, NEW]))
         await eventually(lambda: keys_converged([one, two], (OLD.id, NEW.id)), "keys reloaded", limit=LIMIT)
@@ -183,8 +183,8 @@ async def test_premature_key_file_change_logs_affected_nodes(
         )
         await eventually(lambda: len(one.nodes()) == 2, "second node joined", limit=LIMIT)
         KeyFile(path).write(KeyRing([NEW]))
-        await eventually(lambda: "still seals what 'h1' send" in caplog.text, "warning logged", limit=LIMIT)
-        assert f"key {NEW.id} is not held by 'h1': cut off" in caplog.text
+        await eventually(lambda: "is still used by 'h1'" in caplog.text, "warning logged", limit=LIMIT)
+        assert f"key {NEW.id} is missing on 'h1'" in caplog.text
 
 
 async def test_invalid_keys_are_rejected(network: SimulatedNetwork, autojump_clock: MockClock) -> None:
