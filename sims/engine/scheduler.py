@@ -44,6 +44,15 @@ class Agenda:
             action(*arguments)
         self.now = max(self.now, until)
 
+    def step(self, until: float) -> bool:
+        """Run the next call. If none is due by `until`, advance to that time and return `False`."""
+        if not self._actions or self._actions[0][0] > until:
+            self.now = max(self.now, until)
+            return False
+        self.now, _, action, arguments = heappop(self._actions)
+        action(*arguments)
+        return True
+
     def advance_until(self, condition: Callable[[], bool], within: float, every: float = 0.05) -> bool:
         """Advance time until `condition` is true, and return whether that took at most `within` seconds.
 

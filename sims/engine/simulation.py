@@ -407,7 +407,7 @@ class Simulation(Agenda):
         if process.connections is not None:
             for attempt, change in process.connections.changes():
                 node.connection_changed(attempt, change, now)
-        node.tick(now, self._lags.choice(LAGS) if self.slack else 0.0)
+        node.tick(now, self._lag())
         self._called(process)
         datagrams = node.datagrams(now)
         if process.connections is not None:
@@ -427,6 +427,9 @@ class Simulation(Agenda):
             return
         deadline = process.clock.when(node.next_deadline(self.slack))
         self._wake(process, deadline if stop_at is None else min(deadline, stop_at))
+
+    def _lag(self) -> float:
+        return self._lags.choice(LAGS) if self.slack else 0.0
 
     def _end(self, process: Process, *, silent: bool = False) -> None:
         if process.connections is not None:

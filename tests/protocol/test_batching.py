@@ -47,7 +47,7 @@ def update_all(wire: Wire, seconds: float) -> None:
     """Update each member's capabilities `RATE` times per second, round robin."""
     for _ in range(round(seconds * RATE)):
         for index, node in enumerate(wire.nodes):
-            if node not in wire.crashed and f"m{index}" in node.state.views["g"]:
+            if node in wire.running and f"m{index}" in node.state.views["g"]:
                 wire.submit(node, Update("g", f"m{index}", encode_capabilities(wire.now)))
             wire.run(1 / RATE / len(wire.nodes))
 

@@ -644,7 +644,7 @@ def test_stall_after_submit_is_detected() -> None:
 def test_idle_wakeups_are_coalesced_but_ack_timeouts_are_exact() -> None:
     wire = _cluster(3, config=LAN.but(probe_timeout=0.47, probe_timeout_min=0.47))
     asking, other, gone = wire.nodes
-    wire.slack = 0.1
+    wire.simulation.slack = 0.1
     wire.run(1)
     wire.sent.clear()
     wire.run(10)

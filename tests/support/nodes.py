@@ -1,11 +1,7 @@
-"""Nodes and registers for tests: short names for values, and a wire that joins real nodes in virtual time.
-
-Law: the wire carries each datagram once, after a fixed delay, unless a test cuts it; its chance is seeded.
-"""
+"""Factories for nodes and registers, and a node-level adapter for the simulator."""
 
 from __future__ import annotations
 
-import heapq
 import random
 from collections.abc import Callable, Iterable
 from hashlib import blake2b
@@ -32,14 +28,15 @@ from gossipgroups.protocol.wire.header import Header, Message, unpack_header
 from gossipgroups.protocol.wire.messages import Proof, Section
 from gossipgroups.protocol.wire.seal import TaggedSeal
 from gossipgroups.transport.udp.interface import QUOTED
+from sims.engine import Clock, Cost, Process, Simulation
 
 CLUSTER = "c"
 NOTHING = b"\xc0"
-"""Capabilities of a member that gave none."""
+"""The encoded capabilities `None`."""
 
 
 def an_id(number: int) -> NodeId:
-    """Ids in the order of their numbers, whose digests do not cancel each other out."""
+    """Return an id that sorts by `number`, with a hashed suffix so that XOR digests do not cancel."""
     return NodeId(number.to_bytes(2, "big") + blake2b(number.to_bytes(2, "big"), digest_size=6).digest())
 
 
@@ -60,7 +57,7 @@ def a_node(number: int, incarnation: int = 0, status: Status = Status.ALIVE) -> 
 
 
 def delayed_updates(me: int) -> DelayedUpdates:
-    """As of a node that has not seen many updates yet."""
+    """Return the update queue of a node that is not batching yet."""
     schedule = BatchSchedule(ProbeOrder(an_id(me), 1.0), LiveSet(), Config.lan())
     return DelayedUpdates(schedule, lambda group: True)
 
@@ -95,22 +92,22 @@ _numbers = count(1)
 
 
 def compared(replica: Replica) -> set[Register]:
-    """The registers that a replica compares with others."""
+    """Return the registers that take part in anti-entropy."""
     return {register for bucket in replica.compared for register in bucket.values()}
 
 
 def sealed(sender: int, to: NodeId, *sections: Section) -> bytes:
-    """The next datagram that the node of this number would send to another."""
+    """Return a datagram from node `sender` with a fresh sequence number."""
     return sealed_as(Header(an_id(sender), to, next(_numbers)), *sections)
 
 
 def sealed_as(header: Header, *sections: Section) -> bytes:
-    payload = pack_payload([pack_section(each) for each in sections])
+    payload = pack_payload([pack_section(section) for section in sections])
     return TaggedSeal(CLUSTER).seal(header.pack(), payload)
 
 
 def meet(node: Node, number: int, now: float = 0.0, *, address: Address | None = None) -> None:
-    """Let a node hear the node of this number for the first time, with proof of where it is."""
+    """Make `node` validate the address of peer `number`."""
     peer = Peer(an_id(number), address or an_address(number))
     proof = Proof(node._filter._cookies.make(peer, node._time(now)))
     assert node.receive(sealed(number, node.node_id, proof), peer.address, now) is None
@@ -122,7 +119,7 @@ def opened(datagram: bytes) -> Message:
     return Message(*unpack_header(header), unpack_payload(payload))
 
 
-# Few keys and small counters, so that registers meet, outrank each other and hang on one another.
+# Few keys and small counters, so that registers collide and depend on each other.
 _small = st.integers(0, 3)
 _groups = st.sampled_from(["g", "h"])
 node_registers = st.builds(a_node, _small, _small, st.sampled_from(Status))
@@ -140,11 +137,32 @@ registers: st.SearchStrategy[Register] = st.one_of(node_registers, group_registe
 
 
 class Quoted(bytes):
-    """A datagram that was refused, in the word of the kernel."""
+    """A datagram quoted in an ICMP port-unreachable error."""
+
+
+class _RoutedSimulation(Simulation):
+    """A simulation without CPU cost, whose `Wire` routes each datagram."""
+
+    def __init__(self, wire: Wire, seed: int) -> None:
+        super().__init__(seed, cost=Cost(turn=0.0))
+        self._wire = wire
+
+    def _send(self, process: Process, datagram: bytes, target: Address, at: float) -> None:
+        self._wire._route(process.node, datagram, target)
+
+    def _lag(self) -> float:
+        return self._wire.lag
+
+    def _called(self, process: Process) -> None:
+        self._wire.events[process.node] += process.node.events()
+        self._wire.outcomes[process.node] += process.node.outcomes()
 
 
 class Wire:
-    """Real nodes, joined in virtual time. `cut(source, target)` says what does not pass."""
+    """Runs bare nodes in `sims.engine`, without TCP and with one turn per datagram.
+
+    Each datagram arrives after `delay` seconds, unless `cut(source, target)` is true.
+    """
 
     def __init__(
         self,
@@ -155,32 +173,31 @@ class Wire:
         delay: float = 0.001,
         limits: Limits = LIMITS,
     ) -> None:
-        self.now = 0.0
+        self.simulation = _RoutedSimulation(self, seed)
         self.limits = limits
         self.config = config
         self.delay = delay
-        self.slack = self.lag = 0.0
+        self.lag = 0.0
         self.nodes: list[Node] = []
         self.events: dict[Node, list[Event]] = {}
         self.outcomes: dict[Node, list[Outcome]] = {}
-        self.crashed: set[Node] = set()
         self.closed_ports_answer = False
         self.cut: Callable[[Node, Node], bool] = lambda source, target: False
         self.translated: dict[Node, Address] = {}
-        """Where the datagrams of a node seem to come from, if not from its own address."""
+        """The source address of each node behind a NAT."""
         self.sent: list[tuple[float, Node, bytes, Address]] = []
-        self._paused: dict[Node, list[tuple[bytes, Address]]] = {}
+        self._processes: dict[Node, Process] = {}
         self._random = random.Random(seed)
         self._at: dict[Address, Node] = {}
-        self._wakes: dict[Node, float] = {}
-        """When each node is woken next."""
-        self._count = 0
-        self._queue: list[tuple[float, int, Node, bytes | None, Address]] = []
         for _ in range(nodes):
             self.add(seeds=self.nodes[:1])
 
+    @property
+    def now(self) -> float:
+        return self.simulation.now
+
     def add(self, *, seeds: Iterable[Node] = (), address: Address | None = None) -> Node:
-        """Start one more node, at an address of its own or one that another had."""
+        """Start a node at a new address, or at `address`."""
         number = len(self.nodes)
         where = address or an_address(number)
         node = Node(
@@ -193,10 +210,11 @@ class Wire:
             limits=self.limits,
         )
         self.nodes.append(node)
+        self._processes[node] = self.simulation.adopt(node, an_address(number), Clock())
         self._at[where] = node
         self.events[node] = []
         self.outcomes[node] = []
-        node.seek(tuple(each.state.own.address for each in seeds), self.now)
+        node.seek(tuple(seed.state.own.address for seed in seeds), self.now)
         self.turn(node)
         return node
 
@@ -206,93 +224,67 @@ class Wire:
         return number
 
     def crash(self, node: Node) -> None:
-        self.crashed.add(node)
+        self.simulation.crash(self._processes[node])
 
     def pause(self, node: Node) -> None:
-        """Stop its process, as SIGSTOP does: what comes waits in its socket."""
-        self._paused[node] = []
+        self.simulation.pause(self._processes[node])
 
     def resume(self, node: Node) -> None:
-        for datagram, address in self._paused.pop(node):
-            node.receive(datagram, address, self.now)
+        self.simulation.resume(self._processes[node])
         self.turn(node)
 
     def last_sent(self, node: Node, target: Node) -> bytes:
-        """The datagram that one node has sent to another last."""
         address = target.state.own.address
-        return next(each for _, source, each, to in reversed(self.sent) if (source, to) == (node, address))
+        return next(data for _, source, data, to in reversed(self.sent) if (source, to) == (node, address))
 
     def turn(self, node: Node) -> None:
-        node.tick(self.now, self.lag)
-        for datagram, target in node.datagrams(self.now):
-            source = self.source_of(node, target)
-            self.sent.append((self.now, node, datagram, target))
-            there = self._at.get(target)
-            if there is None or there in self.crashed:
-                if self.closed_ports_answer:
-                    self._push(self.now + 2 * self.delay, node, Quoted(datagram), target)
-            elif not self.cut(node, there):
-                self._push(self.now + self.delay, there, datagram, source)
-        self.events[node] += node.events()
-        self.outcomes[node] += node.outcomes()
-        self._wake_in_time(node)
+        """Run one turn of a node immediately."""
+        process = self._processes[node]
+        process.turn_at = self.now
+        self.simulation._turn(process)
 
     def source_of(self, node: Node, target: Address) -> Address:
-        """Where a datagram of a node to an address seems to come from."""
+        """Return the source address that `target` sees."""
         return self.translated.get(node, node.state.own.address)
 
     def run(self, seconds: float) -> None:
-        """Let time pass."""
-        self.run_until(lambda: False, seconds)
+        self.simulation.advance(seconds)
 
     def run_until(self, condition: Callable[[], bool], within: float) -> bool:
-        """Let time pass until a condition holds; whether it did within so many seconds."""
+        """Run until `condition` holds, checking it after every turn. Return false on timeout."""
         until = self.now + within
         while not condition():
-            if not self._queue or self._queue[0][0] > until:
-                self.now = until
+            if not self.simulation.step(until):
                 return condition()
-            at, _, node, datagram, address = heapq.heappop(self._queue)
-            if datagram is None:
-                if at != self._wakes.get(node):
-                    continue  # It was woken earlier, and has a new deadline.
-                del self._wakes[node]
-            self.now = max(self.now, at)
-            if node in self.crashed:
-                continue
-            if node in self._paused:
-                if datagram is not None and not isinstance(datagram, Quoted):
-                    self._paused[node].append((datagram, address))
-                continue
-            if datagram is None:
-                if node.next_deadline(self.slack) > self.now:
-                    self._wake_in_time(node)
-                    continue
-            elif isinstance(datagram, Quoted):
-                node.refused(address, datagram[:QUOTED], self.now)
-            else:
-                node.receive(datagram, address, self.now)
-            self.turn(node)
         return True
 
     @property
     def running(self) -> list[Node]:
-        return [node for node in self.nodes if node not in self.crashed]
+        return [node for node in self.nodes if self._processes[node].running]
 
     def agree(self) -> bool:
-        """Whether all running nodes hold the same, and know all of each other."""
+        """Return whether all running nodes have equal replicas and consider exactly each other live."""
         nodes = self.running
         return len({node.state.replica.digest for node in nodes}) == 1 and all(
-            set(node.state.live.ids) == {each.node_id for each in nodes} for node in nodes
+            set(node.state.live.ids) == {peer.node_id for peer in nodes} for node in nodes
         )
 
-    def _wake_in_time(self, node: Node) -> None:
-        """Wake a node at its next deadline, if it is not to be woken before."""
-        due = node.next_deadline(self.slack)
-        if due < self._wakes.get(node, float("inf")):
-            self._wakes[node] = due
-            self._push(due, node, None, node.state.own.address)
+    def _route(self, node: Node, datagram: bytes, target: Address) -> None:
+        self.sent.append((self.now, node, datagram, target))
+        receiver = self._at.get(target)
+        if receiver is None or not self._processes[receiver].running:
+            if self.closed_ports_answer:
+                self._push(self.now + 2 * self.delay, node, Quoted(datagram), target)
+        elif not self.cut(node, receiver):
+            self._push(self.now + self.delay, receiver, datagram, self.source_of(node, target))
 
-    def _push(self, at: float, node: Node, datagram: bytes | None, address: Address) -> None:
-        self._count += 1
-        heapq.heappush(self._queue, (at, self._count, node, datagram, address))
+    def _push(self, at: float, node: Node, datagram: bytes, address: Address) -> None:
+        self.simulation.at(at, self._deliver, self._processes[node], datagram, address)
+
+    def _deliver(self, process: Process, datagram: bytes, address: Address) -> None:
+        if isinstance(datagram, Quoted):
+            process.refusals.append((address, datagram[:QUOTED]))
+        else:
+            process.take(datagram, address)
+        if process.running and not process.paused:
+            self.turn(process.node)

@@ -504,7 +504,7 @@ def test_evicting_suspect_clears_its_state() -> None:
     candidates = sorted((a_node(number) for number in range(500, 600)), key=place)
     last = max(place(node.state.own) for node in wire.nodes)
     victim = next(candidate for candidate in candidates if place(candidate) > last)
-    wire.crashed.add(wire.nodes[1])
+    wire.crash(wire.nodes[1])
     flood(observer, [GroupRegister("g", 1), victim, a_presence("g", "a", 0)], wire)
     flood(observer, [victim.become(Status.SUSPECT)], wire)
     assert victim.node_id in observer._detector.suspicions
