@@ -26,7 +26,7 @@ MIN_POSITIVE_VALUE = 1e-9
 """Lower bound for durations, rates and factors."""
 DATAGRAM_BYTES = 1400
 """Maximum datagram size, sent or received. Fits in an Ethernet frame with IPv6, UDP and tunnel headers."""
-FILLED_BYTES = 1232
+TARGET_DATAGRAM_BYTES = 1232
 """Target datagram size: the minimum IPv6 MTU (1,280 bytes) minus the IPv6 and UDP headers. It is exceeded
 only when a single section does not fit.
 """

@@ -38,7 +38,7 @@ class _BoundedRepr(Repr):
         return super().repr1(x, level)
 
 
-def some_of(names: tuple[str, ...]) -> str:
+def name_list(names: tuple[str, ...]) -> str:
     """Format a truncated list of names, quoted to prevent log injection."""
     more = len(names) - MAX_NAMES_SHOWN
     return ", ".join(map(repr, names[:MAX_NAMES_SHOWN])) + (f" and {more} more" if more > 0 else "")
@@ -185,7 +185,7 @@ class KeyInUse(GossipError):
     """The key is still used for encryption by live `nodes`, or by this node if `nodes` is empty."""
 
     def __init__(self, key_id: str, nodes: tuple[str, ...]) -> None:
-        users = f"live node(s) {some_of(nodes)}" if nodes else "this node"
+        users = f"live node(s) {name_list(nodes)}" if nodes else "this node"
         super().__init__(f"cannot remove key {key_id!r}: in use by {users}; switch to another key first")
         self.key_id = key_id
         self.nodes = nodes
@@ -196,7 +196,7 @@ class KeyNotHeld(GossipError):
 
     def __init__(self, key_id: str, nodes: tuple[str, ...]) -> None:
         super().__init__(
-            f"cannot use key {key_id!r}: missing on live node(s) {some_of(nodes)}; add it there first"
+            f"cannot use key {key_id!r}: missing on live node(s) {name_list(nodes)}; add it there first"
         )
         self.key_id = key_id
         self.nodes = nodes

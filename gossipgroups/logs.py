@@ -21,7 +21,7 @@ class FieldLogger:
         self._logger = logging.getLogger(name)
         self._logger.addFilter(_add_fields)
 
-    def is_on(self, level: int) -> bool:
+    def is_enabled(self, level: int) -> bool:
         """Return whether this level is enabled."""
         return self._logger.isEnabledFor(level)
 

@@ -37,7 +37,7 @@ def main(path: Path) -> None:
         shot = browser.execute_cdp_cmd(
             "Page.captureScreenshot", {"captureBeyondViewport": True, "clip": clip}
         )
-        demo.say("\x03")
+        demo.send_line("\x03")
         demo.end()
     with Image.open(BytesIO(b64decode(shot["data"]))) as picture:
         picture.convert("RGB").quantize(COLOURS, dither=Image.Dither.NONE).save(path, optimize=True)

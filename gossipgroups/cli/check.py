@@ -15,7 +15,7 @@ from functools import partial
 import trio
 
 from gossipgroups.cli.options import Connection
-from gossipgroups.cli.query.local import ANSWER_SECONDS, LocalNode, find_nodes
+from gossipgroups.cli.query.local import REPLY_TIMEOUT, LocalNode, find_nodes
 from gossipgroups.cli.query.remote import observe
 from gossipgroups.cli.query.sources import with_local_cluster
 from gossipgroups.config import PRESETS
@@ -37,7 +37,7 @@ from gossipgroups.diagnostics.start import Startup, diagnose_start
 from gossipgroups.discovery.directory_entry import MAX_ENTRY_BYTES
 from gossipgroups.discovery.key_source import find_keys, ring_of
 from gossipgroups.discovery.local_directory import LocalDirectory
-from gossipgroups.discovery.names import ask_system, resolve
+from gossipgroups.discovery.names import resolve, system_lookup
 from gossipgroups.discovery.per_user import UNFINISHED, find_runtime_fault, make_directory
 from gossipgroups.discovery.seeds import NamedSeeds
 from gossipgroups.discovery.url import check_seed, default_bind
@@ -80,7 +80,7 @@ async def diagnose(connection: Connection, selector: str | None) -> list[Finding
         connection = with_local_cluster(connection, running, selector)
     node = await _find_node(running, connection, selector)
     silent = [pid for pid in silent if network_id(pid) in (None, network_id())]
-    findings = [*diagnose_silent(silent, ANSWER_SECONDS)]
+    findings = [*diagnose_silent(silent, REPLY_TIMEOUT)]
     if node is not None:
         findings += diagnose_running(node)
         # Unset options default to those of the running node.
@@ -237,7 +237,7 @@ async def resolve_seeds(
 
 async def _look_up(seconds: float, name: str) -> list[str]:
     with trio.move_on_after(seconds):
-        return await ask_system(name)
+        return await system_lookup(name)
     return []
 
 

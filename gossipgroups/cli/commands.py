@@ -19,7 +19,7 @@ from gossipgroups.cli.keys_commands import keygen, keys
 from gossipgroups.cli.options import Connection, as_json_option, ask_option, node_options, observer_options
 from gossipgroups.cli.plan_command import plan
 from gossipgroups.cli.running import INTERRUPTED, run, run_async
-from gossipgroups.discovery.key_source import KEY_ITSELF
+from gossipgroups.discovery.key_source import LITERAL_KEY_ERROR
 from gossipgroups.errors import GossipError
 from gossipgroups.protocol.keys import looks_like_key
 
@@ -38,7 +38,7 @@ class KeyHidingGroup(click.Group):
         except click.ClickException as error:
             if looks_like_key(error.message):
                 kind = click.UsageError if isinstance(error, click.UsageError) else click.ClickException
-                raise kind(KEY_ITSELF) from None
+                raise kind(LITERAL_KEY_ERROR) from None
             raise
 
 

@@ -12,7 +12,7 @@ from collections.abc import Callable, Sequence
 from gossipgroups.cli.options import Connection
 from gossipgroups.cli.query.sources import open_source
 from gossipgroups.discovery.key_source import KeyFile
-from gossipgroups.errors import some_of
+from gossipgroups.errors import name_list
 from gossipgroups.protocol.keys import PLAIN, Key, KeyRing
 
 
@@ -66,7 +66,7 @@ def show_keys(connection: Connection, selector: str | None, as_json: bool) -> in
             str(row["key_id"]),
             f"{len(row['used_by'])} of {len(nodes)}",
             f"{len(row['accepted_by'])} of {len(nodes)}",
-            some_of(tuple(names[node_id] for node_id in row["lacked_by"])),
+            name_list(tuple(names[node_id] for node_id in row["lacked_by"])),
         )
         for row in rows
     ]

@@ -9,7 +9,7 @@ from gossipgroups.diagnostics.contacts import Contact, DeliveryError, ProbeSetti
 from gossipgroups.diagnostics.findings import Cause, Finding, Level, note, wrong
 from gossipgroups.diagnostics.questions import ProbeKind
 from gossipgroups.diagnostics.running import NodeReport, unreachable
-from gossipgroups.errors import some_of
+from gossipgroups.errors import name_list
 from gossipgroups.protocol.ids import ANYBODY, Address, NodeId
 from gossipgroups.protocol.registers import PROTOCOLS
 from gossipgroups.protocol.snapshot import Snapshot
@@ -104,12 +104,12 @@ def _diagnose_state(snapshot: Snapshot, settings: ProbeSettings) -> Iterator[Fin
     if old:
         yield note(
             Cause.VERSION,
-            f"{len(old)} of {len(live)} nodes run an older, compatible release: {some_of(old)}",
+            f"{len(old)} of {len(live)} nodes run an older, compatible release: {name_list(old)}",
         )
     if settings.key_ids and (without := snapshot.without_key(settings.key_ids[0])):
         yield wrong(
             Cause.KEYS,
-            f"node(s) {some_of(without)} lack key {settings.key_ids[0]}, with which this side encrypts: "
+            f"node(s) {name_list(without)} lack key {settings.key_ids[0]}, with which this side encrypts: "
             "add it to their key files, or they will be cut off",
         )
 

@@ -11,7 +11,7 @@ from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field
 from enum import Enum
 
-from gossipgroups.config import FILLED_BYTES
+from gossipgroups.config import TARGET_DATAGRAM_BYTES
 from gossipgroups.diagnostics.findings import Cause, Finding, good, note, wrong
 from gossipgroups.diagnostics.questions import ProbeKind, Reply
 from gossipgroups.protocol.ids import Address
@@ -118,15 +118,15 @@ def _diagnose_path(name: str, contact: Contact, seconds: float, settings: ProbeS
     if not contact.full_size_ok:
         yield wrong(
             Cause.MTU,
-            f"{name}: small datagrams arrive, but full-size ones ({FILLED_BYTES} bytes) do not. The path "
-            f"MTU is too small ({mtu}), and fragments are lost. Raise it to {FILLED_BYTES + headers} on all "
+            f"{name}: small datagrams arrive, but full-size ones ({TARGET_DATAGRAM_BYTES} bytes) do not. The path "
+            f"MTU is too small ({mtu}), and fragments are lost. Raise it to {TARGET_DATAGRAM_BYTES + headers} on all "
             "links and tunnels, or allow IP fragments",
         )
-    elif contact.max_unfragmented < FILLED_BYTES:
+    elif contact.max_unfragmented < TARGET_DATAGRAM_BYTES:
         yield wrong(
             Cause.MTU,
             f"{name}: the path MTU is only {mtu}, so full-size datagrams are fragmented and more likely "
-            f"to be lost. Raise it to {FILLED_BYTES + headers} on all links and tunnels",
+            f"to be lost. Raise it to {TARGET_DATAGRAM_BYTES + headers} on all links and tunnels",
         )
 
 

@@ -16,7 +16,7 @@ from contextlib import suppress
 
 import trio
 
-from gossipgroups.config import FILLED_BYTES
+from gossipgroups.config import TARGET_DATAGRAM_BYTES
 from gossipgroups.diagnostics.contacts import HEADERS, Contact, DeliveryError, Tcp
 from gossipgroups.diagnostics.questions import Probe, ProbeCodec, ProbeKind, Reply
 from gossipgroups.protocol.ids import Address
@@ -29,7 +29,7 @@ from gossipgroups.transport.udp.kernel import (
     EXTENDED_ERROR,
     ORIGIN_ICMP,
     ORIGIN_ICMP6,
-    hear_errors,
+    enable_error_queue,
 )
 
 RETRY_INTERVAL = 0.25
@@ -40,7 +40,7 @@ FOLLOW_UP_TIMEOUT = 1.0
 """Shorter timeout for follow-up probes, which are unlikely to get a reply."""
 LOSS_SAMPLES = 20
 """Number of probes sent in a burst to measure packet loss."""
-MTU_PROBE_SIZES = range(128, FILLED_BYTES, 32)
+MTU_PROBE_SIZES = range(128, TARGET_DATAGRAM_BYTES, 32)
 """Datagram sizes to try if a full-size one cannot be delivered unfragmented."""
 
 # From linux/in.h: sets "don't fragment", and ignores the cached path MTU.
@@ -92,7 +92,7 @@ async def _contact(prober: ProbeSocket, address: Address) -> Contact:
             tcp = await connect(address)
     elif not prober.replies[normal][0].is_own:
         lost = await prober.measure_loss(normal)
-        full = Probe(ProbeKind.OURS, address, FILLED_BYTES)
+        full = Probe(ProbeKind.OURS, address, TARGET_DATAGRAM_BYTES)
         unfragmented = full._replace(unfragmented=True)
         await prober.probe_all([full, unfragmented], REPLY_TIMEOUT)
         full_size_ok = full in prober.replies
@@ -146,7 +146,7 @@ class ProbeSocket:
         self._socket = socket.socket(family(bound), socket.SOCK_DGRAM)
         try:
             self._socket.setblocking(False)
-            self._has_error_queue = hear_errors(self._socket)
+            self._has_error_queue = enable_error_queue(self._socket)
             if self._socket.family == socket.AF_INET6:
                 self._socket.setsockopt(socket.IPPROTO_IPV6, socket.IPV6_V6ONLY, 1)
             self._socket.bind(bound)

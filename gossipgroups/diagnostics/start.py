@@ -10,7 +10,7 @@ from ipaddress import ip_address
 from gossipgroups.diagnostics.findings import Cause, Finding, good, note, wrong
 from gossipgroups.diagnostics.running import NodeReport
 from gossipgroups.discovery.url import is_local
-from gossipgroups.errors import some_of
+from gossipgroups.errors import name_list
 from gossipgroups.protocol.ids import Address
 
 
@@ -69,7 +69,7 @@ def diagnose_start(start: Startup, node: NodeReport | None) -> Iterator[Finding]
         )
     elif not start.seeds and not start.has_seeds and node is None and not start.is_silent:
         hint = (
-            f". Or choose another --cluster: found local nodes of {some_of(start.clusters)}"
+            f". Or choose another --cluster: found local nodes of {name_list(start.clusters)}"
             if start.clusters
             else ""
         )

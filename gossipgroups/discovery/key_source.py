@@ -18,7 +18,7 @@ from gossipgroups.protocol.keys import KeyRing, looks_like_key
 
 ENVIRONMENT = "env:"
 """Prefix for an environment variable, as in `env:GOSSIPGROUPS_KEY`. Any other string is a path."""
-KEY_ITSELF = (
+LITERAL_KEY_ERROR = (
     "keys looks like a literal key, which would be exposed in process listings, logs and URLs: put it in a "
     "file and give its path, or in an environment variable and give 'env:NAME'"
 )
@@ -36,7 +36,7 @@ class KeyFile:
     def __init__(self, path: str | os.PathLike[str]) -> None:
         text = os.fspath(path)
         if looks_like_key(text) and not Path(path).exists():
-            raise InvalidValue(KEY_ITSELF)
+            raise InvalidValue(LITERAL_KEY_ERROR)
         self.path: Path = Path(path).absolute()
         self._seen: tuple[int, int, int] | None = None
         self._warned = False
@@ -145,7 +145,7 @@ def find_keys(source: KeySource | str | os.PathLike[str]) -> KeySource:
     if isinstance(source, str) and source.startswith(ENVIRONMENT):
         name = source.removeprefix(ENVIRONMENT)
         if looks_like_key(name):
-            raise InvalidValue(KEY_ITSELF)
+            raise InvalidValue(LITERAL_KEY_ERROR)
         if name not in os.environ:
             raise InvalidValue(f"keys {source!r}: the environment has no variable {name!r}")
         return _parse(f"environment variable {name!r}", os.environ[name].encode("utf-8", "surrogateescape"))

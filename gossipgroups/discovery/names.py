@@ -22,7 +22,7 @@ LookUp = Callable[[str], Awaitable[Sequence[str]]]
 """Resolves a name to numeric addresses. On failure, it returns none or raises one of `LOOKUP_ERRORS`."""
 
 
-async def ask_system(name: str) -> list[str]:
+async def system_lookup(name: str) -> list[str]:
     """Resolve a name with the system resolver. May raise any of `LOOKUP_ERRORS`."""
     # trio has no getter for the resolver that an application may have installed.
     custom_resolver = trio.socket.set_custom_hostname_resolver(None)
@@ -41,7 +41,7 @@ def _getaddrinfo(name: str) -> list[str]:
     return [str(sockaddr[0]) for *_, sockaddr in socket.getaddrinfo(encoded, None, type=socket.SOCK_DGRAM)]
 
 
-async def resolve(endpoint: str, look_up: LookUp = ask_system) -> tuple[Address, ...]:
+async def resolve(endpoint: str, look_up: LookUp = system_lookup) -> tuple[Address, ...]:
     """Resolve "host:port" or "host", preserving the resolver's order. The port defaults to `DEFAULT_PORT`.
 
     Returns `()` if the name does not resolve within `LOOKUP_TIMEOUT`. Raises `InvalidValue` if malformed.

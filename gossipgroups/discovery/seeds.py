@@ -15,7 +15,13 @@ from typing import Protocol
 
 import trio
 
-from gossipgroups.discovery.names import LOOKUP_ERRORS, LOOKUP_TIMEOUT, ask_system, numeric_host, to_addresses
+from gossipgroups.discovery.names import (
+    LOOKUP_ERRORS,
+    LOOKUP_TIMEOUT,
+    numeric_host,
+    system_lookup,
+    to_addresses,
+)
 from gossipgroups.discovery.neighbours import Neighbours
 from gossipgroups.discovery.service_records import look_up_service
 from gossipgroups.discovery.url import check_seed, format_endpoint, is_local, is_service, parse_endpoint
@@ -73,7 +79,7 @@ class SystemResolver:
     """The operating system's resolver, DNS, and multicast DNS."""
 
     async def look_up(self, name: str) -> Sequence[str]:  # noqa: D102
-        return await ask_system(name)
+        return await system_lookup(name)
 
     async def look_up_service(self, service: str) -> Sequence[tuple[str, int]]:  # noqa: D102
         return await look_up_service(service)

@@ -74,7 +74,7 @@ def node_rows(snapshot: Snapshot, sightings: Sightings | None = None) -> Iterato
         yield {
             **node_row(node),
             "status_seconds": since(seen.changed_at, node.node_id),
-            "heard_seconds": since(seen.heard_at, node.node_id),
+            "heard_seconds": since(seen.last_seen_at, node.node_id),
             "round_trip_seconds": None if round_trip is None else round(round_trip, 6),
             "accusers": [accuser.hex() for accuser in seen.accusers.get(node.node_id, ())],
         }

@@ -5,7 +5,7 @@ from __future__ import annotations
 from math import log, log10
 
 from gossipgroups.config import Config
-from gossipgroups.protocol.convergence.tracker import LONGEST_RETRY
+from gossipgroups.protocol.convergence.tracker import MAX_RETRY_FACTOR
 
 
 def rest_seconds(config: Config, nodes: int) -> float:
@@ -17,4 +17,4 @@ def rest_seconds(config: Config, nodes: int) -> float:
     suspected = config.suspicion_max_factor * shortest_suspicion
     # Each dead node is pinged once per interval on average, so one is missed with probability e^-12.
     found_again = config.reach_interval * (log(nodes) + 12) + config.seed_interval
-    return detected + suspected + found_again + LONGEST_RETRY * config.settle_retry
+    return detected + suspected + found_again + MAX_RETRY_FACTOR * config.settle_retry

@@ -12,8 +12,13 @@ from math import ceil, exp, log1p
 from gossipgroups.config import Config
 from gossipgroups.plan.curve import Curve
 from gossipgroups.plan.network import Network
-from gossipgroups.protocol.convergence.tracker import ASKED, IMPATIENCE, LONGEST_RETRY, RETRY_GROWTH
-from gossipgroups.protocol.gossip import BESIDE_TREES, has_trees
+from gossipgroups.protocol.convergence.tracker import (
+    MAX_RETRY_FACTOR,
+    POLL_FANOUT,
+    RETRY_GROWTH,
+    SUBTREE_RETRY_FACTOR,
+)
+from gossipgroups.protocol.gossip import EXTRA_COPY_PROBABILITY, has_trees
 from gossipgroups.protocol.spanning import BRANCHES
 from gossipgroups.protocol.swim.dissemination import retransmit_limit
 
@@ -47,9 +52,11 @@ def rumour_arrival(
     # Each message from a child resets the timer.
     child_delay = CHILD_HOPS * network.hop
     poll_steps = [
-        int((wait + child_delay) / step) for wait in retry_times(config, IMPATIENCE) if wait >= silent_for
+        int((wait + child_delay) / step)
+        for wait in retry_times(config, SUBTREE_RETRY_FACTOR)
+        if wait >= silent_for
     ]
-    initial = _push_pressure(network, BESIDE_TREES if tree else fanout, nodes)
+    initial = _push_pressure(network, EXTRA_COPY_PROBABILITY if tree else fanout, nodes)
     later = _push_pressure(network, fanout, nodes)
     polling = -log1p(-min(network.arrives, ALMOST_ONE))
     delays = [(seconds / step, p) for seconds, p in network.hops()]
@@ -64,7 +71,7 @@ def rumour_arrival(
         pressure += initial * senders(index, [0]) + later * senders(index, resend_steps)
         # A parent polls a limited number of its silent children.
         missing = max(1.0, BRANCHES * (1 - fraction[-1]))
-        pressure += min(1.0, ASKED / missing) * polling * senders(index, poll_steps)
+        pressure += min(1.0, POLL_FANOUT / missing) * polling * senders(index, poll_steps)
         missed = exp(-pressure)
         known = 1 - (1 - 1 / nodes) * missed if tree is None else tree.step(index, missed)
         fraction.append(max(fraction[-1], known))
@@ -127,7 +134,7 @@ def retry_times(config: Config, factor: float) -> list[float]:
     for _ in range(RETRIES):
         at += factor * wait
         times.append(at)
-        wait = min(RETRY_GROWTH * wait, LONGEST_RETRY * config.settle_retry)
+        wait = min(RETRY_GROWTH * wait, MAX_RETRY_FACTOR * config.settle_retry)
     return times
 
 

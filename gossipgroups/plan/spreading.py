@@ -14,7 +14,7 @@ from gossipgroups.config import Config
 from gossipgroups.plan.curve import Curve
 from gossipgroups.plan.network import Distribution, Network
 from gossipgroups.plan.rumours import GRID_STEPS, level_sizes, retry_times, rumour_arrival
-from gossipgroups.protocol.convergence.tracker import IMPATIENCE
+from gossipgroups.protocol.convergence.tracker import SUBTREE_RETRY_FACTOR
 from gossipgroups.protocol.spanning import BRANCHES
 
 COMPLETE = 0.9995
@@ -63,7 +63,9 @@ def _converge(config: Config, network: Network, nodes: int, received: Curve, too
     """Derive convergence times from arrival times. `too_early` is the fraction of reports ignored."""
     depths = level_sizes(nodes)
     answered = network.arrives**2
-    up = _push_delays(network, network.arrives * (1 - too_early), retry_times(config, IMPATIENCE), answered)
+    up = _push_delays(
+        network, network.arrives * (1 - too_early), retry_times(config, SUBTREE_RETRY_FACTOR), answered
+    )
     down = _push_delays(network, network.arrives, retry_times(config, 1.0), answered)
     full = received
     spread = Curve(received.step, [1.0] * len(received.values))

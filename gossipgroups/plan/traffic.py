@@ -13,8 +13,8 @@ from gossipgroups.config import Config
 from gossipgroups.plan.network import Network
 from gossipgroups.plan.rumours import CHILD_HOPS, retry_times
 from gossipgroups.plan.spreading import Convergence
-from gossipgroups.protocol.convergence.tracker import ASKED, IMPATIENCE
-from gossipgroups.protocol.gossip import BESIDE_TREES, has_trees
+from gossipgroups.protocol.convergence.tracker import POLL_FANOUT, SUBTREE_RETRY_FACTOR
+from gossipgroups.protocol.gossip import EXTRA_COPY_PROBABILITY, has_trees
 from gossipgroups.protocol.ids import Address, NodeId
 from gossipgroups.protocol.registers import NodeRegister, PresenceRegister
 from gossipgroups.protocol.spanning import BRANCHES
@@ -96,7 +96,7 @@ def change(config: Config, network: Network, nodes: int, sealed: bool, converged
     rumours = float(min(config.fanout, nodes - 1))
     if has_trees(nodes, config):
         # Along the tree. A node that received the rumour at random first also sends it to its parent.
-        rumours = (nodes - 1) / nodes + BESIDE_TREES * (
+        rumours = (nodes - 1) / nodes + EXTRA_COPY_PROBABILITY * (
             1 + (0 if nodes <= 1 + BRANCHES else DUPLICATE_FRACTION)
         )
     # Acknowledgements up and down the tree, except those piggybacked on the rumour.
@@ -105,7 +105,7 @@ def change(config: Config, network: Network, nodes: int, sealed: bool, converged
     parents = ceil((nodes - 1) / BRANCHES) / nodes
     polls = network.loss
     for fraction, factor, targets, done in (
-        (parents, IMPATIENCE, ASKED, converged.root),
+        (parents, SUBTREE_RETRY_FACTOR, POLL_FANOUT, converged.root),
         (1.0, 1.0, 1, converged.any_node),
     ):
         waits = retry_times(config, factor)

@@ -31,7 +31,7 @@ from gossipgroups.protocol.groups.digest import (
 from gossipgroups.protocol.groups.replica import Replica
 from gossipgroups.protocol.ids import Peer, Random
 from gossipgroups.protocol.registers import Register
-from gossipgroups.protocol.token_bucket import Budget
+from gossipgroups.protocol.token_bucket import TokenBucket
 from gossipgroups.protocol.wire.codec import pack_section
 from gossipgroups.protocol.wire.messages import MAX_ENTRIES, Buckets, Hashes, Interval, Repair, Want
 from gossipgroups.protocol.wire.outbox import ROOM, Outbox
@@ -47,14 +47,14 @@ _MAX_REGISTER_OVERHEAD = 8
 """Maximum bytes for a register's length and age in a `Repair`."""
 _MIN_REGISTER_OVERHEAD = 3
 """Bytes for a length below 256 and an age of 0."""
-REQUESTS = 1024
+MAX_QUEUED_REQUESTS = 1024
 """Capacity of the request queue. Excess requests are dropped, and their senders retry."""
-ANSWERS_A_TURN = 8192
+REPLIES_PER_TURN = 8192
 """Reply datagrams per turn, which take a few tenths of a second to produce.
 
 The remaining requests wait for the next turn, so that acks are not starved. New nodes are exempt.
 """
-ANSWERS_A_SECOND, ANSWERS_AT_ONCE = 640.0, 65_536.0
+REPLY_RATE, REPLY_BURST = 640.0, 65_536.0
 """Rate limit on reply datagrams across all peers.
 
 The rate allows full replies to four nodes. The burst allows two full replies per queued request, for a large
@@ -62,7 +62,7 @@ cluster that starts from one seed, where more nodes arrive while the first repli
 """
 LISTINGS_PER_TURN = 64
 """Maximum number of peers whose `Hashes` are compared per turn."""
-LOOKS_A_SECOND, LOOKS_AT_ONCE = 400_000.0, 4_000_000.0
+HASH_SCAN_RATE, HASH_SCAN_BURST = 400_000.0, 4_000_000.0
 """Rate limit on hashes scanned for requests: about 10% of a core, in bursts of up to 1 s."""
 
 
@@ -71,16 +71,16 @@ class Reconciler:
 
     __slots__ = (
         "_age",
-        "_answers",
-        "_budget",
         "_config",
         "_last_repair",
         "_listings",
-        "_looks",
         "_outbox",
         "_random",
+        "_rate_limit",
         "_replica",
+        "_reply_limit",
         "_requests",
+        "_scan_limit",
         "_sent",
         "_total_sent",
         "quiescent_at",
@@ -101,9 +101,9 @@ class Reconciler:
         self._config = config
         self._age = age
         self._random = random
-        self._answers = Budget(ANSWERS_A_SECOND, ANSWERS_AT_ONCE)
-        self._looks = Budget(LOOKS_A_SECOND, LOOKS_AT_ONCE)
-        self._budget = Budget(config.repair_rate, max(1.0, 2 * config.repair_rate))
+        self._reply_limit = TokenBucket(REPLY_RATE, REPLY_BURST)
+        self._scan_limit = TokenBucket(HASH_SCAN_RATE, HASH_SCAN_BURST)
+        self._rate_limit = TokenBucket(config.repair_rate, max(1.0, 2 * config.repair_rate))
         self._requests: dict[Peer, Buckets] = {}
         self._listings: dict[Peer, list[Interval]] = {}
         self._sent: dict[Peer, int] = {}
@@ -123,7 +123,7 @@ class Reconciler:
 
     def start(self, peer: Peer, now: float) -> bool:
         """Start a repair. Return false if the peer's address is unvalidated or the rate limit is hit."""
-        if self._outbox.withholds(peer) or not self._budget.spend(1, now):
+        if self._outbox.withholds(peer) or not self._rate_limit.spend(1, now):
             return False
         self.started += 1
         self._outbox.add(peer, self.request())
@@ -136,7 +136,7 @@ class Reconciler:
     def on_buckets(self, peer: Peer, section_untrusted: Buckets) -> None:
         """Queue a repair request for `flush`."""
         mask, digests = section_untrusted
-        capacity = peer in self._requests or len(self._requests) < REQUESTS
+        capacity = peer in self._requests or len(self._requests) < MAX_QUEUED_REQUESTS
         if capacity and mask.bit_count() * 8 == len(digests):
             self._requests[peer] = section_untrusted
 
@@ -177,18 +177,20 @@ class Reconciler:
         self.push(peer, gone, now)
 
     def _serve_requests(self, now: float) -> None:
-        self._requests = {peer: request for peer, request in self._requests.items() if self._is_proved(peer)}
-        listings = {peer: request for peer, request in self._listings.items() if self._is_proved(peer)}
+        self._requests = {
+            peer: request for peer, request in self._requests.items() if self._is_validated(peer)
+        }
+        listings = {peer: request for peer, request in self._listings.items() if self._is_validated(peer)}
         self._listings = {}
-        if self._answers.ready_at(1, now) > now:
+        if self._reply_limit.ready_at(1, now) > now:
             self._requests, listings = {}, {}  # rate limit reached: the peers must retry
-        if not (self._requests or listings) or not self._looks.spend(self._scan_cost(), now):
+        if not (self._requests or listings) or not self._scan_limit.spend(self._scan_cost(), now):
             return  # keep the requests, to process them together in a later turn
         for peer, intervals in listings.items():
             self._compare(peer, intervals, now)
         self._serve_newcomers(now)
-        while self._requests and self._total_sent < ANSWERS_A_TURN:
-            if self._answers.ready_at(1, now) > now:
+        while self._requests and self._total_sent < REPLIES_PER_TURN:
+            if self._reply_limit.ready_at(1, now) > now:
                 self._requests = {}
                 return
             peer = next(iter(self._requests))
@@ -214,9 +216,9 @@ class Reconciler:
 
     def deadline(self, now: float) -> float:
         """Return when the queued requests can be served, or infinity if there are none."""
-        return self._looks.ready_at(self._scan_cost(), now) if self._requests else inf
+        return self._scan_limit.ready_at(self._scan_cost(), now) if self._requests else inf
 
-    def _is_proved(self, peer: Peer) -> bool:
+    def _is_validated(self, peer: Peer) -> bool:
         return not self._outbox.withholds(peer)
 
     def _scan_cost(self) -> int:
@@ -231,7 +233,7 @@ class Reconciler:
         if any(first <= last for first, last in zip(firsts[1:], lasts, strict=False)):
             return  # overlapping intervals would cause the same registers to be sent repeatedly
         buckets = sorted({index for span in intervals for index in buckets_of(span.first, span.last)})
-        if not self._looks.spend(sum(len(local[bucket]) for bucket in buckets), now):
+        if not self._scan_limit.spend(sum(len(local[bucket]) for bucket in buckets), now):
             return
         remote: set[int] = set()
         for first, last, packed in intervals:
@@ -289,7 +291,7 @@ class Reconciler:
         """Send messages until the peer's per-turn quota or the global rate limit is reached."""
         for message in messages:
             sent = self._sent.get(peer, 0)
-            if sent >= self._config.repair_datagrams or not self._answers.spend(1, now):
+            if sent >= self._config.repair_datagrams or not self._reply_limit.spend(1, now):
                 return
             self._sent[peer] = sent + 1
             self._total_sent += 1

@@ -11,7 +11,7 @@ from __future__ import annotations
 
 from math import ceil, inf, nan, nextafter
 
-FAR = 2.5
+COALESCING_THRESHOLD = 2.5
 """Only wake-ups beyond this multiple of the slack are coalesced. Nearer ones serve work in progress."""
 
 NO_REQUEST = (nan, 0.0)
@@ -61,7 +61,7 @@ class StallClock:
         # Rounding down to just before `due` would make the caller spin.
         while at - self._stalled < due < inf:
             at = nextafter(at, inf)
-        if slack and FAR * slack < at - self.read_at < inf:
+        if slack and COALESCING_THRESHOLD * slack < at - self.read_at < inf:
             at = max(at, ceil(at / slack) * slack)
         self._awaited, self._last_request = at, (due, slack)
         return at

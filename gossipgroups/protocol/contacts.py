@@ -28,16 +28,16 @@ from gossipgroups.protocol.startup import Startup
 from gossipgroups.protocol.status import Status
 from gossipgroups.protocol.swim.live import LiveSet
 from gossipgroups.protocol.swim.probe import Numbers
-from gossipgroups.protocol.token_bucket import Budget
+from gossipgroups.protocol.token_bucket import TokenBucket
 from gossipgroups.protocol.wire.messages import NO_COOKIE, Ack, Cookie, Ping, Section
 
 CLOSED_PORT_WEIGHT = 0.1
 """Ping rate for dead nodes whose port was closed, relative to other dead nodes."""
-PENDING = 2 * MAX_SEED_PINGS
+MAX_PENDING_PINGS = 2 * MAX_SEED_PINGS
 """Maximum number of outstanding pings. The oldest is evicted first."""
 COOKIE_ECHO_RATE = 200.0
 """Rate limit, per second, on echoing unsolicited cookies to live nodes."""
-JOIN_GROWTH = 4
+MAX_JOIN_BACKOFF = 4
 """Maximum backoff between join attempts, as a multiple of the initial delay."""
 SEED_TRIES = 8
 """Consecutive unanswered rounds after which a joining node considers its seeds failed.
@@ -46,7 +46,7 @@ By default this takes longer than `join_timeout`, so that packet loss cannot mak
 """
 ANNOUNCEMENTS_PER_PEER = 16
 """Announcements of a new address to one set of peers, which need time to probe the old address."""
-CATCH_UP = 8
+MAX_CATCH_UP_ROUNDS = 8
 """Consecutive near-empty replies after which a join is complete, apart from changes still in flight."""
 
 
@@ -78,7 +78,7 @@ class Contacts:
         self._refused: set[Address] = set()
         """Seeds whose port was closed."""
         self._own = own
-        self._ours = {own}
+        self._own_addresses = {own}
         """Addresses that appear to loop back to this node."""
         self._seed_rounds = 0
         self._pacer = SeedPacer()
@@ -94,7 +94,7 @@ class Contacts:
         """Nodes to contact at the end of this turn."""
         self._greet: dict[Peer, bytes] = {}
         """Cookies to echo, by peer."""
-        self._greetings = Budget(COOKIE_ECHO_RATE, COOKIE_ECHO_RATE)
+        self._greetings = TokenBucket(COOKIE_ECHO_RATE, COOKIE_ECHO_RATE)
         self._catch_ups = 0
         """Consecutive replies that contained few changes."""
         self._changes = 0
@@ -127,7 +127,7 @@ class Contacts:
     def address_changed(self, own: Address, now: float) -> None:
         """Record this node's new address, and announce it until a peer replies."""
         self._own = own
-        self._ours.add(own)
+        self._own_addresses.add(own)
         self._all_found_at = None
         self._announce_at, self._announcements = now, 0
 
@@ -217,9 +217,9 @@ class Contacts:
         for section in sections:
             if isinstance(section, Ping):
                 address = self._pending.get(section.number)
-                if address is not None and (source == address or source in self._ours):
+                if address is not None and (source == address or source in self._own_addresses):
                     del self._pending[section.number]
-                    self._ours.add(address)
+                    self._own_addresses.add(address)
 
     def turn_ended(self) -> None:
         """Check whether the join is complete, now that this turn's registers are merged."""
@@ -230,7 +230,9 @@ class Contacts:
         # A truncated reply has at least one register per datagram.
         has_more = changes >= self._config.repair_datagrams / 2
         self._catch_ups = 0 if has_more else self._catch_ups + 1
-        self.joined = self.joined or self._peer_digest == self._replica.digest or self._catch_ups > CATCH_UP
+        self.joined = (
+            self.joined or self._peer_digest == self._replica.digest or self._catch_ups > MAX_CATCH_UP_ROUNDS
+        )
         self._peer_digest = None
         if self.joined:
             self._catch_up = {}
@@ -245,14 +247,14 @@ class Contacts:
             self._closed[node_id] = None
 
     @property
-    def hopeless(self) -> bool:
+    def has_no_usable_seed(self) -> bool:
         """Whether every seed is this node itself or a closed port."""
-        return all(seed in self._ours or seed in self._refused for seed in self.seeds)
+        return all(seed in self._own_addresses or seed in self._refused for seed in self.seeds)
 
     @property
     def own_seed(self) -> bool:
         """Whether one of the seeds is this node itself."""
-        return not self._ours.isdisjoint(self.seeds)
+        return not self._own_addresses.isdisjoint(self.seeds)
 
     def forget(self, node_id: NodeId) -> None:
         """Stop contacting a node that is no longer dead or was removed from the replica."""
@@ -276,7 +278,7 @@ class Contacts:
         return self.startup.is_waiting and bool(self.seeds)
 
     def _update_startup(self, now: float) -> None:
-        seeds = [seed for seed in self.seeds if seed not in self._ours and seed not in self._refused]
+        seeds = [seed for seed in self.seeds if seed not in self._own_addresses and seed not in self._refused]
         for peer in self.startup.update(seeds, self._answered_seeds, now, is_seed=self.own_seed):
             self._catch_up[peer] = None
 
@@ -285,7 +287,9 @@ class Contacts:
         config = self._config
         if self.joined:
             return config.seed_interval
-        return backoff(self._seed_rounds, initial=config.join_retry, maximum=JOIN_GROWTH * config.join_retry)
+        return backoff(
+            self._seed_rounds, initial=config.join_retry, maximum=MAX_JOIN_BACKOFF * config.join_retry
+        )
 
     def _due_announcements(self, now: float) -> list[Peer]:
         """Return the peers to notify of this node's new address now."""
@@ -327,11 +331,11 @@ class Contacts:
             self._answered_seeds.add(address)
             self._seed_tries = 0
         if address != self._own:
-            self._ours.discard(address)
+            self._own_addresses.discard(address)
 
     def _remember(self, address: Address) -> int:
         number = self._numbers.draw()
-        while len(self._pending) >= PENDING:
+        while len(self._pending) >= MAX_PENDING_PINGS:
             del self._pending[next(iter(self._pending))]
         self._pending[number] = address
         return number

@@ -25,14 +25,14 @@ from gossipgroups.protocol.spanning import HOPS, tree_of
 from gossipgroups.protocol.state import State
 from gossipgroups.protocol.swim.dissemination import Age, RumourQueue, retransmit_limit
 from gossipgroups.protocol.swim.prober import Prober
-from gossipgroups.protocol.token_bucket import Budget
+from gossipgroups.protocol.token_bucket import TokenBucket
 from gossipgroups.protocol.wire.outbox import Outbox
 
-CHATTER_ROUNDS = 5
+SUSPICION_BURST_ROUNDS = 5
 """Burst limit on rounds of accusations and refutations. The sustained rate is one per gossip interval."""
 MAX_TREE_RUMOURS = 2
 """Maximum number of concurrent changes that are each sent along their own tree."""
-BESIDE_TREES = 0.5
+EXTRA_COPY_PROBABILITY = 0.5
 """Probability of an extra copy to a random peer, to cover packet loss and differing live sets."""
 
 
@@ -63,9 +63,9 @@ class Gossip:
         self._config = config
         self._random = random
         self._age = age
-        self._news = Budget(config.news_rate, max(config.news_rate / 4, config.fanout))
+        self._update_limit = TokenBucket(config.news_rate, max(config.news_rate / 4, config.fanout))
         rate = config.fanout / config.gossip_interval
-        self._chatter = Budget(rate, CHATTER_ROUNDS * config.fanout)
+        self._suspicion_limit = TokenBucket(rate, SUSPICION_BURST_ROUNDS * config.fanout)
         self._update_senders: set[NodeId] = set()
         self._at = now
         self.lag: float = 0.0
@@ -82,7 +82,7 @@ class Gossip:
 
     def send(self, now: float) -> None:
         """Queue any gossip datagrams that are due."""
-        self._rumours.stop_telling(self._config.fanout)
+        self._rumours.end_broadcast(self._config.fanout)
         senders = self._update_senders
         if senders:
             self._update_senders = set()
@@ -125,7 +125,7 @@ class Gossip:
     def _pick(self, count: int, without: Set[NodeId]) -> list[NodeId]:
         """Sample live nodes without building a candidate list, which is slow in a large cluster."""
         live = self._state.live
-        excluded = sorted(index for node_id in without if (index := live.place(node_id)) is not None)
+        excluded = sorted(index for node_id in without if (index := live.index(node_id)) is not None)
         left = len(live) - len(excluded)
         moved: dict[int, int] = {}
         """Sparse Fisher-Yates shuffle: the last remaining index replaces each sampled one."""
@@ -143,19 +143,19 @@ class Gossip:
     def _send_along_trees(self, senders: Collection[NodeId], now: float) -> None:
         """Send each new change to this node's neighbours in its tree, unless there are too many."""
         live = self._state.live
-        updates = self._rumours.tree_news(MAX_TREE_RUMOURS)
-        index = live.place(self._me) if updates else None
+        updates = self._rumours.tree_updates(MAX_TREE_RUMOURS)
+        index = live.index(self._me) if updates else None
         if index is None or not has_trees(len(live), self._config):
             return
         trees = [tree_of(live, register.hash) for register in updates]
         targets = {live.ids[neighbour]: None for tree in trees for neighbour in tree.neighbours(index)}
-        extra = self.draw(1, {*targets, *senders}) if self._random.random() < BESIDE_TREES else []
+        extra = self.draw(1, {*targets, *senders}) if self._random.random() < EXTRA_COPY_PROBABILITY else []
         peers = [self._state.replica.nodes[node_id].peer for node_id in targets if node_id not in senders]
-        if not self._news.spend(len(peers) + len(extra), now):
+        if not self._update_limit.spend(len(peers) + len(extra), now):
             return
         if len(updates) == len(self._rumours):
             self._at = now + self._config.gossip_interval
-        self._rumours.start_telling(updates)
+        self._rumours.start_broadcast(updates)
         for peer in peers + extra:
             self._outbox.open(peer)
 
@@ -164,10 +164,10 @@ class Gossip:
         """The time of the next retransmission, postponed by the queueing delay of a busy process."""
         return self._at + HOPS * self.lag
 
-    def _rate_limits(self) -> list[Budget]:
+    def _rate_limits(self) -> list[TokenBucket]:
         """Return the rate limits that apply to the rumours awaiting their first transmission."""
-        limits = [self._news] if self._rumours.fresh_news else []
-        return [*limits, self._chatter] if self._rumours.fresh_chatter else limits
+        limits = [self._update_limit] if self._rumours.fresh_updates else []
+        return [*limits, self._suspicion_limit] if self._rumours.fresh_chatter else limits
 
     def _has_rumours(self) -> bool:
         return bool(self._rumours) and len(self._state.live) > self._state.own.status.live

@@ -10,14 +10,14 @@ from gossipgroups.protocol.ids import NodeId
 class Sightings:
     """Per-node timings in seconds of node time, kept until the node's register is removed."""
 
-    __slots__ = ("accusers", "changed_at", "heard_at", "now", "round_trips")
+    __slots__ = ("accusers", "changed_at", "last_seen_at", "now", "round_trips")
 
     def __init__(self) -> None:
         self.now: float = 0.0
         """When `copy` was called."""
         self.changed_at: dict[NodeId, float] = {}
         """When each node's status last changed locally."""
-        self.heard_at: dict[NodeId, float] = {}
+        self.last_seen_at: dict[NodeId, float] = {}
         """When each node last sent a datagram while it was live."""
         self.round_trips: dict[NodeId, float] = {}
         """The latest RTT to each node."""
@@ -29,11 +29,11 @@ class Sightings:
         copied = Sightings()
         copied.now, copied.accusers = now, accusers
         copied.changed_at = self.changed_at.copy()
-        copied.heard_at = self.heard_at.copy()
+        copied.last_seen_at = self.last_seen_at.copy()
         copied.round_trips = self.round_trips.copy()
         return copied
 
     def forget(self, node_id: NodeId) -> None:
         """Remove all observations of a node."""
-        for table in (self.changed_at, self.heard_at, self.round_trips):
+        for table in (self.changed_at, self.last_seen_at, self.round_trips):
             table.pop(node_id, None)

@@ -30,7 +30,7 @@ SHARD_COUNT = 128
 """Number of shards in the map of groups. A change copies only one shard."""
 
 
-class Pieces(Mapping[str, View]):
+class ShardedViews(Mapping[str, View]):
     """An immutable, sharded mapping from groups to their views.
 
     Copies share unchanged shards, because a full copy would dominate the cost with thousands of groups.
@@ -50,7 +50,7 @@ class Pieces(Mapping[str, View]):
     def __len__(self) -> int:
         return sum(map(len, self._shards.values()))
 
-    def but(self, changes: Mapping[str, View | None]) -> Pieces:
+    def but(self, changes: Mapping[str, View | None]) -> ShardedViews:
         """Return a copy with `changes` applied. A value of `None` removes the group."""
         changed: dict[int, dict[str, View]] = {}
         for group, view in changes.items():
@@ -61,7 +61,7 @@ class Pieces(Mapping[str, View]):
                 changed[index].pop(group, None)
             else:
                 changed[index][group] = view
-        return Pieces({**self._shards, **changed})
+        return ShardedViews({**self._shards, **changed})
 
 
 @dataclass(frozen=True, slots=True)
@@ -109,7 +109,7 @@ class MemberInfo:
 class Snapshot:
     """The groups, views and nodes at one instant. `sequence` is the number of preceding events."""
 
-    views: Pieces = field(default_factory=Pieces)
+    views: ShardedViews = field(default_factory=ShardedViews)
     registers: Mapping[NodeId, NodeRegister] = field(default_factory=dict)
     sequence: int = 0
 

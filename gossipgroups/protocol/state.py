@@ -23,7 +23,7 @@ from gossipgroups.events import (
 from gossipgroups.protocol.groups.epochs import exists
 from gossipgroups.protocol.groups.limits import LIMITS, Limits
 from gossipgroups.protocol.groups.memberships import Memberships
-from gossipgroups.protocol.groups.replica import Change, Crowded, Replica
+from gossipgroups.protocol.groups.replica import Change, ReachedLimit, Replica
 from gossipgroups.protocol.groups.tombstones import Tombstones, is_tombstone
 from gossipgroups.protocol.groups.view import Views
 from gossipgroups.protocol.ids import Address, NodeId
@@ -108,7 +108,7 @@ class State:
 
         This is a fast path for cluster startup, when every node merges the register of every other node.
         """
-        nodes, held_by, alive = self.replica.nodes, self.replica.held_by, Status.ALIVE
+        nodes, members_by_node, alive = self.replica.nodes, self.replica.members_by_node, Status.ALIVE
         new: list[NodeRegister] = []
         for register in registers[: max(0, self.replica.limits.nodes - len(nodes))]:
             if (
@@ -117,7 +117,11 @@ class State:
                 or register.speaks_only_version_1
             ):
                 break
-            if register.node_id in nodes or register.node_id in held_by or register.node_id == self.me:
+            if (
+                register.node_id in nodes
+                or register.node_id in members_by_node
+                or register.node_id == self.me
+            ):
                 break
             new.append(register)
         if new:
@@ -129,22 +133,26 @@ class State:
             self.events += [_event_of(NodeJoined, register) for register in new]
         return new
 
-    def crowded(self, register: Register) -> Crowded | None:
+    def exceeded_limit(self, register: Register) -> ReachedLimit | None:
         """Return the limit that prevents storing `register`, or `None` if it fits.
 
         A register also fits if its key is already stored or an old tombstone can be evicted.
         """
-        crowded = None if self.replica.find(register) else self.replica.crowded(register)
-        return None if crowded is None or self._oldest_tombstone(crowded, register) else crowded
+        exceeded_limit = None if self.replica.find(register) else self.replica.exceeded_limit(register)
+        return (
+            None
+            if exceeded_limit is None or self._oldest_tombstone(exceeded_limit, register)
+            else exceeded_limit
+        )
 
     def tombstone_to_forget_for(self, register: Register, age: float) -> Register | None:
         """Return the tombstone to evict for `register`, or `None` if none is needed or eligible."""
         if self.replica.has_capacity:
             return None
-        crowded = None if self.replica.find(register) else self.replica.crowded(register)
-        if crowded is None or self.tombstones.refuses(register, age):
+        exceeded_limit = None if self.replica.find(register) else self.replica.exceeded_limit(register)
+        if exceeded_limit is None or self.tombstones.refuses(register, age):
             return None
-        return self._oldest_tombstone(crowded, register)
+        return self._oldest_tombstone(exceeded_limit, register)
 
     def _is_useless(self, register: Register) -> bool:
         """Return whether `register` is a new tombstone that would evict another register."""
@@ -152,14 +160,14 @@ class State:
             not self.replica.has_capacity
             and not self.tombstones.are_compared  # otherwise all nodes must store the same tombstones
             and self.replica.find(register) is None
-            and self.replica.crowded(register) is not None
+            and self.replica.exceeded_limit(register) is not None
             and is_tombstone(self.replica, register)
         )
 
-    def _oldest_tombstone(self, crowded: Crowded, register: Register) -> Register | None:
-        if isinstance(register, PresenceRegister) and crowded.name == "members":
+    def _oldest_tombstone(self, exceeded_limit: ReachedLimit, register: Register) -> Register | None:
+        if isinstance(register, PresenceRegister) and exceeded_limit.name == "members":
             return self.tombstones.oldest("members", register.group)
-        return self.tombstones.oldest(crowded.name)
+        return self.tombstones.oldest(exceeded_limit.name)
 
     def forget(self, register: Register) -> bool:
         """Remove a register, and return whether it was still stored."""

@@ -20,7 +20,7 @@ DROP_REASONS = (
     *("register shape", "register status"),
 )
 """All possible keys of `Stats.refused`."""
-DISBELIEF_REASONS = ("unquoted", "too many")
+IGNORED_REPORT_REASONS = ("unquoted", "too many")
 """All possible keys of `Stats.disbelieved`."""
 LIMIT_NAMES = ("nodes", "groups", "members", "presences")
 """All possible keys of `Stats.over_limit`."""

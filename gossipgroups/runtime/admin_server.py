@@ -31,7 +31,7 @@ from gossipgroups.logs import logger
 from gossipgroups.protocol.ids import NodeId
 from gossipgroups.runtime.admin_socket import VERSION, LocalSocket
 from gossipgroups.runtime.calls import GetSightings
-from gossipgroups.runtime.drop_log import SAID
+from gossipgroups.runtime.drop_log import DROP_ADVICE
 from gossipgroups.runtime.handle import NodeHandle
 
 MAX_COMMAND_BYTES = 4096
@@ -220,7 +220,7 @@ def _check_row(handle: NodeHandle) -> Fields:
                 "count": stats.refused[reason],
                 "source": str(source),
                 "seconds": round(now - at, 3),
-                "meaning": SAID.get(reason),
+                "meaning": DROP_ADVICE.get(reason),
             }
             for reason, (source, at) in last.items()
         ],

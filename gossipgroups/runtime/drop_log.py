@@ -12,11 +12,11 @@ from gossipgroups.protocol.receiving.filter import ELSEWHERE, REPLAYED
 from gossipgroups.protocol.registers import NodeRegister
 from gossipgroups.protocol.state import State
 from gossipgroups.protocol.stats import Stats
-from gossipgroups.protocol.token_bucket import Budget
+from gossipgroups.protocol.token_bucket import TokenBucket
 from gossipgroups.protocol.wire.header import unpack_header
 from gossipgroups.protocol.wire.seal import quoted_header
 
-SAID = {
+DROP_ADVICE = {
     "not sealed": "it is not encrypted, but this node has keys: give the sender the key file, or stop it",
     "sealed": "it is encrypted, but this node has no keys: start this node with the cluster's key file",
     "unknown key": "it is encrypted with an unknown key: add the key here, or remove it from the sender",
@@ -69,7 +69,7 @@ class DropLog:
         self._name = name
         self._state = state
         self._stats = stats
-        self._rate_limit = Budget(1 / LOG_INTERVAL, LOG_BURST)
+        self._rate_limit = TokenBucket(1 / LOG_INTERVAL, LOG_BURST)
         self._elsewhere: dict[Address, tuple[int, float]] = {}
         """The count and window start for each recent source of `elsewhere` drops."""
         self._logged_unknown: dict[tuple[str, str], None] = {}
@@ -78,9 +78,9 @@ class DropLog:
         self._version = -1
         self._reset_at = 0.0
 
-    def say(self, reason: str, datagram_untrusted: bytes, source: Address, now: float) -> None:
+    def report(self, reason: str, datagram_untrusted: bytes, source: Address, now: float) -> None:
         """Log a dropped datagram, subject to the rate limits."""
-        if reason not in SAID:
+        if reason not in DROP_ADVICE:
             return
         sender = self._sender(datagram_untrusted) if reason in (ELSEWHERE, REPLAYED) else None
         if reason == REPLAYED and (sender is None or sender.address == source):
@@ -92,7 +92,7 @@ class DropLog:
             claimed_sender = "" if sender is None else ", claiming to be node %(node)r (%(node_id)s)"
             logger.warning(
                 "coordinator %(coordinator)r dropped %(count)d datagram(s), the last from "
-                f"%(address)s{claimed_sender}: {SAID[reason]}",
+                f"%(address)s{claimed_sender}: {DROP_ADVICE[reason]}",
                 coordinator=self._name,
                 count=count,
                 address=source,

@@ -22,7 +22,7 @@ from gossipgroups.transport.udp.advertise import is_loopback
 
 DIRECTORY_SECONDS = 30.0
 """Interval between seed or directory refreshes once a peer has been found."""
-LOOK_SECONDS = 1.0
+DISCOVERY_GRACE = 1.0
 """How long to wait for optional peers: other local coordinators, or other seeds if this node is a seed."""
 
 
@@ -79,7 +79,7 @@ async def join(handle: NodeHandle, socket_node: SocketNode, seeds: Seeds, join_b
 
 async def _wait_for_peers(settings: Settings, socket_node: SocketNode, seeds: Seeds, join_by: float) -> None:
     node = socket_node.node
-    grace_deadline = trio.current_time() + min(LOOK_SECONDS, settings.join_timeout)
+    grace_deadline = trio.current_time() + min(DISCOVERY_GRACE, settings.join_timeout)
     with trio.move_on_at(join_by) as scope:
         while not node.joined:
             # A seed that is still being resolved may lead to a running cluster.
@@ -92,7 +92,7 @@ async def _wait_for_peers(settings: Settings, socket_node: SocketNode, seeds: Se
                 scope.deadline = grace_deadline
             await socket_node.turn_ended.park()
             if is_resolving:
-                grace_deadline = min(trio.current_time() + LOOK_SECONDS, join_by)
+                grace_deadline = min(trio.current_time() + DISCOVERY_GRACE, join_by)
 
 
 def _update_seeds(socket_node: SocketNode, seeds: NamedSeeds) -> None:

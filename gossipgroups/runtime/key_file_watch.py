@@ -13,7 +13,7 @@ from math import inf
 import trio
 
 from gossipgroups.discovery.key_source import KeyFile
-from gossipgroups.errors import some_of
+from gossipgroups.errors import name_list
 from gossipgroups.logs import logger
 from gossipgroups.protocol.keys import KeyRing
 from gossipgroups.protocol.snapshot import Snapshot
@@ -95,7 +95,7 @@ async def _apply_changes(
                     "key %(key)s is missing on %(nodes)s, which cannot decrypt this node's datagrams",
                     coordinator=name,
                     key=ring.ids[0],
-                    nodes=some_of(without),
+                    nodes=name_list(without),
                 )
             for key_id in set(known.ids if known else ()).difference(ring.ids):
                 if users := get_snapshot().sealing_with(key_id):
@@ -103,6 +103,6 @@ async def _apply_changes(
                         "removed key %(key)s is still used by %(nodes)s, whose datagrams will be dropped",
                         coordinator=name,
                         key=key_id,
-                        nodes=some_of(users),
+                        nodes=name_list(users),
                     )
             known = ring

@@ -39,7 +39,7 @@ class LimitLog:
         self._logged: dict[str, tuple[int, float]] = {}
         """For each limit, the count and the time of its last log line."""
 
-    def say(self, replica: Replica, now: float) -> None:
+    def report(self, replica: Replica, now: float) -> None:
         """Log a limit whose count has reached a power of ten, or has grown at all after a day."""
         for limit, count in replica.over_limit.items():
             logged, logged_at = self._logged.get(limit, (0, -inf))
@@ -70,7 +70,7 @@ def _details(limit: str, replica: Replica) -> str:
         return "; this node is itself over the limit, so its peers do not store it"
     if limit not in ("members", "presences"):
         return ""
-    node_id, records = max(replica.held_by.items(), key=lambda item: len(item[1]), default=(None, ()))
+    node_id, records = max(replica.members_by_node.items(), key=lambda item: len(item[1]), default=(None, ()))
     if node_id is None:
         return ""  # the members have since left
     node = replica.nodes.get(node_id)
@@ -104,7 +104,7 @@ LINES: dict[type[Event], tuple[int, str]] = {
 
 def log_events(events: Sequence[Event], coordinator: str) -> None:
     """Log a coordinator's events."""
-    logged = {kind for kind in set(map(type, events)) if kind in LINES and logger.is_on(LINES[kind][0])}
+    logged = {kind for kind in set(map(type, events)) if kind in LINES and logger.is_enabled(LINES[kind][0])}
     if not logged:
         return
     for event in events:
@@ -121,7 +121,7 @@ def log_events(events: Sequence[Event], coordinator: str) -> None:
 
 def are_findings_wanted() -> bool:
     """Return whether the reasons for status changes would be logged."""
-    return logger.is_on(logging.DEBUG)
+    return logger.is_enabled(logging.DEBUG)
 
 
 def log_findings(findings: Sequence[Finding], coordinator: str) -> None:

@@ -34,7 +34,7 @@ from gossipgroups.transport.udp.interface import MAX_BATCH, Datagrams
 
 ROUTE_SAMPLE_SIZE = 8
 """Number of peers whose routes determine the advertised address."""
-CALLS_A_TURN = 512
+MAX_CALLS_PER_TURN = 512
 """Limit on application calls between turns, so that a burst cannot delay acks until peers declare the node
 dead."""
 MAX_BATCHES_PER_TURN = 16
@@ -127,9 +127,9 @@ class SocketNode:
 
     def _take_calls(self) -> None:
         """Execute queued calls, up to the per-turn limit."""
-        calls = self._handle.take_calls(CALLS_A_TURN - self._calls_taken)
+        calls = self._handle.take_calls(MAX_CALLS_PER_TURN - self._calls_taken)
         self._calls_taken += len(calls)
-        if calls and self._calls_taken == CALLS_A_TURN:
+        if calls and self._calls_taken == MAX_CALLS_PER_TURN:
             self._turns.ask(trio.current_time())  # the next turn schedules the remaining calls
         for call in calls:
             try:
@@ -216,7 +216,7 @@ class SocketNode:
 
     def _turn(self) -> float:
         """Run one turn, and return the deadline for the next."""
-        if self._calls_taken == CALLS_A_TURN:
+        if self._calls_taken == MAX_CALLS_PER_TURN:
             self._take_calls_soon()
         self._calls_taken = 0
         if self._is_frozen:
@@ -247,7 +247,7 @@ class SocketNode:
             except Exception as error:
                 node.tcp.disable(error)
         if node.stats.over_limit:
-            self._limit_log.say(node.state.replica, now)
+            self._limit_log.report(node.state.replica, now)
         self._publisher.publish(node)
         if self.turn_ended:  # has waiters only during startup, and even an empty wakeup has a cost
             self.turn_ended.unpark_all()
@@ -270,7 +270,7 @@ class SocketNode:
             if self._address_finder is not None and reason in (None, "own datagram"):
                 self._address_finder.on_datagram(source)
             if reason is not None:
-                self._drop_log.say(reason, datagram_untrusted, source, now)
+                self._drop_log.report(reason, datagram_untrusted, source, now)
         except Exception:
             # An internal error must lose only this datagram, not stop the loop.
             refused = self._node.stats.refused

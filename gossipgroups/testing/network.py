@@ -203,7 +203,7 @@ class SimulatedNetwork:
                 finally:
                     self._programs.remove(instance)
                     with trio.CancelScope(shield=True):
-                        await loop.wind_up()
+                        await loop.shut_down()
                     nursery.cancel_scope.cancel()  # coordinators that are still running exit with the process
                     in_asyncio.reset(asyncio_token)
                     _program.reset(program_token)
@@ -323,9 +323,9 @@ class SimulatedNetwork:
             else None
         )
 
-    def address_finder(self, datagrams: Datagrams, told: Address) -> AddressFinder:
+    def address_finder(self, datagrams: Datagrams, advertised: Address) -> AddressFinder:
         """Return an `AddressFinder` that detects changes to the host's address."""
-        return HostAddress(datagrams, told)
+        return HostAddress(datagrams, advertised)
 
     async def look_up(self, name: str) -> Sequence[str]:
         """Resolve a host name. The result is empty if the name is unknown."""

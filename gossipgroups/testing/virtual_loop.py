@@ -69,7 +69,7 @@ class VirtualLoop(asyncio.BaseEventLoop):
                 await trio.sleep_forever()
         return task.result()
 
-    async def wind_up(self) -> None:
+    async def shut_down(self) -> None:
         """Cancel the remaining tasks and close the loop, as `asyncio.run` does on exit."""
         self.resume()
         while remaining := asyncio.all_tasks(self):

@@ -19,7 +19,7 @@ from gossipgroups.api.base import CoordinatorBase
 from gossipgroups.error_boundary import ErrorBoundary
 from gossipgroups.errors import InvalidValue
 from gossipgroups.protocol.ids import decode_name
-from gossipgroups.protocol.stats import DISBELIEF_REASONS, DROP_REASONS, LIMIT_NAMES
+from gossipgroups.protocol.stats import DROP_REASONS, IGNORED_REPORT_REASONS, LIMIT_NAMES
 
 Groups = Collection[str | bytes] | None
 
@@ -44,7 +44,7 @@ LABELLED = {
         "disbelieved_reports",
         "reason",
         "Closed-port reports that failed validation",
-        DISBELIEF_REASONS,
+        IGNORED_REPORT_REASONS,
     ),
     "over_limit": (
         "over_limit",

@@ -122,7 +122,7 @@ def _converge(scene: Scene, *, timed: bool) -> None:
         entry = Entry(GROUP, BASE_STAMP + scene.stamps, scene.node.state.views.digests[GROUP], bits)
         scene.turn(scene.datagram(Settling(live.digest, [entry])), timed=timed)
         hop *= 2
-    assert scene.node._convergence.is_settled(GROUP)
+    assert scene.node._convergence.has_converged(GROUP)
 
 
 CASES: dict[str, Case] = {

@@ -12,16 +12,16 @@ from typing import Any
 
 from trio.lowlevel import Task
 
-from gossipgroups.protocol.contacts import PENDING
-from gossipgroups.protocol.receiving.filter import UNKNOWN_SENDERS
+from gossipgroups.protocol.contacts import MAX_PENDING_PINGS
+from gossipgroups.protocol.receiving.filter import MAX_UNKNOWN_SENDERS
 from gossipgroups.runtime.publisher import HISTORY
 from sims.soak.graph import FOREIGN, PACKAGE, TABLES, parts_of
 
 BYTES = "bytes"
 CAPACITIES = {
-    "Contacts._pending": PENDING,
-    "DatagramFilter._dropped_numbers": UNKNOWN_SENDERS,
-    "DatagramFilter._done_at": UNKNOWN_SENDERS,
+    "Contacts._pending": MAX_PENDING_PINGS,
+    "DatagramFilter._dropped_numbers": MAX_UNKNOWN_SENDERS,
+    "DatagramFilter._done_at": MAX_UNKNOWN_SENDERS,
     "NodeHandle.history[]": 2 * HISTORY,  # times and events
 }
 """Bounded collections that can take days to fill. They are left out of `BYTES`."""

@@ -8,7 +8,7 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 from math import ceil, inf
 
-from gossipgroups.protocol.groups.tombstones import SLACK
+from gossipgroups.protocol.groups.tombstones import HEAP_SLACK
 from sims.endurance.memory import BYTES, CAPACITIES
 from sims.endurance.run import DAY, HOUR, SAMPLES, Plan, Recording, record
 from sims.soak.growth import Tolerance, judge, series_of
@@ -16,7 +16,7 @@ from sims.soak.virtual import COUNTS
 
 MEMORY = {
     BYTES: Tolerance(0.05, 8192, 0.15, 32_768),
-    "Tombstones._queue": Tolerance(0.5, SLACK, 0.5, SLACK),  # compacted only when it is long
+    "Tombstones._queue": Tolerance(0.5, HEAP_SLACK, 0.5, HEAP_SLACK),  # compacted only when it is long
     **{name: Tolerance(0, 0, 0, 0, capacity) for name, capacity in CAPACITIES.items()},
 }
 RATES = {"datagrams": ("traffic", 50), "bytes": ("traffic", 5000), "lines": ("log", 10)}
@@ -25,7 +25,7 @@ RATE_GROWTH = 1.25
 """A rate that is proportional to elapsed time grows by 5/3 between the middle and the last third."""
 DAILY_WARNINGS = 2
 """Per node: a daily reminder, and a count that reaches the next power of ten."""
-LONGEST_RETRY = 60.0
+MAX_RETRY_FACTOR = 60.0
 """The longest retry interval outside `Config`. Not imported, so that raising it fails the simulation."""
 
 
@@ -70,7 +70,7 @@ class Result:
             if recording.recovery == inf:
                 yield "recovery", f"none after the {kind} fault: {recording.symptom or 'health flaps'}"
         # The brief fault may end just before a retry, and the lasting one just after.
-        limit = self.brief.recovery + LONGEST_RETRY + 1.25 * self.plan.config.seed_interval
+        limit = self.brief.recovery + MAX_RETRY_FACTOR + 1.25 * self.plan.config.seed_interval
         if limit < self.lasting.recovery < inf:
             yield "recovery", f"took {self.lasting.recovery:.0f} s, but the limit is {limit:.0f} s"
 

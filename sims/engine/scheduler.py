@@ -14,7 +14,7 @@ Action = tuple[float, int, Callable[..., None], tuple[Any, ...]]
 """Time, serial number (orders calls at the same time), function, and arguments."""
 
 
-class Agenda:
+class Scheduler:
     """A queue of scheduled calls, with a virtual clock that starts at 0 seconds."""
 
     def __init__(self) -> None:

@@ -22,7 +22,7 @@ from gossipgroups.protocol.convergence.operations import Outcome
 from gossipgroups.protocol.groups.rules import Command
 from gossipgroups.protocol.ids import Address
 from gossipgroups.protocol.keys import KeyRing
-from gossipgroups.protocol.node import LONGEST_LAG, Node
+from gossipgroups.protocol.node import MAX_LAG, Node
 from gossipgroups.protocol.swim.parts import Part
 from gossipgroups.protocol.wire.seal import make_seal
 from gossipgroups.testing.connections import Tcp
@@ -31,13 +31,13 @@ from gossipgroups.testing.translation import Translation
 from gossipgroups.transport.udp.interface import QUOTED
 from sims.engine.clock import Clock
 from sims.engine.process import Cost, Process
-from sims.engine.scheduler import Agenda
+from sims.engine.scheduler import Scheduler
 
 BASE_PORT = 1000
 JOIN_TIMEOUT = 5.0
 """Seconds after which a process stops waiting for its seeds, like a coordinator with `start_alone`."""
 CLUSTER = "simulated"
-LAGS = (0.0, 0.0, 0.01, LONGEST_LAG)
+LAGS = (0.0, 0.0, 0.01, MAX_LAG)
 """Event loop lags to sample from, in seconds."""
 
 _stamp = struct.Struct("<dIH").pack
@@ -87,7 +87,7 @@ def _overriding(watchers: Sequence[Watcher], name: str) -> list[Watcher]:
     return [watcher for watcher in watchers if getattr(type(watcher), name) is not getattr(Watcher, name)]
 
 
-class Simulation(Agenda):
+class Simulation(Scheduler):
     """A simulated network and its processes. Times are virtual seconds since the start."""
 
     def __init__(

@@ -79,7 +79,7 @@ class Member:
     def _resume(self) -> None:
         while self._requests:
             wanted_at = self._requests[0]
-            settling = not self._process.node._convergence.is_settled(GROUP)
+            settling = not self._process.node._convergence.has_converged(GROUP)
             if settling and self._simulation.now < wanted_at + self._hold_back:
                 self._simulation.after(POLL_INTERVAL, self._resume)
                 return

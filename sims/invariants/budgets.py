@@ -3,18 +3,18 @@
 from __future__ import annotations
 
 from gossipgroups.protocol.node import Node
-from gossipgroups.protocol.token_bucket import Budget
+from gossipgroups.protocol.token_bucket import TokenBucket
 from sims.invariants.broken import Broken
 
 ROUNDING = 1e-3
 
 
-class Meter(Budget):
+class Meter(TokenBucket):
     """A token bucket that raises `Broken` if more than `burst + rate · t` is spent in any t seconds."""
 
     __slots__ = ("_label", "_level", "_metered_at")
 
-    def __init__(self, budget: Budget, label: str) -> None:
+    def __init__(self, budget: TokenBucket, label: str) -> None:
         super().__init__(budget.rate, budget.burst)
         self._label = label
         self._level = 0.0
@@ -34,6 +34,6 @@ class Meter(Budget):
 def meter(node: Node, name: str) -> None:
     """Replace a node's token buckets with metered ones."""
     gossip, reconciler = node._gossip, node._reconciler
-    gossip._news = Meter(gossip._news, f"{name}: rumour rate limit")
-    gossip._chatter = Meter(gossip._chatter, f"{name}: chatter rate limit")
-    reconciler._budget = Meter(reconciler._budget, f"{name}: anti-entropy rate limit")
+    gossip._update_limit = Meter(gossip._update_limit, f"{name}: rumour rate limit")
+    gossip._suspicion_limit = Meter(gossip._suspicion_limit, f"{name}: chatter rate limit")
+    reconciler._rate_limit = Meter(reconciler._rate_limit, f"{name}: anti-entropy rate limit")

@@ -13,7 +13,7 @@ from sims.invariants.amplification import AmplificationCheck
 from sims.invariants.broken import Broken
 from sims.invariants.budgets import meter
 from sims.invariants.convergence import ConvergenceCheck
-from sims.invariants.durability import Kept
+from sims.invariants.durability import DurabilityCheck
 from sims.invariants.holdings import Histories, is_takeover
 from sims.invariants.limits import check_datagram, check_limits
 from sims.invariants.liveness import missing
@@ -46,7 +46,7 @@ class Checks(Watcher):
         self._convergence_check = ConvergenceCheck(self._histories, self.tally)
         self._reports = Reports(self._histories, self._convergence_check, self.tally)
         self._outcomes = Outcomes(self._reports, self.tally)
-        self._kept = Kept(self._histories, self.tally)
+        self._durability = DurabilityCheck(self._histories, self.tally)
         self._replay = ReplayCheck(self.outsiders, self.tally)
         self._amplification = AmplificationCheck(self.outsiders, self.tally)
         self._calls = 0
@@ -78,7 +78,7 @@ class Checks(Watcher):
                 clone.update_marks(clone.poll(max_age))
                 self._convergence_check.poll_clone(process)
                 if any(isinstance(outcome, Applied) for outcome in outcomes):
-                    self._kept.clone_acted()
+                    self._durability.clone_acted()
             return
         history = self._histories[process.node.node_id]
         self._statuses.own(process)
@@ -87,22 +87,22 @@ class Checks(Watcher):
             self.tally["forgotten"] += 1
             self._monotonicity.forgotten(register)
             self._convergence_check.forgotten(process, register)
-            self._kept.forgotten(process, register)
+            self._durability.forgotten(process, register)
         if pairs:
             self._statuses.changed(process, pairs)
             self._monotonicity.changed(process, pairs)
             self.tally["member taken over"] += sum(is_takeover(*pair) for pair in pairs)
             check_views(process, history.update_marks(pairs))
             self._reports.record_groups(process)
-            self._kept.changed(process, pairs)
+            self._durability.changed(process, pairs)
         self._convergence_check.poll(process)
         if events:
             self._reports.check(process, events)
         if outcomes:
             self._outcomes.check(process, outcomes)
-            self._kept.ended(process, pairs, outcomes)
+            self._durability.ended(process, pairs, outcomes)
         if events:
-            self._kept.reported(process, events)
+            self._durability.reported(process, events)
         self._calls += 1
         if self._calls % LIMIT_CHECK_INTERVAL == 0:
             check_limits(process, len(self._histories))
@@ -132,15 +132,15 @@ class Checks(Watcher):
         """Return the reasons why the cluster is not quiescent, if any. Pass all running processes."""
         return missing(processes, self._reports, self._outcomes)
 
-    def unkept(self, processes: Iterable[Process]) -> list[str]:
+    def lost_operations(self, processes: Iterable[Process]) -> list[str]:
         """Describe any lost joins and leaves. Call this only once `missing` is empty."""
-        return self._kept.complaints(processes)
+        return self._durability.complaints(processes)
 
     def check_durability(self, processes: Iterable[Process]) -> None:
         """Check that no join or leave was lost. Pass all running processes."""
-        if lost := self.unkept(processes):
+        if lost := self.lost_operations(processes):
             raise Broken("kept", "; ".join(lost))
-        self._kept.count()
+        self._durability.count()
 
     def check_final_limits(self, process: Process) -> None:
         """Check the size limits of a quiescent process, and add its node's counters to `tally`."""

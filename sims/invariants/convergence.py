@@ -166,7 +166,7 @@ def _is_mid_turn(process: Process) -> bool:
     """Return whether a node has received registers that its views do not reflect yet."""
     node, state = process.node, process.node.state
     root = (state.epochs_digest, state.live.version)
-    return bool(state.views.touched) or node._settler._root_seen != root
+    return bool(state.views.touched) or node._exchange._root_seen != root
 
 
 def _scope_name(scope: Scope) -> str:

@@ -91,7 +91,7 @@ class TrackedJoin:
         return not self.removals and not self.is_ambiguous
 
 
-class Kept:
+class DurabilityCheck:
     """Checks joins and leaves."""
 
     def __init__(self, histories: Histories, tally: Counter[str]) -> None:

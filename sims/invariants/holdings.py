@@ -13,7 +13,7 @@ from collections.abc import Iterable
 from functools import lru_cache
 from hashlib import blake2b
 
-from gossipgroups.protocol.groups.memberships import is_open_end
+from gossipgroups.protocol.groups.memberships import is_pending_removal
 from gossipgroups.protocol.groups.replica import Replica
 from gossipgroups.protocol.ids import Address, NodeId
 from gossipgroups.protocol.registers import GroupRegister, NodeRegister, PresenceRegister, Register
@@ -66,7 +66,7 @@ def is_tombstone(replica: Replica, register: Register) -> bool:
         return not is_live(register)
     if isinstance(register, GroupRegister):
         return register.epoch % 2 == 0
-    if is_open_end(register, replica.nodes.get(register.node_id)):
+    if is_pending_removal(register, replica.nodes.get(register.node_id)):
         return False
     group = replica.groups.get(register.group)
     return (

@@ -9,13 +9,13 @@ from __future__ import annotations
 from collections.abc import Callable
 
 from gossipgroups.config import DATAGRAM_BYTES
-from gossipgroups.protocol.anti_entropy import REQUESTS
-from gossipgroups.protocol.contacts import CATCH_UP, PENDING
-from gossipgroups.protocol.convergence.exchange import FAREWELLS
+from gossipgroups.protocol.anti_entropy import MAX_QUEUED_REQUESTS
+from gossipgroups.protocol.contacts import MAX_CATCH_UP_ROUNDS, MAX_PENDING_PINGS
+from gossipgroups.protocol.convergence.exchange import MAX_TRACKED_LEAVERS
 from gossipgroups.protocol.node import Node
 from gossipgroups.protocol.status import Status
 from gossipgroups.protocol.swim.probe import Purpose
-from gossipgroups.protocol.swim.relays import RELAYS
+from gossipgroups.protocol.swim.relays import MAX_RELAYS
 from sims.engine import Process
 from sims.invariants.broken import Broken
 
@@ -51,7 +51,7 @@ LIMITS: dict[str, tuple[Measure, Measure]] = {
     # At most one per key, because a newer register replaces the older one.
     "rumours": (lambda node: len(node._rumours), lambda node: _registers(node) + _accusers(node)),
     "tombstones": (lambda node: len(node.state.tombstones), _registers),
-    "relays": (lambda node: len(node._prober.relays), lambda node: RELAYS),
+    "relays": (lambda node: len(node._prober.relays), lambda node: MAX_RELAYS),
     "periodic probes": (
         lambda node: _probes(node, Purpose.ROUND),
         lambda node: _overlapping(node) * max(1, _nodes(node)),
@@ -60,18 +60,18 @@ LIMITS: dict[str, tuple[Measure, Measure]] = {
         lambda node: _probes(node, Purpose.CHALLENGE),
         lambda node: _overlapping(node) * max(1, _nodes(node)),
     ),
-    "verification probes": (lambda node: _probes(node, Purpose.DOUBT), _nodes),
-    "unverified death reports": (lambda node: len(node._detector._doubts), _nodes),
+    "verification probes": (lambda node: _probes(node, Purpose.VERIFY_DEATH), _nodes),
+    "unverified death reports": (lambda node: len(node._detector._death_reports), _nodes),
     "suspicions": (
         lambda node: len(node._detector.suspicions),
         lambda node: sum(peer.status is Status.SUSPECT for peer in node.state.replica.nodes.values()),
     ),
     "accusers": (_accusers, lambda node: len(node._detector.suspicions) * max(1, _nodes(node))),
     "awareness": (lambda node: node._prober.awareness.score, lambda node: node.config.awareness_limit),
-    "tracked leavers": (lambda node: len(node._settler._farewells), lambda node: FAREWELLS),
-    "contacts": (lambda node: len(node._contacts._pending), lambda node: PENDING),
-    "catch-ups": (lambda node: node._contacts._catch_ups, lambda node: CATCH_UP + 1),
-    "repair requests": (lambda node: len(node._reconciler._requests), lambda node: REQUESTS),
+    "tracked leavers": (lambda node: len(node._exchange._leavers), lambda node: MAX_TRACKED_LEAVERS),
+    "contacts": (lambda node: len(node._contacts._pending), lambda node: MAX_PENDING_PINGS),
+    "catch-ups": (lambda node: node._contacts._catch_ups, lambda node: MAX_CATCH_UP_ROUNDS + 1),
+    "repair requests": (lambda node: len(node._reconciler._requests), lambda node: MAX_QUEUED_REQUESTS),
     "scopes": (
         lambda node: len(node._convergence._scopes),
         lambda node: len(node.state.replica.groups.keys() | node.state.replica.presences.keys()) + 2,

@@ -61,7 +61,7 @@ class Membership(Watcher):
     def called(self, process: Process, events: Sequence[Event], outcomes: Sequence[Outcome]) -> None:
         node, sight = process.node, self.sights[process.address]
         live = node.state.live
-        is_open = not node._convergence.is_settled(ROOT)
+        is_open = not node._convergence.has_converged(ROOT)
         changed = live.version != sight.version
         if not (changed or is_open or sight.pending) or not (node.joined or node.alone):
             return

@@ -104,7 +104,7 @@ def finish(schedule: Schedule, world: World) -> None:
     """Run all steps and wait for quiescence. Raises `Broken` on an invariant violation."""
     for step in schedule.steps:
         step.take(world)
-    world.come_to_rest()
+    world.quiesce()
 
 
 def replay(schedule: Schedule, watchers: Sequence[Watcher] = ()) -> World:

@@ -267,7 +267,7 @@ class World:
 
     # Quiescence.
 
-    def come_to_rest(self) -> None:
+    def quiesce(self) -> None:
         """Clear all faults and wait for quiescence. Raises `Broken` on timeout."""
         self.calm()
         simulation = self.simulation
@@ -332,7 +332,7 @@ class World:
         return (rest_seconds(CONFIG, self.places) + behind) / min(rates, default=1.0)
 
     def _lost_operations(self) -> list[str]:
-        return self.checks.unkept(self.running.values())
+        return self.checks.lost_operations(self.running.values())
 
     def _missing(self) -> list[str]:
         return self.checks.missing(self.running.values())

@@ -17,7 +17,7 @@ from gossipgroups import get_coordinator
 from gossipgroups.api.callbacks.blocking import BlockingCallbacks, call_each
 from gossipgroups.api.callbacks.watches import KINDS, Kind, WatchTable
 from gossipgroups.events import Event, GroupCreated, MemberJoinedGroup, MemberLeftGroup
-from gossipgroups.protocol.snapshot import Pieces, Snapshot
+from gossipgroups.protocol.snapshot import ShardedViews, Snapshot
 from tests.support.nodes import a_presence
 from tests.support.waiting import LIMIT, address_of, wait_until
 
@@ -58,7 +58,7 @@ class Source:
 
     def snapshot(self) -> Snapshot:
         view = {member: a_presence("g", member, 1) for member in self.members}
-        return Snapshot(Pieces().but({"g": view}), {}, self._sequence)
+        return Snapshot(ShardedViews().but({"g": view}), {}, self._sequence)
 
     def change(self, *members: str) -> None:
         """Toggle the membership of each member."""
@@ -469,7 +469,7 @@ def test_watch_registration_is_atomic_with_event_matching(
     def read() -> Snapshot:
         threading.Thread(target=match).start()
         assert not done.wait(0.1), "an event was matched during registration"
-        return Snapshot(Pieces().but({"g": {}}), {}, 0)
+        return Snapshot(ShardedViews().but({"g": {}}), {}, 0)
 
     watch = table.begin(JOINS, "g", print, read)
     assert done.wait(LIMIT)
@@ -482,13 +482,13 @@ def test_catch_up_never_rewinds_a_newer_watch() -> None:
     received: list[Any] = []
 
     def begin() -> None:
-        table.begin(JOINS, "g", received.append, lambda: Snapshot(Pieces().but({"g": {}}), {}, 2))
+        table.begin(JOINS, "g", received.append, lambda: Snapshot(ShardedViews().but({"g": {}}), {}, 2))
         began.set()
 
     def read() -> Snapshot:
         threading.Thread(target=begin).start()
         assert not began.wait(0.1), "a watch was added during catch-up"
-        return Snapshot(Pieces().but({"g": {"a": a_presence("g", "a", 1)}}), {}, 1)
+        return Snapshot(ShardedViews().but({"g": {"a": a_presence("g", "a", 1)}}), {}, 1)
 
     assert table.catch_up(read) == []
     assert began.wait(LIMIT)

@@ -591,7 +591,7 @@ class GatedCallback:
 async def test_returned_awaitables_run_sequentially_from_a_bounded_queue(
     isolation: Isolation, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
-    monkeypatch.setattr(in_trio, "EVENTS_WAITING", 4)
+    monkeypatch.setattr(in_trio, "MAX_QUEUED_EVENTS", 4)
     async with cluster(1, isolation) as (a,):
         later, healthy = GatedCallback(), Recorder()
         a.watch_join_group("workers", later)
@@ -1104,7 +1104,7 @@ async def test_task_isolation_starts_no_thread() -> None:
 async def test_burst_of_calls_does_not_starve_the_protocol(
     isolation: Isolation, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(socket_node, "CALLS_A_TURN", 4)
+    monkeypatch.setattr(socket_node, "MAX_CALLS_PER_TURN", 4)
     done: list[str] = []
     submit, tick = Node.submit, Node.tick
 

@@ -133,7 +133,7 @@ def test_stream_reader_gets_an_event_that_races_its_read():
 
 async def test_bridge_reports_losses_where_they_happened(monkeypatch):
     scheduled, seen = [], []
-    monkeypatch.setattr(bridge, "EVENTS_WAITING", 4)
+    monkeypatch.setattr(bridge, "MAX_QUEUED_EVENTS", 4)
     monkeypatch.setattr(bridge, "call_in", lambda token, call: scheduled.append(call))
     sender = bridge.EventBridge(lambda events, sequence: seen.extend(events))
 

@@ -106,7 +106,7 @@ class Process:
             if found.items() >= values.items():
                 return found
 
-    def say(self, line: str) -> None:
+    def send_line(self, line: str) -> None:
         """Write a line to standard input."""
         assert self.popen.stdin is not None
         self.popen.stdin.write(line + "\n")
@@ -596,23 +596,23 @@ def test_stdin_option_rejects_closed_standard_input() -> None:
 def test_node_runs_stdin_operations_and_exits_at_eof() -> None:
     with running("node", "--json", "--alone", "--stdin", "--member-id", "m", "--watch", "g") as node:
         node.event("Started")
-        node.say("create g")
+        node.send_line("create g")
         node.event("OperationStarted", operation="create", group_id="g")
         node.event("OperationDone", operation="create", group_id="g", converged=True)
-        node.say('join g {"slots": 4}')
+        node.send_line('join g {"slots": 4}')
         node.event("MemberJoinedGroup", group_id="g", member_id="m")
-        node.say('join g {"slots": 4}')
+        node.send_line('join g {"slots": 4}')
         refused = node.event("OperationFailed")
         assert refused["error"] == "MemberAlreadyJoined"
-        node.say("dance g")
+        node.send_line("dance g")
         assert "invalid operation" in node.event("OperationFailed")["message"]
-        node.say("join other")
+        node.send_line("join other")
         node.event("OperationDone", operation="join", group_id="other")
-        node.say("update g 5")
+        node.send_line("update g 5")
         node.event("MemberCapabilitiesUpdated", group_id="g", member_id="m", capabilities=5)
-        node.say("leave g")
+        node.send_line("leave g")
         node.event("MemberLeftGroup", group_id="g", member_id="m", reason="left")
-        node.say("delete g")
+        node.send_line("delete g")
         node.event("GroupDeleted", group_id="g")
         assert node.popen.stdin is not None
         node.popen.stdin.close()
@@ -788,7 +788,7 @@ def test_demo_fails_when_a_child_dies_unexpectedly() -> None:
 def test_ctrl_c_stops_demo_and_its_children() -> None:
     with running("demo", "--nodes", "3", command=IN_A_TERMINAL, TERM="xterm") as demo:
         demo.line("node-1: join demo")
-        demo.say("\x03")
+        demo.send_line("\x03")
         status, rest, _ = demo.end()
     assert status == 130
     output = "\n".join([*demo.seen, rest])

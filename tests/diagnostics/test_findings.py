@@ -12,7 +12,7 @@ import pytest
 from hypothesis import assume, given
 from hypothesis import strategies as st
 
-from gossipgroups.config import FILLED_BYTES, Config
+from gossipgroups.config import TARGET_DATAGRAM_BYTES, Config
 from gossipgroups.diagnostics.cluster import View, diagnose_lost, diagnose_views
 from gossipgroups.diagnostics.contacts import Contact, DeliveryError, ProbeSettings, Tcp, diagnose_contact
 from gossipgroups.diagnostics.findings import Cause, Finding, Level
@@ -32,7 +32,7 @@ from gossipgroups.protocol.registers import NodeRegister
 from gossipgroups.protocol.snapshot import Snapshot
 from gossipgroups.protocol.status import Status
 from gossipgroups.protocol.wire.seal import make_seal
-from gossipgroups.runtime.drop_log import SAID
+from gossipgroups.runtime.drop_log import DROP_ADVICE
 
 HERE, SEED, IPV6 = Address("192.0.2.1", 7946), Address("192.0.2.2", 7946), Address("2001:db8::1", 7946)
 ANY = Address("0.0.0.0", 7946)
@@ -102,7 +102,7 @@ def test_undecryptable_reply_reports_its_key_id() -> None:
     assert codec.read(datagram, 1.5) == [Reply(None, key_id=TWO.id)]
 
 
-@given(st.integers(0, FILLED_BYTES), st.booleans())
+@given(st.integers(0, TARGET_DATAGRAM_BYTES), st.booleans())
 def test_probe_is_padded_to_requested_size(size: int, has_keys: bool) -> None:
     rng = random.Random(1)
     codec = ProbeCodec("blue", KeyRing([ONE]) if has_keys else None, rng, rng.randbytes)
@@ -193,7 +193,7 @@ contacts = st.builds(
     tcp=st.none() | st.sampled_from(Tcp),
     lost=st.floats(0, 1),
     full_size_ok=st.booleans(),
-    max_unfragmented=st.just(math.inf) | st.integers(0, FILLED_BYTES),
+    max_unfragmented=st.just(math.inf) | st.integers(0, TARGET_DATAGRAM_BYTES),
 )
 
 
@@ -302,7 +302,7 @@ def dropped(reason: str, count: int = 1, seconds: float = 1.0) -> dict[str, Any]
         "count": count,
         "source": str(SEED),
         "seconds": seconds,
-        "meaning": SAID.get(reason),
+        "meaning": DROP_ADVICE.get(reason),
     }
 
 
@@ -348,9 +348,9 @@ def test_drops_are_ignored_once_the_sender_recovers(last_seen: float | None, fou
 
 
 def test_every_logged_drop_reason_has_a_cause() -> None:
-    node = running(dropped=[dropped(reason, 100) for reason in SAID])
+    node = running(dropped=[dropped(reason, 100) for reason in DROP_ADVICE])
     findings = list(diagnose_running(node))
-    assert len(causes(findings) + causes(findings, Level.NOTE)) == len(SAID)
+    assert len(causes(findings) + causes(findings, Level.NOTE)) == len(DROP_ADVICE)
 
 
 def test_only_recently_failed_nodes_are_probed() -> None:

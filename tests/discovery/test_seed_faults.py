@@ -12,7 +12,7 @@ import trio
 from gossipgroups import Address, SeedsUnreachable, open_coordinator
 from gossipgroups.api.seed_function import in_a_thread, in_this_run
 from gossipgroups.discovery import threads
-from gossipgroups.discovery.names import ask_system
+from gossipgroups.discovery.names import system_lookup
 from gossipgroups.discovery.seeds import NamedSeeds
 from gossipgroups.testing import SimulatedNetwork
 from gossipgroups.testing.directory import SharedDirectory
@@ -184,7 +184,7 @@ async def hang(monkeypatch):
 async def test_hung_calls_are_bounded_and_recover(hang, monkeypatch, kind):
     monkeypatch.setattr(socket, "getaddrinfo", hang)
     call = {
-        "name": lambda: ask_system("hung"),
+        "name": lambda: system_lookup("hung"),
         "function": in_a_thread(hang),
         "uncancellable async function": in_this_run(
             lambda: trio.to_thread.run_sync(hang, limiter=trio.CapacityLimiter(1))
@@ -209,15 +209,15 @@ async def test_hung_lookups_of_changing_names_are_bounded(hang, monkeypatch):
     monkeypatch.setattr(socket, "getaddrinfo", hang)
     monkeypatch.setattr(threads, "MAX_HUNG_CALLS", 2)
     for name in "ab":
-        await hang.abandon(ask_system, name)
+        await hang.abandon(system_lookup, name)
     with trio.fail_after(10), pytest.raises(threads.TooManyHungCalls):
-        await ask_system("c")
+        await system_lookup("c")
 
 
 async def test_names_are_encoded_with_idna_2008(monkeypatch):
     table = {b"xn--fa-hia.example": [(("10.0.0.1", 0),)]}
     monkeypatch.setattr(socket, "getaddrinfo", lambda name, *args, **kwargs: table[name])
-    assert await ask_system("faß.example") == ["10.0.0.1"]
+    assert await system_lookup("faß.example") == ["10.0.0.1"]
 
 
 async def test_seed_generator_runs_outside_the_gossip_loop():

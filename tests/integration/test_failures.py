@@ -435,7 +435,7 @@ async def test_failed_sends_are_treated_as_packet_loss(monkeypatch: pytest.Monke
 async def test_slow_application_receives_lost_event_count(
     monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
-    monkeypatch.setattr("gossipgroups.api.streams.bridge.EVENTS_WAITING", 5)
+    monkeypatch.setattr("gossipgroups.api.streams.bridge.MAX_QUEUED_EVENTS", 5)
     async with gg.open_coordinator("host-0", seeds=(), config=LOCAL) as a, a.events() as events:
         with gg.get_coordinator(f"gossip://{address_of(a)}/default?preset=local", "host-1") as b:
             for number in range(20):  # deliberately blocks the application's loop
@@ -452,7 +452,7 @@ async def test_slow_application_receives_lost_event_count(
 
 
 async def test_watches_resynchronise_after_lost_events(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("gossipgroups.api.streams.bridge.EVENTS_WAITING", 5)
+    monkeypatch.setattr("gossipgroups.api.streams.bridge.MAX_QUEUED_EVENTS", 5)
     joins: list[str] = []
     leaves: list[str] = []
     async with gg.open_coordinator("host-0", seeds=(), config=LOCAL) as a:
@@ -472,7 +472,7 @@ async def test_stalled_loop_accumulates_only_one_wakeup(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     calls: list[Callable[[], object]] = []
-    monkeypatch.setattr("gossipgroups.api.streams.bridge.EVENTS_WAITING", 5)
+    monkeypatch.setattr("gossipgroups.api.streams.bridge.MAX_QUEUED_EVENTS", 5)
     monkeypatch.setattr("gossipgroups.api.streams.bridge.call_in", lambda token, call: calls.append(call))
     delivered: list[gg.Event] = []
     bridge = EventBridge(lambda events, sequence: delivered.extend(events))
@@ -488,7 +488,7 @@ async def test_stalled_loop_accumulates_only_one_wakeup(
 async def test_oversized_event_batch_is_reported_lost_immediately(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    monkeypatch.setattr("gossipgroups.api.streams.bridge.EVENTS_WAITING", 5)
+    monkeypatch.setattr("gossipgroups.api.streams.bridge.MAX_QUEUED_EVENTS", 5)
     delivered: list[gg.Event] = []
     bridge = EventBridge(lambda events, sequence: delivered.extend(events))
     bridge.send([GroupCreated(str(number), True) for number in range(6)], 0)

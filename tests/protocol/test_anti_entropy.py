@@ -13,10 +13,10 @@ from hypothesis import strategies as st
 from gossipgroups.config import DATAGRAM_BYTES, Config
 from gossipgroups.protocol import anti_entropy
 from gossipgroups.protocol.anti_entropy import (
-    ANSWERS_A_SECOND,
-    ANSWERS_AT_ONCE,
-    LOOKS_AT_ONCE,
-    REQUESTS,
+    HASH_SCAN_BURST,
+    MAX_QUEUED_REQUESTS,
+    REPLY_BURST,
+    REPLY_RATE,
     Reconciler,
 )
 from gossipgroups.protocol.groups.digest import BUCKETS, DigestTree, interval, pack_hashes, read_summary
@@ -252,7 +252,7 @@ def test_repair_datagrams_are_filled_but_fit_minimum_mtu(kinds: list[tuple[int, 
 
 
 def test_all_new_nodes_receive_full_state_in_one_turn(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(anti_entropy, "ANSWERS_A_TURN", 1)
+    monkeypatch.setattr(anti_entropy, "REPLIES_PER_TURN", 1)
     seed = Side(0, [a_node(number) for number in range(1000)])
     newcomers = {a_peer(number).address: Side(number, [a_node(number)]) for number in range(1, 4)}
     for newcomer in newcomers.values():
@@ -304,8 +304,8 @@ def test_large_replicas_converge_with_small_replies() -> None:
 
 
 def test_reply_rate_limit_is_shared_by_all_peers(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(anti_entropy, "ANSWERS_AT_ONCE", 50.0)
-    monkeypatch.setattr(anti_entropy, "ANSWERS_A_SECOND", 10.0)
+    monkeypatch.setattr(anti_entropy, "REPLY_BURST", 50.0)
+    monkeypatch.setattr(anti_entropy, "REPLY_RATE", 10.0)
     side = Side(1, stored := _records(3000, 5))
     wanted = b"".join(register.hash.to_bytes(8, "big") for register in stored)
     sent = 0
@@ -346,8 +346,8 @@ def _listing(stored: list[Register]) -> Hashes:
 
 
 def test_hash_scans_are_rate_limited_even_without_differences(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(anti_entropy, "LOOKS_AT_ONCE", 4 * 3000)
-    monkeypatch.setattr(anti_entropy, "LOOKS_A_SECOND", 1.0)
+    monkeypatch.setattr(anti_entropy, "HASH_SCAN_BURST", 4 * 3000)
+    monkeypatch.setattr(anti_entropy, "HASH_SCAN_RATE", 1.0)
     side = Side(1, stored := _records(3000, 5))
     scans = 0
     compare = Reconciler._compare
@@ -371,22 +371,22 @@ def test_requests_from_unvalidated_peers_trigger_no_scan(monkeypatch: pytest.Mon
     for _ in range(10):
         side.receive(a_peer(2), [Buckets(0, b""), Hashes([Interval(0, 1, b"")])])
         assert side.send() == []
-    assert side.reconciler._looks.has(LOOKS_AT_ONCE, 0.0)
+    assert side.reconciler._scan_limit.has(HASH_SCAN_BURST, 0.0)
 
 
 @pytest.mark.parametrize("stored", [300, 3000, 20_000])
 @pytest.mark.parametrize("turns", [20, 1000])
 def test_request_flood_is_served_at_the_rate_limit(stored: int, turns: int) -> None:
     side = Side(1, _records(stored, 5))
-    assert side.reconciler._answers.spend(ANSWERS_AT_ONCE, 0.0)
-    assert side.reconciler._looks.spend(LOOKS_AT_ONCE, 0.0)
+    assert side.reconciler._reply_limit.spend(REPLY_BURST, 0.0)
+    assert side.reconciler._scan_limit.spend(HASH_SCAN_BURST, 0.0)
     sent = 0
     for turn in range(1, turns + 1):
         side.now = turn / turns
         for number in range(1000 // turns):
             side.receive(a_peer(2 + number), [Buckets(0, b"")])
         sent += len(side.send())
-    assert 0.9 * ANSWERS_A_SECOND <= sent <= ANSWERS_A_SECOND
+    assert 0.9 * REPLY_RATE <= sent <= REPLY_RATE
 
 
 def test_outgoing_repairs_are_rate_limited() -> None:
@@ -413,17 +413,19 @@ def test_equal_replicas_send_no_reply() -> None:
 def test_request_queue_is_bounded_and_ignores_malformed_requests(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    monkeypatch.setattr(anti_entropy, "ANSWERS_A_TURN", 256)
+    monkeypatch.setattr(anti_entropy, "REPLIES_PER_TURN", 256)
     side = Side(1, _records(3, 1))
     side.reconciler.on_buckets(a_peer(2), Buckets(1, b""))
     assert side.send() == []
-    for number in range(REQUESTS + 5):
+    for number in range(MAX_QUEUED_REQUESTS + 5):
         side.reconciler.on_buckets(a_peer(number), Buckets(0, b""))
     sent = []
     while side.reconciler.deadline(0.0) == 0.0:
         side.reconciler.flush(0.0)
         sent.append(len(side.outbox.drain(lambda capacity: [], lambda peer: b"")))
-    assert sent == [256] * (REQUESTS // 256), "replies must be spread over turns to let acks through"
+    assert sent == [256] * (MAX_QUEUED_REQUESTS // 256), (
+        "replies must be spread over turns to let acks through"
+    )
     assert side.reconciler.deadline(0.0) == inf
 
 

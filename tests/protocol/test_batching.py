@@ -13,8 +13,8 @@ from hypothesis import strategies as st
 from gossipgroups.config import Config
 from gossipgroups.errors import CoordinatorClosed, LimitExceeded, MemberNotJoined
 from gossipgroups.events import MemberJoinedGroup
-from gossipgroups.protocol.batching.delayed_updates import PATIENCE, DelayedUpdates
-from gossipgroups.protocol.batching.schedule import FURTHEST, UPDATE_RATE, BatchSchedule
+from gossipgroups.protocol.batching.delayed_updates import MAX_DEFERRED_BATCHES, DelayedUpdates
+from gossipgroups.protocol.batching.schedule import MAX_BATCH_DELAY, UPDATE_RATE, BatchSchedule
 from gossipgroups.protocol.convergence.operations import Applied, Done, Refused
 from gossipgroups.protocol.groups.rules import Command, Join, Leave, Settle, Update
 from gossipgroups.protocol.node import Node
@@ -221,7 +221,7 @@ def test_unconverged_group_briefly_delays_only_its_own_updates() -> None:
     while not (taken := delayed.take(now)):
         now = delayed.deadline
     assert taken == {("open", "a"): [1]}
-    assert now <= (PATIENCE + 1) * schedule.interval
+    assert now <= (MAX_DEFERRED_BATCHES + 1) * schedule.interval
     assert delayed.deadline == float("inf")
 
 
@@ -295,7 +295,7 @@ def test_mixed_parent_and_child_updates_are_forwarded_to_children() -> None:
     make_busy(wire.nodes[0], wire.now)
     node, live = wire.nodes[0], wire.nodes[0].state.live
     now = node._updater.propagation.schedule.next(wire.now)
-    index, tree = live.place(node.node_id), tree_of(live, node._updater.propagation.schedule.root(now))
+    index, tree = live.index(node.node_id), tree_of(live, node._updater.propagation.schedule.root(now))
     assert index is not None
     while not (above := list(tree.next_above(index))) or not (below := list(tree.next_below(index))):
         now = node._updater.propagation.schedule.next(now)
@@ -339,7 +339,7 @@ def test_batch_times_are_aligned_and_rate_limited(start: float, gaps: list[float
     for gap in gaps:
         now += gap
         at = one.next(now)
-        assert now < at <= now + FURTHEST + 2 * one.interval
+        assert now < at <= now + MAX_BATCH_DELAY + 2 * one.interval
         assert at == pytest.approx(other.next(now))
         assert at / one.interval == pytest.approx(round(at / one.interval), abs=1e-4)
         batches.append(at)
@@ -347,7 +347,7 @@ def test_batch_times_are_aligned_and_rate_limited(start: float, gaps: list[float
             one.updated("g", str(member), at)
             other.updated("g", str(member), at)
         now = at
-    least = min(members / UPDATE_RATE, FURTHEST)
+    least = min(members / UPDATE_RATE, MAX_BATCH_DELAY)
     assert all(after - before >= least - 1e-3 for before, after in pairwise(batches))
 
 

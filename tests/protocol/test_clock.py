@@ -8,7 +8,7 @@ import pytest
 from hypothesis import example, given
 from hypothesis import strategies as st
 
-from gossipgroups.protocol.clock import FAR, StallClock
+from gossipgroups.protocol.clock import COALESCING_THRESHOLD, StallClock
 
 times = st.floats(0.0, 1e6)
 SLACK = 0.1
@@ -30,7 +30,7 @@ def test_work_is_due_at_requested_wakeup(start: float, stall: float, later: floa
 @example(505365.26, 0.3)
 def test_distant_wakeup_is_aligned_to_slack(start: float, wait: float) -> None:
     due = start + wait
-    aligned = max(due, ceil(due / SLACK) * SLACK) if due - start > FAR * SLACK else due
+    aligned = max(due, ceil(due / SLACK) * SLACK) if due - start > COALESCING_THRESHOLD * SLACK else due
     assert StallClock(start, tolerance=0.05).await_until(due, SLACK) == aligned <= due + SLACK * (1 + 1e-6)
 
 

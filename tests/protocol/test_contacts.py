@@ -9,7 +9,7 @@ from math import inf
 import pytest
 
 from gossipgroups.config import Config
-from gossipgroups.protocol.contacts import CATCH_UP, JOIN_GROWTH, PENDING, Contacts
+from gossipgroups.protocol.contacts import MAX_CATCH_UP_ROUNDS, MAX_JOIN_BACKOFF, MAX_PENDING_PINGS, Contacts
 from gossipgroups.protocol.ids import Address
 from gossipgroups.protocol.registers import NodeRegister
 from gossipgroups.protocol.state import State
@@ -66,7 +66,7 @@ def test_no_contacts_without_seeds() -> None:
     assert rig.due(100.0) == []
     rig.contacts.seek((), 0.0)
     assert rig.contacts.deadline == inf
-    assert rig.contacts.hopeless
+    assert rig.contacts.has_no_usable_seed
 
 
 def test_seeds_are_pinged_immediately_then_with_jittered_backoff() -> None:
@@ -78,7 +78,7 @@ def test_seeds_are_pinged_immediately_then_with_jittered_backoff() -> None:
     expected = CONFIG.join_retry
     for gap in gaps:
         assert 0.75 * expected <= gap <= 1.25 * expected
-        expected = min(2 * expected, JOIN_GROWTH * CONFIG.join_retry)
+        expected = min(2 * expected, MAX_JOIN_BACKOFF * CONFIG.join_retry)
     assert len(set(gaps)) == len(gaps)
 
 
@@ -147,7 +147,7 @@ def test_unsolicited_ack_is_ignored() -> None:
 def test_digest_mismatch_triggers_bounded_immediate_retries() -> None:
     rig = Rig()
     rig.contacts.seek((SEED,), 0.0)
-    for _ in range(CATCH_UP):
+    for _ in range(MAX_CATCH_UP_ROUNDS):
         rig.answer(0.0, 12345)
         rig.contacts.turn_ended()
         assert not rig.contacts.joined
@@ -184,14 +184,14 @@ def test_joined_node_pings_seeds_at_seed_interval() -> None:
 def test_join_is_hopeless_if_all_seeds_are_self_or_closed() -> None:
     rig = Rig()
     rig.contacts.seek((an_address(ME), SEED), 0.0)
-    assert not rig.contacts.hopeless
+    assert not rig.contacts.has_no_usable_seed
     rig.contacts.on_refused(OTHER_SEED)
-    assert not rig.contacts.hopeless
+    assert not rig.contacts.has_no_usable_seed
     rig.contacts.on_refused(SEED)
-    assert rig.contacts.hopeless
+    assert rig.contacts.has_no_usable_seed
     assert rig.due(0.0) == [SEED]
     rig.contacts.seek((SEED, OTHER_SEED), 0.0)
-    assert not rig.contacts.hopeless
+    assert not rig.contacts.has_no_usable_seed
 
 
 def test_seed_that_echoes_own_ping_is_recognised_as_self() -> None:
@@ -204,7 +204,7 @@ def test_seed_that_echoes_own_ping_is_recognised_as_self() -> None:
     assert not rig.contacts.own_seed, "the echo came from a different address"
     rig.contacts.on_own([Ping(number, 0, 0)], SEED)
     assert rig.contacts.own_seed
-    assert rig.contacts.hopeless
+    assert rig.contacts.has_no_usable_seed
 
 
 def test_seed_mistaken_for_self_is_still_pinged() -> None:
@@ -218,7 +218,7 @@ def test_seed_mistaken_for_self_is_still_pinged() -> None:
     assert peer.address == SEED
     rig.contacts.on_cookie(an_id(7), Cookie(number, bytes(8)), 100.0)
     assert not rig.contacts.own_seed
-    assert not rig.contacts.hopeless
+    assert not rig.contacts.has_no_usable_seed
 
 
 def test_reply_from_previously_closed_port_resumes_join() -> None:
@@ -226,7 +226,7 @@ def test_reply_from_previously_closed_port_resumes_join() -> None:
     rig.contacts.seek((SEED,), 0.0)
     rig.contacts.on_refused(SEED)
     rig.answer(0.0, 0)
-    assert not rig.contacts.hopeless
+    assert not rig.contacts.has_no_usable_seed
 
 
 @pytest.mark.parametrize(("live", "dead"), [(1, 1), (1, 4), (5, 1), (20, 10)])
@@ -330,10 +330,10 @@ def test_recovery_clears_earlier_closed_port_status() -> None:
 
 def test_unanswered_contacts_are_bounded() -> None:
     rig = Rig()
-    seeds = tuple(an_address(number) for number in range(1, PENDING + 50))
+    seeds = tuple(an_address(number) for number in range(1, MAX_PENDING_PINGS + 50))
     rig.contacts.seek(seeds, 0.0)
     numbers = [number for now in (0.0, 10.0, 20.0) for _, number, _ in rig.contacts.due(now)]
-    assert len(numbers) > PENDING
+    assert len(numbers) > MAX_PENDING_PINGS
     rig.contacts.on_ack(an_id(99), Ack(numbers[0], 0))
     assert not rig.contacts.answered
     rig.contacts.on_ack(an_id(99), Ack(numbers[-1], 0))

@@ -8,9 +8,9 @@ import pytest
 
 from gossipgroups.config import Config
 from gossipgroups.events import GroupCreated
-from gossipgroups.protocol.gossip import BESIDE_TREES
+from gossipgroups.protocol.gossip import EXTRA_COPY_PROBABILITY
 from gossipgroups.protocol.groups.rules import Create, Join
-from gossipgroups.protocol.node import LONGEST_LAG, Node
+from gossipgroups.protocol.node import MAX_LAG, Node
 from gossipgroups.protocol.spanning import BRANCHES
 from gossipgroups.protocol.status import Status
 from gossipgroups.protocol.wire.messages import AskSettling, Rumours
@@ -52,7 +52,7 @@ def test_group_update_spreads_in_few_hops_and_datagrams() -> None:
     assert wire.now - started <= 4.01 * wire.delay, "two hops up to the root, and two down"
     wire.run(LAN.gossip_interval / 4)
     # Each tree edge is used once, or twice if both ends received the update simultaneously.
-    assert len(_rumour_sends(wire, alone=True)) <= 2 * (NODES - 1) + BESIDE_TREES * NODES
+    assert len(_rumour_sends(wire, alone=True)) <= 2 * (NODES - 1) + EXTRA_COPY_PROBABILITY * NODES
     assert max(Counter(source for source, _ in _rumour_sends(wire)).values()) >= BRANCHES
 
 
@@ -117,7 +117,7 @@ def test_unconverged_rumour_is_retransmitted_after_gossip_interval() -> None:
 
 
 @pytest.mark.parametrize("knows", [True, False])
-@pytest.mark.parametrize(("delay", "seed"), [(LONGEST_LAG, 1), (0.06, 7)])  # more delay can cause a request
+@pytest.mark.parametrize(("delay", "seed"), [(MAX_LAG, 1), (0.06, 7)])  # more delay can cause a request
 def test_known_receive_lag_suppresses_retries(knows: bool, delay: float, seed: int) -> None:
     wire = _idle_cluster(seed=seed)
     wire.delay = delay
@@ -130,6 +130,6 @@ def test_known_receive_lag_suppresses_retries(knows: bool, delay: float, seed: i
         for section in opened(data).sections
         if isinstance(section, AskSettling)
     ]
-    repeats = len(_rumour_sends(wire, alone=True)) - (NODES - 1) * (1 + BESIDE_TREES)
+    repeats = len(_rumour_sends(wire, alone=True)) - (NODES - 1) * (1 + EXTRA_COPY_PROBABILITY)
     assert bool(requests) is not knows
     assert (repeats > NODES / 4) is not knows

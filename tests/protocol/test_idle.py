@@ -22,14 +22,14 @@ def test_idle_fast_path_preserves_trace(seed: int, monkeypatch: pytest.MonkeyPat
     monkeypatch.setattr(simulation, "LAGS", (0.0,))
     shortened = _trace(seed)
     idle_turns = 0
-    is_resting = Node._is_resting
+    is_resting = Node._is_idle
 
     def never(node: Node, now: float) -> bool:
         nonlocal idle_turns
         idle_turns += is_resting(node, now)
         return False
 
-    monkeypatch.setattr(Node, "_is_resting", never)
+    monkeypatch.setattr(Node, "_is_idle", never)
     assert _trace(seed) == shortened
     assert idle_turns > 0
 

@@ -30,7 +30,7 @@ from gossipgroups.events import (
 from gossipgroups.protocol import anti_entropy
 from gossipgroups.protocol.anti_entropy import Reconciler
 from gossipgroups.protocol.convergence.operations import Applied, Done, Refused
-from gossipgroups.protocol.gossip import CHATTER_ROUNDS
+from gossipgroups.protocol.gossip import SUSPICION_BURST_ROUNDS
 from gossipgroups.protocol.groups.rules import Create, Delete, Join, Leave, Update
 from gossipgroups.protocol.ids import Address
 from gossipgroups.protocol.node import Node
@@ -127,7 +127,7 @@ def test_cluster_forms_from_one_seed(size: int) -> None:
     wire.run(1)
     for node in wire.nodes:
         assert len(_events(wire, node, NodeJoined)) == size - 1
-        assert node._convergence.is_settled(ROOT)
+        assert node._convergence.has_converged(ROOT)
     assert all(node.answered and node.joined for node in wire.nodes[1:])
 
 
@@ -340,8 +340,8 @@ def test_repair_request_flood_is_served_over_several_turns(
 ) -> None:
     wire = _cluster(2)
     node = wire.nodes[0]
-    monkeypatch.setattr(Reconciler, "_is_proved", lambda self, peer: True)
-    monkeypatch.setattr(anti_entropy, "ANSWERS_A_TURN", 100)
+    monkeypatch.setattr(Reconciler, "_is_validated", lambda self, peer: True)
+    monkeypatch.setattr(anti_entropy, "REPLIES_PER_TURN", 100)
     for number in range(100, 300):
         node._reconciler.on_buckets(a_peer(number), Buckets(0, b""))
     node._receiver.has_only_probes = False  # as if the requests had arrived in datagrams
@@ -411,7 +411,7 @@ def test_accusation_with_future_incarnation_is_ignored() -> None:
 def test_node_declared_dead_is_notified_and_refutes() -> None:
     wire = _cluster(3)
     victim, other = wire.nodes[1], wire.nodes[2]
-    other._merge(victim.state.own.become(Status.DEAD), wire.now, tell=False)
+    other._merge(victim.state.own.become(Status.DEAD), wire.now, gossip=False)
     wire.turn(other)
     assert wire.run_until(lambda: victim.stats.refutations == 1, 2 * LAN.probe_period)
     assert wire.run_until(wire.agree, 3)
@@ -423,7 +423,7 @@ def test_datagram_from_dead_node_gets_death_rumour_in_reply() -> None:
     wire = _cluster(2)
     node = wire.nodes[0]
     dead = a_node(40, 2, Status.DEAD)
-    node._merge(dead, wire.now, tell=False)
+    node._merge(dead, wire.now, gossip=False)
     node.receive(sealed(40, node.node_id, Ack(1, 0), Want(bytes(80))), an_address(40), wire.now)
     node.tick(wire.now)
     replies = [
@@ -536,7 +536,7 @@ def test_convergence_replies_to_departed_nodes_are_bounded() -> None:
     wire = _cluster(3)
     node = wire.nodes[0]
     for leaver in range(60, 60 + 40):
-        node._merge(a_node(leaver, 0, Status.LEFT), wire.now, tell=False)
+        node._merge(a_node(leaver, 0, Status.LEFT), wire.now, gossip=False)
         meet(node, leaver, wire.now)
         ask = AskSettling(node.state.live.digest, [Entry(ROOT, 0, 12345, b"")])
         node.receive(sealed(leaver, node.node_id, ask), an_address(leaver), wire.now)
@@ -708,7 +708,7 @@ def test_gossip_about_flapping_nodes_is_rate_limited() -> None:
             gossip_only += all(isinstance(section, Rumours) for section in opened(datagram).sections)
         node.next_deadline()
     rounds = seconds / LAN.gossip_interval + 1
-    assert gossip_only <= (rounds + CHATTER_ROUNDS + rounds) * LAN.fanout
+    assert gossip_only <= (rounds + SUSPICION_BURST_ROUNDS + rounds) * LAN.fanout
     # Other updates are still gossiped immediately.
     node.submit(Create("g"), now)
     assert node._gossip.deadline(now) == now
@@ -730,7 +730,7 @@ def test_digest_mismatch_in_probe_triggers_repair() -> None:
     wire = _cluster(4)
     lone = wire.nodes[3]
     for number in range(20):
-        lone._merge(GroupRegister(f"g{number}", 1), wire.now, tell=False)
+        lone._merge(GroupRegister(f"g{number}", 1), wire.now, gossip=False)
     wire.turn(lone)
     assert wire.run_until(wire.agree, 4 * LAN.probe_period)
     assert len(wire.nodes[0].state.replica.groups) == 20
@@ -859,7 +859,7 @@ def test_partition_sides_converge_separately_then_merge() -> None:
     for index, node in enumerate(wire.nodes):
         side = {0, 1, 2} if index < 3 else {3, 4}
         assert set(node.state.views["g"]) == {f"m{number}" for number in side}
-        assert node._convergence.is_settled("g")
+        assert node._convergence.has_converged("g")
     wire.cut = lambda source, target: False
     everybody = {f"m{index}" for index in range(5)}
     assert wire.run_until(

@@ -6,7 +6,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from gossipgroups.protocol.token_bucket import Budget
+from gossipgroups.protocol.token_bucket import TokenBucket
 
 
 @given(
@@ -17,7 +17,7 @@ from gossipgroups.protocol.token_bucket import Budget
 def test_spending_never_exceeds_burst_plus_rate(
     rate: float, burst: float, requests: list[tuple[float, float]]
 ) -> None:
-    bucket = Budget(rate, burst)
+    bucket = TokenBucket(rate, burst)
     now = 100.0
     spent: list[tuple[float, float]] = []
     for gap, amount in requests:
@@ -33,7 +33,7 @@ def test_spending_never_exceeds_burst_plus_rate(
 
 @given(st.floats(0.1, 1000), st.floats(1, 100), st.floats(0.1, 1), st.floats(0, 1e6))
 def test_tokens_are_available_at_ready_time(rate: float, burst: float, fraction: float, now: float) -> None:
-    bucket = Budget(rate, burst)
+    bucket = TokenBucket(rate, burst)
     while bucket.spend(burst * fraction, now):
         pass
     ready = bucket.ready_at(burst * fraction, now)
@@ -44,14 +44,14 @@ def test_tokens_are_available_at_ready_time(rate: float, burst: float, fraction:
 @pytest.mark.parametrize("rate", [400, 400_000])
 @pytest.mark.parametrize("days", [1, 30, 400, 36_500])
 def test_tokens_are_available_at_ready_time_after_long_uptime(rate, days):
-    bucket, now = Budget(rate, 100), days * 86_400.0
+    bucket, now = TokenBucket(rate, 100), days * 86_400.0
     for amount in range(1, 100):
         now = bucket.ready_at(amount, now)
         assert bucket.spend(amount, now)
 
 
 def test_unused_tokens_accumulate_up_to_burst() -> None:
-    bucket = Budget(10, 20)
+    bucket = TokenBucket(10, 20)
     assert bucket.ready_at(20, 0.0) == 0.0
     assert not bucket.spend(21, 1e6)
     assert bucket.spend(20, 1e6)
@@ -60,7 +60,7 @@ def test_unused_tokens_accumulate_up_to_burst() -> None:
 
 
 def test_backward_clock_step_adds_no_tokens() -> None:
-    bucket = Budget(10, 20)
+    bucket = TokenBucket(10, 20)
     assert bucket.spend(20, 50.0)
     assert not bucket.spend(1, 40.0)
     assert not bucket.spend(1, 50.0)

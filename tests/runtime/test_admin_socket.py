@@ -23,7 +23,7 @@ from trio.testing import MockClock
 
 from gossipgroups import Config, open_coordinator
 from gossipgroups.cli.query import local
-from gossipgroups.cli.query.local import ANSWER_SECONDS, LocalNode, find_nodes
+from gossipgroups.cli.query.local import REPLY_TIMEOUT, LocalNode, find_nodes
 from gossipgroups.errors import GossipError, GroupNotCreated
 from gossipgroups.runtime import admin_server, admin_socket
 from gossipgroups.runtime.admin_socket import LocalSocket, list_sockets
@@ -214,7 +214,7 @@ def test_hung_process_is_reported_and_skipped() -> None:
             one.popen.send_signal(signal.SIGSTOP)
             try:
                 result = invoke("nodes", "--all")
-                assert f"process {hanging} did not respond within {ANSWER_SECONDS:g} s" in result.stderr
+                assert f"process {hanging} did not respond within {REPLY_TIMEOUT:g} s" in result.stderr
                 assert "asked two (" in result.stderr
                 assert result.exit_code == 0
 
@@ -269,7 +269,7 @@ def test_partial_reply_is_completed_after_another_process_times_out(
         with connection:
             connection.recv(4096)
             connection.sendall(b'{"version": 1, "rows": 1}\n')
-            time.sleep(ANSWER_SECONDS * 1.2)  # outlast the timeout for the hung process
+            time.sleep(REPLY_TIMEOUT * 1.2)  # outlast the timeout for the hung process
             connection.sendall(json.dumps(row).encode() + b"\n")
 
     home.mkdir(mode=0o700)

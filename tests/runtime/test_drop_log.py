@@ -12,11 +12,11 @@ from gossipgroups.protocol.node import Node
 from gossipgroups.protocol.wire.header import Header
 from gossipgroups.protocol.wire.messages import Nack
 from gossipgroups.runtime.drop_log import (
+    DROP_ADVICE,
     LOG_BURST,
     MAX_KNOWN_HOSTS,
     MAX_UNKNOWN_HOSTS,
     PERSISTENT_COUNT,
-    SAID,
     DropLog,
 )
 from gossipgroups.runtime.node_log import LimitLog
@@ -39,12 +39,12 @@ class Rig:
 
     def drop(self, reason: str, source: Address, datagram: bytes = b"", after: float = 0.0) -> None:
         self.node.stats.refused[reason] += 1
-        self.log.say(reason, datagram, source, self.wire.now + after)
+        self.log.report(reason, datagram, source, self.wire.now + after)
 
     def receive(self, datagram: bytes, source: Address) -> None:
         reason = self.node.receive(datagram, source, self.wire.now)
         if reason is not None:
-            self.log.say(reason, datagram, source, self.wire.now)
+            self.log.report(reason, datagram, source, self.wire.now)
 
     def take_lines(self) -> list[str]:
         lines = [record.getMessage() for record in self._caplog.records]
@@ -63,11 +63,11 @@ def test_flood_from_unknown_hosts_does_not_mask_member(caplog: pytest.LogCapture
         rig.drop(reason, _unknown_host(number))
     noise = rig.take_lines()
     assert len(noise) <= LOG_BURST + 4
-    assert SAID[reason] in noise[0]
+    assert DROP_ADVICE[reason] in noise[0]
     for _ in range(3):
         rig.drop(reason, an_address(1))
     (line,) = rig.take_lines()
-    assert f"last from {an_address(1)}: {SAID[reason]}" in line
+    assert f"last from {an_address(1)}: {DROP_ADVICE[reason]}" in line
     assert "dropped 2001 datagram(s)" in line
 
 
@@ -161,7 +161,7 @@ def test_limit_is_logged_after_all_members_left(caplog: pytest.LogCaptureFixture
     replica = replica_of([a_node(1)])
     replica.over_limit["members"] += 1
     replica.last_over_limit["members"] = a_presence("g", "one more", 1)
-    LimitLog("us").say(replica, 0.0)
+    LimitLog("us").report(replica, 0.0)
     assert "most recently member 'one more' of group 'g'" in caplog.text
 
 
@@ -170,13 +170,13 @@ def test_limit_is_logged_again_next_day_only_if_hit(caplog):
     replica.last_over_limit["members"] = a_presence("g", "one more", 1)
     for day, count in [(0, 1), (0, 9), (0, 1000), (2, 1000), (30, 1001), (30.5, 1002)]:
         replica.over_limit["members"] = count
-        log.say(replica, day * 86_400)
+        log.report(replica, day * 86_400)
     assert [record.count for record in caplog.records] == [1, 1000, 1001]
 
 
 def test_benign_reasons_are_not_logged(caplog: pytest.LogCaptureFixture) -> None:
     rig = Rig(caplog)
-    assert set(SAID) == {*ANONYMOUS_REASONS, "elsewhere", "replayed"}
+    assert set(DROP_ADVICE) == {*ANONYMOUS_REASONS, "elsewhere", "replayed"}
     for reason in ("flood", "for another", "unproved", "encoding", "size"):
         rig.drop(reason, an_address(1))
     rig.drop("replayed", an_address(9), b"from an unknown sender")

@@ -18,7 +18,7 @@ from gossipgroups.protocol.contacts import Contacts
 from gossipgroups.protocol.convergence.keeper import MembershipKeeper
 from gossipgroups.protocol.convergence.operations import Operations
 from gossipgroups.protocol.convergence.reports import Reports
-from gossipgroups.protocol.convergence.tracker import Convergence, Settlement
+from gossipgroups.protocol.convergence.tracker import Convergence, ScopeProgress
 from gossipgroups.protocol.groups import view
 from gossipgroups.protocol.groups.epochs import epoch_of, exists
 from gossipgroups.protocol.groups.replica import Change, Replica
@@ -30,7 +30,7 @@ from gossipgroups.protocol.receiving.receiver import Receiver
 from gossipgroups.protocol.receiving.updater import StateUpdater
 from gossipgroups.protocol.registers import NodeRegister, PresenceRegister, Register
 from gossipgroups.protocol.status import Status
-from gossipgroups.protocol.token_bucket import Budget
+from gossipgroups.protocol.token_bucket import TokenBucket
 from gossipgroups.protocol.wire.header import unpack_header
 from gossipgroups.protocol.wire.messages import Entry, Scope
 from gossipgroups.protocol.wire.seal import TaggedSeal
@@ -96,9 +96,9 @@ def keep_stale_acks(patch: pytest.MonkeyPatch) -> None:
     """Keep the acknowledgement bitmap when the view changes (`truth`)."""
     original = Convergence._restart
 
-    def mutant(self: Convergence, scope: Scope, now: float, press: bool = True) -> None:
+    def mutant(self: Convergence, scope: Scope, now: float, reopen: bool = True) -> None:
         bits = self._scopes[scope].bits
-        original(self, scope, now, press)
+        original(self, scope, now, reopen)
         self._scopes[scope].bits |= bits & self._all()
 
     patch.setattr(Convergence, "_restart", mutant)
@@ -106,30 +106,30 @@ def keep_stale_acks(patch: pytest.MonkeyPatch) -> None:
 
 def mix_stamps(patch: pytest.MonkeyPatch) -> None:
     """Merge acknowledgement bitmaps across different stamps (`truth`)."""
-    original = Convergence.hear
+    original = Convergence.receive
 
     def mutant(self: Convergence, live: int, entry: Entry, now: float) -> bool | None:
         current = self._scopes.get(entry.scope)
         return original(self, live, entry if current is None else entry._replace(stamp=current.stamp), now)
 
-    patch.setattr(Convergence, "hear", mutant)
+    patch.setattr(Convergence, "receive", mutant)
 
 
 def ignore_digest(patch: pytest.MonkeyPatch) -> None:
     """Treat entries for a different view as entries for the local one (`truth`)."""
-    original = Convergence.hear
+    original = Convergence.receive
 
     def mutant(self: Convergence, live: int, entry: Entry, now: float) -> bool | None:
         current = self._scopes.get(entry.scope)
         return original(self, live, entry if current is None else entry._replace(digest=current.digest), now)
 
-    patch.setattr(Convergence, "hear", mutant)
+    patch.setattr(Convergence, "receive", mutant)
 
 
 def converge_by_majority(patch: pytest.MonkeyPatch) -> None:
     """Require acknowledgements from only a majority (`truth`)."""
 
-    def mutant(self: Convergence, settlement: Settlement, required: int) -> bool:
+    def mutant(self: Convergence, settlement: ScopeProgress, required: int) -> bool:
         return 2 * (settlement.bits & required).bit_count() > required.bit_count()
 
     patch.setattr(Convergence, "_complete", mutant)
@@ -140,7 +140,7 @@ def reuse_past_convergence(patch: pytest.MonkeyPatch) -> None:
     original = Convergence._complete
     past: set[tuple[int, Scope, int, int]] = set()
 
-    def mutant(self: Convergence, settlement: Settlement, required: int) -> bool:
+    def mutant(self: Convergence, settlement: ScopeProgress, required: int) -> bool:
         scope = next(candidate for candidate, current in self._scopes.items() if current is settlement)
         view = (id(self), scope, settlement.digest, settlement.live)
         if original(self, settlement, required):
@@ -158,7 +158,7 @@ def complete_settle_early(patch: pytest.MonkeyPatch) -> None:
 
 def ignore_rate_limits(patch: pytest.MonkeyPatch) -> None:
     """Make token buckets grant every request (`limit`)."""
-    patch.setattr(Budget, "spend", lambda self, amount, now: True)
+    patch.setattr(TokenBucket, "spend", lambda self, amount, now: True)
 
 
 def never_refute(patch: pytest.MonkeyPatch) -> None:
@@ -213,7 +213,7 @@ def never_retry_dead_nodes(patch: pytest.MonkeyPatch) -> None:
 
 def mix_digests(patch: pytest.MonkeyPatch) -> None:
     """Merge acknowledgement bitmaps with equal stamps, even for different views (`truth`)."""
-    original = Convergence.hear
+    original = Convergence.receive
 
     def mutant(self: Convergence, live: int, entry: Entry, now: float) -> bool | None:
         current = self._scopes.get(entry.scope)
@@ -221,7 +221,7 @@ def mix_digests(patch: pytest.MonkeyPatch) -> None:
             entry = entry._replace(digest=current.digest)
         return original(self, live, entry, now)
 
-    patch.setattr(Convergence, "hear", mutant)
+    patch.setattr(Convergence, "receive", mutant)
 
 
 def revive_without_incarnation(patch: pytest.MonkeyPatch) -> None:
@@ -294,7 +294,7 @@ def trust_reflected_pings(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(
         Contacts,
         "_due_seeds",
-        lambda self: [candidate for candidate in original(self) if candidate not in self._ours],
+        lambda self: [candidate for candidate in original(self) if candidate not in self._own_addresses],
     )
 
 

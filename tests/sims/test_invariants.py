@@ -24,7 +24,7 @@ from gossipgroups.events import (
 )
 from gossipgroups.plan.bounds import rest_seconds
 from gossipgroups.protocol import node
-from gossipgroups.protocol.convergence.exchange import FAREWELLS
+from gossipgroups.protocol.convergence.exchange import MAX_TRACKED_LEAVERS
 from gossipgroups.protocol.convergence.operations import Applied, Done
 from gossipgroups.protocol.groups.rules import Command, Create, Delete, Join, Leave
 from gossipgroups.protocol.ids import Address, NodeId, Peer
@@ -32,8 +32,8 @@ from gossipgroups.protocol.receiving.filter import DatagramFilter
 from gossipgroups.protocol.registers import GroupRegister, NodeRegister, PresenceRegister, encode_capabilities
 from gossipgroups.protocol.status import Status
 from gossipgroups.protocol.swim.probe import Relay
-from gossipgroups.protocol.swim.relays import RELAYS
-from gossipgroups.protocol.token_bucket import Budget
+from gossipgroups.protocol.swim.relays import MAX_RELAYS
+from gossipgroups.protocol.token_bucket import TokenBucket
 from gossipgroups.protocol.wire.codec import pack_payload, pack_section
 from gossipgroups.protocol.wire.header import Header
 from gossipgroups.protocol.wire.messages import Ack, Cookie, Nack, Section
@@ -78,7 +78,7 @@ def test_healthy_cluster_passes_and_counts_converged_views() -> None:
     world = converged_world()
     assert world.checks.tally["settled reports"] >= 6
     assert world.checks.tally["MemberJoinedGroup"] == 3
-    world.come_to_rest()
+    world.quiesce()
 
 
 def test_detects_incarnation_raised_by_a_peer() -> None:
@@ -165,7 +165,7 @@ def test_detects_false_convergence() -> None:
     world.simulation.medium.cut(world.at(0).host, world.at(1).host)
     world.simulation.submit(world.at(0), Join("red", "b", b"\x01"))
     node._convergence["red"].bits = 0b111
-    node._convergence.look_again()
+    node._convergence.recheck_open()
     assert_violation(world, "truth", "never had this view")
 
 
@@ -212,14 +212,14 @@ def test_detects_duplicate_or_unexpected_outcome(outcomes: list[Applied | Done])
 
 
 def _relays(process: Process) -> None:
-    for number in range(RELAYS + 1):
+    for number in range(MAX_RELAYS + 1):
         relay = Relay(process.node.node_id, process.address, process.node.state.own.peer, number, 1e9, 1e9)
         process.node._prober.relays[number] = relay
 
 
 def _overfill_leavers(process: Process) -> None:
-    process.node._settler._farewells.update(
-        {Peer(process.node.node_id, address_of(slot)): None for slot in range(FAREWELLS + 1)}
+    process.node._exchange._leavers.update(
+        {Peer(process.node.node_id, address_of(slot)): None for slot in range(MAX_TRACKED_LEAVERS + 1)}
     )
 
 
@@ -277,7 +277,7 @@ def test_liveness_check_explains_why_cluster_is_not_quiescent() -> None:
     assert "Create(group='green') is pending" in text
     simulation.advance(20)
     assert "'node-0': 'dead'" in "; ".join(world.checks.missing(world.running.values()))
-    world.come_to_rest()
+    world.quiesce()
     assert world.checks.missing(world.running.values()) == []
 
 
@@ -286,7 +286,7 @@ def test_detects_failure_to_become_quiescent(monkeypatch: pytest.MonkeyPatch) ->
     monkeypatch.setattr(World, "calm", lambda self: None)
     world.partition([[0]])
     with pytest.raises(Broken) as raised:
-        world.come_to_rest()
+        world.quiesce()
     assert raised.value.invariant == "rest"
 
 
@@ -306,7 +306,7 @@ def test_only_expired_tombstones_may_be_dropped() -> None:
     world.simulation.submit(world.at(0), Leave("red", "a"))
     world.simulation.crash(world.at(2))
     world.simulation.advance(60)
-    world.come_to_rest()
+    world.quiesce()
     for slot in (0, 1):
         node = world.at(slot).node
         assert set(node.state.replica.groups) == {"red"}
@@ -340,15 +340,15 @@ def test_concurrently_created_group_may_survive_deletion() -> None:
     world.simulation.advance(1)
     for slot, command in ((0, Create("red")), (1, Create("red")), (0, Delete("red"))):
         world.simulation.submit(world.at(slot), command)
-    world.come_to_rest()
+    world.quiesce()
     assert world.at(2).node.state.replica.groups["red"].epoch == 3
 
 
 def test_detects_exceeded_rate_limit() -> None:
-    budget = Meter(Budget(10, 20), "a budget")
+    budget = Meter(TokenBucket(10, 20), "a budget")
     assert all(budget.spend(4, now) for now in (0.0, 0.0, 0.0, 0.0, 0.0, 0.4))
     assert not budget.spend(1, 0.4)
-    budget._left = 1000.0
+    budget._tokens = 1000.0
     budget.burst = 20
     with pytest.raises(Broken, match="a budget"):
         budget.spend(5, 0.41)
@@ -446,7 +446,7 @@ def test_clone_of_expired_node_needs_higher_sequence_numbers() -> None:
     assert len(histories()) == 2
     replay()
     world.simulation.advance(1)
-    world.come_to_rest()
+    world.quiesce()
 
 
 @pytest.mark.parametrize(
@@ -476,10 +476,10 @@ def test_clone_history_counts_only_once_clone_is_accepted(
     if accepted:
         histories.clone_accepted(clone.address)
     observer.node._convergence["red"].bits = 0b11  # as if the clone had acknowledged the view
-    observer.node._convergence.look_again()
+    observer.node._convergence.recheck_open()
     if pattern is None:
         world.simulation.advance(0.1)
-        assert observer.node._convergence.is_settled("red")
+        assert observer.node._convergence.has_converged("red")
         assert world.checks._convergence_check.find_non_witness(observer, "red") is None
     else:
         assert_violation(world, "truth", pattern)
@@ -538,7 +538,7 @@ def test_clone_is_rejected_without_suspecting_the_original(sealed: bool) -> None
     assert not any(process.node.stats.refutations for process in world.running.values())
     # The clone is isolated, so it declares all of its peers failed.
     assert not any(peer.status is Status.ALIVE for peer in peers(clone))
-    world.come_to_rest()
+    world.quiesce()
     assert not clone.running
 
 
@@ -564,7 +564,7 @@ def test_probe_clock_far_ahead_is_harmless(periods: float) -> None:
     world.simulation.crash(crashed, silent=True)
     world.simulation.advance(20)
     assert all(len(process.node.state.live) == 3 for process in world.running.values())
-    world.come_to_rest()
+    world.quiesce()
 
 
 def test_incompatible_version_is_counted_and_gets_no_reply() -> None:
@@ -583,7 +583,7 @@ def test_incompatible_version_is_counted_and_gets_no_reply() -> None:
     for process in world.running.values():
         assert process.node.stats.refused["version"] > 2
         assert len(process.node.state.replica.nodes) == 3
-    world.come_to_rest()
+    world.quiesce()
     world.checks.outsiders[address_of(88)] = "other version"
     with pytest.raises(Broken, match="another version"):
         world.checks.sent(world.at(0), sent_by(world, 0)[0], address_of(88), ())

@@ -36,7 +36,7 @@ from sims.report.film import KINDS, LOST, Film
 from sims.report.page import page
 from sims.report.results import Found, Missing, find
 from sims.report.scenario import FIRST_SIDE, LINE, NODES, Scenario, filmed
-from tests.support.browser import WAIT, chromium, complaints, emulate
+from tests.support.browser import WAIT, chromium, console_messages, emulate
 from tests.support.tiny_experiment import EXPERIMENT
 
 pytestmark = pytest.mark.usefixtures("untraced")
@@ -376,9 +376,9 @@ class Player:
             count,
         )
 
-    def complaints(self) -> list[str]:
+    def console_messages(self) -> list[str]:
         """Return the errors in the browser console."""
-        return complaints(self.browser)
+        return console_messages(self.browser)
 
 
 @pytest.fixture(scope="module")
@@ -407,14 +407,14 @@ def test_play_and_pause(player: Player) -> None:
     assert (button.text, player.time, player.picture) == ("Play", time, picture)
     button.click()
     player.wait_past(time)
-    assert player.complaints() == []
+    assert player.console_messages() == []
 
 
 def test_animation_plays_automatically(player: Player) -> None:
     player.open()
     assert player.find("play").text == "Pause"
     player.wait_past(0)
-    assert player.complaints() == []
+    assert player.console_messages() == []
 
 
 def test_scrubber_shows_the_state_at_the_selected_time(player: Player, film: Film) -> None:
@@ -438,7 +438,7 @@ def test_scrubber_shows_the_state_at_the_selected_time(player: Player, film: Fil
     )
     player.frames()
     assert player.time == time, "scrubbing should not start playback"
-    assert player.complaints() == []
+    assert player.console_messages() == []
 
 
 def test_datagrams_move(player: Player, film: Film) -> None:
@@ -505,7 +505,7 @@ def test_player_is_operable_by_keyboard(player: Player, film: Film) -> None:
     assert abs(player.time - film.chapters[4][0]) < 10
     assert chapters[4].get_attribute("aria-current") == "step"
     assert chapters[0].get_attribute("aria-current") is None
-    assert player.complaints() == []
+    assert player.console_messages() == []
 
 
 def test_playback_stops_at_the_end_and_can_restart(player: Player, film: Film) -> None:
@@ -518,7 +518,7 @@ def test_playback_stops_at_the_end_and_can_restart(player: Player, film: Film) -
     assert abs(player.time - film.end) < 10
     player.find("play").click()
     WebDriverWait(player.browser, WAIT, 0.02).until(lambda _: 0 < player.time < film.end - 1000)
-    assert player.complaints() == []
+    assert player.console_messages() == []
 
 
 @pytest.mark.parametrize("width", [360, 1000])
@@ -530,7 +530,7 @@ def test_page_fits_the_viewport(player: Player, width: int) -> None:
     assert stage["width"] == stage["height"] > 300
     for button in player.browser.find_elements("css selector", "#controls button, #controls select"):
         assert button.size["height"] >= 44, "touch target is too small"
-    assert player.complaints() == []
+    assert player.console_messages() == []
 
 
 def test_missing_output_folder_is_rejected_early(tmp_path: Path) -> None:

@@ -56,6 +56,6 @@ def emulate(browser: webdriver.Chrome, width: int, height: int, **media: str) ->
     )
 
 
-def complaints(browser: webdriver.Chrome) -> list[str]:
+def console_messages(browser: webdriver.Chrome) -> list[str]:
     """Return the browser console messages logged since the last call."""
     return [entry["message"] for entry in browser.get_log("browser")]  # type: ignore[no-untyped-call]

@@ -58,7 +58,7 @@ class Rig:
         register: NodeRegister,
         now: float,
         *,
-        tell: bool = True,
+        gossip: bool = True,
         accuser: NodeId | None = None,
         why: str = "",
     ) -> bool:
@@ -66,7 +66,7 @@ class Rig:
             return False
         if register.node_id != self.state.own.node_id:
             self.detector.status_changed(register, now)
-        if tell:
+        if gossip:
             self.gossiped.append(register)
         return True
 

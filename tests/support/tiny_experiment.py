@@ -89,7 +89,7 @@ EXPERIMENT = Experiment(
 
 
 @dataclass(frozen=True)
-class Fate:
+class ScriptedCase:
     """A sweep case that returns, raises, exits or hangs on request."""
 
     what: str
@@ -97,22 +97,22 @@ class Fate:
     folder: str = ""
 
 
-def meet(fate: Fate) -> int:
-    match fate.what:
+def run_scripted(scripted: ScriptedCase) -> int:
+    match scripted.what:
         case "raise":
             raise ValueError("that is not right")
         case "die":
             os._exit(3)
         case "hang" | "note":
-            (Path(fate.folder) / str(os.getpid())).touch()
-            if fate.what == "hang":
+            (Path(scripted.folder) / str(os.getpid())).touch()
+            if scripted.what == "hang":
                 signal.pause()
-        case "deaf":
+        case "check sigint":
             return int(signal.getsignal(signal.SIGINT) is signal.SIG_IGN)
-    return fate.seed
+    return scripted.seed
 
 
 if __name__ == "__main__":
     # For interrupt tests: two workers hang and the third is idle.
-    fates = [Fate(what, seed, sys.argv[1]) for seed, what in enumerate(("hang", "hang", "note"))]
-    list(sweep(meet, fates, Where(jobs=3), label="hang"))
+    scripted = [ScriptedCase(what, seed, sys.argv[1]) for seed, what in enumerate(("hang", "hang", "note"))]
+    list(sweep(run_scripted, scripted, Where(jobs=3), label="hang"))

@@ -23,7 +23,7 @@ from gossipgroups.testing import sweep as sweeping
 from gossipgroups.testing.search import search
 from gossipgroups.testing.sweep import CaseFailed, Where, options, sweep, sweep_on
 from sims.experiments.experiment import Row, Scale
-from tests.support.tiny_experiment import EXPERIMENT, Case, Fate, meet, run
+from tests.support.tiny_experiment import EXPERIMENT, Case, ScriptedCase, run, run_scripted
 from tests.support.waiting import LIMIT, wait_until
 from tests.testing.test_search import TEST, use_case_clock
 
@@ -83,17 +83,24 @@ class LazyFuture(Future[Any]):
 def test_results_are_ordered_and_queue_is_bounded(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(os, "cpu_count", lambda: 2)
     pool = LifoExecutor()
-    assert list(sweep_on(pool, meet, [Fate("return", seed) for seed in range(100)])) == list(range(100))
+    assert list(sweep_on(pool, run_scripted, [ScriptedCase("return", seed) for seed in range(100)])) == list(
+        range(100)
+    )
     assert 1 < pool.max_pending <= 2 * sweeping.AHEAD
 
 
 @pytest.mark.parametrize("jobs", [1, 2])
 def test_error_identifies_the_failing_case(jobs: int) -> None:
-    fates = [Fate("return", 0), Fate("return", 1), Fate("raise", 4711), Fate("return", 2)]
-    results = sweep(meet, fates, Where(jobs))
+    fates = [
+        ScriptedCase("return", 0),
+        ScriptedCase("return", 1),
+        ScriptedCase("raise", 4711),
+        ScriptedCase("return", 2),
+    ]
+    results = sweep(run_scripted, fates, Where(jobs))
     assert [next(results), next(results)] == [0, 1]
     with pytest.raises(
-        CaseFailed, match=r"Fate\(what='raise'.*seed 4711.*ValueError: that is not"
+        CaseFailed, match=r"ScriptedCase\(what='raise'.*seed 4711.*ValueError: that is not"
     ) as failure:
         next(results)
     assert failure.value.case == fates[2]
@@ -120,16 +127,18 @@ def test_failure_cancels_queued_cases() -> None:
 
 def test_failure_terminates_hung_workers(tmp_path: Path) -> None:
     before = set(multiprocessing.active_children())
-    fates = [Fate("raise", 0), *(Fate("hang", seed, str(tmp_path)) for seed in range(1, 9))]
+    fates = [ScriptedCase("raise", 0), *(ScriptedCase("hang", seed, str(tmp_path)) for seed in range(1, 9))]
     with pytest.raises(CaseFailed, match="seed 0"):
-        list(sweep(meet, fates, Where(jobs=2)))
+        list(sweep(run_scripted, fates, Where(jobs=2)))
     wait_until(lambda: set(multiprocessing.active_children()) <= before, "the processes to end")
 
 
 def test_closing_a_sweep_terminates_its_workers(tmp_path: Path) -> None:
     before = set(multiprocessing.active_children())
     results = sweep(
-        meet, [Fate("return", 0), *(Fate("hang", seed, str(tmp_path)) for seed in range(9))], Where(jobs=2)
+        run_scripted,
+        [ScriptedCase("return", 0), *(ScriptedCase("hang", seed, str(tmp_path)) for seed in range(9))],
+        Where(jobs=2),
     )
     assert next(results) == 0
     results.close()
@@ -137,8 +146,14 @@ def test_closing_a_sweep_terminates_its_workers(tmp_path: Path) -> None:
 
 
 def test_worker_death_is_reported() -> None:
-    with pytest.raises(CaseFailed, match=r"died while running Fate\(.*fewer --jobs"):
-        list(sweep(meet, [Fate("return", 0), Fate("die", 1), Fate("return", 2)], Where(jobs=2)))
+    with pytest.raises(CaseFailed, match=r"died while running ScriptedCase\(.*fewer --jobs"):
+        list(
+            sweep(
+                run_scripted,
+                [ScriptedCase("return", 0), ScriptedCase("die", 1), ScriptedCase("return", 2)],
+                Where(jobs=2),
+            )
+        )
 
 
 def test_sigint_aborts_the_sweep(tmp_path: Path) -> None:
@@ -164,8 +179,12 @@ def test_sigint_aborts_the_sweep(tmp_path: Path) -> None:
 
 
 def test_workers_ignore_sigint() -> None:
-    assert list(sweep(meet, [Fate("deaf", seed) for seed in range(3)], Where(jobs=2))) == [1, 1, 1]
-    assert list(sweep(meet, [Fate("deaf", 0)])) == [0], "the parent must still handle SIGINT"
+    assert list(
+        sweep(run_scripted, [ScriptedCase("check sigint", seed) for seed in range(3)], Where(jobs=2))
+    ) == [1, 1, 1]
+    assert list(sweep(run_scripted, [ScriptedCase("check sigint", 0)])) == [0], (
+        "the parent must still handle SIGINT"
+    )
 
 
 def is_running(pid: int) -> bool:
@@ -251,9 +270,13 @@ def test_experiment_writes_identical_files_on_dask(dask_address: str, tmp_path: 
 
 
 def test_error_identifies_the_failing_case_on_dask(dask_address: str) -> None:
-    fates = [Fate("return", 0), Fate("raise", 77), *(Fate("return", seed) for seed in range(8))]
+    fates = [
+        ScriptedCase("return", 0),
+        ScriptedCase("raise", 77),
+        *(ScriptedCase("return", seed) for seed in range(8)),
+    ]
     with pytest.raises(CaseFailed, match=r"seed 77.*that is not right"):
-        list(sweep(meet, fates, Where(dask=dask_address)))
+        list(sweep(run_scripted, fates, Where(dask=dask_address)))
 
 
 @pytest.mark.long

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from gossipgroups.discovery.names import ask_system
+from gossipgroups.discovery.names import system_lookup
 from gossipgroups.errors import InvalidValue
 from gossipgroups.protocol.ids import Address
 from gossipgroups.transport.udp.advertise import CHECK_INTERVAL, OwnAddress, first_address, has_address
@@ -119,7 +119,7 @@ async def test_wildcard_advertises_source_address_for_seed(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     monkeypatch.setattr("gossipgroups.transport.udp.advertise.local_host", routes.get)
-    assert await first_address(Address(bound, 40000), None, seeds, ask_system) == Address(expected, 40000)
+    assert await first_address(Address(bound, 40000), None, seeds, system_lookup) == Address(expected, 40000)
 
 
 @pytest.mark.parametrize(("bound", "loopback"), [("0.0.0.0", "127.0.0.1"), ("::", "::1")])
@@ -127,17 +127,17 @@ async def test_no_route_falls_back_to_loopback_with_warning(
     bound: str, loopback: str, caplog: pytest.LogCaptureFixture, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("gossipgroups.transport.udp.advertise.local_host", lambda target: None)
-    assert await first_address(Address(bound, 5), None, at("10.0.0.1"), ask_system) == Address(loopback, 5)
+    assert await first_address(Address(bound, 5), None, at("10.0.0.1"), system_lookup) == Address(loopback, 5)
     assert "advertise=" in caplog.text
 
 
 async def test_kernel_selects_loopback_for_loopback_seed() -> None:
     bound = Address("0.0.0.0", 40000)
-    assert await first_address(bound, None, at("127.0.0.1"), ask_system) == Address("127.0.0.1", 40000)
+    assert await first_address(bound, None, at("127.0.0.1"), system_lookup) == Address("127.0.0.1", 40000)
 
 
 async def test_specific_bind_address_is_advertised_unchanged() -> None:
-    assert await first_address(LOOPBACK, None, at("10.0.0.1"), ask_system) == LOOPBACK
+    assert await first_address(LOOPBACK, None, at("10.0.0.1"), system_lookup) == LOOPBACK
 
 
 @pytest.mark.parametrize(

@@ -42,7 +42,7 @@ def test_labelled_counters_start_at_zero(coordinator, registry):
 
 def test_label_lists_cover_the_reasons_in_the_source():
     root = Path(gg.__file__).parent
-    used = {"BadPacket": set(), "Crowded": set()}
+    used = {"BadPacket": set(), "ReachedLimit": set()}
     for path in (root / "protocol").rglob("*.py"):
         module = ".".join(path.relative_to(root.parent).with_suffix("").parts)
         for node in ast.walk(ast.parse(path.read_text("utf-8"))):
@@ -53,7 +53,7 @@ def test_label_lists_cover_the_reasons_in_the_source():
                     used[name].add(getattr(import_module(module), constant))
     computed = {"size", "version", "sealed", "not sealed", "any cluster"}
     assert used["BadPacket"] | computed == set(stats.DROP_REASONS)
-    assert used["Crowded"] == set(stats.LIMIT_NAMES)
+    assert used["ReachedLimit"] == set(stats.LIMIT_NAMES)
 
 
 @given(st.sets(st.binary(min_size=1) | st.text(min_size=1).map(str.encode), max_size=10))

@@ -20,7 +20,7 @@ from starlette.applications import Starlette
 import gossipgroups as gg
 from gossipgroups.web.server import Server, guard
 from tests.cli.test_commands import ESCAPES, IN_A_TERMINAL, running
-from tests.support.browser import WAIT, chromium, complaints, emulate
+from tests.support.browser import WAIT, chromium, console_messages, emulate
 from tests.support.waiting import address_of, free_port, wait_until
 
 pytestmark = pytest.mark.usefixtures("untraced")
@@ -87,7 +87,7 @@ def test_page_updates_as_members_join_and_leave(browser: webdriver.Chrome) -> No
         wait_for_text(browser, "history", "workers: host-2 is gone (left)", "node host-2 left")
         wait_for_text(browser, "earlier-title", "1 node left")
         assert browser.execute_script("return window.isTheSamePage"), "the page must not reload"
-        assert complaints(browser) == []
+        assert console_messages(browser) == []
 
 
 def test_html_in_names_is_rendered_as_text(browser: webdriver.Chrome) -> None:
@@ -97,7 +97,7 @@ def test_html_in_names_is_rendered_as_text(browser: webdriver.Chrome) -> None:
         for where in ("groups", "nodes", "history", "seen-by"):
             wait_for_text(browser, where, HTML)
         assert browser.find_elements("css selector", "img, main script") == []
-        assert complaints(browser) == [], "injected HTML must not load or run anything"
+        assert console_messages(browser) == [], "injected HTML must not load or run anything"
 
 
 def test_page_reports_lost_connection_and_reconnects(browser: webdriver.Chrome) -> None:
@@ -111,7 +111,7 @@ def test_page_reports_lost_connection_and_reconnects(browser: webdriver.Chrome) 
         with serving(one, urlsplit(url).netloc):
             wait_for_text(browser, "connection", "live")
             wait_for_text(browser, "groups", "later")
-    assert all("ERR_" in item for item in complaints(browser)), "expected only network errors"
+    assert all("ERR_" in item for item in console_messages(browser)), "expected only network errors"
 
 
 def test_page_renews_its_stream_without_showing_an_outage(browser, monkeypatch):
@@ -250,7 +250,7 @@ def test_demo_serves_page_until_ctrl_c() -> None:
         demo.line("serving the page until Ctrl-C")
         (group,) = get(f"{url}members").json()["groups"]
         assert [member["member_id"] for member in group["members"]] == ["node-1", "node-2"]
-        demo.say("\x03")
+        demo.send_line("\x03")
         status, rest, _ = demo.end()
     assert status == 0
     assert "all delivered in order" in rest

@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING, Any
 
 from gossipgroups.api.callbacks.watches import Callback, Change, Watch, WatchTable
 from gossipgroups.api.reentrancy import SharedLock
-from gossipgroups.api.streams.queue import EVENTS_WAITING
+from gossipgroups.api.streams.queue import MAX_QUEUED_EVENTS
 from gossipgroups.errors import CoordinatorClosed
 from gossipgroups.events import Event
 from gossipgroups.logs import logger
@@ -31,7 +31,7 @@ class BlockingCallbacks:
     A polled coordinator keeps this object across restarts, so its callbacks never run concurrently.
     """
 
-    def __init__(self, limit: int = EVENTS_WAITING) -> None:
+    def __init__(self, limit: int = MAX_QUEUED_EVENTS) -> None:
         self.watches: WatchTable = WatchTable()
         self._read: Callable[[], Snapshot] = Snapshot
         self._generation = 0

@@ -8,7 +8,7 @@ from collections.abc import Callable, Coroutine
 from typing import Any
 
 from gossipgroups.api.callbacks.watches import Watch
-from gossipgroups.api.streams.queue import EVENTS_WAITING
+from gossipgroups.api.streams.queue import MAX_QUEUED_EVENTS
 from gossipgroups.events import Event
 from gossipgroups.logs import logger
 
@@ -36,7 +36,7 @@ class CallbackTasks:
             task = asyncio.get_running_loop().create_task(self._drain(watch, pending))
             self._tasks.add(task)
             task.add_done_callback(self._tasks.discard)
-        if len(pending) < EVENTS_WAITING:
+        if len(pending) < MAX_QUEUED_EVENTS:
             pending.append((event, result))
         else:
             logger.error(

@@ -17,7 +17,7 @@ import trio
 
 from gossipgroups.api.callbacks.watches import Watch
 from gossipgroups.api.streams.in_trio import Backlog
-from gossipgroups.api.streams.queue import EVENTS_WAITING
+from gossipgroups.api.streams.queue import MAX_QUEUED_EVENTS
 from gossipgroups.errors import CoordinatorClosed
 from gossipgroups.events import Event, EventsLost
 from gossipgroups.logs import logger
@@ -40,7 +40,7 @@ class TrioCallbacks:
 
     def add(self, watch: Watch) -> None:
         """Add a new watch."""
-        self._waiting[watch] = Backlog(EVENTS_WAITING)
+        self._waiting[watch] = Backlog(MAX_QUEUED_EVENTS)
         if inspect.iscoroutinefunction(watch.callback):
             self._nursery.start_soon(self._call, watch, self._waiting[watch])
 
@@ -89,7 +89,7 @@ class TrioCallbacks:
             self._nursery.start_soon(self._drain, watch)
         pending = self._pending[watch]
         pending.append((event, result))
-        if len(pending) > EVENTS_WAITING:
+        if len(pending) > MAX_QUEUED_EVENTS:
             logger.error(
                 "callback %(callback)s is too far behind: it was not awaited for %(event)s",
                 callback=watch.callback,

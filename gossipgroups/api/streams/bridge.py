@@ -10,7 +10,7 @@ from collections import deque
 
 import trio
 
-from gossipgroups.api.streams.queue import EVENTS_WAITING
+from gossipgroups.api.streams.queue import MAX_QUEUED_EVENTS
 from gossipgroups.events import Event, EventsLost
 from gossipgroups.logs import logger
 from gossipgroups.runtime.handle import EventListener
@@ -38,7 +38,7 @@ class EventBridge:
 
     def send(self, events: list[Event], sequence: int) -> None:
         """Queue events for delivery. Called in the gossip loop."""
-        if self._sent - self._delivered + len(events) > EVENTS_WAITING:
+        if self._sent - self._delivered + len(events) > MAX_QUEUED_EVENTS:
             logger.error(
                 "the application's loop is too far behind: %(count)d events were dropped. Do not block that "
                 "loop",

@@ -21,9 +21,9 @@ from gossipgroups.runtime.admin_socket import VERSION, list_sockets, short_path
 if TYPE_CHECKING:
     from gossipgroups.formatting.rows import Fields
 
-ANSWER_SECONDS = 2.0
+REPLY_TIMEOUT = 2.0
 """Seconds without a reply after which a process is considered hung."""
-UNRESPONSIVE = f"did not respond within {ANSWER_SECONDS:g} s: it is stopped or overloaded"
+UNRESPONSIVE = f"did not respond within {REPLY_TIMEOUT:g} s: it is stopped or overloaded"
 
 
 @dataclass(frozen=True, slots=True)
@@ -73,12 +73,12 @@ def find_nodes() -> tuple[list[LocalNode], list[int]]:
                 silent.append(pid)
             except OSError:
                 pass  # the process exited
-        deadline = time.monotonic() + ANSWER_SECONDS
+        deadline = time.monotonic() + REPLY_TIMEOUT
         for path, pid, connection in pending:
             try:
                 connection.settimeout(max(0.001, deadline - time.monotonic()))  # 0 would not wait at all
                 connection.recv(1, socket.MSG_PEEK)
-                connection.settimeout(ANSWER_SECONDS)  # it has started replying, so it is not hung
+                connection.settimeout(REPLY_TIMEOUT)  # it has started replying, so it is not hung
                 rows = _read(connection)
             except TimeoutError:
                 silent.append(pid)
@@ -94,7 +94,7 @@ def _send_request(path: Path, command: Fields) -> socket.socket:
     """Send a command to a process. Raises `TimeoutError` if it hangs, and `OSError` if it is gone."""
     connection = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM)
     try:
-        connection.settimeout(ANSWER_SECONDS)
+        connection.settimeout(REPLY_TIMEOUT)
         with short_path(path) as short:
             connection.connect(short)
         connection.sendall(json.dumps(command).encode("ascii") + b"\n")

@@ -26,7 +26,7 @@ from gossipgroups.protocol.observer import Observer
 from gossipgroups.protocol.sightings import Sightings
 from gossipgroups.protocol.snapshot import Snapshot
 from gossipgroups.protocol.wire.seal import make_seal
-from gossipgroups.runtime.joining import LOOK_SECONDS
+from gossipgroups.runtime.joining import DISCOVERY_GRACE
 from gossipgroups.transport.udp.binding import open_datagrams, wildcard_for
 from gossipgroups.transport.udp.interface import Datagrams
 
@@ -96,7 +96,7 @@ async def _query(observer: Observer, seeds: Seeds, endpoint: str) -> None:
             if named is not None:
                 nursery.start_soon(named.poll, RETRY_INTERVAL)
             # The directory may contain only stale entries.
-            with trio.move_on_after(LOOK_SECONDS if named is None else inf):
+            with trio.move_on_after(DISCOVERY_GRACE if named is None else inf):
                 await _exchange(observer, datagrams, addresses, lambda: observer.node is not None)
             if observer.node is not None:
                 await _exchange(observer, datagrams, addresses, lambda: observer.is_complete)

@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING
 
 from gossipgroups.cli.options import Connection
 from gossipgroups.cli.query.sources import open_source
-from gossipgroups.errors import GossipError, GroupNotCreated, some_of
+from gossipgroups.errors import GossipError, GroupNotCreated, name_list
 from gossipgroups.formatting.text import printable
 
 if TYPE_CHECKING:
@@ -36,7 +36,7 @@ def show_members(connection: Connection, selector: str | None, group: str, as_js
             rows = source.read("members", group)
         except GroupNotCreated:
             groups = tuple(row["group_id"] for row in source.read("groups"))
-            known = f"its groups are {some_of(groups)}" if groups else "it has no groups"
+            known = f"its groups are {name_list(groups)}" if groups else "it has no groups"
             raise GossipError(f"group {group!r} is not in cluster {source.cluster!r}: {known}") from None
     lines = [
         (

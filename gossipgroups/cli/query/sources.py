@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Protocol
 from gossipgroups.cli.options import Connection
 from gossipgroups.cli.query.local import UNRESPONSIVE, LocalNode, find_nodes
 from gossipgroups.discovery.per_user import trusted_directory
-from gossipgroups.errors import GossipError, some_of
+from gossipgroups.errors import GossipError, name_list
 
 if TYPE_CHECKING:
     from gossipgroups.formatting.rows import Fields
@@ -80,7 +80,7 @@ def _choose(running: list[LocalNode], cluster: str, selector: str | None) -> Loc
     if not found:
         if selector is None:
             return None
-        names = some_of(tuple(sorted(node.name for node in local))) if local else "none"
+        names = name_list(tuple(sorted(node.name for node in local))) if local else "none"
         raise GossipError(
             f"--ask {selector}: no such local node in cluster {cluster!r}; available nodes: {names}"
         )

@@ -11,7 +11,7 @@ from math import inf
 
 from gossipgroups.protocol.batching.schedule import BatchSchedule
 
-PATIENCE = 5
+MAX_DEFERRED_BATCHES = 5
 """Maximum number of batch intervals for which an update waits for its group to converge."""
 
 Member = tuple[str, str]
@@ -21,9 +21,9 @@ Member = tuple[str, str]
 class DelayedUpdates:
     """Tracks the members with unwritten capabilities, and the operations that are waiting for them."""
 
-    def __init__(self, schedule: BatchSchedule, is_settled: Callable[[str], bool]) -> None:
+    def __init__(self, schedule: BatchSchedule, has_converged: Callable[[str], bool]) -> None:
         self._schedule = schedule
-        self._has_converged = is_settled
+        self._has_converged = has_converged
         self._numbers: dict[Member, list[int]] = {}
         self._since: dict[str, float] = {}
         """The time of each group's oldest queued update."""
@@ -57,7 +57,7 @@ class DelayedUpdates:
         """
         if self.deadline > now:
             return {}
-        latest = now - PATIENCE * self._schedule.interval
+        latest = now - MAX_DEFERRED_BATCHES * self._schedule.interval
         due = {group for group, since in self._since.items() if since <= latest or self._has_converged(group)}
         taken = {member: numbers for member, numbers in self._numbers.items() if member[0] in due}
         self._numbers = {member: numbers for member, numbers in self._numbers.items() if member not in taken}

@@ -17,7 +17,7 @@ from gossipgroups.protocol.spanning import BRANCHES
 from gossipgroups.protocol.swim.live import LiveSet
 from gossipgroups.protocol.swim.order import ProbeOrder
 from gossipgroups.protocol.swim.shuffled import ShuffledOrder
-from gossipgroups.protocol.token_bucket import Budget
+from gossipgroups.protocol.token_bucket import TokenBucket
 
 UNBATCHED_RATE, UNBATCHED_BURST = 10.0, 10.0
 """Cluster-wide rate (per second) and burst of updates that are written without batching."""
@@ -25,7 +25,7 @@ COOLDOWN = 2.0
 """Maximum seconds for which batching continues after a burst, while the token bucket refills."""
 UPDATE_RATE = 300.0
 """Cluster-wide limit on updates per second. Above it, batches become less frequent and coalesce more."""
-FURTHEST = 2.0
+MAX_BATCH_DELAY = 2.0
 """Maximum seconds by which load postpones a batch. A short `convergence_deadline` reduces this."""
 LEVEL_TIME_FRACTION = 0.2
 """Time allowed for a batch to cross one tree level, as a fraction of `settle_retry`."""
@@ -44,12 +44,12 @@ class BatchSchedule:
         self._order = order
         self._live = live
         self._config = config
-        self._free = Budget(UNBATCHED_RATE, UNBATCHED_BURST + COOLDOWN * UNBATCHED_RATE)
+        self._free = TokenBucket(UNBATCHED_RATE, UNBATCHED_BURST + COOLDOWN * UNBATCHED_RATE)
         self._last: tuple[str, str] | None = None
         """The group and member of the latest update."""
         self._throttled_until = 0.0
         """The earliest time for the next batch under `UPDATE_RATE`."""
-        self._max_delay = min(FURTHEST, config.convergence_deadline / 4)
+        self._max_delay = min(MAX_BATCH_DELAY, config.convergence_deadline / 4)
         self.level: float = LEVEL_TIME_FRACTION * config.settle_retry
         """Time allowed for a batch to cross one tree level, which is also the tolerated clock skew."""
 

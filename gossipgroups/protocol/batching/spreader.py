@@ -61,7 +61,7 @@ class BatchSpreader:
         """Send the updates that are due, and pause convergence until the batch should be complete."""
         if not self._new and self.deadline > now:
             return
-        index = self._state.live.place(self._state.me)
+        index = self._state.live.index(self._state.me)
         if index is None:  # this node has left
             self._new = {}
             self._end_batch()

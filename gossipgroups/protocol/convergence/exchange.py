@@ -22,11 +22,11 @@ from gossipgroups.protocol.wire.codec import pack_section, split_entries
 from gossipgroups.protocol.wire.messages import ROOT, AskSettling, Entry, Rumours, Scope, Settling
 from gossipgroups.protocol.wire.outbox import Outbox
 
-FAREWELLS = 16
+MAX_TRACKED_LEAVERS = 16
 """Maximum number of leaving nodes that are notified when their leave converges."""
 
 
-class Settler:
+class ConvergenceExchange:
     """Connects a node's state, convergence tracker, reports and operations."""
 
     def __init__(
@@ -50,7 +50,7 @@ class Settler:
         self._config = config
         self._root_seen = (0, 0)
         """`State.epochs_digest` and the version of the live set at the last comparison."""
-        self._farewells: dict[Peer, None] = {}
+        self._leavers: dict[Peer, None] = {}
         """Leaving nodes that are waiting for the root scope to converge."""
 
     def end_turn(self, now: float) -> None:
@@ -66,14 +66,14 @@ class Settler:
         while settled := self._convergence.settled(self._reports.waits_for_root):
             for scope in settled:
                 self._report(scope, now, converged=True)
-            self._rumours.settled(settled)
+            self._rumours.drop_converged(settled)
         # A node that never knew a deleted group does not acknowledge it.
         for scope in self._convergence.close_implied(self._reports.is_deleted):
             self._report(scope, now, converged=True)
         for scope in self._reports.overdue(now):
             self._report(scope, now, converged=False)
             if scope == ROOT:
-                self._convergence.look_again()
+                self._convergence.recheck_open()
         for scope in sorted(self._operations.newly_awaited(), key=str):
             if scope not in self._reports.pending:
                 # The change was reverted within the turn, so there is nothing to report.
@@ -96,9 +96,9 @@ class Settler:
         self._reports.forget(group)
         self._operations.reported(group, converged)
 
-    def end_received(self, record: PresenceRegister, now: float) -> None:
+    def removal_received(self, record: PresenceRegister, now: float) -> None:
         """Handle a received record for a local member, which may be a removal marker."""
-        self._operations.keeper.end_received(record, now)
+        self._operations.keeper.removal_received(record, now)
 
     def _is_compared(self) -> bool:
         state = self._state
@@ -130,10 +130,10 @@ class Settler:
         if not self._convergence.quiet:
             self._send_due(Settling, self._convergence.pushes(now))
             self._send_due(AskSettling, self._convergence.asks(now))
-        if self._farewells and self._convergence.is_settled(ROOT):
-            for peer in self._farewells:
+        if self._leavers and self._convergence.has_converged(ROOT):
+            for peer in self._leavers:
                 self._send_entries(Settling, peer, [self._convergence.entry(ROOT)])
-            self._farewells.clear()
+            self._leavers.clear()
 
     def _send_due(
         self, section_type: type[Settling | AskSettling], targets: Iterable[tuple[NodeId, list[Entry]]]
@@ -157,14 +157,14 @@ class Settler:
             self._send_entries(AskSettling, peer, [self._convergence.entry(ROOT)])
             self._outbox.open(peer)
 
-    def hear(self, peer: Peer, section: Settling | AskSettling, now: float) -> bool:
+    def receive(self, peer: Peer, section: Settling | AskSettling, now: float) -> bool:
         """Process and reply to entries. Return whether the sender asked about a different view."""
         self.compare_views(now)
         asked = isinstance(section, AskSettling)
         differs = False
         replies: dict[Scope, Entry] = {}
         for entry in section.entries:
-            is_ahead = self._convergence.hear(section.live, entry, now)
+            is_ahead = self._convergence.receive(section.live, entry, now)
             if is_ahead is None:
                 differs = True
             elif is_ahead and (asked or entry.stamp < self._convergence[entry.scope].stamp):
@@ -173,14 +173,14 @@ class Settler:
             for chunk in self._packed(Settling, list(replies.values())):
                 self._outbox.answer(peer, chunk)
         if asked and self._should_track_leaver(peer):
-            self._farewells[peer] = None
+            self._leavers[peer] = None
         return asked and differs
 
     def _should_track_leaver(self, peer: Peer) -> bool:
         """Return whether a peer is gone, has validated its advertised address, and can still be tracked."""
         register = self._state.replica.nodes.get(peer.node_id)
         left = register is not None and not register.status.live and register.address == peer.address
-        return left and len(self._farewells) < FAREWELLS and not self._outbox.withholds(peer)
+        return left and len(self._leavers) < MAX_TRACKED_LEAVERS and not self._outbox.withholds(peer)
 
     def _report(self, scope: Scope, now: float, converged: bool) -> None:
         since = self._reports.changed_at(scope)

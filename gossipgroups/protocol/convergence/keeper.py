@@ -15,7 +15,7 @@ from typing import Protocol
 
 from gossipgroups.errors import GossipError, MemberAlreadyJoined
 from gossipgroups.protocol.groups.epochs import epoch_of, exists
-from gossipgroups.protocol.groups.memberships import NO_EPOCH, answer_to
+from gossipgroups.protocol.groups.memberships import NO_EPOCH, acknowledge_removal
 from gossipgroups.protocol.groups.rules import Create, Join, Leave, Rules
 from gossipgroups.protocol.registers import PresenceRegister, Register
 from gossipgroups.protocol.state import State
@@ -59,11 +59,11 @@ class MembershipKeeper:
         if isinstance(register, PresenceRegister) and register.node_id == self._me:
             self._memberships.written(register)
 
-    def end_received(self, marker: PresenceRegister, now: float) -> None:
+    def removal_received(self, marker: PresenceRegister, now: float) -> None:
         """Acknowledge a removal marker for a local member, whose removal the view may not reflect."""
         if marker.epoch != NO_EPOCH or marker.capabilities is not None:
             return
-        self._merge(answer_to(marker), now)
+        self._merge(acknowledge_removal(marker), now)
         for member in self._memberships.members(marker.group):
             self._unchecked[marker.group, member] = None
 

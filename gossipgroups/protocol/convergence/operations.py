@@ -92,7 +92,7 @@ class Operations:
         self._state = state
         self._delayed = delayed
         self._memberships = state.memberships
-        self._rules = Rules(state.me, state.replica, state.views, state.memberships, state.crowded)
+        self._rules = Rules(state.me, state.replica, state.views, state.memberships, state.exceeded_limit)
         self._challenges = challenges
         self.keeper: MembershipKeeper = MembershipKeeper(state, self._rules, defences, merge)
         self._queue: deque[tuple[int, Command]] = deque()

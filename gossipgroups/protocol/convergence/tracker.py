@@ -32,18 +32,18 @@ from gossipgroups.protocol.spanning import HOPS, SpanningTree, tree_of
 from gossipgroups.protocol.swim.live import LiveSet
 from gossipgroups.protocol.wire.messages import ROOT, WHOLE, Entry, Scope
 
-IMPATIENCE = 0.1
+SUBTREE_RETRY_FACTOR = 0.1
 """Delay before polling descendants, as a fraction of the normal retry delay."""
-ASKED = 3
+POLL_FANOUT = 3
 """Number of descendants polled concurrently for missing acknowledgements."""
 RETRY_GROWTH = 1.4
 """Backoff factor between retries."""
-LONGEST_RETRY = 10
+MAX_RETRY_FACTOR = 10
 """Maximum retry delay, as a multiple of the initial delay."""
 
 
 @dataclass(slots=True)
-class Settlement:
+class ScopeProgress:
     """The convergence state of one scope."""
 
     digest: int = 0
@@ -83,7 +83,7 @@ class Convergence:
         self._live = live
         self._config = config
         self._random = random
-        self._scopes: dict[Scope, Settlement] = {ROOT: Settlement(), WHOLE: Settlement()}
+        self._scopes: dict[Scope, ScopeProgress] = {ROOT: ScopeProgress(), WHOLE: ScopeProgress()}
         self._seen: tuple[int, int | None] = (-1, None)
         """Cached live set version, and this node's index in that version."""
         self._early = EarlyAcks(config.settle_retry)
@@ -100,16 +100,16 @@ class Convergence:
         self._required_before = 0
         """Bitmap of the nodes whose acknowledgement was required at the last check."""
 
-    def __getitem__(self, scope: Scope) -> Settlement:
+    def __getitem__(self, scope: Scope) -> ScopeProgress:
         return self._scopes[scope]
 
     def add(self, group: str) -> None:
         """Add or recheck a group's scope after the group was created or deleted."""
-        self._scopes.setdefault(group, Settlement())
+        self._scopes.setdefault(group, ScopeProgress())
         if group in self.open:
             self._unchecked[group] = None
 
-    def look_again(self) -> None:
+    def recheck_open(self) -> None:
         """Recheck all open scopes, because reporting the root scope can unblock or imply them."""
         self._unchecked = dict(self.open)
 
@@ -127,12 +127,12 @@ class Convergence:
         if digest == (0 if progress is None else progress.digest):
             return False  # also avoids leaking a scope for a group that just expired
         if progress is None:
-            progress = self._scopes[scope] = Settlement()
+            progress = self._scopes[scope] = ScopeProgress()
         whole = self._scopes[WHOLE]
         whole.digest ^= progress.digest ^ digest
         progress.digest = digest
         self._restart(scope, now)
-        self._restart(WHOLE, now, press=WHOLE in self.open)
+        self._restart(WHOLE, now, reopen=WHOLE in self.open)
         return True
 
     def pause(self, group: str, until: float, now: float) -> None:
@@ -147,9 +147,9 @@ class Convergence:
         """Restart the open and unreported scopes after the live set changed."""
         for scope in dict.fromkeys((ROOT, *self.open, *unreported)):
             self._restart(scope, now)
-        self._restart(WHOLE, now, press=WHOLE in self.open)
+        self._restart(WHOLE, now, reopen=WHOLE in self.open)
 
-    def hear(self, live: int, entry: Entry, now: float) -> bool | None:
+    def receive(self, live: int, entry: Entry, now: float) -> bool | None:
         """Merge an entry. Return whether this node is ahead of the sender, or `None` if views differ."""
         progress = self._scopes.get(entry.scope)
         bits = int.from_bytes(entry.bits, "big")
@@ -157,7 +157,7 @@ class Convergence:
             self._early.keep((entry.scope, entry.digest, live), entry.stamp, bits, now)
             return None
         if progress.live != live:
-            self._restart(entry.scope, now, press=False)
+            self._restart(entry.scope, now, reopen=False)
         bits &= self._all()
         if self._merge_acks(progress, entry.stamp, bits):
             self._open_scope(entry.scope, now)
@@ -180,7 +180,7 @@ class Convergence:
         for scope in done:
             self._close(scope)
         if ROOT in done:
-            self.look_again()  # the caller reports it now
+            self.recheck_open()  # the caller reports it now
         return sorted(done, key=lambda scope: (isinstance(scope, str), scope))
 
     def close_implied(self, is_implied: Callable[[Scope], bool]) -> list[Scope]:
@@ -199,7 +199,7 @@ class Convergence:
         """Whether there are no entries to send or request."""
         return not (self._dirty or self.open)
 
-    def is_settled(self, scope: Scope) -> bool:
+    def has_converged(self, scope: Scope) -> bool:
         """Return whether a scope has converged."""
         return scope not in self.open
 
@@ -246,7 +246,7 @@ class Convergence:
         for scope in sorted(late, key=str):
             progress = self._scopes[scope]
             first = progress.wait <= self._config.settle_retry
-            progress.wait = min(progress.wait * RETRY_GROWTH, self._config.settle_retry * LONGEST_RETRY)
+            progress.wait = min(progress.wait * RETRY_GROWTH, self._config.settle_retry * MAX_RETRY_FACTOR)
             wait = progress.wait * (0.75 + self._random.random() / 2)
             progress.retry_at = now + wait * self._retry_factor(progress)
             for target in self._poll_targets(progress, first):
@@ -291,7 +291,7 @@ class Convergence:
     def _polled_scopes(self) -> Iterable[Scope]:
         return (WHOLE,) if WHOLE in self.open and self._has_many_open else self.open
 
-    def _restart(self, scope: Scope, now: float, press: bool = True) -> None:
+    def _restart(self, scope: Scope, now: float, reopen: bool = True) -> None:
         """Reset the bitmap to the local bit if the view or the live set changed."""
         progress = self._scopes[scope]
         if (progress.view_digest, progress.live) != (progress.digest, self._live.digest):
@@ -303,10 +303,10 @@ class Convergence:
             progress.sent_up = progress.sent_down = False
             if early := self._early.take((scope, progress.digest, progress.live), now):
                 self._merge_acks(progress, *early)
-        if press:
+        if reopen:
             self._open_scope(scope, now)
 
-    def _merge_acks(self, progress: Settlement, stamp: int, bits: int) -> bool:
+    def _merge_acks(self, progress: ScopeProgress, stamp: int, bits: int) -> bool:
         """Merge a received bitmap for the local view, and return whether anything changed."""
         before = progress.stamp, progress.bits
         progress.stamp, bits = merge_acks(*before, stamp, bits)
@@ -335,7 +335,7 @@ class Convergence:
     def _index(self) -> int | None:
         """Return this node's index in the live set, or `None` after it has left."""
         if self._seen[0] != self._live.version:
-            self._seen = (self._live.version, self._live.place(self._me))
+            self._seen = (self._live.version, self._live.index(self._me))
         return self._seen[1]
 
     def _own(self) -> int:
@@ -353,13 +353,13 @@ class Convergence:
     def _is_complete(self, scope: Scope) -> bool:
         return self._complete(self._scopes[scope], self._required_before)
 
-    def _complete(self, progress: Settlement, required: int) -> bool:
+    def _complete(self, progress: ScopeProgress, required: int) -> bool:
         return progress.live == self._live.digest and progress.bits & required == required
 
-    def _tree(self, progress: Settlement) -> SpanningTree:
+    def _tree(self, progress: ScopeProgress) -> SpanningTree:
         return tree_of(self._live, progress.digest)
 
-    def _push_targets(self, progress: Settlement, index: int) -> list[int]:
+    def _push_targets(self, progress: ScopeProgress, index: int) -> list[int]:
         """Return the indices to send the entry to now. Each receives it once per stamp."""
         tree = self._tree(progress)
         targets: list[int] = []
@@ -372,13 +372,13 @@ class Convergence:
             targets += tree.children(index)
         return targets
 
-    def _retry_factor(self, progress: Settlement) -> float:
+    def _retry_factor(self, progress: ScopeProgress) -> float:
         """Return the retry delay factor. An incomplete subtree retries sooner, since it blocks the rest."""
         index = self._index()
         is_incomplete = index is not None and self._tree(progress).below(index) & ~progress.bits
-        return IMPATIENCE if is_incomplete else 1.0
+        return SUBTREE_RETRY_FACTOR if is_incomplete else 1.0
 
-    def _poll_targets(self, progress: Settlement, first: bool) -> list[NodeId]:
+    def _poll_targets(self, progress: ScopeProgress, first: bool) -> list[NodeId]:
         ids = self._live.ids
         index = self._index()
         targets: list[int] = []
@@ -387,7 +387,7 @@ class Convergence:
             missing = tree.below(index) & ~progress.bits
             parent = tree.parent(index)
             if missing:
-                targets += self._sample(missing, ASKED)
+                targets += self._sample(missing, POLL_FANOUT)
             elif parent is not None:
                 targets.append(parent)
         if not first or not targets:

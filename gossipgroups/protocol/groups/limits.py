@@ -33,7 +33,7 @@ MAX_PRESENCES = 262_144
 PRIORITY_BYTES = 16
 """Size of an eviction priority, large enough to make finding a collision infeasible."""
 
-_STALE = 2
+_REBUILD_FACTOR = 2
 """A heap is rebuilt when its size exceeds this multiple of its limit."""
 
 Key = tuple[Any, ...]
@@ -52,7 +52,7 @@ class Limits:
 LIMITS = Limits()
 
 
-def place(register: Register) -> int:
+def eviction_priority(register: Register) -> int:
     """Return the eviction priority of a register's key. The highest is evicted first."""
     key: tuple[int | bytes, ...]
     if isinstance(register, NodeRegister):
@@ -80,8 +80,8 @@ class EvictionHeap:
         """Track the keys of newly stored registers."""
         if self._heap is not None:
             for register in registers:
-                heapq.heappush(self._heap, (-place(register), register.key))
-            if len(self._heap) > _STALE * self.limit:
+                heapq.heappush(self._heap, (-eviction_priority(register), register.key))
+            if len(self._heap) > _REBUILD_FACTOR * self.limit:
                 self._heap = None
 
     def highest(
@@ -89,7 +89,7 @@ class EvictionHeap:
     ) -> tuple[int, Register]:
         """Return the highest priority and its register among `stored`, which must not be empty."""
         if self._heap is None:
-            self._heap = [(-place(register), register.key) for register in stored]
+            self._heap = [(-eviction_priority(register), register.key) for register in stored]
             heapq.heapify(self._heap)
         while True:
             negative, key = self._heap[0]

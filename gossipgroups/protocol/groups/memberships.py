@@ -145,7 +145,7 @@ class Memberships:
         return is_from_old_node and leave.clock <= membership.clock + 1
 
 
-def registers_to_take_out(presence: PresenceRegister) -> tuple[PresenceRegister, PresenceRegister]:
+def removal_registers(presence: PresenceRegister) -> tuple[PresenceRegister, PresenceRegister]:
     """Return the removal marker and the leave that remove a remote member. Raises `LimitExceeded`."""
     group, member, holder = presence.group, presence.member, presence.node_id
     clock = successor(presence.clock, f"the clock of member {member!r} in group {group!r}")
@@ -155,13 +155,13 @@ def registers_to_take_out(presence: PresenceRegister) -> tuple[PresenceRegister,
     )
 
 
-def is_open_end(presence: PresenceRegister, holder: NodeRegister | None) -> bool:
+def is_pending_removal(presence: PresenceRegister, holder: NodeRegister | None) -> bool:
     """Return whether the record is an unacknowledged removal marker whose node, `holder`, is live."""
     is_end = presence.epoch == NO_EPOCH
     return is_end and presence.capabilities is None and holder is not None and holder.status.live
 
 
-def answer_to(marker: PresenceRegister) -> PresenceRegister:
+def acknowledge_removal(marker: PresenceRegister) -> PresenceRegister:
     """Return an acknowledgement that supersedes this removal marker, but not one for a later join."""
     return replace(marker, capabilities=b"")
 

@@ -16,7 +16,7 @@ from itertools import chain
 from typing import NamedTuple
 
 from gossipgroups.protocol.groups.digest import BUCKET_SHIFT, BUCKETS, DigestTree, bucket_of
-from gossipgroups.protocol.groups.limits import LIMITS, EvictionHeap, Key, Limits, place
+from gossipgroups.protocol.groups.limits import LIMITS, EvictionHeap, Key, Limits, eviction_priority
 from gossipgroups.protocol.ids import ANYBODY, NodeId
 from gossipgroups.protocol.registers import GroupRegister, NodeRegister, PresenceRegister, Register
 
@@ -32,7 +32,7 @@ class Change(NamedTuple):
     evicted: Register | None = None
 
 
-class Crowded(NamedTuple):
+class ReachedLimit(NamedTuple):
     """A limit that has been reached, with its eviction heap and the registers that count towards it."""
 
     name: str
@@ -44,8 +44,8 @@ class Replica:
     """The registers stored by one node. `own` is that node's id."""
 
     __slots__ = (
-        "_crowds",
-        "_group_crowds",
+        "_group_heaps",
+        "_heaps",
         "_own",
         "_presence_count",
         "aside",
@@ -53,9 +53,9 @@ class Replica:
         "changes",
         "compared",
         "groups",
-        "held_by",
         "last_over_limit",
         "limits",
+        "members_by_node",
         "nodes",
         "over_limit",
         "presences",
@@ -67,7 +67,7 @@ class Replica:
         self.groups: dict[str, GroupRegister] = {}
         self.presences: dict[str, dict[str, PresenceRegister]] = {}
         """Membership records by group and member."""
-        self.held_by: dict[NodeId, dict[tuple[str, str], None]] = {}
+        self.members_by_node: dict[NodeId, dict[tuple[str, str], None]] = {}
         """The groups and members of each node."""
         self.by_hash: dict[int, Register] = {}
         """All registers, except the local node's while it is set aside."""
@@ -85,12 +85,12 @@ class Replica:
         """The latest register rejected or evicted, by limit."""
         self._own = own
         self._presence_count = 0
-        self._crowds = (
+        self._heaps = (
             EvictionHeap(limits.nodes),
             EvictionHeap(limits.groups),
             EvictionHeap(limits.presences),
         )
-        self._group_crowds: dict[str, EvictionHeap] = {}
+        self._group_heaps: dict[str, EvictionHeap] = {}
 
     @property
     def digest(self) -> int:
@@ -128,9 +128,9 @@ class Replica:
                 return None
             self._replace(old, register)
             return Change(old, register)
-        crowded = self.crowded(register)
-        if crowded is not None:
-            return self._merge_at_limit(crowded, register)
+        exceeded_limit = self.exceeded_limit(register)
+        if exceeded_limit is not None:
+            return self._merge_at_limit(exceeded_limit, register)
         self._replace(None, register)
         return Change(None, register)
 
@@ -141,7 +141,7 @@ class Replica:
             key = register.hash
             nodes[register.node_id] = by_hash[key] = compared[key >> BUCKET_SHIFT][key] = register
             toggle(key)
-        self._crowds[0].add(*registers)
+        self._heaps[0].add(*registers)
         self.changes += len(registers)
 
     def drop(self, register: Register) -> Change | None:
@@ -155,21 +155,21 @@ class Replica:
             self._restore_own()
         return Change(register, None)
 
-    def crowded(self, register: Register) -> Crowded | None:
+    def exceeded_limit(self, register: Register) -> ReachedLimit | None:
         """Return the limit that `register` would exceed as a new key, or `None` if it fits."""
-        nodes, groups, presences = self._crowds
+        nodes, groups, presences = self._heaps
         if isinstance(register, NodeRegister):
             if len(self.nodes) - self.aside >= nodes.limit:
-                return Crowded("nodes", nodes, filter(self._counts, self.nodes.values()))
+                return ReachedLimit("nodes", nodes, filter(self._counts, self.nodes.values()))
         elif isinstance(register, GroupRegister):
             if len(self.groups) >= groups.limit:
-                return Crowded("groups", groups, self.groups.values())
+                return ReachedLimit("groups", groups, self.groups.values())
         elif len(members := self.presences.get(register.group, {})) >= self.limits.members:
-            heap = self._group_crowds.setdefault(register.group, EvictionHeap(self.limits.members))
-            return Crowded("members", heap, members.values())
+            heap = self._group_heaps.setdefault(register.group, EvictionHeap(self.limits.members))
+            return ReachedLimit("members", heap, members.values())
         elif self._presence_count >= presences.limit:
             stored = chain.from_iterable(members.values() for members in self.presences.values())
-            return Crowded("presences", presences, stored)
+            return ReachedLimit("presences", presences, stored)
         return None
 
     @property
@@ -183,13 +183,13 @@ class Replica:
             and len(self.nodes) < limits.nodes
         )
 
-    def _merge_at_limit(self, crowded: Crowded, register: Register) -> Change | None:
+    def _merge_at_limit(self, exceeded_limit: ReachedLimit, register: Register) -> Change | None:
         """Merge a new key at a limit by evicting the key with the highest eviction priority."""
-        highest, loser = crowded.heap.highest(crowded.stored, self._counted)
-        if place(register) > highest:
+        highest, loser = exceeded_limit.heap.highest(exceeded_limit.stored, self._counted)
+        if eviction_priority(register) > highest:
             loser = register
-        self.over_limit[crowded.name] += 1
-        self.last_over_limit[crowded.name] = loser
+        self.over_limit[exceeded_limit.name] += 1
+        self.last_over_limit[exceeded_limit.name] = loser
         evicted = None
         if self.is_own(loser):
             # Peers evict this register, but the node itself needs it.
@@ -209,7 +209,7 @@ class Replica:
         self.aside = False
         register = self.nodes[self._own]
         self._toggle_in(register)
-        self._crowds[0].add(register)
+        self._heaps[0].add(register)
 
     def is_own(self, register: Register) -> bool:
         """Return whether `register` describes the local node."""
@@ -247,17 +247,17 @@ class Replica:
             self._key_removed(old)
 
     def _key_added(self, register: Register) -> None:
-        self._crowds[register.KIND].add(register)
+        self._heaps[register.KIND].add(register)
         if isinstance(register, PresenceRegister):
             self._presence_count += 1
-            if heap := self._group_crowds.get(register.group):
+            if heap := self._group_heaps.get(register.group):
                 heap.add(register)
 
     def _key_removed(self, register: Register) -> None:
         if isinstance(register, PresenceRegister):
             self._presence_count -= 1
             if register.group not in self.presences:
-                self._group_crowds.pop(register.group, None)
+                self._group_heaps.pop(register.group, None)
 
     def _toggle_in(self, register: Register) -> None:
         self.by_hash[register.hash] = register
@@ -274,7 +274,7 @@ class Replica:
             self.groups[register.group] = register
         else:
             self.presences.setdefault(register.group, {})[register.member] = register
-            self.held_by.setdefault(register.node_id, {})[register.group, register.member] = None
+            self.members_by_node.setdefault(register.node_id, {})[register.group, register.member] = None
 
     def _remove(self, register: Register) -> None:
         if isinstance(register, NodeRegister):
@@ -286,7 +286,7 @@ class Replica:
             del members[register.member]
             if not members:
                 del self.presences[register.group]
-            stored = self.held_by[register.node_id]
+            stored = self.members_by_node[register.node_id]
             stored.pop((register.group, register.member), None)
             if not stored:
-                del self.held_by[register.node_id]
+                del self.members_by_node[register.node_id]

@@ -21,8 +21,8 @@ from gossipgroups.errors import (
     MemberNotJoined,
 )
 from gossipgroups.protocol.groups.epochs import epoch_of, exists, flipped
-from gossipgroups.protocol.groups.memberships import Memberships, registers_to_take_out
-from gossipgroups.protocol.groups.replica import Crowded, Replica
+from gossipgroups.protocol.groups.memberships import Memberships, removal_registers
+from gossipgroups.protocol.groups.replica import ReachedLimit, Replica
 from gossipgroups.protocol.groups.view import Views
 from gossipgroups.protocol.ids import NodeId
 from gossipgroups.protocol.registers import GroupRegister, PresenceRegister, Register, successor
@@ -108,12 +108,12 @@ class Rules:
         replica: Replica,
         views: Views,
         memberships: Memberships,
-        crowded: Callable[[Register], Crowded | None],
+        exceeded_limit: Callable[[Register], ReachedLimit | None],
     ) -> None:
         self._me = me
         self._replica = replica
         self._views = views
-        self._crowded = crowded
+        self._crowded = exceeded_limit
         self._memberships = memberships
 
     def holder(self, command: Command) -> NodeId | None:
@@ -134,12 +134,12 @@ class Rules:
         replica = self._replica
         if isinstance(register, PresenceRegister) and register.capabilities is not None and replica.aside:
             raise _limit_error("nodes", "the cluster", replica.limits.nodes)
-        crowded = self._crowded(register)
-        if crowded is not None:
+        exceeded_limit = self._crowded(register)
+        if exceeded_limit is not None:
             what = "the cluster"
-            if isinstance(register, PresenceRegister) and crowded.name == "members":
+            if isinstance(register, PresenceRegister) and exceeded_limit.name == "members":
                 what = f"group {register.group!r}"
-            raise _limit_error(crowded.name, what, crowded.heap.limit)
+            raise _limit_error(exceeded_limit.name, what, exceeded_limit.heap.limit)
 
     def _build(self, command: Command, took_over: bool) -> list[Register]:
         match command:
@@ -192,7 +192,7 @@ class Rules:
                 raise MemberNotJoined(group, member, is_held_by_another=True)
         if shown is None or own:
             return []  # another node took over the member id, so its member stays
-        marker, leave = registers_to_take_out(shown)
+        marker, leave = removal_registers(shown)
         # If the removal marker does not fit, write only the leave.
         return [leave] if self._crowded(marker) else [marker, leave]
 

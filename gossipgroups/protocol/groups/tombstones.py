@@ -22,7 +22,7 @@ from itertools import islice
 from math import inf
 
 from gossipgroups.protocol.groups.epochs import exists
-from gossipgroups.protocol.groups.memberships import is_open_end
+from gossipgroups.protocol.groups.memberships import is_pending_removal
 from gossipgroups.protocol.groups.replica import Replica
 from gossipgroups.protocol.groups.view import is_present
 from gossipgroups.protocol.registers import GroupRegister, NodeRegister, Register
@@ -31,9 +31,9 @@ MAX_DEAD_NODES = 8_192
 """Maximum node tombstones. This equals the live node limit, so that either side of a partition fits."""
 MAX_EVICTIONS_PER_TURN = 100
 """Excess node tombstones removed per turn. There may be many after the last version 1 node leaves."""
-YOUNG = 60.0
+MIN_EVICTION_AGE = 60.0
 """Seconds for which a tombstone cannot be evicted, because older versions may still be in flight."""
-SLACK = 64
+HEAP_SLACK = 64
 """Margin by which stale heap entries may outnumber valid ones before the heap is rebuilt."""
 
 
@@ -44,7 +44,7 @@ def is_tombstone(replica: Replica, register: Register) -> bool:
     if isinstance(register, GroupRegister):
         return not exists(register.epoch)
     holder = replica.nodes.get(register.node_id)
-    return not (is_present(replica, register) or is_open_end(register, holder))
+    return not (is_present(replica, register) or is_pending_removal(register, holder))
 
 
 class Tombstones:
@@ -113,7 +113,7 @@ class Tombstones:
         if self.are_compared or not keys:
             return None
         oldest = next(iter(keys))
-        return self._replica.by_hash[oldest] if self._since[oldest] + YOUNG <= self.now else None
+        return self._replica.by_hash[oldest] if self._since[oldest] + MIN_EVICTION_AGE <= self.now else None
 
     @property
     def node_count(self) -> int:
@@ -148,7 +148,7 @@ class Tombstones:
     def _dependents(self, register: Register) -> Iterable[Register]:
         """Return the membership records whose tombstone status depends on `register`."""
         if isinstance(register, NodeRegister):
-            stored = self._replica.held_by.get(register.node_id, ())
+            stored = self._replica.members_by_node.get(register.node_id, ())
             return [self._replica.presences[group][member] for group, member in stored]
         if isinstance(register, GroupRegister):
             return self._replica.presences.get(register.group, {}).values()
@@ -169,7 +169,7 @@ class Tombstones:
                         self._by_limit.setdefault(limit, {})[register.hash] = None
                 if not self.are_compared:
                     self._replica.exclude(register)
-        if len(self._queue) > SLACK + 2 * len(self._since):
+        if len(self._queue) > HEAP_SLACK + 2 * len(self._since):
             self._queue = [(since, key) for key, since in self._since.items()]
             heapify(self._queue)
 

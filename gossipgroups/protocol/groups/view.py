@@ -82,7 +82,7 @@ class Views:
                     self._check(register.group, member)
             elif isinstance(register, NodeRegister):
                 if _live(change.old) != _live(change.new):
-                    for group, member in self._replica.held_by.get(register.node_id, ()):
+                    for group, member in self._replica.members_by_node.get(register.node_id, ()):
                         self._check(group, member)
                 break
 

@@ -26,7 +26,7 @@ from gossipgroups.errors import BadPacket
 from gossipgroups.protocol.groups.replica import Replica
 from gossipgroups.protocol.ids import ANYBODY, Address, NodeId, Peer, Random
 from gossipgroups.protocol.swim.moves import Moves
-from gossipgroups.protocol.token_bucket import Budget
+from gossipgroups.protocol.token_bucket import TokenBucket
 from gossipgroups.protocol.wire.codec import pack_section
 from gossipgroups.protocol.wire.cookies import Cookies
 from gossipgroups.protocol.wire.header import Header, Message
@@ -36,7 +36,7 @@ from gossipgroups.protocol.wire.window import Window
 
 FOR_ANOTHER, UNPROVED, ELSEWHERE, REPLAYED = "for another", "unproved", "elsewhere", "replayed"
 """Drop reasons, as counted in `Coordinator.stats()`."""
-UNKNOWN_SENDERS = 1024
+MAX_UNKNOWN_SENDERS = 1024
 """Maximum number of tracked senders without a register. The oldest is evicted first."""
 COOKIE_RATE = 2000.0
 """Maximum cookies sent per second. A sender that receives none retries."""
@@ -96,7 +96,7 @@ class DatagramFilter:
         self.sealed: bool = sealed
         """Whether all datagrams are authenticated. If not, sender ids can be forged."""
         self._cookies = Cookies(random)
-        self._budget = Budget(COOKIE_RATE, COOKIE_RATE)
+        self._rate_limit = TokenBucket(COOKIE_RATE, COOKIE_RATE)
         self._senders: dict[NodeId, _Sender] = {}
         self._unknown: dict[NodeId, None] = {}
         """Senders without a register when they were added, oldest first."""
@@ -216,7 +216,7 @@ class DatagramFilter:
                 for address in dict.fromkeys(addresses):
                     if address is not None:
                         peer = Peer(message.sender, address)
-                        if self._cookies.good(peer, section.cookie, now):
+                        if self._cookies.is_valid(peer, section.cookie, now):
                             return peer
         return None
 
@@ -260,7 +260,7 @@ class DatagramFilter:
         if not ping_number and any(isinstance(section, Cookie) for section in message.sections):
             return  # replying to a cookie with a cookie could loop forever
         cookie = pack_section(Cookie(ping_number, self._cookies.make(peer, now)))
-        if self._outbox.size_of(cookie) <= size and self._budget.spend(1, now):
+        if self._outbox.size_of(cookie) <= size and self._rate_limit.spend(1, now):
             self._outbox.add(peer, cookie)
 
     def _has_moved(
@@ -289,7 +289,7 @@ class DatagramFilter:
         pinged_at = self._answers.pinged_at(message)
         # An unsolicited cookie may be a replay, so its echoes are rate-limited.
         may_return = pinged_at is not None or self._is_due(Peer(message.sender, registered), now)
-        if may_return and self._budget.spend(1, now):
+        if may_return and self._rate_limit.spend(1, now):
             peer = Peer(message.sender, pinged_at or registered)
             self._outbox.add(peer, pack_section(Proof(cookie.cookie)))
             if pinged_at is not None:
@@ -302,7 +302,7 @@ class DatagramFilter:
 
         The cookie carries the number of the rejected ping, if any, so that the sender can retry that ping.
         """
-        if registered is not None and self._is_due(message.sender, now) and self._budget.spend(1, now):
+        if registered is not None and self._is_due(message.sender, now) and self._rate_limit.spend(1, now):
             peer = Peer(message.sender, registered)
             cookie = Cookie(_ping_number(message), self._cookies.make(peer, now))
             self._outbox.add(peer, pack_section(cookie))
@@ -313,7 +313,7 @@ class DatagramFilter:
             return False
         self._done_at.pop(key, None)  # so that it moves to the end
         self._done_at[key] = now
-        if len(self._done_at) > UNKNOWN_SENDERS:
+        if len(self._done_at) > MAX_UNKNOWN_SENDERS:
             del self._done_at[next(iter(self._done_at))]
         return True
 
@@ -322,7 +322,7 @@ class DatagramFilter:
         self._dropped_numbers.pop(node_id, None)
         if node_id not in self._replica.nodes:
             self._unknown[node_id] = None
-            if len(self._unknown) > UNKNOWN_SENDERS:
+            if len(self._unknown) > MAX_UNKNOWN_SENDERS:
                 self._drop_oldest_unknown()
         return sender
 
@@ -340,7 +340,7 @@ class DatagramFilter:
             return False
         self._has_dropped = True
         self._dropped_numbers[node_id] = sender.highest
-        if len(self._dropped_numbers) > UNKNOWN_SENDERS:
+        if len(self._dropped_numbers) > MAX_UNKNOWN_SENDERS:
             del self._dropped_numbers[next(iter(self._dropped_numbers))]
         return True
 

@@ -14,7 +14,7 @@ from itertools import islice
 from gossipgroups.errors import BadPacket
 from gossipgroups.protocol.ids import Address
 from gossipgroups.protocol.state import State
-from gossipgroups.protocol.token_bucket import Budget
+from gossipgroups.protocol.token_bucket import TokenBucket
 
 FLOOD = "flood"
 """The drop reason, as counted in `Stats.refused`."""
@@ -35,8 +35,8 @@ class HostLimits:
 
     def __init__(self, state: State) -> None:
         self._state = state
-        self._hosts: dict[str | bytes, Budget] = {}
-        self._all = Budget(GLOBAL_RATE, GLOBAL_RATE)
+        self._hosts: dict[str | bytes, TokenBucket] = {}
+        self._all = TokenBucket(GLOBAL_RATE, GLOBAL_RATE)
         self._members: set[Address] = set()
         """The addresses of the live nodes, at `_version` of the live set."""
         self._version = -1
@@ -56,7 +56,7 @@ class HostLimits:
         bucket = self._hosts.get(host)
         if bucket is None:
             self._evict_hosts(now)
-            bucket = self._hosts[host] = Budget(HOST_RATE, HOST_RATE)
+            bucket = self._hosts[host] = TokenBucket(HOST_RATE, HOST_RATE)
         bucket.spend(1, now)
         self._all.spend(1, now)
 

@@ -14,7 +14,7 @@ from __future__ import annotations
 
 from gossipgroups.errors import BadPacket
 from gossipgroups.protocol.ids import ANYBODY, Address, Peer
-from gossipgroups.protocol.token_bucket import Budget
+from gossipgroups.protocol.token_bucket import TokenBucket
 from gossipgroups.protocol.wire.codec import pack_section, unpack_payload
 from gossipgroups.protocol.wire.header import unpack_header
 from gossipgroups.protocol.wire.messages import Nack, Ping
@@ -32,11 +32,11 @@ INSPECTION_RATE = 20.0
 class OtherClusters:
     """Detects diagnostic probes among rejected datagrams. Times are in seconds on the node's clock."""
 
-    __slots__ = ("_budget", "_outbox")
+    __slots__ = ("_outbox", "_rate_limit")
 
     def __init__(self, outbox: Outbox) -> None:
         self._outbox = outbox
-        self._budget = Budget(INSPECTION_RATE, INSPECTION_RATE)
+        self._rate_limit = TokenBucket(INSPECTION_RATE, INSPECTION_RATE)
 
     def receive(
         self, datagram_untrusted: bytes, source: Address, seal: Seal, reason: str, now: float
@@ -45,7 +45,7 @@ class OtherClusters:
 
         Replies to the probe, unless it is unencrypted and the node requires encryption.
         """
-        if not self._budget.spend(1, now):
+        if not self._rate_limit.spend(1, now):
             return False
         seal = TaggedSeal(ANY_CLUSTER) if reason == NOT_SEALED else for_any_cluster(seal)
         try:

@@ -15,7 +15,7 @@ from __future__ import annotations
 from gossipgroups.protocol.groups.replica import Replica
 from gossipgroups.protocol.ids import ANYBODY, Address, NodeId
 from gossipgroups.protocol.stats import Stats
-from gossipgroups.protocol.token_bucket import Budget
+from gossipgroups.protocol.token_bucket import TokenBucket
 from gossipgroups.protocol.wire.header import unpack_header
 from gossipgroups.protocol.wire.outbox import Outbox
 from gossipgroups.protocol.wire.seal import quoted_header
@@ -30,7 +30,7 @@ UNQUOTED, TOO_MANY = "unquoted", "too many"
 class ClosedPorts:
     """Filters one node's closed-port reports. Times are in seconds on the node's clock."""
 
-    __slots__ = ("_budget", "_me", "_outbox", "_replica", "_reported", "_seen_this_turn", "_stats")
+    __slots__ = ("_me", "_outbox", "_rate_limit", "_replica", "_reported", "_seen_this_turn", "_stats")
 
     def __init__(self, me: NodeId, replica: Replica, outbox: Outbox, stats: Stats) -> None:
         self._me = me
@@ -41,7 +41,7 @@ class ClosedPorts:
         """Sequence numbers that have already been reported."""
         self._seen_this_turn: set[tuple[Address, NodeId]] = set()
         """The addresses and receivers that were reported in this turn."""
-        self._budget = Budget(REPORT_RATE, REPORT_RATE)
+        self._rate_limit = TokenBucket(REPORT_RATE, REPORT_RATE)
 
     def receiver(self, address: Address, quoted_untrusted: bytes, now: float) -> NodeId | None:
         """Return the quoted datagram's receiver, possibly `ANYBODY`, or `None` to ignore the report.
@@ -54,7 +54,7 @@ class ClosedPorts:
             self._stats.disbelieved[UNQUOTED] += 1
         elif (address, receiver) in self._seen_this_turn:
             return None
-        elif not self._budget.spend(1, now):
+        elif not self._rate_limit.spend(1, now):
             self._stats.disbelieved[TOO_MANY] += 1
             return None
         else:

@@ -30,25 +30,25 @@ class Propagation:
     config: Config
 
     def changed(
-        self, old: Register | None, new: Register, sender: NodeId, now: float, *, tell: bool, repaired: bool
+        self, old: Register | None, new: Register, sender: NodeId, now: float, *, gossip: bool, repaired: bool
     ) -> None:
-        """Cancel the rumour of `old` and, with `tell`, forward `new`."""
+        """Cancel the rumour of `old` and, with `gossip`, forward `new`."""
         if isinstance(new, PresenceRegister) and not repaired and _is_update(old, new):
             self.schedule.updated(new.group, new.member, now)
             if self.schedule.is_on(now) and self.schedule.is_spreading(now):
                 self._postpone_repair(now + self.schedule.spreading)
                 self.cancel(new)
-                if tell:
+                if gossip:
                     self.spreader.add(new, sender)
                 return
-        if not tell:
+        if not gossip:
             self.cancel(new)
-        self.added([new], now, tell=tell, repaired=repaired)
+        self.added([new], now, gossip=gossip, repaired=repaired)
 
-    def added(self, registers: Sequence[Register], now: float, *, tell: bool, repaired: bool) -> None:
-        """Postpone anti-entropy while the registers spread and, with `tell`, queue them as rumours."""
+    def added(self, registers: Sequence[Register], now: float, *, gossip: bool, repaired: bool) -> None:
+        """Postpone anti-entropy while the registers spread and, with `gossip`, queue them as rumours."""
         self._postpone_repair(now + self.config.gossip_interval)
-        if tell:
+        if gossip:
             # Most peers already have a repaired register, so transmit it only `fanout` times.
             transmissions = max(0, self.gossip.limit - self.config.fanout) if repaired else 0
             for register in registers:

@@ -11,7 +11,7 @@ from typing import Any
 
 from gossipgroups.errors import BadPacket
 from gossipgroups.events import AddressUnreachable, Reconnected
-from gossipgroups.protocol.convergence.exchange import Settler
+from gossipgroups.protocol.convergence.exchange import ConvergenceExchange
 from gossipgroups.protocol.ids import ANYBODY, Address, NodeId, Peer, pack_address
 from gossipgroups.protocol.receiving.filter import FOR_ANOTHER
 from gossipgroups.protocol.receiving.host_limits import FLOOD, HostLimits
@@ -50,7 +50,7 @@ from gossipgroups.protocol.wire.seal import Seal
 
 UNREACHABLE_COOKIES, UNREACHABLE_SECONDS = 6, 3.0
 """A node considers itself unreachable after this many cookies, over this many seconds, without an ack."""
-INTRODUCED = 64
+MAX_JOIN_TOMBSTONES = 64
 """Maximum numbers of possibly partitioned nodes, and of recent node tombstones, sent to a joining node."""
 
 NewRegisters = dict[tuple[Any, ...], ReceivedRegister]
@@ -60,7 +60,9 @@ NewRegisters = dict[tuple[Any, ...], ReceivedRegister]
 class Receiver:
     """Processes one node's incoming datagrams. Times are in seconds on the node's clock."""
 
-    def __init__(self, seal: Seal, outbox: Outbox, updater: StateUpdater, settler: Settler) -> None:
+    def __init__(
+        self, seal: Seal, outbox: Outbox, updater: StateUpdater, settler: ConvergenceExchange
+    ) -> None:
         self._me = updater.state.me
         self._state = updater.state
         self._seal = seal
@@ -71,7 +73,7 @@ class Receiver:
         self._detector = updater.peers.detector
         self._prober = updater.peers.detector.prober
         self._reconciler = updater.propagation.reconciler
-        self._settler = settler
+        self._exchange = settler
         self._updater = updater
         self._host_limits = HostLimits(updater.state)
         self._other_clusters = OtherClusters(outbox)
@@ -162,7 +164,7 @@ class Receiver:
             if self._detector.connectivity.received(now):
                 self._state.emit_local_event(Reconnected)
             self._live_senders[peer] = None
-            self._state.sightings.heard_at[message.sender] = now
+            self._state.sightings.last_seen_at[message.sender] = now
         return None
 
     def _reply_to_updates(
@@ -202,7 +204,10 @@ class Receiver:
         """
         is_joining = any(isinstance(section, Buckets) for section in message.sections)
         if is_joining and not self._outbox.withholds(peer):
-            gone = [*self._contacts.last_dead(INTRODUCED), *self._state.tombstones.last_nodes(INTRODUCED)]
+            gone = [
+                *self._contacts.last_dead(MAX_JOIN_TOMBSTONES),
+                *self._state.tombstones.last_nodes(MAX_JOIN_TOMBSTONES),
+            ]
             self._reconciler.push(peer, dict.fromkeys(gone), now)
 
     def _new_registers(self, registers: list[ReceivedRegister]) -> NewRegisters:
@@ -240,7 +245,7 @@ class Receiver:
     def _on_ping(self, message: Message, peer: Peer, section: Ping, now: float) -> None:
         if self._contacts.is_starting and any(isinstance(part, Proof | Buckets) for part in message.sections):
             self.has_only_probes = False
-            self._prober.order.hear(section.clock, now)
+            self._prober.order.sync_clock(section.clock, now)
             self._greetings.append((peer, section.number))
         else:
             self._prober.on_ping(peer, section, now)
@@ -312,7 +317,7 @@ class Receiver:
                 self._updater.refute(accusation.incarnation, now, accusation.accuser)
 
     def _on_settling(self, message: Message, peer: Peer, section: Settling | AskSettling, now: float) -> None:
-        if self._settler.hear(peer, section, now):
+        if self._exchange.receive(peer, section, now):
             self._differs(message, peer, now)
 
     def _on_ask_address(self, message: Message, peer: Peer, section: AskAddress, now: float) -> None:

@@ -12,7 +12,7 @@ from itertools import groupby
 from operator import itemgetter
 
 from gossipgroups.events import DeclaredDead
-from gossipgroups.protocol.convergence.exchange import Settler
+from gossipgroups.protocol.convergence.exchange import ConvergenceExchange
 from gossipgroups.protocol.ids import NodeId
 from gossipgroups.protocol.receiving.payloads import ReceivedRegister
 from gossipgroups.protocol.receiving.peers import PeerLifecycle
@@ -34,7 +34,7 @@ class StateUpdater:
 
     state: State
     peers: PeerLifecycle
-    groups: Settler
+    groups: ConvergenceExchange
     propagation: Propagation
     died_at: int = -1
     """The latest incarnation at which peers declared this node dead."""
@@ -48,7 +48,7 @@ class StateUpdater:
                 if isinstance(registers[at], NodeRegister) and (new := self.state.add_nodes(registers[at:])):
                     for register in new:
                         self.peers.detector.connections.node_changed(None, register)
-                    self.propagation.added(new, now, tell=self._should_gossip(repaired), repaired=repaired)
+                    self.propagation.added(new, now, gossip=self._should_gossip(repaired), repaired=repaired)
                     self.propagation.gossip.update_received(sender)
                     at += len(new)
                 else:
@@ -74,30 +74,30 @@ class StateUpdater:
                         # Some peers may have adopted the wrong address.
                         self.peers.contacts.address_changed(self.state.own.address, now)
                 return
-            if self.peers.detector.doubts(register, now):
+            if self.peers.detector.verify_death(register, now):
                 return
             if register.node_id != sender:
-                self.peers.detector.address_told(register)
+                self.peers.detector.on_move_reported(register)
         if self.merge(
-            register, now, age=age, tell=self._should_gossip(repaired), repaired=repaired, sender=sender
+            register, now, age=age, gossip=self._should_gossip(repaired), repaired=repaired, sender=sender
         ):
             self.propagation.gossip.update_received(sender)
             if isinstance(register, PresenceRegister) and register.node_id == self.state.me:
-                self.groups.end_received(register, now)
+                self.groups.removal_received(register, now)
 
     def merge(
         self,
         register: Register,
         now: float,
         *,
-        tell: bool = True,
+        gossip: bool = True,
         age: float = 0.0,
         repaired: bool = False,
         sender: NodeId | None = None,
         accuser: NodeId | None = None,
         why: str = "",
     ) -> bool:
-        """Merge a register, and return whether it changed the state. With `tell`, also gossip it.
+        """Merge a register, and return whether it changed the state. With `gossip`, also gossip it.
 
         `accuser` is the node that raised a suspicion. `why` explains a death other than a suspicion timeout.
         """
@@ -114,7 +114,7 @@ class StateUpdater:
         elif isinstance(register, GroupRegister):
             self.groups.group_changed(register.group)
         source = sender or self.state.me
-        self.propagation.changed(change.old, register, source, now, tell=tell, repaired=repaired)
+        self.propagation.changed(change.old, register, source, now, gossip=gossip, repaired=repaired)
         return True
 
     def _declared_dead(self, register: NodeRegister, sender: NodeId) -> None:

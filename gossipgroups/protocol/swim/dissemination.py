@@ -95,20 +95,20 @@ def _scope(item: Register | Accusation) -> Scope | None:
 class RumourQueue:
     """A priority queue of rumours: tiers by transmit count, FIFO within a tier."""
 
-    __slots__ = ("_tiers", "_told", "fresh_chatter")
+    __slots__ = ("_tiers", "_transmits", "fresh_chatter")
 
     def __init__(self) -> None:
         self.fresh_chatter: int = 0
         """Number of unsent timeout accusations and refutations."""
-        self._told: dict[Hashable, int] = {}
+        self._transmits: dict[Hashable, int] = {}
         """Transmit count by rumour key."""
         self._tiers: dict[int, dict[Hashable, Rumour]] = {}
 
     def __len__(self) -> int:
-        return len(self._told)
+        return len(self._transmits)
 
     @property
-    def fresh_news(self) -> int:
+    def fresh_updates(self) -> int:
         """Number of unsent rumours, excluding `fresh_chatter`."""
         return len(self._tiers.get(0, ())) - self.fresh_chatter
 
@@ -123,7 +123,7 @@ class RumourQueue:
         self.drop(key)
         self._put(key, Rumour(accusation, counts=2 if confirms else 1), 0)
 
-    def tree_news(self, limit: int) -> list[Register]:
+    def tree_updates(self, limit: int) -> list[Register]:
         """Return the unsent group changes and node departures, for broadcast along spanning trees.
 
         Return nothing if more than `limit` rumours are unsent.
@@ -139,19 +139,19 @@ class RumourQueue:
             or (isinstance(item, NodeRegister) and not item.status.live)
         ]
 
-    def start_telling(self, registers: Iterable[Register]) -> None:
+    def start_broadcast(self, registers: Iterable[Register]) -> None:
         """Piggyback these registers on every datagram with space, without counting the transmissions."""
         for register in registers:
             self._move(register.key, _BROADCASTING)
 
-    def stop_telling(self, transmits: int) -> None:
+    def end_broadcast(self, transmits: int) -> None:
         """End the current broadcast and set the transmit count of its registers."""
         for key in list(self._tiers.get(_BROADCASTING, ())):
             self._move(key, transmits)
 
     def drop(self, key: Hashable) -> None:
         """Remove the rumour with this key, if any."""
-        transmits = self._told.pop(key, None)
+        transmits = self._transmits.pop(key, None)
         if transmits is not None:
             tier = self._tiers[transmits]
             rumour = tier.pop(key)
@@ -159,7 +159,7 @@ class RumourQueue:
             if not tier:
                 del self._tiers[transmits]
 
-    def settled(self, scopes: Iterable[Scope]) -> None:
+    def drop_converged(self, scopes: Iterable[Scope]) -> None:
         """Drop the rumours made redundant by the convergence of these scopes."""
         converged = frozenset(scopes)
         for key in [key for key, rumour in self._rumours() if _scope(rumour.item) in converged]:
@@ -186,7 +186,7 @@ class RumourQueue:
                 continue
             break
         for transmits, keys in chosen:
-            if transmits != _BROADCASTING:  # `stop_telling` counts those
+            if transmits != _BROADCASTING:  # `end_broadcast` counts those
                 self._count(transmits, keys, limit)
         return batch.sections()
 
@@ -199,10 +199,10 @@ class RumourQueue:
             if transmits == 0:
                 self.fresh_chatter -= rumour.chatter
             if total < limit:
-                self._told[key] = total
+                self._transmits[key] = total
                 self._tiers.setdefault(total, {})[key] = rumour
             else:
-                del self._told[key]
+                del self._transmits[key]
         if not tier:
             del self._tiers[transmits]
 
@@ -211,13 +211,13 @@ class RumourQueue:
             yield from tier.items()
 
     def _move(self, key: Hashable, transmits: int) -> None:
-        rumour = self._tiers[self._told[key]][key]
+        rumour = self._tiers[self._transmits[key]][key]
         self.drop(key)
         self._put(key, rumour, transmits)
 
     def _put(self, key: Hashable, rumour: Rumour, transmits: int) -> None:
         """Add a rumour whose key is not in the queue."""
-        self._told[key] = transmits
+        self._transmits[key] = transmits
         self.fresh_chatter += rumour.chatter and transmits == 0
         self._tiers.setdefault(transmits, {})[key] = rumour
 

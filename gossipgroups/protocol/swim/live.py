@@ -31,9 +31,9 @@ class LiveSet:
         return len(self.ids)
 
     def __contains__(self, node_id: NodeId) -> bool:
-        return self.place(node_id) is not None
+        return self.index(node_id) is not None
 
-    def place(self, node_id: NodeId) -> int | None:
+    def index(self, node_id: NodeId) -> int | None:
         """Return a node's index in the sorted ids, or `None` if it is not live."""
         index = bisect_left(self.ids, node_id)
         if index < len(self.ids) and self.ids[index] == node_id:

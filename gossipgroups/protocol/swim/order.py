@@ -82,7 +82,7 @@ class ProbeOrder:
         """Return the probe clock in seconds."""
         return now + self._ahead * self._period
 
-    def hear(self, clock_untrusted: int, now: float) -> None:
+    def sync_clock(self, clock_untrusted: int, now: float) -> None:
         """Adopt a received clock if it is ahead of the local one."""
         if clock_untrusted >= CLOCK_LIMIT:
             return
@@ -124,7 +124,7 @@ class ProbeOrder:
             self._choose(live)
 
     def _choose(self, live: LiveSet) -> None:
-        index = live.place(self._me)
+        index = live.index(self._me)
         if index is None or len(live) < 2:
             self._next = None
             return

@@ -22,12 +22,12 @@ class Purpose(Enum):
     """Why a node is probed."""
 
     ROUND = "periodic probe"
-    CORROBORATE = "confirm a suspicion"
+    CONFIRM = "confirm a suspicion"
     CHALLENGE = "claim one of its member ids"
     DEFEND = "defend a local member id"
     MOVE = "verify an address change"
     CONNECT = "verify its address before connecting"
-    DOUBT = "verify a death report"
+    VERIFY_DEATH = "verify a death report"
 
 
 class Stage(Enum):

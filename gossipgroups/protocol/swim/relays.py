@@ -12,7 +12,7 @@ from gossipgroups.protocol.wire.codec import pack_section
 from gossipgroups.protocol.wire.messages import Ack, Nack, PingReq
 from gossipgroups.protocol.wire.outbox import Outbox
 
-RELAYS = 64
+MAX_RELAYS = 64
 """Maximum concurrent relayed pings. Further requests are dropped without a nack."""
 MAX_RELAYS_PER_ORIGIN = 16
 """Maximum concurrent relayed pings per origin, so that one node cannot starve the rest."""
@@ -31,7 +31,7 @@ class Relays(dict[int, Relay]):
 
     def has_room(self, origin: Peer, request: PingReq) -> bool:
         """Return whether a request is within the limits and is not a duplicate."""
-        if len(self) >= RELAYS:
+        if len(self) >= MAX_RELAYS:
             return False
         pending = [relay.origin_number for relay in self.values() if relay.origin == origin]
         return len(pending) < MAX_RELAYS_PER_ORIGIN and request.number not in pending

@@ -29,7 +29,7 @@ class ShuffledOrder:
         """Return the node's own clock."""
         return now
 
-    def hear(self, clock_untrusted: int, now: float) -> None:
+    def sync_clock(self, clock_untrusted: int, now: float) -> None:
         """Ignore a received clock."""
 
     def next(self, live: LiveSet, now: float) -> tuple[NodeId, float] | None:

@@ -32,7 +32,7 @@ class Cookies:
         """Return the cookie for a node at an address."""
         return self._compute(peer, int(now // COOKIE_SECONDS))
 
-    def good(self, peer: Peer, cookie_untrusted: bytes, now: float) -> bool:
+    def is_valid(self, peer: Peer, cookie_untrusted: bytes, now: float) -> bool:
         """Return whether the cookie was issued to this peer and has not expired."""
         period = int(now // COOKIE_SECONDS)
         return cookie_untrusted in (self._compute(peer, period), self._compute(peer, period - 1))

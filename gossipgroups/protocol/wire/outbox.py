@@ -1,6 +1,6 @@
 """Batches a turn's outgoing sections into as few datagrams per peer as possible.
 
-A datagram exceeds `FILLED_BYTES` only if a single section exceeds `ROOM`. Rumours are piggybacked only on the
+A datagram exceeds `TARGET_DATAGRAM_BYTES` only if a single section exceeds `ROOM`. Rumours are piggybacked only on the
 last datagram to each live node, to avoid wasting transmissions on the same peer.
 
 To prevent amplification, replies to an unvalidated peer are limited to the bytes received from it. A peer
@@ -11,7 +11,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
-from gossipgroups.config import FILLED_BYTES
+from gossipgroups.config import TARGET_DATAGRAM_BYTES
 from gossipgroups.protocol.ids import Address, NodeId, Peer
 from gossipgroups.protocol.wire.codec import ARRAY_BYTES, pack_payload
 from gossipgroups.protocol.wire.header import pack_header
@@ -20,7 +20,7 @@ from gossipgroups.protocol.wire.seal import SEAL_BYTES, Seal
 
 SHORT_ARRAY, ARRAY_GROWTH = 15, 2
 """Above `SHORT_ARRAY` sections, the msgpack array header grows by `ARRAY_GROWTH` bytes."""
-ROOM = FILLED_BYTES - SEAL_BYTES - ARRAY_BYTES
+ROOM = TARGET_DATAGRAM_BYTES - SEAL_BYTES - ARRAY_BYTES
 """Bytes available for sections in an encrypted datagram."""
 
 Filler = Callable[[int], list[bytes]]

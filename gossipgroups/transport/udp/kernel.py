@@ -46,7 +46,7 @@ class KernelDatagrams:
         sock.setblocking(False)
         self.address: Address = numeric(sock.getsockname())
         self._socket = sock
-        self._has_error_queue = hear_errors(sock)
+        self._has_error_queue = enable_error_queue(sock)
         close_in_child(sock)
         self._errors_pending = False
         self.descriptor: int = sock.fileno()
@@ -133,7 +133,7 @@ class KernelDatagrams:
             self._socket.close()
 
 
-def hear_errors(sock: socket.socket) -> bool:
+def enable_error_queue(sock: socket.socket) -> bool:
     """Enable the socket's ICMP error queue, and return whether that succeeded."""
     if sys.platform != "linux":
         return False

@@ -11,7 +11,7 @@ from dataclasses import asdict, dataclass
 from math import log
 
 from gossipgroups.config import Config
-from gossipgroups.protocol.convergence.tracker import LONGEST_RETRY
+from gossipgroups.protocol.convergence.tracker import MAX_RETRY_FACTOR
 from sims.engine import Cost, Process, address_of
 from sims.experiments.experiment import Row
 from sims.experiments.overload.machines import CrowdedSimulation, Machine
@@ -60,7 +60,7 @@ def quiet_bound(config: Config, nodes: int) -> float:
     within ln n + 3 intervals with probability 1 - e^-3, or 95%. Finally, the last view converges.
     """
     probe = (1 + config.awareness_limit) * config.probe_period
-    return probe + config.reach_interval * (log(nodes) + 3) + LONGEST_RETRY * config.settle_retry
+    return probe + config.reach_interval * (log(nodes) + 3) + MAX_RETRY_FACTOR * config.settle_retry
 
 
 def trust_bound(config: Config, nodes: int) -> float:

@@ -11,10 +11,10 @@ from hypothesis import strategies as st
 
 from gossipgroups.config import Config
 from gossipgroups.protocol.convergence.tracker import (
-    ASKED,
-    IMPATIENCE,
-    LONGEST_RETRY,
+    MAX_RETRY_FACTOR,
+    POLL_FANOUT,
     RETRY_GROWTH,
+    SUBTREE_RETRY_FACTOR,
     Convergence,
 )
 from gossipgroups.protocol.ids import NodeId
@@ -58,7 +58,7 @@ class Cluster:
         ]
 
     def deliver(self, packets: list[Packet]) -> list[bool | None]:
-        return [self.nodes[target].hear(live, entry, self.now) for target, live, entry in packets]
+        return [self.nodes[target].receive(live, entry, self.now) for target, live, entry in packets]
 
     def hop(self) -> Counter[int]:
         """Run one synchronous round, and return the number of entries that each node sent."""
@@ -85,7 +85,7 @@ def test_view_change_increments_stamp_and_resets_bitmap() -> None:
     before = node.entry(ROOT).stamp
     node.update(ROOT, 7, 0.0)
     assert node.entry(ROOT) == Entry(ROOT, before + 1, 7, b"\x02")
-    assert not node.is_settled(ROOT)
+    assert not node.has_converged(ROOT)
     node.update(ROOT, 7, 0.0)
     assert node[ROOT].stamp == before + 1
 
@@ -136,7 +136,7 @@ def test_live_set_change_restarts_unreported_scopes() -> None:
     cluster.live[1].add(an_id(9))
     node.live_changed(["g"], cluster.now)
     assert (node["g"].stamp, node["g"].bits) == (stamp + 1, 0b0010)
-    assert not node.is_settled("g")
+    assert not node.has_converged("g")
 
 
 def _entry(node: Convergence, scope: Scope, stamp: int, bits: int) -> Entry:
@@ -148,8 +148,8 @@ def test_higher_stamp_replaces_bitmap_but_keeps_local_bit() -> None:
     cluster.update("g", 5)
     node = cluster.nodes[0]
     stamp = node["g"].stamp
-    node.hear(cluster.live[0].digest, _entry(node, "g", 0, 0b0010), 0.0)
-    assert node.hear(cluster.live[0].digest, _entry(node, "g", 3, 0b1000), 0.0) is True
+    node.receive(cluster.live[0].digest, _entry(node, "g", 0, 0b0010), 0.0)
+    assert node.receive(cluster.live[0].digest, _entry(node, "g", 3, 0b1000), 0.0) is True
     assert (node["g"].stamp, node["g"].bits) == (stamp + 3, 0b1001)
 
 
@@ -157,16 +157,16 @@ def test_equal_stamp_merges_bitmaps() -> None:
     cluster = Cluster(4)
     cluster.update("g", 5)
     node = cluster.nodes[0]
-    assert node.hear(cluster.live[0].digest, _entry(node, "g", 0, 0b1010), 0.0) is True
+    assert node.receive(cluster.live[0].digest, _entry(node, "g", 0, 0b1010), 0.0) is True
     assert node["g"].bits == 0b1011
-    assert node.hear(cluster.live[0].digest, _entry(node, "g", 0, 0b1011), 0.0) is False
+    assert node.receive(cluster.live[0].digest, _entry(node, "g", 0, 0b1011), 0.0) is False
 
 
 def test_lower_stamp_is_ignored_and_warrants_a_reply() -> None:
     cluster = Cluster(4)
     cluster.update("g", 5)
     node = cluster.nodes[0]
-    assert node.hear(cluster.live[0].digest, _entry(node, "g", -1, 0b1111), 0.0) is True
+    assert node.receive(cluster.live[0].digest, _entry(node, "g", -1, 0b1111), 0.0) is True
     assert node["g"].bits == 0b0001
     assert "g" not in node.settled()
 
@@ -176,9 +176,9 @@ def test_entry_with_mismatched_digest_or_scope_is_not_merged() -> None:
     cluster.update("g", 5)
     node = cluster.nodes[0]
     before = node.entry("g")
-    assert node.hear(cluster.live[0].digest, Entry("g", 99, 6, b"\x0f"), 0.0) is None
-    assert node.hear(cluster.live[0].digest ^ 1, _entry(node, "g", 9, 0b1111), 0.0) is None
-    assert node.hear(cluster.live[0].digest, Entry("unknown", 99, 5, b"\x0f"), 0.0) is None
+    assert node.receive(cluster.live[0].digest, Entry("g", 99, 6, b"\x0f"), 0.0) is None
+    assert node.receive(cluster.live[0].digest ^ 1, _entry(node, "g", 9, 0b1111), 0.0) is None
+    assert node.receive(cluster.live[0].digest, Entry("unknown", 99, 5, b"\x0f"), 0.0) is None
     assert node.entry("g") == before
 
 
@@ -188,8 +188,8 @@ def test_early_entry_applies_once_the_view_catches_up() -> None:
     node, stamp = cluster.nodes[0], cluster.nodes[0]["g"].stamp
     cluster.live[1].add(an_id(9))  # node 0's future live set
     future_live = cluster.live[1].digest
-    assert node.hear(future_live, Entry("g", stamp + 2, 6, b"\x06"), 0.0) is None
-    assert node.hear(future_live, Entry("g", stamp + 2, 6, b"\xe8"), 0.0) is None
+    assert node.receive(future_live, Entry("g", stamp + 2, 6, b"\x06"), 0.0) is None
+    assert node.receive(future_live, Entry("g", stamp + 2, 6, b"\xe8"), 0.0) is None
     node.update("g", 6, 0.0)
     assert node["g"].bits == 0b1, "the entry must not apply to the old live set"
     cluster.live[0].add(an_id(9))
@@ -204,8 +204,8 @@ def test_early_entry_survives_simultaneous_view_and_live_set_changes() -> None:
     cluster.live[1].add(an_id(9))
     future_live = cluster.live[1].digest
     whole = node[WHOLE].digest ^ node[ROOT].digest ^ 6
-    node.hear(future_live, Entry(ROOT, 50, 6, b"\x1e"), 0.0)
-    node.hear(future_live, Entry(WHOLE, 50, whole, b"\x1e"), 0.0)
+    node.receive(future_live, Entry(ROOT, 50, 6, b"\x1e"), 0.0)
+    node.receive(future_live, Entry(WHOLE, 50, whole, b"\x1e"), 0.0)
     cluster.live[0].add(an_id(9))
     node.update(ROOT, 6, 0.0)
     node.live_changed((ROOT,), 0.0)
@@ -217,20 +217,20 @@ def test_reverted_live_set_change_keeps_the_bitmap() -> None:
     cluster = Cluster(3)
     cluster.update("g", 5)
     node = cluster.nodes[0]
-    node.hear(cluster.live[0].digest, _entry(node, "g", 0, 0b010), 0.0)
+    node.receive(cluster.live[0].digest, _entry(node, "g", 0, 0b010), 0.0)
     before = node.entry("g")
     cluster.live[0].remove(an_id(2))
     cluster.live[0].add(an_id(2))
     node.live_changed((), 0.0)
     assert node.entry("g") == before
-    assert not node.is_settled("g")
+    assert not node.has_converged("g")
 
 
 def test_changes_converge_at_the_maximum_stamp() -> None:
     cluster = Cluster(2)
     cluster.update("g", 5)
     for node in cluster.nodes:
-        node.hear(cluster.live[0].digest, Entry("g", MAX_COUNTER, 5, b"\x03"), 0.0)
+        node.receive(cluster.live[0].digest, Entry("g", MAX_COUNTER, 5, b"\x03"), 0.0)
     for digest in (6, 7, 8):
         cluster.update("g", digest)
         cluster.settle()
@@ -239,10 +239,10 @@ def test_changes_converge_at_the_maximum_stamp() -> None:
 def test_expired_or_stale_early_entry_is_ignored() -> None:
     cluster = Cluster(4)
     node, live = cluster.nodes[0], cluster.live[0].digest
-    node.hear(live, Entry("g", 1, 5, b"\x0e"), 0.0)
+    node.receive(live, Entry("g", 1, 5, b"\x0e"), 0.0)
     node.update("g", 5, CONFIG.settle_retry)
     assert node.entry("g").bits == b"\x01"
-    node.hear(live, Entry("g", 1, 6, b"\x0e"), 1.0)
+    node.receive(live, Entry("g", 1, 6, b"\x0e"), 1.0)
     node.update("g", 6, 1.0)
     assert (node["g"].stamp, node["g"].bits) == (2, 0b1)
 
@@ -251,7 +251,7 @@ def test_bits_beyond_the_live_set_are_ignored() -> None:
     cluster = Cluster(2)
     cluster.update("g", 5)
     node = cluster.nodes[0]
-    node.hear(cluster.live[0].digest, Entry("g", node["g"].stamp, 5, b"\xff" * 8), 0.0)
+    node.receive(cluster.live[0].digest, Entry("g", node["g"].stamp, 5, b"\xff" * 8), 0.0)
     assert node["g"].bits == 0b11
 
 
@@ -262,10 +262,10 @@ def test_converged_scopes_are_returned_once_with_root_first() -> None:
         node.update(scope, 5, 0.0)
     assert node.settled() == []
     for scope in ("g", ROOT, "a"):
-        node.hear(cluster.live[0].digest, _entry(node, scope, 0, 0b10), 0.0)
+        node.receive(cluster.live[0].digest, _entry(node, scope, 0, 0b10), 0.0)
     assert node.settled() == [ROOT, "a", "g"]
     assert node.settled() == []
-    assert all(node.is_settled(scope) for scope in (ROOT, "a", "g"))
+    assert all(node.has_converged(scope) for scope in (ROOT, "a", "g"))
 
 
 def test_entry_for_new_live_set_restarts_converged_scope() -> None:
@@ -276,20 +276,20 @@ def test_entry_for_new_live_set_restarts_converged_scope() -> None:
     stamp = node["g"].stamp
     live.add(an_id(3))
     node.live_changed((), cluster.now)
-    assert node.hear(live.digest, Entry("g", 1, 5, b"\x08"), cluster.now) is True
+    assert node.receive(live.digest, Entry("g", 1, 5, b"\x08"), cluster.now) is True
     assert (node["g"].stamp, node["g"].bits) == (stamp + 1, 0b0001)
     # A lower stamp adds no information, so the scope stays closed.
-    assert node.is_settled("g")
-    node.hear(live.digest, Entry("g", stamp + 5, 5, b"\x08"), cluster.now)
+    assert node.has_converged("g")
+    node.receive(live.digest, Entry("g", stamp + 5, 5, b"\x08"), cluster.now)
     assert node["g"].bits == 0b1001
-    assert not node.is_settled("g")
+    assert not node.has_converged("g")
 
 
 def test_convergence_does_not_wait_for_suspects() -> None:
     cluster = Cluster(3)
     node = cluster.nodes[0]
     node.update("g", 5, 0.0)
-    node.hear(cluster.live[0].digest, _entry(node, "g", 0, 0b010), 0.0)
+    node.receive(cluster.live[0].digest, _entry(node, "g", 0, 0b010), 0.0)
     assert "g" not in node.settled()
     cluster.live[0].suspects.add(an_id(2))
     assert "g" in node.settled()
@@ -306,7 +306,7 @@ def test_lone_and_departed_nodes_wait_only_for_live_peers() -> None:
     assert node[ROOT].bits == 0
     assert node.settled() == []
     assert pair.pushes(0) == []
-    node.hear(pair.live[0].digest, _entry(node, ROOT, 0, 0b1), 0.0)
+    node.receive(pair.live[0].digest, _entry(node, ROOT, 0, 0b1), 0.0)
     assert node.settled() == [ROOT]
 
 
@@ -321,11 +321,11 @@ def test_tree_converges_with_two_datagrams_per_node(size: int) -> None:
     sent: Counter[int] = Counter()
     hops = 2 * (1 if size <= 1 + BRANCHES else 2 if size <= 1 + BRANCHES + BRANCHES**2 else 3)
     for hop in range(hops):
-        assert not all(node.is_settled(ROOT) for node in cluster.nodes), hop
+        assert not all(node.has_converged(ROOT) for node in cluster.nodes), hop
         sent += cluster.hop()
         for node in cluster.nodes:
             node.settled()
-    assert all(node.is_settled(ROOT) for node in cluster.nodes)
+    assert all(node.has_converged(ROOT) for node in cluster.nodes)
     assert sent.total() == 2 * (size - 1)
     assert cluster.hop() == Counter()
 
@@ -366,7 +366,7 @@ def test_retries_poll_parent_then_random_peers() -> None:
     cluster.settle()
     cluster.update("g", 1)  # the tree's root is node 1
     node = cluster.nodes[0]
-    node.hear(cluster.live[0].digest, _entry(node, "g", 0, 0b011110), cluster.now)
+    node.receive(cluster.live[0].digest, _entry(node, "g", 0, 0b011110), cluster.now)
     cluster.pushes(0)
     assert cluster.asks(0) == []
     assert node.deadline == pytest.approx(cluster.now + CONFIG.settle_retry)
@@ -388,11 +388,11 @@ def test_missing_descendants_are_polled_early() -> None:
     cluster.update("g", 0)
     cluster.update("g", 8)  # the tree's root is node 0
     node = cluster.nodes[0]
-    node.hear(cluster.live[0].digest, _entry(node, "g", 0, 0b00001111), cluster.now)
-    assert node["g"].retry_at == pytest.approx(cluster.now + IMPATIENCE * CONFIG.settle_retry)
+    node.receive(cluster.live[0].digest, _entry(node, "g", 0, 0b00001111), cluster.now)
+    assert node["g"].retry_at == pytest.approx(cluster.now + SUBTREE_RETRY_FACTOR * CONFIG.settle_retry)
     cluster.now = node["g"].retry_at
     asked = {packet[0] for packet in cluster.asks(0)}
-    assert len(asked) == ASKED
+    assert len(asked) == POLL_FANOUT
     assert asked <= {4, 5, 6, 7}
 
 
@@ -407,9 +407,9 @@ def test_retry_backoff_is_capped_and_resets_on_progress() -> None:
         cluster.asks(0)
         waits.append((node["g"].retry_at - cluster.now) / CONFIG.settle_retry)
     for number, wait in enumerate(waits):
-        limit = min(RETRY_GROWTH ** (number + 1), LONGEST_RETRY)
+        limit = min(RETRY_GROWTH ** (number + 1), MAX_RETRY_FACTOR)
         assert 0.75 * limit - 1e-6 <= wait <= 1.25 * limit + 1e-6
-    node.hear(cluster.live[0].digest, _entry(node, "g", 0, 0b100), cluster.now)
+    node.receive(cluster.live[0].digest, _entry(node, "g", 0, 0b100), cluster.now)
     assert node["g"].retry_at == pytest.approx(cluster.now + CONFIG.settle_retry)
 
 
@@ -505,8 +505,8 @@ def test_empty_group_accepts_entries_from_peers() -> None:
     node = Cluster(2).nodes[0]
     node.add("g")
     node.add("g")
-    assert node.is_settled("g")
-    assert node.hear(node._live.digest, Entry("g", 4, 0, b"\x02"), 0.0) is True
+    assert node.has_converged("g")
+    assert node.receive(node._live.digest, Entry("g", 4, 0, b"\x02"), 0.0) is True
     assert (node["g"].stamp, node["g"].bits) == (4, 0b11)
 
 

@@ -9,7 +9,7 @@ import pytest
 from gossipgroups.protocol.groups.rules import Command, Leave, Rules
 from gossipgroups.protocol.registers import Register
 from sims.invariants import Broken
-from sims.invariants.durability import Kept
+from sims.invariants.durability import DurabilityCheck
 from sims.schedules import World, load, replay
 
 JOIN = '{"do": "operate", "what": "join or create", "place": 0, "group": "red"}'
@@ -112,7 +112,7 @@ def test_conflicting_joins_keep_one_owner_and_notify_the_loser() -> None:
 
 
 def test_checker_detects_unreported_member_id_takeover(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(Kept, "reported", lambda *_: None)
+    monkeypatch.setattr(DurabilityCheck, "reported", lambda *_: None)
     joins = (operate("join or create", slot, shared=True) for slot in (0, 1))
     with pytest.raises(Broken, match=r"^kept: one holder: .* shows shared in red .* was not notified$"):
         run(CUT_OFF, *joins, LONG)

@@ -21,11 +21,11 @@ from gossipgroups.events import Event, GroupCreated, GroupDeleted, NodeFailed, N
 from gossipgroups.protocol.convergence.operations import Applied, Done, Refused
 from gossipgroups.protocol.groups import limits as limits_module
 from gossipgroups.protocol.groups import replica as replica_module
-from gossipgroups.protocol.groups.limits import _STALE, Limits, place
+from gossipgroups.protocol.groups.limits import _REBUILD_FACTOR, Limits, eviction_priority
 from gossipgroups.protocol.groups.memberships import Memberships
-from gossipgroups.protocol.groups.replica import Crowded, Replica
+from gossipgroups.protocol.groups.replica import ReachedLimit, Replica
 from gossipgroups.protocol.groups.rules import Command, Create, Delete, Join, Leave, Rules, Settle, Update
-from gossipgroups.protocol.groups.tombstones import YOUNG, is_tombstone
+from gossipgroups.protocol.groups.tombstones import MIN_EVICTION_AGE, is_tombstone
 from gossipgroups.protocol.groups.view import Views, view_of
 from gossipgroups.protocol.ids import NodeId
 from gossipgroups.protocol.node import Node
@@ -76,7 +76,7 @@ def kept(incoming: Iterable[Register], limits: Limits) -> set[Register]:
         if current is None or register.rank > current.rank:
             best[register.key] = register
     chosen: list[Register] = []
-    for register in sorted(best.values(), key=place):
+    for register in sorted(best.values(), key=eviction_priority):
         same_kind = [other for other in chosen if other.KIND == register.KIND]
         if isinstance(register, PresenceRegister):
             same_group = [other for other in same_kind if other.key[1] == register.group]
@@ -114,12 +114,12 @@ def check_maps(replica: Replica) -> None:
     presences = [register for members in replica.presences.values() for register in members.values()]
     assert len(maps + presences) == len(replica.by_hash) + replica.aside
     assert stored(replica) <= {*maps, *presences}
-    assert set(replica._group_crowds) <= set(replica.presences)
+    assert set(replica._group_heaps) <= set(replica.presences)
     digest = 0
     for register in replica.by_hash.values():
         digest ^= register.hash
     assert replica.digest == digest
-    assert {key for keys in replica.held_by.values() for key in keys} == {
+    assert {key for keys in replica.members_by_node.values() for key in keys} == {
         (register.group, register.member) for register in presences
     }
 
@@ -178,7 +178,7 @@ def test_replicas_converge_after_repeated_exchanges(
             # Expire an arbitrary register on one replica only.
             dropped = [register for register in stored(side) if register.key[1] != an_id(at)]
             if dropped:
-                side.drop(sorted(dropped, key=place)[operand % len(dropped)])
+                side.drop(sorted(dropped, key=eviction_priority)[operand % len(dropped)])
         else:
             assert isinstance(operand, NodeRegister | GroupRegister | PresenceRegister)
             side.merge(operand)
@@ -202,12 +202,14 @@ def test_eviction_priority_matches_specification() -> None:
         (GroupRegister("g", 7), b"\x92\x01\xc4\x01g"),
         (a_presence("g", "a", 1), b"\x93\x02\xc4\x01g\xc4\x01a"),
     ):
-        assert place(register) == int.from_bytes(blake2b(key, digest_size=16).digest(), "big")
+        assert eviction_priority(register) == int.from_bytes(blake2b(key, digest_size=16).digest(), "big")
 
 
 def test_eviction_never_replaces_tombstone_with_older_state() -> None:
     limits = Limits(groups=2)
-    names = sorted((f"g{index}" for index in range(9)), key=lambda name: place(GroupRegister(name, 1)))
+    names = sorted(
+        (f"g{index}" for index in range(9)), key=lambda name: eviction_priority(GroupRegister(name, 1))
+    )
     replica = a_replica(limits, [GroupRegister(names[0], 2), *(GroupRegister(name, 1) for name in names)])
     replica.merge(GroupRegister(names[0], 1))
     assert {group.epoch for group in replica.groups.values() if group.group == names[0]} == {2}
@@ -224,7 +226,7 @@ def test_key_churn_does_not_grow_eviction_heap() -> None:
         transient = GroupRegister(f"x{number}", 1)
         replica.merge(transient)
         replica.drop(transient)
-        assert len(replica._crowds[1]._heap or ()) <= _STALE * 4
+        assert len(replica._heaps[1]._heap or ()) <= _REBUILD_FACTOR * 4
 
 
 def test_merge_at_limit_needs_no_full_scan(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -233,10 +235,10 @@ def test_merge_at_limit_needs_no_full_scan(monkeypatch: pytest.MonkeyPatch) -> N
     def counted(register: Register) -> int:
         nonlocal count
         count += 1
-        return place(register)
+        return eviction_priority(register)
 
-    monkeypatch.setattr(limits_module, "place", counted)
-    monkeypatch.setattr(replica_module, "place", counted)
+    monkeypatch.setattr(limits_module, "eviction_priority", counted)
+    monkeypatch.setattr(replica_module, "eviction_priority", counted)
     limits = Limits(300, 300, 100, 300)
     replica = Replica(limits)
     incoming: list[Register] = [a_presence(f"g{index % 4}", f"m{index}", 1) for index in range(299)]
@@ -251,7 +253,7 @@ def test_merge_at_limit_needs_no_full_scan(monkeypatch: pytest.MonkeyPatch) -> N
     flood += [a_node(index) for index in range(1000, 3000)]
     flood += [GroupRegister(f"g{index}", 1) for index in range(1000, 3000)]
     # Worst case: every register evicts another.
-    flood.sort(key=place, reverse=True)
+    flood.sort(key=eviction_priority, reverse=True)
     for register in flood:
         replica.merge(register)
     assert count <= 4 * len(flood)
@@ -309,10 +311,10 @@ def make_rules(limits: Limits, incoming: Iterable[Register]) -> Rules:
         if change is not None:
             views.apply(change)
 
-    def crowded(register: Register) -> Crowded | None:
-        return None if replica.find(register) else replica.crowded(register)
+    def exceeded_limit(register: Register) -> ReachedLimit | None:
+        return None if replica.find(register) else replica.exceeded_limit(register)
 
-    return Rules(an_id(0), replica, views, Memberships(an_id(0)), crowded)
+    return Rules(an_id(0), replica, views, Memberships(an_id(0)), exceeded_limit)
 
 
 FULL = Limits(nodes=9, groups=2, members=2, presences=3)
@@ -374,7 +376,7 @@ def test_replicas_converge_after_group_flood() -> None:
     incoming: list[Register] = [GroupRegister(f"flood-{index}", 1) for index in range(1000)]
     own = [GroupRegister(f"own-n{index}", 1) for index in range(3)]
     flood(wire.nodes[2], incoming, wire)
-    assert set(wire.nodes[2]._rumours._told) <= {
+    assert set(wire.nodes[2]._rumours._transmits) <= {
         register.key for register in stored(wire.nodes[2].state.replica)
     }
     assert wire.run_until(wire.agree, 60)
@@ -435,7 +437,7 @@ def test_old_tombstones_are_evicted_instead_of_members() -> None:
     assert len(node.state.replica.groups) == 10
     early = wire.submit(node, Create("early"))
     assert isinstance(next(outcome for outcome in wire.outcomes[node] if outcome.number == early), Refused)
-    wire.run(YOUNG + 1)
+    wire.run(MIN_EVICTION_AGE + 1)
     for index in range(9):
         assert Applied(wire.submit(node, Create(f"new-{index}"))) in wire.outcomes[node]
     assert set(node.state.replica.groups) == {"mine", *(f"new-{index}" for index in range(9))}
@@ -501,14 +503,16 @@ def test_evicting_suspect_clears_its_state() -> None:
     wire = Wire(2, limits=Limits(nodes=3))
     assert wire.run_until(wire.agree, 10)
     observer = wire.nodes[0]
-    candidates = sorted((a_node(number) for number in range(500, 600)), key=place)
-    last = max(place(node.state.own) for node in wire.nodes)
-    victim = next(candidate for candidate in candidates if place(candidate) > last)
+    candidates = sorted((a_node(number) for number in range(500, 600)), key=eviction_priority)
+    last = max(eviction_priority(node.state.own) for node in wire.nodes)
+    victim = next(candidate for candidate in candidates if eviction_priority(candidate) > last)
     wire.crash(wire.nodes[1])
     flood(observer, [GroupRegister("g", 1), victim, a_presence("g", "a", 0)], wire)
     flood(observer, [victim.become(Status.SUSPECT)], wire)
     assert victim.node_id in observer._detector.suspicions
-    lower = next(candidate for candidate in candidates if place(candidate) < place(victim))
+    lower = next(
+        candidate for candidate in candidates if eviction_priority(candidate) < eviction_priority(victim)
+    )
     meet(observer, 7, wire.now)
     observer.receive(sealed(7, observer.node_id, Rumours([lower.packed])), an_address(7), wire.now)
     wire.turn(observer)
@@ -524,7 +528,9 @@ def test_evicting_suspect_clears_its_state() -> None:
 def test_evicting_group_emits_deletion_and_completes_its_operations() -> None:
     wire = Wire(2, limits=Limits(groups=1))
     assert wire.run_until(wire.agree, 10)
-    names = sorted((f"g{index}" for index in range(9)), key=lambda name: place(GroupRegister(name, 1)))
+    names = sorted(
+        (f"g{index}" for index in range(9)), key=lambda name: eviction_priority(GroupRegister(name, 1))
+    )
     one, other = wire.nodes
     wire.submit(one, Join(names[5], "a", NOTHING, create=True))
     assert wire.run_until(lambda: any(isinstance(outcome, Done) for outcome in wire.outcomes[one]), 10)
@@ -560,11 +566,11 @@ def test_limit_warning_backs_off_tenfold_and_names_top_writer(
     log = LimitLog("host-1")
     for register in (a_node(0), a_node(1), GroupRegister("g", 1)):
         replica.merge(register)
-    log.say(replica, 0.0)
+    log.report(replica, 0.0)
     assert caplog.records == []
     for number in range(300):
         replica.merge(a_presence("g", f"m{number}", 1))
-        log.say(replica, 0.0)
+        log.report(replica, 0.0)
     assert len(caplog.messages) == 3  # at 1, 10 and 100
     assert all(
         "of group 'g'; the most records (5) were written by node 'n1' at 10.0.0.2" in message
@@ -572,13 +578,13 @@ def test_limit_warning_backs_off_tenfold_and_names_top_writer(
     )
     for number in range(4, 40):
         replica.merge(GroupRegister(f"flood-{number}", 1))
-    log.say(replica, 0.0)
+    log.report(replica, 0.0)
     assert "limit on groups" in caplog.messages[-1]
     assert "group 'flood-" in caplog.messages[-1]
     while not replica.aside:
         number += 1
         replica.merge(a_node(number))
-    log.say(replica, 0.0)
+    log.report(replica, 0.0)
     assert "this node is itself over the limit" in caplog.messages[-1]
 
 

@@ -7,7 +7,11 @@ from dataclasses import replace
 import pytest
 
 from gossipgroups.protocol.convergence.operations import Applied, Done, Operations, Refused
-from gossipgroups.protocol.groups.memberships import answer_to, is_open_end, registers_to_take_out
+from gossipgroups.protocol.groups.memberships import (
+    acknowledge_removal,
+    is_pending_removal,
+    removal_registers,
+)
 from gossipgroups.protocol.groups.rules import Create, Join, Leave, LeaveAll
 from gossipgroups.protocol.ids import Address
 from gossipgroups.protocol.node import Node
@@ -55,7 +59,7 @@ class Side:
         for register in registers:
             self.learn(register)
             if isinstance(register, PresenceRegister) and register.node_id == an_id(ME):
-                self.operations.keeper.end_received(register, 0.0)
+                self.operations.keeper.removal_received(register, 0.0)
         self.operations.run(0.0)
 
     @property
@@ -83,14 +87,14 @@ def test_join_survives_higher_ranked_concurrent_register(outranking: Register) -
 @pytest.mark.parametrize("first", [0, 1])
 def test_either_end_marker_or_leave_removes_member(first: int) -> None:
     side = Side()
-    side.receive(registers_to_take_out(side.run())[first])
+    side.receive(removal_registers(side.run())[first])
     assert not side.is_member
     assert ("g", "a") not in side.state.memberships
 
 
 def test_concurrent_update_does_not_mask_end_marker() -> None:
     side = Side()
-    end, leave = registers_to_take_out(side.run())
+    end, leave = removal_registers(side.run())
     side.learn(replace(side.run(), clock=leave.clock, capabilities=b"\x01"))
     side.receive(leave, end)
     assert not side.is_member
@@ -98,7 +102,7 @@ def test_concurrent_update_does_not_mask_end_marker() -> None:
 
 def test_end_marker_does_not_affect_later_join() -> None:
     side = Side()
-    first = registers_to_take_out(side.run())
+    first = removal_registers(side.run())
     side.leave()
     for presence in list(side.state.replica.presences["g"].values()):
         side.state.forget(presence)  # as if the tombstone had expired
@@ -109,15 +113,15 @@ def test_end_marker_does_not_affect_later_join() -> None:
 
 def test_end_marker_stays_open_until_owner_acknowledges_it() -> None:
     side = Side()
-    end, _ = registers_to_take_out(side.run())
-    assert is_open_end(end, a_node(ME))
-    assert not is_open_end(end, a_node(ME, 0, Status.DEAD))
+    end, _ = removal_registers(side.run())
+    assert is_pending_removal(end, a_node(ME))
+    assert not is_pending_removal(end, a_node(ME, 0, Status.DEAD))
     side.receive(end)
     ack = side.state.replica.find(end)
-    assert ack == answer_to(end)
+    assert ack == acknowledge_removal(end)
     assert ack.rank > end.rank
-    assert not is_open_end(answer_to(end), a_node(ME))
-    later, _ = registers_to_take_out(a_presence("g", "a", ME, clock=9))
+    assert not is_pending_removal(acknowledge_removal(end), a_node(ME))
+    later, _ = removal_registers(a_presence("g", "a", ME, clock=9))
     assert later.rank > ack.rank
 
 

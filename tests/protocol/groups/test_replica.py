@@ -99,7 +99,7 @@ def test_indexes_match_stored_registers(operations: list[tuple[bool, Register]])
         for entry in current:
             if isinstance(entry, PresenceRegister):
                 by_node.setdefault(entry.node_id, set()).add((entry.group, entry.member))
-        assert {node_id: set(stored) for node_id, stored in replica.held_by.items()} == by_node
+        assert {node_id: set(stored) for node_id, stored in replica.members_by_node.items()} == by_node
         assert all(replica.presences.values())
 
 
@@ -168,7 +168,7 @@ def test_member_disappears_and_returns_with_its_node() -> None:
 
 def test_takeover_moves_member_to_new_node() -> None:
     replica = replica_of([GROUP, a_node(1), a_node(2), MEMBER, a_presence("g", "a", 2, clock=2)])
-    assert replica.held_by == {an_id(2): {("g", "a"): None}}
+    assert replica.members_by_node == {an_id(2): {("g", "a"): None}}
     assert view_of(replica, "g")["a"].node_id == an_id(2)
 
 

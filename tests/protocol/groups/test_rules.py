@@ -16,7 +16,7 @@ from gossipgroups.errors import (
     MemberNotJoined,
 )
 from gossipgroups.protocol.groups.epochs import epoch_of, exists, flipped
-from gossipgroups.protocol.groups.memberships import Memberships, registers_to_take_out
+from gossipgroups.protocol.groups.memberships import Memberships, removal_registers
 from gossipgroups.protocol.groups.replica import Replica
 from gossipgroups.protocol.groups.rules import Command, Create, Delete, Join, Leave, Rules, Update
 from gossipgroups.protocol.groups.view import Views
@@ -113,7 +113,7 @@ def test_deletion_voids_a_concurrent_join() -> None:
         (
             [EXISTS, a_presence("g", "a", OTHER, clock=2)],
             Leave("g", "a"),
-            list(registers_to_take_out(a_presence("g", "a", OTHER, clock=2))),
+            list(removal_registers(a_presence("g", "a", OTHER, clock=2))),
         ),
         (
             [EXISTS, a_presence("g", "a", ME)],

@@ -9,7 +9,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from gossipgroups.protocol.groups.replica import Replica
-from gossipgroups.protocol.groups.tombstones import SLACK, Tombstones, is_tombstone
+from gossipgroups.protocol.groups.tombstones import HEAP_SLACK, Tombstones, is_tombstone
 from gossipgroups.protocol.registers import GroupRegister, Register
 from gossipgroups.protocol.status import Status
 from tests.support.nodes import a_node, a_presence, registers, replica_of
@@ -156,7 +156,7 @@ def test_flapping_node_does_not_grow_expiry_queue() -> None:
     for turn in range(1000):
         store.learn(a_node(1, turn, Status.DEAD), turn / 100)
         store.learn(a_node(1, turn + 1), turn / 100)
-    assert len(store.tombstones._queue) <= SLACK + 2
+    assert len(store.tombstones._queue) <= HEAP_SLACK + 2
     store.learn(a_node(1, 1000, Status.DEAD), 10.0)
     assert store.tombstones.deadline <= 10.0 + TTL
     assert store.forget(10.0 + TTL) == {a_node(1, 1000, Status.DEAD)}

@@ -10,7 +10,7 @@ from gossipgroups.protocol.convergence.operations import Done
 from gossipgroups.protocol.groups import tombstones
 from gossipgroups.protocol.groups.epochs import epoch_of, exists
 from gossipgroups.protocol.groups.rules import Create, Delete, Join, Leave
-from gossipgroups.protocol.receiving.receiver import INTRODUCED
+from gossipgroups.protocol.receiving.receiver import MAX_JOIN_TOMBSTONES
 from gossipgroups.protocol.registers import GroupRegister, NodeRegister, Register
 from gossipgroups.protocol.state import State
 from gossipgroups.protocol.status import Status
@@ -46,7 +46,7 @@ def test_joiner_gets_full_live_state_but_few_tombstones() -> None:
     assert wire.agree()
     received = set(GONE) & set(joiner.state.replica.by_hash.values())
     assert all(isinstance(register, NodeRegister) for register in received)
-    assert len(received) == INTRODUCED
+    assert len(received) == MAX_JOIN_TOMBSTONES
     joiner_bytes = (
         len(datagram) for _, node, datagram, to in wire.sent[before:] if node is joiner or to == at
     )

@@ -18,7 +18,7 @@ from gossipgroups.protocol.node import Node
 from gossipgroups.protocol.receiving.filter import (
     COOKIE_RATE,
     FOR_ANOTHER,
-    UNKNOWN_SENDERS,
+    MAX_UNKNOWN_SENDERS,
     UNPROVED,
     DatagramFilter,
 )
@@ -114,13 +114,13 @@ def test_window_rejects_numbers_below_its_start(first: int, below: int) -> None:
 def test_cookie_is_bound_to_node_address_and_time() -> None:
     cookies = Cookies(random.Random(1))
     cookie = cookies.make(a_peer(1), 10.0)
-    assert cookies.good(a_peer(1), cookie, 10.0)
-    assert cookies.good(a_peer(1), cookie, 10.0 + COOKIE_SECONDS)
-    assert not cookies.good(a_peer(1), cookie, 10.0 + 2 * COOKIE_SECONDS)
-    assert not cookies.good(Peer(an_id(1), an_address(2)), cookie, 10.0)
-    assert not cookies.good(Peer(an_id(2), an_address(1)), cookie, 10.0)
-    assert not cookies.good(a_peer(1), NO_COOKIE, 10.0)
-    assert not Cookies(random.Random(2)).good(a_peer(1), cookie, 10.0)
+    assert cookies.is_valid(a_peer(1), cookie, 10.0)
+    assert cookies.is_valid(a_peer(1), cookie, 10.0 + COOKIE_SECONDS)
+    assert not cookies.is_valid(a_peer(1), cookie, 10.0 + 2 * COOKIE_SECONDS)
+    assert not cookies.is_valid(Peer(an_id(1), an_address(2)), cookie, 10.0)
+    assert not cookies.is_valid(Peer(an_id(2), an_address(1)), cookie, 10.0)
+    assert not cookies.is_valid(a_peer(1), NO_COOKIE, 10.0)
+    assert not Cookies(random.Random(2)).is_valid(a_peer(1), cookie, 10.0)
 
 
 # The filter in isolation.
@@ -142,7 +142,7 @@ class Rig:
         self.filter = DatagramFilter(
             ME, self.replica, self.outbox, random.Random(1), self, self.moves, sealed=sealed
         )
-        self.numbers = dict.fromkeys(range(UNKNOWN_SENDERS + 10), 0)
+        self.numbers = dict.fromkeys(range(MAX_UNKNOWN_SENDERS + 10), 0)
 
     def is_answer(self, message: Message) -> bool:
         return any(
@@ -351,16 +351,16 @@ def test_replay_from_evicted_sender_is_rejected(sealed: bool) -> None:
 
     cookie = Proof(rig.filter._cookies.make(a_peer(3), 0.0))
     assert rig.deliver(3, cookie, number=5) is None
-    for sender in range(4, 4 + UNKNOWN_SENDERS):
+    for sender in range(4, 4 + MAX_UNKNOWN_SENDERS):
         assert prove(sender, 1) is None
-    assert len(rig.filter) == UNKNOWN_SENDERS
+    assert len(rig.filter) == MAX_UNKNOWN_SENDERS
     assert rig.deliver(3, cookie, number=5) == "replayed"
     assert rig.deliver(3, cookie, number=6) == (UNPROVED if sealed else None), (
         "forged ids must not expire cookies"
     )
-    for sender in range(2000, 2000 + 3 * UNKNOWN_SENDERS):
+    for sender in range(2000, 2000 + 3 * MAX_UNKNOWN_SENDERS):
         assert prove(sender, 1) is None
-    assert len(rig.filter._dropped_numbers) == UNKNOWN_SENDERS
+    assert len(rig.filter._dropped_numbers) == MAX_UNKNOWN_SENDERS
 
 
 def test_sequence_number_zero_is_rejected() -> None:
@@ -452,11 +452,11 @@ def test_unknown_peers_do_not_exchange_cookies_forever() -> None:
 def test_unknown_sender_table_evicts_oldest_entry() -> None:
     rig = Rig()
     assert rig.deliver(1) is None
-    for sender in range(3, 3 + UNKNOWN_SENDERS):
+    for sender in range(3, 3 + MAX_UNKNOWN_SENDERS):
         assert rig.deliver(sender) is None
-    assert len(rig.filter) == UNKNOWN_SENDERS + 1
-    assert rig.deliver(UNKNOWN_SENDERS + 5) is None
-    assert len(rig.filter) == UNKNOWN_SENDERS + 1
+    assert len(rig.filter) == MAX_UNKNOWN_SENDERS + 1
+    assert rig.deliver(MAX_UNKNOWN_SENDERS + 5) is None
+    assert len(rig.filter) == MAX_UNKNOWN_SENDERS + 1
     assert rig.deliver(3) == UNPROVED
     assert rig.deliver(1) is None, "known senders must not be evicted"
     assert rig.deliver(4) is None

@@ -16,7 +16,7 @@ from gossipgroups.protocol.wire.header import unpack_header
 from gossipgroups.protocol.wire.messages import Nack, Ping, Section
 from gossipgroups.protocol.wire.outbox import Outbox
 from gossipgroups.protocol.wire.seal import ANY_CLUSTER, Seal, make_seal
-from gossipgroups.runtime.drop_log import SAID
+from gossipgroups.runtime.drop_log import DROP_ADVICE
 
 HERE, THERE = Address("192.0.2.1", 1), Address("192.0.2.2", 7946)
 ME = NodeId(b"\xa1" * 8)
@@ -89,6 +89,6 @@ def test_probes_have_their_own_drop_reason(ring: KeyRing | None) -> None:
     for keys in {None, ring}:
         replies(node, a_probe(make_seal(ANY_CLUSTER, keys, entropy)))
     assert set(node.stats.refused) == {DIAGNOSTIC_PROBE}
-    assert DIAGNOSTIC_PROBE not in SAID, "nothing to log"
+    assert DIAGNOSTIC_PROBE not in DROP_ADVICE, "nothing to log"
     replies(node, a_probe(make_seal("green", ring, entropy)))
     assert len(node.stats.refused) == 2

@@ -10,7 +10,7 @@ from hypothesis import strategies as st
 
 from gossipgroups.protocol.registers import NodeRegister
 from gossipgroups.protocol.status import Status
-from gossipgroups.protocol.swim.detector import SPARE_CORROBORATORS
+from gossipgroups.protocol.swim.detector import SPARE_CONFIRMERS
 from gossipgroups.protocol.swim.probe import Purpose
 from gossipgroups.protocol.wire.messages import REFUSED, Ack, Nack, NotMe, Ping, PingReq
 from tests.support.nodes import a_node, a_peer, an_address, an_id
@@ -92,9 +92,9 @@ def test_probe_is_cancelled_when_target_dies() -> None:
 def test_ack_discards_death_report() -> None:
     rig = Rig(8)
     death = a_node(TARGET, 0, Status.DEAD)
-    assert rig.detector.doubts(death, 0.0)
+    assert rig.detector.verify_death(death, 0.0)
     ping = next(section for number, section in rig.sent() if number == TARGET and isinstance(section, Ping))
-    assert rig.detector.doubts(death, 0.1)
+    assert rig.detector.verify_death(death, 0.1)
     assert rig.sent() == []
     rig.detector.on_ack(an_id(TARGET), Ack(ping.number, 0), 0.0)
     rig.detector.tick(TIMEOUT)
@@ -104,7 +104,7 @@ def test_ack_discards_death_report() -> None:
 @pytest.mark.parametrize("evidence", ["no ack", "refused"])
 def test_death_report_is_accepted_when_probe_fails(evidence: str) -> None:
     rig = Rig(8)
-    assert rig.detector.doubts(a_node(TARGET, 0, Status.DEAD), 0.0)
+    assert rig.detector.verify_death(a_node(TARGET, 0, Status.DEAD), 0.0)
     if evidence == "no ack":
         rig.detector.tick(TIMEOUT)
     else:
@@ -115,7 +115,7 @@ def test_death_report_is_accepted_when_probe_fails(evidence: str) -> None:
 
 def test_refuted_death_report_causes_no_accusation() -> None:
     rig = Rig(8)
-    assert rig.detector.doubts(a_node(TARGET, 0, Status.DEAD), 0.0)
+    assert rig.detector.verify_death(a_node(TARGET, 0, Status.DEAD), 0.0)
     rig.learn(a_node(TARGET, 1), 0.1)
     rig.detector.tick(TIMEOUT)
     rig.detector.tick(PERIOD)
@@ -125,10 +125,10 @@ def test_refuted_death_report_causes_no_accusation() -> None:
 
 def test_leaves_and_stale_or_unknown_deaths_skip_verification() -> None:
     rig = Rig(8)
-    assert not rig.detector.doubts(a_node(99, 0, Status.DEAD), 0.0)
-    assert not rig.detector.doubts(a_node(TARGET, 0, Status.LEFT), 0.0)
+    assert not rig.detector.verify_death(a_node(99, 0, Status.DEAD), 0.0)
+    assert not rig.detector.verify_death(a_node(TARGET, 0, Status.LEFT), 0.0)
     rig.learn(a_node(TARGET, 1), 0.0)
-    assert not rig.detector.doubts(a_node(TARGET, 0, Status.DEAD), 0.0)
+    assert not rig.detector.verify_death(a_node(TARGET, 0, Status.DEAD), 0.0)
 
 
 @pytest.mark.parametrize("accused_first", [True, False])
@@ -137,7 +137,7 @@ def test_death_report_for_suspect_is_still_verified(accused_first: bool) -> None
     rig = Rig(8)
     if accused_first:
         rig.detector.on_accusation(an_accusation(5), 0.0)
-    assert rig.detector.doubts(a_node(TARGET, 0, Status.DEAD), 0.0)
+    assert rig.detector.verify_death(a_node(TARGET, 0, Status.DEAD), 0.0)
     if not accused_first:
         rig.detector.on_accusation(an_accusation(5), 0.0)
     assert rig.status() is Status.SUSPECT
@@ -147,7 +147,7 @@ def test_death_report_for_suspect_is_still_verified(accused_first: bool) -> None
 
 def test_newer_incarnation_cancels_death_verification() -> None:
     rig = Rig(8)
-    assert rig.detector.doubts(a_node(TARGET, 0, Status.DEAD), 0.0)
+    assert rig.detector.verify_death(a_node(TARGET, 0, Status.DEAD), 0.0)
     rig.learn(a_node(TARGET, 1, Status.SUSPECT), 0.1)
     rig.detector.tick(TIMEOUT)
     assert rig.status() is Status.SUSPECT
@@ -155,9 +155,9 @@ def test_newer_incarnation_cancels_death_verification() -> None:
 
 def test_each_death_report_gets_full_timeout() -> None:
     rig = Rig(8)
-    assert rig.detector.doubts(a_node(TARGET, 0, Status.DEAD), 0.0)
+    assert rig.detector.verify_death(a_node(TARGET, 0, Status.DEAD), 0.0)
     rig.learn(a_node(TARGET, 1), 0.8 * TIMEOUT)
-    assert rig.detector.doubts(a_node(TARGET, 1, Status.DEAD), 0.8 * TIMEOUT)
+    assert rig.detector.verify_death(a_node(TARGET, 1, Status.DEAD), 0.8 * TIMEOUT)
     rig.detector.tick(TIMEOUT)
     assert rig.status() is Status.ALIVE
     rig.detector.tick(1.8 * TIMEOUT)
@@ -250,7 +250,7 @@ def test_closed_port_without_pending_ping_triggers_probe() -> None:
 def test_probes_with_same_target_and_purpose_are_coalesced() -> None:
     rig = Rig(8)
     assert rig.detector.challenges.ask(an_id(TARGET), 0.0) is None
-    for purpose in (Purpose.CORROBORATE, Purpose.CHALLENGE, Purpose.DOUBT):
+    for purpose in (Purpose.CONFIRM, Purpose.CHALLENGE, Purpose.VERIFY_DEATH):
         for _ in range(5):
             rig.detector.probe(an_id(TARGET), purpose, 0.0)
     pings = [section for _, section in rig.sent() if isinstance(section, Ping)]
@@ -264,7 +264,7 @@ def test_probes_with_same_target_and_purpose_are_coalesced() -> None:
 
 def test_no_ping_req_for_target_declared_dead_in_same_tick() -> None:
     rig = Rig(8)
-    rig.detector.doubts(a_node(TARGET, 0, Status.DEAD), 0.0)
+    rig.detector.verify_death(a_node(TARGET, 0, Status.DEAD), 0.0)
     rig.detector.probe(an_id(TARGET), Purpose.ROUND, 0.0)
     rig.sent()
     rig.detector.tick(TIMEOUT)
@@ -399,7 +399,7 @@ def test_small_subset_of_nodes_confirms_suspicion(incarnation: int) -> None:
         probing += [me for to, section in rig.sent() if to == TARGET and isinstance(section, Ping)]
         rig.detector.on_accusation(an_accusation(second, incarnation), 0.0)
         assert rig.sent() == []
-    chosen = CONFIG.confirmations + SPARE_CORROBORATORS
+    chosen = CONFIG.confirmations + SPARE_CONFIRMERS
     assert chosen - 1 <= len(probing) == len(set(probing)) <= chosen
 
 

@@ -65,7 +65,7 @@ def test_rumour_is_dropped_at_retransmit_limit() -> None:
 def test_initial_transmit_count_reduces_retransmissions() -> None:
     queue = RumourQueue()
     queue.add(a_node(1), transmits=2)
-    assert not queue.fresh_news
+    assert not queue.fresh_updates
     assert [len(queue.take(CAPACITY, 4, _zero_age)) for _ in range(3)] == [1, 1, 0]
 
 
@@ -73,11 +73,11 @@ def test_rumours_are_ordered_by_transmit_count_then_age() -> None:
     queue = RumourQueue()
     queue.add(a_node(1))
     queue.add(a_node(2))
-    assert queue.fresh_news
+    assert queue.fresh_updates
     assert _read(queue.take(CAPACITY, 9, _zero_age)) == [a_node(1), a_node(2)]
-    assert not queue.fresh_news
+    assert not queue.fresh_updates
     queue.add(a_node(3))
-    assert queue.fresh_news
+    assert queue.fresh_updates
     assert _read(queue.take(CAPACITY, 9, _zero_age)) == [a_node(3), a_node(1), a_node(2)]
     one = len(a_node(1).packed) + 10
     assert _read(queue.take(one, 9, _zero_age)) == [a_node(3)]
@@ -89,7 +89,7 @@ def test_newer_register_replaces_queued_rumour() -> None:
     queue.add(a_node(1))
     queue.take(CAPACITY, 2, _zero_age)
     queue.add(a_node(1, 1, Status.DEAD))
-    assert queue.fresh_news
+    assert queue.fresh_updates
     assert len(queue) == 1
     sent = [_read(queue.take(CAPACITY, 2, _zero_age)) for _ in range(3)]
     assert sent == [[a_node(1, 1, Status.DEAD)]] * 2 + [[]]
@@ -99,16 +99,16 @@ def test_tree_broadcast_uses_every_datagram_but_counts_once() -> None:
     queue = RumourQueue()
     queue.add(a_presence("g", "a", 1))
     queue.add(a_node(1), transmits=1)
-    updates = queue.tree_news(1)
+    updates = queue.tree_updates(1)
     assert updates == [a_presence("g", "a", 1)]
-    queue.start_telling(updates)
-    assert not queue.fresh_news
-    assert queue.tree_news(9) == []
+    queue.start_broadcast(updates)
+    assert not queue.fresh_updates
+    assert queue.tree_updates(9) == []
     together = [_read(queue.take(CAPACITY, 3, _zero_age)) for _ in range(9)]
     assert together == [[*updates, a_node(1)]] * 2 + [updates] * 7
-    queue.stop_telling(1)
+    queue.end_broadcast(1)
     assert [_read(queue.take(CAPACITY, 3, _zero_age)) for _ in range(3)] == [updates, updates, []]
-    queue.stop_telling(1)
+    queue.end_broadcast(1)
     assert len(queue) == 0
 
 
@@ -116,12 +116,12 @@ def test_rumour_can_be_replaced_or_dropped_during_broadcast() -> None:
     queue = RumourQueue()
     for member in ("a", "b"):
         queue.add(a_presence("g", member, 1))
-    queue.start_telling(queue.tree_news(2))
+    queue.start_broadcast(queue.tree_updates(2))
     queue.drop(a_presence("g", "a", 1).key)
     newer = a_presence("g", "b", 1, clock=2)
     queue.add(newer)
-    queue.stop_telling(3)
-    assert queue.tree_news(2) == [newer]
+    queue.end_broadcast(3)
+    assert queue.tree_updates(2) == [newer]
     assert _read(queue.take(CAPACITY, 9, _zero_age)) == [newer]
 
 
@@ -129,11 +129,11 @@ def test_live_nodes_and_large_backlogs_skip_tree_broadcast() -> None:
     queue = RumourQueue()
     queue.add(a_node(1))
     queue.accuse(_accusation(2, 3))
-    assert queue.tree_news(9) == []
+    assert queue.tree_updates(9) == []
     for group in ("g", "h"):
         queue.add(GroupRegister(group, 1))
-    assert queue.tree_news(4) == [GroupRegister("g", 1), GroupRegister("h", 1)]
-    assert queue.tree_news(3) == []
+    assert queue.tree_updates(4) == [GroupRegister("g", 1), GroupRegister("h", 1)]
+    assert queue.tree_updates(3) == []
 
 
 def test_dropped_rumour_is_not_sent() -> None:
@@ -166,9 +166,9 @@ def test_convergence_drops_only_rumours_in_scope() -> None:
     ):
         queue.add(register)
     queue.accuse(_accusation(5, 6))
-    queue.settled(["g"])
+    queue.drop_converged(["g"])
     assert len(queue) == 7
-    queue.settled([ROOT])
+    queue.drop_converged([ROOT])
     assert _read(queue.take(CAPACITY, 1, _zero_age)) == [*kept, _accusation(5, 6)]
 
 
@@ -185,15 +185,15 @@ def test_unsent_chatter_is_counted_separately() -> None:
     for item in (_accusation(1, 2), _accusation(1, 3)):
         queue.accuse(item)
     queue.add(a_node(4, 1))
-    assert (queue.fresh_news, queue.fresh_chatter) == (0, 3)
+    assert (queue.fresh_updates, queue.fresh_chatter) == (0, 3)
     queue.accuse(_accusation(1, 2, REFUSED))  # replaces a silent accusation, and is not chatter
     queue.add(a_node(5, 1, Status.DEAD))
     queue.add(a_node(6))
-    assert (queue.fresh_news, queue.fresh_chatter) == (3, 2)
+    assert (queue.fresh_updates, queue.fresh_chatter) == (3, 2)
     queue.drop(a_node(4).key)
-    assert (queue.fresh_news, queue.fresh_chatter) == (3, 1)
+    assert (queue.fresh_updates, queue.fresh_chatter) == (3, 1)
     queue.take(CAPACITY, 4, _zero_age)
-    assert (queue.fresh_news, queue.fresh_chatter) == (0, 0)
+    assert (queue.fresh_updates, queue.fresh_chatter) == (0, 0)
 
 
 def test_rumours_over_section_limit_go_in_next_datagram() -> None:

@@ -28,7 +28,7 @@ def test_index_is_rank_in_sorted_ids(members: set[int], queried: set[int]) -> No
     live = a_live_set(*members)
     for number in queried | members:
         index = sum(1 for member in members if member < number) if number in members else None
-        assert live.place(an_id(number)) == index
+        assert live.index(an_id(number)) == index
         assert (an_id(number) in live) == (index is not None)
 
 
@@ -44,4 +44,4 @@ def test_suspect_mask_follows_indices() -> None:
 
 def test_empty_set_has_no_indices() -> None:
     live = LiveSet()
-    assert (len(live), live.place(an_id(1)), live.digest) == (0, None, 0)
+    assert (len(live), live.index(an_id(1)), live.digest) == (0, None, 0)

@@ -158,12 +158,12 @@ def test_live_set_change_does_not_repeat_round() -> None:
 
 def test_highest_received_clock_is_adopted() -> None:
     slow, fast = ProbeOrder(an_id(1), PERIOD), ProbeOrder(an_id(2), PERIOD)
-    fast.hear(1000 * CLOCK_STEPS, 0.0)
+    fast.sync_clock(1000 * CLOCK_STEPS, 0.0)
     assert fast.clock(0.0) == 1000 * CLOCK_STEPS
-    slow.hear(fast.clock(7.0), 3.0)
+    slow.sync_clock(fast.clock(7.0), 3.0)
     assert abs(slow.clock(3.0) - fast.clock(7.0)) <= 1
     behind = slow.clock(3.0)
-    slow.hear(5, 3.0)
+    slow.sync_clock(5, 3.0)
     assert slow.clock(3.0) == behind
     assert slow.clock(3.0 + PERIOD) - behind == CLOCK_STEPS
 
@@ -172,7 +172,7 @@ def test_adopted_clock_reschedules_next_probe() -> None:
     live = _spread(4)
     order = ProbeOrder(live.ids[0], PERIOD)
     order.next(live, 0.0)
-    order.hear(50 * CLOCK_STEPS + CLOCK_STEPS // 2, 0.0)
+    order.sync_clock(50 * CLOCK_STEPS + CLOCK_STEPS // 2, 0.0)
     due = order.next(live, 0.0)
     assert due is not None
     assert due[0] == live.ids[skip(50, 4) % 4]
@@ -183,7 +183,7 @@ def test_adopted_clock_reschedules_next_probe() -> None:
 def test_untrusted_clock_cannot_stop_probing(clock: int, now: float, count: int) -> None:
     live = _spread(count)
     order = ProbeOrder(live.ids[0], PERIOD)
-    order.hear(clock, now)
+    order.sync_clock(clock, now)
     assert 0 <= order.clock(now) <= MAX_COUNTER
     due = order.next(live, now)
     assert due is not None
@@ -231,7 +231,7 @@ def test_probe_rate_stays_bounded_under_clock_jumps(
             due = order.next(live, now)
             assert due is not None
         now = received_at
-        order.hear(jump(order.clock(now)), now)
+        order.sync_clock(jump(order.clock(now)), now)
     assert all(later - earlier <= 2 * PERIOD + 1e-6 for earlier, later in pairwise([*started, now]))
     for index, since in enumerate(started[1:]):
         within = sum(1 for at in started[1 + index :] if at < since + PERIOD - 1e-6)
@@ -241,10 +241,10 @@ def test_probe_rate_stays_bounded_under_clock_jumps(
 def test_implausibly_high_clock_is_ignored() -> None:
     live = _spread(4)
     order = ProbeOrder(live.ids[0], PERIOD)
-    order.hear(CLOCK_LIMIT - 1, 0.0)
+    order.sync_clock(CLOCK_LIMIT - 1, 0.0)
     assert order.clock(0.0) == CLOCK_LIMIT - 1
-    order.hear(CLOCK_LIMIT, 0.0)
-    order.hear(MAX_COUNTER, 0.0)
+    order.sync_clock(CLOCK_LIMIT, 0.0)
+    order.sync_clock(MAX_COUNTER, 0.0)
     assert order.clock(0.0) == CLOCK_LIMIT - 1
 
 

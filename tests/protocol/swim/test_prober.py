@@ -11,7 +11,7 @@ import pytest
 
 from gossipgroups.protocol.status import Status
 from gossipgroups.protocol.swim.probe import Numbers, Purpose
-from gossipgroups.protocol.swim.relays import MAX_RELAYS_PER_ORIGIN, NACK_AFTER, RELAYS
+from gossipgroups.protocol.swim.relays import MAX_RELAYS, MAX_RELAYS_PER_ORIGIN, NACK_AFTER
 from gossipgroups.protocol.wire.messages import Accusations, Ack, Nack, NotMe, Ping, PingReq
 from tests.support.nodes import a_node, a_peer, an_address, an_id
 from tests.support.rig import CONFIG, ME, PERIOD, TARGET, TIMEOUT, Rig, an_accusation
@@ -172,7 +172,7 @@ def test_probe_timeouts_scale_with_awareness() -> None:
     assert rig.status() is Status.SUSPECT
 
 
-@pytest.mark.parametrize("purpose", [Purpose.CORROBORATE, Purpose.CHALLENGE])
+@pytest.mark.parametrize("purpose", [Purpose.CONFIRM, Purpose.CHALLENGE])
 def test_only_periodic_probes_affect_awareness(purpose: Purpose) -> None:
     rig = Rig(8)
     rig.prober.awareness.note(1)
@@ -333,9 +333,9 @@ def test_relayed_ping_expires_after_one_period() -> None:
 
 def test_relays_are_bounded() -> None:
     rig = Rig(4)
-    for number in range(RELAYS + 10):
+    for number in range(MAX_RELAYS + 10):
         rig.prober.on_ping_req(a_peer(2 + number % 8), PingReq(number, an_id(TARGET)), 0.0)
-    assert len(rig.sent()) == RELAYS
+    assert len(rig.sent()) == MAX_RELAYS
     rig.detector.tick(NACK_AFTER * TIMEOUT)
     rig.detector.tick(PERIOD)
     rig.sent()
@@ -344,7 +344,7 @@ def test_relays_are_bounded() -> None:
 
 def test_relayed_pings_are_limited_per_origin() -> None:
     rig = Rig(4)
-    for number in range(RELAYS):
+    for number in range(MAX_RELAYS):
         rig.prober.on_ping_req(a_peer(2), PingReq(number, an_id(TARGET)), 0.0)
     assert len(rig.sent()) == MAX_RELAYS_PER_ORIGIN
     rig.prober.on_ping_req(a_peer(3), PingReq(1, an_id(TARGET)), 0.0)

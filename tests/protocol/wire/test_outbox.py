@@ -7,7 +7,7 @@ from itertools import pairwise
 from hypothesis import given
 from hypothesis import strategies as st
 
-from gossipgroups.config import DATAGRAM_BYTES, FILLED_BYTES
+from gossipgroups.config import DATAGRAM_BYTES, TARGET_DATAGRAM_BYTES
 from gossipgroups.protocol.ids import Peer
 from gossipgroups.protocol.wire.codec import pack_section
 from gossipgroups.protocol.wire.messages import (
@@ -86,7 +86,7 @@ def test_remaining_space_is_filled_with_rumours() -> None:
 
     ((datagram, _),) = outbox.drain(fill, _challenge)
     assert offered == [ROOM + SEAL_BYTES - TAGGED_BYTES - len(first)]
-    assert FILLED_BYTES - 4 <= len(datagram) <= FILLED_BYTES
+    assert TARGET_DATAGRAM_BYTES - 4 <= len(datagram) <= TARGET_DATAGRAM_BYTES
     assert [type(item) for item in opened(datagram).sections] == [Want, Rumours]
 
 
@@ -212,7 +212,7 @@ def test_add_together_never_splits_sections_or_exceeds_a_limit():
         outbox.add_together(a_peer(1), packed)
         datagram, _ = outbox.drain(lambda room: [], lambda peer: b"")[-1]
         assert datagram.endswith(b"".join(packed))
-        assert len(datagram) <= FILLED_BYTES
+        assert len(datagram) <= TARGET_DATAGRAM_BYTES
     outbox.limit(a_peer(1), outbox.size_of(b"".join(packed)) - 1)
     outbox.add_together(a_peer(1), packed)
     assert a_peer(1) not in outbox
