@@ -118,9 +118,9 @@ def _diagnose_path(name: str, contact: Contact, seconds: float, settings: ProbeS
     if not contact.full_size_ok:
         yield wrong(
             Cause.MTU,
-            f"{name}: small datagrams arrive, but full-size ones ({TARGET_DATAGRAM_BYTES} bytes) do not. The path "
-            f"MTU is too small ({mtu}), and fragments are lost. Raise it to {TARGET_DATAGRAM_BYTES + headers} on all "
-            "links and tunnels, or allow IP fragments",
+            f"{name}: small datagrams arrive, but full-size ones ({TARGET_DATAGRAM_BYTES} bytes) do not. "
+            f"The path MTU is too small ({mtu}), and fragments are lost. Raise it to "
+            f"{TARGET_DATAGRAM_BYTES + headers} on all links and tunnels, or allow IP fragments",
         )
     elif contact.max_unfragmented < TARGET_DATAGRAM_BYTES:
         yield wrong(

@@ -1,7 +1,7 @@
 """Batches a turn's outgoing sections into as few datagrams per peer as possible.
 
-A datagram exceeds `TARGET_DATAGRAM_BYTES` only if a single section exceeds `ROOM`. Rumours are piggybacked only on the
-last datagram to each live node, to avoid wasting transmissions on the same peer.
+A datagram exceeds `TARGET_DATAGRAM_BYTES` only if a single section exceeds `ROOM`. Rumours are piggybacked
+only on the last datagram to each live node, to avoid wasting transmissions on the same peer.
 
 To prevent amplification, replies to an unvalidated peer are limited to the bytes received from it. A peer
 that reaches this limit is asked to validate its address.
