@@ -13,6 +13,7 @@ from gossipgroups.errors import InvalidValue
 
 MAX_SIGMA = 10.0
 """Upper limit on `LogNormal.sigma`. At this value, the 99th percentile is 10^10 times the median."""
+MOST_SIGMA = MAX_SIGMA  # released name
 
 
 class Chance(Protocol):

@@ -52,14 +52,14 @@ five times slower."""
 
 
 @dataclass(slots=True)
-class GenerationLimits:
+class Drawing:
     """Process-wide limits on generated schedules."""
 
     most: int = 2**16
     """Maximum length. `gossipgroups.testing.search` lowers it because short schedules expose races sooner."""
 
 
-drawing = GenerationLimits()
+drawing = Drawing()
 
 
 def schedules(

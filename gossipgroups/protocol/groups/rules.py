@@ -98,9 +98,9 @@ Command = Create | Delete | Join | Leave | LeaveAll | Update | Settle
 
 
 class Rules:
-    """Validates one node's operations. `exceeded_limit` returns the limit that a register would exceed."""
+    """Validates one node's operations. `crowded` returns the limit that a register would exceed."""
 
-    __slots__ = ("_crowded", "_me", "_memberships", "_replica", "_views")
+    __slots__ = ("_exceeded_limit", "_me", "_memberships", "_replica", "_views")
 
     def __init__(
         self,
@@ -108,12 +108,12 @@ class Rules:
         replica: Replica,
         views: Views,
         memberships: Memberships,
-        exceeded_limit: Callable[[Register], ReachedLimit | None],
+        crowded: Callable[[Register], ReachedLimit | None],
     ) -> None:
         self._me = me
         self._replica = replica
         self._views = views
-        self._crowded = exceeded_limit
+        self._exceeded_limit = crowded
         self._memberships = memberships
 
     def holder(self, command: Command) -> NodeId | None:
@@ -134,7 +134,7 @@ class Rules:
         replica = self._replica
         if isinstance(register, PresenceRegister) and register.capabilities is not None and replica.aside:
             raise _limit_error("nodes", "the cluster", replica.limits.nodes)
-        exceeded_limit = self._crowded(register)
+        exceeded_limit = self._exceeded_limit(register)
         if exceeded_limit is not None:
             what = "the cluster"
             if isinstance(register, PresenceRegister) and exceeded_limit.name == "members":
@@ -194,7 +194,7 @@ class Rules:
             return []  # another node took over the member id, so its member stays
         marker, leave = removal_registers(shown)
         # If the removal marker does not fit, write only the leave.
-        return [leave] if self._crowded(marker) else [marker, leave]
+        return [leave] if self._exceeded_limit(marker) else [marker, leave]
 
     def _leave_all(self, member: str) -> Iterator[Register]:
         for group in self._memberships.groups(member):
