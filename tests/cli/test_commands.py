@@ -313,7 +313,7 @@ def test_runtime_errors_print_one_line_and_exit_1() -> None:
         assert expected in result.stderr
         assert result.stderr.startswith("Error: ")
         assert len(result.stderr.splitlines()) == 1
-        assert "seeds=" not in result.stderr
+        assert "start_alone" not in result.stderr, "the advice must name flags, not Python arguments"
 
 
 # Output formatting.
