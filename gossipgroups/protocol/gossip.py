@@ -117,7 +117,7 @@ class Gossip:
         """
         without = {self._me, *exclude}
         chosen: list[NodeId] = []
-        if unresponsive := self._prober.in_doubt:
+        if unresponsive := self._prober.unresponsive:
             chosen = self._pick((count + 1) // 2, without | unresponsive)
         chosen += self._pick(count - len(chosen), without.union(chosen))
         return [self._state.replica.nodes[node_id].peer for node_id in chosen]

@@ -61,7 +61,7 @@ class Receiver:
     """Processes one node's incoming datagrams. Times are in seconds on the node's clock."""
 
     def __init__(
-        self, seal: Seal, outbox: Outbox, updater: StateUpdater, settler: ConvergenceExchange
+        self, seal: Seal, outbox: Outbox, updater: StateUpdater, exchange: ConvergenceExchange
     ) -> None:
         self._me = updater.state.me
         self._state = updater.state
@@ -73,7 +73,7 @@ class Receiver:
         self._detector = updater.peers.detector
         self._prober = updater.peers.detector.prober
         self._reconciler = updater.propagation.reconciler
-        self._exchange = settler
+        self._exchange = exchange
         self._updater = updater
         self._host_limits = HostLimits(updater.state)
         self._other_clusters = OtherClusters(outbox)

@@ -97,7 +97,7 @@ class StateUpdater:
         accuser: NodeId | None = None,
         why: str = "",
     ) -> bool:
-        """Merge a register, and return whether it changed the state. With `gossip`, also gossip it.
+        """Merge a register, and return whether it changed the state. If `gossip` is true, forward it.
 
         `accuser` is the node that raised a suspicion. `why` explains a death other than a suspicion timeout.
         """

@@ -10,7 +10,7 @@ from gossipgroups.protocol.ids import Address
 
 BURST = 5
 """Number of recently closed ports after which a host is assumed to be rate-limiting."""
-RECENT = 10.0
+REPORT_LIFETIME = 10.0
 """Lifetime of a closed-port report, in seconds."""
 
 
@@ -30,11 +30,11 @@ class ClosedPortHosts:
         self._ports = {
             host: recent
             for host, ports in self._ports.items()
-            if (recent := {port: at for port, at in ports.items() if now - at < RECENT})
+            if (recent := {port: at for port, at in ports.items() if now - at < REPORT_LIFETIME})
         }
         self._ports.setdefault(address.host, {})[address.port] = now
 
     def may_withhold(self, host: str, now: float) -> bool:
         """Return whether the host may be suppressing further closed-port reports."""
-        recent = sum(now - at < RECENT for at in self._ports.get(host, {}).values())
+        recent = sum(now - at < REPORT_LIFETIME for at in self._ports.get(host, {}).values())
         return recent >= BURST

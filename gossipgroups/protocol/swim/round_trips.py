@@ -10,7 +10,7 @@ from __future__ import annotations
 from gossipgroups.config import Config
 
 MEAN_GAIN = 1 / 16
-RISE, FALL = 1 / 8, 1 / 64
+RISING_GAIN, FALLING_GAIN = 1 / 8, 1 / 64
 """Gains for a rising and a falling deviation. Jacobson's single-peer gains are 1/8 (mean) and 1/4."""
 DEVIATIONS = 6.0
 """How many mean deviations are added to the mean. Jacobson's implementation uses 4."""
@@ -36,6 +36,6 @@ class RoundTrips:
             error = seconds - self._mean
             self._mean += MEAN_GAIN * error
             excess = abs(error) - self._deviation
-            self._deviation += (RISE if excess > 0 else FALL) * excess
+            self._deviation += (RISING_GAIN if excess > 0 else FALLING_GAIN) * excess
         wait = self._mean + DEVIATIONS * self._deviation
         self.timeout = min(max(wait, self._shortest), self._longest)

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from gossipgroups.protocol.ids import Address
-from gossipgroups.protocol.swim.closed_port_hosts import BURST, RECENT, ClosedPortHosts
+from gossipgroups.protocol.swim.closed_port_hosts import BURST, REPORT_LIFETIME, ClosedPortHosts
 from sims.engine import Simulation
 from sims.engine.process import Process
 
@@ -32,7 +32,7 @@ def test_burst_of_recent_reports_implies_rate_limiting() -> None:
         hosts.reported(Address("10.0.0.2", 1), 0.0)
     assert hosts.may_withhold("10.0.0.1", 0.0)
     assert not hosts.may_withhold("10.0.0.2", 0.0)
-    assert not hosts.may_withhold("10.0.0.1", RECENT)
+    assert not hosts.may_withhold("10.0.0.1", REPORT_LIFETIME)
 
 
 @pytest.mark.usefixtures("untraced_test")

@@ -6,7 +6,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from gossipgroups.protocol.swim.connectivity import RECENT, Connectivity
+from gossipgroups.protocol.swim.connectivity import MAX_SILENCE_FRACTION, Connectivity
 
 TIMEOUT = 1.0
 
@@ -30,8 +30,8 @@ def test_stability_requires_full_timeout_of_traffic() -> None:
 
 def test_stability_requires_recent_traffic() -> None:
     connectivity = _received_at(5.0, 5.9, 6.8)
-    assert connectivity.is_stable(6.8 + RECENT * TIMEOUT)
-    assert not connectivity.is_stable(6.8 + RECENT * TIMEOUT + 0.001)
+    assert connectivity.is_stable(6.8 + MAX_SILENCE_FRACTION * TIMEOUT)
+    assert not connectivity.is_stable(6.8 + MAX_SILENCE_FRACTION * TIMEOUT + 0.001)
 
 
 @pytest.mark.parametrize(("gap", "steady"), [(0.9, True), (1.1, False)])
