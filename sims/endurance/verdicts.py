@@ -25,7 +25,7 @@ RATE_GROWTH = 1.25
 """A rate that is proportional to elapsed time grows by 5/3 between the middle and the last third."""
 DAILY_WARNINGS = 2
 """Per node: a daily reminder, and a count that reaches the next power of ten."""
-MAX_RETRY_FACTOR = 60.0
+MAX_RETRY_DELAY = 60.0
 """The longest retry interval outside `Config`. Not imported, so that raising it fails the simulation."""
 
 
@@ -70,7 +70,7 @@ class Result:
             if recording.recovery == inf:
                 yield "recovery", f"none after the {kind} fault: {recording.symptom or 'health flaps'}"
         # The brief fault may end just before a retry, and the lasting one just after.
-        limit = self.brief.recovery + MAX_RETRY_FACTOR + 1.25 * self.plan.config.seed_interval
+        limit = self.brief.recovery + MAX_RETRY_DELAY + 1.25 * self.plan.config.seed_interval
         if limit < self.lasting.recovery < inf:
             yield "recovery", f"took {self.lasting.recovery:.0f} s, but the limit is {limit:.0f} s"
 

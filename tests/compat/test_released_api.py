@@ -47,6 +47,7 @@ NAMES = (
     ),
     "gossipgroups.testing.medium.Line",
     "gossipgroups.testing.medium.Medium",
+    "gossipgroups.protocol.swim.parts.Part",  # the values of `omit=`
     "sims.sweep.sweep_on",
 )
 """Further public names."""

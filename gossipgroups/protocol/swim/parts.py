@@ -16,9 +16,9 @@ class Part(Enum):
     EVEN_PROBES = auto()
     """Probe each node once per period at even intervals, instead of by shuffled round-robin (SWIM, section
     4.3)."""
-    CONFIRMATION = auto()
+    CORROBORATION = auto()
     """Have a few recipients of an accusation probe the suspect immediately."""
-    VERIFY_DEATH = auto()
+    DOUBT = auto()
     """Verify a death report with a ping before accepting it."""
     BUDDY = auto()
     """Piggyback the accusation on pings to a suspect (Lifeguard's buddy system, section IV.C)."""
