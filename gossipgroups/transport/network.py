@@ -39,7 +39,7 @@ class Network(Resolver, Protocol):
     def connections(self, datagrams: Datagrams, config: Config) -> Connections | None:
         """Return the TCP connections for this socket's coordinator, or `None` if unavailable."""
 
-    def address_finder(self, datagrams: Datagrams, advertised: Address) -> AddressFinder | None:
+    def address_finder(self, datagrams: Datagrams, told: Address) -> AddressFinder | None:
         """Return a tracker for the advertised address, or `None` if it cannot change."""
 
     def directory(self, cluster: str) -> Seeds:
@@ -66,9 +66,9 @@ class KernelNetwork(SystemResolver):
     def connections(self, datagrams: Datagrams, config: Config) -> Connections | None:  # noqa: D102
         return open_connections(datagrams, config)
 
-    def address_finder(self, datagrams: Datagrams, advertised: Address) -> AddressFinder | None:  # noqa: D102
+    def address_finder(self, datagrams: Datagrams, told: Address) -> AddressFinder | None:  # noqa: D102
         bound = datagrams.address
-        return OwnAddress(bound, advertised) if ip_address(bound.host).is_unspecified else None
+        return OwnAddress(bound, told) if ip_address(bound.host).is_unspecified else None
 
     def directory(self, cluster: str) -> Seeds:  # noqa: D102
         return LocalDirectory(cluster)
