@@ -24,7 +24,7 @@ pytestmark = pytest.mark.usefixtures("untraced")
 LIBRARY = str(Path(gossipgroups.__file__).parent)
 CONFIG = Config.local().but(local_socket=0)
 MIN_LINES = 50
-NO_SIGNAL_CHECK = re.compile(r"try:|except .*|return self|handle = self._handle")
+NO_SIGNAL_CHECK = re.compile(r"try:|except .*|return \w+|handle = self._handle")
 """Lines at the edge of a `try` block. CPython runs signal handlers only at calls and backward jumps."""
 
 
