@@ -128,21 +128,21 @@ class Config:
             if isinstance(value, bool) or not isinstance(value, int | float) or not minimum <= value < 1e9:
                 bound = "of 0 or more" if minimum == 0 else "over 0"
                 raise InvalidValue(
-                    f"Config.{field.name} is {shortened(value)}: it must be a number {bound} and below 1e9"
+                    f"Config.{field.name} must be a number {bound} and below 1e9, got {shortened(value)}"
                 )
             if field.type == "int" and not isinstance(value, int):
-                raise InvalidValue(f"Config.{field.name} is {shortened(value)}: it must be an integer")
+                raise InvalidValue(f"Config.{field.name} must be an integer, got {shortened(value)}")
         if self.listener_port > 65_535:
-            raise InvalidValue(f"Config.listener_port is {self.listener_port}: it must be at most 65535")
+            raise InvalidValue(f"Config.listener_port must be at most 65535, got {self.listener_port}")
         if self.probe_timeout >= self.probe_period:
             raise InvalidValue(
-                f"Config.probe_timeout is {self.probe_timeout} s: it must be below probe_period "
-                f"({self.probe_period} s), or no time is left for indirect probes"
+                f"Config.probe_timeout must be below probe_period ({self.probe_period} s) to leave time for "
+                f"indirect probes, got {self.probe_timeout} s"
             )
         if self.probe_timeout_min > self.probe_timeout:
             raise InvalidValue(
-                f"Config.probe_timeout_min is {self.probe_timeout_min} s: it must be at most probe_timeout "
-                f"({self.probe_timeout} s)"
+                f"Config.probe_timeout_min must be at most probe_timeout ({self.probe_timeout} s), got "
+                f"{self.probe_timeout_min} s"
             )
 
     @classmethod

@@ -77,7 +77,7 @@ class GroupAlreadyExists(GossipError):
     """The group already exists in the local view."""
 
     def __init__(self, group_id: str) -> None:
-        super().__init__(f"group {group_id!r} already exists: join it, or choose another name")
+        super().__init__(f"group {group_id!r} already exists; join it, or choose another name")
         self.group_id = group_id
 
 
@@ -85,7 +85,7 @@ class GroupNotCreated(GossipError):
     """The group does not exist in the local view."""
 
     def __init__(self, group_id: str) -> None:
-        super().__init__(f"group {group_id!r} does not exist: create it first, or join it with create=True")
+        super().__init__(f"group {group_id!r} does not exist; create it first, or join it with create=True")
         self.group_id = group_id
 
 
@@ -94,7 +94,7 @@ class GroupNotEmpty(GossipError):
 
     def __init__(self, group_id: str, members: int) -> None:
         super().__init__(
-            f"group {group_id!r} still has {members} member(s): they must leave before it is deleted"
+            f"group {group_id!r} still has {members} member(s); they must leave before it is deleted"
         )
         self.group_id = group_id
         self.members = members
@@ -105,8 +105,8 @@ class MemberAlreadyJoined(GossipError):
 
     def __init__(self, group_id: str, member_id: str) -> None:
         super().__init__(
-            f"member {member_id!r} is already in group {group_id!r} on a live node: "
-            "use another member id, or wait for it to leave"
+            f"member {member_id!r} is already in group {group_id!r} on a live node; use another member id, "
+            "or wait for it to leave"
         )
         self.group_id = group_id
         self.member_id = member_id
@@ -117,10 +117,10 @@ class MemberNotJoined(GossipError):
 
     def __init__(self, group_id: str, member_id: str, *, is_held_by_another: bool = False) -> None:
         super().__init__(
-            f"member {member_id!r} of group {group_id!r} belongs to another coordinator: "
-            "give each coordinator a unique member id"
+            f"member {member_id!r} of group {group_id!r} belongs to another coordinator; assign each "
+            "coordinator a unique member id"
             if is_held_by_another
-            else f"member {member_id!r} is not in group {group_id!r}: join it first"
+            else f"member {member_id!r} is not in group {group_id!r}; join it first"
         )
         self.group_id = group_id
         self.member_id = member_id
@@ -132,7 +132,7 @@ class WatchCallbackNotFound(GossipError):
     def __init__(self, group_id: str, callback: object) -> None:
         name = getattr(callback, "__qualname__", None) or shortened(callback)
         super().__init__(
-            f"callback {name} is not watching group {group_id!r}: pass the object given to watch_*"
+            f"callback {name} is not watching group {group_id!r}; pass the object given to watch_*"
         )
         self.group_id = group_id
         self.callback = callback
@@ -147,10 +147,10 @@ class SeedsUnreachable(GossipError):
 
     def __init__(self, seeds: tuple[str, ...], seconds: float, bound: str = "") -> None:
         super().__init__(
-            f"no answer within {seconds:g} s from any seed ({', '.join(seeds)}): check that a seed is "
-            "running with the same cluster name and keys and that UDP is not blocked, or set start_alone to "
-            "start anyway"
-            + (f"; bound to {bound}, which reaches only this machine: use bind='0.0.0.0:0'" if bound else "")
+            f"no answer within {seconds:g} s from any seed ({', '.join(seeds)}); check that a seed is "
+            "running with the same cluster name and keys and that UDP is not blocked, or set start_alone "
+            "to start anyway"
+            + (f"; bound to {bound}, which reaches only this machine; use bind='0.0.0.0:0'" if bound else "")
         )
         self.seeds = seeds
         self.seconds = seconds
@@ -176,7 +176,7 @@ class UnknownKey(GossipError):
     """The key ring has no key with this id."""
 
     def __init__(self, key_id: str, held: tuple[str, ...]) -> None:
-        super().__init__(f"unknown key {key_id!r} (available: {', '.join(held) or 'none'}): add it first")
+        super().__init__(f"unknown key {key_id!r} (available: {', '.join(held) or 'none'}); add it first")
         self.key_id = key_id
         self.held = held
 

@@ -10,7 +10,7 @@ from typing import Any
 
 GEVENT, EVENTLET = "gevent.monkey", "eventlet.patcher"
 ADVICE = (
-    "{name} has replaced Python's threads and sockets, which gossipgroups needs: run the coordinator in a "
+    "{name} has replaced Python's threads and sockets, which gossipgroups needs; run the coordinator in a "
     "process without {name}, for example with 'gossipgroups node'"
 )
 GEVENT_ADVICE = ADVICE + ", or call monkey.patch_all(thread=False, select=False)"

@@ -25,7 +25,7 @@ def owner(members: Iterable[str] | Mapping[str, float], key: str | bytes) -> str
     Raises `InvalidValue` for invalid arguments, including negative or non-numeric weights.
     """
     if isinstance(members, str | bytes) or not isinstance(members, Iterable):
-        raise InvalidValue(f"members is {members!r}: pass the result of get_members")
+        raise InvalidValue(f"'members' must be the result of get_members, got {members!r}")
     weights = members if isinstance(members, Mapping) else dict.fromkeys(members, 1.0)
     hashed = blake2b(_encode(key), digest_size=8).digest()
     best: tuple[float, str] | None = None
@@ -33,7 +33,9 @@ def owner(members: Iterable[str] | Mapping[str, float], key: str | bytes) -> str
         member = check_name("member id", name)
         is_number = isinstance(weight, int | float) and not isinstance(weight, bool)
         if not is_number or not 0 <= weight <= MAX_WEIGHT:
-            raise InvalidValue(f"weight of member {member!r} is {weight!r}: it must be 0 to {MAX_WEIGHT:g}")
+            raise InvalidValue(
+                f"weight of member {member!r} must be between 0 and {MAX_WEIGHT:g}, got {weight!r}"
+            )
         if weight:
             score = (_exponential(hashed, member) / weight, member)
             best = score if best is None else min(best, score)
@@ -46,7 +48,7 @@ def _encode(key: str | bytes) -> bytes:
     try:
         return encode_name(key)
     except (AttributeError, UnicodeEncodeError):
-        raise InvalidValue(f"key is {key!r}: it must be text or bytes") from None
+        raise InvalidValue(f"'key' must be text or bytes, got {key!r}") from None
 
 
 def _exponential(key: bytes, member: str) -> float:

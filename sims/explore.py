@@ -90,7 +90,7 @@ class Campaign:
         done = (
             ("seeds", self.seeds),
             ("violations", self.broken),
-            ("settled reports checked", self.tally["settled reports"]),
+            ("convergence reports checked", self.tally["settled reports"]),
             ("distinct partitions", len(self.cuts)),
             ("hours of virtual time", self.seconds / 3600),
         )

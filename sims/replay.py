@@ -43,14 +43,14 @@ def main(file: Path | None, seed: int | None, large_share: float, datagrams: boo
         sys.exit(1)
     reports = world.checks.tally["settled reports"]
     click.echo(
-        f"at rest after {world.simulation.now:.3f} s; {reports:,} settled reports checked; "
-        f"trace {world.simulation.trace_hash}"
+        f"quiescent after {world.simulation.now:.3f} s; {reports:,} convergence reports checked; trace "
+        f"{world.simulation.trace_hash}"
     )
 
 
 def _schedule(file: Path | None, seed: int | None, large_share: float) -> Schedule:
     if (file is None) == (seed is None):
-        raise click.UsageError("give either a file or --seed")
+        raise click.UsageError("specify either a file or --seed")
     if file is None:
         assert seed is not None
         return draw(seed, large_share)

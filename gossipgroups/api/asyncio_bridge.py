@@ -24,7 +24,7 @@ def current_scheduler() -> Callable[[Callable[[], object]], None]:
         loop, context = asyncio.get_running_loop(), copy_context()
     except RuntimeError:
         raise InvalidValue(
-            "this coordinator can be awaited in asyncio only: use open_coordinator in trio"
+            "this coordinator can only be awaited in asyncio; use open_coordinator in trio"
         ) from None
 
     def call(function: Callable[[], object]) -> None:

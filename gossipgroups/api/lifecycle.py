@@ -59,7 +59,7 @@ class Lifecycle(CoordinatorBase):
         """Pickle an unstarted coordinator, so that another process can start it."""
         if self._launched:
             raise InvalidValue(
-                "cannot pickle a running coordinator: pass it to the other process before it is started"
+                "cannot pickle a running coordinator; pass it to the other process before it is started"
             )
         return _unpickle, (type(self), self._settings, self._polled)
 
@@ -82,13 +82,13 @@ class Lifecycle(CoordinatorBase):
         """
         if thread.is_current() or sys.is_finalizing():  # the gossip loop could not run while this call waits
             raise InvalidValue(
-                "cannot start a coordinator in the gossip thread or during interpreter shutdown: do not call "
-                "start() from a __del__ method or a log handler"
+                "cannot start a coordinator in the gossip thread or during interpreter shutdown; do not "
+                "call start() from a __del__ method or a log handler"
             )
         if current_network.get() is not KERNEL:
             raise InvalidValue(
-                "cannot block in start() on a simulated network, which runs in virtual time: use "
-                "`async with` in asyncio, or open_coordinator in trio"
+                "cannot block in start() on a simulated network, which runs in virtual time; use `async "
+                "with` in asyncio, or open_coordinator in trio"
             )
         handle = NodeHandle(self._settings)
         try:
@@ -187,7 +187,7 @@ class Lifecycle(CoordinatorBase):
         with self._lock:
             if self._launched and not self._handle.is_closed:
                 self._handle.check_process()
-                raise CoordinatorClosed("the coordinator is already started: stop it first")
+                raise CoordinatorClosed("the coordinator is already started; stop it first")
             runner = NodeRunner(handle, network)
             self._handle.on_events = ignore_events  # the last run may not have ended yet
             if not self._polled:
@@ -285,4 +285,4 @@ def _fan_out(callbacks: BlockingCallbacks, streams: BlockingStreams) -> EventLis
 
 
 def _not_started() -> CoordinatorClosed:
-    return CoordinatorClosed("the coordinator is not started: call start() first")
+    return CoordinatorClosed("the coordinator is not started; call start() first")

@@ -65,7 +65,9 @@ def in_a_thread(find: Callable[[], Iterable[str]]) -> FindSeeds:
     Raises `InvalidValue` if `find` is async.
     """
     if inspect.iscoroutinefunction(find):
-        raise InvalidValue(f"seeds {find!r} is async: pass a plain function; it runs in a thread")
+        raise InvalidValue(
+            f"seed function {find!r} is async; pass a synchronous function, which will run in a thread"
+        )
 
     return partial(_find_in_thread, find)  # can be pickled if `find` can
 

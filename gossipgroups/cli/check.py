@@ -197,7 +197,7 @@ async def _dry_run(
     text = connection.bind or default_bind(given)
     wanted = (await resolve(text, partial(_look_up, connection.join_timeout)))[:1]
     if not wanted:
-        raise InvalidValue(f"bind {text!r} does not resolve: use an address of this machine")
+        raise InvalidValue(f"cannot resolve bind address {text!r}; specify an address of this machine")
     bind = wildcard_for(wanted[0], [address for addresses in seeds.values() for address in addresses])
     failure = OSError()
     if node is None or bind.port not in (0, node.port):

@@ -177,7 +177,7 @@ def node(  # noqa: PLR0913  (one argument per option)
     if capabilities is not None and not groups:
         raise click.UsageError("--capabilities requires --group")
     if min_nodes is not None and http is None:
-        raise click.UsageError("--min-nodes only affects /ready: serve it with --http")
+        raise click.UsageError("--min-nodes only affects /ready; serve it with --http")
     if stdin and sys.stdin is None:
         raise click.UsageError("--stdin: standard input is closed")
     from gossipgroups.cli.node.run import NodeSettings, run_node  # noqa: PLC0415

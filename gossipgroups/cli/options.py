@@ -1,7 +1,7 @@
 """Options shared by several commands.
 
-The library validates addresses, not click, so that the command line, URLs and the API reject the same values
-with the same messages.
+Addresses are validated by the library rather than by click, so that the command line, URLs and the API reject
+the same values with the same messages.
 """
 
 from __future__ import annotations
@@ -193,10 +193,10 @@ def _with_options(command: Command, options: tuple[Command, ...]) -> Command:
         **kwargs: Any,
     ) -> Any:
         if keys is None and os.environ.get(KEYS_VARIABLE) == "":
-            raise click.UsageError(f"{KEYS_VARIABLE} is empty: unset it to disable encryption")
+            raise click.UsageError(f"{KEYS_VARIABLE} is empty; unset it to disable encryption")
         named = tuple(seed for text in seeds for seed in text.split(",") if seed.strip())
         if seeds and not named:
-            raise click.UsageError("--seeds is empty: specify a seed, or omit the option to find local nodes")
+            raise click.UsageError("--seeds is empty; specify a seed, or omit the option to find local nodes")
         context = click.get_current_context()
         connection = Connection(
             seeds=named or None,

@@ -45,7 +45,7 @@ def diagnose_machine(machine: Machine) -> Iterator[Finding]:
         yield note(
             Cause.BUFFER,
             f"the receive buffer is {kilobytes} KiB of the {machine.wanted_buffer // 1024} KiB "
-            f"requested{lost}: sysctl -w net.core.rmem_max={machine.wanted_buffer}",
+            f"requested{lost}; raise it with 'sysctl -w net.core.rmem_max={machine.wanted_buffer}'",
         )
     else:
         yield good(Cause.BUFFER, f"the receive buffer is {kilobytes} KiB, as requested{lost}")
@@ -79,11 +79,11 @@ def _diagnose_icmp(machine: Machine) -> Iterator[Finding]:
         yield note(
             Cause.ICMP,
             f"this machine reports closed ports to a host only every {wait / 1000:g} s, so peers detect "
-            f"killed processes late: sysctl -w net.ipv4.icmp_ratelimit={DEFAULT_ICMP_INTERVAL_MS}",
+            f"killed processes late; run 'sysctl -w net.ipv4.icmp_ratelimit={DEFAULT_ICMP_INTERVAL_MS}'",
         )
     if rate is not None and rate < MIN_ICMP_RATE:
         yield note(
             Cause.ICMP,
             f"this machine reports only {rate} closed ports per second, so peers detect killed processes "
-            "late: sysctl -w net.ipv4.icmp_msgs_per_sec=1000",
+            "late; run 'sysctl -w net.ipv4.icmp_msgs_per_sec=1000'",
         )

@@ -19,8 +19,8 @@ from gossipgroups.protocol.keys import KeyRing, looks_like_key
 ENVIRONMENT = "env:"
 """Prefix for an environment variable, as in `env:GOSSIPGROUPS_KEY`. Any other string is a path."""
 LITERAL_KEY_ERROR = (
-    "keys looks like a literal key, which would be exposed in process listings, logs and URLs: put it in a "
-    "file and give its path, or in an environment variable and give 'env:NAME'"
+    "'keys' looks like a literal key, which would be exposed in process listings, logs and URLs; put it in "
+    "a file and pass its path, or in an environment variable and pass 'env:NAME'"
 )
 _OTHERS = {0o000: "", 0o004: "read", 0o002: "changed", 0o006: "read and changed"}
 """Descriptions of the permission bits for other users."""
@@ -68,7 +68,8 @@ class KeyFile:
         if others and not self._warned:
             self._warned = True
             logger.warning(
-                "key file %(path)r can be %(mode)s by every user of this machine: chmod 600",
+                "key file %(path)r can be %(mode)s by every user of this machine; restrict access with "
+                "'chmod 600'",
                 path=str(self.path),
                 mode=others,
             )
@@ -88,7 +89,7 @@ class KeyFile:
             if isinstance(error, InvalidValue):
                 raise
             reason = getattr(error, "strerror", None) or "invalid file name"
-            raise InvalidValue(f"key file {str(self.path)!r} cannot be read: {reason}") from None
+            raise InvalidValue(f"cannot read key file {str(self.path)!r}: {reason}") from None
 
     def write(self, ring: KeyRing, *, new: bool = False) -> None:
         """Atomically replace the file's contents with the keys in `ring`, discarding comments.
@@ -119,11 +120,11 @@ class KeyFile:
                     Path(temp_path).unlink(missing_ok=True)
         except FileExistsError:
             raise InvalidValue(
-                f"key file {str(self.path)!r} exists: remove it first, or choose another path"
+                f"key file {str(self.path)!r} already exists; remove it first, or choose another path"
             ) from None
         except (OSError, ValueError) as error:
             reason = getattr(error, "strerror", None) or "invalid file name"
-            raise InvalidValue(f"key file {str(self.path)!r} cannot be written: {reason}") from None
+            raise InvalidValue(f"cannot write key file {str(self.path)!r}: {reason}") from None
 
 
 KeySource = KeyRing | KeyFile
@@ -139,15 +140,17 @@ def find_keys(source: KeySource | str | os.PathLike[str]) -> KeySource:
     if isinstance(source, KeyFile):
         return KeyFile(source.path)  # one per coordinator, because `changed` reports each change once
     if not isinstance(source, str | os.PathLike):
-        raise InvalidValue(f"keys must be a KeyRing, a path or 'env:NAME', not {type(source).__name__}")
+        raise InvalidValue(f"'keys' must be a KeyRing, a path or 'env:NAME', got {type(source).__name__}")
     if source == "":
-        raise InvalidValue("keys is empty: give a key file or 'env:NAME', or omit it to disable encryption")
+        raise InvalidValue(
+            "'keys' must not be empty; specify a key file or 'env:NAME', or omit it to disable encryption"
+        )
     if isinstance(source, str) and source.startswith(ENVIRONMENT):
         name = source.removeprefix(ENVIRONMENT)
         if looks_like_key(name):
             raise InvalidValue(LITERAL_KEY_ERROR)
         if name not in os.environ:
-            raise InvalidValue(f"keys {source!r}: the environment has no variable {name!r}")
+            raise InvalidValue(f"cannot load keys from {source!r}: environment variable {name!r} is not set")
         return _parse(f"environment variable {name!r}", os.environ[name].encode("utf-8", "surrogateescape"))
     return KeyFile(source)
 

@@ -83,7 +83,7 @@ class LocalDirectory:
         """
         pack_address(address)
         if len(node_id) != NODE_ID_BYTES:
-            raise InvalidValue(f"node id {node_id!r} must have {NODE_ID_BYTES} bytes")
+            raise InvalidValue(f"node id must be {NODE_ID_BYTES} bytes long, got {node_id!r}")
         own = Entry(os.getpid(), address, self._cluster, node_id)
         if own != self._own:
             self._own = own
@@ -189,7 +189,7 @@ class LocalDirectory:
             return make_directory()
         except OSError as error:
             self._warn(
-                f"{error.filename or 'the per-user directory'} is not used ({error.strerror or error}): "
+                f"cannot use {error.filename or 'the per-user directory'} ({error.strerror or error}): "
                 "local discovery is disabled; configure seeds, or fix the directory"
             )
             return None

@@ -326,13 +326,14 @@ def check_seeds(seeds: object) -> tuple[str, ...]:
     """Return the seeds in canonical form, without duplicates. Raises `InvalidValue`."""
     if isinstance(seeds, str | bytes) or not isinstance(seeds, Iterable):
         raise InvalidValue(
-            f"seeds must be an iterable of 'host:port', not {shortened(seeds)}: put it in a list"
+            f"'seeds' must be an iterable of 'host:port', got {shortened(seeds)}; put it in a list"
         )
     checked = tuple(dict.fromkeys(map(check_seed, seeds)))
     for service in filter(is_service, checked):
         library = "zeroconf" if is_local(service) else "dns"  # its extra has the same name
         if importlib.util.find_spec(library) is None:
             raise InvalidValue(
-                f"seed {service!r} needs an extra: run pip install '.[{library}]' in a gossipgroups checkout"
+                f"seed {service!r} requires an optional dependency; run pip install '.[{library}]' in a "
+                "gossipgroups checkout"
             )
     return checked

@@ -31,7 +31,7 @@ MAX_OPTIONS = 64
 _NAME = re.compile(r"(?=.{1,253}\Z)[\w-]{1,63}(\.[\w-]{1,63})*\.?")
 _NUMBER = re.compile(r"[0-9.]+(e[+-]?[0-9]+)?", re.IGNORECASE)
 _LITERAL_KEY_ERROR = (
-    "the URL appears to contain a literal key, which would expose it: set keys= to the path of a key file"
+    "the URL appears to contain a literal key, which would expose it; set keys= to the path of a key file"
 )
 _FORM = "gossip://host:port,host:port/cluster?bind=host:port&advertise=host:port&preset=lan&keys=file"
 
@@ -43,16 +43,20 @@ def parse_endpoint(text: str, *, default_port: int | None = None, what: str = "e
     IPv4-mapped IPv6 addresses become IPv4. Raises `InvalidValue`, using `what` to label the value.
     """
     if not isinstance(text, str):
-        raise InvalidValue(f"{what} {shortened(text)} must be str, such as '127.0.0.1:{DEFAULT_PORT}'")
+        raise InvalidValue(
+            f"{what} address must be a string such as '127.0.0.1:{DEFAULT_PORT}', got {shortened(text)}"
+        )
     text = text.strip()
     try:
         host, port_text = _split_endpoint(text)
         host = _parse_host(host, ipv6=text.startswith("[") or ":" in host)
         port = default_port if port_text is None else _parse_port(port_text)
         if port is None:
-            raise ValueError("it has no port")
+            raise ValueError("missing port")
     except ValueError as error:
-        raise InvalidValue(f"{what} {text!r}: {error}; expected 'host:port' or '[ipv6]:port'") from None
+        raise InvalidValue(
+            f"invalid {what} address {text!r}: {error}; expected 'host:port' or '[ipv6]:port'"
+        ) from None
     return host, port
 
 
@@ -80,11 +84,14 @@ def check_seed(text: str) -> str:
     host, port = parse_endpoint(text, default_port=DEFAULT_PORT, what="seed")
     if is_service(host):
         if ":" in text:
-            raise InvalidValue(f"seed {text!r}: each host of a service has its own port; leave out ':{port}'")
+            raise InvalidValue(
+                f"invalid seed address {text!r}: each host of a service has its own port; omit ':{port}'"
+            )
         return host
     if port == 0:
         raise InvalidValue(
-            f"seed {text!r}: port 0 is not a valid destination; use the port that the seed is bound to"
+            f"invalid seed address {text!r}: port 0 is not a valid destination; use the port that the seed "
+            "is bound to"
         )
     return format_endpoint(host, port)
 
@@ -94,7 +101,7 @@ def _split_endpoint(text: str) -> tuple[str, str | None]:
     if text.startswith("["):
         host, closed, rest = text[1:].partition("]")
         if not closed or (rest and not rest.startswith(":")):
-            raise ValueError("']' and then ':port' must follow '['")
+            raise ValueError("unmatched '[' or unexpected text after ']'")
         return host, rest[1:] if rest else None
     if text.count(":") > 1:
         return text, None
@@ -104,10 +111,10 @@ def _split_endpoint(text: str) -> tuple[str, str | None]:
 
 def _parse_host(host: str, *, ipv6: bool) -> str:
     if not host:
-        raise ValueError("it has no host (all interfaces are '0.0.0.0' or '[::]')")
+        raise ValueError("missing host (use '0.0.0.0' or '[::]' for all interfaces)")
     if "%" in host:
         # The address is gossiped to peers, but a scope refers to a local interface.
-        raise ValueError("an address with a scope ('%') means nothing to other nodes")
+        raise ValueError("an address with a scope ('%') cannot be used by other nodes")
     try:
         address = ipaddress.IPv6Address(host) if ipv6 else ipaddress.IPv4Address(host)
     except ValueError:
@@ -124,7 +131,7 @@ def _parse_host(host: str, *, ipv6: bool) -> str:
 
 def _parse_port(text: str) -> int:
     if not re.fullmatch("[0-9]{1,5}", text) or int(text) > 0xFFFF:
-        raise ValueError(f"port {text!r} is not a number from 0 to 65535")
+        raise ValueError(f"port must be a number from 0 to 65535, got {text!r}")
     return int(text)
 
 
@@ -180,26 +187,28 @@ def parse_url(text: str, options: Mapping[str, str] = MappingProxyType({})) -> G
 
 def _parse_url(text: str, options: Mapping[str, str]) -> GossipUrl:
     if not isinstance(text, str):
-        raise InvalidValue(f"URL {shortened(text)} must be str: {_FORM}")
+        raise InvalidValue(f"URL must be a string, got {shortened(text)}; expected {_FORM}")
     text = text.strip()
     scheme, separator, rest = text.partition("://")
     if not separator or scheme.lower() != "gossip":
-        raise InvalidValue(f"URL {text!r} does not begin with 'gossip://': {_FORM}")
+        raise InvalidValue(f"URL {text!r} does not begin with 'gossip://'; expected {_FORM}")
     if any(character <= " " or character == "\x7f" for character in text):
         raise InvalidValue(
-            f"URL {text!r} contains a space or control character: percent-encode it, as in %20"
+            f"URL {text!r} contains a space or control character; percent-encode it, as in %20"
         )
     # urlsplit rejects multiple bracketed addresses in an authority, so parse that part by hand.
     end = re.search(r"[/?#]|\Z", rest)
     authority, tail = rest[: end.start()], rest[end.start() :]  # type: ignore[union-attr]
     parts = urlsplit(f"gossip://seeds{tail}")
     if "#" in tail:
-        raise InvalidValue(f"URL {text!r} has a fragment, which is not supported: write '#' as %23")
+        raise InvalidValue(f"URL {text!r} has a fragment, which is not supported; write '#' as %23")
     seeds = tuple(dict.fromkeys(map(check_seed, authority.split(",")))) if authority else None
     given = _parse_options(text, parts.query) | dict(options)
     if given.get("keys") == "":
         # A template may have left it empty by mistake. That must not turn encryption off.
-        raise InvalidValue("keys is empty: give a key file or 'env:NAME', or omit it to disable encryption")
+        raise InvalidValue(
+            "'keys' must not be empty; specify a key file or 'env:NAME', or omit it to disable encryption"
+        )
     if any(isinstance(value, str) and looks_like_key(value) for value in (parts.query, *given.values())):
         raise InvalidValue(_LITERAL_KEY_ERROR)
     known = {key: given.pop(key) for key in _OPTIONS if given.get(key)}
@@ -237,7 +246,7 @@ def _parse_cluster(text: str, path: str) -> str:
     if not path:
         return "default"
     if "/" in path:
-        raise InvalidValue(f"URL {text!r}: cluster {path!r} contains '/': write it as %2F, or leave it out")
+        raise InvalidValue(f"URL {text!r}: cluster {path!r} contains '/'; write it as %2F, or leave it out")
     return check_name("cluster", unquote(path, errors="surrogateescape"))
 
 
@@ -261,7 +270,7 @@ def _parse_advertise(value: str) -> str:
 
 def _parse_preset(value: str) -> str:
     if value not in PRESETS:
-        raise InvalidValue(f"preset {value!r} is not one of {', '.join(PRESETS)}")
+        raise InvalidValue(f"'preset' must be one of {', '.join(PRESETS)}, got {value!r}")
     return value
 
 
@@ -271,13 +280,15 @@ def _parse_join_timeout(value: str) -> float:
     except ValueError:
         seconds = math.nan
     if not 0 < seconds < math.inf:
-        raise InvalidValue(f"join_timeout {value!r} is not a number of seconds above 0, such as 5 or 0.5")
+        raise InvalidValue(
+            f"'join_timeout' must be a positive number of seconds, such as 5 or 0.5, got {value!r}"
+        )
     return seconds
 
 
 def _parse_start_alone(value: str) -> bool:
     if value.lower() not in _YES_OR_NO:
-        raise InvalidValue(f"start_alone {value!r} is not yes or no")
+        raise InvalidValue(f"'start_alone' must be 'yes' or 'no', got {value!r}")
     return _YES_OR_NO[value.lower()]
 
 

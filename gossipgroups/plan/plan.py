@@ -68,7 +68,7 @@ def plan(
     each node has one. Raises `InvalidValue` if the cluster exceeds a limit.
     """
     if not 2 <= nodes <= MAX_LIVE:
-        raise InvalidValue(f"nodes is {nodes}: a cluster has 2 to {MAX_LIVE:,} live nodes")
+        raise InvalidValue(f"'nodes' must be between 2 and {MAX_LIVE:,}, got {nodes}")
     limits = largest(config, nodes)
     members = nodes if members is None else members
     for name, value, limit in (
@@ -77,7 +77,7 @@ def plan(
         ("members of all groups", groups * members, limits.presences),
     ):
         if not 0 <= value <= limit:
-            raise InvalidValue(f"{name} is {value:,}: it must be 0 to {limit:,}")
+            raise InvalidValue(f"the number of {name} must be between 0 and {limit:,}, got {value:,}")
     converged = convergence(config, network, nodes)
     last_callback = converged.last_node
     process, machine = process_crash(config, network, nodes), machine_crash(config, network, nodes)

@@ -61,7 +61,7 @@ def pack_address(address: Address) -> bytes:
     except ValueError:
         raise InvalidValue(f"address {shortened(host)} is not a numeric IP address") from None
     if not 0 <= port <= 0xFFFF:
-        raise InvalidValue(f"port {shortened(port)} is not in 0 … 65535")
+        raise InvalidValue(f"port must be between 0 and 65535, got {shortened(port)}")
     return packed + port.to_bytes(2, "big")
 
 
@@ -69,7 +69,7 @@ def pack_address(address: Address) -> bytes:
 def unpack_address(packed: bytes) -> Address:
     """Unpack the 6 or 18 bytes of an address. Raises `InvalidValue` on any other length."""
     if len(packed) not in (6, 18):
-        raise InvalidValue(f"a packed address must be 6 or 18 bytes, not {len(packed)}")
+        raise InvalidValue(f"a packed address must be 6 or 18 bytes, got {len(packed)}")
     return Address(ipaddress.ip_address(packed[:-2]).compressed, int.from_bytes(packed[-2:], "big"))
 
 
@@ -92,13 +92,13 @@ def check_name(what: str, value: str | bytes) -> str:
     if isinstance(value, bytes):
         value = decode_name(value)
     if not isinstance(value, str):
-        raise InvalidValue(f"{what} must be str or bytes, not {type(value).__name__}")
+        raise InvalidValue(f"{what} must be str or bytes, got {type(value).__name__}")
     try:
         encoded = encode_name(value)
     except UnicodeEncodeError:
         raise InvalidValue(f"{what} {shortened(value)} cannot be encoded as UTF-8") from None
     if not encoded:
-        raise InvalidValue(f"{what} is empty: use 1 to {MAX_NAME} bytes")
+        raise InvalidValue(f"{what} is empty; use 1 to {MAX_NAME} bytes")
     if len(encoded) > MAX_NAME:
         raise LimitExceeded(what, len(encoded), MAX_NAME)
     return decode_name(encoded)

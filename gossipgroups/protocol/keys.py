@@ -43,7 +43,7 @@ class Key:
     def __init__(self, secret: bytes) -> None:
         if type(secret) is not bytes or len(secret) != KEY_BYTES:
             size = f"{len(secret)} bytes" if isinstance(secret, bytes) else type(secret).__name__
-            raise InvalidValue(f"a key must be {KEY_BYTES} random bytes, not {size}; run gossipgroups keygen")
+            raise InvalidValue(f"a key must be {KEY_BYTES} random bytes, got {size}; run gossipgroups keygen")
         self._secret = secret
         self.packed_id: bytes = blake2b(secret, digest_size=KEY_ID_BYTES, person=b"gossipgroups id").digest()
         self.id: str = self.packed_id.hex()

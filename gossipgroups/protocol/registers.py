@@ -210,8 +210,8 @@ def encode_capabilities(capabilities: object) -> bytes:
         msgpack.unpackb(packed, strict_map_key=False)  # msgpack packs a tuple as a key, but cannot unpack it
     except (TypeError, ValueError, OverflowError, RecursionError, BufferError) as error:
         raise InvalidValue(
-            f"capabilities cannot be encoded ({str(error)[:160]}): use 64-bit numbers, strings, bytes, lists "
-            "and dicts"
+            f"capabilities cannot be encoded ({str(error)[:160]}); use 64-bit numbers, strings, bytes, "
+            "lists and dicts"
         ) from None
     if len(packed) > MAX_CAPABILITIES:
         raise LimitExceeded("capabilities", len(packed), MAX_CAPABILITIES)

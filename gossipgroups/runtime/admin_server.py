@@ -171,7 +171,7 @@ def _run_query(command_untrusted: bytes, running: Mapping[NodeHandle, float]) ->
         return len(snapshot.views), group_rows(snapshot)
     if show == "members" and isinstance(group, str):
         return len(snapshot.view(group)), member_rows(snapshot, group)
-    raise InvalidValue(f"this release cannot show {show!r}: use the command line of the same release")
+    raise InvalidValue(f"this release cannot show {show!r}; use the command line of the same release")
 
 
 def _coordinator_rows(running: Mapping[NodeHandle, float]) -> Iterator[Fields]:

@@ -17,9 +17,11 @@ from gossipgroups.protocol.wire.header import unpack_header
 from gossipgroups.protocol.wire.seal import quoted_header
 
 DROP_ADVICE = {
-    "not sealed": "it is not encrypted, but this node has keys: give the sender the key file, or stop it",
-    "sealed": "it is encrypted, but this node has no keys: start this node with the cluster's key file",
-    "unknown key": "it is encrypted with an unknown key: add the key here, or remove it from the sender",
+    "not sealed": (
+        "it is not encrypted, but this node has keys; start the sender with the key file, or stop it"
+    ),
+    "sealed": "it is encrypted, but this node has no keys; start this node with the cluster's key file",
+    "unknown key": "it is encrypted with an unknown key; add the key here, or remove it from the sender",
     "forged": "it failed authentication: it is forged, or the sender has a different cluster name",
     "cluster or checksum": (
         "it belongs to another cluster, or is corrupt. If the nodes should form one cluster, give all nodes "

@@ -105,7 +105,7 @@ class NodeHandle:
         try:
             signal()
         except trio.RunFinishedError:
-            self.closed(CoordinatorClosed("the gossip loop exited: start a new coordinator"), has_left=False)
+            self.closed(CoordinatorClosed("the gossip loop exited; start a new coordinator"), has_left=False)
 
     def query(self, read: Callable[[Snapshot], T]) -> Future[T]:
         """Read the snapshot after all earlier operations are applied."""
@@ -153,7 +153,7 @@ class NodeHandle:
         if self.is_forked:
             raise CoordinatorClosed(
                 f"this coordinator was started in process {self._process} and does not run in its fork "
-                f"{os.getpid()}: create and start a new one after the fork"
+                f"{os.getpid()}; create and start a new one after the fork"
             )
 
     def check_running(self) -> None:
@@ -212,7 +212,7 @@ def ignore_events(events: list[Event], sequence: int) -> None:
 
 
 def _stopped() -> CoordinatorClosed:
-    return CoordinatorClosed("the coordinator has stopped: start a new one")
+    return CoordinatorClosed("the coordinator has stopped; start a new one")
 
 
 def crash_error(name: str, cause: BaseException) -> CoordinatorClosed:

@@ -130,7 +130,9 @@ class NodeRunner:
         settings, network, seeds = self._settings, self._network, self._seeds
         bind = (await resolve(settings.bind, self._look_up))[:1]
         if not bind:
-            raise InvalidValue(f"bind {settings.bind!r} does not resolve: give an address of this machine")
+            raise InvalidValue(
+                f"cannot resolve bind address {settings.bind!r}; specify an address of this machine"
+            )
         known = await first_addresses(settings, seeds, bind[0], self._join_by)
         datagrams = await network.bind(wildcard_for(bind[0], known))
         cleanup.callback(datagrams.close)

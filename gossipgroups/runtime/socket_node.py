@@ -154,7 +154,7 @@ class SocketNode:
 
     def _submit(self, operation: Operation) -> None:
         if self._is_stopping:
-            operation.fail(CoordinatorClosed("the coordinator is stopping: start a new one"))
+            operation.fail(CoordinatorClosed("the coordinator is stopping; start a new one"))
             return
         if isinstance(operation.command, Join):
             self._renew_lease()
@@ -168,7 +168,7 @@ class SocketNode:
     def _change_keys(self, call: ChangeKeys) -> None:
         try:
             if self._node.keys is None:
-                raise InvalidValue("this coordinator was started without keys: start it with keys=…")
+                raise InvalidValue("this coordinator was started without keys; start it with keys=…")
             self.use_keys(call.change(self._node.keys, self._handle.snapshot))
             call.result.set_result(None)
         except GossipError as error:

@@ -157,14 +157,14 @@ class Cluster:
         result = action.take(self)
         if inspect.iscoroutine(result):
             result.close()
-            raise InvalidValue(f"{type(action).__name__}.take is async: it must be a plain function")
+            raise InvalidValue(f"{type(action).__name__}.take is async; make it a synchronous function")
         if result is False:
             del self._history[index]
         return result is not False
 
     def _is_running(self, host: str) -> bool:
         if host not in self._hosts:
-            raise InvalidValue(f"host {host!r} is unknown: the hosts are {', '.join(self._hosts)}")
+            raise InvalidValue(f"unknown host {host!r}; choose from {', '.join(self._hosts)}")
         return host in self._scopes
 
     def fail(self, error: BaseException) -> None:
@@ -226,7 +226,7 @@ class Cluster:
         result = check(self.up)
         if inspect.iscoroutine(result):
             result.close()
-            raise InvalidValue(f"the check {_name(check)} is async: it must be a plain function")
+            raise InvalidValue(f"the check {_name(check)} is async; make it a synchronous function")
         if result is not None and not result:
             up = ", ".join(sorted(self.up)) or "none"
             raise AssertionError(f"{_name(check)} does not hold; running: {up}")

@@ -98,7 +98,7 @@ class LogNormal:
         _check("median", self.median)
         _check("sigma", self.sigma)
         if self.sigma > MAX_SIGMA:
-            raise InvalidValue(f"sigma is {self.sigma}: it must not exceed {MAX_SIGMA}")
+            raise InvalidValue(f"'sigma' must not exceed {MAX_SIGMA}, got {self.sigma}")
 
     def draw(self, chance: Chance) -> float:
         """Return a latency in seconds, with no upper bound."""
@@ -113,7 +113,7 @@ class Recorded:
 
     def __post_init__(self) -> None:
         if not self.samples:
-            raise InvalidValue("recorded latencies are empty: pass at least one sample, in seconds")
+            raise InvalidValue("recorded latencies are empty; pass at least one sample, in seconds")
         for sample in self.samples:
             _check("sample", sample)
 
@@ -124,4 +124,4 @@ class Recorded:
 
 def _check(name: str, value: float) -> None:
     if isinstance(value, bool) or not isinstance(value, int | float) or not 0 <= value < 1e9:
-        raise InvalidValue(f"latency {name} is {value!r}: it must be a non-negative number of seconds")
+        raise InvalidValue(f"latency {name} must be a non-negative number of seconds, got {value!r}")

@@ -74,7 +74,7 @@ class SimulatedNetwork:
 
     def __init__(self, seed: int = 0, *, hosts: Iterable[str] = (), line: Line = Line()) -> None:
         if isinstance(hosts, str):
-            raise InvalidValue(f"hosts must be an iterable of names, not {hosts!r}: put it in a list")
+            raise InvalidValue(f"'hosts' must be an iterable of names, got {hosts!r}; put it in a list")
         self.seed = seed
         self._udp = SimulatedUdp(seed, _validate_line(line))
         self._names: dict[str, tuple[str, ...]] = {"localhost": (LOOPBACK,)}
@@ -95,7 +95,7 @@ class SimulatedNetwork:
 
     def __enter__(self) -> Self:
         if self._token is not None:
-            raise InvalidValue(f"{self!r} is already active: use a separate network for each `with` block")
+            raise InvalidValue(f"{self!r} is already active; use a separate network for each `with` block")
         self._token = current_network.set(self)
         return self
 
@@ -117,11 +117,11 @@ class SimulatedNetwork:
         addresses as "host:port".
         """
         if is_service(check_name("host name", name)):
-            endpoints = (parse_endpoint(address, what="address") for address in addresses)
+            endpoints = (parse_endpoint(address, what="service") for address in addresses)
             self._services[name.lower()] = tuple(endpoints)
             return
         if numeric_host(check_name("host name", name)) is not None:
-            raise InvalidValue(f"host name {name!r} is an address: pass a DNS name instead")
+            raise InvalidValue(f"host name {name!r} is an address; pass a DNS name instead")
         numeric = tuple(numeric_host(address) for address in addresses)
         if None in numeric:
             raise InvalidValue(f"addresses {', '.join(map(repr, addresses))} of {name!r} must be numeric")
@@ -148,7 +148,7 @@ class SimulatedNetwork:
             raise InvalidValue(f"address {address!r} must be numeric, and of the same IP version as {old}")
         taken = [existing for addresses in self._names.values() for existing in addresses]
         if new in taken or any(existing.host == new for existing in self._udp.sockets):
-            raise InvalidValue(f"address {new} is in use: choose another one for host {host!r}")
+            raise InvalidValue(f"address {new} is in use; choose another one for host {host!r}")
         self._udp.move(old, new)
         for name, addresses in self._names.items():
             self._names[name] = tuple(new if existing == old else existing for existing in addresses)
@@ -160,7 +160,7 @@ class SimulatedNetwork:
         """Return a host's IP address. Raises `InvalidValue` unless it has exactly one."""
         found = self._addresses(host)
         if len(found) != 1:
-            raise InvalidValue(f"host {host!r} has {len(found)} addresses: specify one of them")
+            raise InvalidValue(f"host {host!r} has {len(found)} addresses; specify one of them")
         return found[0]
 
     async def run(
@@ -235,11 +235,11 @@ class SimulatedNetwork:
     def partition(self, *sides: Iterable[str]) -> None:
         """Drop all datagrams between these sets of hosts. All other hosts form one more set."""
         if any(isinstance(side, str) for side in sides):
-            raise InvalidValue(f"sides {sides!r} must be sets of hosts: put each in {{}}")
+            raise InvalidValue(f"'sides' must be sets of hosts, got {sides!r}; put each in {{}}")
         numeric = [[address for host in side for address in self._addresses(host)] for side in sides]
         for address, count in Counter(ip for side in numeric for ip in set(side)).items():
             if count > 1:
-                raise InvalidValue(f"host {address} is on {count} sides of the partition: list it once")
+                raise InvalidValue(f"host {address} is on {count} sides of the partition; list it once")
         self._udp.medium.partition(*numeric)
 
     def heal(self) -> None:
@@ -358,7 +358,7 @@ class SimulatedNetwork:
         program = _program.get()
         if program is None or program.nursery is None or program.network is not self:
             raise InvalidValue(
-                "not inside an asyncio program: start yours with SimulatedNetwork.run_asyncio, or use "
+                "not inside an asyncio program; start yours with SimulatedNetwork.run_asyncio, or use "
                 "open_coordinator in trio"
             )
         program.nursery.start_soon(run)
@@ -371,7 +371,7 @@ class SimulatedNetwork:
             return (numeric,)
         if host.lower() not in self._names:
             known = ", ".join(sorted(self._names))
-            raise InvalidValue(f"host {host!r} is unknown: use an IP address or one of {known}")
+            raise InvalidValue(f"unknown host {host!r}; use an IP address or one of {known}")
         return self._names[host.lower()]
 
     def _loops(self, host: str) -> list[VirtualLoop]:
@@ -442,5 +442,5 @@ class HostLines(MutableMapping[str, Line]):
 
 def _validate_line(line: object) -> Line:
     if not isinstance(line, Line):
-        raise InvalidValue(f"invalid link conditions {line!r}: pass a Line, such as Line(loss=0.1)")
+        raise InvalidValue(f"invalid link conditions {line!r}; pass a Line, such as Line(loss=0.1)")
     return line

@@ -54,7 +54,7 @@ class Schedule:
         Exceptions from a check, the program or a callback propagate, with the run's history as a note.
         """
         if backend not in ("trio", "asyncio"):
-            raise InvalidValue(f"backend {backend!r}: choose 'trio' or 'asyncio'")
+            raise InvalidValue(f"'backend' must be 'trio' or 'asyncio', got {backend!r}")
         # Imported lazily because it imports pytest, which simulations do not need.
         from trio.testing import MockClock  # noqa: PLC0415
 

@@ -103,7 +103,7 @@ def load(where: str) -> Callable[[], None]:
             f"{path} has no function {name!r} with hypothesis's @given; test methods are not supported"
         )
     if missing := list(inspect.signature(test).parameters):
-        raise click.ClickException(f"{name!r} needs {', '.join(missing)}: fixtures are not supported")
+        raise click.ClickException(f"{name!r} requires {', '.join(missing)}: fixtures are not supported")
     loaded: Callable[[], None] = test
     return loaded
 
@@ -184,7 +184,7 @@ def main(test: str, minutes: float, first_seed: int, where: Where) -> None:
     found = search(test, 60 * minutes, first_seed, where)
     if not found.played:
         raise click.ClickException(
-            f"no schedule was played: increase --minutes, or check that {test} calls `schedule.play`"
+            f"no schedule was played; increase --minutes, or check that {test} calls `schedule.play`"
         )
     click.echo(f"{found.played:,} schedules; {found.failed} cases failed, at {len(found.shortest)} locations")
     happened = ", ".join(f"{kind} {times:,}" for kind, times in found.happened.most_common())

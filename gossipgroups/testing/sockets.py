@@ -189,7 +189,7 @@ class SimulatedUdp:
         """Open a socket. Port 0 takes the next free port. Raises `OSError` if the port is already in use."""
         token = trio.lowlevel.current_trio_token()
         if self._token not in (None, token):
-            raise InvalidValue("this simulated network is in use in another trio run: create one per run")
+            raise InvalidValue("this simulated network is in use in another trio run; create one per run")
         if not address.port:
             address = self._next_free(address.host)
         if address in self.sockets:

@@ -179,7 +179,7 @@ def _dask_executor(address: str) -> Iterator[Executor]:
         from distributed import Client  # noqa: PLC0415  (optional dependency)
     except ImportError:
         raise click.ClickException(
-            "--dask needs the Dask client: run pip install '.[dask]' in a gossipgroups checkout"
+            "--dask requires the Dask client; run pip install '.[dask]' in a gossipgroups checkout"
         ) from None
     parts = urlsplit(address)
     if not re.fullmatch("[a-z]+", parts.scheme) or _port(parts) is None:

@@ -164,7 +164,7 @@ async def _wait_for(tasks: set[asyncio.Task[Any]]) -> None:
 def _refuse(name: str) -> Callable[..., Any]:
     def refuse(self: VirtualLoop, *args: Any, **kwargs: Any) -> Any:
         raise NotImplementedError(
-            f"{name} needs real time, but this program runs in virtual time: mock it in the test"
+            f"{name} requires real time, but this program runs in virtual time; mock it in the test"
         )
 
     return refuse

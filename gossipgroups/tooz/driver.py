@@ -130,7 +130,7 @@ class GossipDriver(Leaders):
     def _running(self) -> BlockingCoordinator:
         # Not `_started`: tooz sets it only after it has started the heartbeat thread.
         if not self._coordinator.is_started:
-            raise tooz.ToozError("the coordinator is not started: call start() first")
+            raise tooz.ToozError("the coordinator is not started; call start() first")
         return self._coordinator
 
     # Groups and members.
@@ -295,7 +295,7 @@ class GossipDriver(Leaders):
     def get_lock(self, name: bytes) -> locking.Lock:
         """Raise `tooz.NotImplemented`: both sides of a network partition could take the same lock."""
         raise tooz.NotImplemented(
-            "locks are not supported because both sides of a partition could hold one: use another driver"
+            "locks are not supported because both sides of a partition could hold one; use another driver"
         )
 
 

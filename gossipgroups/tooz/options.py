@@ -52,7 +52,7 @@ def read_options(parsed_url: Any, options: Mapping[str, Any]) -> Options:
     given = {name: _text(name, passed[name]) for name in NAMES if passed.get(name) is not None}
     leader = given.get("leader") or "none"
     if leader not in ("none", "advisory"):
-        raise tooz.ToozError(f"leader {shortened(leader)} is not 'none' or 'advisory'")
+        raise tooz.ToozError(f"'leader' must be 'none' or 'advisory', got {shortened(leader)}")
     in_url = {"join_timeout": str(JOIN_SECONDS)} | {
         name: given[name] for name in URL_OPTIONS if given.get(name) or name == "keys" in given
     }
@@ -65,7 +65,7 @@ def _text(name: str, value: object) -> str:
     try:
         return str(value).strip()
     except ValueError:  # an integer with too many digits
-        raise tooz.ToozError(f"{name} {shortened(value)} is out of range") from None
+        raise tooz.ToozError(f"'{name}' is out of range: {shortened(value)}") from None
 
 
 def _seconds(text: str | None) -> float | None:
@@ -76,5 +76,5 @@ def _seconds(text: str | None) -> float | None:
     except ValueError:
         seconds = math.nan
     if not 0 < seconds < math.inf:
-        raise tooz.ToozError(f"timeout {shortened(text)} is not a number of seconds above 0")
+        raise tooz.ToozError(f"'timeout' must be a positive number of seconds, got {shortened(text)}")
     return seconds

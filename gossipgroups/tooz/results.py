@@ -39,7 +39,7 @@ if TYPE_CHECKING:
 else:
 
     class _AsyncResult(coordination.CoordAsyncResult, Generic[T]):
-        """Accepts a type argument, which the class in older versions of tooz does not."""
+        """Generic subclass of CoordAsyncResult, which is not subscriptable in older versions of tooz."""
 
 
 ERRORS: dict[type[BaseException], Callable[[Any], tooz.ToozError]] = {
@@ -49,7 +49,7 @@ ERRORS: dict[type[BaseException], Callable[[Any], tooz.ToozError]] = {
     MemberAlreadyJoined: lambda error: coordination.MemberAlreadyExist(*_member(error)),
     MemberNotJoined: lambda error: coordination.MemberNotJoined(*_member(error)),
     SeedsUnreachable: lambda error: coordination.ToozConnectionError(
-        f"no answer within {error.seconds:g} s from any of {', '.join(error.seeds)}: check that a seed "
+        f"no answer within {error.seconds:g} s from any of {', '.join(error.seeds)}; check that a seed "
         "(gossipgroups node) is running with the same cluster name and keys and that UDP is not blocked, "
         "or set start_alone to start anyway"
     ),

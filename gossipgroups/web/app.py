@@ -47,9 +47,9 @@ def make_app(coordinator: CoordinatorBase, *, groups: Groups = None, min_nodes: 
     There is no authentication: any client can read all members' names, addresses and capabilities.
     """
     if not isinstance(coordinator, CoordinatorBase):
-        raise InvalidValue(f"coordinator is {coordinator!r}: it must be a Coordinator or BlockingCoordinator")
+        raise InvalidValue(f"'coordinator' must be a Coordinator or BlockingCoordinator, got {coordinator!r}")
     if isinstance(min_nodes, bool) or not isinstance(min_nodes, int) or min_nodes < 1:
-        raise InvalidValue(f"min_nodes is {min_nodes!r}: it must be an integer, at least 1")
+        raise InvalidValue(f"'min_nodes' must be an integer of at least 1, got {min_nodes!r}")
     return app_of(Source(coordinator), check_groups(groups), min_nodes)
 
 

@@ -120,7 +120,7 @@ def check_groups(groups: Iterable[str | bytes] | None) -> Groups:
         groups = groups if isinstance(groups, Collection) else tuple(groups)
         if all(isinstance(group, str | bytes) for group in groups):
             return groups
-    raise InvalidValue(f"groups is {groups!r}: it must be a list of group ids")
+    raise InvalidValue(f"'groups' must be a list of group ids, got {groups!r}")
 
 
 def _families(stats: Mapping[str, Any], groups: Groups) -> Iterator[Metric]:

@@ -46,8 +46,8 @@ class Plan:
         shortest = 2 * SAMPLES * HEARTBEAT_PERIODS * self.slowdown * Config.lan().probe_period / HOUR
         if not shortest <= self.hours < inf:
             raise ValueError(
-                f"cannot judge growth in {self.hours:g} hours at a slowdown of {self.slowdown:g}: "
-                f"choose a finite duration of at least {shortest:g} hours"
+                f"cannot judge growth in {self.hours:g} hours at a slowdown of {self.slowdown:g}; choose a "
+                f"finite duration of at least {shortest:g} hours"
             )
 
     @property

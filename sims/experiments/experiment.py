@@ -186,7 +186,7 @@ def _check_compiled() -> None:
         source = code.with_name(f"{code.name.partition('.')[0]}.py")
         if source.stat().st_mtime > code.stat().st_mtime + MTIME_TOLERANCE:
             raise click.ClickException(
-                f"{code} is older than its source: compile again, or delete all *.so files"
+                f"{code} is older than its source; compile again, or delete all *.so files"
             )
 
 

@@ -24,11 +24,11 @@ PORT = 7946
 def obstacle() -> str | None:
     """Return the reason why network namespaces are unavailable, or `None` if they work."""
     if sys.platform != "linux":
-        return "network namespaces need Linux"
+        return "network namespaces require Linux"
     if shutil.which("ip") is None:
-        return "network namespaces need the ip command (iproute2)"
+        return "network namespaces require the ip command (iproute2)"
     if os.geteuid() != 0:
-        return "network namespaces need root"
+        return "network namespaces require root"
     probe = subprocess.run(["unshare", "--net", "true"], capture_output=True, text=True, check=False)
     return (
         None if probe.returncode == 0 else f"network namespaces are not allowed here: {probe.stderr.strip()}"

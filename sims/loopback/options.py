@@ -128,9 +128,9 @@ def parse(arguments: Sequence[str] | None = None) -> Options:
     given.phases = tuple(phase for phase in PHASES if phase in phases)
     for name in ("rounds", "runs", "drain", "window", *FAULT_PHASES, "rate", "seconds", "bound", "limit"):
         if not getattr(given, name) > 0:
-            parser.error(f"--{name} is {getattr(given, name)}: it must be above 0")
+            parser.error(f"--{name} must be above 0, got {getattr(given, name)}")
     if given.nodes < 2:
-        parser.error(f"--nodes is {given.nodes}: a cluster needs at least 2 nodes")
+        parser.error(f"--nodes must be at least 2, got {given.nodes}")
     return Options(**vars(given))
 
 
@@ -139,6 +139,6 @@ def _phases(text: str) -> tuple[str, ...]:
     unknown = [name for name in names if name not in PHASES]
     if unknown:
         raise argparse.ArgumentTypeError(
-            f"unknown phase {', '.join(unknown)}: choose from {', '.join(PHASES)}"
+            f"unknown phase {', '.join(unknown)}; choose from {', '.join(PHASES)}"
         )
     return names

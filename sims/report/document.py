@@ -22,7 +22,7 @@ def names_in(text: str) -> list[str]:
     names, ends = markers[::2], markers[1::2]
     if len(names) != len(ends) or None in names or any(end is not None for end in ends):
         raise click.ClickException(
-            "unbalanced markers: each <!-- tables: NAME --> needs an <!-- end --> before the next one"
+            "unbalanced markers: each <!-- tables: NAME --> requires an <!-- end --> before the next one"
         )
     return names
 
@@ -32,7 +32,7 @@ def filled(text: str, results: Sequence[Found]) -> str:
     unplaced = [result.experiment.name for result in results if result.experiment.name not in names_in(text)]
     if unplaced:
         raise click.ClickException(
-            f"no markers for {', '.join(unplaced)}: add <!-- tables: {unplaced[0]} --> and <!-- end -->"
+            f"no markers for {', '.join(unplaced)}; add <!-- tables: {unplaced[0]} --> and <!-- end -->"
         )
     parts = {result.experiment.name: _part(result) for result in results}
 

@@ -101,7 +101,7 @@ def _decode_object(value: dict[str, Any], expected: type[Any], path: str) -> Any
     hints = get_type_hints(expected)
     known = {field.name: field for field in fields(expected) if field.init}
     if unknown := [name for name in value if name not in known]:
-        raise BadDocument(f"{path}.{unknown[0]} is not a known field: choose from {', '.join(known)}")
+        raise BadDocument(f"{path}.{unknown[0]} is not a known field; choose from {', '.join(known)}")
     for name, field in known.items():
         if name not in value and field.default is MISSING:
             raise BadDocument(f"{path} is missing the required field {name}")
@@ -114,4 +114,4 @@ def _decode_object(value: dict[str, Any], expected: type[Any], path: str) -> Any
 
 def _expect(condition: bool, path: str, value: Any, expected: str) -> None:
     if not condition:
-        raise BadDocument(f"{path} is {json.dumps(value)}: it must be {expected}")
+        raise BadDocument(f"{path} must be {expected}, got {json.dumps(value)}")

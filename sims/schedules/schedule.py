@@ -47,34 +47,37 @@ class Schedule:
 
     def __post_init__(self) -> None:
         if not 1 <= self.nodes <= MAX_SLOTS:
-            raise InvalidValue(f"nodes is {self.nodes}: it must be 1 to {MAX_SLOTS}")
+            raise InvalidValue(f"'nodes' must be between 1 and {MAX_SLOTS}, got {self.nodes}")
         if not 0 <= self.up <= self.nodes:
-            raise InvalidValue(f"up is {self.up}: it must be 0 to {self.nodes}, the number of nodes")
+            raise InvalidValue(
+                f"'up' must be between 0 and the number of nodes ({self.nodes}), got {self.up}"
+            )
         if not 0 <= self.head_start <= 3600:
-            raise InvalidValue(f"head_start is {self.head_start}: it must be 0 to 3600 seconds")
+            raise InvalidValue(f"'head_start' must be between 0 and 3600 seconds, got {self.head_start}")
         if not 1 <= self.together <= MAX_TOGETHER:
-            raise InvalidValue(f"together is {self.together}: it must be 1 to {MAX_TOGETHER} scopes")
+            raise InvalidValue(f"'together' must be between 1 and {MAX_TOGETHER}, got {self.together}")
         if not 0 <= self.recorded <= 1:
-            raise InvalidValue(f"recorded is {self.recorded}: it must be between 0 and 1")
+            raise InvalidValue(f"'recorded' must be between 0 and 1, got {self.recorded}")
         if not MIN_FORGET_AFTER <= self.forget_after <= CONFIG.forget_after:
             raise InvalidValue(
-                f"forget_after is {self.forget_after}: "
-                f"it must be {MIN_FORGET_AFTER:g} to {CONFIG.forget_after:g} seconds"
+                f"'forget_after' must be between {MIN_FORGET_AFTER:g} and {CONFIG.forget_after:g} seconds, "
+                f"got {self.forget_after}"
             )
         if not self.groups:
-            raise InvalidValue("groups is empty: name at least one")
+            raise InvalidValue("'groups' must not be empty")
         for name in self.groups:
             check_name("group id", name)
         for number, step in enumerate(self.steps):
             for slot in step.places():
                 if not 0 <= slot < self.nodes:
                     raise InvalidValue(
-                        f"step {number} names place {slot}: there are {self.nodes} nodes, numbered from 0"
+                        f"step {number} refers to slot {slot}, but there are only {self.nodes} nodes, "
+                        "numbered from 0"
                     )
             group = getattr(step, "group", None)
             if group is not None and group not in self.groups:
                 raise InvalidValue(
-                    f"step {number} names group {group!r}: groups are {', '.join(self.groups)}"
+                    f"step {number} refers to unknown group {group!r}; choose from {', '.join(self.groups)}"
                 )
 
 

@@ -39,7 +39,7 @@ class Wait(Step):
 
     def __post_init__(self) -> None:
         if not 0 <= self.seconds <= 3600:
-            raise InvalidValue(f"wait of {self.seconds} seconds: it must be 0 to 3600")
+            raise InvalidValue(f"wait must be between 0 and 3600 seconds, got {self.seconds}")
 
     def take(self, world: World) -> None:
         world.simulation.advance(self.seconds)
@@ -58,7 +58,7 @@ class Operate(Step):
 
     def __post_init__(self) -> None:
         if self.what not in OPERATIONS:
-            raise InvalidValue(f"unknown operation {self.what!r}: choose from {', '.join(OPERATIONS)}")
+            raise InvalidValue(f"unknown operation {self.what!r}; choose from {', '.join(OPERATIONS)}")
 
     def take(self, world: World) -> None:
         slot = world.place(self.place, world.can_act)
@@ -114,14 +114,14 @@ class Fault(Step):
 
     def __post_init__(self) -> None:
         if self.what not in FAULTS:
-            raise InvalidValue(f"unknown fault {self.what!r}: choose from {', '.join(FAULTS)}")
+            raise InvalidValue(f"unknown fault {self.what!r}; choose from {', '.join(FAULTS)}")
         amount = FAULTS[self.what].amount
         if amount is None and self.amount:
-            raise InvalidValue(f"fault {self.what!r} takes no amount, but got {self.amount}: omit it")
+            raise InvalidValue(f"fault {self.what!r} takes no amount, but got {self.amount}; omit it")
         if amount is not None and not amount.least <= self.amount <= amount.most:
             raise InvalidValue(
-                f"amount of fault {self.what!r} is {self.amount}: "
-                f"it must be {amount.least:g} to {amount.most:g} ({amount.unit})"
+                f"amount of fault {self.what!r} must be between {amount.least:g} and {amount.most:g} "
+                f"({amount.unit}), got {self.amount}"
             )
 
     def take(self, world: World) -> None:
@@ -144,7 +144,9 @@ class Cut(Step):
 
     def __post_init__(self) -> None:
         if self.source == self.target:
-            raise InvalidValue(f"cannot cut the link from place {self.source} to itself: name two places")
+            raise InvalidValue(
+                f"cannot cut the link from slot {self.source} to itself; specify two different slots"
+            )
 
     def take(self, world: World) -> None:
         world.cut(self.source, self.target, both=self.both)
@@ -162,7 +164,7 @@ class Partition(Step):
     def __post_init__(self) -> None:
         flat = list(self.places())
         if not flat or len(flat) != len(set(flat)):
-            raise InvalidValue(f"sides {self.sides}: name at least one place, and each at most once")
+            raise InvalidValue(f"'sides' must contain at least one slot and no duplicates, got {self.sides}")
 
     def take(self, world: World) -> None:
         world.partition(self.sides)
@@ -229,7 +231,9 @@ class InFlight(Step):
 
     def __post_init__(self) -> None:
         if not 1 <= self.count <= 10_000:
-            raise InvalidValue(f"{self.count} datagrams in flight: it must be 1 to 10,000")
+            raise InvalidValue(
+                f"number of datagrams in flight must be between 1 and 10,000, got {self.count}"
+            )
 
     def take(self, world: World) -> None:
         simulation = world.simulation
@@ -247,11 +251,11 @@ class Attack(Step):
 
     def __post_init__(self) -> None:
         if self.what not in ATTACKS:
-            raise InvalidValue(f"unknown attack {self.what!r}: choose from {', '.join(ATTACKS)}")
+            raise InvalidValue(f"unknown attack {self.what!r}; choose from {', '.join(ATTACKS)}")
         if not 1 <= self.count <= 10_000:
-            raise InvalidValue(f"attack count is {self.count}: it must be 1 to 10,000")
+            raise InvalidValue(f"attack count must be between 1 and 10,000, got {self.count}")
         if not 0 <= self.seconds <= 3600:
-            raise InvalidValue(f"attack duration is {self.seconds} seconds: it must be 0 to 3600")
+            raise InvalidValue(f"attack duration must be between 0 and 3600 seconds, got {self.seconds}")
 
     def take(self, world: World) -> None:
         world.attacker.inject(self.what, self.count, self.seconds)

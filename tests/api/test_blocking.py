@@ -205,7 +205,7 @@ def test_thread_reads_events_until_the_coordinator_stops() -> None:
             one.leave_group("workers").get(LIMIT)
             one.delete_group("workers").get(LIMIT)
         assert list(slow) == [gg.MemberLeftGroup("workers", True, one.member_id, "left"), gg.EventsLost(1)]
-        with pytest.raises(gg.InvalidValue, match="buffer is 0"):
+        with pytest.raises(gg.InvalidValue, match=r"'buffer' must be .*, got 0"):
             one.events(buffer=0)
     reader.join(LIMIT)
     assert not reader.is_alive()
@@ -388,7 +388,7 @@ def test_async_callback_is_rejected_and_returned_coroutine_is_logged(
         return never_awaited(event)
 
     with cluster(1) as (a,):
-        with pytest.raises(gg.InvalidValue, match=r"never_awaited.* is async: pass a plain function"):
+        with pytest.raises(gg.InvalidValue, match=r"never_awaited.* is async; pass a synchronous function"):
             a.watch_join_group("workers", never_awaited)
         a.watch_join_group("workers", disguised)
         a.watch_join_group("workers", received.append)
@@ -397,7 +397,7 @@ def test_async_callback_is_rejected_and_returned_coroutine_is_logged(
     assert received == [gg.MemberJoinedGroup("workers", True, "host-0")]
     (error,) = [record for record in caplog.records if record.levelno >= logging.WARNING]
     assert "disguised" in error.getMessage()
-    assert "plain functions" in error.getMessage()
+    assert "synchronous functions" in error.getMessage()
 
 
 def test_blocking_callback_does_not_stall_gossip() -> None:
@@ -783,7 +783,7 @@ def test_start_recovers_from_descriptor_or_thread_exhaustion(
     with monkeypatch.context() as patch:
         patch.setattr(threading.Thread, "start", _no_thread)
         with pytest.raises(
-            OSError, match=r"thread 'gossipgroups' cannot be started.*reduce the number of threads"
+            OSError, match=r"cannot start thread 'gossipgroups'.*reduce the number of threads"
         ):
             coordinator.start()
     with coordinator:
@@ -808,7 +808,7 @@ def test_failure_to_start_callback_thread_leaks_no_node(
 
         with monkeypatch.context() as patch:
             patch.setattr(threading.Thread, "start", fail)
-            with pytest.raises(OSError, match="thread 'gossipgroups-callbacks' cannot be started"):
+            with pytest.raises(OSError, match="cannot start thread 'gossipgroups-callbacks'"):
                 b.start()
         assert not b.is_started
         wait_until(lambda: [node.name for node in a.nodes() if node.status.live] == ["host-0"], a.nodes)
@@ -911,7 +911,7 @@ def test_restart_rereads_the_key_file(tmp_path: Path) -> None:
     with coordinator:
         assert coordinator.node.key_ids == (old.id,)
     path.unlink()
-    with pytest.raises(gg.InvalidValue, match="cannot be read"):
+    with pytest.raises(gg.InvalidValue, match="cannot read key file"):
         coordinator.start()
     assert not coordinator.is_started
     gg.KeyFile(path).write(gg.KeyRing([new]))

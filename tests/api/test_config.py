@@ -44,7 +44,7 @@ def test_but_returns_modified_copy_of_frozen_config() -> None:
 @pytest.mark.parametrize("value", [-1, float("nan"), float("inf"), 1e9, "1", None, True])
 def test_every_field_rejects_invalid_values(value: object) -> None:
     for field in fields(Config):
-        with pytest.raises(InvalidValue, match=f"Config.{field.name} is"):
+        with pytest.raises(InvalidValue, match=f"Config.{field.name} must be"):
             Config.lan().but(**{field.name: value})
 
 
@@ -53,12 +53,12 @@ def test_only_optional_fields_accept_zero() -> None:
         if field.name in MAY_BE_ZERO:
             assert getattr(Config.lan().but(**{field.name: 0}), field.name) == 0
         else:
-            with pytest.raises(InvalidValue, match=f"Config.{field.name} is 0: it must be a number over 0"):
+            with pytest.raises(InvalidValue, match=f"Config.{field.name} must be a number over 0.*, got 0"):
                 Config.lan().but(**{field.name: 0})
 
 
 def test_integer_fields_reject_fractions() -> None:
-    with pytest.raises(InvalidValue, match=r"Config\.fanout is 2\.5: it must be an integer"):
+    with pytest.raises(InvalidValue, match=r"Config\.fanout must be an integer.*, got 2\.5"):
         Config(fanout=2.5)  # type: ignore[arg-type]
     assert Config(probe_period=2).probe_period == 2
 

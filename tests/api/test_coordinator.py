@@ -245,7 +245,7 @@ async def test_failed_operation_raises_a_descriptive_error(isolation: Isolation,
             assert {key: getattr(caught.value, key) for key in attributes} == attributes, name
             for value in attributes.values():
                 assert repr(value) in str(caught.value), name
-            assert re.search(r": \w+", str(caught.value)), f"{name}: no suggested fix in {caught.value}"
+            assert re.search(r"; \w+", str(caught.value)), f"{name}: no suggested fix in {caught.value}"
         with pytest.raises(gg.MemberAlreadyJoined):
             await a.join_group("full", wait=wait)
         assert (a.get_groups(), a.get_members("full")) == before
@@ -924,7 +924,7 @@ async def test_remote_seed_with_loopback_bind_gives_a_hint(
                 "host-0", seeds=[seed], config=LOCAL, join_timeout=0.2, isolation=isolation
             ):
                 pytest.fail("the coordinator must not start")
-        assert ("which reaches only this machine: use bind='0.0.0.0:0'" in str(caught.value)) is hint
+        assert ("which reaches only this machine; use bind='0.0.0.0:0'" in str(caught.value)) is hint
 
 
 async def test_local_discovery_is_used_without_seeds(isolation: Isolation) -> None:

@@ -81,7 +81,7 @@ def on_join() -> None:
             ["600 bytes", "512", "smaller"],
         ),
         (LimitExceeded("members", 9, 8, "members"), {"size": 9}, ["9 members"]),
-        (InvalidValue("port 70000 is not in 0 … 65535"), {}, ["70000"]),
+        (InvalidValue("port must be between 0 and 65535, got 70000"), {}, ["70000"]),
         (CoordinatorClosed("stopped"), {}, ["stopped"]),
         (BadPacket("size"), {"reason": "size"}, ["size"]),
     ],

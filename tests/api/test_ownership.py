@@ -56,7 +56,7 @@ def test_invalid_weight_is_rejected(weight: Any) -> None:
         ("host-1", "key", "get_members"),
         (7, "key", "get_members"),
         ([7], "key", "member id"),
-        (["a"], 7, "key is 7"),
+        (["a"], 7, "'key' must be text or bytes, got 7"),
     ],
 )
 def test_invalid_members_or_key_are_rejected(members: Any, key: Any, why: str) -> None:

@@ -194,7 +194,7 @@ async def test_clock_jump_and_stall_are_noted(monkeypatch, autojump_clock):
     [
         (("http://one",), "does not begin with 'gossip://'"),
         (("--ask", "nobody"), "no such local node in cluster 'default'"),
-        (("--bind", "nobody.invalid:1"), "does not resolve"),
+        (("--bind", "nobody.invalid:1"), "cannot resolve bind address"),
     ],
 )
 def test_invalid_arguments_are_explained(arguments: tuple[str, ...], expected: str) -> None:

@@ -304,7 +304,7 @@ def test_runtime_errors_print_one_line_and_exit_1() -> None:
     for result, expected in (
         (unreachable, f"no seed replied within 0.2 s (tried {address})"),
         (in_use, f"cannot bind UDP {address}"),
-        (invoke("node", "--seeds", "127.0.0.1:x"), "seed '127.0.0.1:x'"),
+        (invoke("node", "--seeds", "127.0.0.1:x"), "invalid seed address '127.0.0.1:x'"),
         (invoke("node", "--alone", "--member-id", "x" * 256), "the limit is 255"),
         (invoke("members", "g", "--cluster", ""), "cluster is empty"),
     ):

@@ -417,7 +417,7 @@ def start(**values: Any) -> Startup:
         ({"seeds": {}, "has_seeds": False}, Cause.NOBODY, "runs no node of cluster 'default'"),
         ({"seeds": {}, "has_seeds": False, "clusters": ("prod",)}, Cause.NOBODY, "nodes of 'prod'"),
         ({"seeds": {}, "has_seeds": False, "directory_fault": "/d: no"}, Cause.DIRECTORY, "/d: no"),
-        ({"keys_fault": "key file '/k' cannot be read"}, Cause.KEYS, "'/k' cannot be read"),
+        ({"keys_fault": "cannot read key file '/k'"}, Cause.KEYS, "cannot read key file '/k'"),
     ],
 )
 def test_startup_failures_map_to_causes(values: dict[str, Any], cause: Cause, expected: str) -> None:

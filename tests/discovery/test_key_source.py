@@ -42,7 +42,7 @@ def test_change_is_reported_once(tmp_path: Path) -> None:
     assert file.changed() == BOTH.use(TWO.id)
     assert file.changed() is None
     path.unlink()
-    with pytest.raises(InvalidValue, match="cannot be read"):
+    with pytest.raises(InvalidValue, match="cannot read key file"):
         file.changed()
 
 
@@ -121,14 +121,14 @@ def test_common_text_encodings_are_accepted(tmp_path: Path, encoding: str) -> No
 def test_environment_variable_uses_key_file_format(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("OUR_KEYS", BOTH.text)
     assert find_keys("env:OUR_KEYS") == BOTH
-    with pytest.raises(InvalidValue, match="no variable 'OTHER_KEYS'"):
+    with pytest.raises(InvalidValue, match="'OTHER_KEYS' is not set"):
         find_keys("env:OTHER_KEYS")
 
 
 def test_missing_file_error_includes_path(tmp_path: Path) -> None:
-    with pytest.raises(InvalidValue, match=r"absent.*cannot be read"):
+    with pytest.raises(InvalidValue, match=r"cannot read key file .*absent"):
         ring_of(find_keys(tmp_path / "absent"))
-    with pytest.raises(InvalidValue, match="cannot be written"):
+    with pytest.raises(InvalidValue, match="cannot write key file"):
         KeyFile(tmp_path / "absent" / "file").write(BOTH)
 
 
@@ -151,7 +151,7 @@ def test_literal_key_is_rejected_without_being_echoed(literal: str | Path) -> No
 
 
 def test_empty_keys_argument_is_rejected() -> None:
-    with pytest.raises(InvalidValue, match="keys is empty"):
+    with pytest.raises(InvalidValue, match="'keys' must not be empty"):
         find_keys("")
 
 
@@ -160,8 +160,8 @@ def test_non_regular_file_is_rejected_without_blocking(tmp_path: Path) -> None:
     os.mkfifo(pipe)
     for path, message in (
         (pipe, "not a regular file"),
-        (tmp_path, "cannot be read|not a regular"),
-        ("a\0b", "cannot be read"),
+        (tmp_path, "cannot read key file|not a regular"),
+        ("a\0b", "cannot read key file"),
     ):
         with pytest.raises(InvalidValue, match=message):
             ring_of(find_keys(path))

@@ -215,7 +215,7 @@ async def test_unsafe_directory_is_ignored(
     assert caplog.records[0].name == "gossipgroups.discovery"
     assert caplog.records[0].levelno == logging.WARNING
     assert str(home) in caplog.text
-    assert "is not used" in caplog.text
+    assert "cannot use" in caplog.text
 
 
 @posix

@@ -203,7 +203,7 @@ async def test_thread_exhaustion_yields_no_addresses(monkeypatch: pytest.MonkeyP
 
 def test_service_seed_with_port_is_rejected() -> None:
     assert NamedSeeds(["_gossip._udp.example.com"]).describe() == ("_gossip._udp.example.com",)
-    with pytest.raises(InvalidValue, match="leave out ':7946'"):
+    with pytest.raises(InvalidValue, match="omit ':7946'"):
         NamedSeeds(["_gossip._udp.example.com:7946"])
 
 
@@ -295,7 +295,7 @@ def test_blocking_seed_function_runs_in_worker_thread() -> None:
 
 
 def test_get_coordinator_rejects_conflicting_or_async_seeds() -> None:
-    with pytest.raises(InvalidValue, match="leave one out"):
+    with pytest.raises(InvalidValue, match="remove one of them"):
         get_coordinator("gossip://127.0.0.1:7946", "one", seeds=list)
 
     async def find() -> list[str]:

@@ -125,7 +125,7 @@ async def test_bind_or_advertise_lookup_timeout_raises_invalid_value(
     delays |= {"other": NEVER}
     settings: dict[str, Any] = {what: "other:7946"}
     started = trio.current_time()
-    with pytest.raises(gg.InvalidValue, match=f"{what} 'other:7946' does not resolve"):
+    with pytest.raises(gg.InvalidValue, match=f"cannot resolve {what} address 'other:7946'"):
         async with open_coordinator("b", seeds=seeds, join_timeout=1.75, **settings):
             pytest.fail("the coordinator started unexpectedly")
     assert trio.current_time() - started == pytest.approx(1.75)

@@ -84,20 +84,20 @@ def test_valid_endpoint_is_parsed(text: str, default_port: int | None, expected:
 @pytest.mark.parametrize(
     ("text", "message"),
     [
-        ("", "no host"),
-        (":7946", "no host"),
-        ("[]:7946", "no host"),
-        ("localhost", "no port"),
-        ("::1", "no port"),
-        ("[::1]", "no port"),
-        ("localhost:", "port ''"),
-        ("[::1]:", "port ''"),
-        ("localhost:http", "port 'http'"),
-        ("localhost:65536", "port '65536'"),
-        ("localhost:-1", "port '-1'"),
-        ("localhost:+1", r"port '\+1'"),
-        ("localhost:0000001", "port '0000001'"),
-        ("localhost:٣", "port '٣'"),
+        ("", "missing host"),
+        (":7946", "missing host"),
+        ("[]:7946", "missing host"),
+        ("localhost", "missing port"),
+        ("::1", "missing port"),
+        ("[::1]", "missing port"),
+        ("localhost:", "port must be .*, got ''"),
+        ("[::1]:", "port must be .*, got ''"),
+        ("localhost:http", "port must be .*, got 'http'"),
+        ("localhost:65536", "port must be .*, got '65536'"),
+        ("localhost:-1", "port must be .*, got '-1'"),
+        ("localhost:+1", r"port must be .*, got '\+1'"),
+        ("localhost:0000001", "port must be .*, got '0000001'"),
+        ("localhost:٣", "port must be .*, got '٣'"),
         ("[::1", "']'"),
         ("[::1]7946", "']'"),
         ("[127.0.0.1]:1", "not an IPv6 address"),
@@ -125,7 +125,7 @@ def test_endpoint_error_includes_value_and_expected_form(text: str, message: str
 
 @pytest.mark.parametrize("value", [b"127.0.0.1:1", None, 7946, ("127.0.0.1", 1)])
 def test_endpoint_must_be_str(value: Any) -> None:
-    with pytest.raises(InvalidValue, match="must be str"):
+    with pytest.raises(InvalidValue, match="must be a string"):
         parse_endpoint(value)
 
 
@@ -146,7 +146,7 @@ def test_arbitrary_endpoint_parses_or_is_rejected(text: str) -> None:
 
 def test_seed_cannot_have_port_0() -> None:
     assert check_seed("::1") == f"[::1]:{DEFAULT_PORT}"
-    with pytest.raises(InvalidValue, match=r"seed '127\.0\.0\.1:0': port 0"):
+    with pytest.raises(InvalidValue, match=r"invalid seed address '127\.0\.0\.1:0': port 0"):
         check_seed("127.0.0.1:0")
 
 
@@ -229,28 +229,31 @@ def test_default_bind_is_most_restrictive_for_seeds(seed_list: tuple[str, ...] |
         ("http://127.0.0.1", "does not begin with 'gossip://'"),
         ("gossip:127.0.0.1", "does not begin with 'gossip://'"),
         ("", "does not begin with 'gossip://'"),
-        ("gossip://a,,b", "seed ''"),
-        ("gossip://a,", "seed ''"),
-        ("gossip://a:x", "seed 'a:x': port 'x'"),
-        ("gossip://a:0", "seed 'a:0': port 0"),
-        ("gossip://user:pass@a:1", "seed 'user:pass@a:1'"),
+        ("gossip://a,,b", "invalid seed address ''"),
+        ("gossip://a,", "invalid seed address ''"),
+        ("gossip://a:x", "invalid seed address 'a:x': port must be .*, got 'x'"),
+        ("gossip://a:0", "invalid seed address 'a:0': port 0"),
+        ("gossip://user:pass@a:1", "invalid seed address 'user:pass@a:1'"),
         ("gossip://a/b/c", "cluster 'b/c' contains '/'"),
         ("gossip://a/b/", "cluster 'b/' contains '/'"),
         ("gossip://a/b#c", "fragment"),
         ("gossip://a/b c", "space or control"),
         ("gossip://a/b\tc", "space or control"),
-        ("gossip://?bind=0.0.0.0:99999", "bind '0.0.0.0:99999': port '99999'"),
-        ("gossip://?bind=:1", "bind ':1': it has no host"),
-        ("gossip://?advertise=a:b", "advertise 'a:b': port 'b'"),
-        ("gossip://?preset=LAN", "preset 'LAN' is not one of local, lan, wan"),
-        ("gossip://?start_alone=maybe", "start_alone 'maybe' is not yes or no"),
-        ("gossip://?join_timeout=soon", "join_timeout 'soon'"),
-        ("gossip://?join_timeout=0", "join_timeout '0'"),
-        ("gossip://?join_timeout=-1", "join_timeout '-1'"),
-        ("gossip://?join_timeout=1_0", "join_timeout '1_0'"),
-        ("gossip://?join_timeout=1.2.3", r"join_timeout '1\.2\.3'"),
-        ("gossip://?join_timeout=1e999", "join_timeout '1e999'"),
-        ("gossip://?join_timeout=nan", "join_timeout 'nan'"),
+        (
+            "gossip://?bind=0.0.0.0:99999",
+            "invalid bind address '0.0.0.0:99999': port must be .*, got '99999'",
+        ),
+        ("gossip://?bind=:1", "invalid bind address ':1': missing host"),
+        ("gossip://?advertise=a:b", "invalid advertise address 'a:b': port must be .*, got 'b'"),
+        ("gossip://?preset=LAN", "'preset' must be one of local, lan, wan, got 'LAN'"),
+        ("gossip://?start_alone=maybe", "'start_alone' must be .*, got 'maybe'"),
+        ("gossip://?join_timeout=soon", "'join_timeout' must be .*, got 'soon'"),
+        ("gossip://?join_timeout=0", "'join_timeout' must be .*, got '0'"),
+        ("gossip://?join_timeout=-1", "'join_timeout' must be .*, got '-1'"),
+        ("gossip://?join_timeout=1_0", "'join_timeout' must be .*, got '1_0'"),
+        ("gossip://?join_timeout=1.2.3", r"'join_timeout' must be .*, got '1\.2\.3'"),
+        ("gossip://?join_timeout=1e999", "'join_timeout' must be .*, got '1e999'"),
+        ("gossip://?join_timeout=nan", "'join_timeout' must be .*, got 'nan'"),
         (
             "gossip://?" + "&".join(f"o{i}=1" for i in range(MAX_OPTIONS + 1)),
             f"more than {MAX_OPTIONS} options",
@@ -264,7 +267,7 @@ def test_url_error_includes_invalid_part_and_value(text: str, message: str) -> N
 
 def test_url_must_be_str() -> None:
     value: Any = b"gossip://"
-    with pytest.raises(InvalidValue, match="must be str"):
+    with pytest.raises(InvalidValue, match="must be a string"):
         parse_url(value)
 
 
@@ -341,7 +344,7 @@ def test_keys_option_accepts_path_or_environment_variable() -> None:
         "QUFBQUFBQUFBQUFBQUFBQUFBQUFBQUFBQUFBQUFBQUE=",
         "QUFBQUFBQUFB+UFBQUFBQUFBQUFBQUFBQUFBQUFBQUE",
     ):
-        with pytest.raises(InvalidValue, match=r"keys is empty|literal key") as caught:
+        with pytest.raises(InvalidValue, match=r"'keys' must not be empty|literal key") as caught:
             parse_url(f"gossip://a:1/c?keys={wrong}")
         assert len(wrong) < 9 or wrong not in str(caught.value)
     assert parse_url("gossip://a:1/c").keys is None

@@ -133,27 +133,27 @@ def test_prediction_saturates_for_huge_retransmit_multiplier() -> None:
 
 @pytest.mark.parametrize("nodes", [-1, 0, 1, MAX_LIVE + 1])
 def test_invalid_cluster_size_is_rejected(nodes: int) -> None:
-    with pytest.raises(InvalidValue, match=rf"nodes is {nodes}: .* 2 to 8,192"):
+    with pytest.raises(InvalidValue, match=rf"'nodes' must be between 2 and 8,192, got {nodes}"):
         planned("lan", nodes, 0.0)
 
 
 def test_out_of_range_arguments_are_rejected() -> None:
     network = Network(0.001)
-    with pytest.raises(InvalidValue, match="groups is 65,537"):
+    with pytest.raises(InvalidValue, match=r"groups must be .*, got 65,537"):
         plan(Config(), network, 2, groups=LIMITS.groups + 1, members=1)
-    with pytest.raises(InvalidValue, match="members of all groups is 524,288"):
+    with pytest.raises(InvalidValue, match=r"members of all groups must be .*, got 524,288"):
         plan(Config(), network, 2, groups=8, members=LIMITS.members)
     for loss in (-0.1, 0.6, float("nan")):
-        with pytest.raises(InvalidValue, match="loss is"):
+        with pytest.raises(InvalidValue, match="'loss' must be"):
             Network(0.001, loss)
     for spread in (-0.1, 2000.0, float("nan")):
-        with pytest.raises(InvalidValue, match="spread is"):
+        with pytest.raises(InvalidValue, match="'spread' must be"):
             Network(0.001, spread=spread)
     for turn in (-0.1, 11.0, float("nan")):
-        with pytest.raises(InvalidValue, match="turn is"):
+        with pytest.raises(InvalidValue, match="'turn' must be"):
             Network(0.001, turn=turn)
     for latency in (0.0, -1.0, 11.0, float("nan")):
-        with pytest.raises(InvalidValue, match="latency is"):
+        with pytest.raises(InvalidValue, match="'latency' must be"):
             Network(latency)
 
 
@@ -264,16 +264,19 @@ def _fields(config: Config) -> dict[str, float]:
     ("arguments", "expected"),
     [
         ((), "Missing option '--nodes'"),
-        (("--nodes", "1"), "nodes is 1: a cluster has 2 to 8,192 live nodes"),
-        (("--nodes", "9", "--loss", "60%"), "loss is 0.6: it must be a fraction from 0 to 0.5"),
+        (("--nodes", "1"), "'nodes' must be between 2 and 8,192, got 1"),
+        (("--nodes", "9", "--loss", "60%"), "'loss' must be a fraction from 0 to 0.5, got 0.6"),
         (("--nodes", "9", "--loss", "some"), "'some' is not a fraction such as 0.05 or 5%"),
-        (("--nodes", "9", "--latency", "0"), "latency is 0.0"),
+        (("--nodes", "9", "--latency", "0"), "'latency' must be above 0 and at most 10 seconds, got 0.0"),
         (("--nodes", "9", "--set", "fanout"), "expected FIELD=VALUE"),
         (("--nodes", "9", "--set", "speed=3"), "Config has no field speed; its fields are probe_period"),
         (("--nodes", "9", "--set", "fanout=2.5"), "fanout must be an integer"),
         (("--nodes", "9", "--set", "probe_period=soon"), "probe_period must be a number"),
-        (("--nodes", "9", "--set", "probe_period=0.1"), "it must be below probe_period"),
-        (("--nodes", "9", "--set", "probe_period=nan"), "Config.probe_period is nan"),
+        (("--nodes", "9", "--set", "probe_period=0.1"), "must be below probe_period"),
+        (
+            ("--nodes", "9", "--set", "probe_period=nan"),
+            "Config.probe_period must be a number over 0 and below 1e9, got nan",
+        ),
     ],
 )
 def test_invalid_options_are_explained(arguments: tuple[str, ...], expected: str) -> None:

@@ -51,7 +51,7 @@ def test_out_of_range_port_is_rejected(port: int) -> None:
 
 @pytest.mark.parametrize("size", [0, 5, 7, 17, 19])
 def test_packed_address_of_wrong_length_is_rejected(size: int) -> None:
-    with pytest.raises(InvalidValue, match=f"not {size}"):
+    with pytest.raises(InvalidValue, match=f"got {size}"):
         unpack_address(bytes(size))
 
 

@@ -197,5 +197,5 @@ def test_medium_is_deterministic_per_seed() -> None:
 
 
 def test_excessive_sigma_is_rejected() -> None:
-    with pytest.raises(InvalidValue, match="sigma is 1000"):
+    with pytest.raises(InvalidValue, match=r"'sigma' must not exceed .*, got 1000"):
         LogNormal(0.1, 1000)

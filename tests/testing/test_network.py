@@ -164,7 +164,7 @@ async def test_names_resolve_and_may_change(network: SimulatedNetwork, autojump_
     with pytest.raises(gg.SeedsUnreachable):
         async with open_coordinator("d", seeds=["nowhere:7946"]):
             pass
-    with pytest.raises(gg.InvalidValue, match="does not resolve"):
+    with pytest.raises(gg.InvalidValue, match="cannot resolve"):
         async with open_coordinator("d", bind="nowhere:7946", seeds=()):
             pass
 
@@ -538,7 +538,7 @@ def test_errors_name_the_value_and_the_fix() -> None:
         lambda: network.egress.update(gamma=Line()),
         lambda: network.address("gamma"),
     ):
-        with pytest.raises(gg.InvalidValue, match=r"'gamma' is unknown: .* alpha, beta, localhost"):
+        with pytest.raises(gg.InvalidValue, match=r"unknown host 'gamma'; .* alpha, beta, localhost"):
             act()
     with pytest.raises(gg.InvalidValue, match="nothing to crash at alpha: no coordinators are running"):
         network.crash("alpha")
@@ -791,7 +791,7 @@ def test_per_sender_rng_is_independent_of_other_traffic() -> None:
 
 def test_link_conditions_are_validated_on_assignment() -> None:
     network = SimulatedNetwork(hosts=["alpha"])
-    with pytest.raises(InvalidValue, match=r"invalid link conditions 0\.3: pass a Line"):
+    with pytest.raises(InvalidValue, match=r"invalid link conditions 0\.3; pass a Line"):
         network.line = 0.3  # type: ignore[assignment]
     with pytest.raises(InvalidValue, match=r"invalid link conditions 0\.8"):
         network.egress["alpha"] = 0.8  # type: ignore[assignment]

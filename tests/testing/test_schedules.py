@@ -215,9 +215,9 @@ def test_single_fault_schedules_can_include_a_restart() -> None:
         ({"hosts": "alpha"}, "a list of names"),
         ({"hosts": ["one"], "spare": ["one"]}, "at least one"),
         ({"hosts": HOSTS, "spare": ["four"]}, "'four'"),
-        ({"hosts": HOSTS, "faults": ["Crash"]}, "these classes"),
-        ({"hosts": HOSTS, "faults": Crash}, "these classes"),
-        ({"hosts": HOSTS, "faults": [Wait]}, "these classes"),
+        ({"hosts": HOSTS, "faults": ["Crash"]}, "fault classes"),
+        ({"hosts": HOSTS, "faults": Crash}, "fault classes"),
+        ({"hosts": HOSTS, "faults": [Wait]}, "fault classes"),
         ({"hosts": HOSTS, "faults": []}, "without faults"),
         ({"hosts": HOSTS, "also": [Wait(1)]}, "a hypothesis strategy"),
     ],
@@ -228,7 +228,7 @@ def test_schedules_rejects_invalid_arguments(arguments: dict[str, Any], word: st
 
 
 def test_step_with_unknown_host_is_rejected() -> None:
-    with pytest.raises(InvalidValue, match="'four' is unknown: the hosts are one, two, three"):
+    with pytest.raises(InvalidValue, match="unknown host 'four'; choose from one, two, three"):
         Schedule(HOSTS, (Crash("four"),)).play(Group("trio").program)
 
 
@@ -250,7 +250,7 @@ def test_async_checks_and_steps_are_rejected() -> None:
 
 
 def test_wrong_backend_gives_a_helpful_error() -> None:
-    with pytest.raises(InvalidValue, match="open_coordinator needs trio"):
+    with pytest.raises(InvalidValue, match="open_coordinator requires trio"):
         Schedule(HOSTS).play(Group("trio").program, backend="asyncio")
     with pytest.raises(RuntimeError) as caught:
         Schedule(HOSTS).play(asyncio_program)

@@ -106,7 +106,7 @@ def test_search_stops_at_deadline_and_lists_unused_faults(file, finished_cases) 
         ("nowhere.py::test", "no such file"),
         ("{file}::no_property", "no function 'no_property' with"),
         ("{file}", "expected FILE.py::TEST"),
-        ("{file}::test_with_a_fixture", "needs tmp_path: fixtures"),
+        ("{file}::test_with_a_fixture", "requires tmp_path: fixtures"),
     ],
 )
 def test_unsupported_test_is_rejected(file: Path, where: str, word: str) -> None:

@@ -158,10 +158,10 @@ async def test_advertise_overrides_bound_address(advertise: str, expected: Addre
 @pytest.mark.parametrize(
     ("advertise", "message"),
     [
-        ("nowhere:5", "'nowhere:5' does not resolve"),
+        ("nowhere:5", "cannot resolve advertise address 'nowhere:5'"),
         ("0.0.0.0:5", "'0.0.0.0:5': 0.0.0.0 is not a unicast address"),
         ("[ff02::1]:5", "is not a unicast address"),
-        ("a:b", "advertise 'a:b': port 'b'"),
+        ("a:b", "invalid advertise address 'a:b': port must be .*, got 'b'"),
     ],
 )
 async def test_invalid_advertise_is_rejected(advertise: str, message: str) -> None:

@@ -240,7 +240,7 @@ def test_node_reports_unusable_http_address() -> None:
     with running("node", "--alone", "--http", "no:port:here") as node:
         status, _, errors = node.end()
     assert status == 1
-    assert "--http 'no:port:here'" in errors
+    assert "--http address 'no:port:here'" in errors
 
 
 @pytest.mark.long

@@ -248,7 +248,8 @@ def _call(callback: Callback, event: Any) -> Any:
     if inspect.iscoroutine(result):
         result.close()
         logger.error(
-            "callback %(callback)s is async: the blocking API needs plain functions", callback=callback
+            "callback %(callback)s is async: the blocking API requires synchronous functions",
+            callback=callback,
         )
         return None
     return result

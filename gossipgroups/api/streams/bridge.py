@@ -40,8 +40,8 @@ class EventBridge:
         """Queue events for delivery. Called in the gossip loop."""
         if self._sent - self._delivered + len(events) > MAX_QUEUED_EVENTS:
             logger.error(
-                "the application's loop is too far behind: %(count)d events were dropped. Do not block that "
-                "loop",
+                "the application's loop is too far behind: %(count)d events were dropped; do not block "
+                "that loop",
                 count=len(events),
             )
             self._lost += len(events)

@@ -62,5 +62,5 @@ class EventQueue:
 def check_stream(group: str | bytes | None, buffer: int) -> str | None:
     """Check the arguments of `events`, and return the group id. Raises `InvalidValue`, `LimitExceeded`."""
     if isinstance(buffer, bool) or not isinstance(buffer, int) or buffer < 1:
-        raise InvalidValue(f"buffer is {buffer!r}: it must be an integer of at least 1")
+        raise InvalidValue(f"'buffer' must be an integer of at least 1, got {buffer!r}")
     return None if group is None else check_name("group id", group)

@@ -55,7 +55,7 @@ def parse_operation(line: str) -> Operation:
             words = list(line.split(None, 2))
             words[2:] = [json.loads(word) for word in words[2:]]
     except (ValueError, RecursionError) as error:
-        raise InvalidValue(f"line {line[:MAX_QUOTED]!r} has bad JSON: {error}") from None
+        raise InvalidValue(f"invalid JSON in line {line[:MAX_QUOTED]!r}: {error}") from None
     match words:
         case [str(verb), str(group)] if verb in _METHODS:
             return Operation(verb, group)

@@ -117,7 +117,7 @@ def _read(connection: socket.socket, group: str | None = None) -> list[Fields]:
         header = _read_line(lines)
         if header.get("version") != VERSION:
             raise GossipError(
-                f"the node uses admin protocol version {header.get('version')}: use a matching CLI"
+                f"the node uses admin protocol version {header.get('version')}; use a matching CLI"
             )
         if header.get("error") == GroupNotCreated.__name__:
             raise GroupNotCreated(str(group))

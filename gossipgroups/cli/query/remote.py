@@ -75,7 +75,7 @@ async def observe(connection: Connection, with_gone: bool = False) -> Observatio
 
 def _not_found_message(cluster: str) -> str:
     return (
-        f"no other node of cluster {cluster!r} was found: start one with 'gossipgroups node', or pass "
+        f"no other node of cluster {cluster!r} was found; start one with 'gossipgroups node', or pass "
         "--seeds host:port and matching --keys"
     )
 

@@ -71,7 +71,7 @@ def start(thread: threading.Thread) -> None:
         thread.start()
     except RuntimeError as error:
         raise OSError(
-            EAGAIN, f"thread {thread.name!r} cannot be started ({error}): reduce the number of threads"
+            EAGAIN, f"cannot start thread {thread.name!r} ({error}); reduce the number of threads"
         ) from error
 
 

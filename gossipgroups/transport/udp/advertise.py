@@ -61,13 +61,14 @@ async def _named_address(bound: Address, advertise: str, look_up: LookUp) -> Add
     found = await addresses_of(host, port or bound.port, look_up)
     if not found:
         raise InvalidValue(
-            f"advertise {advertise!r} does not resolve: give an IP address or a resolvable name"
+            f"cannot resolve advertise address {advertise!r}; specify an IP address or a resolvable name"
         )
     best = next((address for address in found if family(address) == family(bound)), found[0])
     numeric = ip_address(best.host)
     if numeric.is_unspecified or numeric.is_multicast:
         raise InvalidValue(
-            f"advertise {advertise!r}: {best.host} is not a unicast address; use one of this node's addresses"
+            f"invalid advertise address {advertise!r}: {best.host} is not a unicast address; use one of "
+            "this node's addresses"
         )
     return best
 
