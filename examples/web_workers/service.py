@@ -29,8 +29,9 @@ logger = logging.getLogger("uvicorn.error")
 
 async def send_reminders(coordinator: BlockingCoordinator) -> None:
     """Run the periodic job. A real service would send emails and record them in its database."""
-    await coordinator.update_capabilities(GROUP, capabilities(runs_job=True))
     try:
+        # Inside the `try`, because cancelling the wait does not undo the update.
+        await coordinator.update_capabilities(GROUP, capabilities(runs_job=True))
         while True:
             logger.info("process %d sends reminders", os.getpid())
             await asyncio.sleep(JOB_INTERVAL)

@@ -12,6 +12,7 @@ import subprocess
 import sys
 from contextlib import suppress
 from pathlib import Path
+from unittest.mock import AsyncMock
 
 import httpx
 import pytest
@@ -131,3 +132,13 @@ def test_task_goes_to_least_busy_agent_and_fails_over(
     sent = asyncio.Event()
     monkeypatch.setattr(AgentClient, "_send", send)
     asyncio.run(main())
+
+
+def test_job_cancelled_during_its_first_update_clears_its_flag():
+    from examples.web_workers.service import send_reminders
+
+    coordinator = AsyncMock()
+    coordinator.update_capabilities.side_effect = [asyncio.CancelledError, True]
+    with pytest.raises(asyncio.CancelledError):
+        asyncio.run(send_reminders(coordinator))
+    assert coordinator.update_capabilities.call_args.args[1]["runs_job"] is False
