@@ -35,6 +35,11 @@ SMOKE_TESTS = ("README.md", "tests/integration/test_processes.py", "tests/sims/t
 """Parts of the long suites that the quick run includes, except for their explicitly marked tests."""
 
 
+def pytest_collection_modifyitems(items):
+    # The exploration takes minutes. If it started late, the other workers would idle until it finished.
+    items.sort(key=lambda item: not item.nodeid.startswith("tests/sims/test_explore.py"))
+
+
 def pytest_itemcollected(item):
     if item.nodeid.startswith(LONG_SUITES) and not any(name in item.nodeid for name in SMOKE_TESTS):
         item.add_marker(pytest.mark.long)
