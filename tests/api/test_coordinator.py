@@ -9,7 +9,6 @@ import logging
 import os
 import re
 import socket
-import sys
 import threading
 import traceback
 from collections.abc import AsyncIterator, Awaitable, Callable
@@ -27,6 +26,7 @@ from gossipgroups.protocol.groups.rules import Command
 from gossipgroups.protocol.node import Node
 from gossipgroups.runtime import socket_node
 from gossipgroups.transport.reactor import thread
+from tests.support.platforms import needs_loopback_range
 from tests.support.waiting import LIMIT, address_of, eventually, free_port
 
 Isolation = Literal["thread", "task"]
@@ -899,7 +899,7 @@ async def test_coordinator_can_be_its_own_seed(isolation: Isolation) -> None:
             assert b.get_groups() == {"workers"}
 
 
-@pytest.mark.skipif(sys.platform != "linux", reason="only Linux routes 127.0.0.2 to loopback")
+@needs_loopback_range
 async def test_own_seed_is_recognised_despite_different_advertised_address(isolation: Isolation) -> None:
     port = free_port()
     async with open_coordinator(

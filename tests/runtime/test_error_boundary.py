@@ -1,7 +1,6 @@
 """An internal error in an optional component is logged, and membership continues."""
 
 import os
-import sys
 
 import pytest
 import trio
@@ -13,6 +12,7 @@ from gossipgroups.protocol.swim.connections import Connection, Connections
 from gossipgroups.runtime.admin_socket import LocalSocket, list_sockets
 from gossipgroups.testing import SimulatedNetwork
 from gossipgroups.transport.tcp.kernel import KernelConnections, Listener
+from tests.support.platforms import needs_loopback_range
 from tests.support.waiting import LIMIT, eventually
 
 
@@ -35,7 +35,7 @@ def fail(*_):
     raise OverflowError("injected")
 
 
-@pytest.mark.skipif(sys.platform != "linux", reason="needs a second loopback address")
+@needs_loopback_range
 @pytest.mark.parametrize(
     ("owner", "method"),
     [

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import os
 import socket
-import sys
 from collections.abc import Awaitable, Callable
 from contextlib import ExitStack
 from functools import partial
@@ -18,11 +17,10 @@ from gossipgroups.protocol.swim.connections import Attempt, Change
 from gossipgroups.transport.reactor.loop import host
 from gossipgroups.transport.tcp.kernel import MAX_ACCEPTED, KernelConnections, open_connections
 from gossipgroups.transport.udp.binding import open_datagrams
+from tests.support.platforms import needs_loopback_range
 from tests.support.waiting import LIMIT, eventually
 
 LOOPBACK = "127.0.0.1"
-
-needs_loopback_range = pytest.mark.skipif(sys.platform != "linux", reason="needs several loopback addresses")
 
 
 class Process:
