@@ -14,6 +14,7 @@ import trio
 from gossipgroups.errors import InvalidValue, SeedsUnreachable
 from gossipgroups.testing.medium import Line
 from gossipgroups.testing.network import SimulatedNetwork
+from gossipgroups.transport.network import error_hook, report_error
 
 Program = Callable[[str], Awaitable[object]]
 """The program under test, called with the host name on every start."""
@@ -133,6 +134,7 @@ class Cluster:
 
         A number in `actions` is a delay in seconds.
         """
+        error_hook.set(self.fail)
         async with trio.open_nursery() as self._nursery:
             for host in self._hosts:
                 self.start(host)
@@ -236,14 +238,10 @@ def _name(check: Check) -> str:
     return getattr(check, "__name__", repr(check))
 
 
-class CallbackErrors(logging.Handler):
-    """Fails the test on a callback exception, which would otherwise only be logged."""
-
-    def __init__(self, cluster: Cluster) -> None:
-        super().__init__(logging.ERROR)
-        self._cluster = cluster
+class InternalErrors(logging.Handler):
+    """Fails the test on a bug in this library, which a node would log and survive."""
 
     def emit(self, record: logging.LogRecord) -> None:
-        """Abort the run with the logged exception."""
+        """Report the logged exception, if any."""
         if record.exc_info is not None and record.exc_info[1] is not None:
-            self._cluster.fail(record.exc_info[1])
+            report_error(record.exc_info[1])

@@ -16,7 +16,7 @@ import trio
 from gossipgroups.config import Config
 from gossipgroups.errors import InvalidValue, first_exception
 from gossipgroups.plan.bounds import rest_seconds
-from gossipgroups.testing.cluster import CallbackErrors, Check, Cluster, Program
+from gossipgroups.testing.cluster import Check, Cluster, InternalErrors, Program
 from gossipgroups.testing.network import SimulatedNetwork
 from gossipgroups.testing.steps import Step, Wait
 
@@ -68,7 +68,7 @@ class Schedule:
             cluster = Cluster(network, self.hosts, run, program)
             actions = [step.seconds if isinstance(step, Wait) else step for step in self.steps]
             play = partial(cluster.play, actions, always=always, after_calm=after_calm, within=within)
-            logger, errors = logging.getLogger("gossipgroups"), CallbackErrors(cluster)
+            logger, errors = logging.getLogger("gossipgroups"), InternalErrors(logging.ERROR)
             logger.addHandler(errors)
             try:
                 trio.run(play, clock=MockClock(autojump_threshold=0))

@@ -126,7 +126,9 @@ def test_check_can_fail_by_assertion() -> None:
 
 
 @pytest.mark.parametrize("backend", BACKENDS)
-def test_program_or_callback_exception_fails_the_test(backend: Backend) -> None:
+def test_program_or_callback_exception_fails_the_test(backend: Backend, monkeypatch) -> None:
+    monkeypatch.setattr(logging.getLogger("gossipgroups"), "disabled", True)  # as `dictConfig` does
+
     def fail(event: object) -> None:
         raise KeyError("in a callback")
 
@@ -150,7 +152,7 @@ def test_program_or_callback_exception_fails_the_test(backend: Backend) -> None:
     with pytest.raises(KeyError, match="in the program"):
         Schedule(HOSTS).play(failing_program, backend=backend)
     assert not any(
-        "CallbackErrors" in type(handler).__name__ for handler in logging.getLogger("gossipgroups").handlers
+        "InternalErrors" in type(handler).__name__ for handler in logging.getLogger("gossipgroups").handlers
     )
 
 

@@ -20,6 +20,7 @@ from gossipgroups.errors import CoordinatorClosed
 from gossipgroups.events import Event
 from gossipgroups.logs import logger
 from gossipgroups.protocol.snapshot import Snapshot
+from gossipgroups.transport.network import report_error
 
 if TYPE_CHECKING:
     from gossipgroups.api.callbacks.in_asyncio import CallbackTasks
@@ -168,6 +169,7 @@ class BlockingCallbacks:
                 event=event,
                 exc_info=error,
             )
+            report_error(error)
 
     def run(self, first: Iterable[tuple[Callback, Any]] = ()) -> list[Any]:
         """Run the callbacks in `first`, then those for all queued events, using `call_each`."""
@@ -233,10 +235,12 @@ def call_each(calls: Iterable[tuple[Callback, Any]]) -> list[Any]:
                     logger.exception(
                         "callback %(callback)s failed on %(event)s", callback=callback, event=event
                     )
+                    report_error(error)
                 failure = failure or error
     except BaseException:
         if failure is not None:
             logger.error("a callback failed before dispatch was interrupted", exc_info=failure)
+            report_error(failure)
         raise
     if failure is not None:
         raise failure

@@ -21,6 +21,7 @@ from gossipgroups.api.streams.queue import MAX_QUEUED_EVENTS
 from gossipgroups.errors import CoordinatorClosed
 from gossipgroups.events import Event, EventsLost
 from gossipgroups.logs import logger
+from gossipgroups.transport.network import report_error
 
 
 class TrioCallbacks:
@@ -122,6 +123,7 @@ class TrioCallbacks:
                 logger.exception(
                     "callback %(callback)s failed on %(event)s", callback=watch.callback, event=event
                 )
+                report_error(error)
 
 
 def _drop(pending: deque[tuple[Event, Awaitable[Any]]]) -> None:
