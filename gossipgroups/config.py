@@ -22,6 +22,10 @@ MAY_BE_ZERO = (
     "confirmations",
 )
 """Fields that accept 0."""
+BOOLEANS = ("local_socket",)
+"""Fields that also accept `True` and `False`, which are stored as 1 and 0."""
+RATES_AND_FACTORS = ("suspicion_multiplier", "suspicion_max_factor", "news_rate", "repair_rate")
+"""The float fields that are not durations."""
 MIN_POSITIVE_VALUE = 1e-9
 """Lower bound for durations, rates and factors."""
 DATAGRAM_BYTES = 1400
@@ -76,8 +80,7 @@ class Config:
     listener_port: int = 0
     """Port of the TCP listener; 0 picks a free one. Set it if a firewall rule needs a fixed port."""
     local_socket: int = 1
-    """Whether to serve this user's commands, such as `gossipgroups nodes`, on a Unix socket. 0 disables it.
-    """
+    """Whether to serve this user's commands, such as `gossipgroups nodes`, on a Unix socket."""
     gossip_interval: float = 0.2
     """Interval between rumour retransmissions, and between batches of capability updates. Lower values
     recover from packet loss sooner but send more datagrams per change.
@@ -124,6 +127,9 @@ class Config:
     def __post_init__(self) -> None:
         for field in fields(self):
             value = getattr(self, field.name)
+            if field.name in BOOLEANS and isinstance(value, bool):
+                object.__setattr__(self, field.name, int(value))
+                continue
             minimum = 0 if field.name in MAY_BE_ZERO else MIN_POSITIVE_VALUE
             if isinstance(value, bool) or not isinstance(value, int | float) or not minimum <= value < 1e9:
                 bound = "of 0 or more" if minimum == 0 else "over 0"

@@ -52,7 +52,7 @@ LAYERS = [
     ["protocol.swim"],
     ["protocol.groups"],
     ["protocol.wire"],
-    ["events", "protocol.registers"],
+    ["events", "parsing", "protocol.registers"],
     [
         "config",
         "protocol.token_bucket",
@@ -70,7 +70,7 @@ Unlisted `protocol` modules belong to the layer of `protocol` itself.
 """
 
 PURE_PREFIXES = (
-    *("config", "errors", "events", "plan", "protocol", "testing.latency", "testing.medium"),
+    *("config", "errors", "events", "parsing", "plan", "protocol", "testing.latency", "testing.medium"),
     *(
         f"diagnostics.{name}"
         for name in ("cluster", "contacts", "findings", "machine", "questions", "running", "start")

@@ -4,12 +4,12 @@ from __future__ import annotations
 
 import json
 from collections.abc import Sequence
-from dataclasses import asdict, fields
+from dataclasses import asdict
 from typing import Any
 
 from gossipgroups.cli.console import open_console, table
 from gossipgroups.config import PRESETS, Config
-from gossipgroups.errors import InvalidValue
+from gossipgroups.parsing import apply_overrides, parse_assignments
 from gossipgroups.plan import LATENCIES, Network, Plan, Rate, Times, plan
 
 Row = tuple[str, str, str]
@@ -30,7 +30,7 @@ def show_plan(
 
     `changes` are `field=value` config overrides. Raises `InvalidValue` for an unknown field or a bad value.
     """
-    config = change_config(PRESETS[preset](), changes)
+    config = apply_overrides(PRESETS[preset](), parse_assignments(changes))
     network = Network(LATENCIES[preset] if latency is None else latency, loss)
     prediction = plan(config, network, nodes, groups=groups, members=members)
     if as_json:
@@ -48,26 +48,6 @@ def show_plan(
     console.print()
     console.print(table(("other figures", "value"), _other_figures(prediction), numbers=("value",)))
     return 0
-
-
-def change_config(config: Config, changes: Sequence[str]) -> Config:
-    """Return `config` with the `field=value` overrides applied. Raises `InvalidValue`."""
-    kinds = {field.name: str(field.type) for field in fields(Config)}
-    values: dict[str, int | float] = {}
-    for change in changes:
-        name, equals, text = change.partition("=")
-        if not equals:
-            raise InvalidValue(f"--set {change}: expected FIELD=VALUE, as in --set probe_period=0.5")
-        if name not in kinds:
-            raise InvalidValue(
-                f"--set {change}: Config has no field {name}; its fields are {', '.join(kinds)}"
-            )
-        try:
-            values[name] = int(text) if kinds[name] == "int" else float(text)
-        except ValueError:
-            expected = "an integer" if kinds[name] == "int" else "a number"
-            raise InvalidValue(f"--set {change}: {name} must be {expected}") from None
-    return config.but(**values)
 
 
 def _times(prediction: Plan) -> list[Row]:

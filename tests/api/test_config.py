@@ -44,8 +44,14 @@ def test_but_returns_modified_copy_of_frozen_config() -> None:
 @pytest.mark.parametrize("value", [-1, float("nan"), float("inf"), 1e9, "1", None, True])
 def test_every_field_rejects_invalid_values(value: object) -> None:
     for field in fields(Config):
-        with pytest.raises(InvalidValue, match=f"Config.{field.name} must be"):
-            Config.lan().but(**{field.name: value})
+        if (field.name, value) != ("local_socket", True):
+            with pytest.raises(InvalidValue, match=f"Config.{field.name} must be"):
+                Config.lan().but(**{field.name: value})
+
+
+def test_local_socket_accepts_booleans() -> None:
+    assert repr(Config(local_socket=False)) == repr(Config(local_socket=0))
+    assert repr(Config(local_socket=True)) == repr(Config())
 
 
 def test_only_optional_fields_accept_zero() -> None:

@@ -269,13 +269,13 @@ def _fields(config: Config) -> dict[str, float]:
         (("--nodes", "9", "--loss", "some"), "'some' is not a fraction such as 0.05 or 5%"),
         (("--nodes", "9", "--latency", "0"), "'latency' must be above 0 and at most 10 seconds, got 0.0"),
         (("--nodes", "9", "--set", "fanout"), "expected FIELD=VALUE"),
-        (("--nodes", "9", "--set", "speed=3"), "Config has no field speed; its fields are probe_period"),
+        (("--nodes", "9", "--set", "speed=3"), "Config has no field 'speed'"),
         (("--nodes", "9", "--set", "fanout=2.5"), "fanout must be an integer"),
         (("--nodes", "9", "--set", "probe_period=soon"), "probe_period must be a number"),
         (("--nodes", "9", "--set", "probe_period=0.1"), "must be below probe_period"),
         (
             ("--nodes", "9", "--set", "probe_period=nan"),
-            "Config.probe_period must be a number over 0 and below 1e9, got nan",
+            "Config.probe_period must be a number of seconds or a duration such as 500ms, 30s or 5m",
         ),
     ],
 )

@@ -1,0 +1,136 @@
+"""Parses setting values as people write them: durations, booleans, presets and `Config` overrides.
+
+URLs, arguments, flags and environment variables all use these functions, so they accept the same values.
+Each takes text or an already typed value, and raises `InvalidValue`. Messages never reveal a cluster key.
+"""
+
+from __future__ import annotations
+
+import math
+import re
+from collections.abc import Iterable, Mapping
+from contextlib import suppress
+from dataclasses import fields
+from decimal import Decimal
+from difflib import get_close_matches
+
+from gossipgroups.config import BOOLEANS, PRESETS, RATES_AND_FACTORS, Config
+from gossipgroups.errors import InvalidValue, shortened
+from gossipgroups.protocol.keys import looks_like_key
+
+CONFIG_FIELDS = {field.name: str(field.type) for field in fields(Config)}
+"""The type name of each `Config` field."""
+MAX_DURATION_LENGTH = 100
+"""Longer text is rejected without being matched."""
+
+_UNITS = {"us": "1e-6", "ms": "1e-3", "s": "1", "min": "60", "m": "60", "h": "3600", "d": "86400"}
+_TERM = re.compile(rf"([0-9]+(?:\.[0-9]*)?|\.[0-9]+) *({'|'.join(_UNITS)}) *")
+_TERMS = re.compile(f"(?:{_TERM.pattern})+")
+_TRUE, _FALSE = ("yes", "true", "on", "1"), ("no", "false", "off", "0")
+
+
+def quoted(value: object) -> str:
+    """Quote a setting's value for a message, unless it may be a misplaced cluster key."""
+    text = shortened(value)
+    # `shortened` can cut a key in two, after which it is no longer recognisable.
+    is_key = looks_like_key(text) or (isinstance(value, str) and looks_like_key(value))
+    return "<hidden: looks like a literal key>" if is_key else text
+
+
+def suggestion(name: object, known: Iterable[str]) -> str:
+    """Return " (did you mean 'x'?)" for the known name that is closest to `name`, or "" if none is close."""
+    matches = get_close_matches(name.lower(), list(known), n=1) if isinstance(name, str) else []
+    return f" (did you mean {matches[0]!r}?)" if matches else ""
+
+
+def parse_duration(text: str | float, what: str = "duration") -> float:
+    """Return the seconds in "30s", "2ms", "5m", "1h30m" or "1.5". The result is finite, and may be 0.
+
+    The units are us, ms, s, m (or min), h and d. `what` labels the value in errors.
+    """
+    seconds = _seconds(text)
+    if not 0 <= seconds < math.inf:
+        raise InvalidValue(
+            f"{what} must be a number of seconds or a duration such as 500ms, 30s or 5m, got {quoted(text)}"
+        )
+    return seconds
+
+
+def parse_timeout(value: object, what: str) -> float:
+    """Like `parse_duration`, but the result is positive, and may be infinite."""
+    seconds = _seconds(value)
+    if not seconds > 0:
+        raise InvalidValue(
+            f"{what} must be a number of seconds above 0 or a duration such as 500ms or 30s, got "
+            f"{quoted(value)}"
+        )
+    return seconds
+
+
+def parse_boolean(value: object, what: str) -> bool:
+    """Parse yes/no, true/false, on/off or 1/0, in any case."""
+    word = value.strip().lower() if isinstance(value, str) else value
+    if word not in (*_TRUE, *_FALSE, True, False):
+        raise InvalidValue(f"{what} must be 'yes' or 'no', got {quoted(value)}")
+    return word in (*_TRUE, True)
+
+
+def parse_preset(value: object) -> str:
+    """Return the key in `PRESETS` for a preset name in any case."""
+    name = value.strip().lower() if isinstance(value, str) else ""
+    if name not in PRESETS:
+        raise InvalidValue(f"'preset' must be one of {', '.join(PRESETS)}, got {quoted(value)}")
+    return name
+
+
+def parse_assignments(assignments: Iterable[str]) -> dict[str, str]:
+    """Split the FIELD=VALUE arguments of `--set`. If a field is repeated, the last value wins."""
+    values = {}
+    for assignment in assignments:
+        name, equals, value = assignment.partition("=")
+        if not equals:
+            raise InvalidValue(
+                f"invalid setting {quoted(assignment)}: expected FIELD=VALUE, as in probe_period=500ms"
+            )
+        values[name.strip()] = value
+    return values
+
+
+def parse_overrides(overrides: Mapping[str, object]) -> dict[str, float]:
+    """Convert values to the types of their `Config` fields. `Config` itself checks their ranges."""
+    return {name: _parse_field(name, value) for name, value in overrides.items()}
+
+
+def apply_overrides(config: Config, overrides: Mapping[str, object]) -> Config:
+    """Return `config` with some fields changed. An unknown field's error names the closest match."""
+    return config.but(**parse_overrides(overrides))
+
+
+def _parse_field(name: str, value: object) -> float:
+    if name not in CONFIG_FIELDS:
+        hint = suggestion(name, CONFIG_FIELDS) or f"; its fields are {', '.join(CONFIG_FIELDS)}"
+        raise InvalidValue(f"Config has no field {quoted(name)}{hint}")
+    what, is_integer = f"Config.{name}", CONFIG_FIELDS[name] == "int"
+    if not is_integer and name not in RATES_AND_FACTORS:
+        return parse_duration(value, what)  # type: ignore[arg-type]  # it rejects other types
+    if isinstance(value, int | float):
+        return value
+    if isinstance(value, str):
+        with suppress(ValueError):
+            return int(value) if is_integer else float(value)
+    if name in BOOLEANS:
+        return int(parse_boolean(value, what))
+    raise InvalidValue(f"{what} must be {'an integer' if is_integer else 'a number'}, got {quoted(value)}")
+
+
+def _seconds(value: object) -> float:
+    """Convert a number or a duration to seconds. Returns NaN for anything else."""
+    if isinstance(value, bool) or not isinstance(value, str | int | float):
+        return math.nan
+    with suppress(ValueError, OverflowError):
+        return float(value)
+    text = value.strip().lower() if isinstance(value, str) else ""
+    if len(text) > MAX_DURATION_LENGTH or not _TERMS.fullmatch(text):
+        return math.nan
+    # Decimal arithmetic makes "9ms" equal to 0.009, which 9 * 0.001 is not.
+    return float(sum(Decimal(number) * Decimal(_UNITS[unit]) for number, unit in _TERM.findall(text)))
