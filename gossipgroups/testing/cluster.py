@@ -5,13 +5,13 @@ from __future__ import annotations
 import inspect
 import logging
 from collections import Counter
-from collections.abc import Awaitable, Callable, Iterable
-from contextlib import suppress
+from collections.abc import Awaitable, Callable, Iterable, Iterator
+from contextlib import contextmanager
 from typing import Protocol
 
 import trio
 
-from gossipgroups.errors import InvalidValue, SeedsUnreachable
+from gossipgroups.errors import InvalidValue, SeedsUnreachable, first_exception
 from gossipgroups.testing.medium import Line
 from gossipgroups.testing.network import SimulatedNetwork
 from gossipgroups.transport.network import error_hook, report_error
@@ -28,7 +28,9 @@ FORMATION_TIME = 5.0
 RESTART_DELAY = 1.0
 """Seconds before a program that reached no seed is restarted, as a supervisor would do."""
 CHECK_INTERVAL = 0.1
-"""Seconds between calls to a check."""
+"""Seconds between calls to the `always` check."""
+STOP_TIMEOUT = 600.0
+"""Seconds of cleanup after which a stopped program counts as hung. Without a limit, the run would not end."""
 
 
 class Action(Protocol):
@@ -58,6 +60,9 @@ class Cluster:
         """Set once a host's latest program has exited, which is shortly after it is stopped."""
         self._paused: dict[str, None] = {}
         self._nursery: trio.Nursery
+        self._script = trio.CancelScope()
+        """Cancelled at the first error."""
+        self._errors: list[BaseException] = []
         self._started_at = 0.0
         self._history: list[str] = []
         self.happened: Counter[str] = Counter()
@@ -92,12 +97,17 @@ class Cluster:
         return self._is_running(host) and self._end(host)
 
     def crash(self, host: str, *, silent: bool = False) -> bool:
-        """Crash a host's program, or the machine if `silent`. Return `False` if it is not running."""
-        if not self._is_running(host):
-            return False
-        with suppress(InvalidValue):  # it has not opened a coordinator yet
+        """Crash a host's program, or the machine if `silent`. Return `False` if it has exited.
+
+        This also interrupts the cleanup of a program that was stopped.
+        """
+        was_running = self._is_running(host)
+        try:
             self.network.crash(host, silent=silent)
-        return self._end(host)
+        except InvalidValue:  # no process exists, though one may be about to start
+            if not was_running:
+                return False
+        return self._end(host) if was_running else True
 
     def pause(self, host: str) -> bool:
         """Pause a host. Return `False` if it is down or already paused."""
@@ -138,20 +148,25 @@ class Cluster:
         async with trio.open_nursery() as self._nursery:
             for host in self._hosts:
                 self.start(host)
-            await trio.sleep(FORMATION_TIME)
-            self._started_at = trio.current_time()
-            for action in actions:
-                if isinstance(action, int | float):
-                    await self._wait(action, always)
-                elif self._apply(action):
-                    self.happened[type(action).__name__] += 1
-            self.calm()
-            self.note("faults cleared")
-            if after_calm is None:
-                await self._wait(within, always)
-            else:
-                await self._wait_for(after_calm, within, always)
-            self._nursery.cancel_scope.cancel()
+            with self._script, self._failing():
+                await trio.sleep(FORMATION_TIME)
+                self._started_at = trio.current_time()
+                for action in actions:
+                    if isinstance(action, int | float):
+                        await self._wait(action, always)
+                    elif self._apply(action):
+                        self.happened[type(action).__name__] += 1
+                self.calm()
+                self.note("faults cleared")
+                await self._recover(after_calm, within, always)
+            for host in self._hosts:
+                self.stop(host)
+        if self._errors:
+            first, *others = self._errors
+            # A later report can be the cause: a dead task is detected only when its program exits.
+            for text in dict.fromkeys(repr(other) for other in others if repr(other) != repr(first)):
+                first.add_note(f"also raised: {text}")
+            raise first
 
     def _apply(self, action: Action) -> bool:
         index = len(self._history)
@@ -171,16 +186,23 @@ class Cluster:
 
     def fail(self, error: BaseException) -> None:
         """Abort the run with `error`."""
+        self._errors.append(first_exception(error))  # hypothesis distinguishes failures by their origin
+        self._script.cancel()
 
-        async def fail() -> None:
-            raise error
-
-        self._nursery.start_soon(fail)
+    @contextmanager
+    def _failing(self) -> Iterator[None]:
+        """Pass exceptions to `fail`, including those of `pytest.fail`, which are not `Exception`s."""
+        try:
+            yield
+        except BaseException as error:
+            if isinstance(first_exception(error), trio.Cancelled | KeyboardInterrupt):
+                raise
+            self.fail(error)
 
     async def _run(
         self, host: str, scope: trio.CancelScope, previous: trio.Event | None, ended: trio.Event
     ) -> None:
-        with scope:
+        with self._failing(), scope:
             if previous is not None:
                 await previous.wait()  # the previous instance still has the port bound
             while True:
@@ -193,14 +215,25 @@ class Cluster:
         if previous is not None:
             await previous.wait()  # even if this instance was cancelled before it started
         ended.set()
-        if self._scopes.get(host) is scope:
+        if self._scopes.get(host) is scope and not self._errors:
             self.note(f"the program on {host} exited")
             self._end(host)
 
     def _end(self, host: str) -> bool:
         self.resume(host)
         self._scopes.pop(host).cancel()
+        self._nursery.start_soon(self._expect_exit, host, self._ended[host])
         return True
+
+    async def _expect_exit(self, host: str, ended: trio.Event) -> None:
+        while not ended.is_set():
+            with trio.move_on_after(STOP_TIMEOUT):
+                await ended.wait()
+            if not ended.is_set() and host not in self._paused:
+                message = f"the program on {host} did not exit within {STOP_TIMEOUT:g} s of being cancelled"
+                self.fail(AssertionError(message))
+                self.crash(host)
+                return
 
     async def _wait(self, seconds: float, always: Check | None) -> None:
         deadline = trio.current_time() + seconds
@@ -211,18 +244,15 @@ class Cluster:
             await trio.sleep(min(CHECK_INTERVAL, deadline - trio.current_time()))
             self._check(always)
 
-    async def _wait_for(self, check: Check, within: float, always: Check | None) -> None:
-        deadline = trio.current_time() + within
-        while trio.current_time() < deadline:
-            with suppress(AssertionError):
-                self._check(check)
-                return
-            await self._wait(CHECK_INTERVAL, always)
-        try:
-            self._check(check)
-        except AssertionError as error:
-            error.add_note(f"the check still failed {within:g} s after the faults were cleared")
-            raise
+    async def _recover(self, after_calm: Check | None, within: float, always: Check | None) -> None:
+        # Ending as soon as the check passes would miss whatever the last fault has yet to cause.
+        await self._wait(within, always)
+        if after_calm is not None:
+            try:
+                self._check(after_calm)
+            except AssertionError as error:
+                error.add_note(f"the check still failed {within:g} s after the faults were cleared")
+                raise
 
     def _check(self, check: Check) -> None:
         result = check(self.up)

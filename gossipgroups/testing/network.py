@@ -20,8 +20,8 @@ from collections.abc import (
     MutableMapping,
     Sequence,
 )
-from contextvars import ContextVar, Token
-from dataclasses import dataclass
+from contextlib import closing
+from contextvars import Token
 from types import TracebackType
 from typing import Any, Self, TypeVar
 
@@ -36,31 +36,16 @@ from gossipgroups.protocol.keys import Entropy
 from gossipgroups.testing.connections import SimulatedConnections
 from gossipgroups.testing.directory import SharedDirectory
 from gossipgroups.testing.medium import Line
+from gossipgroups.testing.process import Process, current_process
 from gossipgroups.testing.sockets import SimulatedDatagrams, SimulatedUdp
 from gossipgroups.testing.virtual_loop import VirtualLoop
-from gossipgroups.transport.network import Network, current_network, in_asyncio
+from gossipgroups.transport.network import Network, current_network
 from gossipgroups.transport.udp.advertise import AddressFinder
 from gossipgroups.transport.udp.interface import Datagrams
 
 T = TypeVar("T")
 LOOPBACK = "127.0.0.1"
 """The host of code that is not started by `SimulatedNetwork.run`."""
-
-
-@dataclass(eq=False, slots=True)
-class Program:
-    """One call of `SimulatedNetwork.run`."""
-
-    network: SimulatedNetwork
-    host: str
-    scope: trio.CancelScope
-    loop: VirtualLoop | None = None
-    """The event loop of an asyncio program."""
-    nursery: trio.Nursery | None = None
-    """Runs the coordinators of an asyncio program."""
-
-
-_program: ContextVar[Program | None] = ContextVar("gossipgroups.testing.program", default=None)
 
 
 class SimulatedNetwork:
@@ -78,7 +63,7 @@ class SimulatedNetwork:
         self.seed = seed
         self._udp = SimulatedUdp(seed, _validate_line(line))
         self._names: dict[str, tuple[str, ...]] = {"localhost": (LOOPBACK,)}
-        self._programs: list[Program] = []
+        self._processes: list[Process] = []
         self._services: dict[str, tuple[tuple[str, int], ...]] = {}
         self._announced: dict[tuple[str, str], set[Address]] = {}
         self._token: Token[Network] | None = None
@@ -152,9 +137,9 @@ class SimulatedNetwork:
         self._udp.move(old, new)
         for name, addresses in self._names.items():
             self._names[name] = tuple(new if existing == old else existing for existing in addresses)
-        for program in self._programs:
-            if program.host == old:
-                program.host = new
+        for process in self._processes:
+            if process.host == old:
+                process.host = new
 
     def address(self, host: str) -> str:
         """Return a host's IP address. Raises `InvalidValue` unless it has exactly one."""
@@ -170,18 +155,10 @@ class SimulatedNetwork:
 
         Coordinators that it opens get the host's address, even if they bind to loopback or the wildcard
         address. Start it with `nursery.start_soon(network.run, "alpha", agent, …)` or `nursery.start`.
+
+        Cancelling this call stops the program gracefully, and resumes its host if it is paused.
         """
-        with trio.CancelScope() as scope:
-            instance = Program(self, self.address(host), scope)
-            self._programs.append(instance)
-            network_token, program_token = current_network.set(self), _program.set(instance)
-            try:
-                return await program(*args, **kwargs)
-            finally:
-                _program.reset(program_token)
-                current_network.reset(network_token)
-                self._programs.remove(instance)
-        return None
+        return await self._run(host, None, lambda: program(*args, **kwargs))
 
     async def run_asyncio(
         self, host: str, program: Callable[..., Coroutine[Any, Any, T]], *args: Any, **kwargs: Any
@@ -189,26 +166,23 @@ class SimulatedNetwork:
         """Run an asyncio program on a host. This is the asyncio counterpart of `run`.
 
         The program gets its own virtual-time event loop, and must open coordinators with `async with`.
-        `pause` suspends the entire program.
+        Cancelling this call acts like Ctrl-C in `asyncio.run`: it cancels the main task, and the other tasks
+        once that has finished.
         """
-        with trio.CancelScope() as scope:
-            async with trio.open_nursery() as nursery:
-                loop = VirtualLoop()
-                instance = Program(self, self.address(host), scope, loop, nursery)
-                self._programs.append(instance)
-                network_token, program_token = current_network.set(self), _program.set(instance)
-                asyncio_token = in_asyncio.set(True)
-                try:
-                    return await loop.drive(program(*args, **kwargs))
-                finally:
-                    self._programs.remove(instance)
-                    with trio.CancelScope(shield=True):
-                        await loop.shut_down()
-                    nursery.cancel_scope.cancel()  # coordinators that are still running exit with the process
-                    in_asyncio.reset(asyncio_token)
-                    _program.reset(program_token)
-                    current_network.reset(network_token)
-        return None
+        address, loop = self.address(host), VirtualLoop()
+        with closing(loop):
+            return await self._run(address, loop, lambda: loop.run(program(*args, **kwargs)))
+
+    async def _run(self, host: str, loop: VirtualLoop | None, main: Callable[[], Awaitable[T]]) -> T | None:
+        process = Process(self, self.address(host), loop)
+        self._processes.append(process)
+        self._udp.silent.discard(process.host)
+        if process.host in self._udp.paused:
+            process.pause()
+        try:
+            return await process.run(main, on_cancel=lambda: self.resume(process.host))
+        finally:
+            self._processes.remove(process)
 
     # Faults.
 
@@ -251,8 +225,9 @@ class SimulatedNetwork:
 
         The host then reports the ports as closed or, if `silent`, stops responding altogether.
 
-        Functions started with `run` are cancelled. A coordinator opened elsewhere freezes: its pending
-        operations never return, and exiting its block takes `Config.leave_timeout`.
+        Programs started with `run` end immediately. Python still enters their `finally` blocks, but every
+        wait in them raises, even if shielded. A coordinator opened elsewhere freezes: its pending operations
+        never return, and exiting its block takes `Config.leave_timeout`.
 
         Raises `InvalidValue` if nothing is running there.
         """
@@ -263,37 +238,36 @@ class SimulatedNetwork:
             if address.host in hosts and port in (None, address.port)
         ]
         owners = {id(socket.owner) for socket in sockets}
-        programs = [
-            program
-            for program in self._programs
-            if program.host in hosts and (port is None or id(program) in owners)
+        processes = [
+            process for process in self._processes_on(hosts) if port is None or id(process) in owners
         ]
-        if not sockets and all(program.scope.cancel_called for program in programs):
+        if not sockets and not processes:
             raise InvalidValue(f"nothing to crash at {where}: {self._describe_running()}")
-        for socket in sockets:
-            socket.crash(silent=silent)
-        for program in programs:
-            program.scope.cancel()
+        # A process takes all of its coordinators with it.
+        for socket in list(self._udp.sockets.values()):
+            if socket in sockets or socket.owner in processes:
+                socket.crash(silent=silent)
+        for process in processes:
+            process.crash(silent=silent)
         if port is None:
             self._udp.paused.difference_update(hosts)
         if silent:
             self._udp.silent.update(hosts)
 
     def pause(self, host: str) -> None:
-        """Pause the coordinators on a host, as SIGSTOP does. Datagrams and operations wait until `resume`.
+        """Suspend the programs and coordinators on a host until `resume`, as SIGSTOP does.
 
-        Programs started with `run_asyncio` are suspended entirely. A trio program's own tasks keep running,
-        because trio cannot suspend them. A coordinator that is closed while paused leaves gracefully.
+        A coordinator opened outside `run` queues operations, and leaves gracefully if it is closed.
         """
         self._udp.paused.update(self._addresses(host))
-        for loop in self._loops(host):
-            loop.pause()
+        for process in self._processes_on(self._addresses(host)):
+            process.pause()
 
     def resume(self, host: str) -> None:
-        """Resume the paused coordinators on a host."""
+        """Resume a paused host."""
         self._udp.paused.difference_update(self._addresses(host))
-        for loop in self._loops(host):
-            loop.resume()
+        for process in self._processes_on(self._addresses(host)):
+            process.resume()
         for address in list(self._udp.sockets):
             if address.host in self._addresses(host):
                 self._udp.sockets[address].wake()
@@ -303,16 +277,14 @@ class SimulatedNetwork:
     async def bind(self, bind: Address) -> SimulatedDatagrams:
         """Open a socket on the calling program's host."""
         await trio.lowlevel.checkpoint()
-        program = _program.get()
-        if program is not None and program.network is not self:
-            program = None
-        host, requested = LOOPBACK if program is None else program.host, ipaddress.ip_address(bind.host)
-        follows_host = requested.is_unspecified or (requested.is_loopback and program is not None)
+        process = self._calling_process()
+        host, requested = LOOPBACK if process is None else process.host, ipaddress.ip_address(bind.host)
+        follows_host = requested.is_unspecified or (requested.is_loopback and process is not None)
         if follows_host:
             bind = Address(host, bind.port)
-        elif program is not None and bind.host != host:
+        elif process is not None and bind.host != host:
             raise OSError(errno.EADDRNOTAVAIL, f"cannot bind UDP {bind} on the host at {host}")
-        return self._udp.bind(bind, program, follows_host=follows_host)
+        return self._udp.bind(bind, process, follows_host=follows_host)
 
     def connections(self, datagrams: Datagrams, config: Config) -> SimulatedConnections | None:
         """Return a coordinator's TCP connections, or `None` if they are disabled."""
@@ -355,13 +327,13 @@ class SimulatedNetwork:
 
     def spawn(self, run: Callable[[], Awaitable[None]], abandon: Callable[[Exception], None]) -> None:
         """Run a coordinator alongside the calling asyncio program."""
-        program = _program.get()
-        if program is None or program.nursery is None or program.network is not self:
+        process = self._calling_process()
+        if process is None or process.loop is None:
             raise InvalidValue(
                 "not inside an asyncio program; start yours with SimulatedNetwork.run_asyncio, or use "
                 "open_coordinator in trio"
             )
-        program.nursery.start_soon(run)
+        process.start_daemon(run)
 
     # Hosts and ports.
 
@@ -374,9 +346,12 @@ class SimulatedNetwork:
             raise InvalidValue(f"unknown host {host!r}; use an IP address or one of {known}")
         return self._names[host.lower()]
 
-    def _loops(self, host: str) -> list[VirtualLoop]:
-        hosts = self._addresses(host)
-        return [program.loop for program in self._programs if program.loop and program.host in hosts]
+    def _processes_on(self, hosts: Sequence[str]) -> list[Process]:
+        return [process for process in self._processes if process.host in hosts and process.is_alive]
+
+    def _calling_process(self) -> Process | None:
+        process = current_process.get()
+        return process if process is not None and process.network is self else None
 
     def _parse_target(self, where: str | Address) -> tuple[tuple[str, ...], int | None]:
         if isinstance(where, Address):

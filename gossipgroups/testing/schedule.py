@@ -5,8 +5,12 @@
 
 from __future__ import annotations
 
+import asyncio
 import logging
+import threading
 from collections import Counter
+from collections.abc import Callable
+from contextvars import copy_context
 from dataclasses import dataclass, field
 from functools import partial
 from typing import Any, Literal
@@ -18,6 +22,7 @@ from gossipgroups.errors import InvalidValue, first_exception
 from gossipgroups.plan.bounds import rest_seconds
 from gossipgroups.testing.cluster import Check, Cluster, InternalErrors, Program
 from gossipgroups.testing.network import SimulatedNetwork
+from gossipgroups.testing.scheduler import seeded_scheduler
 from gossipgroups.testing.steps import Step, Wait
 
 
@@ -44,14 +49,15 @@ class Schedule:
         faults are cleared, but programs that have exited are not restarted.
 
         - `always`: an invariant, checked every 0.1 s from the first step onwards.
-        - `after_calm`: a check that must pass within `within` seconds of the faults being cleared. The
-          default is the worst-case recovery time with `Config.lan()`.
+        - `after_calm`: a check that must pass `within` seconds after the faults were cleared, when the run
+          ends. The default is the worst-case recovery time with `Config.lan()`.
         - `backend`: the async library that the program uses.
 
         Both checks receive the set of running hosts. A check fails by raising `AssertionError` or by
         returning a falsy value other than `None`.
 
-        Exceptions from a check, the program or a callback propagate, with the run's history as a note.
+        Exceptions from a check, the program or a callback propagate, with the run's history as a note. So do
+        unretrieved exceptions of asyncio tasks. In an async test, this call blocks the test's event loop.
         """
         if backend not in ("trio", "asyncio"):
             raise InvalidValue(f"'backend' must be 'trio' or 'asyncio', got {backend!r}")
@@ -60,7 +66,6 @@ class Schedule:
 
         if within is None:
             within = rest_seconds(Config.lan(), len(self.hosts))
-        _seed_scheduler(self.seed)
         played.count += 1
         played.latest = self
         with SimulatedNetwork(self.seed, hosts=self.hosts) as network:
@@ -71,7 +76,8 @@ class Schedule:
             logger, errors = logging.getLogger("gossipgroups"), InternalErrors(logging.ERROR)
             logger.addHandler(errors)
             try:
-                trio.run(play, clock=MockClock(autojump_threshold=0))
+                with seeded_scheduler(self.seed):
+                    _outside_event_loop(partial(trio.run, play, clock=MockClock(autojump_threshold=0)))
             except BaseException as group:
                 error = first_exception(group)  # hypothesis distinguishes failures by their origin
                 if isinstance(error, RuntimeError) and "no running event loop" in str(error):
@@ -112,9 +118,21 @@ class PlayStats:
 played = PlayStats()
 
 
-def _seed_scheduler(seed: int) -> None:
-    """Seed the order in which trio runs tasks that become runnable simultaneously.
+def _outside_event_loop(run: Callable[[], None]) -> None:
+    """Call `run`, in another thread if this one has an event loop, because loops cannot be nested."""
+    if not trio.lowlevel.in_trio_run() and asyncio._get_running_loop() is None:
+        run()
+        return
+    errors: list[BaseException] = []
 
-    hypothesis otherwise fixes this order, so some interleavings would never be tested.
-    """
-    trio._core._run._r.seed(seed)
+    def capture() -> None:
+        try:
+            run()
+        except BaseException as error:
+            errors.append(error)
+
+    thread = threading.Thread(target=copy_context().run, args=(capture,), name="schedule", daemon=True)
+    thread.start()
+    thread.join()
+    if errors:
+        raise errors[0]

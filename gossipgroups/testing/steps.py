@@ -54,7 +54,7 @@ class Crash(Step):
 
 @dataclass(frozen=True, repr=False)
 class Stop(Step):
-    """Cancel a host's program, so that its coordinators leave gracefully."""
+    """Cancel a host's program, as Ctrl-C does. Its cleanup runs, and its coordinators leave gracefully."""
 
     host: str
 
@@ -74,7 +74,7 @@ class Start(Step):
 
 @dataclass(frozen=True, repr=False)
 class Pause(Step):
-    """Suspend a host's coordinators, like SIGSTOP. An asyncio program is suspended entirely."""
+    """Suspend a host's program and its coordinators, like SIGSTOP."""
 
     host: str
 

@@ -7,17 +7,23 @@ because the operating system runs in real time.
 from __future__ import annotations
 
 import asyncio
+import gc
 import sys
 import threading
-from collections.abc import Callable, Coroutine
-from contextvars import Context
+from collections import deque
+from collections.abc import AsyncGenerator, Callable, Coroutine, Iterator
+from contextlib import contextmanager
+from contextvars import Context, copy_context
 from heapq import heappop, heappush
 from itertools import count
 from math import inf
 from typing import Any, TypeVar, TypeVarTuple
+from weakref import WeakKeyDictionary
 
 import sniffio  # a dependency of trio
 import trio
+
+from gossipgroups.transport.network import error_hook
 
 T = TypeVar("T")
 Ts = TypeVarTuple("Ts")
@@ -30,10 +36,16 @@ NEED_REAL_TIME = (
     *("sock_sendto", "sock_sendfile", "sendfile", "start_tls"),
 )
 """Event loop methods that wait on the operating system or on other threads."""
+MAX_KILL_ATTEMPTS = 100
+"""Limit on the exceptions thrown into a killed task, which might catch them in an endless loop."""
+
+
+class Killed(BaseException):
+    """Unwinds the tasks of a crashed program. Unlike `CancelledError`, programs do not handle it."""
 
 
 class VirtualLoop(asyncio.BaseEventLoop):
-    """The event loop of one program. It makes progress only during a call to `drive`."""
+    """The event loop of one program. It makes progress only during a call to `run`."""
 
     def __init__(self) -> None:
         super().__init__()
@@ -44,61 +56,147 @@ class VirtualLoop(asyncio.BaseEventLoop):
         self._timers: list[tuple[float, int, asyncio.TimerHandle]] = []
         self._sequence = count()
         self._sleep = trio.CancelScope()
-        self._unpaused = trio.Event()
-        self._unpaused.set()
+        self._error_hook = error_hook.get()  # the garbage collector reports errors from any context
+        self._is_killed = False
+        self._tasks: dict[asyncio.Task[Any], Context] = {}
+        """Unfinished tasks in creation order. `asyncio.all_tasks` orders them by memory address."""
+        self._failed: list[asyncio.Task[Any]] = []
+        """Tasks whose exception may not have been retrieved. Keeping them makes the report independent of
+        garbage collection.
+        """
+        self._generators: WeakKeyDictionary[AsyncGenerator[Any, Any], None] = WeakKeyDictionary()
+        """Started async generators, in order."""
 
-    def pause(self) -> None:
-        """Suspend the program, like SIGSTOP."""
-        if self._unpaused.is_set():
-            self._unpaused = trio.Event()
-
-    def resume(self) -> None:
-        """Resume a paused program."""
-        self._unpaused.set()
-
-    async def drive(self, main: Coroutine[Any, Any, T]) -> T:
-        """Run a coroutine to completion. Cancelling this call freezes the loop."""
-        task = self.create_task(main)
-        while not task.done():
-            await self._unpaused.wait()
-            self._call_ready()
-            if self._ready or task.done():
-                await trio.lowlevel.checkpoint()
-                continue
-            with trio.CancelScope(deadline=self._timers[0][0] if self._timers else inf) as self._sleep:
-                await trio.sleep_forever()
-        return task.result()
-
-    async def shut_down(self) -> None:
-        """Cancel the remaining tasks and close the loop, as `asyncio.run` does on exit."""
-        self.resume()
-        while remaining := asyncio.all_tasks(self):
-            for task in remaining:
+    async def run(self, main: Coroutine[Any, Any, T]) -> T:
+        """Run a program as `asyncio.run` does, treating trio's cancellation like Ctrl-C."""
+        task: asyncio.Task[T] = self.create_task(main)
+        try:
+            try:
+                await self._drive([task])
+            except trio.Cancelled:
                 task.cancel()
-            await self.drive(_wait_for(remaining))
-        await self.drive(self.shutdown_asyncgens())
-        self.close()
+                with trio.CancelScope(shield=True):
+                    await self._drive([task])
+                if task.done() and not task.cancelled():
+                    task.result()  # an error during cleanup takes precedence
+                raise
+            return task.result()
+        finally:
+            try:
+                if task.done() and not task.cancelled():
+                    task.exception()  # the caller receives it
+                with trio.CancelScope(shield=True):
+                    await self._shut_down()
+            finally:
+                self._unwind()
+
+    def kill(self) -> None:
+        """Run no further callbacks. `run` unwinds the tasks when it is cancelled."""
+        # The program might have awaited a failed task later. Report only those that it no longer references.
+        had_failures = any(task._log_traceback for task in self._failed)
+        self._failed.clear()
+        if had_failures:
+            gc.collect()
+        self._is_killed = True
+
+    async def _shut_down(self) -> None:
+        remaining = list(self._tasks)
+        for task in remaining:
+            task.cancel()
+        await self._drive(remaining)
+        if self._generators:
+            await self._drive([self.create_task(_close(generator)) for generator in list(self._generators)])
+        for task in self._failed:
+            if task._log_traceback:
+                message = "Task exception was never retrieved"
+                self.call_exception_handler({"message": message, "exception": task.exception(), "task": task})
+
+    def _unwind(self) -> None:
+        """Finish the remaining coroutines now. The garbage collector would do so at an arbitrary time."""
+        self._is_killed = True
+        with self._running():
+            while self._tasks:
+                tasks, self._tasks = self._tasks, {}
+                for task, context in tasks.items():
+                    task._log_destroy_pending = False  # type: ignore[attr-defined]
+                    asyncio._enter_task(self, task)
+                    try:
+                        context.run(_throw_until_finished, task.get_coro())
+                    finally:
+                        asyncio._leave_task(self, task)
+            for generator in list(self._generators):
+                _throw_until_finished(_close(generator), start=True)
+        self._ready.clear()
+        self._timers.clear()
+
+    async def _drive(self, tasks: list[asyncio.Task[Any]]) -> None:
+        """Run the loop until these tasks are done."""
+        waiting = tasks[::-1]
+        while True:
+            self._call_ready()
+            while waiting and waiting[-1].done():
+                del waiting[-1]
+            if self._ready or not waiting:
+                await trio.lowlevel.checkpoint()
+            else:
+                with trio.CancelScope(deadline=self._timers[0][0] if self._timers else inf) as self._sleep:
+                    await trio.sleep_forever()
+            if not waiting:
+                self._call_ready()  # done callbacks
+                return
 
     def _call_ready(self) -> None:
         """Run the callbacks that are due. Any that they schedule run in the next iteration."""
         while self._timers and self._timers[0][0] <= self.time():
             self._ready.append(heappop(self._timers)[2])
-        ready, self._ready = self._ready, []
+        ready, self._ready = deque(self._ready), []
+        with self._running():
+            try:
+                while ready and not self._is_killed:
+                    if not (handle := ready.popleft()).cancelled():
+                        handle._run()
+            finally:
+                self._ready[:0] = ready  # after `SystemExit`, other tasks still need their wake-ups
+
+    @contextmanager
+    def _running(self) -> Iterator[None]:
         hooks = sys.get_asyncgen_hooks()
         # As in `BaseEventLoop.run_forever`. Without these hooks, async generators are never finalised.
-        sys.set_asyncgen_hooks(self._asyncgen_firstiter_hook, self._asyncgen_finalizer_hook)  # type: ignore[attr-defined]
+        sys.set_asyncgen_hooks(self._generators.setdefault, self._asyncgen_finalizer_hook)  # type: ignore[attr-defined]
         asyncio._set_running_loop(self)
         library, sniffio.thread_local.name = sniffio.thread_local.name, "asyncio"  # for anyio and others
         try:
-            for handle in ready:
-                if not handle.cancelled():
-                    handle._run()
+            yield
         finally:
             sniffio.thread_local.name = library
             asyncio._set_running_loop(None)
             sys.set_asyncgen_hooks(*hooks)
 
+    def _on_task_done(self, task: asyncio.Task[Any]) -> None:
+        del self._tasks[task]
+        if task._log_traceback:
+            self._failed.append(task)
+
     # Virtual-time overrides of `asyncio.BaseEventLoop`.
+
+    def create_task(  # noqa: D102
+        self, coro: Any, *, context: Context | None = None, **options: Any
+    ) -> asyncio.Task[Any]:
+        if context is None and self.get_task_factory() is None:  # a factory need not accept a context
+            context = copy_context()
+        task = super().create_task(coro, context=context, **options)
+        self._tasks[task] = copy_context() if context is None else context
+        task.add_done_callback(self._on_task_done)
+        return task
+
+    def default_exception_handler(self, context: dict[str, Any]) -> None:
+        """Log an error as usual, and fail the test."""
+        if self._is_killed:
+            return
+        super().default_exception_handler(context)
+        if self._error_hook is not None and (error := context.get("exception")) is not None:
+            error.add_note(f"asyncio: {context['message']}")
+            self._error_hook(error)
 
     def time(self) -> float:  # noqa: D102
         return self._clock.current_time()
@@ -109,7 +207,7 @@ class VirtualLoop(asyncio.BaseEventLoop):
     def call_soon(  # noqa: D102
         self, callback: Callable[[*Ts], object], *args: *Ts, context: Context | None = None
     ) -> asyncio.Handle:
-        self._check_open()
+        # Unlike a real loop, this accepts calls when closed: another host may complete a shared future.
         handle = asyncio.Handle(callback, args, self, context)
         self._add(handle)
         return handle
@@ -150,15 +248,29 @@ class VirtualLoop(asyncio.BaseEventLoop):
             raise RuntimeError("the event loop is closed: its program has exited")
 
     def _add(self, handle: asyncio.Handle) -> None:
-        self._ready.append(handle)
-        self._sleep.cancel()
+        if not self._is_killed:
+            self._ready.append(handle)
+            self._sleep.cancel()
 
     def _timer_handle_cancelled(self, handle: asyncio.TimerHandle) -> None:
         """Do nothing: a cancelled timer is discarded when it expires."""
 
 
-async def _wait_for(tasks: set[asyncio.Task[Any]]) -> None:
-    await asyncio.gather(*tasks, return_exceptions=True)
+async def _close(generator: AsyncGenerator[Any, Any]) -> None:
+    await generator.aclose()
+
+
+def _throw_until_finished(coroutine: Any, *, start: bool = False) -> None:
+    """Make every `await` of a coroutine raise `Killed`, and discard the outcome."""
+    try:
+        if start:
+            coroutine.send(None)
+        for _ in range(MAX_KILL_ATTEMPTS):
+            coroutine.throw(Killed())
+    except KeyboardInterrupt:
+        raise
+    except BaseException:  # noqa: S110 - a dead process reports nothing
+        pass
 
 
 def _refuse(name: str) -> Callable[..., Any]:

@@ -1,0 +1,140 @@
+"""A simulated process: one run of a program, with the equivalents of SIGKILL, SIGSTOP and SIGCONT."""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable, Coroutine
+from contextlib import suppress
+from contextvars import ContextVar, copy_context
+from typing import Any, TypeVar
+
+import trio
+
+from gossipgroups.testing.scheduler import ForcedCancellation, Suspension
+from gossipgroups.testing.virtual_loop import VirtualLoop
+from gossipgroups.transport.network import Network, current_network, error_hook, in_asyncio
+
+T = TypeVar("T")
+
+
+class Process:
+    """The tasks of one call of `SimulatedNetwork.run`. `loop` is the event loop of an asyncio program."""
+
+    def __init__(self, network: Network, host: str, loop: VirtualLoop | None) -> None:
+        self.network = network
+        self.host = host
+        self.loop = loop
+        self.has_crashed = False
+        self.is_silent = False
+        """Whether its machine went down too, so that peers are not notified of the exit."""
+        self.at_exit: dict[Callable[[], None], None] = {}
+        """Functions to call when it has exited or crashed, as an ordered set."""
+        self._has_exited = False
+        self._nursery: trio.Nursery
+        self._context = copy_context()
+        self._outer_hook = error_hook.get()
+        self._daemons: set[trio.CancelScope] = set()
+        self._suspension: Suspension | None = None
+        self._kill: ForcedCancellation | None = None
+
+    async def run(self, main: Callable[[], Awaitable[T]], on_cancel: Callable[[], None]) -> T | None:
+        """Run the program, and return its result, or `None` after a crash.
+
+        `on_cancel` is called if the caller is cancelled, even while the process is paused.
+        """
+        result: T | None = None
+        error: BaseException | None = None
+        async with trio.open_nursery() as self._nursery:
+            self._nursery.start_soon(self._watch_caller, on_cancel)
+            variables: dict[ContextVar[Any], object] = {
+                current_process: self,
+                current_network: self.network,
+                in_asyncio: self.loop is not None,
+                error_hook: self._report_error,
+            }
+            tokens = [variable.set(value) for variable, value in variables.items()]
+            self._context = copy_context()
+            try:
+                if self._suspension is not None:
+                    await trio.lowlevel.checkpoint()
+                result = await main()
+            except BaseException as raised:  # re-raised outside the nursery, to avoid an exception group
+                error = raised
+            for token in tokens:
+                token.var.reset(token)
+            self._exit()
+        if self._kill is not None:
+            self._kill.end()
+        if error is not None and (not self.has_crashed or isinstance(error, KeyboardInterrupt)):
+            raise error
+        return None if self.has_crashed else result
+
+    @property
+    def is_alive(self) -> bool:
+        """Whether the program is running, paused or cleaning up."""
+        return not (self.has_crashed or self._has_exited)
+
+    def start_daemon(self, function: Callable[[], Awaitable[None]]) -> None:
+        """Start a trio task that outlives the program's cancellation, and ends when the process exits."""
+        if self.is_alive:
+            self._nursery.start_soon(self._run_daemon, function)
+
+    def start_task(self, function: Callable[[], Coroutine[Any, Any, None]]) -> None:
+        """From outside the process, start a task in the async library of its program."""
+        if self.loop is None:
+            self._context.run(self.start_daemon, function)
+        else:
+            _ = self.loop.create_task(function(), context=self._context.copy())
+
+    def pause(self) -> None:
+        """Suspend all tasks."""
+        if self._suspension is None and self.is_alive:
+            self._suspension = Suspension(lambda task: task.context.get(current_process) is self)
+
+    def resume(self) -> None:
+        """Let the tasks continue."""
+        if self._suspension is not None:
+            self._suspension.end()
+            self._suspension = None
+
+    def crash(self, *, silent: bool) -> None:
+        """Unwind all tasks without letting them wait for anything. Their exceptions are discarded."""
+        if not self.is_alive:
+            return
+        if self.loop is not None:
+            self.loop.kill()
+        self.has_crashed, self.is_silent = True, silent
+        self._kill = ForcedCancellation(self._nursery)
+        self.resume()
+
+    def _exit(self) -> None:
+        self._has_exited = True
+        self.resume()
+        for scope in self._daemons:
+            scope.cancel()
+        self._nursery.cancel_scope.shield = True  # or the caller's cancellation would replace the outcome
+        self._nursery.cancel_scope.cancel()
+        for function in list(self.at_exit):
+            function()
+
+    async def _watch_caller(self, on_cancel: Callable[[], None]) -> None:
+        with suppress(trio.Cancelled):
+            await trio.sleep_forever()
+        if self.is_alive and self._suspension is not None:
+            on_cancel()
+
+    async def _run_daemon(self, function: Callable[[], Awaitable[None]]) -> None:
+        with trio.CancelScope(shield=True) as scope:
+            self._daemons.add(scope)
+            try:
+                if self.is_alive:
+                    await function()
+            finally:
+                self._daemons.remove(scope)
+
+    def _report_error(self, error: BaseException) -> None:
+        if self._outer_hook is not None and not self.has_crashed:
+            self._outer_hook(error)
+
+
+current_process: ContextVar[Process | None] = ContextVar("gossipgroups.testing.process", default=None)
+"""The process that the current task belongs to."""
