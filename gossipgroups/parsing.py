@@ -20,6 +20,8 @@ from gossipgroups.protocol.keys import looks_like_key
 
 CONFIG_FIELDS = {field.name: str(field.type) for field in fields(Config)}
 """The type name of each `Config` field."""
+HIDDEN = "<hidden: looks like a literal key>"
+"""Stands in for a secret in messages."""
 MAX_DURATION_LENGTH = 100
 """Longer text is rejected without being matched."""
 
@@ -34,7 +36,7 @@ def quoted(value: object) -> str:
     text = shortened(value)
     # `shortened` can cut a key in two, after which it is no longer recognisable.
     is_key = looks_like_key(text) or (isinstance(value, str) and looks_like_key(value))
-    return "<hidden: looks like a literal key>" if is_key else text
+    return HIDDEN if is_key else text
 
 
 def suggestion(name: object, known: Iterable[str]) -> str:

@@ -10,12 +10,14 @@ import sys
 import threading
 from collections.abc import Callable
 from contextlib import suppress
+from dataclasses import replace
 from typing import Self, TypeVar
 
 from gossipgroups.api.base import CoordinatorBase
 from gossipgroups.api.callbacks.blocking import BlockingCallbacks
 from gossipgroups.api.reentrancy import may_wait
 from gossipgroups.api.streams.blocking import BlockingStreams
+from gossipgroups.discovery.environment import default_member_id
 from gossipgroups.errors import CoordinatorClosed, InvalidValue
 from gossipgroups.events import Event
 from gossipgroups.runtime.handle import EventListener, NodeHandle, Settings, ignore_events
@@ -38,8 +40,9 @@ the rest of the timeout after it resumes.
 class Lifecycle(CoordinatorBase):
     """The methods of a `BlockingCoordinator` that start and stop it."""
 
-    def __init__(self, settings: Settings, *, polled: bool = False) -> None:
+    def __init__(self, settings: Settings, *, polled: bool = False, has_default_id: bool = False) -> None:
         self._settings = settings
+        self._has_default_id = has_default_id
         self._polled = polled
         self._transition_lock = threading.RLock()
         """Held by a thread while it starts or stops the coordinator."""
@@ -61,7 +64,7 @@ class Lifecycle(CoordinatorBase):
             raise InvalidValue(
                 "cannot pickle a running coordinator; pass it to the other process before it is started"
             )
-        return _unpickle, (type(self), self._settings, self._polled)
+        return _unpickle, (type(self), self._settings, self._polled, self._has_default_id)
 
     @property
     def is_started(self) -> bool:
@@ -90,7 +93,7 @@ class Lifecycle(CoordinatorBase):
                 "cannot block in start() on a simulated network, which runs in virtual time; use `async "
                 "with` in asyncio, or open_coordinator in trio"
             )
-        handle = NodeHandle(self._settings)
+        handle = self._new_handle()
         try:
             with self._transition_lock:
                 if self._ending is not None and not self._handle.is_forked:
@@ -155,7 +158,7 @@ class Lifecycle(CoordinatorBase):
             # After a cancelled stop, the previous run may still be shutting down.
             with suppress(TimeoutError):
                 await _wait_in_asyncio(self._ending, self._stop_timeout)
-        handle = NodeHandle(self._settings)
+        handle = self._new_handle()
         try:
             self._begin(handle)
             await _wait_in_asyncio(handle.ready, self._settings.join_timeout + START_MARGIN)
@@ -180,6 +183,12 @@ class Lifecycle(CoordinatorBase):
     @property
     def _stop_timeout(self) -> float:
         return self._settings.config.leave_timeout + START_MARGIN
+
+    def _new_handle(self) -> NodeHandle:
+        # Workers that inherit one unstarted coordinator from their parent must not share its pid as their id.
+        if self._has_default_id:
+            return NodeHandle(replace(self._settings, name=default_member_id()))
+        return NodeHandle(self._settings)
 
     def _begin(self, handle: NodeHandle) -> None:
         """Begin a new run. It is ready when `handle.ready` is done."""
@@ -272,8 +281,8 @@ async def _wait_in_asyncio(future: Future[T], seconds: float) -> None:
     future.result(0.0)
 
 
-def _unpickle(kind: type[Lifecycle], settings: Settings, polled: bool) -> Lifecycle:
-    return kind(settings, polled=polled)
+def _unpickle(kind: type[Lifecycle], settings: Settings, polled: bool, has_default_id: bool) -> Lifecycle:
+    return kind(settings, polled=polled, has_default_id=has_default_id)
 
 
 def _fan_out(callbacks: BlockingCallbacks, streams: BlockingStreams) -> EventListener:

@@ -7,7 +7,7 @@ except in a worker thread, where it runs to completion and its result is discard
 from __future__ import annotations
 
 import inspect
-from collections.abc import Awaitable, Callable, Iterable, Iterator
+from collections.abc import Awaitable, Callable, Iterator
 from contextlib import suppress
 from contextvars import copy_context
 from functools import partial, wraps
@@ -16,11 +16,12 @@ import trio
 
 from gossipgroups.discovery.seeds import FindSeeds
 from gossipgroups.discovery.threads import MAX_HUNG_CALLS_PER_KEY, TooManyHungCalls, run_in_thread
+from gossipgroups.discovery.url import SeedList
 from gossipgroups.errors import InvalidValue
 from gossipgroups.transport.reactor.futures import Future, wait_for
 from gossipgroups.transport.reactor.loop import call_in
 
-Find = Callable[[], Awaitable[Iterable[str]] | Iterable[str]]
+Find = Callable[[], Awaitable[SeedList] | SeedList]
 """A user-supplied seed function, sync or async."""
 
 
@@ -29,7 +30,7 @@ def in_this_run(find: Find) -> FindSeeds:
     token, context = trio.lowlevel.current_trio_token(), copy_context()
     running = 0
 
-    async def call(future: Future[Iterable[str]], scope: trio.CancelScope) -> None:
+    async def call(future: Future[SeedList], scope: trio.CancelScope) -> None:
         nonlocal running
         # A call can outlive its cancellation, for example in `trio.to_thread.run_sync`.
         if running >= MAX_HUNG_CALLS_PER_KEY:
@@ -42,8 +43,8 @@ def in_this_run(find: Find) -> FindSeeds:
             running -= 1
 
     @wraps(find)
-    async def wrapper() -> Iterable[str]:
-        future: Future[Iterable[str]] = Future()
+    async def wrapper() -> SeedList:
+        future: Future[SeedList] = Future()
         scope = trio.CancelScope()
 
         def spawn() -> None:
@@ -59,7 +60,7 @@ def in_this_run(find: Find) -> FindSeeds:
     return wrapper
 
 
-def in_a_thread(find: Callable[[], Iterable[str]]) -> FindSeeds:
+def in_a_thread(find: Callable[[], SeedList]) -> FindSeeds:
     """Wrap `find` in an async function that runs it in a worker thread.
 
     Raises `InvalidValue` if `find` is async.
@@ -72,8 +73,8 @@ def in_a_thread(find: Callable[[], Iterable[str]]) -> FindSeeds:
     return partial(_find_in_thread, find)  # can be pickled if `find` can
 
 
-async def _find_in_thread(find: Callable[[], Iterable[str]]) -> Iterable[str]:
-    def call() -> Iterable[str]:
+async def _find_in_thread(find: Callable[[], SeedList]) -> SeedList:
+    def call() -> SeedList:
         try:
             return _consume(find())
         except SystemExit as error:  # it would end the gossip loop
@@ -82,12 +83,12 @@ async def _find_in_thread(find: Callable[[], Iterable[str]]) -> Iterable[str]:
     return await run_in_thread(call, key=find)
 
 
-def _consume(seeds: Iterable[str]) -> Iterable[str]:
+def _consume(seeds: SeedList) -> SeedList:
     """Run a generator here, because its body could otherwise block the gossip loop."""
     return list(seeds) if isinstance(seeds, Iterator) else seeds
 
 
-async def _resolve_future(find: Find, future: Future[Iterable[str]], scope: trio.CancelScope) -> None:
+async def _resolve_future(find: Find, future: Future[SeedList], scope: trio.CancelScope) -> None:
     with scope:
         try:
             found = find()

@@ -18,7 +18,6 @@ from gossipgroups.cli.options import Connection
 from gossipgroups.cli.query.local import REPLY_TIMEOUT, LocalNode, find_nodes
 from gossipgroups.cli.query.remote import observe
 from gossipgroups.cli.query.sources import with_local_cluster
-from gossipgroups.config import PRESETS
 from gossipgroups.diagnostics.cluster import View, diagnose_lost, diagnose_views
 from gossipgroups.diagnostics.contacts import Contact, DeliveryError, ProbeSettings, diagnose_contact
 from gossipgroups.diagnostics.findings import Finding, Level
@@ -40,7 +39,7 @@ from gossipgroups.discovery.local_directory import LocalDirectory
 from gossipgroups.discovery.names import resolve, system_lookup
 from gossipgroups.discovery.per_user import UNFINISHED, find_runtime_fault, make_directory
 from gossipgroups.discovery.seeds import NamedSeeds
-from gossipgroups.discovery.url import check_seed, default_bind
+from gossipgroups.discovery.url import default_bind
 from gossipgroups.errors import GossipError, InvalidValue
 from gossipgroups.formatting.rows import Fields
 from gossipgroups.formatting.text import printable
@@ -124,7 +123,7 @@ async def diagnose(connection: Connection, selector: str | None) -> list[Finding
             diagnose_advertised(contacts[advertised], node_id, is_local=has_address(advertised.host))
         )
     settings = ProbeSettings(
-        cluster=connection.cluster, key_ids=start.key_ids, slow=PRESETS[connection.preset]().probe_timeout
+        cluster=connection.cluster, key_ids=start.key_ids, slow=connection.config.probe_timeout
     )
     for address, name in names.items():
         if address != advertised:
@@ -175,7 +174,7 @@ async def _dry_run(
     connection: Connection, node: NodeReport | None, clusters: tuple[str, ...]
 ) -> tuple[Startup, KeyRing | None]:
     """Rehearse a node's startup, stopping before the first datagram."""
-    given = None if connection.seeds is None else tuple(map(check_seed, connection.seeds))
+    given = connection.seeds
     seeds: dict[str, tuple[Address, ...]] = {}
     directory_fault, runtime_fault, keys_fault, ring = "", "", "", None
     if given is None:

@@ -7,8 +7,7 @@ importing those takes longer than the command itself.
 from __future__ import annotations
 
 import json
-import os
-import socket
+import logging
 import sys
 from typing import Any
 
@@ -19,8 +18,8 @@ from gossipgroups.cli.keys_commands import keygen, keys
 from gossipgroups.cli.options import Connection, as_json_option, ask_option, node_options, observer_options
 from gossipgroups.cli.plan_command import plan
 from gossipgroups.cli.running import INTERRUPTED, run, run_async
+from gossipgroups.discovery.environment import default_member_id
 from gossipgroups.discovery.key_source import LITERAL_KEY_ERROR
-from gossipgroups.errors import GossipError
 from gossipgroups.protocol.keys import looks_like_key
 
 _CONTEXT_SETTINGS = {"help_option_names": ["-h", "--help"], "max_content_width": 100}
@@ -59,6 +58,7 @@ def gossipgroups() -> None:
     Enable encryption:      gossipgroups keygen --out cluster.keys
                             gossipgroups node --keys cluster.keys
     """  # noqa: D301  (click needs the literal \b)
+    logging.basicConfig(level=logging.WARNING, format="%(levelname)s: %(message)s")
     # Otherwise a name that the terminal cannot encode would crash the node.
     for stream in (sys.stdout, sys.stderr):
         if hasattr(stream, "reconfigure"):
@@ -88,7 +88,9 @@ _http_option = click.option(
 
 @gossipgroups.command()
 @click.option("--nodes", type=click.IntRange(3, 64), default=5, show_default=True, help="Processes to start.")
-@click.option("--preset", type=click.Choice(["local", "lan"]), default="lan", show_default=True)
+@click.option(
+    "--preset", type=click.Choice(["local", "lan"], case_sensitive=False), default="lan", show_default=True
+)
 @_http_option
 @click.option("--json", "as_json", is_flag=True, help="Print only a final JSON report.")
 def demo(nodes: int, preset: str, http: str | None, as_json: bool) -> None:
@@ -146,9 +148,7 @@ def demo(nodes: int, preset: str, http: str | None, as_json: bool) -> None:
 )
 @node_options
 @click.option("--json", "as_json", is_flag=True, help="Print one JSON object per line.")
-@click.pass_context
 def node(  # noqa: PLR0913  (one argument per option)
-    context: click.Context,
     *,
     member_id: str | None,
     groups: tuple[str, ...],
@@ -163,6 +163,8 @@ def node(  # noqa: PLR0913  (one argument per option)
 ) -> None:
     """Run one node until it is interrupted, and print its events.
 
+    URL is a gossip:// URL. It replaces the environment variables, and flags override both.
+
     The first line shows the address and node id. Ctrl-C or SIGTERM leaves all groups, with exit status 0.
 
     \b
@@ -170,10 +172,10 @@ def node(  # noqa: PLR0913  (one argument per option)
       gossipgroups node --group workers --capabilities '{"slots": 4}'
       gossipgroups node --bind 0.0.0.0:7946 --cluster blue
       gossipgroups node --seeds 192.0.2.7:7946,192.0.2.8:7946 --json
+      gossipgroups node gossip://192.0.2.7/blue --set listener_port=7946
     """  # noqa: D301  (click needs the literal \b)
     if alone:
-        has_seeds = context.get_parameter_source("seeds") is click.core.ParameterSource.COMMANDLINE
-        connection = connection.starting_alone() if has_seeds else connection.without_seeds()
+        connection = connection.starting_alone() if connection.seeds else connection.without_seeds()
     if capabilities is not None and not groups:
         raise click.UsageError("--capabilities requires --group")
     if min_nodes is not None and http is None:
@@ -183,7 +185,7 @@ def node(  # noqa: PLR0913  (one argument per option)
     from gossipgroups.cli.node.run import NodeSettings, run_node  # noqa: PLC0415
 
     settings = NodeSettings(
-        member_id=member_id if member_id is not None else f"{socket.gethostname()}-{os.getpid()}",
+        member_id=member_id if member_id is not None else default_member_id(),
         groups=tuple(dict.fromkeys(groups)),
         watched=tuple(dict.fromkeys(watched)),
         capabilities=_parse_json(capabilities),
@@ -241,11 +243,10 @@ def nodes(
 
 
 @gossipgroups.command()
-@click.argument("url", required=False)
 @ask_option
 @node_options
 @as_json_option
-def check(url: str | None, selector: str | None, connection: Connection, as_json: bool) -> None:
+def check(selector: str | None, connection: Connection, as_json: bool) -> None:
     """Diagnose problems with a node or cluster and suggest fixes.
 
     Takes the node's options or the application's gossip:// URL. Inspects this machine, the local node and the
@@ -258,11 +259,7 @@ def check(url: str | None, selector: str | None, connection: Connection, as_json
     """  # noqa: D301  (click needs the literal \b)
     from gossipgroups.cli.check import check  # noqa: PLC0415
 
-    try:
-        given = connection if url is None else Connection.from_url(url)
-    except GossipError as error:
-        raise click.UsageError(str(error)) from None
-    sys.exit(run_async(lambda: check(given, selector, as_json)))
+    sys.exit(run_async(lambda: check(connection, selector, as_json)))
 
 
 for _command in (plan, keygen, keys):

@@ -3,11 +3,11 @@
 from __future__ import annotations
 
 import sys
+from typing import Any
 
 import click
-from click.core import ParameterSource
 
-from gossipgroups.cli.options import Connection, as_json_option, ask_option, observer_options
+from gossipgroups.cli.options import as_json_option, ask_option, read_connection, shared_flags
 from gossipgroups.cli.running import run
 
 
@@ -54,21 +54,21 @@ _key_id = click.argument("key_id")
 
 
 @keys.command("list")
-@click.argument("file", type=click.Path(), required=False)
+@click.argument("file", type=click.Path(), required=False, metavar="[FILE|URL]")
 @ask_option
-@observer_options
+@shared_flags(observes=True)
 @as_json_option
-def keys_list(file: str | None, selector: str | None, connection: Connection, as_json: bool) -> None:
+def keys_list(file: str | None, selector: str | None, as_json: bool, **flags: Any) -> None:
     """Print the ids of the keys in FILE.
 
-    Without FILE, print which nodes of the running cluster have each key.
+    Without FILE, or with a gossip:// URL, print which nodes of the running cluster have each key.
     """
     from gossipgroups.cli.keys import list_keys, show_keys  # noqa: PLC0415
 
-    if file is None:
+    if file is None or file.strip().lower().startswith("gossip://"):
+        connection = read_connection(file, flags, observes=True)
         sys.exit(run(lambda: show_keys(connection, selector, as_json)))
-    source = click.get_current_context().get_parameter_source("seeds")
-    if selector is not None or source is ParameterSource.COMMANDLINE:
+    if selector is not None or flags["seeds"]:
         raise click.UsageError("FILE cannot be combined with --ask or --seeds")
     sys.exit(run(lambda: list_keys(file, as_json)))
 

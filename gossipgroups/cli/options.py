@@ -1,23 +1,30 @@
 """Options shared by several commands.
 
-Addresses are validated by the library rather than by click, so that the command line, URLs and the API reject
-the same values with the same messages.
+Values are parsed by `parse_url` rather than by click, so that flags, URLs, the environment and the API accept
+the same values and reject them with the same messages.
 """
 
 from __future__ import annotations
 
 import functools
-import os
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from contextlib import AbstractAsyncContextManager
 from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING, Any, TypeVar
 
 import click
-from click.core import ParameterSource
 
-from gossipgroups.config import PRESETS
-from gossipgroups.discovery.url import check_seed, default_bind, parse_url
+from gossipgroups.config import PRESETS, Config
+from gossipgroups.discovery.environment import (
+    VARIABLES,
+    read_environment,
+    warn_about_cluster_name,
+    warn_about_unused_keys,
+)
+from gossipgroups.discovery.url import GossipUrl, default_bind, parse_url
+from gossipgroups.errors import GossipError
+from gossipgroups.logs import logger
+from gossipgroups.parsing import parse_assignments, parse_overrides, parse_timeout
 
 Function = TypeVar("Function", bound=Callable[..., Any])
 
@@ -30,6 +37,14 @@ ask_option = click.option(
     "selector",
     metavar="NODE",
     help="Local node to query, by name, node id or process id.",
+)
+
+set_option = click.option(
+    "--set",
+    "changes",
+    multiple=True,
+    metavar="FIELD=VALUE",
+    help="Override a Config field, as in silent_timeout=3s; repeatable.",
 )
 
 
@@ -45,7 +60,7 @@ class Connection:
     bind: str | None
     advertise: str | None
     cluster: str
-    preset: str
+    config: Config
     join_timeout: float
     keys: str | None = None
     start_alone: bool = False
@@ -53,15 +68,14 @@ class Connection:
     """Whether the cluster name was given explicitly."""
 
     @classmethod
-    def from_url(cls, text: str) -> Connection:
-        """Parse a gossip:// URL. Raises `InvalidValue` or `LimitExceeded`."""
-        url = parse_url(text)
+    def from_url(cls, url: GossipUrl) -> Connection:
+        """Return the settings of a parsed URL. Raises `InvalidValue`."""
         return cls(
             seeds=url.seeds,
             bind=url.bind,
             advertise=url.advertise,
             cluster=url.cluster,
-            preset=url.preset,
+            config=url.config(),
             join_timeout=url.join_timeout,
             keys=url.keys,
             start_alone=url.start_alone,
@@ -79,53 +93,44 @@ class Connection:
         """Call `open_coordinator` with these settings."""
         from gossipgroups.coordinator import open_coordinator  # noqa: PLC0415  (most commands run no node)
 
-        seeds = None if self.seeds is None else tuple(map(check_seed, self.seeds))
         return open_coordinator(
             member_id,
-            bind=self.bind or default_bind(seeds),
+            bind=self.bind or default_bind(self.seeds),
             advertise=self.advertise,
-            seeds=seeds,
+            seeds=self.seeds,
             cluster=self.cluster,
-            config=PRESETS[self.preset](),
+            config=self.config,
             join_timeout=self.join_timeout,
             start_alone=self.start_alone,
             keys=self.keys,
         )
 
 
-KEYS_VARIABLE = "GOSSIPGROUPS_KEYS"
 Command = Callable[..., Any]
 
-_BIND_HELP = (
-    "UDP address to bind; port 0 picks a free one. Default: loopback, or every interface when a seed is on "
-    "another machine."
-)
-_BIND = click.option(
-    "--bind",
-    metavar="HOST:PORT",
-    envvar="GOSSIPGROUPS_BIND",
-    show_envvar=True,
-    help=_BIND_HELP,
-)
-# Ignores GOSSIPGROUPS_BIND: queries often share the environment of a node that already has that port.
-_BIND_OBSERVER = click.option("--bind", metavar="HOST:PORT", help=_BIND_HELP)
+FLAGS = ("seeds", "bind", "advertise", "cluster", "preset", "join_timeout", "keys", "changes")
+"""The parameter names of the shared flags."""
 
 
-def _options(bind: Command, *, observes: bool) -> tuple[Command, ...]:
+def _flags(*, observes: bool) -> tuple[Command, ...]:
+    def variable(name: str) -> str:
+        return f"  [env var: {VARIABLES[name]}]"
+
+    seeds_help = (
+        "Nodes to query over the network, separated by commas; repeatable. Default: one that this user runs "
+        "on this machine."
+        if observes
+        else "Other coordinators to join, separated by commas; repeatable. Default: those that this user "
+        "runs on this machine."
+    )
     return (
+        click.option("--seeds", multiple=True, metavar="HOST:PORT,…", help=seeds_help + variable("seeds")),
         click.option(
-            "--seeds",
-            multiple=True,
-            metavar="HOST:PORT,…",
-            envvar="GOSSIPGROUPS_SEEDS",
-            show_envvar=True,
-            help="Nodes to query over the network, separated by commas; repeatable. Default: one that this "
-            "user runs on this machine."
-            if observes
-            else "Other coordinators to join, separated by commas; repeatable. Default: those that this user "
-            "runs on this machine.",
+            "--bind",
+            metavar="[HOST]:PORT",
+            help="UDP address to bind; port 0 picks a free one. Default: loopback, or every interface when a "
+            "seed is on another machine." + ("" if observes else variable("bind")),
         ),
-        bind,
         click.option(
             "--advertise",
             metavar="HOST:PORT",
@@ -135,81 +140,108 @@ def _options(bind: Command, *, observes: bool) -> tuple[Command, ...]:
         click.option(
             "--cluster",
             metavar="NAME",
-            default="default",
-            show_default=True,
-            envvar="GOSSIPGROUPS_CLUSTER",
-            show_envvar=True,
-            help="Cluster name. Nodes of other clusters are ignored.",
+            help="Cluster name. Nodes of other clusters are ignored. Default: 'default'."
+            + variable("cluster"),
         ),
         click.option(
             "--preset",
-            type=click.Choice(sorted(PRESETS)),
-            default="lan",
-            show_default=True,
+            type=click.Choice(sorted(PRESETS), case_sensitive=False),
             hidden=observes,
-            help="Timing preset: local (one machine), lan (one data centre) or wan (several).",
+            help="Timing preset: local (one machine), lan (one data centre) or wan (several). Default: lan.",
         ),
+        *(() if observes else (set_option,)),
         click.option(
-            "--join-timeout",
-            type=click.FloatRange(min=0, min_open=True),
-            metavar="SECONDS",
-            default=5.0,
-            show_default=True,
-            help="How long to wait for a seed to reply.",
+            "--join-timeout", metavar="DURATION", help="How long to wait for a seed to reply. Default: 5s."
         ),
         click.option(
             "--keys",
             metavar="FILE",
-            envvar=KEYS_VARIABLE,
-            show_envvar=True,
             help="Encrypt all datagrams with the keys in this file, which is reloaded when it changes. "
-            "env:NAME reads the keys from an environment variable. Never pass a key directly.",
+            "env:NAME reads the keys from an environment variable. Never pass a key directly."
+            + variable("keys"),
         ),
     )
 
 
 def node_options(command: Command) -> Command:
-    """Add the shared options to a command that runs a node. They are passed to it as one `connection`."""
-    return _with_options(command, _options(_BIND, observes=False))
+    """Add a URL argument and the shared flags to a command. It receives them as one `connection`."""
+    return _with_connection(command, observes=False)
 
 
 def observer_options(command: Command) -> Command:
-    """Add the shared options to a read-only query command."""
-    return _with_options(command, _options(_BIND_OBSERVER, observes=True))
+    """Like `node_options`, for a read-only query."""
+    return _with_connection(command, observes=True)
 
 
-def _with_options(command: Command, options: tuple[Command, ...]) -> Command:
+def shared_flags(*, observes: bool) -> Callable[[Command], Command]:
+    """Return a decorator that adds only the flags, for a command that calls `read_connection` itself."""
+    return lambda command: functools.reduce(
+        lambda inner, flag: flag(inner), _flags(observes=observes)[::-1], command
+    )
 
+
+def _with_connection(command: Command, *, observes: bool) -> Command:
+    @click.argument("url", required=False)
+    @shared_flags(observes=observes)
     @functools.wraps(command)
-    def with_connection(
-        *,
-        seeds: tuple[str, ...],
-        bind: str | None,
-        advertise: str | None,
-        cluster: str,
-        preset: str,
-        join_timeout: float,
-        keys: str | None,
-        **kwargs: Any,
-    ) -> Any:
-        if keys is None and os.environ.get(KEYS_VARIABLE) == "":
-            raise click.UsageError(f"{KEYS_VARIABLE} is empty; unset it to disable encryption")
-        named = tuple(seed for text in seeds for seed in text.split(",") if seed.strip())
-        if seeds and not named:
-            raise click.UsageError("--seeds is empty; specify a seed, or omit the option to find local nodes")
-        context = click.get_current_context()
-        connection = Connection(
-            seeds=named or None,
-            bind=bind,
-            advertise=advertise,
-            cluster=cluster,
-            preset=preset,
-            join_timeout=join_timeout,
-            keys=keys,
-            has_cluster=context.get_parameter_source("cluster") is not ParameterSource.DEFAULT,
-        )
-        return command(connection=connection, **kwargs)
+    def with_connection(*, url: str | None, **kwargs: Any) -> Any:
+        flags = {name: kwargs.pop(name) for name in FLAGS if name in kwargs}
+        return command(connection=read_connection(url, flags, observes=observes), **kwargs)
 
-    for option in reversed(options):
-        with_connection = option(with_connection)
     return with_connection
+
+
+def read_connection(url: str | None, flags: Mapping[str, Any], *, observes: bool) -> Connection:
+    """Combine the flags with the URL or, if there is none, with the environment. Flags take precedence."""
+    context = click.get_current_context()
+    runs_node = context.command.name == "node"
+    try:
+        given = _read_flags(flags)
+        skipped = set(given)
+        if observes:  # queries often share the environment of a node that already has that port
+            skipped.add("bind")
+        if context.params.get("alone"):
+            skipped.add("seeds")
+        if url is None:
+            given |= read_environment(skip=skipped)
+    except GossipError as error:
+        raise click.UsageError(str(error)) from None
+    try:
+        parsed = parse_url("gossip://" if url is None else url, given)
+        connection = Connection.from_url(parsed)
+        _check_options(parsed, is_strict=runs_node)
+    except GossipError as error:
+        raise (click.ClickException if url is None else click.UsageError)(str(error)) from None
+    if not runs_node:  # a coordinator logs these itself
+        warn_about_cluster_name(connection.cluster)
+        if connection.keys is None:
+            warn_about_unused_keys()
+    has_bind = "bind" in given or (url is not None and not observes)
+    return replace(
+        connection,
+        bind=connection.bind if has_bind else None,
+        has_cluster=url is not None or "cluster" in given,
+    )
+
+
+def _read_flags(flags: Mapping[str, Any]) -> dict[str, object]:
+    """Return the flags that were given, as overrides for `parse_url`. Raises `InvalidValue`."""
+    given = {name: value for name, value in flags.items() if value not in (None, ())}
+    if given.get("bind") == "":
+        del given["bind"]
+    if "seeds" in given and not "".join(given["seeds"]).replace(",", "").strip():
+        raise click.UsageError("--seeds is empty; specify a seed, or omit the option to find local nodes")
+    if "join_timeout" in given:
+        given["join_timeout"] = parse_timeout(given["join_timeout"], "--join-timeout")
+    changes = parse_overrides(parse_assignments(given.pop("changes", ())))
+    return given | changes
+
+
+def _check_options(url: GossipUrl, *, is_strict: bool) -> None:
+    try:
+        url.check_options()
+    except GossipError as error:
+        if is_strict:
+            raise
+        # The application's URL may contain options for the tooz driver.
+        logger.warning("ignoring part of the URL: %(error)s", error=str(error))

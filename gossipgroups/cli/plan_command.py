@@ -6,9 +6,10 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
-from gossipgroups.cli.options import as_json_option
+from gossipgroups.cli.options import as_json_option, set_option
 from gossipgroups.config import PRESETS
 from gossipgroups.errors import InvalidValue
+from gossipgroups.parsing import parse_duration
 
 if TYPE_CHECKING:
     FractionType = click.ParamType[float]
@@ -43,24 +44,17 @@ class Fraction(FractionType):
 )
 @click.option(
     "--latency",
-    type=float,
-    metavar="SECONDS",
-    help="Median one-way latency.  [default: 0.00011, 0.0011 or 0.06 for local, lan, wan]",
+    metavar="DURATION",
+    help="Median one-way latency.  [default: 110us, 1.1ms or 60ms for local, lan, wan]",
 )
 @click.option(
     "--preset",
-    type=click.Choice(sorted(PRESETS)),
+    type=click.Choice(sorted(PRESETS), case_sensitive=False),
     default="lan",
     show_default=True,
     help="Base configuration.",
 )
-@click.option(
-    "--set",
-    "changes",
-    multiple=True,
-    metavar="FIELD=VALUE",
-    help="Override a config field; repeatable.",
-)
+@set_option
 @click.option("--groups", type=int, default=1, show_default=True, metavar="N", help="Number of groups.")
 @click.option("--members", type=int, metavar="N", help="Members per group.  [default: one per node]")
 @as_json_option
@@ -68,7 +62,7 @@ def plan(
     *,
     nodes: int,
     loss: float,
-    latency: float | None,
+    latency: str | None,
     preset: str,
     changes: tuple[str, ...],
     groups: int,
@@ -82,7 +76,7 @@ def plan(
     \b
     Examples:
       gossipgroups plan --nodes 128
-      gossipgroups plan --nodes 500 --loss 1% --preset wan --latency 0.08
+      gossipgroups plan --nodes 500 --loss 1% --preset wan --latency 80ms
       gossipgroups plan --nodes 32 --set probe_period=0.5 --set probe_timeout=0.25 --json
     """  # noqa: D301  (click needs the literal \b)
     from gossipgroups.cli.plan import show_plan  # noqa: PLC0415
@@ -93,7 +87,7 @@ def plan(
             changes,
             nodes=nodes,
             loss=loss,
-            latency=latency,
+            latency=None if latency is None else parse_duration(latency, "--latency"),
             groups=groups,
             members=members,
             as_json=as_json,

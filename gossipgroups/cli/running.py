@@ -5,7 +5,6 @@ User and network errors are printed on one line, with exit status 1. A traceback
 
 from __future__ import annotations
 
-import logging
 import os
 import sys
 from collections.abc import Awaitable, Callable
@@ -27,7 +26,6 @@ def run_async(main: Callable[[], Awaitable[int]]) -> int:
 
 def run(main: Callable[[], int]) -> int:
     """Run `main` and return its exit status. `GossipError` and `OSError` become `click.ClickException`."""
-    logging.basicConfig(level=logging.WARNING, format="%(levelname)s: %(message)s")
     failure: BaseException
     try:
         return main()

@@ -10,6 +10,7 @@ import codecs
 import os
 import stat
 import tempfile
+from contextlib import suppress
 from pathlib import Path
 
 from gossipgroups.errors import InvalidValue, LimitExceeded
@@ -34,10 +35,10 @@ class KeyFile:
     """A file with one key per line, the first of which encrypts. Coordinators reload it when it changes."""
 
     def __init__(self, path: str | os.PathLike[str]) -> None:
-        text = os.fspath(path)
-        if looks_like_key(text) and not Path(path).exists():
+        expanded = _expand_home(os.fspath(path))
+        if looks_like_key(os.fspath(path)) and not expanded.exists():
             raise InvalidValue(LITERAL_KEY_ERROR)
-        self.path: Path = Path(path).absolute()
+        self.path: Path = expanded.absolute()
         self._seen: tuple[int, int, int] | None = None
         self._warned = False
 
@@ -158,6 +159,15 @@ def find_keys(source: KeySource | str | os.PathLike[str]) -> KeySource:
 def ring_of(source: KeySource) -> KeyRing:
     """Return the current keys of a ring or file. Raises `InvalidValue`."""
     return source.read() if isinstance(source, KeyFile) else source
+
+
+def _expand_home(text: str) -> Path:
+    """Expand "~/" or "~user/" as a shell would, unless a directory with that literal name exists."""
+    path = Path(text)
+    if text.startswith("~") and len(path.parts) > 1 and not os.path.lexists(path.parts[0]):
+        with suppress(RuntimeError, ValueError):  # there is no such user
+            return path.expanduser()
+    return path
 
 
 def _parse(origin: str, content: bytes) -> KeyRing:

@@ -9,7 +9,7 @@ from __future__ import annotations
 import contextlib
 import importlib.util
 import itertools
-from collections.abc import Awaitable, Callable, Iterable, Sequence
+from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import dataclass
 from typing import Protocol
 
@@ -24,9 +24,17 @@ from gossipgroups.discovery.names import (
 )
 from gossipgroups.discovery.neighbours import Neighbours
 from gossipgroups.discovery.service_records import look_up_service
-from gossipgroups.discovery.url import check_seed, format_endpoint, is_local, is_service, parse_endpoint
+from gossipgroups.discovery.url import (
+    SeedList,
+    check_seed,
+    format_endpoint,
+    is_local,
+    is_service,
+    parse_endpoint,
+    parse_seeds,
+)
 from gossipgroups.error_boundary import ErrorBoundary
-from gossipgroups.errors import GossipError, InvalidValue, shortened
+from gossipgroups.errors import GossipError, InvalidValue
 from gossipgroups.logs import discovery_logger as logger
 from gossipgroups.protocol.backoff import backoff
 from gossipgroups.protocol.ids import Address
@@ -38,7 +46,7 @@ MAX_FUNCTION_TIMEOUT = 300.0
 MAX_RETRY_GROWTH = 4
 """The longest interval of `NamedSeeds.poll`, as a multiple of the first."""
 
-FindSeeds = Callable[[], Awaitable[Iterable[str]]]
+FindSeeds = Callable[[], Awaitable[SeedList]]
 """Return seeds. Called periodically while the coordinator runs."""
 
 
@@ -117,7 +125,7 @@ class NamedSeeds:
 
     def __init__(
         self,
-        seeds: Iterable[str] | FindSeeds,
+        seeds: SeedList | FindSeeds,
         cluster: str = "default",
         resolver: Resolver = SYSTEM,
     ) -> None:
@@ -324,11 +332,7 @@ def _new_lookup(seed: str) -> _Lookup:
 
 def check_seeds(seeds: object) -> tuple[str, ...]:
     """Return the seeds in canonical form, without duplicates. Raises `InvalidValue`."""
-    if isinstance(seeds, str | bytes) or not isinstance(seeds, Iterable):
-        raise InvalidValue(
-            f"'seeds' must be an iterable of 'host:port', got {shortened(seeds)}; put it in a list"
-        )
-    checked = tuple(dict.fromkeys(map(check_seed, seeds)))
+    checked = parse_seeds(seeds)
     for service in filter(is_service, checked):
         library = "zeroconf" if is_local(service) else "dns"  # its extra has the same name
         if importlib.util.find_spec(library) is None:

@@ -1,5 +1,6 @@
-"""Parses and formats endpoints ("127.0.0.1:7946") and coordinator URLs ("gossip://…").
+"""Parses and formats endpoints ("127.0.0.1:7946"), seed lists and coordinator URLs ("gossip://…").
 
+Flags, environment variables and tooz options reach `parse_url` as overrides, so they share its syntax.
 Errors state the invalid part, its value and the expected form. Values round-trip through formatting and
 parsing. No names are resolved here.
 """
@@ -7,33 +8,43 @@ parsing. No names are resolved here.
 from __future__ import annotations
 
 import ipaddress
-import math
 import re
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass, field
 from types import MappingProxyType
 from typing import Any
-from urllib.parse import parse_qsl, quote, unquote, urlencode, urlsplit
+from urllib.parse import parse_qsl, quote, unquote, urlencode
 
-from gossipgroups.config import PRESETS as CONFIGS
-from gossipgroups.errors import InvalidValue, LimitExceeded, shortened
+from gossipgroups.config import PRESETS, Config
+from gossipgroups.errors import InvalidValue, LimitExceeded
+from gossipgroups.parsing import (
+    CONFIG_FIELDS,
+    parse_boolean,
+    parse_overrides,
+    parse_preset,
+    parse_timeout,
+    quoted,
+    suggestion,
+)
 from gossipgroups.protocol.ids import Address, check_name
 from gossipgroups.protocol.keys import looks_like_key
 
 DEFAULT_PORT = 7946
 """The default UDP port, the same as in HashiCorp's memberlist."""
 
-PRESETS = tuple(CONFIGS)
-
 MAX_OPTIONS = 64
-"""Limit on the options in a URL. Far fewer are defined."""
+"""Limit on the options in a URL. Fewer are defined."""
 
 _NAME = re.compile(r"(?=.{1,253}\Z)[\w-]{1,63}(\.[\w-]{1,63})*\.?")
-_NUMBER = re.compile(r"[0-9.]+(e[+-]?[0-9]+)?", re.IGNORECASE)
 _LITERAL_KEY_ERROR = (
     "the URL appears to contain a literal key, which would expose it; set keys= to the path of a key file"
 )
 _FORM = "gossip://host:port,host:port/cluster?bind=host:port&advertise=host:port&preset=lan&keys=file"
+
+Endpoint = str | Address
+"""A "host:port" string or an `Address`."""
+SeedList = Endpoint | Iterable[Endpoint]
+"""One or more seeds. A string may contain several, separated by commas or whitespace."""
 
 
 def parse_endpoint(text: str, *, default_port: int | None = None, what: str = "endpoint") -> tuple[str, int]:
@@ -44,7 +55,7 @@ def parse_endpoint(text: str, *, default_port: int | None = None, what: str = "e
     """
     if not isinstance(text, str):
         raise InvalidValue(
-            f"{what} address must be a string such as '127.0.0.1:{DEFAULT_PORT}', got {shortened(text)}"
+            f"{what} address must be a string such as '127.0.0.1:{DEFAULT_PORT}', got {quoted(text)}"
         )
     text = text.strip()
     try:
@@ -54,6 +65,8 @@ def parse_endpoint(text: str, *, default_port: int | None = None, what: str = "e
         if port is None:
             raise ValueError("missing port")
     except ValueError as error:
+        if looks_like_key(text):
+            raise InvalidValue(f"invalid {what} address {quoted(text)}") from None
         raise InvalidValue(
             f"invalid {what} address {text!r}: {error}; expected 'host:port' or '[ipv6]:port'"
         ) from None
@@ -94,6 +107,44 @@ def check_seed(text: str) -> str:
             "is bound to"
         )
     return format_endpoint(host, port)
+
+
+def parse_seeds(seeds: object) -> tuple[str, ...]:
+    """Normalise a `SeedList`, dropping blanks and duplicates. Raises `InvalidValue`."""
+    single = _as_text(seeds)
+    if isinstance(single, bytes) or not isinstance(single, Iterable):
+        raise InvalidValue(f"'seeds' must be 'host:port' strings or Address objects, got {quoted(seeds)}")
+    items = [single] if isinstance(single, str) else [_as_text(item) for item in single]
+    checked = dict.fromkeys(
+        check_seed(seed)
+        for item in items
+        for seed in (item.replace(",", " ").split() if isinstance(item, str) else [item])
+    )
+    if items and not checked:
+        # A template probably left it blank. Starting a separate cluster would hide that.
+        raise InvalidValue("'seeds' is empty; specify a seed, or omit it to find local nodes")
+    return tuple(checked)
+
+
+def parse_bind(value: object, seeds: tuple[str, ...] | None = None) -> str:
+    """Normalise a bind address. ":7946" means all interfaces, of the family that can reach the `seeds`."""
+    text = _as_text(value)
+    if isinstance(text, str) and re.fullmatch(r"\s*:[^:]+", text):
+        text = ("[::]" if default_bind(seeds).startswith("[") else "0.0.0.0") + text.strip()  # noqa: S104
+    return format_endpoint(*parse_endpoint(text, default_port=DEFAULT_PORT, what="bind"))
+
+
+def parse_advertise(value: object) -> str:
+    """Normalise an advertised address. Port 0, the default, stands for the port that will be bound."""
+    return format_endpoint(*parse_endpoint(_as_text(value), default_port=0, what="advertise"))
+
+
+def _as_text(value: object) -> Any:
+    """Format an `Address` or a (host, port) pair, and return other values unchanged."""
+    match value:
+        case (str(host), int(port)) if port.bit_length() <= 64:
+            return format_endpoint(host, port)
+    return value
 
 
 def _split_endpoint(text: str) -> tuple[str, str | None]:
@@ -142,6 +193,7 @@ class GossipUrl:
     - `seeds`: "host:port" strings, or `None` to use the per-user directory.
     - `join_timeout`: in seconds.
     - `keys`: a key file path or "env:NAME", never a literal key.
+    - `overrides`: values for `Config` fields.
     - `options`: unrecognised or empty options.
     """
 
@@ -153,7 +205,25 @@ class GossipUrl:
     join_timeout: float = 5.0
     start_alone: bool = False
     keys: str | None = None
+    overrides: Mapping[str, float] = field(default_factory=lambda: MappingProxyType({}), hash=False)
     options: Mapping[str, str] = field(default_factory=lambda: MappingProxyType({}), hash=False)
+
+    def config(self, base: Config | None = None) -> Config:
+        """Return `base`, or else the preset, with the overrides applied. Raises `InvalidValue`."""
+        config = PRESETS[self.preset]() if base is None else base
+        return config.but(**self.overrides) if self.overrides else config
+
+    def check_options(self) -> None:
+        """Raise `InvalidValue` if there are unknown or empty options."""
+        if not self.options:
+            return
+        name = min(self.options)
+        if name in OPTIONS:
+            raise InvalidValue(f"URL option {name!r} is empty; specify a value, or omit the option")
+        raise InvalidValue(
+            f"unknown URL option {quoted(name)}{suggestion(name, OPTIONS)}; valid options are bind, "
+            "advertise, preset, join_timeout, start_alone, keys and the fields of Config"
+        )
 
     def __str__(self) -> str:
         query = {"bind": self.bind, "preset": self.preset, "join_timeout": repr(self.join_timeout)}
@@ -163,6 +233,7 @@ class GossipUrl:
             query["start_alone"] = "yes"
         if self.keys is not None:
             query["keys"] = self.keys
+        query |= {name: repr(value) for name, value in self.overrides.items()}
         query |= self.options
         cluster = quote(self.cluster, safe="", errors="surrogateescape")
         return (
@@ -171,54 +242,68 @@ class GossipUrl:
         )
 
 
-def parse_url(text: str, options: Mapping[str, str] = MappingProxyType({})) -> GossipUrl:
-    """Parse a `gossip://` URL. `options` override those in the URL.
+def parse_url(text: str, overrides: Mapping[str, object] = MappingProxyType({})) -> GossipUrl:
+    """Parse a `gossip://` URL. `overrides` replace its "seeds", its "cluster" or any of the `OPTIONS`.
 
     If an option is repeated, the last value wins. Raises `InvalidValue`, or `LimitExceeded` if the cluster
     name is too long. Error messages never reveal a key.
     """
     try:
-        return _parse_url(text, options)
+        return _parse_url(text, overrides)
     except (InvalidValue, LimitExceeded):
         if isinstance(text, str) and looks_like_key(text):
             raise InvalidValue(_LITERAL_KEY_ERROR) from None
         raise
 
 
-def _parse_url(text: str, options: Mapping[str, str]) -> GossipUrl:
-    if not isinstance(text, str):
-        raise InvalidValue(f"URL must be a string, got {shortened(text)}; expected {_FORM}")
-    text = text.strip()
-    scheme, separator, rest = text.partition("://")
-    if not separator or scheme.lower() != "gossip":
-        raise InvalidValue(f"URL {text!r} does not begin with 'gossip://'; expected {_FORM}")
-    if any(character <= " " or character == "\x7f" for character in text):
-        raise InvalidValue(
-            f"URL {text!r} contains a space or control character; percent-encode it, as in %20"
-        )
-    # urlsplit rejects multiple bracketed addresses in an authority, so parse that part by hand.
-    end = re.search(r"[/?#]|\Z", rest)
-    authority, tail = rest[: end.start()], rest[end.start() :]  # type: ignore[union-attr]
-    parts = urlsplit(f"gossip://seeds{tail}")
-    if "#" in tail:
-        raise InvalidValue(f"URL {text!r} has a fragment, which is not supported; write '#' as %23")
-    seeds = tuple(dict.fromkeys(map(check_seed, authority.split(",")))) if authority else None
-    given = _parse_options(text, parts.query) | dict(options)
+def _parse_url(text: str, overrides: Mapping[str, object]) -> GossipUrl:
+    authority, path, query = _split_url(text)
+    in_url = _parse_query(text, query)
+    if any(map(looks_like_key, (query, *in_url.values()))):
+        raise InvalidValue(_LITERAL_KEY_ERROR)
+    given = {name: value for name, value in {**in_url, **overrides}.items() if name in OPTIONS}
     if given.get("keys") == "":
         # A template may have left it empty by mistake. That must not turn encryption off.
         raise InvalidValue(
             "'keys' must not be empty; specify a key file or 'env:NAME', or omit it to disable encryption"
         )
-    if any(isinstance(value, str) and looks_like_key(value) for value in (parts.query, *given.values())):
-        raise InvalidValue(_LITERAL_KEY_ERROR)
-    known = {key: given.pop(key) for key in _OPTIONS if given.get(key)}
-    values = {"bind": default_bind(seeds)} | {key: _OPTIONS[key](value) for key, value in known.items()}
+    given = {name: value for name, value in given.items() if value != ""}
+    named = overrides.get("seeds", authority or None)
+    seeds = None if named is None else parse_seeds(named)
+    cluster: Any = overrides["cluster"] if "cluster" in overrides else _parse_cluster(text, path)
     return GossipUrl(
         seeds=seeds,
-        cluster=_parse_cluster(text, parts.path[1:]),
-        options=MappingProxyType(given),
-        **values,
+        cluster=check_name("cluster", cluster),
+        bind=parse_bind(given["bind"], seeds) if "bind" in given else default_bind(seeds),
+        **{name: parse(given[name]) for name, parse in _PARSERS.items() if name in given},
+        overrides=MappingProxyType(
+            parse_overrides({name: value for name, value in given.items() if name in CONFIG_FIELDS})
+        ),
+        options=MappingProxyType({name: value for name, value in in_url.items() if name not in given}),
     )
+
+
+def _split_url(text: str) -> tuple[str, str, str]:
+    """Return the authority, the path and the query of a URL."""
+    if not isinstance(text, str):
+        raise InvalidValue(f"URL must be a string, got {quoted(text)}; expected {_FORM}")
+    text = text.strip()
+    scheme, separator, rest = text.partition("://")
+    if not separator or scheme.lower() != "gossip":
+        raise InvalidValue(f"URL {text!r} does not begin with 'gossip://'; expected {_FORM}")
+    # urlsplit rejects multiple bracketed addresses in an authority, so parse that part by hand.
+    authority = re.split("[/?#]", rest, maxsplit=1)[0]
+    tail = rest[len(authority) :]
+    # Whitespace may only surround the commas, so that "gossip://seed prod" is not taken for two seeds.
+    words = "".join(seed.strip() for seed in authority.split(","))
+    if any(character <= " " or character == "\x7f" for character in words + tail):
+        raise InvalidValue(
+            f"URL {text!r} contains a space or control character; percent-encode it, as in %20"
+        )
+    if "#" in tail:
+        raise InvalidValue(f"URL {text!r} has a fragment, which is not supported; write '#' as %23")
+    path, _, query = tail.partition("?")
+    return authority, path[1:].removesuffix("/"), query
 
 
 def default_bind(seeds: tuple[str, ...] | None) -> str:
@@ -247,10 +332,10 @@ def _parse_cluster(text: str, path: str) -> str:
         return "default"
     if "/" in path:
         raise InvalidValue(f"URL {text!r}: cluster {path!r} contains '/'; write it as %2F, or leave it out")
-    return check_name("cluster", unquote(path, errors="surrogateescape"))
+    return unquote(path, errors="surrogateescape")
 
 
-def _parse_options(text: str, query: str) -> dict[str, str]:
+def _parse_query(text: str, query: str) -> dict[str, str]:
     try:
         return dict(
             parse_qsl(query, keep_blank_values=True, errors="surrogateescape", max_num_fields=MAX_OPTIONS)
@@ -259,54 +344,12 @@ def _parse_options(text: str, query: str) -> dict[str, str]:
         raise InvalidValue(f"URL {text[:80]!r}… has more than {MAX_OPTIONS} options") from None
 
 
-def _parse_bind(value: str) -> str:
-    return format_endpoint(*parse_endpoint(value, default_port=DEFAULT_PORT, what="bind"))
-
-
-def _parse_advertise(value: str) -> str:
-    # Port 0 stands for the port that will be bound.
-    return format_endpoint(*parse_endpoint(value, default_port=0, what="advertise"))
-
-
-def _parse_preset(value: str) -> str:
-    if value not in PRESETS:
-        raise InvalidValue(f"'preset' must be one of {', '.join(PRESETS)}, got {value!r}")
-    return value
-
-
-def _parse_join_timeout(value: str) -> float:
-    try:
-        seconds = float(value) if _NUMBER.fullmatch(value) else math.nan
-    except ValueError:
-        seconds = math.nan
-    if not 0 < seconds < math.inf:
-        raise InvalidValue(
-            f"'join_timeout' must be a positive number of seconds, such as 5 or 0.5, got {value!r}"
-        )
-    return seconds
-
-
-def _parse_start_alone(value: str) -> bool:
-    if value.lower() not in _YES_OR_NO:
-        raise InvalidValue(f"'start_alone' must be 'yes' or 'no', got {value!r}")
-    return _YES_OR_NO[value.lower()]
-
-
-_YES_OR_NO = {
-    "yes": True,
-    "true": True,
-    "on": True,
-    "1": True,
-    "no": False,
-    "false": False,
-    "off": False,
-    "0": False,
-}
-_OPTIONS: dict[str, Callable[[str], Any]] = {
-    "bind": _parse_bind,
-    "advertise": _parse_advertise,
-    "preset": _parse_preset,
-    "join_timeout": _parse_join_timeout,
-    "start_alone": _parse_start_alone,
+_PARSERS: dict[str, Callable[[object], Any]] = {
+    "advertise": parse_advertise,
+    "preset": parse_preset,
+    "join_timeout": lambda value: parse_timeout(value, "'join_timeout'"),
+    "start_alone": lambda value: parse_boolean(value, "'start_alone'"),
     "keys": str,
 }
+OPTIONS = ("bind", *_PARSERS, *CONFIG_FIELDS)
+"""The names of all URL options."""

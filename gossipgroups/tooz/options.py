@@ -6,7 +6,6 @@ to every driver.
 
 from __future__ import annotations
 
-import math
 from collections.abc import Mapping
 from dataclasses import dataclass
 from typing import Any
@@ -15,15 +14,15 @@ import tooz
 from tooz import utils
 
 from gossipgroups.blocking import BlockingCoordinator, make_coordinator
-from gossipgroups.discovery.url import GossipUrl, parse_url
+from gossipgroups.discovery.url import OPTIONS, GossipUrl, parse_url
 from gossipgroups.errors import shortened
+from gossipgroups.parsing import parse_timeout, quoted
 from gossipgroups.tooz.election import PREFIX
 from gossipgroups.tooz.results import translated
 
 JOIN_SECONDS = 1.75
 """Default `join_timeout`, chosen so that `start` fails within 2 seconds if no seed responds."""
-URL_OPTIONS = ("bind", "advertise", "preset", "join_timeout", "start_alone", "keys")
-NAMES = (*URL_OPTIONS, "timeout", "leader")
+NAMES = (*OPTIONS, "timeout", "leader")
 
 
 @dataclass(frozen=True, slots=True)
@@ -50,15 +49,14 @@ def read_options(parsed_url: Any, options: Mapping[str, Any]) -> Options:
     """Parse the URL and options that tooz passes to a driver. Raises `tooz.ToozError`."""
     passed = utils.collapse(dict(options))
     given = {name: _text(name, passed[name]) for name in NAMES if passed.get(name) is not None}
-    leader = given.get("leader") or "none"
+    leader = (given.get("leader") or "none").lower()
     if leader not in ("none", "advisory"):
-        raise tooz.ToozError(f"'leader' must be 'none' or 'advisory', got {shortened(leader)}")
-    in_url = {"join_timeout": str(JOIN_SECONDS)} | {
-        name: given[name] for name in URL_OPTIONS if given.get(name) or name == "keys" in given
-    }
+        raise tooz.ToozError(f"'leader' must be 'none' or 'advisory', got {quoted(given['leader'])}")
+    given["join_timeout"] = given.get("join_timeout") or str(JOIN_SECONDS)
     with translated():
-        url = parse_url(f"gossip://{parsed_url.netloc}{parsed_url.path}", in_url)
-    return Options(url, _seconds(given.get("timeout")), leader == "advisory")
+        url = parse_url(f"gossip://{parsed_url.netloc}{parsed_url.path}", given)
+        lease = parse_timeout(given["timeout"], "'timeout'") if given.get("timeout") else None
+    return Options(url, lease, leader == "advisory")
 
 
 def _text(name: str, value: object) -> str:
@@ -66,15 +64,3 @@ def _text(name: str, value: object) -> str:
         return str(value).strip()
     except ValueError:  # an integer with too many digits
         raise tooz.ToozError(f"'{name}' is out of range: {shortened(value)}") from None
-
-
-def _seconds(text: str | None) -> float | None:
-    if not text:
-        return None
-    try:
-        seconds = float(text)
-    except ValueError:
-        seconds = math.nan
-    if not 0 < seconds < math.inf:
-        raise tooz.ToozError(f"'timeout' must be a positive number of seconds, got {shortened(text)}")
-    return seconds

@@ -262,7 +262,7 @@ def test_invalid_arguments_raise_immediately() -> None:
 
 @pytest.mark.parametrize("query", ["bnid=127.0.0.1:0", "bind=", "join-timeout=3", "advertise"])
 def test_unknown_or_empty_url_option_is_rejected(query: str) -> None:
-    with pytest.raises(gg.InvalidValue, match=re.escape(f"options: {query.split('=', maxsplit=1)[0]};")):
+    with pytest.raises(gg.InvalidValue, match=re.escape(f"URL option {query.split('=', maxsplit=1)[0]!r}")):
         get_coordinator(f"gossip://?{query}", "host-0")
 
 

@@ -341,7 +341,7 @@ async def test_invalid_arguments_are_rejected(
         ({"bind": "127.0.0.1:99999"}, gg.InvalidValue),
         ({"advertise": "0.0.0.0:1"}, gg.InvalidValue),
         ({"advertise": "[::1"}, gg.InvalidValue),
-        ({"seeds": "127.0.0.1:7946"}, gg.InvalidValue),
+        ({"seeds": ""}, gg.InvalidValue),
         ({"seeds": ["127.0.0.1:0"]}, gg.InvalidValue),
         ({"seeds": 5}, gg.InvalidValue),
         ({"config": {"probe_period": 1.0}}, gg.InvalidValue),

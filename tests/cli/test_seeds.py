@@ -10,6 +10,7 @@ from gossipgroups.cli.check import resolve_seeds
 from gossipgroups.cli.options import Connection
 from gossipgroups.cli.query.remote import observe
 from gossipgroups.discovery.seeds import SYSTEM
+from gossipgroups.discovery.url import parse_url
 from gossipgroups.transport.udp.kernel import KernelDatagrams
 from tests.support.waiting import free_port
 
@@ -19,7 +20,7 @@ async def test_observer_does_not_spin_on_closed_port(monkeypatch):
     receive = KernelDatagrams.receive
     monkeypatch.setattr(KernelDatagrams, "receive", lambda self: reads.append(self) or receive(self))
     with pytest.raises(SeedsUnreachable):
-        await observe(Connection.from_url(f"gossip://127.0.0.1:{free_port()}?join_timeout=0.3"))
+        await observe(Connection.from_url(parse_url(f"gossip://127.0.0.1:{free_port()}?join_timeout=0.3")))
     assert len(reads) < 10
 
 
@@ -32,7 +33,7 @@ async def test_observer_retries_missing_and_stale_answers(monkeypatch):
     monkeypatch.setattr(SYSTEM, "look_up", look_up)
     async with open_coordinator("seed", seeds=()) as seed:
         url = f"gossip://seed:{seed.node.address.port}?join_timeout=30&bind=127.0.0.1:0"
-        assert (await observe(Connection.from_url(url))).node.address == seed.node.address
+        assert (await observe(Connection.from_url(parse_url(url)))).node.address == seed.node.address
 
 
 async def test_check_resolves_concurrently_within_join_timeout(monkeypatch, autojump_clock):

@@ -185,7 +185,7 @@ async def test_describe_returns_canonical_seeds() -> None:
     assert await NamedSeeds(()).addresses() == ()
 
 
-@pytest.mark.parametrize("value", ["127.0.0.1:7946", b"x", 7946, None, ["127.0.0.1:0"], [7946], ["a b"]])
+@pytest.mark.parametrize("value", ["", b"x", 7946, None, ["127.0.0.1:0"], [7946], ["a/b"]])
 def test_invalid_seeds_are_rejected(value: Any) -> None:
     with pytest.raises(InvalidValue, match="seed"):
         NamedSeeds(value)
@@ -216,7 +216,7 @@ async def test_mdns_seed_requires_zeroconf(monkeypatch: pytest.MonkeyPatch) -> N
 async def test_seed_function_is_called_on_every_refresh(
     resolver: Resolver, caplog: pytest.LogCaptureFixture
 ) -> None:
-    answers: list[Any] = [["node-1"], OSError("registry unavailable"), "node-1", ["10.0.0.2"], []]
+    answers: list[Any] = [["node-1"], OSError("registry unavailable"), 7946, ["10.0.0.2"], []]
 
     async def find() -> Any:
         answer = answers.pop(0)
@@ -232,7 +232,7 @@ async def test_seed_function_is_called_on_every_refresh(
     assert await seeds.addresses() == (Address("10.0.0.2", DEFAULT_PORT),)
     assert await seeds.addresses() == ()
     assert ["registry unavailable" in record.getMessage() for record in caplog.records] == [True, False]
-    assert "put it in a list" in caplog.text
+    assert "'seeds' must be" in caplog.text
 
 
 async def test_async_seed_function_runs_in_callers_loop_and_context() -> None:

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import ipaddress
-import math
 import random
 from types import MappingProxyType
 from typing import Any
@@ -13,10 +12,10 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from gossipgroups.config import PRESETS
 from gossipgroups.discovery.url import (
     DEFAULT_PORT,
     MAX_OPTIONS,
-    PRESETS,
     GossipUrl,
     check_seed,
     default_bind,
@@ -26,6 +25,7 @@ from gossipgroups.discovery.url import (
     parse_url,
 )
 from gossipgroups.errors import GossipError, InvalidValue, LimitExceeded
+from gossipgroups.parsing import CONFIG_FIELDS
 from gossipgroups.protocol.keys import Key
 
 # st.characters() and regex strategies build Unicode tables first, which trips Hypothesis's too_slow health
@@ -43,16 +43,19 @@ cluster_names = st.one_of(
     st.binary(min_size=1, max_size=60).map(lambda name: name.decode("utf-8", "surrogateescape")),
 )
 option_texts = st.text(unicode_character, max_size=10)
-known_options = {"bind", "advertise", "preset", "join_timeout", "start_alone"}
+known_options = {"bind", "advertise", "preset", "join_timeout", "start_alone", *CONFIG_FIELDS}
 urls = st.builds(
     GossipUrl,
     seeds=st.none() | st.lists(seeds, min_size=1, max_size=4, unique=True).map(tuple),
     cluster=cluster_names,
     bind=endpoints,
     advertise=st.none() | endpoints,
-    preset=st.sampled_from(PRESETS),
+    preset=st.sampled_from(list(PRESETS)),
     join_timeout=st.floats(min_value=1e-9, max_value=1e18, exclude_min=True),
     start_alone=st.booleans(),
+    overrides=st.fixed_dictionaries(
+        {}, optional={"fanout": st.integers(1, 9), "silent_timeout": st.floats(1e-9, 1e8)}
+    ),
     options=st.dictionaries(
         option_texts.filter(lambda key: key not in known_options), option_texts, max_size=3
     ),
@@ -229,13 +232,13 @@ def test_default_bind_is_most_restrictive_for_seeds(seed_list: tuple[str, ...] |
         ("http://127.0.0.1", "does not begin with 'gossip://'"),
         ("gossip:127.0.0.1", "does not begin with 'gossip://'"),
         ("", "does not begin with 'gossip://'"),
-        ("gossip://a,,b", "invalid seed address ''"),
-        ("gossip://a,", "invalid seed address ''"),
+        ("gossip://,/b", "'seeds' is empty"),
+        ("gossip://a b", "space or control"),
         ("gossip://a:x", "invalid seed address 'a:x': port must be .*, got 'x'"),
         ("gossip://a:0", "invalid seed address 'a:0': port 0"),
         ("gossip://user:pass@a:1", "invalid seed address 'user:pass@a:1'"),
         ("gossip://a/b/c", "cluster 'b/c' contains '/'"),
-        ("gossip://a/b/", "cluster 'b/' contains '/'"),
+        ("gossip://a/b//", "cluster 'b/' contains '/'"),
         ("gossip://a/b#c", "fragment"),
         ("gossip://a/b c", "space or control"),
         ("gossip://a/b\tc", "space or control"),
@@ -243,16 +246,14 @@ def test_default_bind_is_most_restrictive_for_seeds(seed_list: tuple[str, ...] |
             "gossip://?bind=0.0.0.0:99999",
             "invalid bind address '0.0.0.0:99999': port must be .*, got '99999'",
         ),
-        ("gossip://?bind=:1", "invalid bind address ':1': missing host"),
+        ("gossip://?advertise=:1", "invalid advertise address ':1': missing host"),
         ("gossip://?advertise=a:b", "invalid advertise address 'a:b': port must be .*, got 'b'"),
-        ("gossip://?preset=LAN", "'preset' must be one of local, lan, wan, got 'LAN'"),
+        ("gossip://?preset=moon", "'preset' must be one of local, lan, wan, got 'moon'"),
         ("gossip://?start_alone=maybe", "'start_alone' must be .*, got 'maybe'"),
         ("gossip://?join_timeout=soon", "'join_timeout' must be .*, got 'soon'"),
         ("gossip://?join_timeout=0", "'join_timeout' must be .*, got '0'"),
         ("gossip://?join_timeout=-1", "'join_timeout' must be .*, got '-1'"),
-        ("gossip://?join_timeout=1_0", "'join_timeout' must be .*, got '1_0'"),
         ("gossip://?join_timeout=1.2.3", r"'join_timeout' must be .*, got '1\.2\.3'"),
-        ("gossip://?join_timeout=1e999", "'join_timeout' must be .*, got '1e999'"),
         ("gossip://?join_timeout=nan", "'join_timeout' must be .*, got 'nan'"),
         (
             "gossip://?" + "&".join(f"o{i}=1" for i in range(MAX_OPTIONS + 1)),
@@ -290,7 +291,7 @@ def test_arbitrary_url_parses_or_is_rejected(text: str) -> None:
         except GossipError:
             continue
         assert parse_url(str(url)) == url
-        assert 0 < url.join_timeout < math.inf
+        assert url.join_timeout > 0
         assert all(parse_endpoint(seed)[1] > 0 for seed in url.seeds or ())
         assert url.preset in PRESETS
 

@@ -244,6 +244,7 @@ def test_url_options_are_documented() -> None:
     assert set(table_of("URL")) == {field.name for field in fields(GossipUrl)} - {
         "seeds",
         "cluster",
+        "overrides",
         "options",
     }
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 import socket
 import threading
 from collections.abc import Callable
+from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
@@ -80,6 +81,13 @@ def settings(**options: Any) -> tuple[Settings, bool]:
     driver = coordination.get_coordinator("gossip://", b"a", **options)
     assert isinstance(driver, GossipDriver)
     return driver._coordinator._settings, driver._election is not None
+
+
+def test_options_accept_the_same_values_as_other_urls() -> None:
+    url = "gossip://a, b,/prod/?preset=WAN&bind=:7946&join_timeout=30s&listener_port=7946"
+    driver = coordination.get_coordinator(f"{url}&timeout=1m&cluster=x", b"a", local_socket=False)
+    expected = gg.get_coordinator(f"{url}&local_socket=0", "a", lease=60)._settings
+    assert replace(driver._coordinator._settings, should_rejoin=None) == expected
 
 
 @pytest.mark.parametrize("blank", [None, "", " "])

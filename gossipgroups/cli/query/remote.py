@@ -17,7 +17,7 @@ from gossipgroups.discovery.key_source import find_keys, ring_of
 from gossipgroups.discovery.local_directory import LocalDirectory
 from gossipgroups.discovery.names import resolve
 from gossipgroups.discovery.seeds import NamedSeeds, Seeds
-from gossipgroups.discovery.url import check_seed, default_bind
+from gossipgroups.discovery.url import default_bind
 from gossipgroups.errors import BadPacket, GossipError, SeedsUnreachable
 from gossipgroups.formatting.rows import Fields, group_rows, member_rows, node_rows
 from gossipgroups.formatting.text import printable
@@ -51,7 +51,7 @@ class Observation:
 
 async def observe(connection: Connection, with_gone: bool = False) -> Observation:
     """Fetch a seed's state, optionally including departed nodes. Raises `GossipError` on timeout."""
-    names = None if connection.seeds is None else tuple(map(check_seed, connection.seeds))
+    names = connection.seeds
     cluster = connection.cluster
     seeds: Seeds = LocalDirectory(cluster) if names is None else NamedSeeds(names, cluster)
     ring = None if connection.keys is None else ring_of(find_keys(connection.keys))

@@ -1,0 +1,67 @@
+"""Reads settings from the `GOSSIPGROUPS_*` variables, and warns about common mistakes in them."""
+
+from __future__ import annotations
+
+import os
+import socket
+from collections.abc import Container
+
+from gossipgroups.discovery.url import parse_url
+from gossipgroups.errors import InvalidValue, LimitExceeded
+from gossipgroups.logs import logger
+from gossipgroups.parsing import HIDDEN
+from gossipgroups.protocol.keys import looks_like_key
+
+VARIABLES = {name: f"GOSSIPGROUPS_{name.upper()}" for name in ("seeds", "bind", "cluster", "keys")}
+"""The variable for each setting."""
+_QUOTES = "\"'\u2018\u2019\u201c\u201d"
+
+
+def read_environment(*, skip: Container[str] = ()) -> dict[str, object]:
+    """Return the settings in the environment, except those in `skip`, as overrides for `parse_url`.
+
+    An empty variable counts as unset, except for the keys. Raises `InvalidValue`, naming the variable.
+    """
+    settings: dict[str, object] = {}
+    for name, variable in VARIABLES.items():
+        value = os.environ.get(variable)
+        if name in skip or value is None:
+            continue
+        if name == "keys" and not value:
+            raise InvalidValue(f"{variable} is empty; unset it to disable encryption")
+        if not value or (name == "seeds" and value.isspace()):
+            continue
+        try:
+            parse_url("gossip://", {name: value})
+        except (InvalidValue, LimitExceeded) as error:
+            raise InvalidValue(f"{variable}: {error}") from None
+        settings[name] = value
+    return settings
+
+
+def default_member_id() -> str:
+    """Return the member id for this process: "hostname-pid"."""
+    return f"{socket.gethostname()}-{os.getpid()}"
+
+
+def warn_about_cluster_name(cluster: str) -> None:
+    """Warn about quotes or whitespace that an environment file may have left in a cluster name.
+
+    They cannot be stripped, because a running cluster may already have that name.
+    """
+    if cluster.strip(_QUOTES) != cluster or " " in cluster or not cluster.isprintable():
+        logger.warning(
+            "cluster name %(cluster)r contains quotes, whitespace or control characters; they are part of "
+            "the name, so nodes that omit them are in a different cluster",
+            cluster=HIDDEN if looks_like_key(cluster) else cluster,
+        )
+
+
+def warn_about_unused_keys() -> None:
+    """Warn if the environment specifies keys. Call this when running without any."""
+    # The value is not logged, because people put the key itself there by mistake.
+    if os.environ.get(VARIABLES["keys"]):
+        logger.warning(
+            "GOSSIPGROUPS_KEYS is set, but traffic is not encrypted, because a URL and open_coordinator() "
+            "ignore the environment; specify 'keys' explicitly, or omit the URL"
+        )

@@ -1,0 +1,76 @@
+"""How commands combine flags, a URL and the environment."""
+
+from __future__ import annotations
+
+import json
+import random
+
+import pytest
+
+import gossipgroups as gg
+from gossipgroups.cli.options import node_options, observer_options
+from tests.cli.test_commands import connection_of, invoke
+from tests.support.waiting import LIMIT, address_of
+
+
+def test_flags_and_url_accept_the_same_values():
+    flags = "--seeds a, --seeds b --cluster prod --bind :7946 --preset WAN --join-timeout 30s"
+    flags += " --set listener_port=7946 --set local_socket=False"
+    url = "gossip://a, b/prod/?bind=:7946&preset=WAN&join_timeout=30s&listener_port=7946&local_socket=False"
+    connection = connection_of(node_options, url)
+    assert connection == connection_of(node_options, *flags.split())
+    assert connection.config == gg.Config.wan().but(listener_port=7946, local_socket=False)
+
+
+def test_flags_override_the_url_which_replaces_the_environment(caplog):
+    connection = connection_of(
+        node_options,
+        *("gossip://a/prod?fanout=7&confirmations=5", "--seeds", "b:1", "--set", "fanout=9"),
+        GOSSIPGROUPS_CLUSTER="blue",
+        GOSSIPGROUPS_KEYS="cluster.keys",
+    )
+    assert (connection.seeds, connection.cluster, connection.keys) == (("b:1",), "prod", None)
+    assert connection.config == gg.Config(fanout=9, confirmations=5)
+    assert "GOSSIPGROUPS_KEYS is set" in caplog.text
+
+
+def test_query_warns_about_a_quoted_cluster_name(caplog):
+    assert connection_of(observer_options, GOSSIPGROUPS_CLUSTER='"prod"').cluster == '"prod"'
+    assert "contains quotes" in caplog.text
+
+
+def test_queries_accept_the_url_of_a_running_application():
+    with gg.get_coordinator("gossip:///by-url", "seed", seeds=()) as seed:
+        seed.join_group("workers", create=True).get(LIMIT)
+        url = f"gossip://{address_of(seed)}/by-url?bind={address_of(seed)}&timeout=30"
+        assert json.loads(invoke("members", "workers", url, "--json").stdout)[0]["member_id"] == "seed"
+        assert json.loads(invoke("groups", url, "--json").stdout)[0]["group_id"] == "workers"
+        assert (
+            invoke("keys", "list", url).output
+            == invoke("keys", "list", *("--seeds", str(address_of(seed))), "--cluster", "by-url").output
+        )
+
+
+@pytest.mark.parametrize(
+    ("arguments", "expected"),
+    [
+        (("gossip://?key=cluster.keys",), "did you mean 'keys'"),
+        (("workers",), "does not begin with 'gossip://'"),
+        (("--set", "listner_port=1"), "did you mean 'listener_port'"),
+        (("--set", "bind=:1"), "Config has no field 'bind'"),
+        (("--set", "fanout="), "fanout must be an integer"),
+        (("--join-timeout", "0"), "--join-timeout must be"),
+    ],
+)
+def test_node_rejects_invalid_settings(arguments, expected):
+    result = invoke("node", *arguments)
+    assert result.exit_code == 2
+    assert expected in result.output
+
+
+@pytest.mark.parametrize("flag", [(), ("--set",), ("--seeds",), ("--advertise",), ("--join-timeout",)])
+def test_misplaced_key_is_not_printed(flag):
+    key = gg.Key(random.Random(0).randbytes(32)).text
+    result = invoke("node", *flag, key)
+    assert "literal key" in result.output
+    assert key[:12] not in result.output
