@@ -1,0 +1,85 @@
+"""The error of a `Request` is logged if, and only if, the application never receives it."""
+
+from __future__ import annotations
+
+import asyncio
+import gc
+import weakref
+
+import pytest
+
+import gossipgroups as gg
+from gossipgroups.transport.reactor.futures import Future
+from tests.support.waiting import LIMIT
+
+
+def logged(caplog):
+    gc.collect()
+    return [record.exc_info[1] for record in caplog.records if "was never read" in record.getMessage()]
+
+
+def test_discarded_join_of_a_missing_group_is_logged(caplog):
+    with gg.get_coordinator("gossip://", seeds=()) as coordinator:
+        coordinator.join_group("workers")
+        coordinator.create_group("other")
+        with pytest.raises(gg.GroupNotCreated):
+            coordinator.join_group("read").get(LIMIT)
+    assert [error.group_id for error in logged(caplog)] == ["workers"]
+
+
+def test_failed_request_is_logged_only_once_it_is_discarded(caplog):
+    future, error = Future(), gg.GroupNotCreated("workers")
+    request = gg.Request(future)
+    future.set_exception(error)
+    assert request.done()
+    assert logged(caplog) == []
+    del request
+    assert logged(caplog) == [error]
+
+
+def test_failure_after_an_abandoned_wait_is_logged(caplog):
+    future, error = Future(), gg.GroupNotCreated("workers")
+    with pytest.raises(TimeoutError):
+        gg.Request(future).get(0)
+    with pytest.raises(TimeoutError):
+        asyncio.run(asyncio.wait_for(gg.Request(future), 0.001))
+    future.set_exception(error)
+    assert logged(caplog) == [error, error]
+
+
+def test_awaited_error_is_not_logged(caplog):
+    async def main():
+        async with gg.get_coordinator("gossip://", seeds=()) as coordinator:
+            with pytest.raises(gg.GroupNotCreated):
+                await coordinator.join_group("workers")
+
+    asyncio.run(main())
+    assert logged(caplog) == []
+
+
+def test_error_read_before_completion_callbacks_is_not_logged(caplog):
+    future = Future()
+
+    def read():
+        with pytest.raises(gg.GroupNotCreated):
+            requests.pop().get()
+
+    future.call_when_done(read)
+    requests = [gg.Request(future)]
+    future.set_exception(gg.GroupNotCreated("workers"))
+    assert not requests
+    del future
+    assert logged(caplog) == []
+
+
+def test_polling_wait_stopped_retains_no_requests():
+    with gg.get_coordinator("gossip://", seeds=()) as coordinator:
+        request = weakref.ref(coordinator.wait_stopped())
+        assert request() is None
+
+
+def test_request_overtaken_by_a_stop_is_not_logged(caplog):
+    future = Future()
+    gg.Request(future)
+    future.set_exception(gg.CoordinatorClosed("stopped"))
+    assert logged(caplog) == []
