@@ -6,6 +6,7 @@ each start and stop is one `try` block whose handler calls the idempotent `_abor
 
 from __future__ import annotations
 
+import inspect
 import sys
 import threading
 from collections.abc import Callable
@@ -13,13 +14,16 @@ from contextlib import suppress
 from dataclasses import replace
 from typing import Self, TypeVar
 
-from gossipgroups.api.base import CoordinatorBase
+from gossipgroups.api.base import CoordinatorBase, Name, check_watch
 from gossipgroups.api.callbacks.blocking import BlockingCallbacks
+from gossipgroups.api.callbacks.watches import Callback, Kind, Watch, WatchTable
 from gossipgroups.api.reentrancy import may_wait
 from gossipgroups.api.streams.blocking import BlockingStreams
 from gossipgroups.discovery.environment import default_member_id
-from gossipgroups.errors import CoordinatorClosed, InvalidValue
+from gossipgroups.errors import CoordinatorClosed, InvalidValue, WatchCallbackNotFound
 from gossipgroups.events import Event
+from gossipgroups.protocol.ids import check_name
+from gossipgroups.protocol.snapshot import Snapshot
 from gossipgroups.runtime.handle import EventListener, NodeHandle, Settings, ignore_events
 from gossipgroups.runtime.runner import NodeRunner
 from gossipgroups.transport.network import KERNEL, current_network
@@ -54,6 +58,8 @@ class Lifecycle(CoordinatorBase):
         """Whether that run is also ready for use."""
         self._ending: Future[bool] | None = None
         """Completes when the previous run ends. `None` until the first stop request."""
+        self._early_watches = WatchTable()
+        """Watches that were added while the coordinator was not running. The next run adopts them."""
         self._callbacks = BlockingCallbacks()
         self._streams = BlockingStreams()
         super().__init__(NodeHandle(settings), self._callbacks.watches)
@@ -64,7 +70,8 @@ class Lifecycle(CoordinatorBase):
             raise InvalidValue(
                 "cannot pickle a running coordinator; pass it to the other process before it is started"
             )
-        return _unpickle, (type(self), self._settings, self._polled, self._has_default_id)
+        watches = [(watch.kind, watch.group, watch.callback) for watch in self._early_watches.all()]
+        return _unpickle, (type(self), self._settings, self._polled, self._has_default_id, watches)
 
     @property
     def is_started(self) -> bool:
@@ -81,7 +88,8 @@ class Lifecycle(CoordinatorBase):
 
         Raises `SeedsUnreachable` if no seed responds in time, `OSError` if the address cannot be bound, and
         `CoordinatorClosed` if already started. Raises `InvalidValue` if the key file has become unreadable,
-        or if called on a simulated network, in the gossip thread or during interpreter shutdown.
+        if a watch has an async callback, or if called on a simulated network, in the gossip thread or during
+        interpreter shutdown.
         """
         if thread.is_current() or sys.is_finalizing():  # the gossip loop could not run while this call waits
             raise InvalidValue(
@@ -93,6 +101,8 @@ class Lifecycle(CoordinatorBase):
                 "cannot block in start() on a simulated network, which runs in virtual time; use `async "
                 "with` in asyncio, or open_coordinator in trio"
             )
+        for watch in self._early_watches.all():
+            _require_sync(watch.callback)
         handle = self._new_handle()
         try:
             with self._transition_lock:
@@ -212,14 +222,16 @@ class Lifecycle(CoordinatorBase):
         with self._lock:
             if self._handle is not handle or not self._launched:
                 raise CoordinatorClosed("the coordinator was stopped before it was ready")
+            self._watches.adopt(self._early_watches)
             # Order matters: events emitted before `on_events` is set are covered by `resume`'s snapshot.
             streams = self._streams = BlockingStreams()
             handle.on_events = _fan_out(self._callbacks, streams)
             handle.stopped.call_when_done(streams.close)
             self._callbacks.resume(lambda: handle.snapshot)
+            # Set this first, because the callbacks of early watches may use the coordinator immediately.
+            self._started = self._launched  # false if a signal handler has just called `stop`
             if not self._polled:
                 serve()
-            self._started = self._launched  # false if a signal handler has just called `stop`
 
     def _abort(self, handle: NodeHandle) -> None:
         """End a run without waiting, however far its start or stop got."""
@@ -253,6 +265,25 @@ class Lifecycle(CoordinatorBase):
         serve = self._callbacks.serve
         thread.start(threading.Thread(target=serve, name="gossipgroups-callbacks", daemon=True))
 
+    def _watch(self, kind: Kind, group_id: Name, callback: Callback) -> Watch:
+        if self._launched:
+            self._handle.check_process()  # a forked child may have inherited the lock while it was held
+        with self._lock:
+            if self._polled or (self._started and not self._callbacks.may_be_async):
+                _require_sync(callback)
+            if self._started:
+                return super()._watch(kind, group_id, callback)
+            if self.phase == "stopping":  # a callback of the ending run must not add a watch to the next
+                raise _not_started()
+            # Starting from an empty snapshot makes the watch report the members found at startup.
+            return self._early_watches.begin(kind, check_watch(group_id, callback), callback, Snapshot)
+
+    def _unwatch(self, kind: Kind, group_id: Name, callback: Callback) -> Watch:
+        # A concurrent start can only move the watch from the first table to the second.
+        with suppress(WatchCallbackNotFound):
+            return self._early_watches.remove(kind, check_name("group id", group_id), callback)
+        return super()._unwatch(kind, group_id, callback)
+
     def _check_started(self) -> None:
         if not self._started:
             raise _not_started()
@@ -281,8 +312,25 @@ async def _wait_in_asyncio(future: Future[T], seconds: float) -> None:
     future.result(0.0)
 
 
-def _unpickle(kind: type[Lifecycle], settings: Settings, polled: bool, has_default_id: bool) -> Lifecycle:
-    return kind(settings, polled=polled, has_default_id=has_default_id)
+def _unpickle(
+    kind: type[Lifecycle],
+    settings: Settings,
+    polled: bool,
+    has_default_id: bool,
+    watches: list[tuple[Kind, str, Callback]],
+) -> Lifecycle:
+    coordinator = kind(settings, polled=polled, has_default_id=has_default_id)
+    for watch in watches:
+        coordinator._watch(*watch)
+    return coordinator
+
+
+def _require_sync(callback: Callback) -> None:
+    if inspect.iscoroutinefunction(callback):
+        raise InvalidValue(
+            f"callback {callback!r} is async; pass a synchronous function, or enter the coordinator "
+            "with 'async with' in asyncio"
+        )
 
 
 def _fan_out(callbacks: BlockingCallbacks, streams: BlockingStreams) -> EventListener:

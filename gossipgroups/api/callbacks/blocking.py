@@ -41,7 +41,7 @@ class BlockingCallbacks:
         self._waiting: deque[tuple[Change, int]] = deque()
         self._lost = False
         self._behind: tuple[list[Watch], Snapshot] | None = None
-        """After a restart: the watches of earlier runs, and the first snapshot of the new run."""
+        """The watches that predate this run, and its first snapshot."""
         self._closed = False
         self.stopping: bool = False
         """Whether the coordinator is stopping, in which case callbacks may raise `CoordinatorClosed`."""
@@ -111,7 +111,7 @@ class BlockingCallbacks:
         """Run callbacks in this thread until `close`, logging their exceptions."""
         while True:
             with self._lock:
-                while not (self._waiting or self._lost or self._closed):
+                while not (self._waiting or self._lost or self._behind or self._closed):
                     self._lock.wait()
                 if self._closed:
                     return
@@ -123,6 +123,8 @@ class BlockingCallbacks:
 
         self._call_soon = call_soon
         self._tasks = CallbackTasks(self._log_failure)
+        if self._behind or self._waiting:
+            self._schedule_dispatch()
 
     @property
     def may_be_async(self) -> bool:

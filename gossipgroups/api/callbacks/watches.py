@@ -103,6 +103,13 @@ class WatchTable:
                 self._beginning -= 1
         return watch
 
+    def adopt(self, other: WatchTable) -> None:
+        """Move all watches from `other` to this table."""
+        with self._lock, other._lock:
+            moved, other._watches = other._watches, {}
+            for key, watches in moved.items():
+                self._watches.setdefault(key, []).extend(watches)
+
     def clear(self) -> None:
         """Remove all watches."""
         with self._lock:
