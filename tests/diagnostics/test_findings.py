@@ -164,21 +164,21 @@ def test_probe_results_map_to_causes(contact: dict[str, Any], cause: Cause, expe
     assert "seed one" in wrong.text
 
 
-def test_silent_seed_suggests_missing_local_keys() -> None:
+def test_unresponsive_seed_is_attributed_to_missing_local_keys() -> None:
     silent = Contact(address=SEED, tcp=Tcp.REFUSED)
     [finding] = diagnose_contact("seed one", silent, ProbeSettings(cluster="blue"))
     assert "pass its key file with --keys" in finding.text
     assert Cause.FIREWALL in finding.or_else
 
 
-def test_silent_former_member_is_diagnosed_as_hung() -> None:
+def test_unresponsive_former_member_is_diagnosed_as_hung() -> None:
     silent = Contact(address=SEED, tcp=Tcp.REFUSED)
     [finding] = diagnose_contact("seed one", silent, ProbeSettings(cluster="blue"), is_known=True)
     assert finding.cause is Cause.HANGS
     assert "firewall drops UDP" in finding.text
 
 
-def test_slow_reply_is_noted() -> None:
+def test_slow_reply_produces_an_advisory_finding() -> None:
     findings = list(diagnose_contact("s", Contact(address=SEED, replies=reply(seconds=0.7)), SETTINGS))
     assert (causes(findings), causes(findings, Level.NOTE)) == ([], [Cause.SLOW])
 
@@ -336,7 +336,7 @@ def test_node_status_problems_are_errors(node: NodeReport, found: list[Cause]) -
         ({"dropped": [dropped("cluster or checksum")]}, [Cause.CLUSTER]),
     ],
 )
-def test_minor_node_status_problems_are_notes(state: dict[str, Any], found: list[Cause]) -> None:
+def test_minor_node_status_problems_are_advisory(state: dict[str, Any], found: list[Cause]) -> None:
     findings = list(diagnose_running(running(**state)))
     assert (causes(findings), causes(findings, Level.NOTE)) == ([], found)
 
@@ -446,7 +446,7 @@ def test_bind_check_recognises_the_local_nodes_port(own: int, port: int, expecte
     assert [expected in text for text in found if "UDP address" in text] == ([True] if expected else [])
 
 
-def test_ipv6_only_seeds_are_noted() -> None:
+def test_ipv6_only_seeds_produce_an_advisory_finding() -> None:
     findings = diagnose_start(start(bind=Address("::", 7946), seeds={"one:7946": (IPV6,)}), None)
     assert causes(findings, Level.NOTE) == [Cause.FAMILY]
 
@@ -502,7 +502,7 @@ def test_seed_views_reveal_cluster_problems(
     assert causes(diagnose_views(views, node, SETTINGS)) == found
 
 
-def test_nat_without_advertise_is_reported() -> None:
+def test_nat_is_reported_unless_an_address_is_advertised_explicitly() -> None:
     seen = replace(view(OTHER), nat_address=Address("198.51.100.1", 40000))
     [finding] = diagnose_views({"one": seen}, None, SETTINGS, HERE)
     assert (finding.cause, "at 198.51.100.1" in finding.text) == (Cause.ADVERTISE, True)
@@ -519,7 +519,7 @@ def test_nat_without_advertise_is_reported() -> None:
         ({"one": view(OTHER, register(ME, protocols=0x11))}, [Cause.VERSION]),
     ],
 )
-def test_blocked_tcp_and_old_releases_are_notes(views: dict[str, View], found: list[Cause]) -> None:
+def test_blocked_tcp_and_old_releases_are_advisory(views: dict[str, View], found: list[Cause]) -> None:
     findings = list(diagnose_views(views, None, SETTINGS))
     assert (causes(findings), causes(findings, Level.NOTE)) == ([], found)
 
@@ -543,7 +543,7 @@ DEFAULT_MACHINE = Machine(
         ({"slept": 60.0}, Cause.CLOCK, "suspended for 60 s"),
     ],
 )
-def test_kernel_and_clock_problems_are_notes(values: dict[str, Any], cause: Cause, expected: str) -> None:
+def test_kernel_and_clock_problems_are_advisory(values: dict[str, Any], cause: Cause, expected: str) -> None:
     [finding] = [
         item for item in diagnose_machine(replace(DEFAULT_MACHINE, **values)) if item.level is Level.NOTE
     ]
@@ -558,6 +558,6 @@ def test_kernel_and_clock_problems_are_notes(values: dict[str, Any], cause: Caus
         replace(DEFAULT_MACHINE, icmp_mask=0, icmp_milliseconds=60_000),
     ],
 )
-def test_default_machine_settings_produce_no_notes(machine: Machine) -> None:
+def test_default_machine_settings_produce_no_advisory_findings(machine: Machine) -> None:
     findings: list[Finding] = list(diagnose_machine(machine))
     assert [item.level for item in findings] == [Level.GOOD]

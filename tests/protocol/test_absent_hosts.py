@@ -25,7 +25,7 @@ def test_live_seed_is_found_among_absent_ones_within_rate_limit(seed, absent, wi
     assert peak <= MAX_SEED_PINGS < len(times)
 
 
-def test_reordering_the_seeds_starves_none():
+def test_every_seed_is_pinged_even_if_the_list_is_reordered():
     pacer, rng = SeedPacer(), random.Random(0)
     seeds = [an_address(number) for number in range(3 * MAX_SEED_PINGS)]
     pinged = set()

@@ -429,14 +429,14 @@ def test_request_queue_is_bounded_and_ignores_malformed_requests(
     assert side.reconciler.deadline(0.0) == inf
 
 
-def test_want_returns_only_stored_registers() -> None:
+def test_request_by_hash_returns_only_stored_registers() -> None:
     side = Side(1, [a_node(1), a_node(2)])
     wanted = a_node(2).hash.to_bytes(8, "big") + bytes(8)
     side.receive(a_peer(3), [Want(wanted)])
     assert side.send() == [[Repair([a_node(2).packed], [])]]
 
 
-def test_repair_includes_ages_when_any_is_nonzero() -> None:
+def test_repair_includes_tombstone_ages_when_any_is_nonzero() -> None:
     side = Side(1, [a_node(1), a_node(2)])
     side.ages[a_node(2)] = 9
     side.receive(a_peer(3), [Hashes([Interval(0, 2**64 - 1, b"")])])
@@ -469,7 +469,7 @@ def test_arbitrary_requests_never_modify_replica_or_exceed_datagram_size(
     assert side.replica.by_hash == before
 
 
-def test_register_wanted_twice_is_sent_once() -> None:
+def test_register_requested_twice_is_sent_once() -> None:
     side = Side(1, [a_node(1)])
     side.receive(a_peer(2), [Want(a_node(1).hash.to_bytes(8, "big") * 100)])
     assert side.send() == [[Repair([a_node(1).packed], [])]]

@@ -186,7 +186,7 @@ def test_pending_update_survives_brief_member_id_takeover() -> None:
     assert [visible(peer, "m0") for peer in wire.nodes] == ["new"] * 3
 
 
-def test_pending_update_fails_when_clock_is_exhausted() -> None:
+def test_pending_update_fails_on_logical_clock_overflow() -> None:
     wire = a_group(3)
     node = wire.nodes[0]
     make_busy(node, wire.now)

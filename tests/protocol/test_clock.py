@@ -28,7 +28,7 @@ def test_work_is_due_at_requested_wakeup(start: float, stall: float, later: floa
 
 @given(times, times)
 @example(505365.26, 0.3)
-def test_distant_wakeup_is_aligned_to_slack(start: float, wait: float) -> None:
+def test_distant_wakeup_is_rounded_up_to_a_multiple_of_timer_slack(start: float, wait: float) -> None:
     due = start + wait
     aligned = max(due, ceil(due / SLACK) * SLACK) if due - start > COALESCING_THRESHOLD * SLACK else due
     assert StallClock(start, tolerance=0.05).await_until(due, SLACK) == aligned <= due + SLACK * (1 + 1e-6)

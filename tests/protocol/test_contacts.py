@@ -60,7 +60,7 @@ class Rig:
         return times
 
 
-def test_no_contacts_without_seeds() -> None:
+def test_no_pings_are_scheduled_without_seeds() -> None:
     rig = Rig(3)
     assert rig.contacts.deadline == inf
     assert rig.due(100.0) == []
@@ -112,7 +112,7 @@ def test_nothing_is_due_while_all_seeds_are_live() -> None:
     assert rig.due(300.0) == [an_address(1)]
 
 
-def test_new_seeds_keep_the_schedule_after_joining() -> None:
+def test_changing_seeds_after_joining_keeps_the_ping_schedule() -> None:
     rig = Rig()
     rig.contacts.seek((SEED,), 0.0)
     rig.answer(0.0, rig.state.replica.digest)
@@ -181,7 +181,7 @@ def test_joined_node_pings_seeds_at_seed_interval() -> None:
     assert len(gaps) > 10
 
 
-def test_join_is_hopeless_if_all_seeds_are_self_or_closed() -> None:
+def test_no_seed_is_usable_if_each_is_own_address_or_closed_port() -> None:
     rig = Rig()
     rig.contacts.seek((an_address(ME), SEED), 0.0)
     assert not rig.contacts.has_no_usable_seed
@@ -293,7 +293,7 @@ def test_partition_by_rejecting_firewall_heals() -> None:
     assert wire.run_until(lambda: [len(node.state.live) for node in others] == [2, 2], 600)
 
 
-def test_refusal_from_live_node_does_not_slow_later_contacts() -> None:
+def test_icmp_error_for_live_node_does_not_slow_reconnects_after_its_death() -> None:
     rig = Rig(2)
     rig.contacts.on_refused(an_address(1))
     rig.kill(1)
@@ -328,7 +328,7 @@ def test_recovery_clears_earlier_closed_port_status() -> None:
     assert rig.times(60.0, 20.0) != []
 
 
-def test_unanswered_contacts_are_bounded() -> None:
+def test_number_of_pending_seed_pings_is_bounded() -> None:
     rig = Rig()
     seeds = tuple(an_address(number) for number in range(1, MAX_PENDING_PINGS + 50))
     rig.contacts.seek(seeds, 0.0)

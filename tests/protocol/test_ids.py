@@ -32,7 +32,7 @@ def test_any_bytes_of_valid_length_decode_to_an_address(packed: bytes) -> None:
     assert pack_address(unpack_address(packed)) == packed
 
 
-def test_addresses_as_text() -> None:
+def test_address_is_formatted_as_host_and_port() -> None:
     assert str(Address("127.0.0.1", 7946)) == "127.0.0.1:7946"
     assert str(Address("::1", 7946)) == "[::1]:7946"
 

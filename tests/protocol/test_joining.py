@@ -59,7 +59,7 @@ def test_joiners_with_partial_state_cannot_complete_each_others_join(
 
 
 @pytest.mark.parametrize("is_port_closed", [False, True])
-def test_node_cannot_join_through_its_own_joiner(is_port_closed: bool) -> None:
+def test_node_cannot_join_through_a_peer_that_uses_it_as_seed(is_port_closed: bool) -> None:
     wire = Wire(1)
     wire.closed_ports_answer = is_port_closed
     wire.crash(wire.nodes[0])

@@ -79,7 +79,7 @@ def test_cold_start_survives_crash_of_a_joining_seed(seed):
     assert all_join(wire, others, 10)
 
 
-def test_seed_that_opened_alone_does_not_delay_joiners(seed):
+def test_seed_that_started_alone_does_not_delay_joining_nodes(seed):
     wire = Wire(seed=seed)
     (alone,) = start(wire, [[9]])
     alone.finish_startup()

@@ -109,14 +109,14 @@ def test_empty_oversized_and_duplicate_rings_are_rejected() -> None:
         KeyRing(list(many.values())[: MAX_KEYS + 1])
 
 
-def test_plain_has_no_secret() -> None:
+def test_plaintext_placeholder_key_has_no_secret() -> None:
     with pytest.raises(InvalidValue, match="no key"):
         _ = PLAIN.secret
     assert KeyRing.parse("plain\n").keys == (PLAIN,)
     assert not KeyRing([Key(bytes(32))]).accepts_plain
 
 
-def test_generated_key_id_never_collides_with_plain() -> None:
+def test_generated_key_never_gets_the_id_reserved_for_plaintext() -> None:
     secrets = (number.to_bytes(KEY_BYTES, "big") for number in count())
     taken = next(key for key in map(Key, secrets) if key.packed_id == PLAIN.packed_id)
     entropy = iter([taken.secret, bytes(KEY_BYTES)])
@@ -124,7 +124,7 @@ def test_generated_key_id_never_collides_with_plain() -> None:
     assert KeyRing.parse(taken.text).keys == (taken,), "existing key files must still load"
 
 
-async def test_existing_key_with_plain_id_can_be_rotated(autojump_clock: MockClock) -> None:
+async def test_existing_key_with_the_reserved_plaintext_id_can_be_rotated(autojump_clock: MockClock) -> None:
     old, new = Key((75214).to_bytes(KEY_BYTES, "big")), Key(bytes(KEY_BYTES))
     assert old.packed_id == PLAIN.packed_id
     ring = KeyRing([new, old])

@@ -10,7 +10,7 @@ from sims.measures.cluster import join_all, make_whole, start_nodes
 
 
 @pytest.mark.parametrize("bits", [16, 31, 32, 46])
-def test_sequence_numbers_and_member_clocks_cross_integer_widths(bits):
+def test_sequence_numbers_and_logical_clocks_work_across_integer_size_boundaries(bits):
     simulation = Simulation(bits, keys=KeyRing([Key(bytes(range(32)))]))
     processes = start_nodes(simulation, 3)
     join_all(simulation, processes, "group")

@@ -419,7 +419,7 @@ def test_node_declared_dead_is_notified_and_refutes() -> None:
     assert [event.node_id for event in joins] == [victim.node_id]
 
 
-def test_datagram_from_dead_node_gets_death_rumour_in_reply() -> None:
+def test_node_considered_dead_gets_its_death_report_in_reply() -> None:
     wire = _cluster(2)
     node = wire.nodes[0]
     dead = a_node(40, 2, Status.DEAD)
@@ -1021,7 +1021,7 @@ def test_stats_count_sent_and_received_traffic() -> None:
     assert all(not node.stats.refused for node in wire.nodes)
 
 
-def test_higher_ranked_register_about_self_is_refuted() -> None:
+def test_newer_death_report_about_local_node_is_refuted() -> None:
     wire = _cluster(3)
     node = wire.nodes[0]
     own = node.state.own

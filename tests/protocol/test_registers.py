@@ -109,7 +109,7 @@ def test_registers_are_immutable_and_compare_by_value() -> None:
         register.epoch = 3  # type: ignore[misc]
 
 
-def test_become_changes_only_status_and_incarnation() -> None:
+def test_status_transition_changes_only_status_and_incarnation() -> None:
     node = a_node(1, 4)
     assert node.become(Status.DEAD) == a_node(1, 4, Status.DEAD)
     assert node.become(Status.ALIVE, 7) == a_node(1, 7)

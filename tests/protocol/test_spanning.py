@@ -54,7 +54,7 @@ def test_parent_and_children_are_consistent(given_tree: tuple[SpanningTree, int,
 
 
 @given(trees())
-def test_broadcast_reaches_all_nodes_without_excused_relays(
+def test_broadcast_reaches_all_nodes_without_relaying_through_suspects(
     given_tree: tuple[SpanningTree, int, int],
 ) -> None:
     tree, size, excused = given_tree
@@ -98,7 +98,7 @@ def test_root_varies_with_view_digest() -> None:
     assert len(roots) == size
 
 
-def test_child_count_is_bounded_without_excused_nodes() -> None:
+def test_child_count_is_bounded_when_no_node_is_suspected() -> None:
     tree = SpanningTree(0, 500, 0)
     counts = [len(list(tree.children(index))) for index in range(500)]
     assert max(counts) == BRANCHES
@@ -106,7 +106,7 @@ def test_child_count_is_bounded_without_excused_nodes() -> None:
     assert sum(1 for count in counts if count) == ceil(499 / BRANCHES)
 
 
-def test_traversal_terminates_when_all_nodes_are_excused() -> None:
+def test_traversal_terminates_when_all_nodes_are_suspected() -> None:
     tree = SpanningTree(2, 5, 0b11111)
     assert [tree.parent(index) for index in range(5)] == [None] * 5
     assert tree.below(2) == 0

@@ -35,13 +35,13 @@ def elapsed():
 
 
 @pytest.mark.parametrize("condition", CONDITIONS)
-def test_cluster_endures(condition):
+def test_cluster_recovers_from_long_running_fault(condition):
     result = command(f"{condition} --hours=0.05 --slowdown=1")
     assert result.exit_code == 0, result.output
     assert "1 of 1 conditions passed" in result.output
 
 
-def test_backoff_overflow_fails_the_command(monkeypatch, internal_errors):
+def test_backoff_overflow_causes_nonzero_exit_status(monkeypatch, internal_errors):
     def overflowing(retries, *, initial, maximum, factor=2):
         return min(initial * int(factor) ** retries, maximum)
 
@@ -51,7 +51,7 @@ def test_backoff_overflow_fails_the_command(monkeypatch, internal_errors):
     assert "OverflowError" in result.output
 
 
-def test_leaks_and_noise_in_the_runtime_fail_the_memory_and_log_verdicts(monkeypatch):
+def test_memory_leak_and_log_spam_fail_the_memory_and_log_checks(monkeypatch):
     renew = Lease.renew
 
     def faulty(lease):
@@ -70,12 +70,12 @@ def test_leaks_and_noise_in_the_runtime_fail_the_memory_and_log_verdicts(monkeyp
     assert "warnings in the last third: again" in output
 
 
-def test_logged_error_fails_the_exception_verdict(monkeypatch):
+def test_logged_error_fails_the_exception_check(monkeypatch):
     monkeypatch.setattr(Lease, "renew", lambda lease: logger.error("suppressed"))
     assert failures() == {"exception": "suppressed"}
 
 
-def test_accumulating_seeds_fail_the_traffic_verdict(monkeypatch):
+def test_growing_seed_list_fails_the_traffic_check(monkeypatch):
     seek = SocketNode.seek
 
     def accumulate(node, addresses):
@@ -85,19 +85,19 @@ def test_accumulating_seeds_fail_the_traffic_verdict(monkeypatch):
     assert "traffic" in failures()
 
 
-def test_uncapped_backoff_fails_the_recovery_verdict(monkeypatch):
+def test_uncapped_backoff_fails_the_recovery_check(monkeypatch):
     monkeypatch.setattr(connections, "backoff", lambda retries, **limits: 0.15 * 2**retries)
     assert "but the limit is" in failures("tcp-refused")["recovery"]
 
 
-def test_giving_up_on_a_name_fails_the_recovery_verdict(monkeypatch):
+def test_abandoning_dns_retries_fails_the_recovery_check(monkeypatch):
     monkeypatch.setattr("sims.endurance.run.RECOVERY_TIMEOUT", 100.0)
     seek = SocketNode.seek
     monkeypatch.setattr(SocketNode, "seek", lambda node, seeds: seek(node, seeds if elapsed() < 300 else ()))
     assert "after the lasting fault" in failures("unresolved-name")["recovery"]
 
 
-def test_fault_without_effect_fails(monkeypatch):
+def test_run_fails_if_the_injected_fault_has_no_effect(monkeypatch):
     @asynccontextmanager
     async def harmless(cluster):
         await cluster.start()

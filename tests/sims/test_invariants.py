@@ -169,7 +169,7 @@ def test_detects_false_convergence() -> None:
     assert_violation(world, "truth", "never had this view")
 
 
-def test_detects_decreasing_stamp() -> None:
+def test_detects_decreasing_view_version() -> None:
     world = converged_world()
     node = world.at(0).node
     node._convergence["red"].stamp -= 1
@@ -637,7 +637,7 @@ version 1 nodes, which validate their source address without stating their adver
 """
 
 
-def test_node_and_clone_may_witness_different_views(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_node_and_its_clone_may_acknowledge_different_views(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(node, "NO_COOKIE", ANY)  # make every cookie compare equal to "no cookie"
     schedule = load(DIVERGENT_CLONE)
     finish(schedule, begin(schedule, []))

@@ -113,7 +113,7 @@ def test_virtual_soak_too_short_for_warm_up_is_rejected() -> None:
 
 
 @pytest.mark.long
-async def test_short_real_soak_passes() -> None:
+async def test_short_real_time_soak_passes() -> None:
     found = await real.soak(real.Plan(seconds=4.5, rate=10.0, every=0.5, preset="local"), Progress())
     assert found.changes > 0
     assert [len(samples) for samples in found.samples.values()] == [9] * 5
@@ -155,7 +155,7 @@ def test_stable_results_pass_all_checks() -> None:
         ("refused", [0] * 29 + [1], "node-3 rejected 1 datagrams"),
     ],
 )
-def test_real_soak_enforces_each_limit(key: str, values: list[Any], message: str) -> None:
+def test_real_time_soak_enforces_each_limit(key: str, values: list[Any], message: str) -> None:
     (problem,) = make_result(**{key: values}).problems()
     assert problem.startswith(message)
 

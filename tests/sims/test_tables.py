@@ -38,7 +38,7 @@ def test_numbers_keep_three_significant_or_all_integer_digits(cell: Cell, text: 
     assert shown(cell) == text
 
 
-def test_markdown() -> None:
+def test_table_renders_as_markdown() -> None:
     assert TABLE.markdown() == (
         "**Loss & <time>**\n"
         "\n"
@@ -60,7 +60,7 @@ def test_html_is_escaped() -> None:
     assert html.endswith('<p class="note">Ours is &lt;worse&gt;.</p>')
 
 
-def test_terminal_shows_the_same_cells() -> None:
+def test_terminal_output_shows_title_and_formatted_cells() -> None:
     out = io.StringIO()
     Console(file=out, width=100).print(TABLE.rich())
     lines = out.getvalue().splitlines()

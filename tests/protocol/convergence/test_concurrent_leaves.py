@@ -38,14 +38,14 @@ def test_concurrent_leaves_are_confirmed_promptly(seed, staying, loss, reports_c
         assert {nodes[leaver.node.node_id].status for leaver in leavers} == {Status.LEFT}
 
 
-def test_isolated_leavers_are_not_confirmed():
+def test_leaves_of_isolated_nodes_are_not_acknowledged():
     simulation, _, leavers = stop_together(0, 5, 2, 1.0, reports_closed_ports=False)
     simulation.advance(simulation.config.leave_timeout + 0.1)
     assert simulation.tally["stopped, not told"] == len(leavers)
 
 
 @pytest.mark.parametrize(("leavers", "warns"), [(1, True), (2, False)])
-async def test_timeout_warns_only_about_a_solitary_leave(leavers, warns, autojump_clock, caplog):
+async def test_leave_timeout_warns_only_if_no_other_node_is_leaving(leavers, warns, autojump_clock, caplog):
     config = Config.lan().but(leave_timeout=0.05)
 
     async def run(number, stop_at):
@@ -67,7 +67,7 @@ async def test_timeout_warns_only_about_a_solitary_leave(leavers, warns, autojum
 
 @pytest.mark.parametrize("seed", range(3))
 @pytest.mark.parametrize("size", [3, 8])
-def test_leavers_that_only_reach_each_other_keep_trying(seed, size):
+def test_leaving_nodes_keep_retrying_while_they_can_reach_only_each_other(seed, size):
     wire = Wire(size, seed=seed, config=Config.lan())
     wire.run(2)
     stayers, leavers = wire.nodes[:-2], wire.nodes[-2:]
@@ -86,7 +86,7 @@ def test_leavers_that_only_reach_each_other_keep_trying(seed, size):
 
 
 @pytest.mark.parametrize("seed", range(3))
-def test_leavers_confirm_each_other_after_their_rumours_are_exhausted(seed):
+def test_leaving_nodes_acknowledge_each_other_after_gossip_retransmissions_end(seed):
     wire = Wire(2, seed=seed, config=Config.lan())
     wire.run(2)
     for node in wire.nodes:

@@ -55,7 +55,7 @@ class Queue:
 EXISTS = GroupRegister("g", 1)
 
 
-def test_operation_completes_when_its_scope_is_reported() -> None:
+def test_operation_completes_when_its_events_are_emitted() -> None:
     queue = Queue()
     number = queue.operations.submit(Create("g"))
     assert not queue.operations.idle
@@ -81,7 +81,7 @@ def test_synchronous_probe_result_does_not_block_the_queue() -> None:
     assert queue.run() == [Applied(number)]
 
 
-def test_multi_scope_operation_converges_only_if_every_scope_does() -> None:
+def test_join_that_creates_group_converges_only_if_both_changes_do() -> None:
     for first, second in ((True, True), (True, False), (False, True)):
         queue = Queue()
         number = queue.operations.submit(Join("g", "a", NOTHING, create=True))
@@ -105,7 +105,7 @@ def test_operations_execute_in_submission_order() -> None:
     assert queue.state.replica.groups["g"].epoch == 2
 
 
-def test_one_report_completes_several_operations() -> None:
+def test_one_batch_of_events_completes_several_operations() -> None:
     queue = Queue(EXISTS)
     for member in "ab":
         queue.operations.submit(Join("g", member, NOTHING))
@@ -160,7 +160,7 @@ def test_withdrawn_join_does_not_conflict_with_later_owner() -> None:
     assert queue.outcomes() == [Done(1, True), Done(2, True)]
 
 
-def test_remotely_removed_join_completes_as_unconverged() -> None:
+def test_join_completes_as_unconverged_if_a_peer_removes_the_member() -> None:
     queue = Queue(EXISTS)
     queue.operations.submit(Join("g", "a", NOTHING))
     queue.run()
@@ -247,7 +247,7 @@ def test_settle_completes_immediately_when_nothing_is_pending(group: str | None)
     assert queue.state.replica.by_hash == before, "Settle must not change the replica"
 
 
-def test_settle_converges_only_if_every_pending_scope_does() -> None:
+def test_settle_returns_true_only_if_every_pending_change_converges() -> None:
     for converged in ((True, True, True), (True, False, True), (False, True, True), (True, True, False)):
         queue = Queue(EXISTS)
         number = queue.operations.submit(Settle())
@@ -262,7 +262,7 @@ def test_settle_converges_only_if_every_pending_scope_does() -> None:
 
 
 @pytest.mark.parametrize("converged", [True, False])
-def test_settle_for_one_group_ignores_other_scopes(converged: bool) -> None:
+def test_settle_for_one_group_ignores_changes_outside_it(converged: bool) -> None:
     queue = Queue(EXISTS)
     one, other = (queue.operations.submit(Settle(group)) for group in ("g", "h"))
     queue.run()
@@ -355,7 +355,7 @@ def test_recreated_group_adopts_epoch_of_stored_record() -> None:
     assert list(queue.state.views["g"]) == ["a"]
 
 
-def test_exhausted_clock_does_not_block_leaving_other_groups() -> None:
+def test_logical_clock_overflow_does_not_block_leaving_other_groups() -> None:
     queue = Queue(*(GroupRegister(group, 1) for group in "gh"))
     for command in (Join("h", "a", NOTHING), Join("g", "a", NOTHING)):
         queue.operations.submit(command)

@@ -70,7 +70,7 @@ def test_members_are_reported_after_group_creation() -> None:
     assert reporter.report("g") == [MemberJoinedGroup("g", True, "a")]
 
 
-def test_report_returns_false_while_blocked_on_root() -> None:
+def test_group_report_returns_false_until_group_creation_is_reported() -> None:
     reporter = Reporter(*NODES, GROUP, a_presence("g", "a", 1))
     assert reporter.reports.report("g", False) is False
     assert reporter.reports.report(ROOT, True) is True
@@ -79,7 +79,7 @@ def test_report_returns_false_while_blocked_on_root() -> None:
     assert not reporter.reports.pending
 
 
-def test_blocked_group_adopts_the_root_deadline() -> None:
+def test_member_events_wait_for_the_deadline_of_the_group_creation() -> None:
     reporter = Reporter(*NODES)
     reporter.reports.changed("g", 0.0)
     reporter.merge(GROUP, a_presence("g", "a", 1), now=5.0)
@@ -151,7 +151,7 @@ def test_member_id_takeover_emits_leave_and_join(status: Status) -> None:
     ]
 
 
-def test_handover_by_live_node_is_reported_as_left() -> None:
+def test_member_id_handover_between_live_nodes_has_leave_reason_left() -> None:
     reporter = _joined()
     reporter.merge(a_presence("g", "a", 1, clock=2, capabilities=None), a_presence("g", "a", 2, clock=3))
     assert reporter.report("g")[0] == MemberLeftGroup("g", True, "a", "left")

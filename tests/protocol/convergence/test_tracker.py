@@ -79,7 +79,7 @@ class Cluster:
 # Merge rules.
 
 
-def test_view_change_increments_stamp_and_resets_bitmap() -> None:
+def test_view_change_increments_view_version_and_resets_ack_bitmap() -> None:
     cluster = Cluster(3)
     node = cluster.nodes[1]
     before = node.entry(ROOT).stamp
@@ -90,7 +90,7 @@ def test_view_change_increments_stamp_and_resets_bitmap() -> None:
     assert node[ROOT].stamp == before + 1
 
 
-def test_unsent_stamp_is_reused_for_the_next_view() -> None:
+def test_unsent_view_version_is_reused_for_the_next_view() -> None:
     cluster = Cluster(3)
     node = cluster.nodes[1]
     for digest in (5, 6, 7):
@@ -100,7 +100,7 @@ def test_unsent_stamp_is_reused_for_the_next_view() -> None:
     assert node["g"].stamp == 2
 
 
-def test_converged_stamp_is_not_reused() -> None:
+def test_converged_view_version_is_not_reused() -> None:
     cluster = Cluster(1)
     node = cluster.nodes[0]
     node.update("g", 5, 0.0)
@@ -110,7 +110,7 @@ def test_converged_stamp_is_not_reused() -> None:
     assert node["g"].stamp == stamp + 1
 
 
-def test_live_set_change_restarts_only_open_scopes() -> None:
+def test_live_set_change_restarts_only_pending_convergence_rounds() -> None:
     cluster = Cluster(3)
     cluster.update("g", 5)
     cluster.settle()
@@ -127,7 +127,7 @@ def test_live_set_change_restarts_only_open_scopes() -> None:
     assert set(node.open) == {ROOT, "h"}
 
 
-def test_live_set_change_restarts_unreported_scopes() -> None:
+def test_live_set_change_restarts_convergence_of_groups_with_pending_events() -> None:
     cluster = Cluster(3)
     cluster.update("g", 5)
     cluster.settle()
@@ -143,7 +143,7 @@ def _entry(node: Convergence, scope: Scope, stamp: int, bits: int) -> Entry:
     return Entry(scope, node[scope].stamp + stamp, node[scope].digest, bytes((bits,)))
 
 
-def test_higher_stamp_replaces_bitmap_but_keeps_local_bit() -> None:
+def test_newer_view_version_replaces_ack_bitmap_but_keeps_local_ack() -> None:
     cluster = Cluster(4)
     cluster.update("g", 5)
     node = cluster.nodes[0]
@@ -153,7 +153,7 @@ def test_higher_stamp_replaces_bitmap_but_keeps_local_bit() -> None:
     assert (node["g"].stamp, node["g"].bits) == (stamp + 3, 0b1001)
 
 
-def test_equal_stamp_merges_bitmaps() -> None:
+def test_ack_bitmaps_with_the_same_view_version_are_merged() -> None:
     cluster = Cluster(4)
     cluster.update("g", 5)
     node = cluster.nodes[0]
@@ -162,7 +162,7 @@ def test_equal_stamp_merges_bitmaps() -> None:
     assert node.receive(cluster.live[0].digest, _entry(node, "g", 0, 0b1011), 0.0) is False
 
 
-def test_lower_stamp_is_ignored_and_warrants_a_reply() -> None:
+def test_ack_bitmap_with_older_view_version_is_ignored_and_gets_a_reply() -> None:
     cluster = Cluster(4)
     cluster.update("g", 5)
     node = cluster.nodes[0]
@@ -171,7 +171,7 @@ def test_lower_stamp_is_ignored_and_warrants_a_reply() -> None:
     assert "g" not in node.settled()
 
 
-def test_entry_with_mismatched_digest_or_scope_is_not_merged() -> None:
+def test_ack_bitmap_with_mismatched_digest_or_unknown_group_is_not_merged() -> None:
     cluster = Cluster(4)
     cluster.update("g", 5)
     node = cluster.nodes[0]
@@ -182,7 +182,7 @@ def test_entry_with_mismatched_digest_or_scope_is_not_merged() -> None:
     assert node.entry("g") == before
 
 
-def test_early_entry_applies_once_the_view_catches_up() -> None:
+def test_buffered_ack_bitmap_applies_once_the_view_catches_up() -> None:
     cluster = Cluster(4)
     cluster.update("g", 5)
     node, stamp = cluster.nodes[0], cluster.nodes[0]["g"].stamp
@@ -197,7 +197,7 @@ def test_early_entry_applies_once_the_view_catches_up() -> None:
     assert (node["g"].stamp, node["g"].bits) == (stamp + 2, 0b01111)
 
 
-def test_early_entry_survives_simultaneous_view_and_live_set_changes() -> None:
+def test_buffered_ack_bitmap_survives_simultaneous_view_and_live_set_changes() -> None:
     cluster = Cluster(4)
     cluster.update("g", 5)
     node = cluster.nodes[0]
@@ -226,7 +226,7 @@ def test_reverted_live_set_change_keeps_the_bitmap() -> None:
     assert not node.has_converged("g")
 
 
-def test_changes_converge_at_the_maximum_stamp() -> None:
+def test_changes_converge_after_view_version_reaches_its_maximum() -> None:
     cluster = Cluster(2)
     cluster.update("g", 5)
     for node in cluster.nodes:
@@ -236,7 +236,7 @@ def test_changes_converge_at_the_maximum_stamp() -> None:
         cluster.settle()
 
 
-def test_expired_or_stale_early_entry_is_ignored() -> None:
+def test_expired_or_stale_buffered_ack_bitmap_is_ignored() -> None:
     cluster = Cluster(4)
     node, live = cluster.nodes[0], cluster.live[0].digest
     node.receive(live, Entry("g", 1, 5, b"\x0e"), 0.0)
@@ -255,7 +255,7 @@ def test_bits_beyond_the_live_set_are_ignored() -> None:
     assert node["g"].bits == 0b11
 
 
-def test_converged_scopes_are_returned_once_with_root_first() -> None:
+def test_converged_views_are_returned_once_with_the_cluster_view_first() -> None:
     cluster = Cluster(2)
     node = cluster.nodes[0]
     for scope in ("g", ROOT, "a"):
@@ -268,7 +268,7 @@ def test_converged_scopes_are_returned_once_with_root_first() -> None:
     assert all(node.has_converged(scope) for scope in (ROOT, "a", "g"))
 
 
-def test_entry_for_new_live_set_restarts_converged_scope() -> None:
+def test_ack_bitmap_for_new_live_set_starts_a_new_convergence_round() -> None:
     cluster = Cluster(3)
     cluster.update("g", 5)
     cluster.settle()
@@ -295,7 +295,7 @@ def test_convergence_does_not_wait_for_suspects() -> None:
     assert "g" in node.settled()
 
 
-def test_lone_and_departed_nodes_wait_only_for_live_peers() -> None:
+def test_single_or_departed_node_waits_only_for_live_peers() -> None:
     cluster = Cluster(1)
     cluster.update("g", 5)
     assert cluster.nodes[0].settled() == [ROOT, "g"]
@@ -349,7 +349,7 @@ def test_silent_suspect_does_not_prevent_convergence(size: int) -> None:
     assert settled == set(range(1, size))
 
 
-def test_paced_entries_are_sent_after_the_delay() -> None:
+def test_throttled_ack_bitmaps_are_sent_after_the_pacing_delay() -> None:
     cluster = Cluster(4)
     cluster.settle()
     cluster.update("g", 1)
@@ -445,7 +445,7 @@ def test_polling_recovers_from_lost_pushes() -> None:
 MANY = [f"g{number}" for number in range(CONFIG.settle_together + 1)]
 
 
-def test_many_scopes_converge_as_one() -> None:
+def test_many_changed_groups_converge_in_one_combined_round() -> None:
     cluster = Cluster(8)
     cluster.settle()
     for number, group in enumerate(MANY):
@@ -457,7 +457,7 @@ def test_many_scopes_converge_as_one() -> None:
     assert all(node.settled() == [WHOLE, *MANY] for node in cluster.nodes)
 
 
-def test_combined_scopes_share_one_retry_timer() -> None:
+def test_groups_in_a_combined_round_share_one_retry_timer() -> None:
     cluster = Cluster(8)
     cluster.settle()
     for number, group in enumerate(MANY):
@@ -469,7 +469,7 @@ def test_combined_scopes_share_one_retry_timer() -> None:
         assert {entry.scope for _, _, entry in cluster.asks(0)} == {WHOLE}
 
 
-def test_few_scopes_converge_separately() -> None:
+def test_groups_converge_separately_below_the_combining_threshold() -> None:
     cluster = Cluster(8)
     cluster.settle()
     for number, group in enumerate(MANY[1:]):
@@ -478,7 +478,7 @@ def test_few_scopes_converge_separately() -> None:
     assert {packet[2].scope for packet in packets} == set(MANY[1:])
 
 
-def test_whole_scope_does_not_converge_while_any_scope_differs() -> None:
+def test_combined_view_does_not_converge_while_any_group_differs() -> None:
     cluster = Cluster(2)
     cluster.settle()
     for number, group in enumerate(MANY):
@@ -489,7 +489,7 @@ def test_whole_scope_does_not_converge_while_any_scope_differs() -> None:
     assert [node.settled() for node in cluster.nodes] == [[], []]
 
 
-def test_whole_digest_is_independent_of_update_order() -> None:
+def test_combined_digest_is_independent_of_update_order() -> None:
     one, other = Cluster(1), Cluster(1)
     for scope, digest in ((ROOT, 3), ("g", 5), ("h", 6)):
         one.update(scope, digest)
@@ -501,7 +501,7 @@ def test_whole_digest_is_independent_of_update_order() -> None:
     assert "x" not in other.nodes[0].open
 
 
-def test_empty_group_accepts_entries_from_peers() -> None:
+def test_empty_group_accepts_ack_bitmaps_from_peers() -> None:
     node = Cluster(2).nodes[0]
     node.add("g")
     node.add("g")
@@ -510,7 +510,7 @@ def test_empty_group_accepts_entries_from_peers() -> None:
     assert (node["g"].stamp, node["g"].bits) == (4, 0b11)
 
 
-def test_live_set_change_restarts_the_whole_scope() -> None:
+def test_live_set_change_restarts_the_combined_convergence_round() -> None:
     cluster = Cluster(9)
     cluster.settle()
     node = cluster.nodes[8]

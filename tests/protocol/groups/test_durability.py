@@ -62,14 +62,14 @@ def test_stale_leave_does_not_cancel_join_after_isolated_restart() -> None:
 
 
 @pytest.mark.parametrize("seed", range(4))
-def test_dead_predecessors_record_does_not_mask_new_join(seed: int) -> None:
+def test_record_from_before_a_crash_does_not_mask_new_join(seed: int) -> None:
     world = run(JOIN, WAIT, CRASH, ALONE, JOIN, WAIT, seed=seed)
     assert members(world) == {"member-0"}
 
 
 @pytest.mark.parametrize("sealed", [False, True])
 @pytest.mark.parametrize("end", ["crash", "stop"])
-def test_join_after_restart_survives_earlier_history(end: str, sealed: bool) -> None:
+def test_join_after_restart_overrides_records_of_earlier_runs(end: str, sealed: bool) -> None:
     others = (operate("join or create", slot) for slot in (1, 2))
     before = (JOIN, operate("update", 0), operate("update", 0), WAIT)
     restart = (f'{{"do": "fault", "what": "{end}", "place": 0}}', LONG, ALONE, JOIN, WAIT)
@@ -131,7 +131,7 @@ def test_checker_detects_member_present_after_leave(monkeypatch: pytest.MonkeyPa
         run(JOIN, WAIT, clear(1))
 
 
-def test_checker_allows_losing_leave_known_only_to_dead_nodes() -> None:
+def test_checker_tolerates_lost_removal_that_only_dead_nodes_knew() -> None:
     away = '{"do": "partition", "sides": [[1]]}'
     crash = '{"do": "fault", "what": "crash silent", "place": 1}'
     world = run(JOIN, WAIT, away, clear(1), crash, WAIT)

@@ -404,7 +404,7 @@ def test_replicas_converge_after_group_flood() -> None:
     assert [node._reconciler.started for node in wire.nodes] == before
 
 
-def test_two_overfull_replicas_converge_after_repair() -> None:
+def test_two_replicas_over_their_limits_converge_after_anti_entropy() -> None:
     wire = Wire(2, limits=Limits(groups=40, members=30, presences=50))
     assert wire.run_until(wire.agree, 10)
     wire.cut = lambda source, target: True
@@ -558,7 +558,7 @@ def test_evicting_group_emits_deletion_and_completes_its_operations() -> None:
 # Logging.
 
 
-def test_limit_warning_backs_off_tenfold_and_names_top_writer(
+def test_limit_warning_is_logged_at_powers_of_ten_and_names_top_writer(
     caplog: pytest.LogCaptureFixture,
 ) -> None:
     caplog.set_level(logging.WARNING, "gossipgroups")

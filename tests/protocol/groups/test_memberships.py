@@ -85,14 +85,14 @@ def test_join_survives_higher_ranked_concurrent_register(outranking: Register) -
 
 
 @pytest.mark.parametrize("first", [0, 1])
-def test_either_end_marker_or_leave_removes_member(first: int) -> None:
+def test_either_removal_marker_or_leave_record_removes_member(first: int) -> None:
     side = Side()
     side.receive(removal_registers(side.run())[first])
     assert not side.is_member
     assert ("g", "a") not in side.state.memberships
 
 
-def test_concurrent_update_does_not_mask_end_marker() -> None:
+def test_concurrent_update_does_not_mask_removal_marker() -> None:
     side = Side()
     end, leave = removal_registers(side.run())
     side.learn(replace(side.run(), clock=leave.clock, capabilities=b"\x01"))
@@ -100,7 +100,7 @@ def test_concurrent_update_does_not_mask_end_marker() -> None:
     assert not side.is_member
 
 
-def test_end_marker_does_not_affect_later_join() -> None:
+def test_removal_marker_does_not_affect_later_join() -> None:
     side = Side()
     first = removal_registers(side.run())
     side.leave()
@@ -111,7 +111,7 @@ def test_end_marker_does_not_affect_later_join() -> None:
     assert side.is_member
 
 
-def test_end_marker_stays_open_until_owner_acknowledges_it() -> None:
+def test_removal_stays_pending_until_owner_acknowledges_it() -> None:
     side = Side()
     end, _ = removal_registers(side.run())
     assert is_pending_removal(end, a_node(ME))
@@ -160,7 +160,7 @@ def test_leave_during_takeover_persists_after_new_owner_dies(
     assert not side.is_member
 
 
-def test_exhausted_clock_does_not_affect_other_groups() -> None:
+def test_logical_clock_overflow_does_not_affect_other_groups() -> None:
     side = Side()
     side.receive(a_presence("g", "a", OTHER, clock=MAX_COUNTER - 1, capabilities=None))
     assert side.run().clock == MAX_COUNTER

@@ -176,7 +176,7 @@ def test_join_adopts_later_epoch_from_existing_record() -> None:
     assert side.views["g"] == {"a": written[1]}
 
 
-def test_holder_is_reported_only_for_other_live_nodes() -> None:
+def test_member_id_conflicts_only_with_an_owner_on_another_live_node() -> None:
     join = Join("g", "a", NOTHING)
     stored = a_presence("g", "a", OTHER)
     assert Side(EXISTS, stored).rules.holder(join) == an_id(OTHER)
@@ -186,7 +186,7 @@ def test_holder_is_reported_only_for_other_live_nodes() -> None:
     assert Side(EXISTS, stored).rules.holder(Leave("g", "a")) is None
 
 
-def test_member_id_is_taken_over_from_dead_holder() -> None:
+def test_member_id_is_taken_over_from_dead_owner() -> None:
     side = Side(EXISTS, a_presence("g", "a", OTHER, clock=6))
     assert side.do(Join("g", "a", ONE), took_over=True) == [
         a_presence("g", "a", ME, clock=7, capabilities=ONE)

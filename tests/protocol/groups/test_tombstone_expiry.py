@@ -128,7 +128,7 @@ def test_revived_node_and_its_records_do_not_expire() -> None:
     assert store.replica.presences["g"] == {"a": MEMBER}
 
 
-def test_worse_status_restarts_ttl() -> None:
+def test_status_change_from_dead_to_left_restarts_tombstone_ttl() -> None:
     store = Store()
     store.learn(DEAD, 0.0)
     left = a_node(1, 0, Status.LEFT)

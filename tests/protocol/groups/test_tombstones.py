@@ -129,7 +129,7 @@ def test_partition_heals_after_one_side_is_fully_replaced() -> None:
     assert wire.run_until(lambda: all(len(peer.state.live) == 4 for peer in wire.running), 60)
 
 
-def test_tombstones_are_compared_while_legacy_node_is_live() -> None:
+def test_digest_includes_tombstones_while_a_legacy_node_is_live() -> None:
     state = State(an_id(0), 100.0)
     old = replace(a_node(1), protocols=0x11)
     living: list[Register] = [a_node(0), a_node(2)]
@@ -142,7 +142,7 @@ def test_tombstones_are_compared_while_legacy_node_is_live() -> None:
     assert compared(state.replica) == set(living)
 
 
-def test_oldest_dead_nodes_expire_beyond_limit() -> None:
+def test_oldest_dead_nodes_expire_when_their_limit_is_exceeded() -> None:
     state = State(an_id(0), 100.0)
     state.merge(a_node(0), 0.0)
     dead = [a_node(index, 0, Status.DEAD) for index in range(1, tombstones.MAX_DEAD_NODES + 11)]

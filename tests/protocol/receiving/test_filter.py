@@ -227,7 +227,7 @@ def test_new_source_requires_cookie_sent_to_advertised_address() -> None:
     assert rig.deliver(1, source=an_address(1), now=1e6) is None
 
 
-def test_rejected_cookie_is_echoed_to_advertised_address() -> None:
+def test_cookie_from_unvalidated_source_is_echoed_to_advertised_address() -> None:
     rig = Rig()
     assert rig.deliver(1, Cookie(0, b"12345678"), source=an_address(50)) == "elsewhere"
     ((datagram, address),) = rig.outbox.drain(lambda room: [], lambda peer: b"")
@@ -264,7 +264,7 @@ def test_unknown_seed_may_reply_from_another_address() -> None:
     assert rig.deliver(7, Ack(5, 0), source=an_address(51)) is None
 
 
-def test_misdirected_datagram_consumes_number_but_keeps_sender_address() -> None:
+def test_misdirected_datagram_advances_replay_window_but_keeps_sender_address() -> None:
     rig = Rig()
     cookie = Proof(rig.filter._cookies.make(a_peer(1), 0.0))
     assert rig.deliver(1, cookie, source=an_address(50)) is None
@@ -524,7 +524,7 @@ def _populate(node: Node, count: int = 300) -> None:
         node.datagrams(now)
 
 
-def test_unvalidated_leaver_causes_no_amplification_in_later_turns() -> None:
+def test_departed_node_with_unvalidated_address_causes_no_delayed_amplification() -> None:
     node = a_lone_node()
     _populate(node)
     assert ROOT in node._convergence.open
@@ -549,7 +549,7 @@ def test_ping_req_from_dead_node_requires_validated_address() -> None:
     assert node._prober.relays
 
 
-def test_validated_leaver_is_notified_when_its_leave_converges() -> None:
+def test_departed_node_with_validated_address_is_notified_of_convergence() -> None:
     node = a_lone_node()
     _populate(node)
     meet(node, 9, 1.0)
@@ -606,7 +606,7 @@ def test_wildcard_ping_changes_no_state() -> None:
     assert (node.state.replica.digest, len(node._filter), node.next_deadline()) == before
 
 
-def test_challenged_probe_is_retried_without_suspicion() -> None:
+def test_probe_is_retried_after_cookie_challenge_without_suspicion() -> None:
     """A probe succeeds even if its target has evicted the sender and demands a cookie."""
     wire = Wire(3)
     wire.run(5)

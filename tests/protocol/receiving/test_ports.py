@@ -21,7 +21,7 @@ KEYED = KeyedSeal(CLUSTER, KeyRing([Key(bytes(32))]), random.Random(1).randbytes
 
 
 @pytest.mark.parametrize("seal", [TaggedSeal(CLUSTER), KEYED], ids=["tagged", "sealed"])
-def test_header_is_extracted_only_from_a_long_enough_quote(seal: Seal) -> None:
+def test_header_is_extracted_only_from_a_long_enough_icmp_payload(seal: Seal) -> None:
     header = Header(an_id(1), an_id(2), 3)
     datagram = seal.seal(header.pack(), b"payload" * 9)
     at = datagram.index(header.pack())
@@ -45,7 +45,7 @@ def _refused(wire: Wire, node: Node, target: Node, quoted: bytes) -> None:
     wire.turn(node)
 
 
-def test_forged_reports_cause_no_suspicion() -> None:
+def test_forged_icmp_errors_cause_no_suspicion() -> None:
     wire, prober, target, other = _three_nodes()
     genuine = unpack_header(quoted_header(wire.last_sent(prober, target)) or b"")
     wire.sent.clear()
@@ -72,7 +72,7 @@ def test_forged_reports_cause_no_suspicion() -> None:
     assert prober.stats.disbelieved == {UNQUOTED: 2 * len(forged) - 1}
 
 
-def test_genuine_report_is_accepted_once() -> None:
+def test_genuine_icmp_error_is_accepted_once() -> None:
     wire, prober, target, _ = _three_nodes()
     quoted = wire.last_sent(prober, target)
     for _ in range(3):
@@ -83,7 +83,7 @@ def test_genuine_report_is_accepted_once() -> None:
     assert prober.stats.disbelieved == {UNQUOTED: 2}
 
 
-def test_reports_are_deduplicated_within_a_turn() -> None:
+def test_icmp_errors_are_deduplicated_within_a_turn() -> None:
     wire, prober, target, _ = _three_nodes()
     genuine = unpack_header(quoted_header(wire.last_sent(prober, target)) or b"")
     for number in (genuine.number, genuine.number - 1):
@@ -92,7 +92,7 @@ def test_reports_are_deduplicated_within_a_turn() -> None:
     assert prober.stats.disbelieved == {}
 
 
-def test_report_for_an_old_datagram_is_ignored() -> None:
+def test_icmp_error_for_an_old_datagram_is_ignored() -> None:
     wire, prober, target, _ = _three_nodes()
     quoted = wire.last_sent(prober, target)
     number = unpack_header(quoted_header(quoted) or b"").number
@@ -101,7 +101,7 @@ def test_report_for_an_old_datagram_is_ignored() -> None:
     assert prober.stats.disbelieved == {UNQUOTED: 1}
 
 
-def test_reports_over_the_rate_limit_are_counted_and_ignored() -> None:
+def test_icmp_errors_over_the_rate_limit_are_counted_and_ignored() -> None:
     wire, prober, target, _ = _three_nodes()
     genuine = unpack_header(quoted_header(wire.last_sent(prober, target)) or b"")
     prober._outbox._number = 5000

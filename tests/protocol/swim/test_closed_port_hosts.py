@@ -24,7 +24,7 @@ def start(simulation: Simulation, host: int, count: int, seeds: list[Process]) -
     ]
 
 
-def test_burst_of_recent_reports_implies_rate_limiting() -> None:
+def test_host_is_assumed_to_rate_limit_after_a_burst_of_icmp_errors() -> None:
     hosts = ClosedPortHosts()
     for port in range(BURST):
         assert not hosts.may_withhold("10.0.0.1", 0.0)

@@ -18,7 +18,7 @@ def _received_at(*times: float) -> Connectivity:
     return connectivity
 
 
-def test_initially_unstable() -> None:
+def test_connectivity_is_initially_unstable() -> None:
     assert not _received_at().is_stable(5.0)
 
 

@@ -20,7 +20,7 @@ from tests.support.rig import CONFIG, ME, PERIOD, SHORTEST, TARGET, TIMEOUT, Rig
 
 
 @pytest.mark.parametrize("alive", [True, False])
-def test_challenge_reports_probe_result(alive: bool) -> None:
+def test_member_id_challenge_reports_whether_the_owner_is_alive(alive: bool) -> None:
     rig = Rig(8)
     challenges = rig.detector.challenges
     assert challenges.ask(an_id(TARGET), 0.0) is None
@@ -37,7 +37,7 @@ def test_challenge_reports_probe_result(alive: bool) -> None:
 # NotMe replies.
 
 
-def test_not_me_declares_previous_occupant_dead() -> None:
+def test_not_me_reply_marks_previous_node_at_that_address_dead() -> None:
     rig = Rig(4)
     ping = rig.probe()
     rig.detector.on_not_me(an_address(TARGET), NotMe(ping.number, an_id(TARGET)), 0.1)
@@ -45,7 +45,7 @@ def test_not_me_declares_previous_occupant_dead() -> None:
     assert rig.gossiped == [a_node(TARGET, 0, Status.DEAD)]
 
 
-def test_not_me_applies_to_relayed_pings() -> None:
+def test_not_me_reply_also_applies_to_relayed_pings() -> None:
     rig = Rig(4)
     number = rig.relay_ping()
     rig.detector.on_not_me(an_address(TARGET), NotMe(number, an_id(TARGET)), 0.1)
@@ -53,14 +53,14 @@ def test_not_me_applies_to_relayed_pings() -> None:
 
 
 @pytest.mark.parametrize(("offset", "target", "address"), [(1, 1, 1), (0, 2, 1), (0, 1, 2)])
-def test_unsolicited_not_me_is_ignored(offset: int, target: int, address: int) -> None:
+def test_unsolicited_not_me_reply_is_ignored(offset: int, target: int, address: int) -> None:
     rig = Rig(4)
     ping = rig.probe()
     rig.detector.on_not_me(an_address(address), NotMe(ping.number + offset, an_id(target)), 0.1)
     assert rig.status(1) is rig.status(2) is Status.ALIVE
 
 
-def test_not_me_is_ignored_after_address_change() -> None:
+def test_not_me_reply_is_ignored_after_address_change() -> None:
     rig = Rig(4)
     ping = rig.probe()
     rig.learn(NodeRegister(an_id(TARGET), 1, Status.ALIVE, an_address(9), "n1"), 0.05)
@@ -69,7 +69,7 @@ def test_not_me_is_ignored_after_address_change() -> None:
     assert rig.status() is Status.ALIVE
 
 
-def test_not_me_does_not_override_leave() -> None:
+def test_not_me_reply_does_not_override_graceful_leave() -> None:
     rig = Rig(4)
     ping = rig.probe()
     rig.learn(a_node(TARGET, 0, Status.LEFT), 0.05)
@@ -200,7 +200,7 @@ def test_closed_port_triggers_immediate_suspicion_and_indirect_probes() -> None:
     assert rig.prober.awareness.score == 0
 
 
-def test_two_closed_port_reports_start_refused_timeout() -> None:
+def test_two_closed_port_reports_shorten_suspicion_to_refused_timeout() -> None:
     rig = Rig(8)
     rig.probe()
     rig.detector.on_refused(an_address(TARGET), 0.0)
@@ -215,7 +215,7 @@ def test_two_closed_port_reports_start_refused_timeout() -> None:
     assert rig.gossiped == [a_node(TARGET, 0, Status.DEAD)]
 
 
-def test_closed_port_fails_probe_without_relays() -> None:
+def test_closed_port_fails_probe_immediately_if_no_relay_is_available() -> None:
     rig = Rig(2)
     ping = rig.probe()
     rig.detector.on_refused(an_address(TARGET), 0.0)
@@ -272,7 +272,7 @@ def test_no_ping_req_for_target_declared_dead_in_same_tick() -> None:
     assert [section for _, section in rig.sent() if isinstance(section, PingReq)] == []
 
 
-def test_closed_port_fails_challenge_immediately() -> None:
+def test_closed_port_fails_member_id_challenge_immediately() -> None:
     rig = Rig(4)
     assert rig.detector.challenges.ask(an_id(TARGET), 0.0) is None
     rig.detector.on_refused(an_address(TARGET), 0.0)
@@ -334,7 +334,7 @@ def test_dead_nodes_are_not_accused() -> None:
     assert rig.status() is Status.DEAD
 
 
-def test_confirmations_shorten_suspicion_and_surplus_is_not_gossiped() -> None:
+def test_confirmations_shorten_suspicion_and_extra_ones_are_not_gossiped() -> None:
     rig = Rig(10)
     rig.detector.on_accusation(an_accusation(3), 0.0)
     assert rig.deadline(0.0) < inf
@@ -379,7 +379,7 @@ def test_new_incarnation_restarts_suspicion() -> None:
     assert rig.status() is Status.SUSPECT
 
 
-def test_suspicion_from_register_times_out() -> None:
+def test_suspicion_without_known_accuser_times_out() -> None:
     rig = Rig(8)
     rig.learn(a_node(TARGET, 0, Status.SUSPECT), 0.0)
     rig.detector.tick(SHORTEST * CONFIG.suspicion_max_factor)

@@ -31,7 +31,7 @@ def test_relay_count_grows_until_a_relay_succeeds() -> None:
     assert (detours.factor(TARGET, 3.0), detours.relay(TARGET, 3.0)) == (GROWTH**3, None)
 
 
-def test_detour_ends_on_direct_ack_or_expiry() -> None:
+def test_relay_preference_is_cleared_by_direct_ack_or_expiry() -> None:
     detours = Detours()
     detours.suspicion_ended(TARGET, 0.0)
     assert detours.factor(TARGET, DETOUR_TTL) == 1
@@ -55,7 +55,7 @@ class Failures(Watcher):
 @pytest.mark.parametrize(
     "count", [5, 12, pytest.param(30, marks=pytest.mark.long), pytest.param(80, marks=pytest.mark.long)]
 )
-def test_partially_reachable_node_fails_at_most_twice(count: int) -> None:
+def test_partially_reachable_node_is_declared_dead_at_most_twice(count: int) -> None:
     failures = Failures()
     simulation = Simulation(1, watchers=[failures])
     first = address_of(0)

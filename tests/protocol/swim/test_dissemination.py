@@ -95,7 +95,7 @@ def test_newer_register_replaces_queued_rumour() -> None:
     assert sent == [[a_node(1, 1, Status.DEAD)]] * 2 + [[]]
 
 
-def test_tree_broadcast_uses_every_datagram_but_counts_once() -> None:
+def test_tree_broadcast_is_piggybacked_on_every_datagram_but_counted_once() -> None:
     queue = RumourQueue()
     queue.add(a_presence("g", "a", 1))
     queue.add(a_node(1), transmits=1)
@@ -154,7 +154,7 @@ def test_accusations_are_queued_per_accuser() -> None:
     assert _read(queue.take(CAPACITY, 1, _zero_age)) == [_accusation(1, 3), _accusation(1, 2, REFUSED)]
 
 
-def test_convergence_drops_only_rumours_in_scope() -> None:
+def test_convergence_drops_only_rumours_about_the_converged_view() -> None:
     queue = RumourQueue()
     kept: list[Register] = [a_presence("h", "a", 1), a_node(2, 1), a_node(3, 0, Status.SUSPECT)]
     for register in (
@@ -180,7 +180,7 @@ def test_confirmations_get_half_the_transmissions() -> None:
     assert (sent.count(_accusation(1, 2)), sent.count(_accusation(1, 3))) == (4, 2)
 
 
-def test_unsent_chatter_is_counted_separately() -> None:
+def test_unsent_suspicions_and_refutations_are_counted_separately() -> None:
     queue = RumourQueue()
     for item in (_accusation(1, 2), _accusation(1, 3)):
         queue.accuse(item)
@@ -242,7 +242,7 @@ def test_tombstones_are_sent_in_repair_section_with_ages() -> None:
     ]
 
 
-def test_ages_count_towards_size_limit() -> None:
+def test_tombstone_ages_count_towards_datagram_size_limit() -> None:
     for capacity in range(20, 800):
         queue = RumourQueue()
         for number in range(20):

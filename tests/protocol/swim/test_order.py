@@ -70,12 +70,12 @@ def test_each_cycle_covers_all_pairs(count: int) -> None:
 
 
 @given(st.integers(0, 10**9), st.integers(2, 300))
-def test_skips_of_a_cycle_are_a_permutation(cycle: int, nodes: int) -> None:
+def test_target_offsets_within_a_cycle_form_a_permutation(cycle: int, nodes: int) -> None:
     first = cycle * (nodes - 1)
     assert sorted(skip(first + step, nodes) for step in range(nodes - 1)) == list(range(1, nodes))
 
 
-def test_the_order_changes_from_cycle_to_cycle() -> None:
+def test_probe_order_changes_between_cycles() -> None:
     cycles = {tuple(skip(cycle * 63 + step, 64) for step in range(63)) for cycle in range(10)}
     assert len(cycles) > 5
 

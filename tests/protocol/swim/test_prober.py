@@ -275,13 +275,13 @@ def test_acks_carry_end_of_turn_digest() -> None:
     assert rig.sent() == []
 
 
-def test_misaddressed_ping_gets_not_me() -> None:
+def test_ping_for_another_node_id_gets_not_me_reply() -> None:
     rig = Rig(3)
     rig.prober.on_ping_for_another(a_peer(2), an_id(77), Ping(5, 0, 0))
     assert rig.sent() == [(2, NotMe(5, an_id(77)))]
 
 
-def test_no_not_me_for_node_registered_elsewhere() -> None:
+def test_ping_for_node_known_at_another_address_gets_no_reply() -> None:
     rig = Rig(3)
     rig.prober.on_ping_for_another(a_peer(2), an_id(1), Ping(5, 0, 0))
     assert rig.sent() == []
@@ -331,7 +331,7 @@ def test_relayed_ping_expires_after_one_period() -> None:
     assert rig.status() is Status.ALIVE
 
 
-def test_relays_are_bounded() -> None:
+def test_concurrent_relayed_pings_are_limited() -> None:
     rig = Rig(4)
     for number in range(MAX_RELAYS + 10):
         rig.prober.on_ping_req(a_peer(2 + number % 8), PingReq(number, an_id(TARGET)), 0.0)

@@ -62,7 +62,7 @@ def test_only_required_confirmations_are_gossiped() -> None:
     ] * 3
 
 
-def test_two_closed_port_reports_start_refused_timeout() -> None:
+def test_two_closed_port_reports_shorten_suspicion_to_refused_timeout() -> None:
     suspicion = _suspicion((1, SILENT))
     assert suspicion.confirm(an_id(1), REFUSED, START)
     assert _timeout(suspicion) == LONGEST
@@ -98,7 +98,7 @@ def test_refused_timeout_starts_at_second_report() -> None:
     assert _timeout(suspicion) == pytest.approx(0.5 + CONFIG.refused_timeout)
 
 
-def test_lower_report_threshold_restarts_refused_timeout() -> None:
+def test_refused_timeout_restarts_when_fewer_reports_are_required() -> None:
     suspicions = Suspicions(CONFIG)
     suspicions.begin(an_id(0), 0, START)
     suspicions.confirm(an_id(0), an_id(1), REFUSED, START)
@@ -145,7 +145,7 @@ def test_minimum_timeout_applies_when_confirmation_is_impossible(live: int, heal
     assert _timeout(_suspicion(), live, healthy) == pytest.approx(SHORTEST * max(1.0, log10(max(1, live))))
 
 
-def test_large_clusters_wait_longer() -> None:
+def test_suspicion_timeout_grows_with_cluster_size() -> None:
     confirmed = _suspicion((1, SILENT), (2, SILENT), (3, SILENT))
     for live in (10, 100, 1000):
         assert _timeout(confirmed, live) == pytest.approx(SHORTEST * log10(live))
@@ -194,7 +194,7 @@ def test_isolated_node_falls_back_to_lifeguard_timeout() -> None:
     assert suspicion.has_expired(8, 6, False, START + SHORTEST)
 
 
-def test_drop_in_healthy_count_grants_grace_period() -> None:
+def test_suspect_gets_grace_period_when_few_healthy_nodes_remain() -> None:
     suspicions = Suspicions(CONFIG)
     suspicions.begin(an_id(0), 0, START)
     suspicions.confirm(an_id(0), an_id(1), SILENT, START)

@@ -187,7 +187,7 @@ def test_plaintext_observer_works_during_migration() -> None:
     assert node.node_id in observer.state.live
 
 
-def test_plaintext_is_accepted_until_last_step() -> None:
+def test_plaintext_is_accepted_until_the_last_migration_step() -> None:
     simulation = Simulation(1, keys=START)
     node = simulation.start(address_of(0)).node
     ping = pack_payload([pack_section(Proof(NO_COOKIE)), pack_section(Ping(7, 1, 0))])

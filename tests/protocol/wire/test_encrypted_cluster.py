@@ -304,7 +304,7 @@ def test_salts_use_os_urandom() -> None:
     assert KERNEL.entropy(an_address(0)) is os.urandom
 
 
-def test_key_change_fails_when_incarnation_is_exhausted() -> None:
+def test_key_change_fails_on_incarnation_overflow() -> None:
     node = a_keyed_node()
     node._merge(node.state.own.become(Status.ALIVE, MAX_COUNTER), 1.0)
     with pytest.raises(LimitExceeded, match="incarnation"):

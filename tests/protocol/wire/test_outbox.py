@@ -126,14 +126,14 @@ def test_gossip_target_gets_datagram_only_if_rumours_exist() -> None:
     assert len(outbox.drain(lambda room: [rumour], _challenge)) == 1
 
 
-def test_unmarked_peer_gets_no_rumours() -> None:
+def test_rumours_are_piggybacked_only_for_gossip_targets() -> None:
     outbox = _outbox()
     outbox.add(a_peer(0), pack_section(Nack(1)))
     ((datagram, _),) = outbox.drain(lambda room: [pack_section(Rumours([b"r"]))], _challenge)
     assert opened(datagram).sections == [Nack(1)]
 
 
-def test_open_reuses_queued_datagram() -> None:
+def test_gossip_reuses_datagram_already_queued_for_the_peer() -> None:
     outbox = _outbox()
     outbox.add(a_peer(0), pack_section(Nack(1)))
     outbox.open(a_peer(0))

@@ -24,7 +24,7 @@ payloads = st.binary(min_size=1, max_size=DATAGRAM_BYTES - TAGGED_BYTES)
 
 
 @given(payloads)
-def test_tagged_round_trip(payload: bytes) -> None:
+def test_checksummed_datagram_round_trips(payload: bytes) -> None:
     datagram = SEAL.seal(HEADER, payload)
     assert len(datagram) == len(payload) + TAGGED_BYTES
     assert TaggedSeal("one").open(datagram) == (HEADER, payload)
@@ -39,7 +39,7 @@ def test_tag_detects_corruption(payload: bytes, data: st.DataObject) -> None:
 
 
 @given(st.binary(max_size=100))
-def test_tagged_seal_rejects_random_bytes(datagram: bytes) -> None:
+def test_random_bytes_are_rejected_without_encryption(datagram: bytes) -> None:
     with pytest.raises(BadPacket):
         SEAL.open(datagram)
 
@@ -94,7 +94,7 @@ def test_encryption_detects_tampering(payload: bytes, data: st.DataObject) -> No
 
 
 @given(st.binary(max_size=DATAGRAM_BYTES + 1), st.sampled_from([b"", b"\x02", b"\x02" + ONE.packed_id]))
-def test_keyed_seal_rejects_random_bytes(rest: bytes, head: bytes) -> None:
+def test_random_bytes_are_rejected_with_encryption(rest: bytes, head: bytes) -> None:
     with pytest.raises(BadPacket):
         keyed(ONE, TWO).open(head + rest)
 

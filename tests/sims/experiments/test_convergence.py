@@ -22,7 +22,7 @@ def total(rows: Iterable[Row], rule: str, column: str) -> float:
     return sum(number(row, column) for row in rows if row["rule"] == rule)
 
 
-def test_only_simpler_rules_fire_early_with_a_lossy_node() -> None:
+def test_only_timer_based_rules_declare_convergence_early_with_a_lossy_node() -> None:
     rows = run(BAD_CASE)
     assert {row["rule"] for row in rows} == set(NAMES)
     assert total(rows, SETTLED, "early") == 0, BAD_CASE

@@ -318,7 +318,7 @@ def swim_is_tiny(monkeypatch: pytest.MonkeyPatch) -> Experiment:
     return experiment
 
 
-def test_package_command_selects_experiments_by_name(swim_is_tiny: Experiment, tmp_path: Path) -> None:
+def test_top_level_command_selects_experiments_by_name(swim_is_tiny: Experiment, tmp_path: Path) -> None:
     arguments = [swim_is_tiny.name, "--quick", "--jobs", "1", "--out", str(tmp_path)]
     result = CliRunner().invoke(run_several, arguments, catch_exceptions=False)
     assert result.exit_code == 0, result.output

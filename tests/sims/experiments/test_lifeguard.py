@@ -54,7 +54,7 @@ def test_only_long_stalls_are_detected() -> None:
     assert short["first_detection"] is None
 
 
-def test_undetected_stalls_count_as_infinite(rows: dict[str, Row]) -> None:
+def test_undetected_stalls_count_as_infinite_detection_time(rows: dict[str, Row]) -> None:
     def shown(*times: float | None) -> object:
         stalls = [{**rows["SWIM"], "interval": 0.0, "full_detection": duration} for duration in times]
         return lifeguard.tables([*rows.values(), *stalls])[1].rows[0][2]

@@ -84,12 +84,12 @@ def test_recovery_requires_consecutive_quiet_seconds() -> None:
     "unrest",
     [{"sent": 25}, {"suspicions": 1}, {"deaths": 1}, {"refutations": 1}, {"blind": 1}, {"settled": False}],
 )
-def test_any_disturbance_makes_a_second_not_quiet(unrest: dict[str, Any]) -> None:
+def test_any_disturbance_violates_the_recovery_criteria(unrest: dict[str, Any]) -> None:
     assert CALM.is_quiet(IDLE)
     assert not replace(CALM, **unrest).is_quiet(IDLE)
 
 
-def test_starved_quarter_is_declared_dead_and_recovers_in_time() -> None:
+def test_cpu_starved_nodes_are_declared_dead_and_recover_within_bound() -> None:
     case = Case("run", 16, "own", 1 / 10, "quarter", lasting=20.0, limit=120.0, seed=3)
     rows = run(case)
     print(case)

@@ -50,7 +50,7 @@ def test_unhealed_partition_is_reported(monkeypatch: pytest.MonkeyPatch) -> None
     assert EXPERIMENT.tables([row])[0].rows[-1][1] == "0 of 1"
 
 
-def test_is_whole_requires_an_exact_live_set() -> None:
+def test_full_convergence_requires_an_exact_live_set() -> None:
     simulation = Simulation(1)
     processes = start_nodes(simulation, 4)
     assert not is_whole(processes)

@@ -38,7 +38,7 @@ def test_lossless_idle_traffic_is_predicted_accurately(rows: list[Row]) -> None:
     assert number(idle, "measured") == pytest.approx(number(idle, "predicted"), rel=0.02)
 
 
-def test_zero_measurement_has_no_ratio(rows: list[Row]) -> None:
+def test_prediction_ratio_is_undefined_for_a_measurement_of_zero(rows: list[Row]) -> None:
     (none,) = (row for row in rows if row["figure"] == "false suspicions" and not row["loss"])
     assert none["measured"] == 0
     assert number(none, "predicted") < 1e-9
@@ -60,7 +60,7 @@ def test_tables_and_plot(rows: list[Row]) -> None:
 
 
 @pytest.mark.parametrize("quick", [True, False])
-def test_one_cluster_for_each_preset_and_size(quick: bool) -> None:
+def test_cases_have_one_cluster_per_preset_and_size(quick: bool) -> None:
     cases = EXPERIMENT.cases(Scale(quick, 0))
     assert len({(case.preset, case.nodes) for case in cases}) == len(cases)
     assert {case.preset for case in cases} == {"local", "lan", "wan"}

@@ -45,7 +45,7 @@ def test_simultaneous_start_converges_in_few_views() -> None:
     assert figure("start", "removals") == 0
 
 
-def test_staggered_start_produces_more_views() -> None:
+def test_staggered_start_produces_more_views_than_simultaneous_start() -> None:
     assert figure("start over 10 s", "settled views") > figure("start", "settled views")
 
 

@@ -97,7 +97,7 @@ def test_isolated_region_is_reported_failed_and_rejoins() -> None:
     assert EXPERIMENT.tables([row])[2].rows[0][:5] == ("lan", 10, "0%", 180, 1)
 
 
-def test_unreported_leaves_have_no_time(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_leave_latency_is_missing_if_partition_ends_before_detection(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(import_module("sims.experiments.regions.run"), "CUT", 0.2)
     (row,) = run(replace(TINY, loss=0.0, cuts=1))
     assert (row["one_told"], row["one_told_s"], row["others_told_s"]) == (0, None, None)
@@ -133,7 +133,7 @@ def test_accusations_count_once_and_only_for_running_nodes() -> None:
     assert processes[2] not in (*accused.suspected.values(), *accused.dead.values())
 
 
-def test_crossings_counts_inter_region_traffic() -> None:
+def test_cross_region_traffic_is_counted_separately() -> None:
     crossings = Crossings()
     simulation = Simulation(1, watchers=[crossings])
     crossings.region_of = World(simulation, 10).region_of

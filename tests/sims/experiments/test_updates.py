@@ -26,7 +26,7 @@ def test_updates_do_not_delay_joins_and_leaves(rows: list[Row]) -> None:
     assert number(busy, "p50_s") < 1.5 * number(quiet, "p50_s")
 
 
-def test_updates_cost_less_than_a_datagram_each(rows: list[Row]) -> None:
+def test_capability_updates_cost_less_than_one_datagram_each(rows: list[Row]) -> None:
     quiet, busy = rows
     assert number(busy, "datagrams") - number(quiet, "datagrams") < 16 * 5
 
