@@ -6,7 +6,7 @@ from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
 
 from gossipgroups.diagnostics.contacts import Contact, DeliveryError, ProbeSettings, Tcp, diagnose_contact
-from gossipgroups.diagnostics.findings import Cause, Finding, Level, note, wrong
+from gossipgroups.diagnostics.findings import Cause, Finding, Level, error, note
 from gossipgroups.diagnostics.questions import ProbeKind
 from gossipgroups.diagnostics.running import NodeReport, unreachable
 from gossipgroups.errors import name_list
@@ -52,7 +52,7 @@ def diagnose_views(
     known = {name: (view.node_id, view.snapshot) for name, view in views.items() if view.snapshot is not None}
     for name, view in views.items():
         if view.snapshot is None:
-            yield wrong(
+            yield error(
                 Cause.MTU,
                 f"{name} replies to probes, but its state does not arrive: large datagrams from it are "
                 "lost. Allow IP fragments, or raise the path MTU",
@@ -67,7 +67,7 @@ def diagnose_views(
     for first, (_, snapshot) in list(known.items())[:1]:
         for name, (node_id, _) in known.items():
             if not _is_live(snapshot, node_id):
-                yield wrong(
+                yield error(
                     Cause.SPLIT,
                     f"{first} does not know {name}, though both are in cluster {settings.cluster!r}: they "
                     "cannot reach each other. Allow UDP between them, and run 'gossipgroups check' on both",
@@ -84,7 +84,7 @@ def diagnose_views(
             and view.nat_address is not None
             and view.nat_address.host != advertised.host
         ):
-            yield wrong(
+            yield error(
                 Cause.ADVERTISE,
                 f"the advertised address is {advertised}, but {name} sees this machine at "
                 f"{view.nat_address.host}: it is behind NAT and probably unreachable. Forward the port, "
@@ -95,7 +95,7 @@ def diagnose_views(
 def _diagnose_state(snapshot: Snapshot, settings: ProbeSettings) -> Iterator[Finding]:
     live = [register for register in snapshot.registers.values() if register.status.live]
     if len(live) > MAX_LIVE:
-        yield wrong(
+        yield error(
             Cause.LIMIT,
             f"the cluster has {len(live)} live nodes, but changes cannot converge with more than {MAX_LIVE}: "
             "stop some nodes",
@@ -107,7 +107,7 @@ def _diagnose_state(snapshot: Snapshot, settings: ProbeSettings) -> Iterator[Fin
             f"{len(old)} of {len(live)} nodes run an older, compatible release: {name_list(old)}",
         )
     if settings.key_ids and (without := snapshot.without_key(settings.key_ids[0])):
-        yield wrong(
+        yield error(
             Cause.KEYS,
             f"node(s) {name_list(without)} lack key {settings.key_ids[0]}, with which this side encrypts: "
             "add it to their key files, or they will be cut off",

@@ -12,7 +12,7 @@ from dataclasses import dataclass, field
 from enum import Enum
 
 from gossipgroups.config import TARGET_DATAGRAM_BYTES
-from gossipgroups.diagnostics.findings import Cause, Finding, good, note, wrong
+from gossipgroups.diagnostics.findings import Cause, Finding, error, good, note
 from gossipgroups.diagnostics.questions import ProbeKind, Reply
 from gossipgroups.protocol.ids import Address
 
@@ -103,7 +103,7 @@ def diagnose_contact(
 def _diagnose_path(name: str, contact: Contact, seconds: float, settings: ProbeSettings) -> Iterator[Finding]:
     """Yield loss, latency and MTU problems on the path to a responsive node."""
     if contact.lost >= LOSS_THRESHOLD:
-        yield wrong(
+        yield error(
             Cause.LOSS,
             f"{name}: {contact.lost:.0%} round-trip packet loss. Check for an overloaded link or host",
         )
@@ -116,14 +116,14 @@ def _diagnose_path(name: str, contact: Contact, seconds: float, settings: ProbeS
     headers = HEADERS[6 if ":" in contact.address.host else 4]
     mtu = f"{contact.max_unfragmented + headers:.0f}" if contact.max_unfragmented < math.inf else "unknown"
     if not contact.full_size_ok:
-        yield wrong(
+        yield error(
             Cause.MTU,
             f"{name}: small datagrams arrive, but full-size ones ({TARGET_DATAGRAM_BYTES} bytes) do not. "
             f"The path MTU is too small ({mtu}), and fragments are lost. Raise it to "
             f"{TARGET_DATAGRAM_BYTES + headers} on all links and tunnels, or allow IP fragments",
         )
     elif contact.max_unfragmented < TARGET_DATAGRAM_BYTES:
-        yield wrong(
+        yield error(
             Cause.MTU,
             f"{name}: the path MTU is only {mtu}, so full-size datagrams are fragmented and more likely "
             f"to be lost. Raise it to {TARGET_DATAGRAM_BYTES + headers} on all links and tunnels",
@@ -134,21 +134,21 @@ def _explain_silence(name: str, contact: Contact, settings: ProbeSettings, is_kn
     """Explain why a probe with our cluster name and keys got no reply."""
     replies = contact.replies
     if contact.unknown_key:
-        return wrong(
+        return error(
             Cause.KEYS,
             f"{name} replies with key {contact.unknown_key}, which is missing locally: add that key, or "
             "switch that node to a shared key",
         )
     if ProbeKind.OTHER_KEYS in replies:
-        return wrong(
+        return error(
             Cause.KEYS,
             f"{name} has key {replies[ProbeKind.OTHER_KEYS].key_id}, but not {settings.key_ids[0]}, "
             "with which this side encrypts: add it to that node first",
         )
     if ProbeKind.NO_KEYS in replies:
-        return wrong(Cause.KEYS, f"{name} has no keys, but this side encrypts: start it with the key file")
+        return error(Cause.KEYS, f"{name} has no keys, but this side encrypts: start it with the key file")
     if ProbeKind.ANY_CLUSTER in replies:
-        return wrong(
+        return error(
             Cause.CLUSTER,
             f"{name} is not in cluster {settings.cluster!r}: use the same cluster name on both sides",
         )
@@ -156,7 +156,7 @@ def _explain_silence(name: str, contact: Contact, settings: ProbeSettings, is_kn
         return _explain_error(name, contact, contact.problem)
     if contact.tcp in (Tcp.ACCEPTED, Tcp.REFUSED):
         return _silent_member(name) if is_known else _silent_unknown(name, settings)
-    return wrong(
+    return error(
         Cause.FIREWALL,
         f"no response from {name} over UDP or TCP: a firewall on the path drops "
         "all traffic, or the host is down. Allow UDP in both directions",
@@ -166,7 +166,7 @@ def _explain_silence(name: str, contact: Contact, settings: ProbeSettings, is_kn
 
 def _silent_member(name: str) -> Finding:
     """Explain a silent former member on a reachable host. Its keys are probably correct."""
-    return wrong(
+    return error(
         Cause.HANGS,
         f"{name} does not reply, but its host is up: the process is hung or stopped, or a firewall "
         "drops UDP, perhaps in one direction only. Run 'gossipgroups check' on that host",
@@ -184,7 +184,7 @@ def _silent_unknown(name: str, settings: ProbeSettings) -> Finding:
         )
     else:
         keys = "it probably requires encryption, so pass its key file with --keys"
-    return wrong(
+    return error(
         Cause.KEYS,
         f"{name} does not reply, but its host is up: {keys}. Otherwise, a firewall drops UDP or "
         "the process is hung: run 'gossipgroups check' on that host",
@@ -194,42 +194,42 @@ def _silent_unknown(name: str, settings: ProbeSettings) -> Finding:
     )
 
 
-def _explain_error(name: str, contact: Contact, error: DeliveryError) -> Finding:
+def _explain_error(name: str, contact: Contact, problem: DeliveryError) -> Finding:
     host = contact.address.host
     by = f" by {contact.reporter}" if contact.reporter not in ("", host) else ""
-    match error:
+    match problem:
         case DeliveryError.CLOSED if by:
-            return wrong(
+            return error(
                 Cause.FIREWALL, f"{name}: datagrams are rejected{by} in transit. Allow UDP on that host"
             )
         case DeliveryError.CLOSED:
-            return wrong(
+            return error(
                 Cause.CLOSED,
                 f"{name}: nothing listens on UDP port {contact.address.port} of {host}. Start a node there, "
                 "or correct the seed's port, name or DNS record",
                 Cause.FIREWALL,  # some firewalls reject using the host's address
             )
         case DeliveryError.FORBIDDEN:
-            return wrong(
+            return error(
                 Cause.FIREWALL, f"{name}: a firewall rejects the datagrams{by or f' at {host}'}. Allow UDP"
             )
         case DeliveryError.FORBIDDEN_HERE:
-            return wrong(
+            return error(
                 Cause.FIREWALL, f"{name}: the local firewall blocks sending to it. Allow outbound UDP"
             )
         case DeliveryError.NO_ROUTE if ":" in host:
-            return wrong(
+            return error(
                 Cause.FAMILY,
                 f"{name} has an IPv6 address, but this machine has no IPv6 route to {host}. Give the seed an "
                 "IPv4 address, or this machine an IPv6 one",
             )
         case DeliveryError.NO_ROUTE:
-            return wrong(
+            return error(
                 Cause.ROUTE,
                 f"{name}: no route to {host}. Correct the address or the routing table",
             )
         case DeliveryError.NO_HOST:
-            return wrong(
+            return error(
                 Cause.HOST,
                 f"{name}: host {host} is unreachable. It is down, or its address changed",
             )

@@ -53,7 +53,7 @@ class Finding:
     or_else: tuple[Cause, ...] = ()
 
 
-def wrong(cause: Cause, text: str, *or_else: Cause) -> Finding:
+def error(cause: Cause, text: str, *or_else: Cause) -> Finding:
     """Return a finding for a problem that breaks the node or cluster."""
     return Finding(Level.WRONG, cause, text, or_else)
 

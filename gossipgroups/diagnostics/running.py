@@ -13,7 +13,7 @@ from ipaddress import ip_address
 from typing import Any
 
 from gossipgroups.diagnostics.contacts import Contact, DeliveryError
-from gossipgroups.diagnostics.findings import Cause, Finding, good, note, wrong
+from gossipgroups.diagnostics.findings import Cause, Finding, error, good, note
 from gossipgroups.diagnostics.questions import ProbeKind
 from gossipgroups.protocol.ids import Address
 
@@ -95,7 +95,7 @@ def read_address(text: str) -> Address:
 def diagnose_silent(processes: Iterable[int], seconds: float) -> Iterator[Finding]:
     """Yield a finding for each local process that did not respond within `seconds`."""
     for process in processes:
-        yield wrong(
+        yield error(
             Cause.HANGS,
             f"process {process} did not respond within {seconds:g} s: it is stopped or overloaded, so peers "
             f"will declare its nodes dead. Resume it with 'kill -CONT {process}', or restart it",
@@ -106,7 +106,7 @@ def diagnose_running(node: NodeReport) -> Iterator[Finding]:
     """Yield findings from a running node's status report."""
     state = node.state
     if state.get("phase") == "starting":
-        yield wrong(Cause.NOBODY, f"{node.name} is still starting: no seed has replied yet")
+        yield error(Cause.NOBODY, f"{node.name} is still starting: no seed has replied yet")
     peers = [row for row in node.nodes if row["live"] and row["node_id"] != node.node_id]
     established = [row for row in peers if (row.get("status_seconds") or 0.0) > FIRST_ACK_TIMEOUT]
     is_unanswered = bool(established) and all(row.get("round_trip_seconds") is None for row in established)
@@ -115,7 +115,7 @@ def diagnose_running(node: NodeReport) -> Iterator[Finding]:
         yield unreachable(node)
     yield from _diagnose_dropped(node)
     for limit, count in state.get("over_limit", {}).items():
-        yield wrong(
+        yield error(
             Cause.LIMIT,
             f"{node.name} reached the limit on {limit} and rejected {count}: find the "
             "application that keeps creating them",
@@ -153,7 +153,7 @@ def _diagnose_dropped(node: NodeReport) -> Iterator[Finding]:
         ):
             cause = _DROP_CAUSES[reason]
             # Often harmless: another cluster may still be probing a dead node that used this port.
-            make_finding = note if cause is Cause.CLUSTER else wrong
+            make_finding = note if cause is Cause.CLUSTER else error
             yield make_finding(
                 cause,
                 f"{node.name} dropped {count} datagram(s), the last {seconds:.0f} s ago from "
@@ -163,7 +163,7 @@ def _diagnose_dropped(node: NodeReport) -> Iterator[Finding]:
 
 def unreachable(node: NodeReport) -> Finding:
     """Return the finding that peers cannot reach the node."""
-    return wrong(
+    return error(
         Cause.ADVERTISE,
         f"peers cannot reach {node.name} at its advertised address {node.address}. Advertise an address "
         "and port that route to this node, or allow inbound UDP on that port",
@@ -184,17 +184,17 @@ def diagnose_advertised(contact: Contact, node_id: str | None, *, is_local: bool
         if reply.is_own or reply.node_id.hex() == node_id:
             only = " only" if ip_address(address.host).is_loopback else ""
             return good(Cause.ADVERTISE, f"advertised address {address} is reachable from this machine{only}")
-        return wrong(Cause.ADVERTISE, f"advertised address {address} belongs to another node. {advice}")
+        return error(Cause.ADVERTISE, f"advertised address {address} belongs to another node. {advice}")
     # Without hairpin NAT, a forwarded port may appear closed from inside.
     problem = contact.problem
     is_unclear = problem is DeliveryError.CLOSED and not is_local
     if problem not in (None, DeliveryError.FORBIDDEN_HERE) and not is_unclear:
-        return wrong(
+        return error(
             Cause.ADVERTISE,
             f"advertised address {address} does not reach this node: {problem.value}. {advice}",
         )
     if is_local:
-        return wrong(
+        return error(
             Cause.FIREWALL,
             f"the local firewall drops datagrams to the advertised address {address}: allow inbound UDP "
             "on that port",

@@ -7,7 +7,7 @@ from dataclasses import dataclass, field
 from errno import EACCES, EADDRINUSE, EADDRNOTAVAIL
 from ipaddress import ip_address
 
-from gossipgroups.diagnostics.findings import Cause, Finding, good, note, wrong
+from gossipgroups.diagnostics.findings import Cause, Finding, error, good, note
 from gossipgroups.diagnostics.running import NodeReport
 from gossipgroups.discovery.url import is_local
 from gossipgroups.errors import name_list
@@ -63,7 +63,7 @@ def diagnose_start(start: Startup, node: NodeReport | None) -> Iterator[Finding]
     yield from _diagnose_bind(start, node)
     yield from _diagnose_keys(start, node)
     if start.directory_fault:
-        yield wrong(
+        yield error(
             Cause.DIRECTORY,
             f"local discovery is unavailable ({start.directory_fault}): fix the directory or specify seeds",
         )
@@ -73,7 +73,7 @@ def diagnose_start(start: Startup, node: NodeReport | None) -> Iterator[Finding]
             if start.clusters
             else ""
         )
-        yield wrong(
+        yield error(
             Cause.NOBODY,
             f"this user runs no node of cluster {start.cluster!r} here, and no seeds are set: start one with "
             "'gossipgroups node', or pass --seeds (such as 127.0.0.1:7946 for another user's local node)"
@@ -93,9 +93,9 @@ def diagnose_start(start: Startup, node: NodeReport | None) -> Iterator[Finding]
                 if is_local(seed)
                 else "correct the name or its DNS record, or raise --join-timeout if DNS is slow"
             )
-            yield wrong(Cause.NAME, f"seed {seed} does not resolve to any address: {advice}")
+            yield error(Cause.NAME, f"seed {seed} does not resolve to any address: {advice}")
         elif not any(address in usable for address in addresses):
-            yield wrong(
+            yield error(
                 Cause.FAMILY,
                 f"seed {seed} has {_version(addresses[0])} addresses only, but this node uses "
                 f"{_version(start.bind)}: use one address family on all nodes, or bind another address",
@@ -112,7 +112,7 @@ def _diagnose_bind(start: Startup, node: NodeReport | None) -> Iterator[Finding]
             "other nodes must too",
         )
     if ip_address(host).is_loopback and remote:
-        yield wrong(
+        yield error(
             Cause.BIND,
             f"{host} reaches only this machine, but seed {remote[0]} is remote: bind "
             f"{'[::]' if ':' in host else '0.0.0.0'}",  # noqa: S104
@@ -123,28 +123,28 @@ def _diagnose_bind(start: Startup, node: NodeReport | None) -> Iterator[Finding]
         elif bind.port:  # an ephemeral port was not tested
             yield good(Cause.BIND, f"UDP address {bind} is bound by {node.name}")
     elif start.error == EADDRINUSE:
-        yield wrong(
+        yield error(
             Cause.BIND,
             f"UDP port {bind.port} is in use by another program, or by a node of another user or cluster. "
             "Find it with 'ss -ulnp' and stop it, or bind another port",
         )
     elif start.error == EADDRNOTAVAIL:
-        yield wrong(
+        yield error(
             Cause.BIND,
             f"this machine does not have the address {host}: bind a local address or 0.0.0.0",
         )
     elif start.error == EACCES:
-        yield wrong(Cause.BIND, f"this user may not bind UDP port {bind.port}: choose one above 1023")
+        yield error(Cause.BIND, f"this user may not bind UDP port {bind.port}: choose one above 1023")
     else:
-        yield wrong(Cause.BIND, f"UDP address {bind} cannot be bound: {start.reason}")
+        yield error(Cause.BIND, f"UDP address {bind} cannot be bound: {start.reason}")
 
 
 def _diagnose_keys(start: Startup, node: NodeReport | None) -> Iterator[Finding]:
     if start.keys_fault:
-        yield wrong(Cause.KEYS, start.keys_fault)
+        yield error(Cause.KEYS, start.keys_fault)
     elif node is not None and node.key_ids != start.key_ids:
         if start.key_ids:
-            yield wrong(
+            yield error(
                 Cause.KEYS,
                 f"{node.name} has {_keys(node.key_ids)}, but the key file has {_keys(start.key_ids)}: start "
                 "the node with this file, or wait for it to reload the file",

@@ -158,10 +158,10 @@ def test_probe_is_padded_to_requested_size(size: int, has_keys: bool) -> None:
 )
 def test_probe_results_map_to_causes(contact: dict[str, Any], cause: Cause, expected: str) -> None:
     findings = list(diagnose_contact("seed one", Contact(**{"address": SEED, **contact}), SETTINGS))
-    [wrong] = [item for item in findings if item.level is Level.WRONG]
-    assert wrong.cause is cause
-    assert expected in wrong.text
-    assert "seed one" in wrong.text
+    [error] = [item for item in findings if item.level is Level.WRONG]
+    assert error.cause is cause
+    assert expected in error.text
+    assert "seed one" in error.text
 
 
 def test_unresponsive_seed_is_attributed_to_missing_local_keys() -> None:
