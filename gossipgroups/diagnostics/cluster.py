@@ -54,8 +54,8 @@ def diagnose_views(
         if view.snapshot is None:
             yield error(
                 Cause.MTU,
-                f"{name} replies to probes, but its state does not arrive: large datagrams from it are "
-                "lost. Allow IP fragments, or raise the path MTU",
+                f"{name} replies to probes, but fetching its state failed because large datagrams are lost. "
+                "Allow IP fragments, or raise the path MTU",
                 Cause.LOSS,
             )
         elif view.tcp not in (None, Tcp.ACCEPTED):
@@ -69,8 +69,8 @@ def diagnose_views(
             if not _is_live(snapshot, node_id):
                 yield error(
                     Cause.SPLIT,
-                    f"{first} does not know {name}, though both are in cluster {settings.cluster!r}: they "
-                    "cannot reach each other. Allow UDP between them, and run 'gossipgroups check' on both",
+                    f"{first} cannot reach {name}, although both are in cluster {settings.cluster!r}. Allow "
+                    "UDP between them, and run 'gossipgroups check' on both hosts",
                 )
         yield from _diagnose_state(snapshot, settings)
     if node is not None and known:
@@ -86,9 +86,9 @@ def diagnose_views(
         ):
             yield error(
                 Cause.ADVERTISE,
-                f"the advertised address is {advertised}, but {name} sees this machine at "
-                f"{view.nat_address.host}: it is behind NAT and probably unreachable. Forward the port, "
-                "and pass the public address and port to --advertise",
+                f"the advertised address {advertised} is probably unreachable because of NAT: {name} sees "
+                f"this machine at {view.nat_address.host}. Forward the port, and pass the public address "
+                "and port to --advertise",
             )
 
 
@@ -109,8 +109,8 @@ def _diagnose_state(snapshot: Snapshot, settings: ProbeSettings) -> Iterator[Fin
     if settings.key_ids and (without := snapshot.without_key(settings.key_ids[0])):
         yield error(
             Cause.KEYS,
-            f"node(s) {name_list(without)} lack key {settings.key_ids[0]}, with which this side encrypts: "
-            "add it to their key files, or they will be cut off",
+            f"the local primary key {settings.key_ids[0]} is missing on node(s) {name_list(without)}: add "
+            "it to their key files, or they will be unable to decrypt this node's datagrams",
         )
 
 

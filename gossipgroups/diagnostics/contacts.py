@@ -54,7 +54,7 @@ class Contact:
     reporter: str = ""
     """The host that reported the error; empty for a local error."""
     tcp: Tcp | None = None
-    """Attempted only if the normal UDP probe got no response."""
+    """Result of a TCP connection attempt, which is made only if the normal UDP probe got no response."""
     lost: float = 0.0
     """Fraction of probes that got no reply."""
     full_size_ok: bool = True
@@ -70,7 +70,7 @@ class Contact:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ProbeSettings:
-    """Settings of the probing side."""
+    """The local settings with which probes are sent and their results are interpreted."""
 
     cluster: str
     key_ids: tuple[str, ...] = ()
@@ -105,7 +105,7 @@ def _diagnose_path(name: str, contact: Contact, seconds: float, settings: ProbeS
     if contact.lost >= LOSS_THRESHOLD:
         yield error(
             Cause.LOSS,
-            f"{name}: {contact.lost:.0%} round-trip packet loss. Check for an overloaded link or host",
+            f"{name}: round-trip packet loss is {contact.lost:.0%}. Check for an overloaded link or host",
         )
     if seconds > settings.slow:
         yield note(
@@ -119,14 +119,14 @@ def _diagnose_path(name: str, contact: Contact, seconds: float, settings: ProbeS
         yield error(
             Cause.MTU,
             f"{name}: small datagrams arrive, but full-size ones ({TARGET_DATAGRAM_BYTES} bytes) do not. "
-            f"The path MTU is too small ({mtu}), and fragments are lost. Raise it to "
+            f"The path MTU is too small ({mtu}), and fragments are lost. Raise the MTU to "
             f"{TARGET_DATAGRAM_BYTES + headers} on all links and tunnels, or allow IP fragments",
         )
     elif contact.max_unfragmented < TARGET_DATAGRAM_BYTES:
         yield error(
             Cause.MTU,
             f"{name}: the path MTU is only {mtu}, so full-size datagrams are fragmented and more likely "
-            f"to be lost. Raise it to {TARGET_DATAGRAM_BYTES + headers} on all links and tunnels",
+            f"to be lost. Raise the MTU to {TARGET_DATAGRAM_BYTES + headers} on all links and tunnels",
         )
 
 
@@ -136,17 +136,17 @@ def _explain_silence(name: str, contact: Contact, settings: ProbeSettings, is_kn
     if contact.unknown_key:
         return error(
             Cause.KEYS,
-            f"{name} replies with key {contact.unknown_key}, which is missing locally: add that key, or "
-            "switch that node to a shared key",
+            f"{name} replies with key {contact.unknown_key}, which is missing locally: add it to the local "
+            "key file, or switch that node to a key that both sides have",
         )
     if ProbeKind.OTHER_KEYS in replies:
         return error(
             Cause.KEYS,
-            f"{name} has key {replies[ProbeKind.OTHER_KEYS].key_id}, but not {settings.key_ids[0]}, "
-            "with which this side encrypts: add it to that node first",
+            f"{name} has key {replies[ProbeKind.OTHER_KEYS].key_id}, but not {settings.key_ids[0]}, which "
+            "is the local primary key: add the primary key to that node",
         )
     if ProbeKind.NO_KEYS in replies:
-        return error(Cause.KEYS, f"{name} has no keys, but this side encrypts: start it with the key file")
+        return error(Cause.KEYS, f"{name} has no keys, but encryption is on here: give it the key file")
     if ProbeKind.ANY_CLUSTER in replies:
         return error(
             Cause.CLUSTER,
@@ -165,7 +165,7 @@ def _explain_silence(name: str, contact: Contact, settings: ProbeSettings, is_kn
 
 
 def _silent_member(name: str) -> Finding:
-    """Explain a silent former member on a reachable host. Its keys are probably correct."""
+    """Explain why a known peer on a reachable host does not reply. Its keys are probably correct."""
     return error(
         Cause.HANGS,
         f"{name} does not reply, but its host is up: the process is hung or stopped, or a firewall "
@@ -176,14 +176,14 @@ def _silent_member(name: str) -> Finding:
 
 
 def _silent_unknown(name: str, settings: ProbeSettings) -> Finding:
-    """Explain a port on a reachable host that neither replies nor is reported closed."""
+    """Explain why a reachable host sends neither a reply nor an ICMP port unreachable error."""
     if settings.key_ids:
         keys = (
-            f"it probably lacks the key(s) {', '.join(settings.key_ids)} "
-            "(run 'gossipgroups keys list' on that host)"
+            f"the node probably lacks the key(s) {', '.join(settings.key_ids)} (run 'gossipgroups keys "
+            "list' on that host)"
         )
     else:
-        keys = "it probably requires encryption, so pass its key file with --keys"
+        keys = "the node probably requires encryption, so pass its key file with --keys"
     return error(
         Cause.KEYS,
         f"{name} does not reply, but its host is up: {keys}. Otherwise, a firewall drops UDP or "
@@ -220,8 +220,8 @@ def _explain_error(name: str, contact: Contact, problem: DeliveryError) -> Findi
         case DeliveryError.NO_ROUTE if ":" in host:
             return error(
                 Cause.FAMILY,
-                f"{name} has an IPv6 address, but this machine has no IPv6 route to {host}. Give the seed an "
-                "IPv4 address, or this machine an IPv6 one",
+                f"{name} has an IPv6 address, but this machine has no IPv6 route to {host}. Use an IPv4 "
+                "address for the seed, or enable IPv6 on this machine",
             )
         case DeliveryError.NO_ROUTE:
             return error(

@@ -45,7 +45,7 @@ class Cause(StrEnum):
 
 @dataclass(frozen=True, slots=True)
 class Finding:
-    """One line of the report. `or_else` lists other causes that are indistinguishable from this machine."""
+    """One line of the report. `or_else` lists other causes that would produce the same symptoms."""
 
     level: Level
     cause: Cause

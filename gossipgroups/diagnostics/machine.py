@@ -14,7 +14,7 @@ DEFAULT_ICMP_INTERVAL_MS = 1000
 MIN_ICMP_RATE = 50
 """ICMP messages per second below which simultaneous process crashes are detected late."""
 UNREACHABLE = 1 << 3
-"""The bit of the ICMP type "destination unreachable" in `icmp_ratemask`."""
+"""The bit for ICMP "destination unreachable" messages in `icmp_ratemask`."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -59,14 +59,14 @@ def diagnose_machine(machine: Machine) -> Iterator[Finding]:
     if machine.paused > CLOCK_TOLERANCE:
         yield note(
             Cause.CLOCK,
-            f"this machine stalled for {machine.paused:.1f} s during the check, which makes peers suspect "
-            "its nodes: it is overloaded, or paused by its hypervisor",
+            f"this machine stalled for {machine.paused:.1f} s during the check, so peers may suspect its "
+            "nodes. Check whether it is overloaded or being paused by its hypervisor",
         )
     if machine.slept > CLOCK_TOLERANCE:
         yield note(
             Cause.CLOCK,
-            f"this machine was suspended for {machine.slept:.0f} s since boot. Peers declare its nodes "
-            "dead while it is suspended; they rejoin when it resumes",
+            f"this machine was suspended for {machine.slept:.0f} s in total since boot. During a suspend, "
+            "peers declare its nodes dead; the nodes rejoin after it resumes",
         )
 
 
@@ -78,12 +78,12 @@ def _diagnose_icmp(machine: Machine) -> Iterator[Finding]:
     if wait is not None and wait > DEFAULT_ICMP_INTERVAL_MS:
         yield note(
             Cause.ICMP,
-            f"this machine reports closed ports to a host only every {wait / 1000:g} s, so peers detect "
-            f"killed processes late; run 'sysctl -w net.ipv4.icmp_ratelimit={DEFAULT_ICMP_INTERVAL_MS}'",
+            f"this machine sends each host an ICMP error only every {wait / 1000:g} s, which delays crash "
+            f"detection; run 'sysctl -w net.ipv4.icmp_ratelimit={DEFAULT_ICMP_INTERVAL_MS}'",
         )
     if rate is not None and rate < MIN_ICMP_RATE:
         yield note(
             Cause.ICMP,
-            f"this machine reports only {rate} closed ports per second, so peers detect killed processes "
-            "late; run 'sysctl -w net.ipv4.icmp_msgs_per_sec=1000'",
+            f"this machine sends only {rate} ICMP errors per second, which delays crash detection; run "
+            "'sysctl -w net.ipv4.icmp_msgs_per_sec=1000'",
         )

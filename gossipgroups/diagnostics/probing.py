@@ -1,6 +1,6 @@
 """Probes addresses and records replies and ICMP errors.
 
-Nodes ignore most ICMP errors as inconclusive. Here they distinguish a closed port from a firewall.
+Unlike a node, this module uses every ICMP error, in order to distinguish a closed port from a firewall.
 """
 
 from __future__ import annotations

@@ -21,7 +21,7 @@ from gossipgroups.protocol.wire.seal import ANY_CLUSTER, SEALED, Seal, make_seal
 
 HASH_BYTES = 8
 WANT_BYTES = 5
-"""Size of a `Want` in bytes, excluding its hashes."""
+"""Size in bytes of an empty `Want` section, which is used as padding."""
 
 
 class ProbeKind(Enum):
@@ -53,7 +53,7 @@ class Reply:
     is_own: bool = False
     """Whether the probe looped back to the socket that sent it."""
     key_id: str = ""
-    """The key of an undecryptable reply, or the secondary key that the node accepted."""
+    """Id of the key that encrypted an undecryptable reply, or of the secondary key that was accepted."""
 
 
 class _Sender:

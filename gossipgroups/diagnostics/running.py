@@ -34,7 +34,7 @@ _DROP_CAUSES = {
 MAX_DEAD_PROBED, MAX_DEAD_AGE = 8, 3600.0
 """Maximum number of dead nodes to probe, and maximum seconds since their death."""
 STALL_ALLOWANCE, STALL_INTERVAL = 10, 60.0
-"""Tolerated stalls: the allowance, or one per interval (in seconds) of uptime if that is more."""
+"""Stalls are reported if there are more than `STALL_ALLOWANCE` and more than one per `STALL_INTERVAL` s."""
 FIRST_ACK_TIMEOUT = 15.0
 """Seconds within which a reachable node should receive an ack: three `wan` probe periods."""
 
@@ -50,7 +50,7 @@ class NodeReport:
     """The node's own status. Empty for releases that do not report it."""
     nodes: Sequence[Mapping[str, Any]] = ()
     seconds: float = math.inf
-    """Uptime."""
+    """The node's uptime in seconds."""
 
     @property
     def port(self) -> int:
@@ -87,7 +87,7 @@ class NodeReport:
 
 
 def read_address(text: str) -> Address:
-    """Parse the `host:port` field of a row."""
+    """Parse a `host:port` address from a status report."""
     host, _, port = text.rpartition(":")
     return Address(host.strip("[]"), int(port))
 
@@ -117,8 +117,8 @@ def diagnose_running(node: NodeReport) -> Iterator[Finding]:
     for limit, count in state.get("over_limit", {}).items():
         yield error(
             Cause.LIMIT,
-            f"{node.name} reached the limit on {limit} and rejected {count}: find the "
-            "application that keeps creating them",
+            f"{node.name} reached the limit on {limit} and rejected {count} of them: find the application "
+            "that keeps creating them",
         )
     if state.get("unsent"):
         yield note(
@@ -135,8 +135,8 @@ def diagnose_running(node: NodeReport) -> Iterator[Finding]:
     if state.get("late"):
         yield note(
             Cause.SLOW,
-            f"{node.name}: {state['late']} changes were reported before they converged. "
-            "Check for packet loss and slow nodes",
+            f"{node.name} emitted events for {state['late']} changes before they had converged. Check for "
+            "packet loss and slow nodes",
         )
 
 
@@ -156,7 +156,7 @@ def _diagnose_dropped(node: NodeReport) -> Iterator[Finding]:
             make_finding = note if cause is Cause.CLUSTER else error
             yield make_finding(
                 cause,
-                f"{node.name} dropped {count} datagram(s), the last {seconds:.0f} s ago from "
+                f"{node.name} dropped {count} datagram(s), most recently {seconds:.0f} s ago from "
                 f"{dropped['source']}: {dropped['meaning']}",
             )
 
@@ -201,6 +201,6 @@ def diagnose_advertised(contact: Contact, node_id: str | None, *, is_local: bool
         )
     return note(
         Cause.ADVERTISE,
-        f"cannot verify advertised address {address} from this machine, because the router may not "
-        "support hairpin NAT. Its reachability can only be checked through a running node and its seeds",
+        f"cannot verify advertised address {address} from this machine, because the router may not support "
+        "hairpin NAT. To verify it, run the check with seeds while the node is running",
     )

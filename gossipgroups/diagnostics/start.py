@@ -69,7 +69,7 @@ def diagnose_start(start: Startup, node: NodeReport | None) -> Iterator[Finding]
         )
     elif not start.seeds and not start.has_seeds and node is None and not start.is_silent:
         hint = (
-            f". Or choose another --cluster: found local nodes of {name_list(start.clusters)}"
+            f". Alternatively, use --cluster to select the local nodes of {name_list(start.clusters)}"
             if start.clusters
             else ""
         )
@@ -98,7 +98,7 @@ def diagnose_start(start: Startup, node: NodeReport | None) -> Iterator[Finding]
             yield error(
                 Cause.FAMILY,
                 f"seed {seed} has {_version(addresses[0])} addresses only, but this node uses "
-                f"{_version(start.bind)}: use one address family on all nodes, or bind another address",
+                f"{_version(start.bind)}: use one address family on all nodes, or bind to another address",
             )
 
 
@@ -114,7 +114,7 @@ def _diagnose_bind(start: Startup, node: NodeReport | None) -> Iterator[Finding]
     if ip_address(host).is_loopback and remote:
         yield error(
             Cause.BIND,
-            f"{host} reaches only this machine, but seed {remote[0]} is remote: bind "
+            f"bind address {host} reaches only this machine, but seed {remote[0]} is remote: bind to "
             f"{'[::]' if ':' in host else '0.0.0.0'}",  # noqa: S104
         )
     if not start.error:
@@ -126,15 +126,15 @@ def _diagnose_bind(start: Startup, node: NodeReport | None) -> Iterator[Finding]
         yield error(
             Cause.BIND,
             f"UDP port {bind.port} is in use by another program, or by a node of another user or cluster. "
-            "Find it with 'ss -ulnp' and stop it, or bind another port",
+            "Find it with 'ss -ulnp' and stop it, or use another port",
         )
     elif start.error == EADDRNOTAVAIL:
         yield error(
             Cause.BIND,
-            f"this machine does not have the address {host}: bind a local address or 0.0.0.0",
+            f"this machine does not have the address {host}: bind to a local address or 0.0.0.0",
         )
     elif start.error == EACCES:
-        yield error(Cause.BIND, f"this user may not bind UDP port {bind.port}: choose one above 1023")
+        yield error(Cause.BIND, f"this user may not bind UDP port {bind.port}: use a port above 1023")
     else:
         yield error(Cause.BIND, f"UDP address {bind} cannot be bound: {start.reason}")
 

@@ -537,7 +537,7 @@ DEFAULT_MACHINE = Machine(
         ({"buffer": 212_992}, Cause.BUFFER, "208 KiB of the 4096"),
         ({"buffer": 212_992, "overflows": 7}, Cause.BUFFER, "7 datagrams were lost"),
         ({"icmp_milliseconds": 60_000}, Cause.ICMP, "every 60 s"),
-        ({"icmp_per_second": 10}, Cause.ICMP, "only 10 closed ports"),
+        ({"icmp_per_second": 10}, Cause.ICMP, "only 10 ICMP errors"),
         ({"jumped": -3600.0}, Cause.CLOCK, "-3600.0 s"),
         ({"paused": 2.0}, Cause.CLOCK, "stalled for 2.0 s"),
         ({"slept": 60.0}, Cause.CLOCK, "suspended for 60 s"),
