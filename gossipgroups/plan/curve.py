@@ -21,7 +21,7 @@ class Curve:
     values: Sequence[float]
 
     def later(self, seconds: float) -> Curve:
-        """Return the curve of an event that happens `seconds` after this one."""
+        """Return the CDF shifted by a constant delay of `seconds`."""
         return self.mixed(((seconds, 1.0),))
 
     def mixed(self, delays: Distribution) -> Curve:
@@ -45,11 +45,11 @@ class Curve:
         return Curve(self.step, total)
 
     def both(self, other: Curve) -> Curve:
-        """Return the curve of the later of two independent events."""
+        """Return the CDF of the later of two independent events."""
         return Curve(self.step, [a * b for a, b in zip(self.values, other.values, strict=True)])
 
     def either(self, other: Curve) -> Curve:
-        """Return the curve of the earlier of two independent events."""
+        """Return the CDF of the earlier of two independent events."""
         return Curve(
             self.step,
             [1 - (1 - a) * (1 - b) for a, b in zip(self.values, other.values, strict=True)],
@@ -86,5 +86,5 @@ class Curve:
         return len(self.values) * self.step
 
     def distribution(self, count: int = 50) -> Distribution:
-        """Return `count` times of equal probability that approximate the curve."""
+        """Approximate the CDF by a discrete distribution of `count` equally likely times."""
         return tuple((self.quantile((index + 0.5) / count), 1 / count) for index in range(count))

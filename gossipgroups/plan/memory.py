@@ -35,9 +35,8 @@ class Largest:
     nodes: int
     """Live nodes per cluster, limited by the size of the acknowledgement bitmap."""
     starts_an_hour: float
-    """Node starts per hour, given that each leaves a tombstone for `Config.forget_after`. A higher rate is
-    harmful only while some nodes support only protocol version 1.
-    """
+    """Maximum node starts per hour, because each start leaves a tombstone for `Config.forget_after`.
+    This limit applies only while some node supports only protocol version 1."""
     groups: int
     members: int
     """Members per group, including unexpired tombstones."""

@@ -22,7 +22,7 @@ MEDIAN, P99 = 0.5, 0.99
 
 @dataclass(frozen=True, slots=True)
 class Times:
-    """Seconds until all nodes have called their callbacks: the median and the 99th percentile."""
+    """The median and 99th percentile of the seconds until all nodes have run their callbacks."""
 
     p50: float
     p99: float
@@ -35,7 +35,7 @@ class Plan:
     nodes: int
     groups: int
     members: int
-    """Members of each group."""
+    """Number of members per group."""
     ack_wait: float
     """Steady-state ack timeout in seconds, after which indirect probes are sent."""
     process_crash: Times
@@ -53,7 +53,7 @@ class Plan:
     change_cost_sealed: Rate
     """Traffic per node for one group change, encrypted."""
     false_suspicions: float
-    """False suspicions of a healthy node per hour. The node refutes them."""
+    """Expected false suspicions of a healthy node per hour, all of which it refutes."""
     memory: int
     """Size of one node's tables in bytes."""
     largest: Largest

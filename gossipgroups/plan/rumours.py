@@ -23,11 +23,11 @@ from gossipgroups.protocol.spanning import BRANCHES
 from gossipgroups.protocol.swim.dissemination import retransmit_limit
 
 GRID_STEPS = 800
-"""Grid points per curve. Adding a thousand changes every result by less than 1%."""
+"""Grid points per curve. Using 1,000 more changes every result by less than 1%."""
 RETRIES = 24
 """Maximum number of retries modelled."""
 CHILD_HOPS = 2.5
-"""Hops until a node receives its children's immediate messages. Fitted to the simulator."""
+"""Delay in hops until a node receives the first messages from its children. Fitted to the simulator."""
 NEGLIGIBLE = 1e-6
 ALMOST_ONE = 1 - NEGLIGIBLE
 
@@ -139,7 +139,7 @@ def retry_times(config: Config, factor: float) -> list[float]:
 
 
 def _push_pressure(network: Network, receivers: float, nodes: int) -> float:
-    """Return a weight for nodes that send to `receivers` others at random.
+    """Return the hazard rate of receiving a rumour from nodes that each gossip to `receivers` random peers.
 
     If a fraction `s` of all nodes does so, another node misses all of these datagrams with the probability
     `exp(-s * weight)`.

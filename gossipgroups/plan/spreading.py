@@ -60,7 +60,7 @@ def convergence(
 
 
 def _converge(config: Config, network: Network, nodes: int, received: Curve, too_early: float) -> Convergence:
-    """Derive convergence times from arrival times. `too_early` is the fraction of reports ignored."""
+    """Derive convergence times from arrival times. `too_early` is the fraction of acks that are ignored."""
     depths = level_sizes(nodes)
     answered = network.arrives**2
     up = _push_delays(

@@ -51,7 +51,7 @@ _JOINED = Rumours([PresenceRegister("workers", "member-1", 1, _A, 1, b"\xc0").pa
 
 @dataclass(frozen=True, slots=True)
 class Rate:
-    """Datagrams and bytes that one node sends."""
+    """The number of datagrams and bytes that one node sends."""
 
     datagrams: float
     bytes: float

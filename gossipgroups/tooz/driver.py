@@ -95,7 +95,7 @@ class GossipDriver(Leaders):
             self._election = Election(self._coordinator)
 
     def stop(self) -> None:
-        """Leave all groups and the cluster. Watches resume after the next start."""
+        """Leave all groups and the cluster. Watches stay registered and resume after the next `start`."""
         with self._lifecycle:
             self._stopping = True
             try:

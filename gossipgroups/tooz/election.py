@@ -5,7 +5,7 @@ highest term that it saw when it joined. The candidate with the lowest (term, me
 candidates do not replace it.
 
 There can be two leaders at the same time: during a network partition, after a process has hung, after a lease
-has expired, or if two candidates join at the same moment. So use a leader to avoid duplicate work, but not to
+has expired, or if two candidates join concurrently. Use a leader only to avoid duplicate work, never to
 protect data.
 """
 
@@ -31,7 +31,7 @@ PREFIX = "tooz.leader/"
 
 
 class Election:
-    """One member's candidacies during one run of its coordinator.
+    """Tracks the elections in which one member is a candidate, until its coordinator stops.
 
     Another process may be a candidate with the same member id, so the node id is compared too.
     """

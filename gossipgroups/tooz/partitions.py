@@ -12,11 +12,11 @@ from typing import Any
 from tooz import coordination, hashring, partitioner
 
 MAX_WEIGHT = 1024
-"""Cap on weights, because peers choose their own and each unit adds 32 points to the ring."""
+"""Maximum member weight. Peers choose their own weights, and each unit adds 32 points to the hash ring."""
 
 
 class WatchingPartitioner(partitioner.Partitioner):
-    """tooz's partitioner, with watches that are set before the members are read."""
+    """A tooz partitioner that registers its watches before it reads the members."""
 
     def __init__(
         self,

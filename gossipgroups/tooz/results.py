@@ -1,6 +1,6 @@
 """Converts results and errors to their tooz equivalents.
 
-The error of an operation is raised by `.get()`. Each tooz error has the original error as its cause.
+An operation's error is raised by `.get()`, as a tooz exception chained to the original one.
 """
 
 from __future__ import annotations
@@ -29,7 +29,7 @@ from gossipgroups.protocol.ids import check_name, encode_name
 from gossipgroups.runtime.calls import Operation
 
 CONVERGENCE_SECONDS = 1.0
-"""Maximum wait for convergence in `run_watchers` and elections. A later call reports slower changes."""
+"""Maximum wait for convergence in `run_watchers` and elections. Slower changes are left to a later call."""
 
 T = TypeVar("T")
 V = TypeVar("V")
@@ -53,7 +53,7 @@ ERRORS: dict[type[BaseException], Callable[[Any], tooz.ToozError]] = {
         "(gossipgroups node) is running with the same cluster name and keys and that UDP is not blocked, "
         "or set start_alone to start anyway"
     ),
-    TimeoutError: lambda error: coordination.OperationTimedOut("timed out; the operation continues"),
+    TimeoutError: lambda _: coordination.OperationTimedOut("timed out; the operation is still in progress"),
     OSError: lambda error: coordination.ToozConnectionError(str(error)),
     GossipError: lambda error: tooz.ToozError(str(error)),
 }
@@ -71,7 +71,7 @@ def translated() -> Iterator[None]:
 
 
 def group_name(group_id: bytes | str) -> bytes:
-    """Return a group id as bytes, the key of tooz's dictionaries of hooks. Raises `tooz.ToozError`."""
+    """Return a group id as bytes, which tooz uses to look up its hooks. Raises `tooz.ToozError`."""
     with translated():
         return encode_name(check_name("group id", group_id))
 
@@ -84,7 +84,7 @@ def convergence_deadline(timeout: float | None = None) -> float:
 def settle_unreported(coordinator: BlockingCoordinator, group_id: str | bytes) -> Request[bool]:
     """Like `settle`, but skip changes that have already missed their deadline.
 
-    While a live peer fails to converge, waiting for those again would block every poll and every election.
+    Otherwise, one live peer that never converges would delay every `run_watchers` call and election.
     """
     operation = Operation(Settle(check_name("group id", group_id), reopen=False))
     return Request(coordinator._handle.send(operation).converged)
@@ -113,7 +113,7 @@ class Result(_AsyncResult[T]):
 
 
 def operation_result(request: Request[bool]) -> Result[None]:
-    """Wrap an operation in a tooz result that returns `None`, and warns if it did not converge in time."""
+    """Wrap an operation in a tooz result whose `get` returns `None`, and warns if convergence is late."""
 
     def convert(converged: bool) -> None:
         if not converged:

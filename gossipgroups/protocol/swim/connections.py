@@ -33,7 +33,7 @@ MIN_BACKOFF, MAX_BACKOFF = 0.005, 60.0
 """Initial and maximum reconnect backoff, in seconds. The first delays are short because a dying process may
 still accept a connection."""
 PINGS_PER_STEP = 8
-"""Pings to an unverified listener per doubling of the backoff, so that packet loss alone adds no delay."""
+"""Pings to an unverified listener before the backoff doubles, so that a few lost pings add no delay."""
 
 MAX_SUSPECTS = 16
 """Maximum number of suspects checked over TCP concurrently."""
@@ -116,7 +116,7 @@ class Connections:
         self.is_any_gone: bool = False
         """Whether any process closed its connection and refused the reconnect."""
         self.on_error: Callable[[Exception], None] | None = None
-        """Receives internal errors of this class. Without it they propagate, as simulations need."""
+        """Handler for internal errors. If it is `None`, they propagate, so that simulations fail on them."""
         self._me = me
         self._replica = replica
         self._live = live
@@ -183,7 +183,7 @@ class Connections:
             self.disable(error)
 
     def tick(self, now: float) -> list[NodeId]:
-        """Run due timers. Return the nodes to ping, because a listener is verified before connecting."""
+        """Run due timers. Return the nodes to ping, because a listener must be verified before connecting."""
         if now < self.deadline:
             return []
         try:
@@ -223,8 +223,8 @@ class Connections:
         """Check over TCP whether a suspect with a reportedly closed UDP port is alive.
 
         This needs a new connection: an existing one may be half-open if a firewall lost its state and drops
-        the FIN or RST. If the suspect's listener is unverified, return other nodes to ping instead.
-        Closed-port reports for those too would point to a firewall that rejects all datagrams.
+        the FIN or RST. If the suspect's listener is unverified, return other nodes to ping instead. If their
+        ports are also reported closed, the likely cause is a firewall that rejects all datagrams.
         """
         listener = self._listener(node_id) if self._count else None
         if listener is None or node_id in self._suspects or len(self._suspects) >= MAX_SUSPECTS:
@@ -286,7 +286,7 @@ class Connections:
         return [peer for peer in self._live.ids if peer != self._me and self._listener(peer) == listener]
 
     def _representatives(self, listeners: Iterable[Address]) -> list[NodeId]:
-        """One live node of each process."""
+        """Return one live node for each listener."""
         return [nodes[0] for listener in listeners if (nodes := self.nodes_at(listener))]
 
     def _rebuild_successors(self) -> None:
@@ -301,7 +301,7 @@ class Connections:
                 self._insert(listener, own)
 
     def _insert(self, listener: Address, own: Address) -> bool:
-        """Add a listener to the successors if it is near enough. Return whether it was added."""
+        """Add a listener to the successors if it is among the nearest on the ring. Return whether it is."""
         if listener in self._successors:
             return False
         self._successors.append(listener)

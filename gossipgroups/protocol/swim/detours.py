@@ -13,7 +13,7 @@ from itertools import islice
 from gossipgroups.protocol.ids import NodeId
 
 DETOUR_TTL = 600.0
-"""Seconds before an unused detour expires. With N nodes, each probes a given target once every N periods."""
+"""Seconds before an unused entry expires. It must outlast the N periods needed to probe N peers in turn."""
 GROWTH = 4
 """Factor by which the relay count grows after each suspicion."""
 
@@ -47,7 +47,7 @@ class Detours:
             self._set(target, _Detour(now, known.suspicions, relay))
 
     def forget(self, target: NodeId) -> None:
-        """Discard the detour of a target that acked directly or left."""
+        """Discard the relay preference for a target that acked directly or left."""
         self._detours.pop(target, None)
 
     def relay(self, target: NodeId, now: float) -> NodeId | None:
@@ -61,7 +61,7 @@ class Detours:
         return 1 if known is None or known.relay else GROWTH ** min(known.suspicions, 6)
 
     def _set(self, target: NodeId, detour: _Detour) -> None:
-        """Store a detour, and expire old entries here because those of dead nodes are never looked up."""
+        """Store an entry and evict expired ones, because entries for dead nodes are never looked up again."""
         self._detours.pop(target, None)
         self._detours[target] = detour
         for oldest in list(islice(self._detours, 2)):

@@ -36,7 +36,7 @@ _MAX_SKIPPED = 16
 thousands are queued, as during the startup of a large cluster."""
 
 _BROADCASTING = -1
-"""The tier of rumours being broadcast along spanning trees in this turn."""
+"""The priority tier of rumours that are being broadcast along spanning trees in this turn."""
 
 Age = Callable[[Register], int]
 """The age of a tombstone in seconds; 0 for other registers."""
@@ -82,7 +82,7 @@ def _is_chatter(item: Register | Accusation) -> bool:
 
 
 def _scope(item: Register | Accusation) -> Scope | None:
-    """Return the scope whose convergence proves that all nodes have the item, if there is one."""
+    """Return the view whose convergence proves that all nodes have the item, or `None` if there is none."""
     if isinstance(item, Accusation):
         return None
     if isinstance(item, PresenceRegister):
@@ -160,7 +160,7 @@ class RumourQueue:
                 del self._tiers[transmits]
 
     def drop_converged(self, scopes: Iterable[Scope]) -> None:
-        """Drop the rumours made redundant by the convergence of these scopes."""
+        """Drop the rumours that all nodes are known to have, because these views have converged."""
         converged = frozenset(scopes)
         for key in [key for key, rumour in self._rumours() if _scope(rumour.item) in converged]:
             self.drop(key)

@@ -12,7 +12,7 @@ StartProbe = Callable[[NodeId, Purpose, float], None]
 
 
 class HolderChecks:
-    """Liveness checks with one purpose. `probe` starts them, and `answered` receives the results."""
+    """Tracks liveness probes of member id owners. `probe` starts them, and `answered` records the results."""
 
     def __init__(self, probe: StartProbe, purpose: Purpose) -> None:
         self._probe = probe
@@ -20,7 +20,7 @@ class HolderChecks:
         self._results: dict[NodeId, bool | None] = {}
 
     def ask(self, holder: NodeId, now: float) -> bool | None:
-        """Return whether the holder acked its probe, or `None` while the probe is pending."""
+        """Return whether the owner acked its probe, or `None` while the probe is pending."""
         if holder not in self._results:
             self._results[holder] = None
             self._probe(holder, self._purpose, now)

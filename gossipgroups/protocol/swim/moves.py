@@ -11,7 +11,7 @@ from gossipgroups.protocol.swim.holder_checks import StartProbe
 from gossipgroups.protocol.swim.probe import Purpose
 
 MOVED_SECONDS = 10.0
-"""Seconds for which a failed probe of an old address remains valid."""
+"""Seconds for which an old address is assumed to be unresponsive after a failed probe."""
 
 
 class Moves:

@@ -21,7 +21,7 @@ from gossipgroups.protocol.registers import MAX_COUNTER
 from gossipgroups.protocol.swim.live import LiveSet
 
 CLOCK_STEPS = 256
-"""Steps of the probe clock in one period, as carried in pings."""
+"""Resolution of the probe clock that pings carry, in ticks per period."""
 
 CLOCK_LIMIT = (MAX_COUNTER + 1) // 2
 """Received clocks at or above this value are ignored: they are implausible and would soon wrap."""
@@ -70,7 +70,7 @@ class ProbeOrder:
         self._version = -1
         self._next: tuple[NodeId, float] | None = None
         self._latest = inf
-        """When the next probe was due before a peer's clock was adopted."""
+        """Latest time for the next probe, so that adopting a peer's clock cannot postpone it."""
         self._even_at = -inf
         """When the next probe would be due at the maximum sustained rate."""
 

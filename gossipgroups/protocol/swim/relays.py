@@ -17,7 +17,7 @@ MAX_RELAYS = 64
 MAX_RELAYS_PER_ORIGIN = 16
 """Maximum concurrent relayed pings per origin, so that one node cannot starve the rest."""
 NACK_AFTER = 0.8
-"""When a relay sends its nack, as a fraction of the probe timeout (memberlist's figure)."""
+"""Delay before a relay sends its nack, as a fraction of the probe timeout. memberlist uses the same value."""
 
 
 class Relays(dict[int, Relay]):

@@ -11,7 +11,7 @@ from gossipgroups.config import Config
 
 MEAN_GAIN = 1 / 16
 RISING_GAIN, FALLING_GAIN = 1 / 8, 1 / 64
-"""Gains for a rising and a falling deviation. Jacobson's single-peer gains are 1/8 (mean) and 1/4."""
+"""Smoothing gains for a rising and a falling deviation. Jacobson uses 1/4 for both, and 1/8 for the mean."""
 DEVIATIONS = 6.0
 """How many mean deviations are added to the mean. Jacobson's implementation uses 4."""
 
