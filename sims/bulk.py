@@ -27,9 +27,9 @@ from sims.tables import Table
 GROUPS = 4
 """Number of groups in the scenario with many members per group."""
 BASELINE_DIVISOR = 4
-"""The baseline run has fewer joins by this factor."""
+"""Ratio of joins in the main run to joins in the baseline run."""
 UPDATERS, UPDATE_RATE, UPDATE_SECONDS = 8, 320, 3
-"""Members that update their capabilities, total updates per second, and duration."""
+"""Number of members that update their capabilities, their total updates per second, and the duration."""
 NO_CAPABILITIES = encode_capabilities(None)
 Pair = tuple[Coordinator, Coordinator]
 
@@ -86,7 +86,7 @@ async def measure_concurrent(joins: int, groups: int) -> float:
 
 
 async def measure_single_join(groups: int, streams: int, joins: int) -> tuple[float, float, float]:
-    """Return the CPU seconds per join: initially, with open event streams, and with many groups."""
+    """Return the CPU seconds per join at baseline, with many open event streams, and with many groups."""
     async with pair() as nodes:
         first = await join_sequentially(nodes, joins, "first")
         async with AsyncExitStack() as stack:
@@ -143,15 +143,33 @@ async def measure(joins: int, groups: int, streams: int, each: int) -> Table:
 
 @click.command(help="Measure the CPU cost of bulk joins and the convergence time of frequent updates.")
 @click.option(
-    "--joins", type=click.IntRange(1, 65_536), default=10_000, show_default=True, help="Concurrent joins."
+    "--joins",
+    type=click.IntRange(1, 65_536),
+    default=10_000,
+    show_default=True,
+    help="Number of concurrent joins.",
 )
 @click.option(
-    "--groups", type=click.IntRange(1, 60_000), default=8_000, show_default=True, help="Existing groups."
+    "--groups",
+    type=click.IntRange(1, 60_000),
+    default=8_000,
+    show_default=True,
+    help="Number of groups to create before timing individual joins.",
 )
 @click.option(
-    "--streams", type=click.IntRange(0), default=3_000, show_default=True, help="Open event streams."
+    "--streams",
+    type=click.IntRange(0),
+    default=3_000,
+    show_default=True,
+    help="Number of event streams to open before timing individual joins.",
 )
-@click.option("--each", type=click.IntRange(1, 1_000), default=100, show_default=True, help="Single joins.")
+@click.option(
+    "--each",
+    type=click.IntRange(1, 1_000),
+    default=100,
+    show_default=True,
+    help="Number of individual joins to time.",
+)
 def main(joins: int, groups: int, streams: int, each: int) -> None:
     """Run the benchmark and print the results."""
     tables: list[Table] = []

@@ -25,7 +25,7 @@ from sims.schedules.shrinking import ATTEMPTS
 from sims.tables import Table
 
 MAX_SHRUNK = 3
-"""Violations to shrink and save. For any further ones, only the seed and error are printed."""
+"""Maximum number of failing schedules to shrink and save. The rest are only listed."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -82,7 +82,9 @@ class Campaign:
         if never := never_occurred(self.tally):
             complaints.append(f"never occurred: {', '.join(never)}; try more seeds")
         if self.seeds >= SEEDS_FOR_CUTS and len(self.cuts) < DISTINCT_CUTS:
-            complaints.append(f"{len(self.cuts)} distinct partitions: at least {DISTINCT_CUTS} are required")
+            complaints.append(
+                f"only {len(self.cuts)} distinct partitions occurred; at least {DISTINCT_CUTS} are required"
+            )
         return complaints
 
     def tables(self) -> list[Table]:
@@ -99,12 +101,14 @@ class Campaign:
         )
         return [
             Table("Exploration", ("what", "count"), done),
-            Table("What occurred", ("class", "what", "count"), occurred),
+            Table("Fault and event coverage", ("class", "what", "count"), occurred),
         ]
 
 
 @click.command(help=__doc__)
-@click.option("--seeds", type=click.IntRange(1), default=1000, show_default=True, help="Schedules to run.")
+@click.option(
+    "--seeds", type=click.IntRange(1), default=1000, show_default=True, help="Number of schedules to run."
+)
 @click.option("--first-seed", type=click.IntRange(0), default=0, show_default=True, help="Initial seed.")
 @click.option(
     "--large-share",

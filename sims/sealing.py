@@ -40,7 +40,7 @@ def cost(call: Callable[[], object]) -> float:
 
 
 def datagram_costs(seal: Seal) -> tuple[float, float]:
-    """Return the CPU microseconds to seal and to open a datagram."""
+    """Return the CPU microseconds to encrypt a datagram and to decrypt it."""
     payload = os.urandom(PAYLOAD_BYTES - seal.overhead)
     header = bytes(HEADER_BYTES)
     datagram = seal.seal(header, payload)
@@ -68,7 +68,11 @@ async def idle_cost(keys: KeyRing | None, nodes: int, seconds: float) -> tuple[f
 @click.command(help="Measure encryption overhead per datagram and in idle clusters.")
 @click.option("--nodes", type=click.IntRange(2, 256), default=32, show_default=True, help="Cluster size.")
 @click.option(
-    "--seconds", type=click.FloatRange(1), default=15.0, show_default=True, help="Idle time per run."
+    "--seconds",
+    type=click.FloatRange(1),
+    default=15.0,
+    show_default=True,
+    help="Seconds for which each cluster runs idle.",
 )
 @click.option("--runs", type=click.IntRange(1), default=4, show_default=True, help="Runs per configuration.")
 def main(nodes: int, seconds: float, runs: int) -> None:

@@ -19,7 +19,7 @@ from sims.tables import Table
 ENGINE = (str(Path("sims", "engine")), str(Path("gossipgroups", "testing")))
 """Folders whose CPU time is attributed to the engine."""
 BUILT_IN = "~"
-"""cProfile's file name for built-ins. Their time goes to the caller, except for compiled node methods."""
+"""cProfile's file name for built-ins, which count as their caller unless they are compiled node methods."""
 
 
 def start(nodes: int) -> Simulation:
@@ -49,7 +49,8 @@ def _is_engine(path: str) -> bool:
 
 
 @click.command(
-    help="Measure the start of a large cluster, and how much faster than real time an idle one runs."
+    help="Measure the startup time of a large cluster and the simulation speed of an idle cluster relative "
+    "to real time."
 )
 @click.option(
     "--large", type=click.IntRange(2), default=1000, show_default=True, help="Size of the large cluster."
@@ -58,7 +59,11 @@ def _is_engine(path: str) -> bool:
     "--nodes", type=click.IntRange(2), default=128, show_default=True, help="Size of the idle cluster."
 )
 @click.option(
-    "--seconds", type=click.FloatRange(1), default=60.0, show_default=True, help="Virtual idle time."
+    "--seconds",
+    type=click.FloatRange(1),
+    default=60.0,
+    show_default=True,
+    help="Virtual seconds to run idle.",
 )
 def main(large: int, nodes: int, seconds: float) -> None:
     """Run the benchmark and print the results."""
@@ -73,15 +78,15 @@ def main(large: int, nodes: int, seconds: float) -> None:
     started = time.process_time() - whole
     mebibytes = resource.getrusage(resource.RUSAGE_SELF).ru_maxrss / 1024
     rows = (
-        (f"start of {nodes} nodes, CPU s", idle - started_at),
+        (f"startup of {nodes} nodes, CPU s", idle - started_at),
         (f"{nodes} idle nodes, times faster than real time", seconds / spent),
-        ("per datagram, µs", 1e6 * spent / datagrams),
+        ("CPU time per datagram, µs", 1e6 * spent / datagrams),
         ("fraction of time in the engine", fraction),
-        (f"start of {large} nodes, CPU s", started),
-        (f"datagrams of that start ({simulation.now:.2f} s of virtual time)", simulation.sent),
+        (f"startup of {large} nodes, CPU s", started),
+        (f"datagrams during that startup ({simulation.now:.2f} s of virtual time)", simulation.sent),
         ("peak memory, MiB", mebibytes),
     )
-    Console().print(Table("Speed, on one core", ("metric", "value"), rows).rich())
+    Console().print(Table("Simulator speed on one core", ("metric", "value"), rows).rich())
 
 
 if __name__ == "__main__":

@@ -29,28 +29,28 @@ DUPLICATE_REGISTERS = 12
 CHANGE_INTERVAL = 0.02
 """Seconds between changes. A shorter interval would hit the gossip rate limit."""
 BASE_STAMP = 1 << 40
-"""A stamp higher than any that the node has used."""
+"""A view version number higher than any that the node has used."""
 
 Case = Callable[[Scene], None]
 
 
 def idle(scene: Scene) -> None:
-    """Time a turn with no input and no timer due."""
+    """Measure the cost of a turn with no input and no timer due."""
     assert not scene.turn()
 
 
 def ping(scene: Scene) -> None:
-    """Time the reply to a ping."""
+    """Measure the cost of replying to a ping."""
     assert len(scene.turn(scene.datagram(Ping(7, scene.digest, 0)))) == 1
 
 
 def probe(scene: Scene) -> None:
-    """Time sending a ping, excluding its ack."""
+    """Measure the cost of sending a ping, excluding its ack."""
     _probe(scene, ping_timed=True)
 
 
 def ack(scene: Scene) -> None:
-    """Time processing an ack, excluding its ping."""
+    """Measure the cost of processing an ack, excluding its ping."""
     _probe(scene, ping_timed=False)
 
 
@@ -64,13 +64,13 @@ def _probe(scene: Scene, *, ping_timed: bool) -> None:
 
 
 def duplicate_rumours(scene: Scene) -> None:
-    """Time processing duplicate rumours."""
+    """Measure the cost of processing duplicate rumours."""
     stored = islice(scene.node.state.replica.by_hash.values(), DUPLICATE_REGISTERS)
     assert not scene.turn(scene.datagram(Rumours([register.packed for register in stored])))
 
 
 def new_rumour(scene: Scene) -> None:
-    """Time forwarding a group change, excluding convergence."""
+    """Measure the cost of forwarding a group change, excluding convergence."""
     change = _change(scene)
     sent = scene.turn(scene.datagram(Rumours([change.packed])), step=CHANGE_INTERVAL)
     live = scene.node.state.live
@@ -81,13 +81,13 @@ def new_rumour(scene: Scene) -> None:
 
 
 def convergence_entry(scene: Scene) -> None:
-    """Time forwarding one convergence entry per hop, excluding the change itself."""
+    """Measure the cost of forwarding acknowledgement bitmaps for a change, excluding the change itself."""
     scene.turn(scene.datagram(Rumours([_change(scene).packed])), step=CHANGE_INTERVAL, timed=False)
     _converge(scene, timed=True)
 
 
 def repair(scene: Scene) -> None:
-    """Time an anti-entropy exchange: the node lists its hashes, then sends the missing register."""
+    """Measure an anti-entropy exchange in which the node lists its hashes, then sends a missing register."""
     replica = scene.node.state.replica
     missing = next(iter(replica.groups.values())).hash
     peer_tree = DigestTree()

@@ -64,7 +64,7 @@ class Scene:
         self.timed = 0
         """Number of timed turns."""
         self.stamps = 0
-        """Number of stamps generated for convergence entries."""
+        """Number of view versions generated for acknowledgement bitmaps."""
         self._seal = make_seal(CLUSTER, keys, simulation.random.randbytes)
         self._now = target.clock.read(simulation.now)
         self._number = FIRST_SEQUENCE_NUMBER
@@ -105,7 +105,7 @@ class Scene:
         return sent
 
     def next_turn(self, arrived: Iterable[tuple[bytes, Address]]) -> Sent:
-        """Run the next turn, leaving timing to the caller, and return the node's output."""
+        """Run the next turn without timing it, and return the node's output."""
         self._now += STEP
         return run_turn(self.node, arrived, self._now)
 

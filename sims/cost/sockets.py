@@ -41,7 +41,7 @@ def send_pings(socks: Sequence[socket.socket], target: Address, bursts: Sequence
 
 
 def serve_pings(scene: Scene, datagrams: KernelDatagrams, counts: Sequence[int]) -> list[float]:
-    """Reply to a batch of pings for each count and return each batch's microseconds per ping.
+    """Reply to batches of pings whose sizes are `counts`, and return the microseconds per ping of each.
 
     Raises `TimeoutError` if the pings stop arriving.
     """

@@ -1,1 +1,1 @@
-"""Runs real coordinators for days of virtual time under a permanent fault, then lifts the fault."""
+"""Runs real coordinators under a persistent fault for days of virtual time, then checks recovery."""

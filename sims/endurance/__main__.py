@@ -1,7 +1,7 @@
-"""Run coordinators under permanent faults for days of virtual time, then lift the faults.
+"""Run coordinators under persistent faults for days of virtual time, then check that they recover.
 
-Runs the named conditions, or all. Exits with status 1 on an exception, on growth in memory, traffic or log
-rate, and on slow recovery.
+Runs the named fault conditions, or all of them. Exits with status 1 if an exception occurs, if memory,
+traffic or the log rate grows, or if recovery is slow.
 """
 
 from __future__ import annotations
@@ -19,7 +19,10 @@ from sims.endurance.verdicts import Result, endure
 from sims.tables import Cell, Table
 
 COLUMNS = ("condition", "KiB", "datagrams", "log lines", "recovery, s", "CPU, s", "verdict")
-NOTE = "Cluster totals in the middle third / the last third. Recovery from the brief / the lasting fault."
+NOTE = (
+    "Memory, datagrams and log lines are cluster totals for the middle and last thirds of the run. Recovery "
+    "times are for a brief fault and a long one."
+)
 
 
 @click.command(help=__doc__, epilog=f"Conditions: {', '.join(CONDITIONS)}.")
@@ -31,14 +34,14 @@ NOTE = "Cluster totals in the middle third / the last third. Recovery from the b
     type=click.FloatRange(1, 100),
     default=20.0,
     show_default=True,
-    help="Multiplies the timers of the lan preset, to save CPU time. 1 is the real preset.",
+    help="Factor by which to lengthen the lan preset's timers, to save CPU time. 1 leaves them unchanged.",
 )
 @click.option("--seed", type=click.IntRange(0), default=0, show_default=True)
 @options
 def main(
     conditions: tuple[str, ...], hours: float, nodes: int, slowdown: float, seed: int, where: Where
 ) -> None:
-    """Run the conditions and print their verdicts."""
+    """Run the fault conditions and print the results."""
     try:
         plans = [Plan(condition, hours, nodes, slowdown, seed) for condition in conditions or CONDITIONS]
     except ValueError as error:

@@ -19,7 +19,7 @@ HEARTBEAT_PERIODS = 10
 
 @dataclass
 class Application:
-    """The program on one host. Its settings and totals survive a restart."""
+    """The application on one host. Its settings and traffic counters survive a restart."""
 
     host: str
     seeds: list[str]
@@ -35,7 +35,7 @@ class Application:
     _bytes: int = 0
 
     async def run(self, config: Config) -> None:
-        """Be a member of the group until cancelled. Raises if the coordinator crashes."""
+        """Join the group and send heartbeats until cancelled. Raises if the coordinator crashes."""
         interval = HEARTBEAT_PERIODS * config.probe_period
         self.task = trio.lowlevel.current_task()
         async with open_coordinator(
@@ -58,7 +58,7 @@ class Application:
                 self.coordinator = self.task = None
 
     def sent(self) -> tuple[int, int]:
-        """The datagrams and bytes sent so far."""
+        """Return the number of datagrams and bytes sent so far."""
         stats = self.coordinator.stats() if self.coordinator else {}
         return self._datagrams + stats.get("sent", 0), self._bytes + stats.get("sent_bytes", 0)
 
@@ -77,7 +77,7 @@ class Application:
 
 
 class Cluster:
-    """The first host is the seed. The last is the victim of the fault, and reads its keys from a file."""
+    """A cluster whose first host is the seed. The last host suffers the fault and uses a key file."""
 
     def __init__(self, nodes: int, config: Config, seed: int, directory: Path, nursery: trio.Nursery) -> None:
         hosts = [f"node-{number}" for number in range(1, nodes + 1)]

@@ -1,4 +1,4 @@
-"""The permanent faults. Each starts the cluster, imposes its fault during the block, and then lifts it."""
+"""Persistent faults, as context managers that start the cluster, inject a fault, and clear it on exit."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Measures the memory of a running coordinator: its tasks, and everything that their local variables reach.
+"""Measures a running coordinator's memory: every object reachable from the local variables of its tasks.
 
 Starting from the tasks covers the runtime as well as the `Node`, without a list of components to maintain.
 """
@@ -28,7 +28,7 @@ CAPACITIES = {
 
 
 def measure(root: Task) -> Counter[str]:
-    """Count the tasks under `root`, their bytes, and the entries of each collection by `Class.attribute`."""
+    """Return the number of tasks under `root`, their total bytes, and the length of each collection."""
     tasks = list(_descendants(root))
     sizes = Counter(tasks=len(tasks))
     # Sorted, so that a shared object gets the same name in every sample.

@@ -1,4 +1,4 @@
-"""Runs one condition in virtual time and records what happens."""
+"""Runs one fault condition in virtual time and records memory, traffic, logs and recovery."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ from sims.endurance.memory import measure
 
 HOUR, DAY = 3600.0, 86_400.0
 UPTIME = 12 * 365 * DAY
-"""The initial time. It exposes lost float precision, and puts the probe clock beyond 32 bits."""
+"""The initial clock value: large enough to expose float precision loss and overflow a 32-bit probe clock."""
 SAMPLES = 9
 BRIEF_PERIODS = 5 * HEARTBEAT_PERIODS
 """The length of the brief fault in probe periods: enough for a lease to expire."""
@@ -34,7 +34,7 @@ SLOWED = ("_period", "_timeout", "_timeout_min", "_interval", "_retry", "_deadli
 
 @dataclass(frozen=True, slots=True)
 class Plan:
-    """One condition and how to run it."""
+    """A fault condition and the parameters of its run."""
 
     condition: str
     hours: float = 72.0
@@ -46,13 +46,13 @@ class Plan:
         shortest = 2 * SAMPLES * HEARTBEAT_PERIODS * self.slowdown * Config.lan().probe_period / HOUR
         if not shortest <= self.hours < inf:
             raise ValueError(
-                f"cannot judge growth in {self.hours:g} hours at a slowdown of {self.slowdown:g}; choose a "
-                f"finite duration of at least {shortest:g} hours"
+                f"{self.hours:g} hours is not a valid duration at a slowdown of {self.slowdown:g}: "
+                f"detecting growth needs a finite duration of at least {shortest:g} hours"
             )
 
     @property
     def config(self) -> Config:
-        """The slowed `lan` preset."""
+        """The `lan` preset, with its timers multiplied by `slowdown`."""
         lan = Config.lan()
         slowed = [setting.name for setting in fields(lan) if setting.name.endswith(SLOWED)]
         return lan.but(**{name: getattr(lan, name) * self.slowdown for name in slowed})
@@ -64,20 +64,20 @@ class Recording:
 
     errors: list[str] = field(default_factory=list)
     memory: list[dict[str, float]] = field(default_factory=list)
-    """For each sample, the sizes by "host collection"."""
+    """Collection sizes at each sample, keyed by host and collection name."""
     activity: list[Counter[str]] = field(default_factory=list)
     """For each sample, the cluster's datagrams, bytes, log lines and warnings since the previous one."""
     last_warning: str = ""
     had_effect: bool = False
-    """Whether the cluster was unhealthy just before the fault was lifted."""
+    """Whether the cluster was unhealthy just before the fault was cleared."""
     recovery: float = inf
-    """Seconds from lifting the fault until the cluster was healthy."""
+    """Seconds from clearing the fault until the cluster was healthy."""
     symptom: str | None = None
-    """What was still wrong at the end."""
+    """The health problem that remained at the end of the run, if any."""
 
 
 def record(plan: Plan, *, brief: bool) -> Recording:
-    """Impose the condition briefly or for `plan.hours`, lift it, and wait for recovery."""
+    """Inject the fault briefly or for `plan.hours`, clear it, and wait for recovery."""
     recording = Recording()
     clock = MockClock(autojump_threshold=0)
     clock.jump(UPTIME)
@@ -133,7 +133,7 @@ async def _sample(cluster: Cluster, seconds: float, totals: Counter[str], record
 
 
 async def _time_until(cluster: Cluster, *, healthy: bool, limit: float) -> float:
-    """Seconds until the cluster enters a state that then lasts a few probe periods, or infinity."""
+    """Return the seconds until the cluster is stably healthy (or unhealthy), or infinity on timeout."""
     period = cluster.config.probe_period
     began = since = trio.current_time()
     while since - began < limit:
@@ -146,7 +146,7 @@ async def _time_until(cluster: Cluster, *, healthy: bool, limit: float) -> float
 
 
 async def _run_inline(function: Callable[..., object], *args: object, **options: object) -> object:
-    """Replaces worker threads, because virtual time would race ahead while one reads the key file."""
+    """Run a function without a worker thread, because virtual time would advance while the thread ran."""
     return function(*args)
 
 

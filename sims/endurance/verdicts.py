@@ -1,4 +1,4 @@
-"""Judges a lasting fault: against its own middle third, and against a brief fault of the same kind."""
+"""Pass criteria: resource use must not grow during a long fault, and recovery must not slow down."""
 
 from __future__ import annotations
 
@@ -20,18 +20,18 @@ MEMORY = {
     **{name: Tolerance(0, 0, 0, 0, capacity) for name, capacity in CAPACITIES.items()},
 }
 RATES = {"datagrams": ("traffic", 50), "bytes": ("traffic", 5000), "lines": ("log", 10)}
-"""For each quantity, its verdict and the absolute increase that is tolerated on top of `RATE_GROWTH`."""
+"""For each counter, the name of its check and the absolute increase allowed on top of `RATE_GROWTH`."""
 RATE_GROWTH = 1.25
-"""A rate that is proportional to elapsed time grows by 5/3 between the middle and the last third."""
+"""Allowed ratio of the last third to the middle third. A linearly growing rate would give 5/3."""
 DAILY_WARNINGS = 2
-"""Per node: a daily reminder, and a count that reaches the next power of ten."""
+"""Warnings allowed per node per day: one daily reminder, and one for a counter reaching a power of ten."""
 MAX_RETRY_DELAY = 60.0
-"""The longest retry interval outside `Config`. Not imported, so that raising it fails the simulation."""
+"""The longest hard-coded retry interval. It is duplicated here so that increasing it fails the simulation."""
 
 
 @dataclass(frozen=True, slots=True)
 class Result:
-    """The two runs of one condition."""
+    """The recordings of one fault condition: a brief run and a long run."""
 
     plan: Plan
     brief: Recording
@@ -39,12 +39,12 @@ class Result:
     cpu_seconds: float
 
     def third(self, index: int) -> Counter[str]:
-        """The activity in one third of the lasting fault, counted from 0."""
+        """Return the activity counters for the first (0), middle (1) or last (2) third of the long run."""
         length = SAMPLES // 3
         return sum(self.lasting.activity[index * length : (index + 1) * length], Counter())
 
     def failures(self) -> Iterator[tuple[str, str]]:
-        """Yield the verdict and an explanation for each failure."""
+        """Yield the name of each failed check, with an explanation."""
         if errors := self.brief.errors + self.lasting.errors:
             yield "exception", errors[0]
             return
@@ -68,7 +68,7 @@ class Result:
     def _recovery_failures(self) -> Iterator[tuple[str, str]]:
         for kind, recording in (("brief", self.brief), ("lasting", self.lasting)):
             if recording.recovery == inf:
-                yield "recovery", f"none after the {kind} fault: {recording.symptom or 'health flaps'}"
+                yield "recovery", f"no recovery after the {kind} fault: {recording.symptom or 'flapping'}"
         # The brief fault may end just before a retry, and the lasting one just after.
         limit = self.brief.recovery + MAX_RETRY_DELAY + 1.25 * self.plan.config.seed_interval
         if limit < self.lasting.recovery < inf:
@@ -76,7 +76,7 @@ class Result:
 
 
 def endure(plan: Plan) -> Result:
-    """Run the brief and the lasting form of a condition."""
+    """Run a fault condition twice: briefly, and for its full duration."""
     began = time.process_time()
     brief, lasting = record(plan, brief=True), record(plan, brief=False)
     return Result(plan, brief, lasting, time.process_time() - began)

@@ -1,4 +1,4 @@
-"""`python -m sims.experiments.churn`: continuous changes to one group, and whether deferring them helps.
+"""Churn: convergence of one group under continuous changes, with and without deferring them.
 
 Both variants request the same changes on the same nodes at the same times. Latency is measured from the
 request, so it includes any deferral.
@@ -115,7 +115,7 @@ def run(case: Case) -> list[Row]:
     simulation.medium.line = Line(loss=case.loss)
     simulation.advance(WARM_UP)
     if any(len(process.node.state.live) != case.nodes for process in processes):
-        raise RuntimeError(f"{case}: discovery incomplete {WARM_UP:g} s after the start")
+        raise RuntimeError(f"{case}: the nodes did not discover each other within {WARM_UP:g} s")
     members = [
         Member(f"member-{index}", process, simulation, changes, case.hold_back)
         for index, process in enumerate(processes)
@@ -187,8 +187,9 @@ def tables(rows: Sequence[Row]) -> list[Table]:
                 )
                 for (nodes, loss, rate), pair in pairs.items()
             ),
-            "Time from requesting a change until the last node reports it. Deferred: a node submits its "
-            f"next change once the group has converged locally, or after {HOLD_BACK:g} s.",
+            "Latency is the time from requesting a change until the last node reports it. In the deferred "
+            "variant, a node submits its next change once the group has converged locally, or after "
+            f"{HOLD_BACK:g} s.",
         )
     ]
 

@@ -1,4 +1,4 @@
-"""`python -m sims.experiments.convergence`: convergence time of one change, compared with simpler rules.
+"""Convergence: the time to detect that one change has reached all nodes, compared with timer-based rules.
 
 All rules are evaluated on the same runs. A change's cost is the traffic in the window after it, minus the
 traffic in an equal window before it.
@@ -29,7 +29,7 @@ BOOT_LIMIT = 60.0
 REST = 10.0
 """Seconds between cluster startup and the first window."""
 WINDOW = 2.0
-"""Traffic window in seconds: whole probe periods, kept short because loss causes unrelated suspicions."""
+"""Seconds over which traffic is measured. It is kept short because loss causes unrelated suspicions."""
 RECOVERY = 10.0
 """Seconds allowed after each change for the lossy node to be considered alive again."""
 LONGEST = 60.0
@@ -39,7 +39,10 @@ MODEL: dict[Cell, tuple[int, int]] = {8: (5, 139), 32: (9, 269), 128: (12, 591),
 """Rounds and bytes per node in the round-based model of gossiped bitmaps, at fanout 3 and 5 % loss."""
 MOST_LOSS = "25% loss"
 BAD = "one node at 80 %"
-"""Loss starts with the change. Peers stop waiting for the node once it is suspected or declared dead."""
+"""The condition in which one node starts losing packets at the moment of the change.
+
+Peers stop waiting for that node once it is suspected or declared dead.
+"""
 
 CONDITIONS = ("0% loss", "5% loss", MOST_LOSS, BAD)
 
@@ -125,7 +128,7 @@ def _traffic(simulation: Simulation) -> tuple[int, int]:
 
 
 def _ended(change: Change, processes: Iterable[Process]) -> bool:
-    """Return whether every process has reported the change and all its other rules have fired."""
+    """Return whether every process has reported the change, and every timer-based rule has fired on each."""
     others = [verdict.said for name, verdict in change.verdicts.items() if name != SETTLED]
     return all(
         process in change.told and all(process in declared for declared in others) for process in processes
@@ -181,10 +184,10 @@ def tables(rows: Sequence[Row]) -> list[Table]:
                 "unconverged events",
             ),
             tuple(_settled_row(nodes, condition, subset) for (nodes, condition), subset in settled.items()),
-            "Medians over the joins. Bytes include IPv4 and UDP headers (28 per datagram), except in the "
-            "model; at 25 % loss, suspicion traffic dominates. The model gossips the same bitmaps in "
-            "rounds, with fanout 3 and 5 % loss. With one node at 80 % loss, times cover the other nodes, "
-            "and bytes are omitted because most concern the lossy node.",
+            "Values are medians over the joins. Bytes include IPv4 and UDP headers (28 per datagram), "
+            "except in the model; at 25 % loss, suspicion traffic dominates. The model gossips the same "
+            "bitmaps in rounds, with fanout 3 and 5 % loss. With one node at 80 % loss, times cover the "
+            "other nodes, and bytes are omitted because most of the traffic concerns the lossy node.",
         ),
         Table(
             "Convergence rules, evaluated on the same joins",
@@ -200,9 +203,9 @@ def tables(rows: Sequence[Row]) -> list[Table]:
                 )
                 for (condition, rule), subset in by_rule.items()
             ),
-            "Too early: a running peer that the declaring node considers alive has not received the join. "
-            "All rules benefit from immediate forwarding; with one gossip per round they would be early "
-            "more often.",
+            "A declaration is too early if a running peer that the node considers alive has not received "
+            "the join. All rules benefit from immediate forwarding; if nodes gossiped only once per round, "
+            "they would be early more often.",
         ),
     ]
 
@@ -261,13 +264,14 @@ def _median(rows: Sequence[Row], column: str) -> float | None:
 EXPERIMENT = Experiment(
     name="convergence",
     title="Convergence of a single change",
-    source="a round-based model of gossiped bitmaps; fixed waiting and quiescence on the same runs",
+    source="a round-based model of gossiped bitmaps, and fixed-delay and quiescence rules on the same runs",
     cases=cases,
     run=run,
     tables=tables,
     plot=plot,
-    about="A random node joins a group. Measures the time to the last callback, the resulting traffic, and "
-    "how often a fixed delay or a quiescence rule would have declared convergence too early.",
+    about="A random node joins a group. The experiment measures the time to the last callback, the "
+    "resulting traffic, and how often a fixed delay or a quiescence rule would have declared convergence "
+    "too early.",
 )
 
 if __name__ == "__main__":

@@ -35,7 +35,7 @@ IDLE_PERIODS = (2.0, 6.0)
 LIMIT_PERIODS = 60.0
 """Probe periods after which a crash counts as missed."""
 SIZES = {"lan": ((128, 25, 20), (1000, 50, 10)), "local": ((16, 8, 63),)}
-"""For each preset: nodes, crashes in one run, runs."""
+"""For each preset, tuples of cluster size, crashes per run and number of runs."""
 LOSSES = {"lan": (0.01, 0.05), "local": (0.0, 0.01)}
 GOALS = {
     ("lan", "process"): "p50 ≤ 0.8, p99 ≤ 1.6",
@@ -52,7 +52,7 @@ class Case:
     preset: str
     nodes: int
     crash: str
-    """`process`: the host reports the port as closed. `machine`: the host is unreachable."""
+    """The kind of crash: `process` if the host reports the port as closed, or `machine` if it is down."""
     loss: float
     crashes: int
     seed: int
@@ -135,7 +135,8 @@ def tables(rows: Sequence[Row]) -> Sequence[Table]:
                 for condition, subset in groups
                 for waits in [numbers(subset, "first_ping_periods")]
             ),
-            "Goal: mean ≤ 0.55, max ≤ 1.2. With independent random targets: mean 1, p99 4.6.",
+            "The goal is a mean of at most 0.55 and a maximum of 1.2. Independent random probing would give "
+            "a mean of 1 and a p99 of 4.6.",
         ),
         Table(
             "Seconds from a crash to the last callback",
@@ -154,8 +155,8 @@ def tables(rows: Sequence[Row]) -> Sequence[Table]:
                 )
                 for condition, subset in groups
             ),
-            "Missed and unconverged count callbacks. A false death is a running node that a peer declared "
-            "dead.",
+            "The missed and unconverged columns count callbacks. A false death is a running node that a "
+            "peer declared dead.",
         ),
     ]
 
@@ -179,14 +180,14 @@ def plot(rows: Sequence[Row], figure: Figure) -> None:
 
 EXPERIMENT = Experiment(
     name="crashes",
-    title="Crashes: the first probe, and the last callback",
+    title="Crashes: time to the first probe and to the last callback",
     source="targets derived from one probe per second plus the time to refute",
     cases=cases,
     run=run,
     tables=tables,
     plot=plot,
-    about="Processes (port refused) or machines (silence) crash sequentially under packet loss. Measures "
-    "the time to the first ping of the crashed node and to the last MemberLeftGroup event.",
+    about="Processes or whole machines crash one at a time under packet loss. The experiment measures the "
+    "time to the first ping of the crashed node and to the last MemberLeftGroup event.",
 )
 
 if __name__ == "__main__":

@@ -36,7 +36,7 @@ LATENCIES: dict[str, Latency] = {
 LOSSES = (0.0, 0.01, 0.05, 0.10, 0.25, 0.40)
 STALLED = (1, 4, 16)
 STALL, RUN = 8.192, 1.024
-"""Seconds that a member stalls and then runs, from the middle of the Lifeguard paper's ranges."""
+"""Seconds for which a member alternately stalls and runs. Both are mid-range in the Lifeguard paper."""
 GROUP = "all"
 IDLE_PERIODS = 10.0
 """Mean time before a crash, in probe periods."""
@@ -57,7 +57,7 @@ PEERS = {
     ("lan", 128): "memberlist 10.8, kinship 10.2",
     ("local", 32): "memberlist 5.0 to 8.5 (n = 8 to 128), kinship 1.6",
 }
-"""Other libraries' seconds to detect a kill everywhere, with one process, two cores and no loss."""
+"""Other libraries' crash detection times in seconds, measured in one process on two cores without loss."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -67,8 +67,11 @@ class Case:
     preset: str
     nodes: int
     crash: str
-    """`connected`: its TCP connections close. `process`: it has none, and its port is reported as closed.
-    `machine`: the host is unreachable."""
+    """The kind of crash.
+
+    With `connected`, the process's TCP connections close. With `process`, TCP is disabled and the host
+    reports a closed port. With `machine`, the host becomes unreachable.
+    """
     loss: float
     stalled: int
     crashes: int
@@ -176,7 +179,8 @@ def tables(rows: Sequence[Row]) -> Sequence[Table]:
                 for (preset, nodes, crash), subset in grouped(fault_free, "preset", "nodes", "crash").items()
                 for peers in [PEERS.get((str(preset), int(str(nodes))))]
             ),
-            "The other libraries were measured with killed processes; they ignore the resulting ICMP errors.",
+            "The times for other libraries are for killed processes. Those libraries ignore ICMP errors, so "
+            "a closed port does not speed up their detection.",
         ),
         _conditions(
             "Detection under packet loss",
@@ -255,13 +259,13 @@ def plot(rows: Sequence[Row], figure: Figure) -> None:
 EXPERIMENT = Experiment(
     name="detection",
     title="Detection under packet loss and stalls",
-    source="memberlist and kinship, killed processes, no packet loss",
+    source="memberlist and kinship, measured with killed processes and no packet loss",
     cases=cases,
     run=run,
     tables=tables,
     plot=plot,
-    about="Processes (TCP connections closed, or only port refused) or machines (silence) crash "
-    "sequentially. Measures the time to the last MemberLeftGroup on a healthy node, and how often "
+    about="Processes (with or without TCP connections) or whole machines crash one at a time. The "
+    "experiment measures the time to the last MemberLeftGroup event on a healthy node, and how often "
     "running nodes are declared dead.",
 )
 

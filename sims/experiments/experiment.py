@@ -181,7 +181,7 @@ def _as_typed(option: click.Option, value: Any) -> str:
 
 
 def _check_compiled() -> None:
-    """Raise `ClickException` if the protocol is compiled, and its source has changed since."""
+    """Raise `ClickException` if a compiled protocol module is older than its source."""
     for code in Path(node.__file__).parent.rglob("*.so"):
         source = code.with_name(f"{code.name.partition('.')[0]}.py")
         if source.stat().st_mtime > code.stat().st_mtime + MTIME_TOLERANCE:
@@ -191,7 +191,7 @@ def _check_compiled() -> None:
 
 
 def _commit() -> str | None:
-    """Return the commit that the figures are made with, or `None` outside a checkout."""
+    """Return the current git commit, or `None` outside a checkout."""
     git = shutil.which("git")
     if git is None:
         return None

@@ -21,7 +21,7 @@ CASES = "cases.jsonl"
 """The journal's file name. The file is deleted when the run completes."""
 DIRTY = "-dirty"
 """The suffix that git appends to the commit if the tree has uncommitted changes."""
-RESUME_HINT = "Without --resume the run starts from scratch; use --out to choose another folder"
+RESUME_HINT = "Without --resume, the run starts from scratch; to keep this folder, choose another with --out"
 
 
 class OtherRun(click.ClickException):

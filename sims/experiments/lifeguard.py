@@ -31,15 +31,15 @@ SECONDS = 120.0
 """Duration of the stall phase, as in the paper."""
 QUICK_NODES, QUICK_SECONDS = 48, 36.0
 STALLED = (1, 4, 8, 16, 24, 32)
-"""C: members that stall at the same time."""
+"""The paper's parameter C: the number of members that stall at the same time."""
 DURATIONS = (2.048, 8.192, 16.384, 32.768)
-"""D: stall duration in seconds."""
+"""The paper's parameter D: the stall duration in seconds."""
 INTERVALS = (0.064, 4.096)
-"""I: seconds between stalls, alternating across the pairs of C and D."""
+"""The paper's parameter I: the seconds between stalls. Cases alternate between these values."""
 THRESHOLD_SECONDS = 32.768
 """Duration of the single stall used to measure detection time."""
 CONFIRMATIONS = 3
-"""K of the paper."""
+"""The paper's parameter K: the number of confirmations that minimise the suspicion timeout."""
 ALPHA, BETA = 5.0, 6.0
 ALPHAS = (4.0, 2.0)
 """Shorter suspicion timeouts, which the paper uses to show the trade-off between speed and accuracy."""
@@ -85,9 +85,12 @@ PAPER = {
     "Buddy": (94.08, 44.57, 100.07, 99.01),
     "Lifeguard": (1.53, 1.89, 110.59, 97.97),
 }
-"""% of SWIM: false positives, those at healthy members, messages, bytes (tables 4 and 6)."""
+"""The paper's results as percentages of plain SWIM (tables 4 and 6).
+
+The columns are all false positives, false positives at healthy members, messages and bytes.
+"""
 PAPER_ALPHAS = {4.0: (84.5, 4.8), 2.0: (56.8, 13.7)}
-"""% of SWIM at α = 5: time to full detection, false positives (table 7)."""
+"""The paper's full detection time and false positives by α, as percentages of SWIM at α = 5 (table 7)."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -106,7 +109,7 @@ class Case:
 
 
 def cases(scale: Scale) -> list[Case]:
-    """Return each configuration's cases over the paper's range of C and D, alternating I."""
+    """Return cases for each configuration over the paper's range of stall counts and durations."""
     counts = (4,) if scale.quick else STALLED
     stalls = (16.384,) if scale.quick else DURATIONS
     nodes, seconds = (QUICK_NODES, QUICK_SECONDS) if scale.quick else (NODES, SECONDS)
@@ -209,7 +212,8 @@ def tables(rows: Sequence[Row]) -> list[Table]:
     """Tabulate results relative to plain SWIM, and the effect of shorter suspicion timeouts."""
     runs = sum(1 for row in rows if row["configuration"] == "SWIM" and row["interval"])
     fractions = Table(
-        f"% of plain SWIM, {rows[0]['nodes']} nodes, runs summed: {runs} (α = {ALPHA:g}, β = {BETA:g})",
+        f"Results as % of plain SWIM, summed over {runs} runs of {rows[0]['nodes']} nodes (α = {ALPHA:g}, β "
+        f"= {BETA:g})",
         ("configuration", "FP", "paper", "FP at healthy", "paper", "messages", "paper", "bytes", "paper"),
         tuple(
             (
@@ -225,9 +229,9 @@ def tables(rows: Sequence[Row]) -> list[Table]:
             )
             for name in CONFIGURATIONS
         ),
-        "FP: a healthy member declared dead, counted once per observer. "
-        f"Plain SWIM: {_total(rows, 'SWIM', ALPHA, COUNTED[0]):,.0f} FP, "
-        f"{_total(rows, 'SWIM', ALPHA, COUNTED[1]):,.0f} at healthy members.",
+        "A false positive (FP) is a healthy member declared dead, counted once per observer. Plain SWIM had "
+        f"{_total(rows, 'SWIM', ALPHA, COUNTED[0]):,.0f}, of which "
+        f"{_total(rows, 'SWIM', ALPHA, COUNTED[1]):,.0f} were at healthy members.",
     )
     base = _full(rows, "SWIM", ALPHA)
     speeds = [
@@ -253,8 +257,8 @@ def tables(rows: Sequence[Row]) -> list[Table]:
                 for name, alpha, seconds, fraction, _ in speeds
             ),
         ),
-        f"Medians over runs and over members that stall once for {THRESHOLD_SECONDS:g} s. A dash means that "
-        "most were not declared dead by all nodes in that time.",
+        f"Times are medians over all runs and members, each of which stalls once for {THRESHOLD_SECONDS:g} "
+        "s. A dash means that most members were not declared dead by all nodes in that time.",
     )
     return [fractions, detection]
 

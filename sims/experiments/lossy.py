@@ -27,7 +27,7 @@ HOUR = 3600.0
 SIZES = ((32, 200), (128, 10))
 """Cluster size and number of one-hour runs."""
 HIGH_LOSS_DIVISOR = 10
-"""Loss rates after the first get fewer runs by this factor."""
+"""Factor by which the number of runs is reduced at the higher loss rates."""
 
 
 @dataclass(frozen=True, slots=True)

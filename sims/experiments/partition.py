@@ -227,11 +227,11 @@ def tables(rows: Sequence[Row]) -> Sequence[Table]:
                 "changes while partitioned",
             ),
             tuple(lines),
-            f"{len(rows)} partitions; in {parted}, a node was considered dead at the time of healing. Later "
-            "deaths count once per observer. A leave reported after healing is late if the observer had "
-            "already declared the node dead, and false otherwise. Full recovery of other libraries from a "
-            "40 s partition of 3 + 2 processes: aiocluster 1.7 s, swim-protocol 7.2 s, kinship 9.1 s, "
-            "casty 15.5 s; swim-p2p and aiogossip never recovered.",
+            f"In {parted} of {len(rows)} partitions, a node was considered dead at the time of healing. "
+            "Later deaths count once per observer. A leave reported after healing is late if the observer "
+            "had already declared the node dead, and false otherwise. After a 40 s partition of 3 + 2 "
+            "processes, aiocluster recovered fully in 1.7 s, swim-protocol in 7.2 s, kinship in 9.1 s and "
+            "casty in 15.5 s; swim-p2p and aiogossip never recovered.",
         )
     ]
 
@@ -260,9 +260,9 @@ EXPERIMENT = Experiment(
     run=run,
     tables=tables,
     plot=plot,
-    about="Each seed splits 8 to 32 nodes at random into 2 or 3 sides for 5 to 120 s, while members join and "
-    "leave and groups are created and deleted on every side. Measures the time from healing until all "
-    "replicas are equal, and until every view has converged and been reported on every node.",
+    about="Each run splits 8 to 32 nodes at random into 2 or 3 sides for 5 to 120 s, while members join and "
+    "leave and groups are created and deleted on every side. The experiment measures the time from healing "
+    "until all replicas are equal, and until every view has converged and been reported on every node.",
 )
 
 if __name__ == "__main__":

@@ -59,7 +59,7 @@ class Case:
 
 
 SIZES = ((8, 300, 40, 30), (32, 60, 24, 16), (128, 12, 12, 6))
-"""Nodes, idle periods, joins, crashes."""
+"""Tuples of cluster size and the numbers of idle periods, joins and crashes."""
 LARGE = Case("lan", 512, 0, 4, 0, 0)
 """The large cluster, for which only joins are measured."""
 
@@ -73,7 +73,7 @@ def cases(scale: Scale) -> Sequence[Case]:
 
 
 def run(case: Case) -> Sequence[Row]:
-    """Return a row for each loss and figure."""
+    """Return a row for each loss rate and metric."""
     leaves, settlings = Leaves(), Settlings(GROUP)
     config, line = PRESETS[case.preset](), Line(latency=LATENCIES[case.preset])
     simulation = Simulation(case.seed, config, line=line, watchers=[leaves, settlings])
@@ -254,7 +254,7 @@ def _misses(rows: Sequence[Row]) -> Table:
         "Predictions outside the tolerance",
         ("figure", "preset", "nodes", "loss", "predicted", "measured", "ratio"),
         tuple(sorted(lines, key=str)),
-        "Times in seconds. All other figures are in rows.csv.",
+        "Times are in seconds. All predictions are listed in rows.csv.",
     )
 
 
@@ -289,12 +289,13 @@ def plot(rows: Sequence[Row], figure: Figure) -> None:
 EXPERIMENT = Experiment(
     name="plan",
     title="Predictions compared with measurements",
-    source="`gossipgroups plan`: formulas from the config, nothing simulated",
+    source="the analytical model of `gossipgroups plan`",
     cases=cases,
     run=run,
     tables=tables,
     plot=plot,
-    about="Detection, convergence, traffic, false suspicions and memory, as predicted and as measured.",
+    about="Compares predicted and measured detection time, convergence time, traffic, false suspicions and "
+    "memory.",
 )
 
 if __name__ == "__main__":

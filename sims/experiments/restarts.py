@@ -282,10 +282,10 @@ def tables(rows: Sequence[Row]) -> Sequence[Table]:
                 )
                 for (gone, number), subset in grouped(rows, "gone", "number").items()
             ),
-            "Complete: `open_coordinator` returned with all nodes, groups and members. Refused: "
-            "`join_group` raised or returned false. Kept: the member is in every view. Other columns are "
-            "means. CPU time, kB and datagrams are totals for all six nodes until 15 s after the join, "
-            "minus the idle baseline. Seconds are virtual and measured from process start.",
+            "A start is complete if `open_coordinator` returned with all nodes, groups and members, refused "
+            "if `join_group` raised or returned false, and kept if the member is in every view. The other "
+            "columns are means. CPU time, kB and datagrams are totals for all six nodes until 15 s after "
+            "the join, minus the idle baseline. Seconds are virtual and measured from process start.",
         )
     ]
 
@@ -312,8 +312,8 @@ EXPERIMENT = Experiment(
     tables=tables,
     plot=plot,
     about="Five coordinators run continuously while a sixth is killed and restarted with the same address "
-    "and member id. All store many tombstones of nodes, groups or memberships. Measures whether the "
-    "sixth starts with a complete view, whether it can join, and the total cost of a restart.",
+    "and member id. All store many tombstones of nodes, groups or memberships. The experiment measures "
+    "whether the sixth starts with a complete view, whether it can join, and the total cost of a restart.",
     own_options=(
         click.Option(
             ["--amid"],
@@ -322,7 +322,7 @@ EXPERIMENT = Experiment(
             metavar="KIND NUMBER",
             help=f"Run only this tombstone kind and count. Kinds: {', '.join(KINDS)}.",
         ),
-        click.Option(["--restarts"], type=click.IntRange(1), help="Restarts in each case."),
+        click.Option(["--restarts"], type=click.IntRange(1), help="Number of restarts in each case."),
     ),
 )
 

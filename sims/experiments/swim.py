@@ -1,6 +1,6 @@
 """SWIM (Das, Gupta & Motivala, DSN 2002): load, detection time, dissemination and behaviour under loss.
 
-Each part of the paper's evaluation is one kind of case. All have rows with the columns `measure` and `value`.
+Each part of the paper's evaluation is one kind of case. Every row has the columns `measure` and `value`.
 """
 
 from __future__ import annotations
@@ -42,7 +42,7 @@ WATCHED_PERIODS = 500
 IMMEDIATE = 1e-6
 """A suspicion multiplier that leaves no time to refute."""
 TO_ALL = 8
-"""A retransmit multiplier with which a rumour is sent once for each other node: 16 times among 17."""
+"""A retransmit multiplier that sends each rumour 16 times, once to every other member."""
 PERIOD = 1.0
 
 PLAIN = Config.lan().but(
@@ -63,7 +63,7 @@ KINDS: dict[str, tuple[Config, frozenset[Part]]] = {
         frozenset(Part),
     ),
 }
-"""gossipgroups, and our node reduced to the three detectors of the paper. `basic` sends changes to all."""
+"""Configurations for gossipgroups and for the paper's three detectors. `basic` broadcasts every change."""
 PAPER_SIZES = {"SWIM, with suspicion": 12, "SWIM, without suspicion": 4, "basic": 2}
 
 
@@ -98,7 +98,7 @@ def _load(case: Case) -> Iterator[tuple[str, float]]:
 
 
 def _detect(case: Case) -> Iterator[tuple[str, float]]:
-    """Crash members in turn, timing the first ping, suspicion, death and dissemination in periods."""
+    """Crash members one at a time, and measure the periods until the first ping, suspicion and death."""
     removals, first_ping = Removals(), FirstPing()
     simulation = _cluster(case, removals, first_ping)
     omit = KINDS[case.kind][1]
@@ -214,7 +214,7 @@ def tables(rows: Sequence[Row]) -> list[Table]:
     paper = {"first ping, in whole periods": e / (e - 1)}
     crashes = len(_values(rows, kind=ours, measure="first death"))
     detection = Table(
-        f"From a crash, in periods: means over {crashes:,} crashes, n = {sizes[0]} … {sizes[-1]}",
+        f"Mean probe periods after a crash, over {crashes:,} crashes, n = {sizes[0]} … {sizes[-1]}",
         ("until", "gossipgroups", "plain SWIM", "paper"),
         tuple(
             (
@@ -224,9 +224,9 @@ def tables(rows: Sequence[Row]) -> list[Table]:
             )
             for measure in UNTIL
         ),
-        "The paper's e/(e − 1) is the expected number of periods until the first ping, with random "
-        "targets. Spread: time from the first node that declares the death to the median node and to the "
-        "last.",
+        "The paper's e/(e − 1) is the expected number of periods until the first ping, with random targets. "
+        "Spread is the time from the first declaration of death until the median node, or the last node, "
+        "learns of it.",
     )
     lossy = Table(
         f"Group size with {MEMBERS} members and {LOSS:.0%} inbound loss",
@@ -286,7 +286,7 @@ EXPERIMENT = Experiment(
     run,
     tables,
     plot,
-    "Groups of 6 to 56 members. Entire machines crash, so closed ports do not aid detection. The "
+    "Groups have 6 to 56 members. Entire machines crash, so closed ports do not aid detection. The "
     "parameters are those of the lan preset, with a period of 1 s instead of the paper's 2 s.",
 )
 

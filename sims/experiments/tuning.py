@@ -192,7 +192,7 @@ def tables(rows: Sequence[Row]) -> Sequence[Table]:
     """Return a table with one row per value."""
     return [
         Table(
-            "One field at a time, preset lan",
+            "Effect of changing one field of the lan preset",
             (
                 *(
                     "field",
@@ -216,10 +216,10 @@ def tables(rows: Sequence[Row]) -> Sequence[Table]:
                 )
                 for row in rows
             ),
-            f"Defaults are in bold. {rows[0]['nodes']} nodes. Times are medians to the last callback at 1 % "
-            f"loss. Pauses last {PAUSE[0]:g} to {PAUSE[1]:g} s. Suspicions and false deaths are per "
-            "node-hour at 10 % loss. Bytes are per node per second including headers, at 1 % loss unless "
-            "stated.",
+            f"Defaults are in bold. Each cluster has {rows[0]['nodes']} nodes. Times are medians to the "
+            f"last callback at 1 % loss. Pauses last {PAUSE[0]:g} to {PAUSE[1]:g} s. Suspicions and false "
+            "deaths are per node-hour at 10 % loss. Bytes are per node per second including headers, at 1 % "
+            "loss unless stated.",
         )
     ]
 
@@ -288,8 +288,8 @@ EXPERIMENT = Experiment(
     run=run,
     tables=tables,
     plot=plot,
-    about="Detection of crashes, convergence of joins, false alarms under loss and pauses, and traffic, "
-    "while one field of the config is varied.",
+    about="Varies one config field at a time, and measures crash detection time, join convergence time, "
+    "traffic, and false positives under packet loss and pauses.",
 )
 
 if __name__ == "__main__":

@@ -1,4 +1,4 @@
-"""`python -m sims.experiments.updates`: members that update their capabilities continuously.
+"""Updates: the cost of continuous capability updates, and their effect on joins and leaves.
 
 Each node has a member in one group that updates its capabilities at a fixed rate, while other members join
 and leave sequentially.
@@ -153,8 +153,8 @@ def tables(rows: Sequence[Row]) -> list[Table]:
                 )
                 for row in sorted(rows, key=_order)
             ),
-            "Latency of 1 ms. Meanwhile, another member joins or leaves about every "
-            f"{BETWEEN:g} s, timed to the last callback.",
+            "Network latency is 1 ms. During the updates, another member joins or leaves about every "
+            f"{BETWEEN:g} s, and each such change is timed until the last callback.",
         )
     ]
 

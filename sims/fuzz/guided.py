@@ -27,7 +27,7 @@ RUNS = 200_000
 
 
 def fuzz_one(data: bytes) -> None:
-    """Test one input. Its first byte selects the target, and whether the rest is sent raw or sealed."""
+    """Test one input. Its first byte selects the target, and whether the rest is authenticated."""
     target = TARGETS[data[0] & 1] if data else TARGETS[0]
     if data[:1] > b"\x7f":
         target.feed(data[1:], must_drop=True)

@@ -58,7 +58,7 @@ from sims.fuzz.corpus import payloads
 
 NAMES = ("g", "h", "a", "member", "x" * 255, "\udcff")
 IDS = tuple(NodeId(bytes((number,)) * 8) for number in range(6))
-"""A small pool, so that messages often refer to the same nodes. The target knows the first few."""
+"""A small pool of node ids, some known to the target, so that messages often refer to the same nodes."""
 EDGES = (0, 1, 2, 255, 2**16, 2**32 - 1, MAX_COUNTER - 1, MAX_COUNTER, 2**48, 2**63, 2**64 - 1)
 
 Rng = random.Random
@@ -102,7 +102,7 @@ def shaped(rng: Rng) -> bytes:
 
 @dataclass(frozen=True, slots=True)
 class Kind:
-    """An input generator. If `sealed`, its payloads are sealed as a cluster member would seal them."""
+    """An input generator. If `sealed`, its payloads are sent with a valid checksum or encryption."""
 
     make: Callable[[Rng], bytes]
     sealed: bool
@@ -114,7 +114,7 @@ KINDS: dict[str, Kind] = {
     "nested values, sealed": Kind(nested, sealed=True),
     "shaped messages, sealed": Kind(shaped, sealed=True),
 }
-"""All generators, by name. In an encrypted cluster, sealed inputs require the key."""
+"""All generators, by name. In an encrypted cluster, only a sender with the key could send `sealed` inputs."""
 
 
 def _number(rng: Rng, limit: int) -> int:

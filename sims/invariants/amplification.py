@@ -1,8 +1,8 @@
 """Checks that nodes cannot be used for traffic amplification.
 
 - A node sends no more bytes to an attacker's address than it received from it.
-- In an encrypted cluster, it sends only cookies there. The exception is a copied datagram that beats the
-  original to a receiver that lacks the sender's register, which must then trust the source address.
+- In an encrypted cluster, it sends only cookies to that address. The exception is when an attacker's copy of
+  a datagram arrives before the original, and the node does not know the sender's real address yet.
 - A node with a different protocol version gets no reply.
 """
 
@@ -19,7 +19,7 @@ from sims.invariants.replay import header_of
 
 
 class AmplificationCheck:
-    """Checks traffic sent to outsiders."""
+    """Checks the traffic that nodes send to attackers and to nodes of incompatible versions."""
 
     def __init__(self, outsiders: Outsiders, tally: Counter[str]) -> None:
         self._outsiders = outsiders

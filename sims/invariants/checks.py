@@ -28,11 +28,11 @@ from sims.invariants.views import check_views
 MAX_CLOCK_RATE = 4.0
 """The highest simulated clock rate. It applies to every node, because register ages are gossiped."""
 LIMIT_CHECK_INTERVAL = 8
-"""Node calls between size limit checks. Sampling is enough to catch unbounded growth."""
+"""Number of calls into nodes between checks of size limits. Sampling is enough to catch unbounded growth."""
 
 
 class Checks(Watcher):
-    """Checks a node after every call. `tally` counts the situations covered."""
+    """Checks a node's invariants after every call into it. `tally` holds coverage counters."""
 
     closely = True
 
@@ -133,7 +133,7 @@ class Checks(Watcher):
         return missing(processes, self._reports, self._outcomes)
 
     def lost_operations(self, processes: Iterable[Process]) -> list[str]:
-        """Describe any lost joins and leaves. Call this only once `missing` is empty."""
+        """Describe any lost joins and leaves. Call this only after `missing` returns an empty list."""
         return self._durability.complaints(processes)
 
     def check_durability(self, processes: Iterable[Process]) -> None:

@@ -6,14 +6,14 @@ version number of a view (`gossipgroups/protocol/convergence/tracker.py`).
 - **truth**: each of those peers had exactly this view at this stamp. An earlier stamp does not count.
 - **order**: stamps never decrease. Once a node has sent a stamp or converged at it, its view and live set for
   that stamp are fixed.
-- **agreement**: two nodes that converge at the same stamp have the same view, provided that they share a live
-  witness. A node with an accepted clone is not a witness, because the clone's view may differ.
+- **agreement**: two nodes that converge at the same stamp have the same view, provided that some node is
+  alive in both views. A node with an accepted clone does not count, because the clone's view may differ.
 - **digest**: different views have different digests.
 
 Once any node accepts a clone's datagrams, the clone's history counts as the original's.
 
-A node that garbage-collects a group restarts it at stamp 1. Only its later stamps are compared from then on,
-and agreement is no longer required for that group.
+When a node garbage-collects a group, the group's stamp restarts at 1. From then on, the node's earlier stamps
+are ignored, and agreement is no longer required for that group.
 
 Views are compared by the hashes from `holdings.py`, not by the library's digests.
 """
@@ -39,7 +39,7 @@ class ConvergenceCheck:
         self._tally = tally
         self._positions: dict[NodeId, dict[Scope, Position]] = defaultdict(dict)
         self._used: dict[NodeId, dict[Scope, bool]] = defaultdict(dict)
-        """Whether the stamps of these positions were used."""
+        """Whether each node has sent, or converged at, the current version of each view."""
         self._converged: dict[NodeId, dict[Scope, Position]] = defaultdict(dict)
         self._agreed: dict[tuple[Scope, int], dict[Mark, list[tuple[frozenset[NodeId], str]]]] = defaultdict(
             dict
@@ -55,7 +55,7 @@ class ConvergenceCheck:
             self._converged[process.node.node_id].pop(register.group, None)
 
     def poll(self, process: Process) -> None:
-        """Check all scopes of a node after a call: each group, the cluster view and the combined view."""
+        """Check all views of a node after a call: each group, the cluster view and the combined view."""
         node = process.node
         convergence = node._convergence
         history = self._histories[node.node_id].positions
@@ -75,7 +75,8 @@ class ConvergenceCheck:
                 if before is not None and position[0] < before[0] + self._used[node.node_id][scope]:
                     raise Broken(
                         "order",
-                        f"{process.name}: {_scope_name(scope)} moved from position {before} to {position}",
+                        f"{process.name}: the (version, digest, live set) of {_scope_name(scope)} changed "
+                        f"illegally from {before} to {position}",
                     )
                 positions[scope] = position
                 history.add((scope, position))
@@ -84,16 +85,16 @@ class ConvergenceCheck:
                 self._check(process, scope, position, state.bits)
 
     def poll_clone(self, process: Process) -> None:
-        """Record a clone's current views and stamps."""
+        """Record a clone's current views and their version numbers."""
         if not _is_mid_turn(process):
             history = self._histories.of_clone(process).positions
             for scope, state in process.node._convergence._scopes.items():
                 history.add((scope, (state.stamp, state.digest, state.live)))
 
     def find_non_witness(self, process: Process, scope: Scope) -> str | None:
-        """Return the name of a live node that never had this process's view at its stamp, or `None`.
+        """Return the name of a live node that never had this version of the process's view, or `None`.
 
-        Witnessing the combined scope, at that scope's stamp, also counts.
+        A node that had the same version of the combined view counts as having had every view in it.
         """
         alive = alive_of(process.node.state.replica)
         positions = self._positions[process.node.node_id]
@@ -110,7 +111,7 @@ class ConvergenceCheck:
         return None
 
     def _has_uncloned_witness(self, nodes: Iterable[NodeId]) -> bool:
-        """Return whether at least one of these nodes has no accepted clone."""
+        """Return whether any of these nodes is free of clones whose datagrams a peer has accepted."""
         return any(len(self._histories.attributed_to(node_id)) < 2 for node_id in nodes)
 
     def _check(self, process: Process, scope: Scope, position: Position, bitmap: int) -> None:
@@ -138,7 +139,7 @@ class ConvergenceCheck:
             raise Broken(
                 "truth",
                 f"{process.name} converged on {_scope_name(scope)}, "
-                f"but {peer_name} had this view only at a stamp other than {position[0]}",
+                f"but {peer_name} had this view only at a version other than {position[0]}",
             )
         mark = self._histories[node.node_id].of(scope)
         known_mark = self._view_by_digest.setdefault(
@@ -157,7 +158,7 @@ class ConvergenceCheck:
                     raise Broken(
                         "agreement",
                         f"{process.name} and {peer_name} disagree on {_scope_name(scope)} "
-                        f"at stamp {position[0]}",
+                        f"at version {position[0]}",
                     )
         agreed.setdefault(mark, []).append((alive, process.name))
 

@@ -2,7 +2,7 @@
 
 Once the cluster is quiescent:
 
-- **joins**: a joined member is in every view, under its own node, until its application leaves or a caller
+- **joins**: a joined member is in every view, owned by its node, until its application leaves or a caller
   that observed that particular join removes it.
 - **leaves**: a member that left or was removed in this way is in no view.
 - **updates**: a member has the capabilities that its application set last.
@@ -61,7 +61,7 @@ class Removal:
 
 @dataclass(slots=True, eq=False)
 class TrackedJoin:
-    """An accepted join whose application has not left since."""
+    """An accepted join that the application has not yet undone by leaving."""
 
     process: Process
     number: int
@@ -76,7 +76,7 @@ class TrackedJoin:
     is_ambiguous: bool = False
     """Whether the member may legitimately be either present or absent."""
     saw_rival: bool = False
-    """Whether its node has seen another running process use the same member id."""
+    """Whether the member's node has seen another running process use the same member id."""
     is_reported_gone: bool = False
     """Whether the member's most recent join or leave event was a leave."""
 
@@ -103,7 +103,7 @@ class DurabilityCheck:
         self._epochs: dict[str, int] = {}
         """The highest epoch of each group on any node."""
         self._creating: dict[str, dict[tuple[NodeId, int], Process]] = defaultdict(dict)
-        """Processes with an unconverged create of each group, by node id and operation number."""
+        """For each group, the processes whose create operation is still converging, by node id and number."""
         self._deleted: dict[str, Process] = {}
         """Groups that must stay deleted, and the process that deleted each."""
         self._collected: set[tuple[NodeId, str]] = set()
@@ -198,7 +198,7 @@ class DurabilityCheck:
         return problems + list(self._resurrected(processes))
 
     def count(self) -> None:
-        """Add the number of required members to the tally."""
+        """Add the number of members that must be present to the coverage counters."""
         for joins in self._joins.values():
             for joined in joins.values():
                 self._tally["join owed at rest"] += joined.process.running and joined.is_required
@@ -340,8 +340,8 @@ class DurabilityCheck:
                 if holder is None and not (joined.is_reported_gone and joined.saw_rival):
                     yield f"joins: {process.name} is missing {member} in {group}, but {request}"
                 elif not joined.is_reported_gone:
-                    where = f"{process.name} shows {member} in {group} under another node"
-                    yield f"one holder: {where}, but {request}, and was not notified"
+                    where = f"{process.name} shows {member} in {group} as owned by another node"
+                    yield f"one holder: {where}, although {request} and was not notified"
 
     def _resurrected(self, processes: Iterable[Process]) -> Iterator[str]:
         """Describe deleted groups that still exist."""

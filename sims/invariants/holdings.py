@@ -27,7 +27,7 @@ Pair = tuple[Register | None, Register]
 """The old and new registers for a key."""
 EMPTY: Mark = 0
 Position = tuple[int, int, int]
-"""The state of a scope at a node: stamp, digest of the view, digest of the live set."""
+"""A node's convergence state for one view: its version number, its digest, and the live set's digest."""
 Key = tuple[object, ...]
 
 
@@ -94,7 +94,7 @@ def view_of(replica: Replica, group: str) -> dict[str, PresenceRegister]:
 
 
 def alive_of(replica: Replica) -> list[NodeId]:
-    """Return the alive, unsuspected nodes, all of which must witness a view for it to converge."""
+    """Return the alive, unsuspected nodes, all of which must acknowledge a view for it to converge."""
     return [node_id for node_id, register in replica.nodes.items() if register.status is Status.ALIVE]
 
 
@@ -105,16 +105,16 @@ def registers_of(replica: Replica) -> list[Register]:
 
 
 class NodeHistory:
-    """One node's state at the most recent poll, and the marks of all its past views."""
+    """One node's state at the most recent poll, and the hashes of all its past views."""
 
     def __init__(self, process: Process) -> None:
         self.process = process
         self.views: dict[str, Mark] = {}
-        """The marks of the current views."""
+        """The hash of each group's current view."""
         self.past_marks: dict[Scope, set[Mark]] = defaultdict(lambda: {EMPTY})
-        """The marks of all views so far, including the initial empty view."""
+        """The hashes of all views so far, including the initial empty view."""
         self.positions: set[tuple[Scope, Position]] = set()
-        """All positions that the node has had."""
+        """Every convergence state that the node has had for each view."""
         self.live = EMPTY
         self.groups = EMPTY
         self.forgotten = 0
@@ -152,7 +152,7 @@ class NodeHistory:
                 pairs.append((old, register))
                 self._by_key[key] = register
                 if replica.find(register) is not register:
-                    raise Broken("maps", f"{self.process.name}: its indexes are missing {register}")
+                    raise Broken("maps", f"{self.process.name}: the replica's indexes are missing {register}")
         for old, new in pairs:
             if old is not None:
                 known.pop(old.hash, None)
@@ -179,7 +179,7 @@ class NodeHistory:
         self.dropped.append(register)
 
     def update_marks(self, pairs: list[Pair]) -> list[str]:
-        """Recompute the marks of the views that these changes may affect, and return their groups."""
+        """Recompute the hashes of the views that these changes may affect, and return their groups."""
         replica = self.process.node.state.replica
         touched: dict[str, None] = {}
         for old, new in pairs:
@@ -207,7 +207,7 @@ class NodeHistory:
         return list(touched)
 
     def of(self, scope: Scope) -> Mark:
-        """Return the mark of a scope's current view."""
+        """Return the hash of the current view of a scope."""
         if isinstance(scope, str):
             return self.views.get(scope, EMPTY)
         root = self.live ^ self.groups

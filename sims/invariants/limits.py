@@ -104,10 +104,14 @@ def check_limits(process: Process, started: int) -> None:
     # A converged view keeps its acknowledgement bitmap even after one of those nodes expires.
     bits = max(scope.bits.bit_length() for scope in node._convergence._scopes.values())
     if bits > started:
-        raise Broken("limit", f"{process.name} has {bits} bits for {started} nodes that ever ran")
+        raise Broken(
+            "limit", f"{process.name} has a {bits}-bit ack bitmap, but only {started} nodes ever ran"
+        )
     buffered = process.inbox_bytes
     if buffered > process.buffer_bytes:
-        raise Broken("limit", f"{process.name}: {buffered} bytes in a {process.buffer_bytes}-byte buffer")
+        raise Broken(
+            "limit", f"{process.name} has {buffered} bytes in a {process.buffer_bytes}-byte receive buffer"
+        )
 
 
 def check_datagram(process: Process, datagram: bytes) -> None:

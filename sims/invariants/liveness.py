@@ -81,10 +81,12 @@ def _reported(process: Process, reports: Reports) -> list[str]:
     for group in sorted(replica.groups.keys() | reported.members.keys()):
         view = view_of(replica, group)
         if reported.members[group] != set(view):
-            problems.append(f"{process.name}: reported {sorted(reported.members[group])} in {group}")
+            problems.append(
+                f"{process.name}: events wrongly show {sorted(reported.members[group])} in {group}"
+            )
         register = replica.groups.get(group)
         if reported.exists[group] != (register is not None and register.epoch % 2 == 1):
-            problems.append(f"{process.name}: reported that {group} exists: {reported.exists[group]}")
+            problems.append(f"{process.name}: events and registers disagree on whether {group} exists")
     return problems
 
 

@@ -31,7 +31,7 @@ def _views(process: Process, command: Settle) -> Views:
 
 
 class Outcomes:
-    """Checks outcomes."""
+    """Checks the sequence of outcomes of each operation."""
 
     def __init__(self, reports: Reports, tally: Counter[str]) -> None:
         self._reports = reports
@@ -53,7 +53,7 @@ class Outcomes:
                 or (isinstance(before, Applied) and not isinstance(outcome, Done) and not superseded)
                 or (isinstance(outcome, Done) and before is None)
             ):
-                raise Broken("outcome", f"{process.name}: {outcome} after {before} for {command}")
+                raise Broken("outcome", f"{process.name}: {command} had outcome {outcome} after {before}")
             last[number] = outcome
             if isinstance(outcome, Refused):
                 self._tally[type(outcome.error).__name__] += 1

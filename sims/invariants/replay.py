@@ -25,7 +25,7 @@ from sims.invariants.broken import Broken
 from sims.invariants.outsiders import Outsiders
 
 EXPECTED = ("own datagram", "replayed", "for another", "unproved")
-"""Legitimate reasons to drop a correct node's datagram. Respectively:
+"""Legitimate reasons to drop a correct node's datagram. In order, they mean:
 
 - A restarted process sent it to its own address.
 - The network duplicated it.
@@ -77,7 +77,7 @@ class ReplayCheck:
                 self._proved.add((process.node.node_id, sender))
 
     def read_by_clone(self, clone: Process, datagram: bytes) -> None:
-        """Record that the attacker copied a ping to a clone, which can now reply as the original."""
+        """Record that the attacker copied a ping to a clone, which can now impersonate the original node."""
         origin = self._origins.get(datagram)
         if origin is None or header_of(clone, datagram).receiver != clone.node.node_id:
             return
@@ -106,7 +106,7 @@ class ReplayCheck:
         header = header_of(process, datagram)
         kind = self._outsiders.get(origin.address)
         if kind == "other version":
-            raise Broken("admission", f"{process.name} accepted a datagram of another version")
+            raise Broken("admission", f"{process.name} accepted a datagram with another protocol version")
         if header.receiver == ANYBODY:
             self._unchanged(process, "discovery ping")
             return
@@ -116,7 +116,9 @@ class ReplayCheck:
             )
         key = (node.node_id, header.sender, header.number)
         if key in self._seen:
-            raise Broken("admission", f"{process.name} accepted #{header.number} from {origin.name} twice")
+            raise Broken(
+                "admission", f"{process.name} accepted datagram {header.number} from {origin.name} twice"
+            )
         self._seen.add(key)
         if self._outsiders.get(source) == "twin":
             self._tally["twin taken in"] += 1
@@ -127,7 +129,7 @@ class ReplayCheck:
             if self._knows_address and pair not in self._proved:
                 raise Broken(
                     "admission",
-                    f"{process.name} accepted the clone {origin.name} of a node whose address it knows",
+                    f"{process.name} accepted the clone {origin.name} despite knowing the original's address",
                 )
 
     def _dropped(self, process: Process, origin: Process, source: Address, reason: str) -> None:

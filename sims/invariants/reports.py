@@ -1,7 +1,7 @@
 """Checks the events that a node emits to its application.
 
-- **truth**: if an event is marked converged, every node that the emitter considers alive has had that view at
-  the emitter's current stamp (`convergence.py`).
+- **truth**: if an event is marked converged, every node that the emitter considers alive has had the same
+  version of that view (see `convergence.py`).
 - **alternation**: a group is created before its members join, and deleted after they leave. Joins and leaves
   alternate for each member and node, and capabilities change only while a member is joined.
 - **sum**: after each batch, replaying all events so far reproduces the node's state.
@@ -43,7 +43,7 @@ class Reported:
 
 
 class Reports:
-    """Checks events."""
+    """Checks each node's events against the state of the cluster."""
 
     def __init__(self, histories: Histories, convergence: ConvergenceCheck, tally: Counter[str]) -> None:
         self._histories = histories
@@ -119,10 +119,10 @@ class Reports:
                 )
 
     def _witnessed(self, process: Process, scope: Scope, claim: object) -> None:
-        """Check that every node considered alive has had the same view at the same stamp."""
+        """Check that every node considered alive has had the same version of the view."""
         name = self._convergence_check.find_non_witness(process, scope)
         if name is not None:
-            raise Broken("truth", f"{process.name}: {claim}, but {name} lacked this view at this stamp")
+            raise Broken("truth", f"{process.name}: {claim}, but {name} never had this version of the view")
 
     def _alternate(self, process: Process, reported: Reported, event: GroupEvent) -> None:
         members, exists = reported.members[event.group_id], reported.exists[event.group_id]

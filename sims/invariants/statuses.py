@@ -58,7 +58,7 @@ class Statuses:
             raise Broken(
                 "incarnation",
                 f"{process.name} has incarnation {new.incarnation} of {new.name}, "
-                f"which itself is at {self._reached[new.node_id]}",
+                f"but that node has only reached {self._reached[new.node_id]}",
             )
         content = (new.address, new.name, new.protocols)
         known = self._contents.setdefault((new.node_id, new.incarnation), content)

@@ -1,7 +1,7 @@
 """Counts running nodes that were suspected or declared dead.
 
-An accusation counts once per node and incarnation, however many peers accept it. It stands until the node
-refutes it by incrementing its incarnation.
+An accusation counts once per node and incarnation, however many peers accept it. A node can be counted again
+after it refutes by incrementing its incarnation.
 """
 
 from __future__ import annotations

@@ -22,7 +22,7 @@ class Change:
     member: str
     wanted_at: float
     clock: int
-    """The clock of the membership register that carries the change."""
+    """The logical clock of the membership record that carries the change."""
     submitted_at: float
     told_at: float = 0.0
     untold: int = 0

@@ -1,4 +1,4 @@
-"""Measures the time until a given set of witnesses reports a crashed member as having left."""
+"""Measures the time until a given set of observers reports a crashed member as having left."""
 
 from __future__ import annotations
 
@@ -10,16 +10,16 @@ from sims.measures.leaves import Leaves
 
 
 class Crash(NamedTuple):
-    """When the witnesses reported a crash."""
+    """The times at which observers reported a crash."""
 
     first_s: float | None
-    """Seconds from the crash until the first witness reported it. `None` if none did."""
+    """Seconds from the crash until the first observer reported it. `None` if none did."""
     last_s: float | None
-    """Seconds until the last witness reported it. `None` if any witness missed it."""
+    """Seconds until the last observer reported it. `None` if any observer missed it."""
     missed: int
-    """Number of witnesses that missed the crash."""
+    """Number of observers that missed the crash."""
     unconverged: int
-    """Number of witnesses that reported the crash before convergence."""
+    """Number of observers that reported the crash before convergence."""
 
 
 def follow_crash(

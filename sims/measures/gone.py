@@ -29,7 +29,7 @@ NEWEST, OLDEST = 1 * HOUR, 12 * HOUR
 PORTS = range(10_000, 65_536)
 """Ephemeral port range."""
 MACHINES = IPv4Address("10.64.0.0")
-"""Base address for dead machines."""
+"""The first IP address assigned to synthetic dead machines."""
 JOINED = encode_capabilities(None)
 
 

@@ -1,6 +1,6 @@
 """Tracks the cluster sizes that nodes observe and the live sets that converge.
 
-A node is included once it is available to its application, because it has joined or has no seeds to wait for.
+A node is included once its startup has finished: it has joined, or it has no seeds to wait for.
 A live set has converged when all its nodes are known to share it.
 """
 
@@ -36,7 +36,7 @@ class Sight:
     settled: list[int] = field(default_factory=list)
     """The digests of the converged live sets, in order."""
     unconverged: int = 0
-    """Live sets that were reported at their deadline, before they had converged."""
+    """Number of live sets that were reported at their deadline, before they had converged."""
     version: int = -1
     pending: bool = False
 
@@ -47,7 +47,7 @@ class Membership(Watcher):
     def __init__(self, seed: int) -> None:
         self.sights: dict[Address, Sight] = {}
         self.log: list[list[tuple[Address, int]]] = []
-        """Samples by second since the start or the last `restart`."""
+        """The sampled cluster sizes for each second since the start or the last `restart`."""
         self._phases = random.Random(seed)
         self._since = 0.0
 

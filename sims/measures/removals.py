@@ -1,6 +1,6 @@
 """Records suspicions, removals and rejoins.
 
-Each removal has an observer and a subject, and is false if the subject is running. `between` filters by both,
+A removal is one node (the observer) declaring another (the subject) dead. `between` filters by both,
 for example to select the reports of healthy nodes about faulty ones.
 """
 

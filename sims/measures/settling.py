@@ -1,8 +1,8 @@
 """Tracks the spread of one group change, and compares convergence detection with simpler rules.
 
 Each rule eventually declares that all nodes have the change. The declaration is premature if a running peer
-that the node considers alive still lacks it. All rules are evaluated on the same run, which is fair to the
-simpler ones because gossip continues until every node has the change.
+that the node considers alive still lacks it. All rules are evaluated on the same run. This is fair to the
+simpler ones, because gossip continues until every node has the change.
 """
 
 from __future__ import annotations
@@ -23,13 +23,14 @@ SETTLED = "settled"
 
 @dataclass(frozen=True, slots=True)
 class Rule:
-    """Declares convergence `rounds` gossip rounds after the first receipt (the last, if `since_heard`)."""
+    """A rule that assumes convergence a fixed number of gossip rounds after a node receives a change."""
 
     name: str
     rounds: int
     per_doubling: bool = False
     """Whether `rounds` is multiplied by log2 of the cluster size."""
     since_heard: bool = False
+    """Whether the delay restarts whenever the node receives the change again."""
 
     def wait(self, nodes: int, interval: float) -> float:
         """Return the delay in seconds for a cluster of the given size."""

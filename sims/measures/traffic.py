@@ -25,7 +25,7 @@ class Rate(NamedTuple):
 
 
 class Traffic(Watcher):
-    """Bytes by process and second."""
+    """Counts the bytes that each process sends and receives in each second."""
 
     def __init__(self) -> None:
         self._sent: dict[Address, array[int]] = {}

@@ -38,7 +38,9 @@ _seed = click.option("--seed", type=int, default=1, show_default=True, help="Ran
 
 
 @main.command("failover")
-@click.option("--runs", type=click.IntRange(1), default=20, show_default=True, help="Number of kills.")
+@click.option(
+    "--runs", type=click.IntRange(1), default=20, show_default=True, help="Number of times to kill a member."
+)
 @_url
 @_poll
 @_seed
@@ -53,7 +55,7 @@ def _failover(runs: int, url: str | None, poll: float, seed: int) -> None:
     type=click.FloatRange(0, min_open=True),
     default=60.0,
     show_default=True,
-    help="Duration of the churn.",
+    help="Duration of the churn, in seconds.",
 )
 @_url
 @_poll

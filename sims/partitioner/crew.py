@@ -38,7 +38,7 @@ class Member:
 
 
 class Crew:
-    """The live members."""
+    """Starts, stops and tracks the member processes."""
 
     def __init__(self, url: str, poll: float, nursery: trio.Nursery) -> None:
         self.live: list[Member] = []
@@ -65,7 +65,7 @@ class Crew:
         return member
 
     def kill(self, member: Member) -> float:
-        """Kill a member and return the CLOCK_MONOTONIC time."""
+        """Kill a member and return the time of the kill on the monotonic clock."""
         self.live.remove(member)
         member.process.kill()
         return time.monotonic()

@@ -49,10 +49,10 @@ async def failover(url: str, poll: float, runs: int, rng: random.Random, progres
             await crew.join()
             progress.step()
     table = Table(
-        "From kill -9 of one of three members until the others own every partition, in seconds",
+        "Seconds from killing one of three members until the survivors own every partition",
         ("runs", "p50", "p99", "max"),
         ((len(took), *(quantile(took, fraction) for fraction in (0.5, 0.99, 1))),),
-        f"run_watchers every {poll:g} s.",
+        f"Members call run_watchers every {poll:g} s.",
     )
     return Result(table, (*problems(crew.all), *(["the rings did not converge"] * missed)))
 
@@ -111,7 +111,8 @@ async def churn(url: str, poll: float, seconds: float, rng: random.Random, progr
                 unknown,
             ),
         ),
-        f"run_watchers every {poll:g} s. Right: every live member's ring is the live set.",
+        f"Members call run_watchers every {poll:g} s. Rings are right if each contains exactly the live "
+        "members.",
     )
     return Result(table, (*raised, *(["the rings did not converge"] if equal is None else [])))
 

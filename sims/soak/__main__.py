@@ -20,7 +20,7 @@ from sims.soak.growth import MIN_SAMPLES
 from sims.tables import Table
 
 REAL_SAMPLES = 240
-"""Samples per real-time soak; fewer if they would be less than a second apart."""
+"""Maximum number of samples in a real-time soak test. Short runs take fewer, about one per second."""
 
 
 @click.group(help=__doc__)
@@ -43,7 +43,7 @@ def main() -> None:
 )
 @click.option("--seed", type=click.IntRange(0), default=0, show_default=True)
 def _virtual(hours: float, nodes: int, forget_after: float, loss: float, seed: int) -> None:
-    """Soak a simulated cluster in virtual time."""
+    """Run a soak test of a simulated cluster in virtual time."""
     every = min(120.0, hours * virtual.HOUR / MIN_SAMPLES)
     try:
         plan = virtual.Plan(hours, nodes, forget_after, every, loss, seed)
@@ -68,7 +68,7 @@ def _virtual(hours: float, nodes: int, forget_after: float, loss: float, seed: i
 )
 @click.option("--preset", type=click.Choice(sorted(PRESETS)), default="lan", show_default=True)
 def _real(minutes: float, rate: float, preset: str) -> None:
-    """Soak an encrypted five-process cluster on loopback in real time."""
+    """Run a real-time soak test of an encrypted five-process cluster on loopback."""
     seconds = 60 * minutes
     plan = real.Plan(seconds, rate, max(seconds / REAL_SAMPLES, min(1.0, seconds / MIN_SAMPLES)), preset)
     started_at = time.monotonic()

@@ -13,12 +13,12 @@ from statistics import median
 from sims.tables import Cell, Table
 
 MIN_SAMPLES = 9
-"""Minimum number of samples: three per third."""
+"""Minimum number of samples, which gives three for each third of the run."""
 
 
 @dataclass(frozen=True, slots=True)
 class Tolerance:
-    """Allowed growth: a fraction of the middle third, plus `slack` in the unit of the series."""
+    """Allowed growth of the median and the peak: a fraction of the earlier value plus an absolute slack."""
 
     share: float
     slack: float
@@ -75,7 +75,7 @@ def series_of(samples: Sequence[Mapping[str, float]]) -> dict[str, list[float]]:
 
 
 def table(title: str, verdicts: Iterable[Verdict], note: str) -> Table:
-    """Tabulate the verdicts, omitting series that stayed at 0."""
+    """Tabulate the growth of each series, omitting those that stayed at 0."""
     rows: list[tuple[Cell, ...]] = [
         (
             verdict.name,
@@ -90,10 +90,10 @@ def table(title: str, verdicts: Iterable[Verdict], note: str) -> Table:
     ]
     head = (
         "what",
-        "median of the middle third",
-        "of the last",
-        "peak of the middle third",
-        "of the last",
+        "median, middle third",
+        "median, last third",
+        "peak, middle third",
+        "peak, last third",
         "grew",
     )
     return Table(title, head, tuple(rows), note)

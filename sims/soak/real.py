@@ -64,7 +64,7 @@ class Result:
     """Groups whose final membership differs between nodes."""
 
     def verdicts(self) -> list[Verdict]:
-        """Return a verdict for each process and available memory metric."""
+        """Check each available memory metric of each process for growth."""
         verdicts = []
         for kind, title in KINDS.items():
             for name, samples in self.samples.items():
@@ -105,8 +105,8 @@ class Result:
             table(
                 "Memory of each process",
                 self.verdicts(),
-                "The first third is warm-up, including filling the register cache, which raised RSS from "
-                f"{cache[0]:,} to {cache[1]:,} KiB.",
+                "The first third of the run is warm-up. It includes filling the register cache, which "
+                f"raised RSS from {cache[0]:,} to {cache[1]:,} KiB.",
             ),
             Table("Activity of each process", head, tuple(rows), f"{self.changes} joins and leaves; {false}"),
         ]

@@ -160,7 +160,7 @@ def test_digest_mismatch_triggers_bounded_immediate_retries() -> None:
 
 
 def test_ack_from_any_node_counts_until_a_seed_replies() -> None:
-    """This happens when a seed restarts in a running cluster while the other seed is down."""
+    """A seed may restart in a running cluster while the other seed is down."""
     rig = Rig(100)
     rig.contacts.seek((an_address(ME), SEED), 0.0)
     rig.due(0.0)

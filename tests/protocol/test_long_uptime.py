@@ -1,4 +1,4 @@
-"""Counters and clocks at values too large for a simulation to reach by counting."""
+"""Counters and clocks keep working at values too large for a simulation to reach naturally."""
 
 import pytest
 

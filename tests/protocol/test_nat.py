@@ -20,7 +20,7 @@ from tests.support.nodes import Wire
 
 
 class Published(Wire):
-    """Nodes behind published ports, where only replies appear to come from the published port."""
+    """Nodes behind port forwarding, where only replies have the forwarded port as their source."""
 
     def source_of(self, node: Node, target: Address) -> Address:
         is_reply = target == self.translated.get(self._at.get(target, node))

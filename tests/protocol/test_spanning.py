@@ -13,7 +13,7 @@ from gossipgroups.protocol.spanning import BRANCHES, SpanningTree
 
 @st.composite
 def trees(draw: st.DrawFn) -> tuple[SpanningTree, int, int]:
-    """Draw a tree, its size and a bitmap of excused nodes. At least one node is not excused."""
+    """Draw a tree, its size and a bitmap of suspects. At least one node is not a suspect."""
     size = draw(st.integers(1, 700))
     excused = 0
     for index in draw(st.lists(st.integers(0, size - 1), max_size=40)):

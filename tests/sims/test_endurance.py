@@ -1,4 +1,4 @@
-"""The short form of the endurance simulation, and injected bugs that each of its verdicts must catch."""
+"""Short runs of the endurance simulation, with injected bugs that each of its checks must catch."""
 
 from contextlib import asynccontextmanager
 

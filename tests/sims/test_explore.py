@@ -105,7 +105,7 @@ def keep_stale_acks(patch: pytest.MonkeyPatch) -> None:
 
 
 def mix_stamps(patch: pytest.MonkeyPatch) -> None:
-    """Merge acknowledgement bitmaps across different stamps (`truth`)."""
+    """Merge acknowledgement bitmaps across different view versions (`truth`)."""
     original = Convergence.receive
 
     def mutant(self: Convergence, live: int, entry: Entry, now: float) -> bool | None:
@@ -116,7 +116,7 @@ def mix_stamps(patch: pytest.MonkeyPatch) -> None:
 
 
 def ignore_digest(patch: pytest.MonkeyPatch) -> None:
-    """Treat entries for a different view as entries for the local one (`truth`)."""
+    """Count acknowledgements of a different view towards the local view (`truth`)."""
     original = Convergence.receive
 
     def mutant(self: Convergence, live: int, entry: Entry, now: float) -> bool | None:
@@ -212,7 +212,7 @@ def never_retry_dead_nodes(patch: pytest.MonkeyPatch) -> None:
 
 
 def mix_digests(patch: pytest.MonkeyPatch) -> None:
-    """Merge acknowledgement bitmaps with equal stamps, even for different views (`truth`)."""
+    """Merge acknowledgement bitmaps with equal version numbers, even for different views (`truth`)."""
     original = Convergence.receive
 
     def mutant(self: Convergence, live: int, entry: Entry, now: float) -> bool | None:

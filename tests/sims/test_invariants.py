@@ -365,7 +365,7 @@ def test_schedules_cover_every_command_type() -> None:
 def sent_by(
     world: World, slot: int, number: int = 2**40, clone: Process | None = None
 ) -> tuple[bytes, Process]:
-    """Register a datagram from a slot (or clone) to the next slot, and return it with its receiver."""
+    """Record a datagram from a node (or its clone) to the next node, and return it with its receiver."""
     source, target = clone or world.at(slot), world.at(slot + 1)
     node = source.node
     header = Header(node.node_id, target.node.node_id, number).pack()
@@ -454,7 +454,7 @@ def test_clone_of_expired_node_needs_higher_sequence_numbers() -> None:
     [
         (True, True, None),
         (False, True, "node-1:1000 never had this view$"),
-        (True, False, "at a stamp other than"),
+        (True, False, "at a version other than"),
     ],
 )
 def test_clone_history_counts_only_once_clone_is_accepted(
@@ -614,7 +614,7 @@ RECREATED_GROUP = """
     {"do": "operate", "what": "join or create", "place": 2, "group": "red", "apt": false},
     {"do": "wait", "seconds": 12.0}]}
 """
-"""A node learns of a group's deletion, immediately garbage-collects it and its members, and recreates it."""
+"""A schedule in which a node learns of a group's deletion, garbage-collects the group, and recreates it."""
 
 
 def test_group_may_expire_and_be_recreated_in_one_call() -> None:
@@ -632,8 +632,10 @@ DIVERGENT_CLONE = """
     {"do": "fault", "what": "start", "place": 0}, {"do": "partition", "sides": [[1]]},
     {"do": "wait", "seconds": 0.5}]}
 """
-"""A restarted node accepts the clone of a node that already converged with other peers. This is possible with
-version 1 nodes, which validate their source address without stating their advertised one.
+"""A schedule in which a restarted node accepts the clone of a node that has converged with other peers.
+
+This is possible in protocol version 1, where nodes validate their source address without stating their
+advertised address.
 """
 
 

@@ -1,4 +1,4 @@
-"""Short soak tests. Every check is also violated once, to show that it is reported."""
+"""Short soak tests, including a failing case for each check."""
 
 from __future__ import annotations
 

@@ -10,7 +10,7 @@ from sims import speed
 def test_command_prints_all_metrics() -> None:
     result = CliRunner().invoke(speed.main, ["--large", "9", "--nodes", "4", "--seconds", "2"])
     assert result.exit_code == 0, result.output
-    assert "start of 9 nodes" in result.output
+    assert "startup of 9 nodes" in result.output
     assert "4 idle nodes" in result.output
 
 

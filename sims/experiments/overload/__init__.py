@@ -49,6 +49,6 @@ EXPERIMENT = Experiment(
     tables=tables,
     plot=plot,
     about="All nodes, or a quarter of them, are starved of CPU during a simultaneous start (10 s) or in a "
-    "running cluster (30 s). They are throttled individually or contend for two cores. Measures the "
-    "time from the end of the overload until the cluster is quiet.",
+    "running cluster (30 s). They are throttled individually or contend for two cores. The experiment "
+    "measures the time from the end of the overload until the cluster has recovered.",
 )

@@ -1,4 +1,4 @@
-"""`python -m sims.experiments.overload`."""
+"""Entry point for `python -m sims.experiments.overload`."""
 
 from sims.experiments.experiment import main
 

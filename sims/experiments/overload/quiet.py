@@ -41,7 +41,7 @@ class Second:
     """Whether no node is suspected and everything has converged."""
 
     def is_quiet(self, idle: float) -> bool:
-        """Return whether this second is quiet, given an idle rate of `idle` datagrams per second."""
+        """Return whether this sample meets the recovery criteria, given `idle` datagrams per second."""
         accused = self.suspicions + self.deaths + self.refutations
         return not accused and not self.blind and self.settled and self.sent <= MAX_TRAFFIC_RATIO * idle
 
@@ -89,7 +89,7 @@ class Sampler(Watcher):
 
 
 def quiet_since(seconds: Sequence[Second], idle: float) -> int | None:
-    """Return the index where the trailing quiet period starts, or `None` if it is shorter than `HOLD`."""
+    """Return the index at which the final run of quiet seconds starts, or `None` if it is under `HOLD`."""
     start = len(seconds)
     while start and seconds[start - 1].is_quiet(idle):
         start -= 1

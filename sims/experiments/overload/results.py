@@ -25,18 +25,18 @@ def tables(rows: Sequence[Row]) -> Sequence[Table]:
     """Tabulate recovery times and peak traffic."""
     return [
         Table(
-            "Overload: seconds from its end until the cluster is quiet and local health recovers",
+            "Seconds from the end of the overload until the cluster is quiet and local health recovers",
             (
                 *KINDS,
                 *("recovered", "quiet: p50", "max", "bound", "relapses"),
                 *("healthy: p50", "max", "bound"),
             ),
             tuple(_ending(kind, grouped(runs, "seed")) for kind, runs in grouped(rows, *KINDS).items()),
-            "Supply: CPU available to the starved nodes, relative to their idle demand. Quiet: 5 "
-            "consecutive seconds with all nodes alive and converged, no suspicions, and at most 1.2 times "
-            "the idle traffic. Relapses: later seconds that were not quiet. Healthy: every local health "
-            "score is 0. With 256 memberlist nodes in one process on two cores, 4 of 10 starts never "
-            "recovered.",
+            "Supply is the CPU available to the starved nodes, relative to their idle demand. The cluster "
+            "is quiet after 5 consecutive seconds with all nodes alive and converged, no suspicions, and at "
+            "most 1.2 times the idle traffic; relapses are later seconds that were not quiet. It is healthy "
+            "when every local health score is 0. With 256 memberlist nodes in one process on two cores, 4 "
+            "of 10 starts never recovered.",
         ),
         Table(
             "Overload: peak traffic and false accusations",
@@ -47,9 +47,10 @@ def tables(rows: Sequence[Row]) -> Sequence[Table]:
                 "worst mean score",
             ),
             tuple(_traffic(kind, subset) for kind, subset in grouped(rows, *KINDS).items()),
-            "Cluster-wide datagrams per second, maximum over all runs. Suspicions and deaths are counted "
-            "at each observer and refutations at the refuting node, averaged over the runs. During its "
-            "storms, memberlist sent 1,000 to 3,400 datagrams per second indefinitely with 256 nodes.",
+            "Traffic is in datagrams per second for the whole cluster, and is the maximum over all runs. "
+            "Suspicions and deaths are counted at each observer and refutations at the refuting node, "
+            "averaged over the runs. When 256 memberlist nodes failed to recover, they sent 1,000 to 3,400 "
+            "datagrams per second indefinitely.",
         ),
     ]
 

@@ -1,6 +1,6 @@
 """Runs one overload: a period of CPU starvation followed by recovery.
 
-A machine's supply is a fraction of its nodes' idle demand, so at 0.1 they cannot even keep up with probes.
+CPU supply is a fraction of the nodes' idle demand, so at 0.1 they cannot even keep up with probes.
 Machines run at full speed before and after the overload.
 """
 
@@ -37,14 +37,14 @@ class Case:
     """One run."""
 
     scenario: str
-    """`start`: nodes start simultaneously while starved. `run`: a running cluster is starved."""
+    """`start` to starve nodes while they start simultaneously, or `run` to starve a running cluster."""
     nodes: int
     machines: str
-    """`own`: each process is throttled independently. `shared`: all contend for `PROCESSORS` cores."""
+    """`own` to throttle each process independently, or `shared` to run all on `PROCESSORS` cores."""
     supply: float
     """CPU available during starvation, as a fraction of the starved nodes' idle demand."""
     starved: str
-    """`all`, or a `quarter` of the nodes."""
+    """Which nodes are starved: `all` or a `quarter`."""
     lasting: float
     """Seconds of starvation."""
     limit: float

@@ -1,4 +1,4 @@
-"""`python -m sims.experiments.rapid`: the experiments of Rapid (Suresh et al., ATC 2018) on 1,000 nodes."""
+"""Rapid (Suresh et al., ATC 2018): the paper's bootstrap and fault experiments on 1,000 nodes."""
 
 from __future__ import annotations
 
@@ -87,10 +87,10 @@ def tables(rows: Sequence[Row]) -> list[Table]:
                     for (name, nodes), metrics in starts.items()
                 ),
             ),
-            "Medians over the runs. Logged: each process samples its cluster size once per second, as in "
-            "the paper. Observed: every size that any process saw after joining. A converged view is a "
-            "live set known to be shared by all its nodes. When starts are spread over 10 s, each join "
-            "converges within milliseconds, so there is about one accurate view per join.",
+            "Values are medians over the runs. Logged sizes are sampled by each process once per second, as "
+            "in the paper. Observed sizes include every size that any process saw after joining. A "
+            "converged view is a live set known to be shared by all its nodes. When starts are spread over "
+            "10 s, each join converges within milliseconds, so there is about one accurate view per join.",
         ),
         Table(
             "Ten faulty nodes",
@@ -126,9 +126,10 @@ def tables(rows: Sequence[Row]) -> list[Table]:
                 )
                 for (name, nodes), metrics in faults.items()
             ),
-            "The healthy nodes' view of the ten faulty ones; false suspicions and removals concern other "
-            "healthy nodes. Converged views include the one before the fault. Ingress flips: inbound "
-            "traffic is dropped for 20 s in every 40 s. The loss rate is 80 %.",
+            "The table shows how healthy nodes see the ten faulty ones; false suspicions and removals "
+            "concern other healthy nodes. Converged views include the one before the fault. In the ingress "
+            "flips scenario, inbound traffic is dropped for 20 s in every 40 s. The loss scenarios drop 80 "
+            "% of datagrams.",
         ),
         Table(
             "KB/s per process",
@@ -140,8 +141,8 @@ def tables(rows: Sequence[Row]) -> list[Table]:
                     for (name, nodes), metrics in figures.items()
                 ),
             ),
-            "Over all one-second windows and healthy processes after the start or fault, including IPv4 "
-            "and UDP headers. During startup, the maximum occurs at the seed.",
+            "Rates are measured for each healthy process in one-second windows after the start or fault, "
+            "and include IPv4 and UDP headers. During startup, the seed has the highest rate.",
         ),
     ]
 

@@ -1,4 +1,4 @@
-"""`python -m sims.experiments.rapid`."""
+"""Entry point for `python -m sims.experiments.rapid`."""
 
 from sims.experiments.experiment import main
 

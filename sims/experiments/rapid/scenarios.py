@@ -134,7 +134,7 @@ def run(case: Case) -> list[Row]:
 
 
 Figure = tuple[str, int | None, float | int | None]
-"""Metric name, second (for time series only) and value."""
+"""A metric's name, its time in seconds (for time series only) and its value."""
 
 
 def _start(case: Case) -> Run:

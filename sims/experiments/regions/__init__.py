@@ -56,7 +56,7 @@ EXPERIMENT = Experiment(
     tables=tables,
     plot=plot,
     about="Nodes run in Washington, Frankfurt, Tokyo, Sydney and São Paulo, with one cloud provider's "
-    "measured latencies and the lan and wan presets. Measures the time to the last callback after "
-    "joins, leaves and crashes, the events during and after a region's isolation, and idle traffic "
+    "measured latencies and the lan and wan presets. The experiment measures the time to the last callback "
+    "after joins, leaves and crashes, the events during and after a region's isolation, and idle traffic "
     "and suspicions under loss and high jitter.",
 )

@@ -1,4 +1,4 @@
-"""`python -m sims.experiments.regions`."""
+"""Entry point for `python -m sims.experiments.regions`."""
 
 from sims.experiments.experiment import main
 

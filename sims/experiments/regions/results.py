@@ -36,8 +36,8 @@ def tables(rows: Sequence[Row]) -> Sequence[Table]:
                 for kind, subset in _of(rows, "change").items()
             ),
             "The lower bound is the earliest time at which the last node can know that all others have the "
-            "change: 0.25 to 0.33 s, depending on its origin. Missed and unconverged count individual "
-            "callbacks.",
+            "change: 0.25 to 0.33 s, depending on where the change originates. The missed and unconverged "
+            "columns count individual callbacks.",
         ),
         Table(
             "Five regions: seconds from a crash to the last callback",
@@ -74,10 +74,11 @@ def tables(rows: Sequence[Row]) -> Sequence[Table]:
                 *("reported late, %", "convergence, s: p50", "max", "false leaves"),
             ),
             tuple(_cut(kind, subset) for kind, subset in _of(rows, "cut", "seconds").items()),
-            "Reported: the percentage of expected leaves delivered before healing, outside and inside the "
-            "isolated region, and the worst time to deliver all of them. Late: delivered after healing. "
-            "Convergence: from healing until all nodes are alive and all events are delivered. False "
-            "leaves concern a member on the observer's own side, between the partition and convergence.",
+            "The reported columns give the percentage of expected leaves delivered before healing, outside "
+            "and inside the isolated region, each followed by the worst time to deliver all of them. Late "
+            "leaves are delivered after healing. Convergence is timed from healing until all nodes are "
+            "alive and all events are delivered. False leaves are those reported before convergence for a "
+            "member on the observer's own side.",
         ),
         Table(
             "Five regions: idle cluster",
@@ -93,9 +94,9 @@ def tables(rows: Sequence[Row]) -> Sequence[Table]:
                 for between in ("high jitter" if what == "spikes" else f"{_named(kind)[2]} lost",)
             ),
             "Suspicions and deaths count once per node and incarnation, and are all false because no node "
-            "crashes. Traffic is outbound and includes IPv4 and UDP headers. High jitter: for 5 s in every "
-            "30 s, one region's links have log-normal latency with σ = 1, so 1% of datagrams take ten "
-            "times as long.",
+            "crashes. Traffic is outbound and includes IPv4 and UDP headers. Under high jitter, one "
+            "region's links have log-normal latency with σ = 1 for 5 s in every 30 s, so 1% of datagrams "
+            "take ten times as long.",
         ),
     ]
 
@@ -173,5 +174,5 @@ def plot(rows: Sequence[Row], figure: Figure) -> None:
             title=CRASHED.get(what, "joins and leaves"), xlabel="seconds to the last callback", xscale="log"
         )
         ax.grid(alpha=0.3)
-    axes[0].set_ylabel("share")
+    axes[0].set_ylabel("cumulative fraction")
     axes[0].legend(fontsize="xx-small")

@@ -34,7 +34,7 @@ MEASURED = (
     *("one_told", "one_told_s", "others_told", "others_told_s", "late", "inside", "whole_s"),
     *("suspicions", "deaths", "datagrams", "datagrams_across", "bytes", "bytes_across"),
 )
-"""The columns besides those of the case."""
+"""The result columns, which follow the columns that identify the case."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -48,7 +48,7 @@ class Case:
     seed: int
     rest_s: float = 0.0
     spikes_s: float = 0.0
-    """Idle seconds with jitter spikes in one region at a time."""
+    """Duration in seconds of the idle scenario with jitter spikes in one region at a time."""
     changes: int = 0
     """Number of join and leave pairs."""
     crashes: int = 0

@@ -23,9 +23,11 @@ ROUND_TRIPS = {
     frozenset(("Tokyo", "São Paulo")): 0.285,
     frozenset(("Sydney", "São Paulo")): 0.328,
 }
-"""Seconds, means over 17 August to 15 September 2024, of the slower direction, as IBM Cloud publishes them in
-"Network latency dashboards" (github.com/ibm-cloud-docs/vpc, `_include-segments/network-latency.md`). Its
-zones of one region are 0.1 to 2.4 ms apart."""
+"""Mean RTTs between regions in seconds, in the slower direction, from 17 August to 15 September 2024.
+
+IBM Cloud publishes them in "Network latency dashboards" (github.com/ibm-cloud-docs/vpc,
+`_include-segments/network-latency.md`). RTTs between the zones of one region are 0.1 to 2.4 ms.
+"""
 INSIDE = Uniform(0.00025, 0.001)
 """One-way latency within a region, for an RTT of 0.5 to 2 ms."""
 JITTER, SPIKE_JITTER = 0.1, 1.0
@@ -47,7 +49,7 @@ def one_way(source: str, target: str) -> float:
 
 
 def soonest(origin: str) -> float:
-    """Return the lower bound in seconds, for any protocol, on convergence of a change from `origin`.
+    """Return the minimum seconds in which any protocol could converge on a change made in `origin`.
 
     Every node needs an acknowledgement from every other node. The bound uses median latencies.
     """

@@ -1,4 +1,4 @@
-"""Early acknowledgement bitmaps are merged and buffered for a limited time."""
+"""Acknowledgement bitmaps that arrive before their view are merged and buffered for a limited time."""
 
 from __future__ import annotations
 

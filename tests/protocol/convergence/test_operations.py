@@ -1,4 +1,4 @@
-"""Operations execute in order, wait for member id probes, and complete when their scopes are reported."""
+"""Operations execute in order, wait for member id probes, and complete once their events are emitted."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Convergence tracking: stamps, bitmaps, tree aggregation, retries, suspects and combined scopes."""
+"""Convergence tracking: view versions, ack bitmaps, tree aggregation, retries and suspects."""
 
 from __future__ import annotations
 
@@ -67,7 +67,7 @@ class Cluster:
         return Counter(index for index, _ in packets)
 
     def settle(self) -> None:
-        """Run enough rounds to converge, and close all scopes."""
+        """Run rounds until every view has converged on every node."""
         for _ in range(20):
             self.now += 1
             self.hop()

@@ -1,4 +1,4 @@
-"""Which remote changes end a local member's join, and which do not."""
+"""Which remote changes remove a local member from its group, and which do not."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ from tests.support.nodes import NOTHING, Quoted, Wire, a_node, a_presence, an_id
 
 ME, OTHER = 0, 1
 OLD = replace(a_node(OTHER), protocols=0x11)
-"""A node of an older release, whose leaves do not identify the join that they end."""
+"""A node of an older release, whose leave records do not identify the join that they cancel."""
 
 
 class Side:

@@ -259,7 +259,9 @@ def test_unknown_seed_may_reply_from_another_address() -> None:
     rig = Rig()
     assert rig.deliver(7, source=an_address(50)) is None
     assert rig.deliver(7, source=an_address(51)) == "elsewhere"
-    assert rig.challenged() == [Peer(an_id(7), an_address(51))], "this may be the advertised address"
+    assert rig.challenged() == [Peer(an_id(7), an_address(51))], (
+        "the new source may be the advertised address"
+    )
     rig.awaited = {5}
     assert rig.deliver(7, Ack(5, 0), source=an_address(51)) is None
 
@@ -272,7 +274,7 @@ def test_misdirected_datagram_advances_replay_window_but_keeps_sender_address() 
     assert rig.deliver(1, number=9, to=an_id(2)) == "replayed"
     assert rig.deliver(1, number=9) == "replayed"
     assert rig.deliver(1, number=10, source=an_address(50)) is None, "the source address must stay valid"
-    assert rig.deliver(2, number=4, to=an_id(1)) is None, "the sender has a register"
+    assert rig.deliver(2, number=4, to=an_id(1)) is None, "the sender is a known node"
     assert rig.deliver(2, number=4) == "replayed"
     assert rig.deliver(7, to=an_id(1)) == FOR_ANOTHER
     rig.filter.forget(an_id(2))
