@@ -1,7 +1,4 @@
-"""`python -m gossipgroups.testing FILE::TEST`.
-
-The search lives in a separate module because worker processes import it by name.
-"""
+"""`python -m gossipgroups.testing FILE::TEST`."""
 
 from gossipgroups.testing.search import main
 

@@ -1,64 +1,52 @@
 """Search on all CPUs for a fault schedule that breaks a test.
 
-TEST is an ordinary pytest function that uses `@given(schedules(…))` and no fixtures. Each case runs it with a
-different hypothesis seed. Two thirds of the cases use only short schedules.
+FILE::TEST is the pytest node id of a test that uses `@given(schedules(…))`. Each case runs it under pytest
+with a different hypothesis seed. Two thirds of the cases use only short schedules.
+
+The exit status is 0 only if schedules were played and none failed.
 """
 
 from __future__ import annotations
 
-import asyncio
-import importlib.util
-import inspect
+import math
 import sys
+import threading
 import time
 from collections import Counter
-from collections.abc import Callable
-from concurrent.futures import FIRST_COMPLETED, Future, wait
+from collections.abc import Callable, Iterator
+from concurrent.futures import Future, ThreadPoolExecutor
+from contextlib import contextmanager
 from dataclasses import dataclass, field
-from functools import cache
-from itertools import count
+from itertools import islice
 from pathlib import Path
-from typing import Any
+from queue import Empty, SimpleQueue
 
 import click
-import hypothesis
-import trio
 from rich.console import Console
 from rich.progress import BarColumn, Progress, TextColumn, TimeRemainingColumn
 
-from gossipgroups.testing.schedule import Schedule, played
-from gossipgroups.testing.steps import Wait
-from gossipgroups.testing.strategies import FAULTS, drawing
+from gossipgroups.testing.search_batch import (
+    TEARDOWN_TIMEOUT,
+    Batch,
+    CaseResult,
+    Collected,
+    Message,
+    Refused,
+    batch_messages,
+    run_batch,
+)
+from gossipgroups.testing.strategies import FAULTS
 from gossipgroups.testing.sweep import Where, options
 
-SCHEDULES_PER_CASE = 20
-"""Enough for hypothesis to build on earlier examples, but few enough for a case to finish quickly."""
-MAX_LENGTHS = (2**16, 4, 2)
-"""Limits on the number of steps per schedule. Successive cases cycle through them."""
-LIBRARIES = [Path(file).parent for file in (__file__, hypothesis.__file__, trio.__file__, asyncio.__file__)]
-"""Directories to skip when looking for user code in a traceback."""
+CASES_PER_BATCH = 12
+"""Enough to amortise pytest's startup, but few enough for regular results from Dask and to bound leaks."""
+MAX_EMPTY_CASES = 3
+"""The search gives up once every test has run this many cases without playing a schedule."""
+DEFAULT_TIMEOUT = 120.0
+"""Seconds of real time after which a schedule counts as hung."""
 
-
-class DeadlineReached(BaseException):
-    """Raised to terminate the workers that are still searching."""
-
-
-@dataclass(frozen=True, slots=True)
-class CaseResult:
-    """The result of running the test with one seed."""
-
-    played: int
-    happened: Counter[str]
-    location: str = ""
-    """The failure location, or an empty string if the test passed."""
-    report: str = ""
-    schedule: Schedule | None = None
-
-    @property
-    def length(self) -> int:
-        """The number of steps, excluding waits."""
-        steps = () if self.schedule is None else self.schedule.steps
-        return sum(not isinstance(step, Wait) for step in steps)
+Outcome = Future[list[Message] | None]
+"""A batch in progress. Its result holds the messages that were not streamed."""
 
 
 @dataclass(slots=True)
@@ -70,127 +58,218 @@ class SearchResults:
     happened: Counter[str] = field(default_factory=Counter)
     shortest: dict[str, CaseResult] = field(default_factory=dict)
     """The shortest failing schedule for each failure location."""
+    played_by_test: dict[str, int] = field(default_factory=dict)
+    cases_by_test: Counter[str] = field(default_factory=Counter)
+    skipped: dict[str, str] = field(default_factory=dict)
+    """The reason for each test that was skipped in any case."""
+    error: str = ""
+    """The reason why the search could not continue."""
+    interrupted: bool = False
 
-    def add(self, result: CaseResult) -> bool:
-        """Record a result, and return whether it is the shortest failure at its location so far."""
-        self.played += result.played
-        self.happened += result.happened
-        if not result.location:
+    def add(self, message: Message) -> bool:
+        """Record a message, and return whether it is the shortest failure at its location so far."""
+        if isinstance(message, Collected):
+            self.played_by_test = dict.fromkeys(message.tests, 0) | self.played_by_test
+            return False
+        if isinstance(message, Refused):
+            self.error = self.error or message.reason
+            return False
+        self.cases_by_test[message.test] += 1
+        if message.skipped:
+            self.skipped[message.test] = message.skipped
+        else:
+            self.played += message.played
+            self.played_by_test[message.test] += message.played
+            self.happened += message.happened
+        if not message.location:
             return False
         self.failed += 1
-        best = self.shortest.get(result.location)
-        if best is not None and best.length <= result.length:
+        best = self.shortest.get(message.location)
+        if best is not None and best.length <= message.length:
             return False
-        self.shortest[result.location] = result
+        self.shortest[message.location] = message
         return True
 
-
-@cache
-def load(where: str) -> Callable[[], None]:
-    """Import the test at "file.py::name"."""
-    path, _, name = where.partition("::")
-    spec = importlib.util.spec_from_file_location(Path(path).stem, path)
-    if not Path(path).is_file():
-        raise click.ClickException(f"no such file: {path!r}")
-    if spec is None or spec.loader is None or not name:
-        raise click.ClickException(f"{where!r} does not name a test: expected FILE.py::TEST")
-    sys.path[:0] = [str(Path.cwd()), str(Path(path).parent)]
-    module = sys.modules[spec.name] = importlib.util.module_from_spec(spec)
-    spec.loader.exec_module(module)
-    test: Any = getattr(module, name, None)
-    if not getattr(test, "is_hypothesis_test", False):
-        raise click.ClickException(
-            f"{path} has no function {name!r} with hypothesis's @given; test methods are not supported"
-        )
-    if missing := list(inspect.signature(test).parameters):
-        raise click.ClickException(f"{name!r} requires {', '.join(missing)}: fixtures are not supported")
-    loaded: Callable[[], None] = test
-    return loaded
+    @property
+    def is_futile(self) -> bool:
+        """Whether further cases are pointless, because the tests cannot run or play no schedules."""
+        if self.error or self.played:
+            return bool(self.error)
+        return min((self.cases_by_test[test] for test in self.played_by_test), default=0) >= MAX_EMPTY_CASES
 
 
-def run_case(seed: int, where: str) -> CaseResult:
-    """Run the test with one seed. On failure, the result includes the shrunk schedule."""
-    test: Any = load(where)
-    # hypothesis has no public way to change the settings of a test.
-    test._hypothesis_internal_use_settings = hypothesis.settings(
-        max_examples=SCHEDULES_PER_CASE,
-        database=None,  # otherwise each case would start by replaying the previous failure
-        deadline=None,
-        phases=(hypothesis.Phase.generate, hypothesis.Phase.shrink),
-        report_multiple_bugs=False,
-        suppress_health_check=list(hypothesis.HealthCheck),
-    )
-    drawing.most = MAX_LENGTHS[seed % len(MAX_LENGTHS)]
-    played.count, played.happened = 0, Counter()
-    try:
-        hypothesis.seed(seed)(test)()
-    except Exception as error:
-        report = "\n".join((f"{type(error).__name__}: {error}", *getattr(error, "__notes__", ())))
-        return CaseResult(played.count, played.happened, failure_location(error), report, played.latest)
-    return CaseResult(played.count, played.happened)
+def search(
+    where: str,
+    seconds: float,
+    first_seed: int,
+    workers: Where,
+    *,
+    cases: int | None = None,
+    exit_first: bool = False,
+    timeout: float = DEFAULT_TIMEOUT,
+) -> SearchResults:
+    """Run the test with node id `where` for `seconds` of real time, or until `cases` have run.
 
-
-def failure_location(error: BaseException) -> str:
-    """Identify a failure by its exception and the innermost line of user code in its traceback."""
-    location, trace = "", error.__traceback__
-    while trace is not None:
-        path = Path(trace.tb_frame.f_code.co_filename)
-        if not any(path.is_relative_to(library) for library in LIBRARIES):
-            location = f"{path.name}:{trace.tb_lineno}"
-        trace = trace.tb_next
-    detail = str(error).partition(";")[0] if isinstance(error, AssertionError) else ""
-    return f"{type(error).__name__} at {location}" + (f": {detail}" if detail else "")
-
-
-def search(where: str, seconds: float, first_seed: int, workers: Where) -> SearchResults:
-    """Run cases for `seconds` of real time."""
+    Ctrl-C ends the search early and sets `interrupted` in the results.
+    """
     found = SearchResults()
-    seeds = count(first_seed)
-    deadline = time.monotonic() + seconds
-    console = Console(stderr=True)
+    deadline = time.time() + seconds
+    end = first_seed + (sys.maxsize if cases is None else cases)
+    batches = (
+        Batch(where, range(start, min(start + CASES_PER_BATCH, end)), deadline, timeout)
+        for start in range(first_seed, end, CASES_PER_BATCH)
+    )
+    inbox: SimpleQueue[Message | Outcome] = SimpleQueue()
+    console = Console(stderr=True, markup=False, emoji=False, soft_wrap=True)
+
+    def record(message: Message) -> None:
+        if found.add(message) and isinstance(message, CaseResult):
+            console.print(f"{message.location}, with {message.length} steps")
+
     columns = TextColumn("{task.description}"), BarColumn(), TimeRemainingColumn()
-    with Progress(*columns, console=console) as progress:
-        task = progress.add_task("no failures", total=seconds)
-        try:
-            with Where(max(2, workers.jobs), workers.dask).executor() as (pool, jobs):
-                assert pool is not None  # noqa: S101  (there are at least two jobs)
-                running: set[Future[CaseResult]] = set()
-                while (remaining := deadline - time.monotonic()) > 0:
-                    running |= {pool.submit(run_case, next(seeds), where) for _ in range(jobs - len(running))}
-                    done, running = wait(running, timeout=min(remaining, 1.0), return_when=FIRST_COMPLETED)
-                    for future in done:
-                        result = future.result()
-                        if found.add(result):
-                            console.print(f"{result.location}, with {result.length} steps", markup=False)
-                    progress.update(
-                        task,
-                        completed=seconds - remaining,
-                        description=f"{found.played:,} schedules, {len(found.shortest)} distinct failures",
+    try:
+        with (
+            Progress(*columns, console=console, transient=True) as progress,
+            _pool(workers, inbox.put) as (submit, jobs),
+        ):
+            task = progress.add_task("", total=seconds)
+            running = 0
+            while not found.is_futile and not (exit_first and found.failed):
+                remaining = deadline - time.time()
+                for batch in islice(batches, jobs - running if remaining > 0 else 0):
+                    submit(batch).add_done_callback(inbox.put)
+                    running += 1
+                if not running:
+                    break
+                if -remaining > 2 * timeout + TEARDOWN_TIMEOUT:  # time for one schedule and for the teardown
+                    record(
+                        Refused("some workers never reported; check that they are running and in time sync")
                     )
-                raise DeadlineReached
-        except DeadlineReached:
-            pass
+                status = f"{found.played:,} schedules, {len(found.shortest)} distinct failures"
+                suffix = "" if remaining > 0 else "; waiting for the last schedules"
+                progress.update(task, completed=seconds - remaining, description=status + suffix)
+                try:
+                    received = inbox.get(timeout=0.5)
+                except Empty:
+                    continue
+                running -= isinstance(received, Future)
+                for message in _unpack(received):
+                    record(message)
+    except KeyboardInterrupt:
+        found.interrupted = True
+    while not inbox.empty():  # local workers report their last case while they stop
+        if not isinstance(received := inbox.get(), Future):
+            record(received)
     return found
+
+
+@contextmanager
+def _pool(
+    workers: Where, emit: Callable[[Message], None]
+) -> Iterator[tuple[Callable[[Batch], Outcome], int]]:
+    """Yield a function that starts a batch, and the number of batches to keep in flight."""
+    if workers.dask is not None:
+        with workers.executor() as (cluster, jobs):
+            assert cluster is not None  # noqa: S101  (only a local sweep runs without an executor)
+            yield lambda batch: cluster.submit(batch_messages, batch), jobs
+        return
+    cancelled = threading.Event()
+    with ThreadPoolExecutor(workers.jobs) as threads:
+        try:
+            yield lambda batch: threads.submit(run_batch, batch, emit, cancelled), workers.jobs
+        finally:
+            cancelled.set()
+
+
+def _unpack(received: Message | Outcome) -> list[Message]:
+    if not isinstance(received, Future):
+        return [received]
+    try:
+        return received.result() or []
+    except Exception as error:  # the failures found so far must still be printed
+        return [Refused(f"cannot run pytest on a worker: {type(error).__name__}: {error}")]
+
+
+def _print_results(found: SearchResults) -> None:
+    for test, reason in found.skipped.items():
+        click.echo(f"{test}: {reason}")
+    if found.played:
+        click.echo(
+            f"{found.played:,} schedules; {found.failed} cases failed, at {len(found.shortest)} locations"
+        )
+        happened = ", ".join(f"{kind} {times:,}" for kind, times in found.happened.most_common())
+        click.echo(f"steps applied: {happened or 'none'}")
+        if missing := [fault.__name__ for fault in FAULTS if not found.happened[fault.__name__]]:
+            click.echo(f"faults never applied: {', '.join(missing)}")
+    for location, result in found.shortest.items():
+        click.echo(f"\n{location}\nin {result.test}, with seed {result.seed}\n\n{result.report}")
+
+
+def _require_schedules(test: str, found: SearchResults) -> None:
+    """Refuse to report success for a test that was not exercised."""
+    unplayed = [
+        name for name, count in found.played_by_test.items() if not count and name not in found.skipped
+    ]
+    if found.skipped and not found.played and not unplayed:
+        raise click.ClickException(f"no schedule was played, because {test} was skipped")
+    if unplayed or not found.played:
+        names = ", ".join(unplayed) or test
+        raise click.ClickException(
+            f"no schedule was played by {names}; search for longer, or check that it calls `schedule.play`"
+        )
+
+
+def _reject_nan(context: click.Context, parameter: click.Parameter, value: float) -> float:
+    if math.isnan(value):  # it passes every range check
+        raise click.BadParameter("expected a number")
+    return value
 
 
 @click.command(help=__doc__)
 @click.argument("test", metavar="FILE::TEST")
-@click.option("--minutes", type=click.FloatRange(0, min_open=True), default=1.0, show_default=True)
-@click.option("--first-seed", type=click.IntRange(0), default=0, show_default=True)
+@click.option(
+    "--minutes",
+    type=click.FloatRange(0, min_open=True),
+    callback=_reject_nan,
+    default=1.0,
+    show_default=True,
+    help="Duration of the search.",
+)
+@click.option("--cases", type=click.IntRange(1), help="Stop after this many cases, if time remains.")
+@click.option("-x", "--exitfirst", is_flag=True, help="Stop after the first failure has been shrunk.")
+@click.option(
+    "--first-seed", type=click.IntRange(0), default=0, show_default=True, help="Seed of the first case."
+)
+@click.option(
+    "--timeout",
+    type=click.FloatRange(0, 1e6, min_open=True),
+    callback=_reject_nan,
+    default=DEFAULT_TIMEOUT,
+    show_default=True,
+    help="Seconds of real time after which one schedule, or pytest's startup, counts as hung.",
+)
 @options
-def main(test: str, minutes: float, first_seed: int, where: Where) -> None:
-    """Run the search and print the results. Exit with status 1 if any schedule broke the test."""
-    load(test)
-    found = search(test, 60 * minutes, first_seed, where)
-    if not found.played:
-        raise click.ClickException(
-            f"no schedule was played; increase --minutes, or check that {test} calls `schedule.play`"
-        )
-    click.echo(f"{found.played:,} schedules; {found.failed} cases failed, at {len(found.shortest)} locations")
-    happened = ", ".join(f"{kind} {times:,}" for kind, times in found.happened.most_common())
-    click.echo(f"steps applied: {happened or 'none'}")
-    if missing := [fault.__name__ for fault in FAULTS if not found.happened[fault.__name__]]:
-        click.echo(f"faults never applied: {', '.join(missing)}")
-    for location, result in found.shortest.items():
-        click.echo(f"\n{location}\n\n{result.report}")
-    sys.exit(bool(found.shortest))
+def main(
+    test: str,
+    minutes: float,
+    cases: int | None,
+    exitfirst: bool,
+    first_seed: int,
+    timeout: float,
+    where: Where,
+) -> None:
+    """Run the search and print the results."""
+    path, _, name = test.partition("::")
+    if not Path(path).is_file():
+        raise click.ClickException(f"no such file: {path!r}")
+    if not name:
+        raise click.ClickException(f"{test!r} does not name a test: expected FILE.py::TEST")
+    found = search(test, 60 * minutes, first_seed, where, cases=cases, exit_first=exitfirst, timeout=timeout)
+    _print_results(found)
+    if found.interrupted:
+        raise click.Abort
+    if found.error:
+        raise click.ClickException(found.error)
+    if found.shortest:
+        sys.exit(1)
+    _require_schedules(test, found)

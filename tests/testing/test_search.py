@@ -1,25 +1,36 @@
-"""The standalone schedule search: `python -m gossipgroups.testing`."""
+"""The standalone schedule search: `python -m gossipgroups.testing`.
+
+Searches end after a number of cases instead of at a deadline, because a busy machine may not finish any.
+"""
 
 from __future__ import annotations
 
+import os
+import signal
 import subprocess
 import sys
+import time
 from pathlib import Path
 from types import SimpleNamespace
 
 import pytest
 from click.testing import CliRunner
 
-from gossipgroups.testing import search
-from tests.support.waiting import LIMIT
+from gossipgroups.testing import search, search_batch
+from gossipgroups.testing.search_batch import CaseResult, Collected
+from tests.support.waiting import LIMIT, wait_until
 
-TEST = """
-from hypothesis import given, settings
-import trio
-from gossipgroups.testing import Crash, Pause
+ROOT = Path(__file__).parents[2]
+
+HEADER = """
+import os, pathlib, time, unittest
+import pytest, trio
+from hypothesis import example, given, settings
+from gossipgroups.testing import Crash, Schedule
 from gossipgroups.testing.strategies import PATIENT, schedules
 
 HOSTS = ("one", "two", "three")
+CRASHES = schedules(HOSTS, faults=[Crash])
 
 async def program(host):
     await trio.sleep_forever()
@@ -27,90 +38,319 @@ async def program(host):
 def two_are_up(up):
     return len(up) > 1
 
+def play(schedule, check=None):
+    schedule.play(program, after_calm=check, within=1)
+
+def log(line):
+    with open("log", "a") as file:
+        print(line, file=file)
+"""
+BREAKS = """
 @settings(PATIENT, max_examples=20)
-@given(schedules(HOSTS))
-def test_breaks(schedule):
-    schedule.play(program, after_calm=two_are_up, within=1)
-
-@settings(PATIENT, max_examples=20)
-@given(schedules(HOSTS, faults=[Crash]))
-def test_holds(schedule):
-    schedule.play(program, within=1)
-
-def no_property():
-    pass
-
-@given(schedules(HOSTS))
-def test_with_a_fixture(tmp_path, schedule):
-    pass
+@given(CRASHES)
+def test_it(schedule):
+    play(schedule, two_are_up)
 """
 
 
-@pytest.fixture
-def file(tmp_path: Path) -> Path:
-    path = tmp_path / "test_mine.py"
-    path.write_text(TEST)
-    return path
+@pytest.fixture(autouse=True)
+def project(tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.setenv("PYTHONPATH", str(ROOT))
+    # Importing every installed plugin would double the cost of these tests.
+    monkeypatch.setenv("PYTEST_DISABLE_PLUGIN_AUTOLOAD", "1")
+    monkeypatch.setenv("PYTEST_ADDOPTS", "-p _hypothesis_pytestplugin")
 
 
-def use_case_clock(monkeypatch):
-    """Advance the search's clock by one second per finished case, and return the list of their results.
-
-    With a real deadline, a busy machine may not finish a single case.
-    """
-    finished = []
-    add = search.SearchResults.add
-
-    def record(self, result):
-        finished.append(result)
-        return add(self, result)
-
-    monkeypatch.setattr(search.SearchResults, "add", record)
-    monkeypatch.setattr(search, "time", SimpleNamespace(monotonic=lambda: len(finished)))
-    return finished
+def run(source, *options, test="test_mine.py::test_it", cases=1):
+    Path(test.partition("::")[0]).write_text(HEADER + source)
+    arguments = [test, "--minutes=10", "--jobs=1", *([f"--cases={cases}"] if cases else []), *options]
+    return CliRunner().invoke(search.main, arguments, catch_exceptions=False)
 
 
-@pytest.fixture
-def finished_cases(monkeypatch):
-    monkeypatch.setattr(sys, "path", sys.path.copy())  # loading the test file extends it
-    yield use_case_clock(monkeypatch)
-    sys.modules.pop("test_mine", None)
+def logged():
+    return Path("log").read_text().splitlines() if Path("log").exists() else []
 
 
-def search_for_six_seconds(test):
-    return CliRunner().invoke(search.main, [test, "--minutes", "0.1", "--jobs", "2"], catch_exceptions=False)
+def example_of(result):
+    return result.stdout.partition("@example(")[2].partition("\n)")[0]
 
 
-@pytest.mark.long
-def test_shortest_failing_schedule_is_printed_as_an_example(file, finished_cases) -> None:
-    result = search_for_six_seconds(f"{file}::test_breaks")
+def test_shortest_failing_schedule_is_printed_as_an_example():
+    result = run(BREAKS, "--exitfirst", cases=None)
     assert result.exit_code == 1, result.output
     assert "AssertionError at test_mine.py:" in result.stdout
     assert "two_are_up does not hold" in result.stdout
-    example = result.stdout.partition("@example(")[2].partition("\n)")[0]
-    assert example.count("('") == 3, f"expected the hosts and two steps, got {example}"
-    assert "steps applied:" in result.stdout
+    assert example_of(result).count("Crash(") == 2
+    assert "fully shrunk" not in result.stdout
 
 
-@pytest.mark.long
-def test_search_stops_at_deadline_and_lists_unused_faults(file, finished_cases) -> None:
-    result = search_for_six_seconds(f"{file}::test_holds")
+def test_fixtures_and_parameters_work_and_unused_faults_are_listed():
+    source = """
+@pytest.fixture(scope="session")
+def server():
+    log("start")
+    yield
+    log("stop")
+
+@pytest.mark.parametrize("size", [1, 2, pytest.param(3, marks=pytest.mark.skip(reason="too big"))])
+@settings(PATIENT, max_examples=3)
+@given(schedule=CRASHES)
+def test_it(server, tmp_path, size, schedule):
+    log(size)
+    play(schedule)
+"""
+    result = run(source, cases=6)
     assert result.exit_code == 0, result.output
-    assert len(finished_cases) in (6, 7)  # both workers may finish in the last poll
+    first, *sizes, last = logged()
+    assert (first, set(sizes), last) == ("start", {"1", "2"}, "stop")
+    assert f"{len(sizes)} schedules; 0 cases failed" in result.stdout
+    assert "test_it[3]: Skipped: too big" in result.stdout
     assert "faults never applied: Stop, Partition, Cut, Pause, BadLines" in result.stdout
 
 
+@pytest.mark.long
+def test_pytest_fail_is_found_in_a_package():
+    Path("mine").mkdir()
+    Path("mine/__init__.py").write_text("MINIMUM = 3")
+    source = """
+from . import MINIMUM
+
+class TestAgent:
+    @given(CRASHES)
+    def test_it(self, schedule):
+        play(schedule, lambda up: len(up) == MINIMUM or pytest.fail("one is down"))
+"""
+    result = run(source, test="mine/test_mine.py::TestAgent::test_it")
+    assert result.exit_code == 1
+    assert "Failed at test_mine.py:" in result.stdout
+    assert example_of(result).count("Crash(") == 1
+
+
+@pytest.mark.long
+def test_async_tests_run_under_their_plugins(monkeypatch):
+    monkeypatch.setenv("PYTEST_ADDOPTS", "-p pytest_trio.plugin -p pytest_asyncio.plugin")
+    source = """
+class TestAgent:
+    @pytest.mark.trio
+    @settings(PATIENT, max_examples=2)
+    @given(CRASHES)
+    async def test_trio(self, schedule):
+        log(trio.lowlevel.in_trio_run())
+        play(schedule)
+
+    @pytest.mark.asyncio
+    @settings(PATIENT, max_examples=2)
+    @given(CRASHES)
+    async def test_asyncio(self, schedule):
+        log(trio.lowlevel.in_trio_run())
+        play(schedule)
+"""
+    result = run(source, test="test_mine.py::TestAgent", cases=4)
+    assert result.exit_code == 0, result.output
+    assert logged() == (["True"] * 3 + ["False"] * 3) * 2
+
+
+@pytest.mark.long
+def test_project_configuration_and_markers_do_not_hinder_the_search(monkeypatch):
+    """The released command ignored all of these, because it called the function directly."""
+    monkeypatch.delenv("PYTEST_DISABLE_PLUGIN_AUTOLOAD")
+    monkeypatch.delenv("PYTEST_ADDOPTS")
+    Path("pytest.ini").write_text(
+        "[pytest]\naddopts = -n 2 --cov -m 'not slow' --strict-config\nmarkers = slow\n"
+        "timeout = 0.001\nfilterwarnings = error\nasyncio_default_fixture_loop_scope = function"
+    )
+    Path("conftest.py").write_text(
+        "from hypothesis import settings\n"
+        "settings.register_profile('mine', deadline=0.001, derandomize=True)\nsettings.load_profile('mine')"
+    )
+    Path("mine").mkdir()
+    Path("mine/__init__.py").touch()
+    Path("mine/neighbour.py").touch()
+    source = """
+import neighbour
+
+@pytest.mark.slow
+@pytest.mark.xfail
+@pytest.mark.skip
+@settings(max_examples=1)
+@given(CRASHES)
+@example(None)
+def find_bug(schedule):
+    play(schedule, lambda up: len(up) == 3)
+"""
+    result = run(source, test="mine/agent.py::find_bug", cases=12)
+    assert result.exit_code == 1
+    assert "at 1 locations" in result.stdout, result.output
+    assert example_of(result).count("Crash(") == 1
+    assert not list(Path().glob(".coverage*"))
+
+
+@pytest.mark.long
+def test_seed_determines_the_schedules_of_a_case():
+    source = """
+from functools import cache
+from unittest import mock
+from hypothesis.strategies import data
+
+play_once = cache(lambda: play(Schedule(HOSTS)))
+
+class TestAgent(unittest.TestCase):
+    @mock.patch("os.getlogin", str)
+    @settings(PATIENT, max_examples=10_000, derandomize=True)
+    @given(data())
+    def test_it(self, source):
+        log(repr(source.draw(CRASHES)).replace("\\n", ""))
+        play_once()
+"""
+    test = "test_mine.py::TestAgent::test_it"
+
+    def drawn(first_seed, cases):
+        result = run(source, f"--first-seed={first_seed}", test=test, cases=cases)
+        assert result.exit_code == 0, result.output
+        lines = logged()
+        Path("log").unlink()
+        return lines
+
+    alone = drawn(3, cases=1)
+    assert 20 < len(alone) <= 100
+    assert drawn(2, cases=2)[-len(alone) :] == alone
+    assert drawn(6, cases=1) != alone  # which has the same length limit
+
+
+@pytest.mark.long
 @pytest.mark.parametrize(
-    ("where", "word"),
+    ("source", "expected"),
     [
-        ("nowhere.py::test", "no such file"),
-        ("{file}::no_property", "no function 'no_property' with"),
-        ("{file}", "expected FILE.py::TEST"),
-        ("{file}::test_with_a_fixture", "requires tmp_path: fixtures"),
+        ("", "pytest found no test with that name"),
+        ("import missing_module", "No module named 'missing_module'"),
+        ("pytest.skip('no database', allow_module_level=True)", "Skipped: no database"),
+        ("os._exit(0)", "pytest exited with status 0"),
+        ("def test_it(): play(Schedule(HOSTS))", "expected a test with hypothesis's @given"),
+        ("@given(CRASHES)\ndef test_it(schedule): pass", "check that it calls `schedule.play`"),
+        ("@given(CRASHES)\ndef test_it(schedule): play(schedule); pytest.skip()", "test_it was skipped"),
+        ("@given(CRASHES)\ndef test_it(absent, schedule): pass", "fixture 'absent' not found"),
     ],
 )
-def test_unsupported_test_is_rejected(file: Path, where: str, word: str) -> None:
-    command = [sys.executable, "-m", "gossipgroups.testing", where.format(file=file)]
-    result = subprocess.run(command, capture_output=True, text=True, timeout=LIMIT, check=False)
-    assert result.returncode == 1
-    assert word in result.stderr
+def test_search_that_cannot_play_fails_without_waiting_for_the_deadline(source, expected):
+    result = run(source, "--minutes=inf", cases=None)
+    assert result.exit_code == 1
+    assert expected in result.output
+
+
+def test_parameter_that_played_nothing_fails_the_search():
+    found = search.SearchResults()
+    found.add(Collected(("test_it[1]", "test_it[2]")))
+    found.add(CaseResult("test_it[1]", seed=0, played=20))
+    with pytest.raises(search.click.ClickException, match=r"no schedule was played by test_it\[2\];"):
+        search._require_schedules("test_mine.py::test_it", found)
+
+
+@pytest.mark.parametrize(
+    ("test", "expected"), [("nowhere.py::test", "no such file"), (__file__, "expected FILE.py::TEST")]
+)
+def test_malformed_node_id_is_rejected(test, expected):
+    result = CliRunner().invoke(search.main, [test])
+    assert result.exit_code == 1
+    assert expected in result.output
+
+
+@pytest.mark.long
+@pytest.mark.parametrize(
+    ("action", "expected"),
+    [
+        ("os._exit(0)", ["the test process exited with status 0"]),
+        ("os.kill(os.getpid(), 9)", ["killed by signal 9", "fewer --jobs"]),
+        # Shortening the timer here keeps a slow startup from counting as the hang.
+        ("hang()", ["the test process hung for", "in hang", "increase --timeout"]),
+    ],
+)
+def test_crash_or_hang_is_reported_with_its_schedule(action, expected):
+    source = f"""
+import faulthandler
+start_timer = faulthandler.dump_traceback_later
+timers = []
+faulthandler.dump_traceback_later = lambda seconds, **options: timers.append(options)
+
+def hang():
+    start_timer(0.1, **timers[-1])
+    time.sleep(1000)
+
+@given(CRASHES)
+def test_it(schedule):
+    play(schedule, lambda up: len(up) == 3 or {action})
+"""
+    result = run(source)
+    assert result.exit_code == 1
+    assert all(text in result.stdout for text in expected), result.output
+    assert "Crash(" in example_of(result)
+
+
+@pytest.mark.long
+def test_failure_is_reported_if_the_deadline_interrupts_shrinking(monkeypatch):
+    clock = SimpleNamespace(time=lambda: time.time() + 1e6 * len(logged()), monotonic=time.monotonic)
+    monkeypatch.setattr(search_batch, "time", clock)
+    source = """
+import select, sys
+
+def fail_at_the_deadline(up):
+    if len(up) < 3:
+        log("failed")
+        select.select([int(sys.argv[1])], [], [])  # until the request to stop arrives
+        raise ValueError("too few hosts")
+
+@given(CRASHES)
+def test_it(schedule):
+    try:
+        play(schedule, fail_at_the_deadline)
+    except ValueError as error:
+        raise ExceptionGroup("as from a nursery", [error])
+"""
+    result = run(source)
+    assert result.exit_code == 1
+    assert "the search ended before this schedule was fully shrunk" in result.stdout
+    assert "ValueError at test_mine.py:" in result.stdout
+    assert "ValueError: too few hosts" in result.stdout
+    assert "Crash(" in example_of(result)
+
+
+def test_search_ends_at_the_deadline():
+    result = run(BREAKS, "--minutes=1e-9", cases=None)
+    assert result.exit_code == 1
+    assert "no schedule was played" in result.output
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("number", [signal.SIGINT, signal.SIGKILL])
+def test_worker_tears_down_when_the_search_is_interrupted(number, tmp_path):
+    source = """
+@pytest.fixture(scope="session")
+def server():
+    yield
+    log("stop")
+
+@given(schedule=CRASHES)
+def test_it(server, schedule):
+    play(schedule)
+    log("played")
+"""
+    Path("test_mine.py").write_text(HEADER + source)
+    command = [
+        sys.executable,
+        "-m",
+        "gossipgroups.testing",
+        "test_mine.py::test_it",
+        "--minutes=10",
+        "--jobs=1",
+    ]
+    environment = os.environ | {"TMPDIR": str(tmp_path)}
+    with subprocess.Popen(command, stdout=subprocess.PIPE, text=True, env=environment) as process:
+        try:
+            wait_until(logged)
+        finally:
+            process.send_signal(number)
+        output, _ = process.communicate(timeout=LIMIT)
+    wait_until(lambda: logged()[-1] == "stop")
+    assert process.returncode != 0
+    if number == signal.SIGINT:
+        assert f"{logged().count('played')} schedules; 0 cases failed" in output

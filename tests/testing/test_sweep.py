@@ -25,7 +25,7 @@ from gossipgroups.testing.sweep import CaseFailed, Where, options, sweep, sweep_
 from sims.experiments.experiment import Row, Scale
 from tests.support.tiny_experiment import EXPERIMENT, Case, ScriptedCase, run, run_scripted
 from tests.support.waiting import LIMIT, wait_until
-from tests.testing.test_search import TEST, use_case_clock
+from tests.testing.test_search import BREAKS, HEADER
 
 ROOT = Path(__file__).parents[2]
 CASES = [Case(nodes, seed) for nodes in (2, 3) for seed in range(6)]
@@ -280,11 +280,10 @@ def test_error_identifies_the_failing_case_on_dask(dask_address: str) -> None:
 
 
 @pytest.mark.long
-def test_schedule_search_runs_on_dask(dask_address, tmp_path, monkeypatch):
-    use_case_clock(monkeypatch)
+def test_schedule_search_runs_on_dask(dask_address, tmp_path):
     file = tmp_path / "test_mine.py"
-    file.write_text(TEST)
-    found = search(f"{file}::test_breaks", 6.0, 0, Where(dask=dask_address))
+    file.write_text(HEADER + BREAKS)
+    found = search(f"{file}::test_it", 600.0, 0, Where(dask=dask_address), cases=2)
     assert found.played > 20
     assert [result.length for result in found.shortest.values()] == [2]
 
