@@ -1,0 +1,194 @@
+"""Six small applications, each with an optional bug of a different kind, and the property that it breaks.
+
+Each function takes a schedule, and plays the correct application unless `buggy` is set.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from itertools import count
+
+import trio
+
+from gossipgroups import (
+    MemberCapabilitiesUpdated,
+    MemberJoinedGroup,
+    MemberLeftGroup,
+    NodeSuspected,
+    get_coordinator,
+    open_coordinator,
+    owner,
+)
+
+HOSTS = ("a", "b", "c")
+VOTERS = (*HOSTS, "d")
+URL = "gossip://a,b,c?bind=0.0.0.0:7946"
+GROUP = "service"
+RECOVERY_TIME = 30
+
+
+def suspect_as_dead(schedule, buggy):
+    """A trio load balancer caches its backends' ports. The bug evicts a mere suspect for good."""
+    ports = count(8000)
+    listening, routes = {}, {}
+
+    async def balancer(host):
+        listening[host] = next(ports)
+        async with (
+            open_coordinator(host, bind="0.0.0.0:7946", seeds=HOSTS) as coordinator,
+            coordinator.events() as events,
+        ):
+            await coordinator.join_group(GROUP, listening[host], create=True)
+            routes[host] = table = coordinator.get_members_with_capabilities(GROUP)
+            async for event in events:
+                match event:
+                    case MemberJoinedGroup() | MemberCapabilitiesUpdated():
+                        table[event.member_id] = event.capabilities
+                    case NodeSuspected() if buggy:
+                        table.pop(event.name, None)
+                    case MemberLeftGroup():
+                        table.pop(event.member_id, None)
+
+    def routes_are_current(up):
+        return all(routes.get(host) == {backend: listening.get(backend) for backend in up} for host in up)
+
+    schedule.play(balancer, after_calm=routes_are_current, within=RECOVERY_TIME)
+
+
+def check_then_act(schedule, buggy):
+    """A trio monitor scrapes every member in turn. The bug looks a member up after it may have left."""
+    scraped = {}
+
+    async def monitor(host):
+        async with open_coordinator(host, bind="0.0.0.0:7946", seeds=HOSTS) as coordinator:
+            await coordinator.join_group(GROUP, f"http://{host}/metrics", create=True)
+            while True:
+                urls = set()
+                for member, listed in sorted(coordinator.get_members_with_capabilities(GROUP).items()):
+                    urls.add(coordinator.get_member_capabilities(GROUP, member) if buggy else listed)
+                    await trio.sleep(0.2)  # the request
+                scraped[host] = urls
+                await trio.sleep(2)
+
+    def all_are_scraped(up):
+        return all(scraped.get(host) == {f"http://{member}/metrics" for member in up} for host in up)
+
+    schedule.play(monitor, after_calm=all_are_scraped, within=RECOVERY_TIME)
+
+
+def split_brain(schedule, buggy):
+    """A trio database has a primary only on the side with a majority. The bug accepts exactly half."""
+    quorum = len(VOTERS) // 2 if buggy else len(VOTERS) // 2 + 1
+    primaries = set()
+    last_safe = 0.0
+
+    async def replica(host):
+        async with open_coordinator(host, bind="0.0.0.0:7946", seeds=VOTERS) as coordinator:
+            await coordinator.join_group(GROUP, create=True)
+            try:
+                while True:
+                    members = coordinator.get_members(GROUP)
+                    if len(members) >= quorum and host == min(members):
+                        primaries.add(host)
+                    else:
+                        primaries.discard(host)
+                    await trio.sleep(0.5)
+            finally:
+                primaries.discard(host)
+
+    def two_primaries_are_transient(up):
+        # Membership is eventually consistent, so a brief overlap is unavoidable.
+        nonlocal last_safe
+        if len(primaries & up) <= 1:
+            last_safe = trio.current_time()
+        return trio.current_time() - last_safe < 15
+
+    def majority_has_a_primary(up):
+        return len(up) < quorum or primaries & up == {min(up)}
+
+    schedule.play(
+        replica, always=two_primaries_are_transient, after_calm=majority_has_a_primary, within=RECOVERY_TIME
+    )
+
+
+def unhandled_failure(schedule, buggy):
+    """An asyncio dispatcher on host `a` reassigns a leaver's jobs. The bug handles only graceful leaves."""
+    assigned = dict.fromkeys(f"job-{number}" for number in range(12))
+
+    async def node(host):
+        async with get_coordinator(URL, host) as coordinator:
+            await coordinator.join_group(GROUP, create=True)
+            if host != "a":
+                await asyncio.Event().wait()
+
+            def requeue(event):
+                if event.reason == "left" or not buggy:
+                    assigned.update({job: None for job in assigned if assigned[job] == event.member_id})
+
+            coordinator.watch_leave_group(GROUP, requeue)
+            while True:
+                await asyncio.sleep(1)
+                workers = await coordinator.get_members(GROUP)
+                assigned.update({job: owner(workers, job) for job in assigned if assigned[job] is None})
+
+    def every_job_has_a_live_worker(up):
+        return set(assigned.values()) <= up
+
+    schedule.play(node, backend="asyncio", after_calm=every_job_has_a_live_worker, within=RECOVERY_TIME)
+
+
+def expired_lease(schedule, buggy):
+    """An asyncio worker holds a lease. The bug keeps renewing it after it has expired, but never rejoins."""
+    seen = {}
+
+    async def worker(host):
+        async with get_coordinator(URL, host, lease=4) as coordinator:
+            await coordinator.join_group(GROUP, create=True)
+            while True:
+                coordinator.renew_lease()
+                seen[host] = await coordinator.get_members(GROUP)
+                if host not in seen[host] and not buggy:
+                    await coordinator.join_group(GROUP, create=True)
+                await asyncio.sleep(1)
+
+    def all_workers_are_members(up):
+        return all(seen.get(host) == up for host in up)
+
+    schedule.play(worker, backend="asyncio", after_calm=all_workers_are_members, within=RECOVERY_TIME)
+
+
+def lost_write(schedule, buggy):
+    """An asyncio service stores orders in batches. The bug acknowledges them before they are stored."""
+    orders = count()
+    acknowledged, database, batches = set(), set(), {}
+
+    async def service(host):
+        batch = []
+
+        def flush():
+            database.update(batch)
+            acknowledged.update(batch)
+            batch.clear()
+
+        async with get_coordinator(URL, host) as coordinator:
+            await coordinator.join_group(GROUP, create=True)
+            batches[host] = batch
+            try:
+                while True:
+                    await asyncio.sleep(0.25)  # until the next order arrives
+                    order = f"order-{next(orders)}"
+                    if owner(await coordinator.get_members(GROUP), order) == host:
+                        batch.append(order)
+                        if buggy:
+                            acknowledged.add(order)
+                    if len(batch) == 5:
+                        flush()
+            finally:
+                await asyncio.sleep(0.05)  # the database's latency
+                flush()
+
+    def acknowledged_orders_survive(up):
+        buffered = {order for host in up for order in batches.get(host, ())}
+        return acknowledged <= database | buffered
+
+    schedule.play(service, backend="asyncio", after_calm=acknowledged_orders_survive, within=RECOVERY_TIME)

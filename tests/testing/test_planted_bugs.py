@@ -1,0 +1,64 @@
+"""The search finds six planted application bugs, and the correct applications survive it.
+
+The test replays one short schedule for each bug. To run the searches themselves:
+
+    python -m gossipgroups.testing 'tests/testing/test_planted_bugs.py::search_buggy[split_brain]' -x
+    python -m gossipgroups.testing tests/testing/test_planted_bugs.py::search_correct --minutes 10
+"""
+
+from __future__ import annotations
+
+import pytest
+from hypothesis import given, settings
+from hypothesis import strategies as st
+
+from gossipgroups import MemberNotJoined
+from gossipgroups.testing import Crash, Partition, Pause, Schedule, Start, Stop, Wait
+from gossipgroups.testing.strategies import PATIENT, schedules
+from tests.testing import planted_bugs
+from tests.testing.planted_bugs import HOSTS, VOTERS
+
+STRATEGIES = {
+    "suspect_as_dead": schedules(HOSTS),
+    "check_then_act": schedules(HOSTS),
+    # Overlapping cuts can give two hosts a majority each, and a paused primary cannot step down.
+    "split_brain": schedules(VOTERS, faults=[Crash, Stop, Partition]),
+    "unhandled_failure": schedules(HOSTS, spare=["a"]),
+    "expired_lease": schedules(HOSTS),
+    "lost_write": schedules(HOSTS),
+}
+
+
+@pytest.mark.parametrize("name", STRATEGIES)
+@settings(PATIENT)
+@given(data=st.data())
+def search_buggy(name, data):
+    getattr(planted_bugs, name)(data.draw(STRATEGIES[name]), buggy=True)
+
+
+@pytest.mark.parametrize("name", STRATEGIES)
+@settings(PATIENT)
+@given(data=st.data())
+def search_correct(name, data):
+    getattr(planted_bugs, name)(data.draw(STRATEGIES[name]), buggy=False)
+
+
+@pytest.mark.parametrize(
+    ("name", "steps", "message"),
+    [
+        ("suspect_as_dead", [Partition({"a"}), Wait(1.0)], "routes_are_current"),
+        # The leave must fall within a scrape, so the schedule repeats it at different phases.
+        ("check_then_act", [Stop("c"), Wait(0.1), Start("c"), Wait(2.7)] * 10, "is not in group"),
+        ("split_brain", [Partition({"a", "d"}), Wait(20.0)], "two_primaries_are_transient"),
+        ("unhandled_failure", [Crash("b")], "every_job_has_a_live_worker"),
+        ("expired_lease", [Pause("a"), Wait(5.0)], "all_workers_are_members"),
+        ("lost_write", [Crash("a"), Crash("b"), Crash("c")], "acknowledged_orders_survive"),
+    ],
+)
+def test_schedule_breaks_only_the_buggy_application(name, steps, message):
+    play = getattr(planted_bugs, name)
+    hosts = VOTERS if name == "split_brain" else HOSTS
+    play(Schedule(hosts), buggy=True)  # the bug needs a fault
+    play(Schedule(hosts, tuple(steps)), buggy=False)
+    with pytest.raises((AssertionError, MemberNotJoined), match=message):
+        play(Schedule(hosts, tuple(steps)), buggy=True)
