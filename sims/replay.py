@@ -10,13 +10,19 @@ Exits with status 1 on an invariant violation.
 from __future__ import annotations
 
 import sys
+from dataclasses import fields
 from pathlib import Path
 
 import click
 
+from gossipgroups.config import Config
+from gossipgroups.errors import InvalidValue
 from sims.engine import Trace
+from sims.reading import read_text
 from sims.schedules import LARGE_SHARE, BadDocument, Schedule, draw, load
 from sims.schedules.schedule import begin, finish
+
+MAX_FILE_BYTES = 64_000_000
 
 
 @click.command(help=__doc__)
@@ -35,6 +41,7 @@ from sims.schedules.schedule import begin, finish
 def main(file: Path | None, seed: int | None, large_share: float, datagrams: bool) -> None:
     """Replay the schedule and print the result."""
     schedule = _schedule(file, seed, large_share)
+    click.echo(_timing(schedule.node_config), err=True)
     try:
         world = begin(schedule, [Trace(sys.stdout, datagrams=datagrams)])
         finish(schedule, world)
@@ -48,6 +55,16 @@ def main(file: Path | None, seed: int | None, large_share: float, datagrams: boo
     )
 
 
+def _timing(config: Config) -> str:
+    """Describe how a schedule's settings differ from the default of real programs."""
+    differences = [
+        f"{field.name}={getattr(config, field.name):g} (lan: {getattr(Config.lan(), field.name):g})"
+        for field in fields(config)
+        if getattr(config, field.name) != getattr(Config.lan(), field.name)
+    ]
+    return "config: the lan preset" + (f", but {', '.join(differences)}" if differences else "")
+
+
 def _schedule(file: Path | None, seed: int | None, large_share: float) -> Schedule:
     if (file is None) == (seed is None):
         raise click.UsageError("specify either a file or --seed")
@@ -55,8 +72,8 @@ def _schedule(file: Path | None, seed: int | None, large_share: float) -> Schedu
         assert seed is not None
         return draw(seed, large_share)
     try:
-        return load(file.read_text(encoding="utf-8"))
-    except (BadDocument, UnicodeDecodeError) as error:
+        return load(read_text(file, MAX_FILE_BYTES))
+    except (BadDocument, InvalidValue) as error:
         raise click.ClickException(f"{file}: {error}") from None
 
 

@@ -18,6 +18,7 @@ from types import UnionType
 from typing import Any, Literal, Union, get_args, get_origin, get_type_hints
 
 from gossipgroups.errors import InvalidValue
+from gossipgroups.parsing import suggestion
 from gossipgroups.testing.latency import Constant, Exponential, Latency, LogNormal, Recorded, Uniform
 from sims.schedules.schedule import Schedule
 from sims.schedules.steps import STEPS, Step
@@ -46,7 +47,7 @@ def dump(schedule: Schedule) -> str:
 def load(text: str) -> Schedule:
     """Read a schedule from JSON. Raises `BadDocument`."""
     try:
-        value = json.loads(text)
+        value = json.loads(text.removeprefix("\ufeff"))
     except json.JSONDecodeError as error:
         raise BadDocument(f"invalid JSON: {error}") from None
     schedule: Schedule = _decode(value, Schedule, "schedule")
@@ -101,7 +102,8 @@ def _decode_object(value: dict[str, Any], expected: type[Any], path: str) -> Any
     hints = get_type_hints(expected)
     known = {field.name: field for field in fields(expected) if field.init}
     if unknown := [name for name in value if name not in known]:
-        raise BadDocument(f"{path}.{unknown[0]} is not a known field; choose from {', '.join(known)}")
+        hint = suggestion(unknown[0], known)
+        raise BadDocument(f"{path}.{unknown[0]} is not a known field{hint}; choose from {', '.join(known)}")
     for name, field in known.items():
         if name not in value and field.default is MISSING:
             raise BadDocument(f"{path} is missing the required field {name}")

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from dataclasses import dataclass
 
+from gossipgroups.config import Config
 from gossipgroups.errors import InvalidValue
 from gossipgroups.protocol.ids import check_name
 from sims.engine import Watcher
@@ -44,6 +45,18 @@ class Schedule:
     steps: tuple[Step, ...] = ()
     connections: bool = False
     """Whether TCP connections are enabled. Schedules saved by the first release lack this field."""
+    config: Config = CONFIG
+    """The nodes' settings. The default has shorter timeouts than real programs; `{}` is the `lan` preset."""
+
+    @property
+    def node_config(self) -> Config:
+        """`config`, overridden by `connections`, and by `together` and `forget_after` if they are set."""
+        config = self.config if self.connections else self.config.but(connections=0)
+        if self.together != CONFIG.settle_together:
+            config = config.but(settle_together=self.together)
+        if self.forget_after != CONFIG.forget_after:
+            config = config.but(forget_after=self.forget_after)
+        return config
 
     def __post_init__(self) -> None:
         if not 1 <= self.nodes <= MAX_SLOTS:
@@ -81,21 +94,18 @@ class Schedule:
                 )
 
 
-def begin(schedule: Schedule, watchers: Sequence[Watcher] = ()) -> World:
+def begin(schedule: Schedule, watchers: Sequence[Watcher] = (), *, checked: bool = True) -> World:
     """Create a schedule's world and start its processes, without running any steps."""
     world = World(
         schedule.seed,
         schedule.nodes,
         groups=schedule.groups,
-        config=CONFIG.but(
-            settle_together=schedule.together,
-            forget_after=schedule.forget_after,
-            connections=CONFIG.connections if schedule.connections else 0,
-        ),
+        config=schedule.node_config,
         sealed=schedule.sealed,
         recorded=schedule.recorded,
         threads=schedule.threads,
         watchers=watchers,
+        checked=checked,
     )
     for slot in range(schedule.up):
         world.start(slot)

@@ -4,19 +4,25 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from dataclasses import dataclass
+from itertools import permutations
 from typing import Literal
 
 from gossipgroups.errors import InvalidValue
 from gossipgroups.protocol.groups.epochs import epoch_of, exists
-from gossipgroups.protocol.groups.rules import Leave
+from gossipgroups.protocol.groups.rules import Join, Leave
 from gossipgroups.protocol.registers import encode_capabilities
 from gossipgroups.testing.medium import Line
+from sims.engine import Process, Simulation
+from sims.engine.simulation import JOIN_TIMEOUT
 from sims.schedules.attacker import ATTACKS
 from sims.schedules.faults import FAULTS
 from sims.schedules.operations import OPERATIONS
 from sims.schedules.world import World
 
 SHARED_MEMBER_ID = "shared"
+MAX_WAIT = 3600.0
+STARTUP_POLL = 0.002
+"""Seconds between checks of whether a launched process has joined the cluster."""
 
 
 class Step:
@@ -38,8 +44,8 @@ class Wait(Step):
     seconds: float
 
     def __post_init__(self) -> None:
-        if not 0 <= self.seconds <= 3600:
-            raise InvalidValue(f"wait must be between 0 and 3600 seconds, got {self.seconds}")
+        if not 0 <= self.seconds <= MAX_WAIT:
+            raise InvalidValue(f"wait must be between 0 and {MAX_WAIT:g} seconds, got {self.seconds}")
 
     def take(self, world: World) -> None:
         world.simulation.advance(self.seconds)
@@ -79,6 +85,39 @@ class Operate(Step):
 
     def places(self) -> Iterator[int]:
         yield self.place
+
+
+@dataclass(frozen=True, slots=True)
+class Launch(Step):
+    """Start an application, which joins a group once its coordinator has joined the cluster.
+
+    Like a supervisor, this first kills any process that still runs in the slot.
+    """
+
+    place: int
+    group: str
+    seeds: tuple[int, ...] = (0,)
+
+    def take(self, world: World) -> None:
+        simulation = world.simulation
+        if not world.is_free(self.place):
+            simulation.crash(world.at(self.place))
+        world.start(self.place, seeds=self.seeds)
+        self._join(simulation, world.at(self.place), simulation.now + JOIN_TIMEOUT)
+
+    def _join(self, simulation: Simulation, process: Process, give_up_at: float) -> None:
+        if not process.is_up:
+            return
+        node = process.node
+        if not process.paused and (node.joined or node.alone or simulation.now >= give_up_at):
+            node.finish_startup()
+            member = f"member-{self.place}"
+            simulation.submit(process, Join(self.group, member, encode_capabilities(None), create=True))
+        else:
+            simulation.after(STARTUP_POLL, self._join, simulation, process, give_up_at)
+
+    def places(self) -> Iterator[int]:
+        yield from (self.place, *self.seeds)
 
 
 @dataclass(frozen=True, slots=True)
@@ -202,6 +241,22 @@ class Weather(Step):
         world.simulation.medium.line = self.line
 
 
+@dataclass(frozen=True, slots=True)
+class Within(Step):
+    """Set the conditions of the links within a set of slots, such as a zone, regardless of `Weather`."""
+
+    slots: tuple[int, ...]
+    line: Line = Line()
+
+    def take(self, world: World) -> None:
+        world.did("condition within", f"{list(self.slots)} {self.line}")
+        links = permutations(map(world.host, self.slots), 2)
+        world.simulation.medium.between.update(dict.fromkeys(links, self.line))
+
+    def places(self) -> Iterator[int]:
+        yield from self.slots
+
+
 Where = Literal["egress", "ingress"]
 
 
@@ -266,6 +321,7 @@ STEPS: dict[str, type[Step]] = {
     for cls in (
         Wait,
         Operate,
+        Launch,
         Clear,
         Fault,
         Cut,
@@ -273,6 +329,7 @@ STEPS: dict[str, type[Step]] = {
         Heal,
         Calm,
         Weather,
+        Within,
         Condition,
         InFlight,
         Attack,

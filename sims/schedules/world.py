@@ -36,8 +36,6 @@ CONFIG = Config.lan().but(
 )
 """The `lan` preset with shorter timeouts. Idle nodes keep probing, so long timeouts are costly to simulate.
 """
-LONGEST_PROBE = CONFIG.probe_period * (1 + CONFIG.awareness_limit)
-"""Maximum probe duration in seconds. A probe started during a fault can still fail after it is cleared."""
 FIRST_SPARE_SLOT = 45_000
 """New IP addresses are taken from this slot upwards, a range that no step can refer to."""
 POLL_INTERVAL = 0.25
@@ -51,9 +49,13 @@ or only its `own`. The last three start it in isolation.
 
 
 class World:
-    """Numbered slots and their processes."""
+    """Numbered slots and their processes.
 
-    def __init__(
+    Without `checked`, the same datagrams are sent in much less CPU time, but there is no attacker and
+    `quiesce` is unavailable.
+    """
+
+    def __init__(  # noqa: PLR0913
         self,
         seed: int,
         places: int,
@@ -64,6 +66,7 @@ class World:
         recorded: float = 0.0,
         threads: bool = False,
         watchers: Sequence[Watcher] = (),
+        checked: bool = True,
     ) -> None:
         self.places = places
         self.groups = tuple(groups)
@@ -76,7 +79,7 @@ class World:
             cost=COST,
             keys=KEYS if sealed else None,
             slack=SLACK * config.probe_period if threads else 0.0,
-            watchers=(*watchers, self.attacker, self.checks),
+            watchers=(*watchers, self.attacker, self.checks) if checked else watchers,
         )
         self.cuts: set[str] = set()
         """The partitions that have occurred, each formatted as a list of its sides."""
@@ -154,8 +157,8 @@ class World:
 
     # Step actions.
 
-    def start(self, place: int, *, elsewhere: bool = False, seeds: Seeds = "all") -> None:
-        """Start a process in a free slot. If it starts in isolation, `calm` later gives it seeds."""
+    def start(self, place: int, *, elsewhere: bool = False, seeds: Seeds | tuple[int, ...] = "all") -> None:
+        """Start a process in a free slot. Unless its seeds are `all`, `calm` later gives it those."""
         if elsewhere:
             self._use_next_port(place)
             self.simulation.tally["start elsewhere"] += 1
@@ -197,7 +200,9 @@ class World:
         host, port = self._addresses[place]
         self._addresses[place] = Address(host, port + 1)
 
-    def _seeds(self, place: int, seeds: Seeds) -> list[Address]:
+    def _seeds(self, place: int, seeds: Seeds | tuple[int, ...]) -> list[Address]:
+        if isinstance(seeds, tuple):
+            return [self.address(seed) for seed in seeds]
         others = [other for other in sorted(self._last) if other != place]
         match seeds:
             case "all":
@@ -273,13 +278,16 @@ class World:
         simulation = self.simulation
         bound = self._rest_seconds()
         until = simulation.now + bound
-        simulation.advance(LONGEST_PROBE)
+        config = simulation.config
+        # A probe that started during a fault can still fail after the fault is cleared.
+        longest_probe = config.probe_period * (1 + config.awareness_limit)
+        simulation.advance(longest_probe)
         if not simulation.advance_until(lambda: not self._missing(), until - simulation.now, POLL_INTERVAL):
             raise Broken("rest", f"not quiescent within {bound:.0f} s: " + "; ".join(self._missing()))
         # Allow time to resolve member id conflicts: the loser probes the winner before it yields.
-        simulation.advance_until(lambda: not self._lost_operations(), 2 * LONGEST_PROBE, POLL_INTERVAL)
+        simulation.advance_until(lambda: not self._lost_operations(), 2 * longest_probe, POLL_INTERVAL)
         reported = self.checks.reported
-        simulation.advance(2 * CONFIG.probe_period)
+        simulation.advance(2 * config.probe_period)
         if (missing := self._missing()) or self.checks.reported != reported:
             raise Broken("rest", "quiescence did not last: " + "; ".join(missing))
         for process in self.running.values():
@@ -329,7 +337,7 @@ class World:
         """Return the quiescence timeout in simulation time, allowing for slow and rewound clocks."""
         rates = [process.clock.rate for process in self.running.values()]
         behind = max(self._behind.values(), default=0.0)
-        return (rest_seconds(CONFIG, self.places) + behind) / min(rates, default=1.0)
+        return (rest_seconds(self.simulation.config, self.places) + behind) / min(rates, default=1.0)
 
     def _lost_operations(self) -> list[str]:
         return self.checks.lost_operations(self.running.values())
