@@ -1,24 +1,15 @@
-// Plays a recorded run. Rendering is a pure function of time, so scrubbing, stepping and playback give the same
-// picture. The summary and the table are text equivalents of the canvas.
-"use strict";
+// Draws a small cluster on a ring, with its datagrams. The summary and the table are text equivalents of the
+// canvas. Follows player.js in the page.
 
 (() => {
-  const film = JSON.parse(document.getElementById("record").textContent);
-  const find = (id) => document.getElementById(id);
   const stage = find("stage");
   const context = stage.getContext("2d");
   const count = film.nodes.length;
   const LONGEST = film.datagrams.reduce((most, [sent, arrives]) => Math.max(most, arrives - sent), 0);
   const LOST_AFTER = 150; // milliseconds that a lost datagram is shown, travelling half of its path
   const HIGHLIGHT_MS = 600; // milliseconds that a delivered event is highlighted
-  const KEY_STEP = 100;
   const STATUS = { a: "alive", s: "suspect", d: "dead", l: "left", "-": "unknown" };
   const SHAPES = { probe: "circle", rumour: "triangle", settling: "square", repair: "diamond" };
-
-  let now = 0;
-  let playing = false;
-  let drawnAt = null;
-  let shownChapter = null;
 
   // State lookup. Each track is sorted by time and covers one node or the whole cluster.
 
@@ -26,16 +17,6 @@
   const conditions = byNode(film.conditions);
   const held = byNode(film.held);
   const told = byNode(film.told.map(([time, node]) => [time, node]));
-
-  function countUntil(notes, time) { // number of entries at or before this time
-    let low = 0, high = notes.length;
-    while (low < high) {
-      const middle = (low + high) >> 1;
-      if (notes[middle][0] <= time) low = middle + 1; else high = middle;
-    }
-    return low;
-  }
-  const last = (notes, time) => notes[countUntil(notes, time) - 1];
 
   function stateAt(time) {
     return film.nodes.map((name, node) => {
@@ -56,12 +37,6 @@
 
   // Text.
 
-  const seconds = (time) => (time / 1000).toFixed(2);
-
-  function setText(element, text) {
-    if (element.textContent !== text) element.textContent = text;
-  }
-
   function describe(nodes) {
     const up = nodes.filter((node) => node.state !== null);
     const states = new Set(up.map((node) => node.state)).size;
@@ -69,22 +44,10 @@
       .map((name, subject) => [name, up.filter((node) => node.holds[subject] === "s").length])
       .filter(([, by]) => by > 0)
       .map(([name, by]) => `${name} (by ${by})`);
-    setText(find("time"), `${seconds(now)} of ${seconds(film.end)} s`);
     setText(find("facts"),
       `${up.length} of ${count} nodes are running, with ${states} different state${states === 1 ? "" : "s"}; ` +
       `${up.filter((node) => node.settled).length} have converged. ` +
       (accused.length ? `Suspected: ${accused.join(", ")}.` : "No node is suspected."));
-    const chapter = countUntil(film.chapters, now) - 1;
-    if (chapter !== shownChapter) {
-      shownChapter = chapter;
-      setText(find("chapter"), chapter < 0 ? "" : film.chapters[chapter][1]);
-      [...find("chapters").querySelectorAll("button")].forEach((button, at) => {
-        if (at === chapter) button.setAttribute("aria-current", "step");
-        else button.removeAttribute("aria-current");
-      });
-    }
-    find("scrubber").value = String(now);
-    find("scrubber").setAttribute("aria-valuetext", `${seconds(now)} seconds`);
     if (find("table").open) tabulate(nodes);
   }
 
@@ -102,13 +65,6 @@
 
   // Canvas.
 
-  let palette = {};
-  function readPalette() {
-    const style = getComputedStyle(document.documentElement);
-    palette = Object.fromEntries(
-      ["ground", "text", "faint", "line", "accent", "alive", "suspect", "dead", "left", "unknown",
-       "probe", "rumour", "settling", "repair"].map((name) => [name, style.getPropertyValue("--" + name).trim()]));
-  }
   // Neighbouring numbers get distant hues.
   const hue = (state) => `hsl(${(state * 137.508) % 360} 55% 46%)`;
 
@@ -134,7 +90,7 @@
   function drawSides(size) {
     const note = last(film.sides, now);
     if (!note || new Set(note[1]).size < 2) return;
-    context.strokeStyle = palette.dead;
+    context.strokeStyle = colour("dead");
     context.lineWidth = 2;
     context.setLineDash([8, 6]);
     for (let index = 0; index < count; index++) {
@@ -159,7 +115,7 @@
       const [x0, y0] = spot(source, size), [x1, y1] = spot(target, size);
       const along = lost ? way / 2 : way;
       context.globalAlpha = lost ? 1 - way : 1;
-      context.fillStyle = palette[film.kinds[kind]];
+      context.fillStyle = colour(film.kinds[kind]);
       shape(film.kinds[kind], x0 + (x1 - x0) * along, y0 + (y1 - y0) * along, size / 130);
     }
     context.globalAlpha = 1;
@@ -171,35 +127,35 @@
     const dim = node.state === null;
     if (node.told) {
       context.globalAlpha = node.told * 0.6;
-      context.fillStyle = palette.accent;
+      context.fillStyle = colour("accent");
       context.beginPath(); context.arc(x, y, r * (2.6 - node.told * 0.6), 0, 2 * Math.PI); context.fill();
       context.globalAlpha = 1;
     }
-    context.fillStyle = palette.ground;
+    context.fillStyle = colour("ground");
     context.beginPath(); context.arc(x, y, r * 1.75, 0, 2 * Math.PI); context.fill();
-    context.fillStyle = dim ? palette.unknown : hue(node.state);
+    context.fillStyle = dim ? colour("unknown") : hue(node.state);
     context.beginPath(); context.arc(x, y, r, 0, 2 * Math.PI); context.fill();
     if (!dim) {
       context.lineWidth = r * 0.34;
       for (let subject = 0; subject < count; subject++) {
-        context.strokeStyle = palette[STATUS[node.holds[subject]]];
+        context.strokeStyle = colour(STATUS[node.holds[subject]]);
         context.beginPath();
         context.arc(x, y, r * 1.32, angle(subject - 0.42), angle(subject + 0.42));
         context.stroke();
       }
-      context.strokeStyle = node.settled ? palette.text : palette.line;
+      context.strokeStyle = node.settled ? colour("text") : colour("line");
       context.lineWidth = node.settled ? 1.5 : 1;
       context.setLineDash(node.settled ? [] : [3, 4]);
       context.beginPath(); context.arc(x, y, r * 1.7, 0, 2 * Math.PI); context.stroke();
       context.setLineDash([]);
     }
-    context.fillStyle = dim ? palette.faint : "#ffffff";
+    context.fillStyle = dim ? colour("faint") : "#ffffff";
     context.font = `600 ${Math.round(r * 1.1)}px system-ui, sans-serif`;
     context.textAlign = "center";
     context.textBaseline = "middle";
     const inside = { down: "×", paused: "‖", "not started": "" }[node.process];
     context.fillText(inside === undefined ? String(node.members ?? "") : inside, x, y);
-    context.fillStyle = dim ? palette.faint : palette.text;
+    context.fillStyle = dim ? colour("faint") : colour("text");
     context.font = `${Math.max(10, Math.round(size * 0.022))}px system-ui, sans-serif`;
     // Labels fit best above the upper nodes and below the others.
     context.fillText(node.name, x, y + (Math.sin(angle(index)) < -0.1 ? -2.3 : 2.3) * r);
@@ -217,34 +173,6 @@
     drawDatagrams(size); // below the nodes, which stay readable
     nodes.forEach((node, index) => drawNode(node, index, size));
     describe(nodes);
-  }
-
-  // Time.
-
-  function seek(time) {
-    now = Math.min(film.end, Math.max(0, time));
-    show();
-  }
-
-  function frame(stamp) {
-    if (!playing) return;
-    if (drawnAt !== null) {
-      seek(now + Math.min(250, stamp - drawnAt) * Number(find("speed").value));
-      if (now >= film.end) return play(false);
-    }
-    drawnAt = stamp;
-    requestAnimationFrame(frame);
-  }
-
-  function play(on) {
-    if (on === playing) return;
-    playing = on;
-    drawnAt = null;
-    find("play").textContent = on ? "Pause" : "Play";
-    if (on) {
-      if (now >= film.end) now = 0;
-      requestAnimationFrame(frame);
-    }
   }
 
   // Page.
@@ -278,37 +206,13 @@
       item.textContent = text;
       find("legend").append(item);
     }
-    for (const [time, title] of film.chapters) {
-      const item = document.createElement("li");
-      const button = document.createElement("button");
-      button.type = "button";
-      button.textContent = `${(time / 1000).toFixed(1)} s: ${title}`;
-      button.addEventListener("click", () => seek(time));
-      item.append(button);
-      find("chapters").append(item);
-    }
     film.nodes.forEach(() => {
       const row = find("nodes").insertRow();
       for (let column = 0; column < 8; column++) row.insertCell().className = [0, 1, 7].includes(column) ? "text" : "";
     });
-    find("scrubber").max = String(film.end);
-    find("scrubber").addEventListener("input", (event) => seek(Number(event.target.value)));
-    find("play").addEventListener("click", () => play(!playing));
     find("table").addEventListener("toggle", show);
-    stage.addEventListener("keydown", (event) => {
-      const act = {
-        " ": () => play(!playing),
-        ArrowLeft: () => seek(now - KEY_STEP), ArrowRight: () => seek(now + KEY_STEP),
-        Home: () => seek(0), End: () => seek(film.end),
-      }[event.key];
-      if (act) { event.preventDefault(); act(); }
-    });
-    new ResizeObserver(show).observe(stage);
-    window.matchMedia("(prefers-color-scheme: dark)").addEventListener("change", () => { readPalette(); show(); });
   }
 
-  readPalette();
   build();
-  show();
-  if (!window.matchMedia("(prefers-reduced-motion: reduce)").matches) play(true);
+  startPlayer(show);
 })();

@@ -8,30 +8,24 @@ from __future__ import annotations
 from base64 import b64encode
 from collections.abc import Iterator, Sequence
 from html import escape
-from importlib.resources import files
-from string import Template
 
 from sims.report.film import Film
 from sims.report.results import Found, Missing
+from sims.report.template import render
 
 
 def page(found: Sequence[Found], missing: Sequence[Missing], film: Film) -> str:
     """Return the page's HTML."""
-    return Template(_part("page.html")).substitute(
-        style=_part("page.css"),
-        script=_part("film.js"),
-        # Inside a script element, escape only the character that could close it.
-        record=film.json().replace("<", "\\u003c"),
+    return render(
+        "page.html",
+        "film.js",
+        film.json(),
         nodes=len(film.nodes),
         seed=film.seed,
         group=escape(film.group),
         contents="".join(_contents(found, missing)),
         experiments="".join(part for result in found for part in _experiment(result)),
     )
-
-
-def _part(name: str) -> str:
-    return files(__package__).joinpath(name).read_text("utf-8")
 
 
 def _contents(found: Sequence[Found], missing: Sequence[Missing]) -> Iterator[str]:
