@@ -104,6 +104,10 @@ class WorkerProcess:
         """Kill the process and wait for it to exit."""
         with suppress(ProcessLookupError):
             self._process.kill()
+        await self.exited()
+
+    async def exited(self) -> None:
+        """Wait for the process to exit."""
         await self._process.wait()
 
 

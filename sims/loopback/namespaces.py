@@ -1,4 +1,4 @@
-"""A five-node network, built from network namespaces, that can be partitioned and healed.
+"""A network of hosts, built from network namespaces, that can be partitioned and healed.
 
     node 0 ─┐                 ┌─ node 3
     node 1 ─┼─ bridge ─cable─ bridge
@@ -89,6 +89,17 @@ class Network:
     async def heal(self) -> None:
         """Restore the link between the bridges."""
         await _ip("-n", self._hub, "link", "set", "cable0", "up")
+
+    async def set_link(self, node: int, *, up: bool) -> None:
+        """Connect or disconnect one node."""
+        await _ip("-n", self._hub, "link", "set", f"port{node}", "up" if up else "down")
+
+    async def lose(self, fraction: float) -> None:
+        """Make every node drop a random fraction of the IP packets that it receives. Requires nftables."""
+        rule = f"iifname eth0 numgen random mod 1000000 <= {max(0, round(fraction * 1_000_000) - 1)} drop"
+        table = f"table ip loss {{ chain input {{ type filter hook input priority 0; {rule}; }}; }}"
+        for prefix in self.prefixes:
+            await trio.run_process([*prefix, "nft", table])
 
     async def remove(self) -> None:
         """Delete the namespaces, even after an incomplete setup."""

@@ -70,6 +70,7 @@ class Worker:
             "create": partial(self._operate, Coordinator.create_group),
             "join": partial(self._operate, Coordinator.join_group),
             "leave": partial(self._operate, Coordinator.leave_group),
+            "enter": self._enter,
             "close": self._close,
             "members": self._members,
             "counters": self._counters,
@@ -201,6 +202,14 @@ class Worker:
         called = stamp()
         await operation(coordinator, group)
         return {"called": called, "returned": stamp()}
+
+    async def _enter(self, name: str, group: str) -> dict[str, Any]:
+        """Watch a group and join it, creating it if necessary. Return the members that it already had."""
+        coordinator = self._instances[name].coordinator
+        reply = await self._observe([name], [group])
+        reply["members"] = sorted(coordinator.get_members(group)) if group in coordinator.get_groups() else []
+        await coordinator.join_group(group, create=True, wait=False)
+        return reply
 
     async def _close(self, name: str) -> dict[str, Any]:
         """Stop a coordinator gracefully, as leaving its block does."""

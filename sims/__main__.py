@@ -1,0 +1,66 @@
+"""The entry point `python -m sims`: lists the scripts, and runs scenarios."""
+
+from __future__ import annotations
+
+import click
+
+from sims.run.command import run
+
+PROGRAM = "python -m sims"
+SCRIPTS = {
+    "sims run": "simulate your own scenario; start here",
+    "sims.run.real": "compare a scenario with real processes",
+    "sims.run.speedup": "compare a scenario's CPU time with sims.replay",
+    "sims.explore": "search fault schedules for protocol bugs",
+    "sims.replay": "trace a schedule and check all invariants",
+    "sims.endurance": "run coordinators under faults for days",
+    "sims.soak": "detect leaks under sustained load",
+    "sims.fuzz": "feed malformed datagrams to nodes",
+    "sims.fuzz.guided": "fuzz with coverage guidance",
+    "sims.fuzz.corpus": "record the fuzzer's corpus",
+    "sims.loopback": "benchmark real processes on this machine",
+    "sims.partitioner": "benchmark tooz partitioners",
+    "sims.bulk": "benchmark thousands of concurrent joins",
+    "sims.cost": "measure the CPU time per datagram",
+    "sims.sealing": "measure the cost of encryption",
+    "sims.speed": "measure the simulator",
+    "sims.report": "render experiment results as a web page",
+    "sims.experiments": "run the experiments of docs/results.md",
+    "sims.experiments.swim": "reproduce the SWIM paper",
+    "sims.experiments.lifeguard": "reproduce the Lifeguard paper",
+    "sims.experiments.rapid": "reproduce the Rapid paper",
+    "sims.experiments.convergence": "convergence time of one change",
+    "sims.experiments.churn": "continuous joins and leaves",
+    "sims.experiments.updates": "continuous capability updates",
+    "sims.experiments.detection": "crash detection under loss and stalls",
+    "sims.experiments.crashes": "crash detection by cluster size",
+    "sims.experiments.lossy": "false suspicions in hours of packet loss",
+    "sims.experiments.regions": "a cluster on five continents",
+    "sims.experiments.overload": "recovery from CPU starvation",
+    "sims.experiments.partition": "recovery from partitions",
+    "sims.experiments.restarts": "restarts among many tombstones",
+    "sims.experiments.tuning": "the effect of each setting",
+    "sims.experiments.plan": "the accuracy of `gossipgroups plan`",
+}
+
+
+class _Main(click.Group):
+    def format_help(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
+        """Show the whole help of `run`, which is the only subcommand."""
+        run.format_help(click.Context(run, ctx, "run"), formatter)
+        formatter.write(f"\n`{PROGRAM}` without arguments lists the other simulations and benchmarks.\n")
+
+
+@click.group(cls=_Main, commands=[run], invoke_without_command=True)
+@click.pass_context
+def main(context: click.Context) -> None:
+    """List the scripts, unless a subcommand is given."""
+    if context.invoked_subcommand is None:
+        width = max(map(len, SCRIPTS))
+        for script, purpose in SCRIPTS.items():
+            click.echo(f"python -m {script:{width}}  {purpose}")
+        click.echo("\nAdd --help to a command for its options.")
+
+
+if __name__ == "__main__":
+    main(prog_name=PROGRAM)

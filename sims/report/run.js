@@ -1,0 +1,171 @@
+// Draws a scenario's nodes by zone, and a timeline of the whole run. Follows player.js in the page.
+// A track holds [time, state index, members seen] for one node. Names are only ever inserted as text.
+
+(() => {
+  const LABELS = {
+    correct: "correct view", partitioned: "correct for its side of a cut", stale: "sees unreachable members",
+    incomplete: "misses reachable members", paused: "paused", down: "not running",
+  };
+  const LEFT = 84, RIGHT = 14, TITLE = 30, PLOT = 100, ROWS = 240, ZONE_GAP = 4, AXIS = 26; // pixels
+  const canvas = find("timeline");
+  const context = canvas.getContext("2d");
+
+  function stateOf(node, time) {
+    const note = last(film.tracks[node], time);
+    return note ? { state: film.states[note[1]], members: note[2] } : { state: "down", members: 0 };
+  }
+  const viewSizes = (nodes, time) =>
+    nodes.map((node) => stateOf(node, time)).filter(({ state }) => state !== "down").map(({ members }) => members);
+
+  function add(parent, tag, className = "", text = "") {
+    return parent.appendChild(Object.assign(document.createElement(tag), { className, textContent: text }));
+  }
+
+  // Nodes.
+
+  for (const state of film.states) {
+    const item = add(find("legend"), "li");
+    add(item, "span", state);
+    item.append(LABELS[state]);
+  }
+  const zones = film.zones.map(([name, nodes]) => {
+    const section = add(find("stage"), "section", "zone");
+    add(section, "h3", "", name);
+    const grid = add(section, "div");
+    return { nodes, cells: nodes.map(() => add(grid, "span")), facts: add(section, "p") };
+  });
+
+  function drawZone({ nodes, cells, facts }) {
+    const counts = Object.fromEntries(film.states.map((state) => [state, 0]));
+    nodes.forEach((node, at) => {
+      const { state, members } = stateOf(node, now);
+      counts[state]++;
+      setText(cells[at], state === "down" ? "×" : String(members));
+      if (cells[at].className !== state) {
+        cells[at].className = state;
+        cells[at].title = `${film.names[node]}: ${LABELS[state]}`;
+      }
+    });
+    setText(facts, film.states.filter((state) => counts[state])
+      .map((state) => `${LABELS[state]}: ${counts[state]}`).join("; "));
+  }
+
+  // Timeline.
+
+  const plotWidth = () => canvas.clientWidth - LEFT - RIGHT;
+  const xOf = (time) => LEFT + (time / film.end) * plotWidth();
+  const timeAt = (x) => ((x - LEFT) / plotWidth()) * film.end;
+  const rowHeight = Math.max(1, Math.min(12, Math.floor(ROWS / film.names.length)));
+  const zoneHeight = (nodes) => Math.max(14, nodes.length * rowHeight) + ZONE_GAP;
+
+  function label(text, x, y, align, width) {
+    context.fillStyle = colour("text");
+    context.textAlign = align;
+    const letters = [...text];
+    while (width && letters.length > 1 && context.measureText(letters.join("")).width > width) {
+      letters.splice(-2, 2, "…");
+    }
+    context.fillText(letters.join(""), x, y);
+  }
+
+  function drawStates(top) {
+    label("State of each node", LEFT + 4, top + TITLE - 10, "left");
+    let y = top + TITLE;
+    for (const [name, nodes] of film.zones) {
+      label(name, LEFT - 6, y + (nodes.length * rowHeight) / 2, "right", LEFT - 8);
+      nodes.forEach((node, row) => {
+        const track = film.tracks[node];
+        // Errors are drawn last and at least a pixel wide, so that short ones stay visible.
+        for (const errors of [false, true]) {
+          track.forEach(([time, index], at) => {
+            const state = film.states[index];
+            if (errors !== (state === "stale" || state === "incomplete")) return;
+            const x = Math.round(xOf(time));
+            context.fillStyle = colour(state);
+            context.fillRect(x, y + row * rowHeight,
+              Math.max(1, Math.round(xOf(track[at + 1]?.[0] ?? film.end)) - x), rowHeight);
+          });
+        }
+      });
+      y += zoneHeight(nodes);
+    }
+    return y;
+  }
+
+  // Draws one column per pixel: `range` returns a dark and a light value for a span of time.
+  function drawPlot(top, title, range) {
+    const columns = Array.from({ length: plotWidth() }, (_, x) => range(timeAt(LEFT + x), timeAt(LEFT + x + 1)));
+    const highest = Math.max(...columns.map(([, light]) => light)) || 1;
+    const bottom = top + TITLE + PLOT;
+    label(title, LEFT + 4, top + TITLE - 10, "left", plotWidth());
+    label(highest.toLocaleString("en", { maximumSignificantDigits: 3 }), LEFT - 6, bottom - PLOT + 5, "right");
+    label("0", LEFT - 6, bottom - 5, "right");
+    context.fillStyle = colour("accent");
+    columns.forEach((values, x) => values.forEach((value, isLight) => {
+      context.globalAlpha = isLight ? 0.25 : 0.6;
+      context.fillRect(LEFT + x, bottom, 1, (-value / highest) * PLOT);
+    }));
+    context.globalAlpha = 1;
+    return bottom;
+  }
+
+  const everyone = film.names.map((_, node) => node);
+
+  function viewRange(time) {
+    const sizes = viewSizes(everyone, time);
+    return sizes.length ? [Math.min(...sizes), Math.max(...sizes)] : [0, 0];
+  }
+
+  function trafficRange(from, to) {
+    const span = [Math.floor(from / 1000), Math.ceil(to / 1000)];
+    const totals = film.totals.slice(...span);
+    const running = Math.max(1, viewSizes(everyone, from).length, viewSizes(everyone, span[0] * 1000).length);
+    const mean = totals.reduce((sum, bytes) => sum + bytes, 0) / totals.length / running;
+    const peak = Math.max(...film.peaks.slice(...span));
+    return [Math.min(mean, peak) / 1000, peak / 1000];
+  }
+
+  function drawAxis(y) {
+    const rough = (film.end * 70) / plotWidth();
+    const power = 10 ** Math.floor(Math.log10(rough));
+    const step = [1, 2, 5, 10].map((factor) => factor * power).find((candidate) => candidate >= rough);
+    for (let time = film.origin % step; time <= film.end; time += step) {
+      label(`${seconds(time, step < 1000 ? 1 : 0)} s`, Math.min(xOf(time), canvas.clientWidth - 22), y + 16, "center");
+      context.fillRect(Math.round(xOf(time)), y, 1, 5);
+    }
+    let free = 0; // the first position without a number
+    film.chapters.forEach(([time], at) => {
+      const x = Math.round(xOf(time));
+      context.fillStyle = colour("faint");
+      for (let dash = 14; dash < y; dash += 6) context.fillRect(x, dash, 1, 2);
+      if (x >= free) { label(String(at + 1), x, 7, "center"); free = x + 16; }
+    });
+  }
+
+  let drawnFor = null;
+  function drawTimeline() {
+    const scale = window.devicePixelRatio || 1;
+    const key = [canvas.clientWidth, scale, colour("text")].join();
+    if (key === drawnFor || plotWidth() <= 0) return;
+    drawnFor = key;
+    const rows = film.zones.reduce((sum, [, nodes]) => sum + zoneHeight(nodes), 0);
+    const height = 6 + 3 * TITLE + rows + 2 * PLOT + AXIS;
+    canvas.style.height = `${height}px`;
+    canvas.width = Math.round(canvas.clientWidth * scale);
+    canvas.height = Math.round(height * scale);
+    context.setTransform(scale, 0, 0, scale, 0, 0);
+    context.font = "13px system-ui, sans-serif";
+    context.textBaseline = "middle";
+    let y = drawStates(6);
+    y = drawPlot(y, "Members seen: smallest view (dark) and largest (light)", viewRange);
+    y = drawPlot(y, "kB/s sent per node: mean (dark) and busiest node (light)", trafficRange);
+    drawAxis(y);
+  }
+
+  const seek = startPlayer(() => {
+    zones.forEach(drawZone);
+    drawTimeline();
+    find("cursor").style.left = `${xOf(now) - 1}px`;
+  });
+  canvas.addEventListener("click", (event) => seek(timeAt(event.offsetX)));
+})();

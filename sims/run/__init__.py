@@ -1,0 +1,1 @@
+"""`python -m sims run`: simulates a user's scenario and summarises what applications see. See README.md."""

@@ -1,0 +1,176 @@
+"""Resolves the faults of a scenario: which nodes each one affects, and when."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass
+from heapq import heapify, heappop, heappush
+from math import inf
+
+from gossipgroups.errors import InvalidValue
+from gossipgroups.parsing import quoted, suggestion
+from sims.run import values
+from sims.run.scenario import DOWN, Kind, Outage, Phase, node_name
+
+MAX_NODES = 1000
+OUTAGES: dict[str, Kind] = {
+    "kill": "kill",
+    "power_off": "power_off",
+    "stop": "stop",
+    "pause": "pause",
+    "cut": "cut",
+    "restart": "stop",
+    "add": "absent",
+}
+"""The kind of outage that each fault causes."""
+RESTART_DOWNTIME, RESTART_GAP = 2.0, 3.0
+"""Default seconds for which a rolling restart stops a node, and then waits before it stops the next."""
+MIN_DURATION = 0.001
+RESERVED = re.compile(r"all|[0-9.]+ *%?|node-?([0-9]{1,9})(?:-(?:node-?)?([0-9]{1,9}))?", re.IGNORECASE)
+"""Targets other than zones. The groups are the bounds of a range of nodes."""
+
+
+@dataclass(frozen=True, slots=True)
+class Fault:
+    """A fault as the user wrote it."""
+
+    action: str
+    targets: tuple[str, ...]
+    at: float | None
+    duration: float
+    every: float
+    batch: int
+
+    @classmethod
+    def parse(cls, table: Mapping[str, object]) -> Fault:
+        """Parse one `[[fault]]` table. Raises `InvalidValue`."""
+        values.check_keys(table, (*OUTAGES, "at", "for", "every", "batch"))
+        actions = [key for key in table if key in OUTAGES]
+        if len(actions) != 1:
+            raise InvalidValue(f"expected exactly one of {', '.join(OUTAGES)}, got {len(actions)}")
+        [action] = actions
+        for key in {"restart": (), "add": ("for", "every", "batch")}.get(action, ("every", "batch")):
+            if key in table:
+                raise InvalidValue(f"{action} does not take {key!r}; remove it")
+        duration = RESTART_DOWNTIME if action == "restart" else inf
+        if "for" in table:
+            duration = values.seconds(table["for"], "'for'")
+        if duration < MIN_DURATION:
+            raise InvalidValue(f"'for' must be at least 1ms, got {quoted(table['for'])}")
+        targets = values.words(table[action], action)
+        if action == "add":
+            targets = [str(values.count(table[action], action, MAX_NODES))]
+        return cls(
+            action,
+            tuple(targets),
+            at=values.seconds(table["at"], "'at'") if "at" in table else None,
+            duration=duration,
+            every=values.seconds(table["every"], "'every'") if "every" in table else duration + RESTART_GAP,
+            batch=values.count(table.get("batch", 1), "'batch'", MAX_NODES),
+        )
+
+    @property
+    def added(self) -> int:
+        """The number of new nodes."""
+        return int(self.targets[0]) if self.action == "add" else 0
+
+    @property
+    def title(self) -> str:
+        """A description for the summary."""
+        target = ", ".join(self.targets)
+        if target.isdecimal():
+            target += " node" if int(target) == 1 else " nodes"
+        if self.action == "restart":
+            return f"restart {target}, {self.batch} every {self.every:g} s, each down for {self.duration:g} s"
+        length = f" for {self.duration:g} s" if self.duration < inf else ""
+        return f"{self.action.replace('_', ' ')} {target}{length}"
+
+
+class Resolver:
+    """Turns faults into phases. It works in time order, because targets depend on earlier faults."""
+
+    def __init__(self, nodes: int, slots: int, zones: Sequence[str]) -> None:
+        self._slots = slots
+        self._zones = {zone.lower(): index for index, zone in enumerate(zones)}
+        self._free_at = [0.0] * nodes
+        """For each node started so far, the end of its last outage other than a cut."""
+        self._removed: set[int] = set()
+
+    def resolve(self, faults: Sequence[Fault], first_at: float, gap: float) -> list[Phase]:
+        """Return the phases. A fault without a time starts `gap` seconds after its predecessor ends."""
+        due = [(fault.at, index) for index, fault in enumerate(faults) if fault.at is not None]
+        if faults and faults[0].at is None:
+            due.append((first_at, 0))
+        heapify(due)
+        phases = []
+        while due:
+            at, index = heappop(due)
+            fault = faults[index]
+            try:
+                phases.append(Phase(fault.title, at, self._outages(fault, at)))
+            except InvalidValue as error:
+                raise InvalidValue(f"cannot {fault.title} at {at:g} s: {error}") from None
+            if index + 1 < len(faults) and faults[index + 1].at is None:
+                heappush(due, (phases[-1].end + gap, index + 1))
+        return phases
+
+    def _outages(self, fault: Fault, at: float) -> tuple[Outage, ...]:
+        kind = OUTAGES[fault.action]
+        if fault.added:
+            first = len(self._free_at)
+            self._free_at += [at] * fault.added
+            return (Outage(kind, frozenset(range(first, len(self._free_at))), -inf, at),)
+        slots = self._select(fault, at)
+        batch = fault.batch if fault.action == "restart" else len(slots)
+        outages = []
+        for number, first in enumerate(range(0, len(slots), batch)):
+            start = round(at + number * fault.every, 6) if number else at
+            end = round(start + fault.duration, 6)
+            outages.append(Outage(kind, frozenset(slots[first : first + batch]), start, end))
+            if kind != "cut":
+                for slot in outages[-1].slots:
+                    self._free_at[slot] = end
+        if kind in DOWN and fault.duration == inf:
+            self._removed.update(slots)
+        return tuple(outages)
+
+    def _select(self, fault: Fault, at: float) -> list[int]:
+        present = {slot for slot in range(len(self._free_at)) if slot not in self._removed}
+        is_cut = fault.action == "cut"
+        free = sorted(slot for slot in present if is_cut or self._free_at[slot] <= at)
+        selected = set().union(*(self._match(target, present, free) for target in fault.targets))
+        if not selected & present:
+            raise InvalidValue("none of these nodes is running")
+        if is_cut:
+            if present <= selected:
+                raise InvalidValue("no node would be on the other side; cut fewer nodes, or use more zones")
+            # Nodes that are added to a zone during the cut are behind it too.
+            return sorted(selected)
+        if busy := selected & present - set(free):
+            raise InvalidValue(f"an earlier fault still affects {node_name(min(busy))}; start this one later")
+        return sorted(selected & present)
+
+    def _match(self, target: str, present: set[int], free: list[int]) -> set[int]:
+        if target.lower() in self._zones:
+            return set(range(self._zones[target.lower()], self._slots, len(self._zones)))
+        match = RESERVED.fullmatch(target)
+        if match is None:
+            raise InvalidValue(
+                f"unknown target {quoted(target)}{suggestion(target, [*self._zones, 'all'])}; use a zone "
+                f"({', '.join(self._zones)}), node7, node1-5, a count, a percentage or all"
+            )
+        if target.lower() == "all":
+            return present
+        if match[1]:
+            first, last = int(match[1]), int(match[2] or match[1])
+            if not 1 <= first <= last <= len(self._free_at):
+                raise InvalidValue(f"the nodes are node1 to node{len(self._free_at)}, got {quoted(target)}")
+            return set(range(first - 1, last))
+        if not free:
+            return set()
+        if target.endswith("%") or "." in target:
+            wanted = max(1, round(values.fraction(target, "the target") * len(present)))
+            target = str(wanted if values.fraction(target, "the target") else 0)
+        # The highest numbers are spread evenly over the zones, and include the seed nodes last.
+        return set(free[-values.count(target, "the number of nodes", len(free)) :])

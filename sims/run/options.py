@@ -1,0 +1,104 @@
+"""The flags that describe a scenario, shared by `run` and the comparisons."""
+
+from __future__ import annotations
+
+from pathlib import Path
+from typing import Any
+
+import click
+
+from gossipgroups.errors import InvalidValue
+from gossipgroups.parsing import parse_assignments
+from sims.run.document import DEFAULT_LATENCY, DEFAULT_NODES, DEFAULT_SEED_NODES, KEYS, build, read
+from sims.run.faults import MAX_NODES, OUTAGES, RESTART_DOWNTIME, RESTART_GAP
+
+SETTINGS = (
+    ("--nodes", "N", f"Cluster size, at most {MAX_NODES:,}.  [default: {DEFAULT_NODES}]"),
+    ("--zones", "N|NAMES", "Spread the nodes evenly over zone1 to zoneN, or over zones such as eu,us."),
+    ("--latency", "TIME", f"One-way latency, or a range.  [default: {DEFAULT_LATENCY}]"),
+    ("--zone-latency", "TIME", "The same between zones.  [default: --latency]"),
+    ("--loss", "FRACTION", "Packet loss on every link, such as 2% or 0.02."),
+    ("--preset", "NAME", "Timing of the nodes: local, lan or wan.  [default: lan]"),
+    ("--seed-nodes", "N", f"Nodes join through the first N nodes.  [default: {DEFAULT_SEED_NODES}]"),
+    ("--duration", "TIME", "Length of the run.  [default: long enough to recover from the last fault]"),
+)
+FAULTS = (
+    ("--kill", "FAULT", "Kill processes. They restart after DURATION."),
+    ("--power-off", "FAULT", "Lose machines, which close no connections. They restart after DURATION."),
+    ("--stop", "FAULT", "Stop processes gracefully (scale down). They restart after DURATION."),
+    ("--pause", "FAULT", "Freeze processes, as in a long GC pause."),
+    ("--cut", "FAULT", "Partition the targets from all other nodes."),
+    (
+        "--restart",
+        "FAULT",
+        f"Rolling restart. Each node is down for DURATION.  [default: {RESTART_DOWNTIME:g}s]",
+    ),
+    ("--add", "N[@TIME]", "Start N more nodes (scale up)."),
+)
+ROLLING = (
+    (
+        "--every",
+        "TIME",
+        f"Interval between the batches of --restart.  [default: DURATION + {RESTART_GAP:g}s]",
+    ),
+    ("--batch", "N", "Nodes per batch of --restart.  [default: 1]"),
+)
+
+
+class ScenarioCommand(click.Command):
+    """A command that takes a scenario file and flags. Its callback receives `scenario` and `seed`."""
+
+    def __init__(self, *args: Any, **kwargs: Any) -> None:
+        super().__init__(*args, **kwargs)
+        self.params[:0] = [
+            click.Argument(["file"], required=False, type=click.Path(dir_okay=False, path_type=Path)),
+            *(click.Option([flag], metavar=metavar, help=text) for flag, metavar, text in SETTINGS),
+            click.Option(
+                ["--set", "overrides"],
+                metavar="FIELD=VALUE",
+                multiple=True,
+                help="Override a Config field, such as probe_period=500ms (detection speed against traffic) "
+                "or silent_timeout=5s (tolerated pauses).",
+            ),
+            *(
+                click.Option([flag], metavar=metavar, help=text, multiple=True)
+                for flag, metavar, text in FAULTS
+            ),
+            *(click.Option([flag], metavar=metavar, help=text) for flag, metavar, text in ROLLING),
+            click.Option(
+                ["--seed"], type=click.IntRange(0), metavar="N", default=1, help="Random seed.  [default: 1]"
+            ),
+        ]
+
+    def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
+        # Faults happen in the order of their flags, but click groups the values by flag.
+        _, _, order = self.make_parser(ctx).parse_args(list(args))
+        rest = super().parse_args(ctx, args)
+        actions = [parameter.name for parameter in order if parameter.name in OUTAGES]
+        try:
+            ctx.params["scenario"] = build(_take_document(ctx.params, actions))
+        except InvalidValue as error:
+            raise click.UsageError(str(error), ctx) from None
+        return rest
+
+
+def _take_document(params: dict[str, Any], actions: list[str]) -> dict[str, Any]:
+    """Remove the scenario's flags from `params`, and return the file's keys with the flags applied."""
+    file = params.pop("file")
+    try:
+        document = {} if file is None else read(file)
+    except InvalidValue as error:
+        raise InvalidValue(f"{file}: {error}") from None
+    document |= {key: value for key in KEYS if (value := params.pop(key)) is not None}
+    document["config"] = document.get("config", {}) | parse_assignments(params.pop("overrides"))
+    rolling = {key: value for key in ("every", "batch") if (value := params.pop(key)) is not None}
+    if rolling and "restart" not in actions:
+        raise InvalidValue(f"--{next(iter(rolling))} applies only to --restart; add that flag")
+    texts = {action: iter(params.pop(action)) for action in OUTAGES}
+    for action in actions:
+        text, has_time, time = next(texts[action]).partition("@")
+        target, has_duration, duration = text.partition(":")
+        fault = {action: target} | (rolling if action == "restart" else {})
+        fault |= ({"at": time} if has_time else {}) | ({"for": duration} if has_duration else {})
+        document.setdefault("fault", []).append(fault)
+    return document

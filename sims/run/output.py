@@ -1,0 +1,164 @@
+"""Formats a summary as text, as a table for the page, and as JSON."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from dataclasses import asdict
+from math import inf
+from textwrap import fill
+from typing import Any
+
+from gossipgroups.config import PRESETS
+from gossipgroups.testing.latency import Uniform
+from sims.run.figures import Figures
+from sims.run.scenario import Phase, Scenario, node_name
+from sims.run.summary import Summary
+from sims.tables import Table, shown
+
+COLUMNS = (
+    ("", "nodes"),
+    ("leave", "p50"),
+    ("leave", "max"),
+    ("join", "p50"),
+    ("join", "max"),
+    ("uncon-", "verged"),
+    ("false", "leaves"),
+    ("reco-", "very"),
+    ("sent", "pkt/s"),
+    ("sent", "kB/s"),
+    ("peak", "kB/s"),
+)
+"""Headings in two lines, so that the table fits in 80 columns."""
+WIDTH = 80
+LEGEND = (
+    "Times are seconds. Leave and join: from the cause to each callback. Unconverged: callbacks delivered at "
+    "the deadline. False leaves: of reachable members. Recovery: from the fault's last action until every "
+    "view is correct. Traffic: UDP per node; peak is the busiest second of any node."
+)
+
+
+def describe(scenario: Scenario) -> str:
+    """Describe the cluster and its network in one sentence."""
+    zones = f" in {len(scenario.zones)} zones" if len(scenario.zones) > 1 else ""
+    preset = asdict(PRESETS[scenario.preset]())
+    overrides = [
+        f"{name}={value:g}" for name, value in asdict(scenario.config).items() if value != preset[name]
+    ]
+    latency = f"latency {_milliseconds(scenario.latency)}"
+    if scenario.zone_latency != scenario.latency:
+        latency += f" ({_milliseconds(scenario.zone_latency)} between zones)"
+    size = f"{scenario.nodes:,} node{'s' * (scenario.nodes > 1)}{zones}"
+    settings = [size, f"{scenario.preset} preset", *overrides, latency, f"{100 * scenario.loss:g}% loss"]
+    return f"{', '.join(settings)}, {scenario.duration:g} s"
+
+
+def describe_runs(seeds: Sequence[int]) -> str:
+    """Say which runs the figures cover."""
+    if len(seeds) == 1:
+        return f"Seed {seeds[0]}."
+    return f"Seeds {seeds[0]} to {seeds[-1]}, pooled: false leaves are totals, and recovery is the slowest."
+
+
+def _milliseconds(latency: Uniform) -> str:
+    return (
+        "-".join(dict.fromkeys(f"{1000 * bound:g}" for bound in (latency.shortest, latency.longest))) + " ms"
+    )
+
+
+def _title(phase: Phase) -> str:
+    """Return a phase's title, preceded by its time if it is a fault."""
+    return f"at {phase.start:g} s: {phase.title}" if phase.outages and phase.start >= 0 else phase.title
+
+
+def _number(value: float | None, scale: float = 1.0) -> str:
+    if value is None:
+        return "-"
+    return "never" if value == inf else shown(round(value * scale, 3))
+
+
+def _cells(figures: Figures) -> list[str]:
+    unconverged = f"{figures.unconverged / figures.callbacks:.0%}" if figures.callbacks else "-"
+    return [
+        shown(figures.nodes),
+        _number(figures.leaves.median),
+        _number(figures.leaves.longest),
+        _number(figures.joins.median),
+        _number(figures.joins.longest),
+        "<1%" if figures.unconverged and unconverged == "0%" else unconverged,
+        shown(figures.false_leaves),
+        _number(figures.recoveries.longest),
+        _number(figures.rate(figures.datagrams)),
+        _number(figures.rate(figures.sent_bytes), 0.001),
+        _number(figures.peak_bytes, 0.001),
+    ]
+
+
+def _legend(summary: Summary) -> str:
+    """Explain the columns."""
+    if any(figures.recoveries.longest == inf for sides in summary for figures in sides.values()):
+        return f"{LEGEND} Never: a view was still wrong at the end of the run; try a longer --duration."
+    return LEGEND
+
+
+def text(scenario: Scenario, summary: Summary, source: str) -> str:
+    """Return the summary for a terminal. `source` says where the figures come from."""
+    return "\n".join(_lines(scenario, summary, source))
+
+
+def _lines(scenario: Scenario, summary: Summary, source: str) -> Iterator[str]:
+    headings = list(zip(*COLUMNS, strict=True))
+    rows = [{side: _cells(figures) for side, figures in sides.items()} for sides in summary]
+    every_row = [*headings, *(cells for sides in rows for cells in sides.values())]
+    widths = [max(map(len, column)) for column in zip(*every_row, strict=True)]
+
+    def line(label: str, cells: Sequence[str]) -> str:
+        return f"  {label:8}" + "".join(
+            cell.rjust(width + 1) for cell, width in zip(cells, widths, strict=True)
+        )
+
+    yield fill(f"{describe(scenario)}. {source}", WIDTH, break_on_hyphens=False)
+    yield ""
+    yield from (line("", heading) for heading in headings)
+    for phase, sides in zip(scenario.phases, rows, strict=True):
+        yield _title(phase)
+        yield from (line(side, cells) for side, cells in sides.items())
+        if not sides:
+            yield "  no node is running"
+    yield ""
+    yield fill(_legend(summary), WIDTH)
+
+
+def table(scenario: Scenario, summary: Summary, source: str) -> Table:
+    """Return the summary for the page."""
+    columns = ("phase", "side", *(" ".join(column).replace("- ", "").strip() for column in COLUMNS))
+    rows = tuple(
+        ("" if index else _title(phase), side, *_cells(figures))
+        for phase, sides in zip(scenario.phases, summary, strict=True)
+        for index, (side, figures) in enumerate(sides.items())
+    )
+    return Table(source, columns, rows, _legend(summary))
+
+
+def as_json(scenario: Scenario, summary: Summary) -> dict[str, Any]:
+    """Return the scenario and its figures as a JSON object."""
+    return {
+        "nodes": scenario.nodes,
+        "zones": scenario.zones,
+        "seed_nodes": scenario.seed_nodes,
+        "latency": asdict(scenario.latency),
+        "zone_latency": asdict(scenario.zone_latency),
+        "loss": scenario.loss,
+        "preset": scenario.preset,
+        "config": asdict(scenario.config),
+        "duration": scenario.duration,
+        "phases": [
+            {
+                "title": phase.title,
+                "start": phase.start,
+                "end": phase.end,
+                "affected": [node_name(slot) for slot in sorted(phase.slots)],
+                "sides": {side: figures.json() for side, figures in sides.items()},
+            }
+            for phase, sides in zip(scenario.phases, summary, strict=True)
+        ],
+    }

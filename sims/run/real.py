@@ -1,0 +1,186 @@
+"""Run a scenario in the simulator, then with real processes in network namespaces, and print both summaries.
+
+Takes the scenario of `python -m sims run`. The real run takes the scenario's duration, and needs Linux, root,
+iproute2 and nftables. It adds no latency, takes no Config overrides, and can cut only one set of nodes.
+
+    \b
+    python -m sims.run.real sims/scenarios/mixed-faults.toml
+"""
+
+from __future__ import annotations
+
+import shutil
+import signal
+import time
+from math import ceil
+
+import click
+import trio
+
+from gossipgroups.config import PRESETS
+from gossipgroups.errors import first_exception
+from gossipgroups.testing.medium import HEADER_BYTES
+from sims.loopback.cluster import WORKER_TIMEOUT, Cluster, WorkerFailed, WorkerProcess, open_cluster
+from sims.loopback.ledger import GROUP_KINDS, Record
+from sims.loopback.namespaces import Network, obstacle, open_network
+from sims.run import output
+from sims.run.options import ScenarioCommand
+from sims.run.scenario import DOWN, GROUP, Change, Scenario, node_name
+from sims.run.simulate import simulate
+from sims.run.summary import Summary, Traffic, summarise
+from sims.run.views import Views
+
+MAX_PROCESSES = 64
+"""Limit on process starts, because all interpreters are started in advance."""
+MAX_LATENCY = 0.002
+"""Scenarios with more latency, in seconds, are too unlike a veth link to compare."""
+GRACE = 0.5
+"""Seconds allowed for the last callbacks to be reported."""
+
+
+def _cuts(scenario: Scenario) -> list[Change]:
+    return [change for change in scenario.changes() if change.outage.kind == "cut"]
+
+
+def _starts(scenario: Scenario) -> list[int]:
+    """Return the slot of every process start."""
+    ends = [change.outage for change in scenario.changes() if not change.is_start]
+    return [slot for outage in ends if outage.kind in DOWN for slot in outage.slots]
+
+
+def unsupported(scenario: Scenario) -> str | None:
+    """Return the reason why real processes cannot run this scenario, if any."""
+    cuts = _cuts(scenario)
+    if len({change.outage.slots for change in cuts}) > 1 or any(change.is_start for change in cuts[1::2]):
+        return "all cuts must have the same target, and must not overlap"
+    if scenario.config != PRESETS[scenario.preset]():
+        return "Config overrides are not supported; use a preset"
+    if max(scenario.latency.longest, scenario.zone_latency.longest) > MAX_LATENCY:
+        return f"latency is not emulated; use at most {1000 * MAX_LATENCY:g}ms"
+    if len(_starts(scenario)) > MAX_PROCESSES:
+        return f"the limit is {MAX_PROCESSES} process starts, got {len(_starts(scenario))}"
+    return None
+
+
+class _Run:
+    """Applies a scenario's changes to real processes at their times."""
+
+    def __init__(self, scenario: Scenario, network: Network, cluster: Cluster, hosts: list[int]) -> None:
+        self._scenario = scenario
+        self._network = network
+        self._cluster = cluster
+        self._host_of = {slot: host for host, slot in enumerate(hosts)}
+        self._spares: dict[int, list[WorkerProcess]] = {slot: [] for slot in hosts}
+        self._workers: dict[int, WorkerProcess] = {}
+        self._tasks: dict[int, trio.CancelScope] = {}
+        self._traffic = Traffic(scenario)
+        self._origin = 0.0
+        """The monotonic clock's reading at the scenario's time 0."""
+
+    async def play(self) -> Summary:
+        scenario = self._scenario
+        starts = _starts(scenario)
+        prefixes = [self._network.prefixes[self._host_of[slot]] for slot in starts]
+        for slot, worker in zip(starts, await self._cluster.spawn(len(starts), prefixes), strict=True):
+            self._spares[slot].append(worker)
+        self._origin = time.monotonic() + scenario.warm_up
+        async with trio.open_nursery() as nursery:
+            for change in scenario.changes():
+                await self._sleep_until(change.time)
+                if change.outage.kind == "cut":
+                    await (self._network.cut if change.is_start else self._network.heal)()
+                else:
+                    for slot in change.outage.slots:
+                        nursery.start_soon(self._apply, change, slot)
+            await self._sleep_until(scenario.duration + GRACE)
+            nursery.cancel_scope.cancel()
+        return summarise(scenario, self._views(), self._traffic)
+
+    async def _sleep_until(self, when: float) -> None:
+        await trio.sleep(max(0.0, self._origin + when - time.monotonic()))
+
+    async def _apply(self, change: Change, slot: int) -> None:
+        kind, host = change.outage.kind, self._host_of[slot]
+        if kind == "pause":
+            self._workers[slot].signal(signal.SIGSTOP if change.is_start else signal.SIGCONT)
+        elif change.is_start:
+            self._tasks[slot].cancel()
+            worker = self._workers[slot]
+            if kind == "power_off":
+                await self._network.set_link(host, up=False)
+            elif kind == "stop":
+                await worker.request("close", within=WORKER_TIMEOUT, name=node_name(slot))
+            await worker.end()
+        else:
+            if kind == "power_off":
+                await self._network.set_link(host, up=True)
+            with trio.CancelScope() as self._tasks[slot]:
+                await self._launch(slot)
+
+    async def _launch(self, slot: int) -> None:
+        cluster, name, endpoints = self._cluster, node_name(slot), self._network.endpoints
+        if slot in self._workers:
+            await self._workers[slot].exited()
+        worker = self._workers[slot] = self._spares[slot].pop()
+        seeds = [endpoints[self._host_of[seed]] for seed in range(self._scenario.seed_nodes)]
+        await cluster.open(worker, [name], seeds, WORKER_TIMEOUT, bind=endpoints[self._host_of[slot]])
+        reply = await worker.request("enter", within=WORKER_TIMEOUT, name=name, group=GROUP)
+        # Members that were reported before the application watched the group cause no callback.
+        for member in reply["members"]:
+            cluster.ledger.take(Record(name, "joined", member, reply["at"], converged=True))
+        await self._count_traffic(slot, worker)
+
+    async def _count_traffic(self, slot: int, worker: WorkerProcess) -> None:
+        """Read a worker's counters at the end of every second. A paused worker replies when it resumes."""
+        sent = sent_bytes = 0
+        while True:
+            await self._sleep_until(ceil(time.monotonic() - self._origin))
+            reply = await worker.request("counters", within=self._scenario.duration + WORKER_TIMEOUT)
+            datagrams = reply["sent"] - sent
+            size = reply["sent_bytes"] - sent_bytes + HEADER_BYTES * datagrams
+            self._traffic.add(reply["at"] - self._origin - 0.5, slot, datagrams, size)
+            sent, sent_bytes = reply["sent"], reply["sent_bytes"]
+
+    def _views(self) -> Views:
+        views = Views(self._scenario)
+        slots = {node_name(slot): slot for slot in self._host_of}
+        for record in sorted(self._cluster.ledger.records, key=lambda record: record.at):
+            now = record.at - self._origin
+            if record.kind in GROUP_KINDS and now <= self._scenario.duration:
+                observer, subject = slots[record.observer], slots[record.subject]
+                views.callback(
+                    now, observer, subject, joined=record.kind == "joined", converged=record.converged
+                )
+        return views
+
+
+async def run_real(scenario: Scenario) -> Summary:
+    """Run a scenario with one process and network namespace per node. Raises `WorkerFailed`."""
+    behind_cut = next((change.outage.slots for change in _cuts(scenario)), frozenset())
+    hosts = sorted(range(scenario.slots), key=behind_cut.__contains__)
+    async with open_network((scenario.slots - len(behind_cut), len(behind_cut))) as network:
+        if scenario.loss:
+            await network.lose(scenario.loss)
+        async with open_cluster(scenario.preset, "scenario") as cluster:
+            return await _Run(scenario, network, cluster, hosts).play()
+
+
+@click.command(cls=ScenarioCommand, help=__doc__)
+def main(scenario: Scenario, seed: int) -> None:
+    """Print the simulated and the real summary."""
+    reason = unsupported(scenario) or obstacle()
+    if reason is None and scenario.loss and shutil.which("nft") is None:
+        reason = "packet loss requires the nft command (nftables)"
+    if reason is not None:
+        raise click.ClickException(f"cannot run this scenario with real processes: {reason}")
+    click.echo(output.text(scenario, simulate(scenario, seed).summary, f"Simulated, seed {seed}."))
+    click.echo(f"\nRunning real processes for {scenario.warm_up + scenario.duration:.0f} s\n", err=True)
+    try:
+        summary = trio.run(run_real, scenario)
+    except* WorkerFailed as failures:
+        raise click.ClickException(f"the real run failed: {first_exception(failures)}") from None
+    click.echo(output.text(scenario, summary, "Real processes."))
+
+
+if __name__ == "__main__":
+    main(prog_name="python -m sims.run.real")

@@ -1,0 +1,116 @@
+"""A validated scenario: the cluster, its network, and faults with their nodes and times resolved.
+
+Times are seconds since the end of the warm-up, so the cluster starts at a negative time. Nodes are numbered
+slots, assigned to zones round-robin.
+"""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from math import ceil, inf
+from typing import Literal
+
+from gossipgroups.config import Config
+from gossipgroups.testing.latency import Uniform
+
+GROUP = "workers"
+"""The group that every application joins and watches."""
+
+Kind = Literal["kill", "power_off", "stop", "absent", "pause", "cut"]
+DOWN: tuple[Kind, ...] = ("kill", "power_off", "stop", "absent")
+"""Outages without a running process. `absent` is the time before a node's first start."""
+
+
+@dataclass(frozen=True, slots=True)
+class Outage:
+    """An interval in which some nodes are unreachable. Either end may be infinite."""
+
+    kind: Kind
+    slots: frozenset[int]
+    start: float
+    end: float
+
+    def hides(self, subject: int, observer: int) -> bool:
+        """Return whether this outage is a reason for `observer` to drop `subject`."""
+        if self.kind == "cut":
+            return (subject in self.slots) != (observer in self.slots)
+        return subject in self.slots
+
+
+@dataclass(frozen=True, slots=True)
+class Phase:
+    """A section of the summary: start-up, the steady state or one fault."""
+
+    title: str
+    start: float
+    outages: tuple[Outage, ...] = ()
+
+    @property
+    def end(self) -> float:
+        """The time of the phase's last action."""
+        return max([self.start, *(outage.end for outage in self.outages if outage.end < inf)])
+
+    @property
+    def slots(self) -> frozenset[int]:
+        """The affected nodes."""
+        return frozenset().union(*(outage.slots for outage in self.outages))
+
+
+@dataclass(frozen=True, slots=True)
+class Change:
+    """The start or end of an outage."""
+
+    time: float
+    is_start: bool
+    outage: Outage
+
+
+@dataclass(frozen=True, slots=True)
+class Scenario:
+    """Everything that determines a run, except its seed."""
+
+    nodes: int
+    """The initial cluster size."""
+    slots: int
+    """The initial nodes plus those added later."""
+    zones: tuple[str, ...]
+    seed_nodes: int
+    latency: Uniform
+    zone_latency: Uniform
+    """The latency between zones."""
+    loss: float
+    preset: str
+    config: Config
+    phases: tuple[Phase, ...]
+    """In order of their start."""
+    duration: float
+
+    @property
+    def warm_up(self) -> int:
+        """Whole seconds between the start of the cluster and time 0."""
+        return settling_time(self.config)
+
+    def zone_slots(self, zone: int) -> range:
+        """Return the slots of a zone."""
+        return range(zone, self.slots, len(self.zones))
+
+    def changes(self) -> list[Change]:
+        """Return all changes in time order. At equal times, outages end before others start."""
+        changes = [
+            Change(time, is_start, outage)
+            for phase in self.phases
+            for outage in phase.outages
+            for time, is_start in ((outage.start, True), (outage.end, False))
+            if abs(time) < inf
+        ]
+        return sorted(changes, key=lambda change: (change.time, change.is_start))
+
+
+def settling_time(config: Config) -> int:
+    """Return the whole seconds that normally suffice to detect a change and deliver its callbacks."""
+    return ceil(14 * config.probe_period + config.silent_timeout + config.convergence_deadline)
+
+
+def node_name(slot: int) -> str:
+    """Return the name by which users refer to a slot."""
+    return f"node{slot + 1}"

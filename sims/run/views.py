@@ -1,0 +1,150 @@
+"""Follows each application's view of the group, and attributes every callback to its cause.
+
+A view is correct if it holds exactly the running members on the observer's side of all cuts. Paused members
+may be present or absent. Sets of slots are bitmaps, so that checking a view after each callback is cheap.
+"""
+
+from __future__ import annotations
+
+from array import array
+from bisect import bisect_right
+from collections import defaultdict, deque
+from collections.abc import Callable, Iterable
+from math import inf
+from typing import Literal
+
+from sims.run.figures import Figures
+from sims.run.scenario import DOWN, Outage, Scenario
+
+State = Literal["correct", "partitioned", "stale", "incomplete", "paused", "down"]
+"""`partitioned` is correct for one side of a cut. `stale` holds unreachable members, and `incomplete` lacks
+reachable ones.
+"""
+Listener = Callable[[float, int, State, int], None]
+"""Receives the time, a slot, its state and the size of its view, whenever these may have changed."""
+
+
+def _bitmap(slots: Iterable[int]) -> int:
+    return sum(1 << slot for slot in slots)
+
+
+class Views:
+    """Consumes the callbacks of a simulated or real run, in time order."""
+
+    def __init__(self, scenario: Scenario, listener: Listener | None = None) -> None:
+        self.figures: defaultdict[tuple[int, bool], Figures] = defaultdict(Figures)
+        """By phase index, and by whether the phase affects the observer."""
+        slots = range(scenario.slots)
+        self._listener = listener
+        self._grace = scenario.warm_up
+        self._starts = [phase.start for phase in scenario.phases]
+        self._affected = [phase.slots for phase in scenario.phases]
+        self._changes = deque(scenario.changes())
+        self._outages: list[list[tuple[int, Outage]]] = [[] for _ in slots]
+        """The outages that can hide each slot, with their phase indices."""
+        for index, phase in enumerate(scenario.phases):
+            for outage in phase.outages:
+                for slot in slots if outage.kind == "cut" else outage.slots:
+                    self._outages[slot].append((index, outage))
+        self._everyone = self._down = _bitmap(slots)
+        self._paused = 0
+        self._cuts: list[int] = []
+        self._views = [0 for _ in slots]
+        self._reachable = [0 for _ in slots]
+        self._flips = [array("d") for _ in slots]
+        """The times at which each view became wrong and correct, alternately."""
+        self._left_at = [array("d", [-inf]) * scenario.slots for _ in slots]
+        self._explained_at = [array("d", [-inf]) * scenario.slots for _ in slots]
+        """By observer and subject, the last join or false leave. Earlier outages explain no further join."""
+
+    def advance(self, now: float) -> None:
+        """Apply the scenario's changes up to this time."""
+        while self._changes and self._changes[0].time <= now:
+            time = self._changes[0].time
+            while self._changes and self._changes[0].time == time:
+                change = self._changes.popleft()
+                self._apply(change.outage, change.is_start)
+            for slot in range(len(self._views)):
+                reachable = self._everyone & ~self._down
+                for cut in self._cuts:
+                    reachable &= cut if cut >> slot & 1 else ~cut
+                self._reachable[slot] = reachable
+                self._check(time, slot)
+
+    def _apply(self, outage: Outage, is_start: bool) -> None:
+        bitmap = _bitmap(outage.slots)
+        if outage.kind == "cut":
+            (self._cuts.append if is_start else self._cuts.remove)(bitmap)
+        elif outage.kind == "pause":
+            self._paused ^= bitmap
+        else:
+            self._down ^= bitmap
+            for slot in outage.slots:
+                self._views[slot] = 0
+
+    def callback(self, now: float, observer: int, subject: int, *, joined: bool, converged: bool) -> None:
+        """Record a join or leave callback."""
+        self.advance(now)
+        if self._down >> observer & 1 or joined == bool(self._views[observer] >> subject & 1):
+            return
+        self._views[observer] ^= 1 << subject
+        self._check(now, observer)
+        cause = (self._join_cause if joined else self._leave_cause)(now, observer, subject)
+        phase = bisect_right(self._starts, now) - 1 if cause is None else cause[1]
+        figures = self.figures[phase, observer in self._affected[phase]]
+        figures.callbacks += 1
+        figures.unconverged += not converged
+        if cause is not None:
+            (figures.joins if joined else figures.leaves).add(now - cause[0])
+        elif not joined:
+            figures.false_leaves += 1
+        if joined or cause is None:
+            self._explained_at[observer][subject] = now
+        if not joined:
+            self._left_at[observer][subject] = now
+
+    def _leave_cause(self, now: float, observer: int, subject: int) -> tuple[float, int] | None:
+        """Return the start and phase of the outage that explains a leave, which may arrive after its end."""
+        last_leave = self._left_at[observer][subject]
+        ongoing, ended = [], []
+        for phase, outage in self._outages[subject]:
+            if -inf < outage.start <= now and outage.hides(subject, observer):
+                if now < outage.end:
+                    ongoing.append((outage.start, phase))
+                elif last_leave < outage.start and now < outage.end + self._grace:
+                    ended.append((outage.start, phase))
+        return min(ongoing) if ongoing else max(ended, default=None)
+
+    def _join_cause(self, now: float, observer: int, subject: int) -> tuple[float, int] | None:
+        """Return the end and phase of the last outage that kept the subject out of the observer's view."""
+        since = self._explained_at[observer][subject]
+        causes = [entry for entry in self._outages[subject] if entry[1].hides(subject, observer)]
+        causes += [entry for entry in self._outages[observer] if entry[1].kind in DOWN]
+        return max(
+            ((outage.end, phase) for phase, outage in causes if since < outage.end <= now), default=None
+        )
+
+    def _check(self, now: float, slot: int) -> None:
+        state = self._state(slot)
+        if (state in ("stale", "incomplete")) != len(self._flips[slot]) % 2:
+            self._flips[slot].append(now)
+        if self._listener is not None:
+            self._listener(now, slot, state, self._views[slot].bit_count())
+
+    def _state(self, slot: int) -> State:
+        if self._down >> slot & 1:
+            return "down"
+        if self._paused >> slot & 1:
+            return "paused"
+        view, reachable = self._views[slot], self._reachable[slot]
+        if reachable & ~view & ~self._paused:
+            return "incomplete"
+        if view & ~reachable:
+            return "stale"
+        return "correct" if reachable | self._down == self._everyone else "partitioned"
+
+    def correct_at(self, slot: int, since: float, until: float) -> float:
+        """Return when the view's last error between two times ended: `since` if none, infinity if never."""
+        flips = [*self._flips[slot], inf]
+        ends = (end for start, end in zip(flips[::2], flips[1::2], strict=False) if start < until)
+        return max([since, *ends])

@@ -1,0 +1,395 @@
+"""Tests for `python -m sims run`: its input, the attribution of callbacks, and the command."""
+
+from __future__ import annotations
+
+import json
+import re
+import subprocess
+import sys
+from math import inf
+from pathlib import Path
+
+import pytest
+from click.testing import CliRunner
+from hypothesis import given, settings
+from hypothesis import strategies as st
+
+from gossipgroups import Config, InvalidValue
+from gossipgroups.testing.latency import Uniform
+from sims import replay as replay_command
+from sims.__main__ import SCRIPTS, main
+from sims.loopback.namespaces import obstacle
+from sims.run import speedup
+from sims.run.command import run
+from sims.run.document import build, read
+from sims.run.figures import Delays
+from sims.run.real import unsupported
+from sims.run.simulate import schedule_of, simulate
+from sims.run.summary import Traffic, summarise
+from sims.run.views import Views
+from sims.schedules import BadDocument, dump, load
+from sims.schedules.schedule import begin
+
+ROOT = Path(__file__).parents[2]
+SHIPPED = sorted((ROOT / "sims" / "scenarios").glob("*.toml"))
+FILE = 'nodes = 4\nzones = 2\nloss = "2%"\n\n[config]\nfanout = 2\n\n[[fault]]\ncut = "zone2"\nfor = "5s"\n'
+
+
+def scenario_of(flags: str):
+    return run.make_context("run", flags.split()).params["scenario"]
+
+
+def invoke(*arguments: str):
+    return CliRunner().invoke(main, list(arguments), catch_exceptions=False)
+
+
+def figures_of(flags: str):
+    """Run the command, and return the sides of each fault."""
+    result = invoke("run", "--json", *flags.split())
+    return [phase["sides"] for phase in json.loads(result.stdout)["phases"][2:]]
+
+
+# Input.
+
+
+@pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16"])
+@pytest.mark.parametrize("newline", ["\n", "\r\n"])
+def test_file_equals_flags_however_it_is_saved(tmp_path: Path, encoding: str, newline: str) -> None:
+    file = tmp_path / "scenario.toml"
+    file.write_text(FILE, encoding, newline=newline)
+    assert scenario_of(str(file)) == scenario_of(
+        "--nodes 4 --zones 2 --loss 0.02 --set fanout=2 --cut zone2:5"
+    )
+
+
+def test_flags_override_settings_and_append_faults(tmp_path: Path) -> None:
+    file = tmp_path / "scenario.toml"
+    file.write_text(FILE)
+    scenario = scenario_of(f"{file} --nodes 6 --preset WAN --set silent_timeout=2s --kill 1")
+    assert (scenario.nodes, scenario.loss) == (6, 0.02)
+    assert scenario.config == Config.wan().but(fanout=2, silent_timeout=2.0)
+    assert [phase.title for phase in scenario.phases[2:]] == ["cut zone2 for 5 s", "kill 1 node"]
+
+
+def test_scenarios_use_the_timing_of_real_programs() -> None:
+    assert begin(schedule_of(build({}), 1)).simulation.config == Config.lan()
+
+
+@pytest.mark.parametrize(
+    ("text", "bounds"),
+    [
+        ("2ms", (0.002, 0.002)),
+        (0.002, (0.002, 0.002)),
+        ("2e-3", (0.002, 0.002)),
+        ("1ms-5ms", (0.001, 0.005)),
+        ("1 - 5 ms", (0.001, 0.005)),
+        ("500us–1s", (0.0005, 1.0)),
+    ],
+)
+def test_latency_forms(text, bounds) -> None:
+    assert build({"latency": text}).latency == Uniform(*bounds)
+
+
+@pytest.mark.parametrize(
+    ("fault", "slots"),
+    [
+        ("--kill zone2", {1, 4, 7}),
+        ("--kill Node3,node5-6", {2, 4, 5}),
+        ("--kill 3", {6, 7, 8}),
+        ("--kill 20%", {7, 8}),
+        ("--kill 2 --pause 1", {6}),
+        ("--kill node2 --stop zone2", {4, 7}),
+        ("--add 2 --kill zone1", {0, 3, 6, 9}),
+        ("--cut zone1:60s --add 1@20s --kill 1", {9}),
+    ],
+)
+def test_targets(fault: str, slots: set[int]) -> None:
+    assert scenario_of(f"--nodes 9 --zones 3 {fault}").phases[-1].slots == slots
+
+
+def test_faults_follow_the_order_of_flags_unless_timed() -> None:
+    scenario = scenario_of("--pause 1:5s --kill 1:2s --pause node1:1s --cut 2:3s@1s")
+    assert [(phase.start, phase.title) for phase in scenario.phases[2:]] == [
+        (1, "cut 2 nodes for 3 s"),
+        (10, "pause 1 node for 5 s"),
+        (40, "kill 1 node for 2 s"),
+        (67, "pause node1 for 1 s"),
+    ]
+
+
+@pytest.mark.parametrize(
+    ("flags", "message"),
+    [
+        ("--nodes 1001", "between 1 and 1,000"),
+        ("--nodes 1000 --add 1", "including added ones"),
+        ("--nodes 1000 --duration 1h", "the limit for 1,000 nodes"),
+        ("--runs 10001", "10000"),
+        ("--loss 2", "such as 2%"),
+        ("--loss 1", "such as 2%"),
+        ("--loss nan", "such as 2%"),
+        ("--latency 50", "without a unit means seconds"),
+        ("--latency 5ms-1ms", "from low to high"),
+        ("--zone-latency 5ms", "one zone"),
+        ("--zones all,eu", "cannot name a zone 'all'"),
+        ("--zones eu,EU", "must differ"),
+        ("--set probe_perod=1", "did you mean 'probe_period'"),
+        ("--zones eu-west,us --cut euwest", "did you mean 'eu-west'"),
+        ("--cut zone1", "no node would be on the other side"),
+        ("--kill node17", "node1 to node16"),
+        ("--kill 17", "between 1 and 16"),
+        ("--kill 0%", "between 1 and 16"),
+        ("--kill node1 --kill node1", "none of these nodes is running"),
+        ("--pause node1:9s --kill node1@12s", "still affects node1"),
+        ("--pause 1:0s", "at least 1ms"),
+        ("--add 1:5s", "add does not take 'for'"),
+        ("--batch 2", "only to --restart"),
+        ("--kill 1@30s --duration 20s", "to include all faults"),
+        ("--html missing/run.html", "does not exist"),
+        ("missing.toml", "missing.toml: cannot read"),
+    ],
+)
+def test_invalid_flags_are_refused(flags: str, message: str) -> None:
+    result = invoke("run", *flags.split())
+    assert result.exit_code == 2
+    assert message in result.stderr
+
+
+@pytest.mark.parametrize(
+    ("text", "message"),
+    [
+        ("nodse = 3", "unknown key 'nodse' (did you mean 'nodes'?)"),
+        ("[[fault]]\npuase = 1", "fault 1: unknown key 'puase' (did you mean 'pause'?)"),
+        ("[[fault]]\nkill = 1\nloss = 0.1", "move it to the top"),
+        ("[[fault]]\nkill = 1\ncut = 1", "exactly one of"),
+        ("[fault]\nkill = 1", "write [[fault]]"),
+        ("nodes = 3\nloss = 2%\n", 'in quotes: loss = "2%"'),
+        ("preset = wan", 'in quotes: preset = "wan"'),
+        ("nodes = true", "must be an integer"),
+        ('zones = ["a\\u001b[2J"]', "control characters"),
+        ('{"seed": 1}', "sims.replay"),
+        ("", "no settings"),
+        pytest.param("[[fault]]\nadd = 1\n" * 101, "100 faults", id="faults"),
+        pytest.param("#" * 1_000_001, "larger than the limit", id="size"),
+    ],
+)
+def test_invalid_files_are_refused(tmp_path: Path, text: str, message: str) -> None:
+    file = tmp_path / "scenario.toml"
+    file.write_text(text)
+    with pytest.raises(InvalidValue, match=re.escape(message)):
+        build(read(file))
+
+
+@pytest.mark.parametrize("file", SHIPPED, ids=lambda file: file.stem)
+def test_shipped_scenarios_can_be_saved_as_schedules(file: Path) -> None:
+    schedule = schedule_of(build(read(file)), 1)
+    assert load(dump(schedule)) == schedule
+
+
+# Attribution, with scripted callbacks.
+
+
+def summary_of(flags: str, callbacks):
+    """Summarise three nodes that converge at -20 s, then get (time, observer, subject, joined) callbacks."""
+    scenario = scenario_of(f"--nodes 3 {flags}")
+    views, traffic = Views(scenario), Traffic(scenario)
+    start_up = [(-20.0, observer, subject, True) for observer in range(3) for subject in range(3)]
+    for time, observer, subject, joined in (*start_up, *callbacks):
+        views.callback(time, observer, subject, joined=joined, converged=time != 14)
+    for second in range(-scenario.warm_up, int(scenario.duration)):
+        traffic.add(second, 0, 2, 100)
+        traffic.add(second, 1, 4, 900 if second == 12 else 100)
+    return summarise(scenario, views, traffic)
+
+
+def test_callbacks_are_timed_from_their_cause_on_each_side() -> None:
+    leaves = [(11, 0, 2, False), (12, 1, 2, False), (14, 2, 0, False), (15, 2, 1, False)]
+    joins = [(20.25, 0, 2, True), (20.5, 1, 2, True), (21, 2, 0, True), (23, 2, 1, True)]
+    start_up, _, cut = summary_of("--cut node3:10s@10s", leaves + joins)
+    affected, others = cut["affected"], cut["others"]
+    assert start_up["all"].joins.counts == {5.0: 9}
+    assert (others.leaves.counts, others.joins.counts) == ({1: 1, 2: 1}, {0.25: 1, 0.5: 1})
+    assert (affected.leaves.counts, affected.joins.counts) == ({4: 1, 5: 1}, {1: 1, 3: 1})
+    assert (others.recoveries.longest, affected.recoveries.longest) == (0.5, 3)
+    assert (affected.unconverged, affected.callbacks, others.unconverged) == (1, 4, 0)
+    assert (others.rate(others.datagrams), others.peak_bytes) == (3, 900)
+    assert others.false_leaves == affected.false_leaves == 0
+
+
+def test_false_leave_is_counted_and_its_rejoin_is_not_timed() -> None:
+    others = summary_of("--pause node3:1s@10s", [(12, 0, 1, False), (13, 0, 1, True)])[2]["others"]
+    assert (others.false_leaves, others.leaves.longest, others.joins.longest) == (1, None, None)
+    assert others.recoveries.longest == 2
+
+
+def test_late_leave_is_attributed_once() -> None:
+    callbacks = [(12, 0, 2, False), (13, 0, 2, True), (15, 0, 2, False), (16, 0, 2, True)]
+    others = summary_of("--cut node3:1s@10s", callbacks)[2]["others"]
+    assert (others.leaves.counts, others.joins.counts, others.false_leaves) == ({2: 1}, {2: 1}, 1)
+
+
+def test_missing_callback_means_no_recovery() -> None:
+    [(side, figures)] = summary_of("--kill node3@10s", [(11, 0, 2, False)])[2].items()
+    assert (side, figures.recoveries.longest) == ("others", inf)
+    assert figures.json()["unrecovered_runs"] == 1
+
+
+@given(st.lists(st.integers(0, 999), min_size=1))
+def test_histogram_median_is_the_nearest_rank(samples: list[int]) -> None:
+    delays = Delays()
+    for sample in samples:
+        delays.add(sample)
+    assert (delays.median, delays.longest) == (sorted(samples)[(len(samples) - 1) // 2], max(samples))
+
+
+# Simulated runs.
+
+
+def test_each_kind_of_loss_has_its_own_detection_time() -> None:
+    stop, kill, power_off, pause = figures_of("--nodes 7 --stop 1 --kill 1 --power-off 1 --pause 1:200ms")
+    leaves = [sides["others"]["leave_seconds"] for sides in (stop, kill, power_off, pause)]
+    assert [leave["count"] for leave in leaves] == [6, 5, 4, 0]
+    assert (
+        leaves[0]["max"] < leaves[1]["p50"] <= leaves[1]["max"] < Config().silent_timeout < leaves[2]["p50"]
+    )
+
+
+def test_rolling_restart_and_scaling_reach_every_application() -> None:
+    restart, add = figures_of("--nodes 4 --restart all --add 2")
+    assert restart["all"]["leave_seconds"]["count"] == 4 * 3
+    assert restart["all"]["join_seconds"]["count"] == 4 * (3 + 4)
+    assert (add["others"]["join_seconds"]["count"], add["affected"]["join_seconds"]["count"]) == (
+        4 * 2,
+        2 * 6,
+    )
+
+
+def test_zone_latency_applies_only_between_zones() -> None:
+    world = begin(
+        schedule := schedule_of(scenario_of("--nodes 4 --zones 2 --latency 1ms --zone-latency 1s"), 1)
+    )
+    for step in schedule.steps[:3]:
+        step.take(world)
+    delays = [world.simulation.medium.carry(world.address(1), world.address(to), 1, 0.0) for to in (3, 2)]
+    assert delays == [(0.001,), (1.0,)]
+
+
+def test_idle_traffic_is_a_ping_and_an_ack_per_period() -> None:
+    result = invoke("run", "--json", "--nodes", "4", "--set", "probe_period=2s")
+    steady = json.loads(result.stdout)["phases"][1]["sides"]["all"]
+    assert steady["datagrams_per_node_second"] == pytest.approx(1.0, rel=0.05)
+
+
+def test_saved_schedule_replays_the_same_run(tmp_path: Path) -> None:
+    file = tmp_path / "run.json"
+    flags = "--nodes 4 --zones 2 --zone-latency 9ms --loss 2% --cut zone2:8s --restart 1:1ms --json"
+    [result] = json.loads(invoke("run", *flags.split(), "--schedule", str(file)).stdout)["runs"]
+    schedule = load(file.read_text())
+    world = begin(schedule)
+    for step in schedule.steps:
+        step.take(world)
+    assert world.simulation.trace_hash == result["trace"]
+    world.quiesce()
+
+
+FAULTS = st.fixed_dictionaries(
+    {"at": st.integers(0, 20), "for": st.sampled_from([0.01, 1, 8])},
+).flatmap(
+    lambda times: st.builds(
+        lambda action, target: times | {action: target},
+        st.sampled_from(["kill", "power_off", "stop", "pause", "cut", "restart"]),
+        st.sampled_from(["1", "node2", "zone1", "zone3"]),
+    )
+)
+
+
+@pytest.mark.long
+@settings(max_examples=25, deadline=None)
+@given(st.lists(FAULTS, min_size=1, max_size=3), st.integers(0, 1000))
+def test_views_recover_from_overlapping_faults(faults, seed: int) -> None:
+    try:
+        scenario = build({"nodes": 5, "zones": 3, "fault": faults})
+    except InvalidValue:
+        return
+    for sides in simulate(scenario, seed).summary:
+        for figures in sides.values():
+            assert figures.recoveries.longest != inf
+            assert all(delay >= 0 for delay in (*figures.leaves.counts, *figures.joins.counts))
+
+
+def test_summary_fits_one_screen() -> None:
+    lines = invoke(
+        "run", "--nodes", "4", "--zones", "[b]x[/b],y", "--cut", "[b]x[/b]:20s"
+    ).stdout.splitlines()
+    assert len(lines) <= 24
+    assert max(map(len, lines)) <= 80
+    assert "at 10 s: cut [b]x[/b] for 20 s" in lines
+
+
+@pytest.mark.long
+def test_runs_are_pooled_identically_by_worker_processes() -> None:
+    flags = "--nodes 4 --power-off 1"
+    singles = [figures_of(f"{flags} --seed {seed}")[0]["others"]["leave_seconds"] for seed in (1, 2, 3)]
+    pooled = figures_of(f"{flags} --runs 3 --jobs 2")
+    assert pooled == figures_of(f"{flags} --runs 3 --jobs 1")
+    leaves = pooled[0]["others"]["leave_seconds"]
+    assert (leaves["count"], leaves["max"]) == (9, max(single["max"] for single in singles))
+
+
+# The other commands.
+
+
+def test_every_script_is_listed() -> None:
+    scripts = {
+        ".".join(file.relative_to(ROOT).with_suffix("").parts).removesuffix(".__main__")
+        for file in (ROOT / "sims").rglob("*.py")
+        if '__name__ == "__main__"' in file.read_text("utf-8")
+    }
+    subprocesses = {"sims.loopback.worker", "sims.loopback.flooder", "sims.partitioner.worker"}
+    assert scripts - subprocesses == {script.split()[0] for script in SCRIPTS}
+    assert invoke().stdout.count("python -m ") == len(SCRIPTS)
+
+
+def test_help_has_every_option_and_valid_examples() -> None:
+    text = invoke("--help").stdout
+    assert all(option in text for parameter in run.params[1:] for option in parameter.opts)
+    examples = re.findall(r"python -m sims run (--.*)", text)
+    assert len([scenario_of(flags) for flags in examples]) == 3
+
+
+@pytest.mark.parametrize("encoding", ["utf-8-sig", "utf-16"])
+def test_replay_reads_a_byte_order_mark_and_prints_its_timing(tmp_path: Path, encoding: str) -> None:
+    file = tmp_path / "schedule.json"
+    file.write_text('{"seed": 1,\n"nodes": 2, "up": 2}', encoding, newline="\r\n")
+    result = CliRunner().invoke(replay_command.main, [str(file), "--no-datagrams"])
+    assert result.exit_code == 0
+    assert "convergence_deadline=4 (lan: 10)" in result.stderr
+
+
+def test_schedule_error_suggests_the_closest_field() -> None:
+    with pytest.raises(BadDocument, match="did you mean 'nodes'"):
+        load('{"seed": 1, "nodse": 2, "up": 2}')
+
+
+@pytest.mark.long
+def test_speedup_measures_both_commands() -> None:
+    result = CliRunner().invoke(speedup.main, ["--nodes", "3", "--kill", "1"])
+    assert re.search(r"CPU time: run [\d.]+ s, replay [\d.]+ s, ratio [\d.]+", result.stdout)
+
+
+@pytest.mark.parametrize("flags", ["--cut 1:1s --cut 2:1s", "--set fanout=2", "--latency 9ms", "--nodes 65"])
+def test_real_run_refuses_what_it_cannot_reproduce(flags: str) -> None:
+    assert unsupported(scenario_of(flags))
+
+
+@pytest.mark.long
+def test_real_run_reports_the_same_phases() -> None:
+    if reason := obstacle():
+        pytest.skip(reason)
+    flags = "--nodes 3 --preset local --kill node3:2s@1s --duration 8s"
+    command = [sys.executable, "-m", "sims.run.real", *flags.split()]
+    output = subprocess.run(command, cwd=ROOT, capture_output=True, text=True, check=True).stdout
+    simulated, real = re.findall(r"^  others +(.*)", output, re.MULTILINE)
+    for row in (simulated, real):
+        nodes, *delays = row.split()[:5]
+        assert nodes == "2"
+        assert all(float(delay) > 0 for delay in delays)
