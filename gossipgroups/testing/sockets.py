@@ -172,6 +172,7 @@ class SimulatedUdp:
         """Hosts that are down and therefore send no ICMP errors."""
         self.tcp: Tcp = Tcp(self.medium, self.silent, trio.current_time, self._call_at)
         self._bound: Counter[Address] = Counter()
+        self._host_rngs: dict[str, random.Random] = {}
         self._ports_tried: Counter[str] = Counter()
         self._sent: Counter[Address] = Counter()
         self._in_flight: list[tuple[float, Address, int, Packet, Address]] = []
@@ -187,9 +188,7 @@ class SimulatedUdp:
         self, address: Address, owner: object = None, *, follows_host: bool = False
     ) -> SimulatedDatagrams:
         """Open a socket. Port 0 takes the next free port. Raises `OSError` if the port is already in use."""
-        token = trio.lowlevel.current_trio_token()
-        if self._token not in (None, token):
-            raise InvalidValue("this simulated network is in use in another trio run; create one per run")
+        self.start()
         if not address.port:
             address = self._next_free(address.host)
         if address in self.sockets:
@@ -199,10 +198,22 @@ class SimulatedUdp:
         rng = self.random_numbers("line", address)
         socket = SimulatedDatagrams(self, address, rng, owner, follows_host=follows_host)
         self.sockets[address] = socket
+        return socket
+
+    def start(self) -> None:
+        """Start the delivery task, unless it is running."""
+        token = trio.lowlevel.current_trio_token()
+        if self._token not in (None, token):
+            raise InvalidValue("this simulated network is in use in another trio run; create one per run")
         if self._token is None:
             self._token = token
             trio.lowlevel.spawn_system_task(self._run)
-        return socket
+
+    def host_rng(self, host: str) -> random.Random:
+        """Return the RNG for a host's traffic that belongs to no socket."""
+        if host not in self._host_rngs:
+            self._host_rngs[host] = self._make_rng(f"host {host}")
+        return self._host_rngs[host]
 
     def random_numbers(self, purpose: str, address: Address) -> random.Random:
         """Return an RNG for the socket most recently bound to `address`.
@@ -277,7 +288,7 @@ class SimulatedUdp:
 
     async def _run(self) -> None:
         try:
-            while self.sockets or self._in_flight:
+            while self.sockets or self._in_flight or self._calls:
                 due = self._in_flight[0][0] if self._in_flight else float("inf")
                 if self._calls:
                     due = min(due, self._calls[0][0])

@@ -11,10 +11,10 @@ import pytest
 import trio
 from hypothesis import given, settings
 
-from examples import property_test, simulated_agent
+from examples import property_test, remote_calls, simulated_agent
 from examples.worker_pool import GROUP, share
 from gossipgroups import Coordinator, open_coordinator
-from gossipgroups.testing import Schedule
+from gossipgroups.testing import Cut, Schedule, Wait
 from gossipgroups.testing.strategies import PATIENT, schedules
 
 pytestmark = pytest.mark.usefixtures("untraced")
@@ -67,3 +67,16 @@ def test_every_shard_has_one_agent(schedule: Schedule) -> None:
 @given(schedules(property_test.HOSTS))
 def test_every_shard_has_one_asyncio_agent(schedule: Schedule) -> None:
     property_test.play(schedule)
+
+
+@settings(PATIENT, max_examples=5)
+@given(schedules(remote_calls.HOSTS, spare=["ledger"]))
+def test_every_payment_is_recorded_once(schedule: Schedule) -> None:
+    remote_calls.play(schedule)
+
+
+def test_lost_reply_exposes_a_ledger_that_counts_retries() -> None:
+    schedule = Schedule(remote_calls.HOSTS, (Cut("ledger", "north"), Wait(10.0)))
+    remote_calls.play(schedule)
+    with pytest.raises(AssertionError, match="no_payment_is_recorded_twice"):
+        remote_calls.play(schedule, has_defect=True)

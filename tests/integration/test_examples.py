@@ -46,6 +46,7 @@ def test_every_example_has_a_test() -> None:
         "blocking.py",
         "first_group.py",
         "property_test.py",
+        "remote_calls.py",
         "simulated_agent.py",
         "tooz_group.py",
         "tooz_watch.py",

@@ -1,0 +1,124 @@
+"""Calls between simulated hosts, as a replacement for a program's HTTP or RPC client in tests.
+
+The request and the reply each travel like one segment of an established TCP connection.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import errno
+import inspect
+from collections.abc import Awaitable, Callable
+from functools import partial
+from typing import Any, TypeVar, overload
+
+import trio
+
+from gossipgroups.errors import InvalidValue
+from gossipgroups.protocol.ids import Address
+from gossipgroups.testing.network import LOOPBACK, SimulatedNetwork
+from gossipgroups.testing.process import Process
+from gossipgroups.transport.network import current_network, in_asyncio
+
+T = TypeVar("T")
+
+
+@overload
+async def call(host: str, function: Callable[..., Awaitable[T]], /, *args: Any, **kwargs: Any) -> T: ...
+@overload
+async def call(host: str, function: Callable[..., T], /, *args: Any, **kwargs: Any) -> T: ...
+async def call(host: str, function: Callable[..., Any], /, *args: Any, **kwargs: Any) -> Any:
+    """Run a sync or async function in the program on another host, and return its result or raise its error.
+
+    It works in trio and in asyncio. The function runs as a task of the host's oldest running program, so it
+    is paused and killed with that program. Cancelling the call does not recall the request.
+
+    Raises `ConnectionRefusedError` if no program is running there, `ConnectionResetError` if the program ends
+    during the call, and `TimeoutError` if the request or the reply is still lost after 100 s of
+    retransmissions. The call waits indefinitely for a paused host, and for a machine that went down after it
+    received the request.
+    """
+    network = current_network.get()
+    if not isinstance(network, SimulatedNetwork):
+        raise InvalidValue(
+            f"cannot call host {host!r} without a simulated network; use Schedule.play or SimulatedNetwork"
+        )
+    if not callable(function):
+        if inspect.iscoroutine(function):
+            function.close()
+        raise InvalidValue(f"cannot call {function!r} on host {host!r}; pass a function and its arguments")
+    done: asyncio.Event | trio.Event = asyncio.Event() if in_asyncio.get() else trio.Event()
+    exchange = Exchange(network, host, partial(function, *args, **kwargs), done.set)
+    if isinstance(done, trio.Event):
+        await trio.lowlevel.checkpoint_if_cancelled()
+    exchange.send_request()
+    await done.wait()
+    if isinstance(done, trio.Event):
+        await trio.lowlevel.checkpoint_if_cancelled()  # the caller may have been killed while it was paused
+    if exchange.error is not None:
+        raise exchange.error
+    return exchange.result
+
+
+class Exchange:
+    """One request and its reply. `on_done` is called when the caller's host has the outcome."""
+
+    def __init__(
+        self, network: SimulatedNetwork, host: str, function: Callable[[], Any], on_done: Callable[[], None]
+    ) -> None:
+        self.result: Any = None
+        self.error: Exception | None = None
+        self._network = network
+        self._udp = network._udp
+        self._function = function
+        self._on_done = on_done
+        self._host = host
+        self._caller = network._calling_process()
+        self._source = Address(LOOPBACK if self._caller is None else self._caller.host, 0)
+        self._target = Address(network.address(host), 0)
+        self._server: Process
+
+    def send_request(self) -> None:
+        """Send the request, unless the caller is being killed."""
+        if self._caller is None or self._caller.is_alive:
+            self._send(self._source, self._target, self._on_request)
+
+    def _on_request(self) -> None:
+        if self._caller is not None and self._caller.is_silent:
+            return  # its kernel cannot have retransmitted
+        if self._target.host in self._udp.silent:  # the machine went down while the request was in flight
+            self.send_request()
+        elif processes := self._network._processes_on([self._target.host]):
+            self._server = processes[0]
+            self._server.at_exit[self._on_server_exit] = None
+            self._server.start_task(self._serve)
+        else:
+            self._reply(None, OSError(errno.ECONNREFUSED, f"no program is running on {self._host}"))
+
+    async def _serve(self) -> None:
+        result, error = None, None
+        try:
+            result = self._function()
+            if inspect.isawaitable(result):
+                result = await result
+        except Exception as raised:
+            error = raised
+        if self._server.is_alive:
+            del self._server.at_exit[self._on_server_exit]
+            self._reply(result, error)
+
+    def _on_server_exit(self) -> None:
+        if not self._server.is_silent:
+            self._reply(None, OSError(errno.ECONNRESET, f"the program on {self._host} ended during the call"))
+
+    def _reply(self, result: Any, error: Exception | None) -> None:
+        self._send(self._target, self._source, partial(self._finish, result, error))
+
+    def _send(self, source: Address, target: Address, arrived: Callable[[], None]) -> None:
+        lost = partial(self._finish, None, OSError(errno.ETIMEDOUT, f"the call to {self._host} timed out"))
+        self._udp.start()
+        self._udp.tcp.send(source, target, self._udp.host_rng(source.host), arrived, lost)
+
+    def _finish(self, result: Any, error: Exception | None) -> None:
+        self.result, self.error = result, error
+        self._on_done()

@@ -1,0 +1,141 @@
+"""Small programs that run unchanged on a simulated network and as real processes.
+
+As a script, this runs one program as a child process of the differential test.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import signal
+import sys
+from contextlib import asynccontextmanager, suppress
+
+import trio
+
+from gossipgroups import get_coordinator, open_coordinator
+
+GROUP = "workers"
+CLEANUP = 0.05
+"""Seconds that a cleanup step takes."""
+TICK = 0.02
+
+
+class Trio:
+    """The operations that the programs need, in trio."""
+
+    sleep = staticmethod(trio.sleep)
+    Event = trio.Event
+
+    @staticmethod
+    def coordinator(name, bind, seed):
+        return open_coordinator(name, bind=bind, seeds=[seed])
+
+    @staticmethod
+    async def uninterrupted(function):
+        with trio.CancelScope(shield=True):
+            await function()
+
+    @staticmethod
+    @asynccontextmanager
+    async def background(*functions):
+        async with trio.open_nursery() as nursery:
+            for function in functions:
+                nursery.start_soon(function)
+            yield
+
+
+class Asyncio:
+    """The operations that the programs need, in asyncio."""
+
+    sleep = staticmethod(asyncio.sleep)
+    Event = asyncio.Event
+
+    @staticmethod
+    def coordinator(name, bind, seed):
+        return get_coordinator(f"gossip://{seed}?bind={bind}", name)
+
+    @staticmethod
+    async def uninterrupted(function):
+        await function()  # asyncio delivers a cancellation only once
+
+    @staticmethod
+    @asynccontextmanager
+    async def background(*functions):
+        tasks = [asyncio.create_task(function()) for function in functions]
+        yield tasks  # left for `asyncio.run` to cancel
+
+
+LIBRARIES = {"trio": Trio, "asyncio": Asyncio}
+
+
+async def idle(library, coordinator, record):
+    """Has no cleanup of its own."""
+    record("ready")
+    await library.Event().wait()
+
+
+async def busy(library, coordinator, record):
+    """Works in a background task. On the way out, both tasks save their state, and it leaves its group."""
+    cancelled, main_saved = [], library.Event()
+
+    async def save_work():
+        await main_saved.wait()
+        await library.sleep(CLEANUP)
+        record("worker saved")
+
+    async def work():
+        try:
+            while True:
+                await library.sleep(TICK)
+                record("tick")
+        finally:
+            cancelled.append(True)
+            await library.uninterrupted(save_work)
+
+    async def drain():
+        await library.sleep(CLEANUP)
+        record("worker was cancelled first" if cancelled else "worker is still running")
+        await coordinator.leave_group(GROUP)
+        record("main task saved")
+        main_saved.set()
+
+    async with library.background(work):
+        try:
+            await idle(library, coordinator, record)
+        finally:
+            await library.uninterrupted(drain)
+
+
+PROGRAMS = {"idle": idle, "busy": busy}
+
+
+async def member(backend, name, bind, seed, record):
+    """Join the group under the name of a program, and run that program."""
+    library = LIBRARIES[backend]
+    async with library.coordinator(name, bind, seed) as coordinator:
+        await coordinator.join_group(GROUP, create=True)
+        await PROGRAMS[name](library, coordinator, record)
+
+
+def main(backend, name, seed, path):
+    log = os.open(path, os.O_WRONLY | os.O_APPEND)
+    arguments = (backend, name, "127.0.0.1:0", seed, lambda text: os.write(log, f"{text}\n".encode()))
+
+    async def cancel_on_sigint():
+        with trio.open_signal_receiver(signal.SIGINT) as signals:
+            async with trio.open_nursery() as nursery:
+                nursery.start_soon(member, *arguments)
+                await anext(signals)
+                nursery.cancel_scope.cancel()
+
+    if backend == "trio":
+        trio.run(cancel_on_sigint)
+    else:
+        signal.signal(signal.SIGINT, signal.default_int_handler)  # a background job inherits SIG_IGN
+        with suppress(KeyboardInterrupt):
+            asyncio.run(member(*arguments))
+
+
+if __name__ == "__main__":
+    main(*sys.argv[1:])
