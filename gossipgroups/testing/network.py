@@ -166,8 +166,8 @@ class SimulatedNetwork:
         """Run an asyncio program on a host. This is the asyncio counterpart of `run`.
 
         The program gets its own virtual-time event loop, and must open coordinators with `async with`.
-        Cancelling this call acts like Ctrl-C in `asyncio.run`: it cancels the main task, and the other tasks
-        once that has finished.
+        Cancelling this call runs the loop's SIGTERM handler. Without one, it acts like Ctrl-C in
+        `asyncio.run`: it cancels the main task, and the other tasks once that has finished.
         """
         address, loop = self.address(host), VirtualLoop()
         with closing(loop):

@@ -37,7 +37,7 @@ class Process:
         self._kill: ForcedCancellation | None = None
 
     async def run(self, main: Callable[[], Awaitable[T]], on_cancel: Callable[[], None]) -> T | None:
-        """Run the program, and return its result, or `None` after a crash.
+        """Run the program, and return its result, or `None` after a crash or `sys.exit(0)`.
 
         `on_cancel` is called if the caller is cancelled, even while the process is paused.
         """
@@ -57,6 +57,8 @@ class Process:
                 if self._suspension is not None:
                     await trio.lowlevel.checkpoint()
                 result = await main()
+            except SystemExit as raised:
+                error = raised if raised.code else None
             except BaseException as raised:  # re-raised outside the nursery, to avoid an exception group
                 error = raised
             for token in tokens:

@@ -54,7 +54,10 @@ class Crash(Step):
 
 @dataclass(frozen=True, repr=False)
 class Stop(Step):
-    """Cancel a host's program, as Ctrl-C does. Its cleanup runs, and its coordinators leave gracefully."""
+    """Stop a host's program gracefully: its cleanup runs, and its coordinators leave.
+
+    The program is cancelled, unless it has added a SIGTERM handler to its asyncio loop.
+    """
 
     host: str
 

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import asyncio
 import gc
+import signal
 import sys
 import threading
 from collections import deque
@@ -58,6 +59,7 @@ class VirtualLoop(asyncio.BaseEventLoop):
         self._sleep = trio.CancelScope()
         self._error_hook = error_hook.get()  # the garbage collector reports errors from any context
         self._is_killed = False
+        self._signal_handlers: dict[int, asyncio.Handle] = {}
         self._tasks: dict[asyncio.Task[Any], Context] = {}
         """Unfinished tasks in creation order. `asyncio.all_tasks` orders them by memory address."""
         self._failed: list[asyncio.Task[Any]] = []
@@ -68,13 +70,19 @@ class VirtualLoop(asyncio.BaseEventLoop):
         """Started async generators, in order."""
 
     async def run(self, main: Coroutine[Any, Any, T]) -> T:
-        """Run a program as `asyncio.run` does, treating trio's cancellation like Ctrl-C."""
+        """Run a program as `asyncio.run` does.
+
+        trio's cancellation calls the program's SIGTERM handler or, without one, acts like Ctrl-C.
+        """
         task: asyncio.Task[T] = self.create_task(main)
         try:
             try:
                 await self._drive([task])
             except trio.Cancelled:
-                task.cancel()
+                if signal.SIGTERM in self._signal_handlers:
+                    self._add(self._signal_handlers[signal.SIGTERM])
+                else:
+                    task.cancel()
                 with trio.CancelScope(shield=True):
                     await self._drive([task])
                 if task.done() and not task.cancelled():
@@ -194,7 +202,9 @@ class VirtualLoop(asyncio.BaseEventLoop):
         if self._is_killed:
             return
         super().default_exception_handler(context)
-        if self._error_hook is not None and (error := context.get("exception")) is not None:
+        error = context.get("exception")
+        # `SystemExit` also propagates from `run`, where its status decides the outcome.
+        if self._error_hook is not None and error is not None and not isinstance(error, SystemExit):
             error.add_note(f"asyncio: {context['message']}")
             self._error_hook(error)
 
@@ -237,11 +247,12 @@ class VirtualLoop(asyncio.BaseEventLoop):
         return self.call_at(self.time() + delay, callback, *args, context=context)
 
     def add_signal_handler(self, sig: int, callback: Callable[[*Ts], object], *args: *Ts) -> None:
-        """Do nothing, because simulated programs receive no signals."""
+        """Register a handler. The only signal that a simulated program receives is SIGTERM."""
+        self._signal_handlers[sig] = asyncio.Handle(callback, args, self, None)
 
     def remove_signal_handler(self, sig: int) -> bool:
-        """Do nothing."""
-        return False
+        """Remove a handler, and return whether there was one."""
+        return self._signal_handlers.pop(sig, None) is not None
 
     def _check_open(self) -> None:
         if self.is_closed():

@@ -107,7 +107,18 @@ async def busy(library, coordinator, record):
             await library.uninterrupted(drain)
 
 
-PROGRAMS = {"idle": idle, "busy": busy}
+async def handler(library, coordinator, record):
+    """Handles SIGTERM in asyncio, so that its cleanup is ordinary code rather than a `finally` block."""
+    stopping = asyncio.Event()
+    asyncio.get_running_loop().add_signal_handler(signal.SIGTERM, stopping.set)
+    record("ready")
+    await stopping.wait()
+    await asyncio.sleep(CLEANUP)
+    record("saved")
+    sys.exit(0)
+
+
+PROGRAMS = {"idle": idle, "busy": busy, "handler": handler}
 
 
 async def member(backend, name, bind, seed, record):
