@@ -5,14 +5,20 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping
 from hashlib import blake2b
 from math import log
+from typing import TYPE_CHECKING, TypeAlias
 
-from gossipgroups.errors import InvalidValue
+from gossipgroups.errors import InvalidValue, shortened
 from gossipgroups.protocol.ids import check_name, encode_name
+
+if TYPE_CHECKING:
+    from uuid import UUID
 
 MAX_WEIGHT = 1e9
 
+OwnedKey: TypeAlias = "str | bytes | int | UUID"
 
-def owner(members: Iterable[str] | Mapping[str, float], key: str | bytes) -> str | None:
+
+def owner(members: Iterable[str] | Mapping[str, float], key: OwnedKey) -> str | None:
     """Return the member that owns `key`, or `None` if no member has a positive weight.
 
     Processes with the same member list agree on the owner; during a partition, each side picks its own. When
@@ -20,14 +26,14 @@ def owner(members: Iterable[str] | Mapping[str, float], key: str | bytes) -> str
 
     - `members`: the result of `get_members`, or a mapping from member to weight. Members own keys in
       proportion to their weights.
-    - `key`: any text or bytes, such as a job name.
+    - `key`: any text or bytes, such as a job name. An `int` or `UUID` has the same owner as its `str()`.
 
     Raises `InvalidValue` for invalid arguments, including negative or non-numeric weights.
     """
     if isinstance(members, str | bytes) or not isinstance(members, Iterable):
         raise InvalidValue(f"'members' must be the result of get_members, got {members!r}")
     weights = members if isinstance(members, Mapping) else dict.fromkeys(members, 1.0)
-    hashed = blake2b(_encode(key), digest_size=8).digest()
+    hashed = _hash_key(key)
     best: tuple[float, str] | None = None
     for name, weight in weights.items():
         member = check_name("member id", name)
@@ -42,13 +48,52 @@ def owner(members: Iterable[str] | Mapping[str, float], key: str | bytes) -> str
     return None if best is None else best[1]
 
 
-def _encode(key: str | bytes) -> bytes:
+def distance(key: OwnedKey, member: str) -> float:
+    """Return a member's unweighted score for a key. The member with the lowest score owns the key."""
+    return _exponential(_hash_key(key), member)
+
+
+class Owners:
+    """Computes `owner` for many keys over the same validated, unweighted members."""
+
+    __slots__ = ("_encoded", "_members")
+
+    def __init__(self, members: Iterable[str]) -> None:
+        self._members = list(members)
+        self._encoded = [encode_name(member) for member in self._members]
+
+    def of(self, key: OwnedKey) -> str | None:
+        """Return the owner of a key, or `None` without members."""
+        keyed = blake2b(digest_size=8, key=_hash_key(key))
+        hashes = []
+        for name in self._encoded:
+            state = keyed.copy()
+            state.update(name)
+            hashes.append(state.digest())
+        # The score falls as the hash grows, so comparing hashes avoids the logarithms.
+        return self._members[hashes.index(max(hashes))] if hashes else None
+
+
+def encode_key(key: OwnedKey) -> bytes:
+    """Return the bytes that identify a key. Raises `InvalidValue`."""
     if isinstance(key, bytes):
         return key
     try:
-        return encode_name(key)
-    except (AttributeError, UnicodeEncodeError):
-        raise InvalidValue(f"'key' must be text or bytes, got {key!r}") from None
+        if isinstance(key, str):
+            return encode_name(key)
+        if isinstance(key, int) and not isinstance(key, bool):
+            return b"%d" % key
+    except ValueError:  # a lone surrogate, or more digits than Python converts
+        raise InvalidValue(f"key {shortened(key)} cannot be encoded; pass it as bytes") from None
+    from uuid import UUID  # noqa: PLC0415 - slow to import, and loaded already if the key is one
+
+    if isinstance(key, UUID):
+        return str(key).encode()
+    raise InvalidValue(f"'key' must be text, bytes, an int or a UUID, got {shortened(key)}")
+
+
+def _hash_key(key: OwnedKey) -> bytes:
+    return blake2b(encode_key(key), digest_size=8).digest()
 
 
 def _exponential(key: bytes, member: str) -> float:

@@ -39,13 +39,14 @@ FORBIDDEN = {
 LAYERS = [
     ["", "__main__", "cli", "tooz", "web"],
     ["single_jobs"],
-    ["blocking", "coordinator", "ownership", "testing"],
+    ["blocking", "coordinator", "testing"],
     ["api", "diagnostics"],
     ["runtime"],
     ["formatting", "transport"],
     ["discovery"],
     ["plan", "protocol.node", "protocol.observer", "protocol.snapshot"],
-    ["protocol.receiving"],
+    ["claims"],
+    ["ownership", "protocol.receiving"],
     ["protocol.contacts", "protocol.anti_entropy", "protocol.convergence"],
     ["protocol.batching", "protocol.gossip"],
     ["protocol.spanning", "protocol.state"],
@@ -70,6 +71,7 @@ Unlisted `protocol` modules belong to the layer of `protocol` itself.
 """
 
 PURE_PREFIXES = (
+    *("claims", "ownership"),
     *("config", "errors", "events", "parsing", "plan", "protocol", "testing.latency", "testing.medium"),
     *(
         f"diagnostics.{name}"

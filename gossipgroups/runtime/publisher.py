@@ -13,6 +13,7 @@ from gossipgroups.protocol.node import Node
 from gossipgroups.runtime.calls import Operation, Query
 from gossipgroups.runtime.handle import NodeHandle
 from gossipgroups.runtime.node_log import log_events, log_findings
+from gossipgroups.runtime.view_feed import FollowGroup, ViewFeeds
 
 HISTORY = 200
 """Number of recent events kept so that the web page can show history."""
@@ -29,6 +30,13 @@ class Publisher:
         self._handle = handle
         self._events: list[Event] = []
         """Events not yet delivered to the application."""
+        self._feeds: ViewFeeds | None = None
+
+    def follow(self, node: Node, call: FollowGroup) -> None:
+        """Add a reader of a group's views."""
+        self.publish(node)
+        self._feeds = self._feeds or ViewFeeds(node.reports)
+        self._feeds.follow(call)
 
     def update_snapshot(self, node: Node) -> None:
         """Publish the node's current state as a snapshot."""
@@ -52,6 +60,8 @@ class Publisher:
             log_events(events, handle.settings.name)
             self._record_history(events)
             handle.on_events(events, handle.snapshot.sequence - len(events))
+        if self._feeds is not None:
+            self._feeds.publish()
         for outcome in node.outcomes():
             match outcome:
                 case Applied(number):

@@ -26,6 +26,7 @@ from gossipgroups.runtime.lease import Lease
 from gossipgroups.runtime.node_log import LimitLog, are_findings_wanted
 from gossipgroups.runtime.publisher import Publisher
 from gossipgroups.runtime.rejoin import Rejoiner
+from gossipgroups.runtime.view_feed import FollowGroup
 from gossipgroups.transport.reactor.loop import threadsafe_scheduler, turns_of
 from gossipgroups.transport.reactor.turns import SLACK
 from gossipgroups.transport.tcp.interface import Connections
@@ -139,6 +140,8 @@ class SocketNode:
                     case Query():
                         self._publisher.queries.append(call)
                         self._publisher.publish(self._node)
+                    case FollowGroup():
+                        self._publisher.follow(self._node, call)
                     case GetSightings():
                         call.result.set_result(self._node.sightings(trio.current_time()))
                     case ChangeKeys():

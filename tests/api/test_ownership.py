@@ -56,7 +56,8 @@ def test_invalid_weight_is_rejected(weight: Any) -> None:
         ("host-1", "key", "get_members"),
         (7, "key", "get_members"),
         ([7], "key", "member id"),
-        (["a"], 7, "'key' must be text or bytes, got 7"),
+        (["a"], 7.0, "'key' must be text, bytes, an int or a UUID, got 7.0"),
+        (["a"], True, "got True"),
     ],
 )
 def test_invalid_members_or_key_are_rejected(members: Any, key: Any, why: str) -> None:

@@ -7,11 +7,12 @@ join, and its deletion after they leave.
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable, Mapping
+from collections.abc import Collection, Container, Iterable, Mapping
 from heapq import heappop, heappush
 from itertools import count, groupby
 from math import inf
 from operator import itemgetter
+from typing import NamedTuple
 
 from gossipgroups.config import Config
 from gossipgroups.events import (
@@ -29,6 +30,13 @@ from gossipgroups.protocol.state import State
 from gossipgroups.protocol.stats import ConvergenceTimes
 from gossipgroups.protocol.status import Status
 from gossipgroups.protocol.wire.messages import ROOT, Scope
+
+
+class Report(NamedTuple):
+    """A copy of a group's view, and whether it had converged."""
+
+    records: Mapping[str, PresenceRegister]
+    converged: bool
 
 
 class Reports:
@@ -61,6 +69,10 @@ class Reports:
         self._hidden: dict[str, dict[str, Reason]] = {}
         """Reported members that were absent from a snapshot, with the reason."""
         self.events: list[Event] = []
+        self.followed: Container[str] = ()
+        """The groups for which the application wants whole views as well as events."""
+        self.unpublished: dict[str, Report] = {}
+        """The latest report of each followed group. Cleared by the caller."""
         self.times: ConvergenceTimes = ConvergenceTimes()
 
     def changed(self, scope: Scope, now: float) -> None:
@@ -161,6 +173,8 @@ class Reports:
             self._timed_out.add(scope)
         if isinstance(scope, str):
             self._emit_members(scope, self._views[scope], converged)
+            if scope in self.followed:
+                self.unpublished[scope] = Report(self._views.copy(scope), converged)
         elif scope == ROOT:
             self._emit_groups(converged)
         return True
@@ -169,8 +183,14 @@ class Reports:
         """Return a group's last reported view."""
         return self._reported.get(group, {})
 
+    def current(self, group: str) -> Report:
+        """Return a group's view, which may not have been reported yet."""
+        return Report(self._views.copy(group), group not in self._since and group not in self._timed_out)
+
     def forget(self, group: str) -> None:
         """Stop tracking a group that left the replica, first reporting its deletion if necessary."""
+        if group in self.followed:
+            self.unpublished[group] = Report({}, converged=not exists(self._epochs.get(group, 0)))
         if exists(self._epochs.get(group, 0)):
             self._emit_members(group, {}, converged=False)
             self.events.append(GroupDeleted(group, converged=False))

@@ -1,0 +1,186 @@
+"""Immutable views of a group, and the stream that yields them in trio, asyncio and threads."""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable, Iterator, Mapping
+from contextlib import contextmanager
+from dataclasses import dataclass, field
+from time import monotonic
+from typing import Any, Self
+
+from gossipgroups.errors import CoordinatorClosed, InvalidValue, shortened
+from gossipgroups.ownership import OwnedKey, Owners
+from gossipgroups.protocol.convergence.reports import Report
+from gossipgroups.protocol.groups.view import capabilities_of
+from gossipgroups.protocol.registers import PresenceRegister
+from gossipgroups.runtime.handle import NodeHandle
+from gossipgroups.runtime.view_feed import FollowGroup, Version
+from gossipgroups.transport.reactor.futures import Future
+
+Records = Mapping[str, PresenceRegister]
+
+
+class _Capabilities(Mapping[str, Any]):
+    """Decodes capabilities on access, so that callers cannot modify the view and unread ones cost nothing."""
+
+    def __init__(self, records: Records) -> None:
+        self._records = records
+
+    def __getitem__(self, member: str) -> Any:
+        return capabilities_of(self._records[member])
+
+    def __iter__(self) -> Iterator[str]:
+        return iter(sorted(self._records))
+
+    def __len__(self) -> int:
+        return len(self._records)
+
+    def __repr__(self) -> str:
+        return repr(dict(self))
+
+
+@dataclass(frozen=True, slots=True)
+class View:
+    """The members of a group at one instant. Immutable, so any thread may keep and read it.
+
+    - `capabilities`: a mapping from each member to a fresh copy of its capabilities.
+    - `joined`, `left`: the difference from the previous view of the same stream. A member whose process was
+      replaced is in both. In the first view, all members have joined.
+    - `converged`: whether every live node had exactly this view.
+    """
+
+    group_id: str
+    members: frozenset[str]
+    capabilities: Mapping[str, Any] = field(hash=False)
+    joined: frozenset[str]
+    left: frozenset[str]
+    converged: bool
+    _owners: Owners | None = field(default=None, init=False, repr=False, compare=False)
+
+    def owner(self, key: OwnedKey) -> str | None:
+        """Return `gossipgroups.owner(self.members, key)`, but faster for repeated lookups."""
+        owners = self._owners
+        if owners is None:
+            owners = Owners(self.members)
+            object.__setattr__(self, "_owners", owners)
+        return owners.of(key)
+
+
+class ViewStream:
+    """An iterator over a group's views: use `async for` in trio and asyncio, and `for` in threads.
+
+    It ends when it is closed or the coordinator stops. An abandoned stream needs no closing.
+    """
+
+    def __init__(
+        self,
+        handle: NodeHandle,
+        group: str,
+        min_members: int,
+        wait: Callable[[Future[None]], Awaitable[None]],
+        block: Callable[[Future[None], float | None], None],
+    ) -> None:
+        if isinstance(min_members, bool) or not isinstance(min_members, int) or min_members < 0:
+            raise InvalidValue(f"'min_members' must be an integer of 0 or more, got {shortened(min_members)}")
+        handle.check_running()
+        self._handle = handle
+        self._group = group
+        self._min_members = min_members
+        self._wait = wait
+        self._block = block
+        self._following = handle.send(FollowGroup(group)).result
+        self._version: Version | None = None
+        """The last version that was read from the feed."""
+        self._yielded: Report | None = None
+        self._closed: Future[None] = Future()
+
+    def get(self, timeout: float | None = None) -> View:
+        """Block for up to `timeout` seconds until the next view. For threads only.
+
+        Raises `TimeoutError`, or `CoordinatorClosed` if the stream has ended.
+        """
+        deadline = None if timeout is None else monotonic() + timeout
+        while True:
+            with self._next_change() as changed:
+                self._block(changed, None if deadline is None else deadline - monotonic())
+            if (view := self._take()) is not None:
+                return view
+
+    def close(self) -> None:
+        """End the stream, and wake a reader that is waiting. Any thread may call this."""
+        self._closed.set_result(None)
+
+    def __iter__(self) -> Self:
+        return self
+
+    def __next__(self) -> View:
+        self._handle.check_process()
+        try:
+            return self.get()
+        except CoordinatorClosed:
+            raise StopIteration from None
+
+    def __aiter__(self) -> Self:
+        return self
+
+    async def __anext__(self) -> View:
+        self._handle.check_process()
+        try:
+            while True:
+                # Wait first, so that each iteration is a checkpoint and a cancellation loses no view.
+                with self._next_change() as changed:
+                    await self._wait(changed)
+                if (view := self._take()) is not None:
+                    return view
+        except CoordinatorClosed:
+            raise StopAsyncIteration from None
+
+    @contextmanager
+    def _next_change(self) -> Iterator[Future[None]]:
+        """Return a future that completes when `_take` may have a different outcome."""
+        changed: Future[None] = Future()
+
+        def wake() -> None:
+            changed.set_result(None)
+
+        update = self._following if self._version is None else self._version.replaced
+        causes: tuple[Future[Any], ...] = (update, self._closed, self._handle.stopped)
+        try:
+            for cause in causes:
+                cause.call_when_done(wake)
+            yield changed
+        finally:
+            for cause in causes:
+                cause.remove_callback(wake)
+
+    def _take(self) -> View | None:
+        """Read the feed after `_next_change`. Raises `CoordinatorClosed` at the end of the stream."""
+        if self._closed.done():
+            raise CoordinatorClosed("the stream of views is closed; call views() again")
+        self._handle.check_running()
+        first, feed = self._following.result()
+        self._version = feed.latest if first.replaced.done() else first
+        return self._view_of(self._version.report)
+
+    def _view_of(self, report: Report) -> View | None:
+        """Compare a report with the last one yielded, and return `None` if it must be skipped."""
+        records, previous = report.records, self._yielded
+        if previous is None and len(records) < self._min_members:
+            return None
+        before: Records = {} if previous is None else previous.records
+        stayed = {
+            member
+            for member, record in records.items()
+            if member in before and before[member].node_id == record.node_id
+        }
+        if (
+            previous is not None
+            and previous.converged == report.converged
+            and len(stayed) == len(before) == len(records)
+            and all(before[member].capabilities == records[member].capabilities for member in stayed)
+        ):
+            return None
+        self._yielded = report
+        members = frozenset(records)
+        left = frozenset(before.keys() - stayed)
+        return View(self._group, members, _Capabilities(records), members - stayed, left, report.converged)

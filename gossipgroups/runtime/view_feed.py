@@ -1,0 +1,63 @@
+"""Publishes the latest reported view of each group that the application follows."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass, field
+from typing import NamedTuple
+from weakref import WeakValueDictionary
+
+from gossipgroups.protocol.convergence.reports import Report, Reports
+from gossipgroups.runtime.calls import Call
+from gossipgroups.transport.reactor.futures import Future
+
+
+class Version(NamedTuple):
+    """A report, and a future that completes when a newer one replaces it."""
+
+    report: Report
+    replaced: Future[None]
+
+
+class ViewFeed:
+    """The latest version of one group, shared by all readers. Keeping no backlog coalesces changes."""
+
+    def __init__(self, report: Report) -> None:
+        self.latest: Version = Version(report, Future())
+
+    def publish(self, report: Report) -> None:
+        """Replace the latest version and wake the readers."""
+        previous, self.latest = self.latest, Version(report, Future())
+        previous.replaced.set_result(None)
+
+
+@dataclass(frozen=True, slots=True)
+class FollowGroup(Call):
+    """Return a group's current view and the feed of its later views."""
+
+    group: str
+    result: Future[tuple[Version, ViewFeed]] = field(default_factory=Future)
+
+    def fail(self, error: BaseException) -> None:  # noqa: D102
+        self.result.set_exception(error)
+
+
+class ViewFeeds:
+    """The feeds of one node. A feed lives as long as a reader refers to it, so readers need no closing."""
+
+    def __init__(self, reports: Reports) -> None:
+        self._reports = reports
+        self._feeds: WeakValueDictionary[str, ViewFeed] = WeakValueDictionary()
+        reports.followed = self._feeds
+
+    def follow(self, call: FollowGroup) -> None:
+        """Add a reader. Call `publish` first, because an unpublished report predates the current view."""
+        current = self._reports.current(call.group)
+        feed = self._feeds.setdefault(call.group, ViewFeed(current))
+        call.result.set_result((Version(current, feed.latest.replaced), feed))
+
+    def publish(self) -> None:
+        """Publish the reports since the last call."""
+        while self._reports.unpublished:
+            group, report = self._reports.unpublished.popitem()
+            if (feed := self._feeds.get(group)) is not None:
+                feed.publish(report)

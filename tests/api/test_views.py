@@ -1,0 +1,235 @@
+"""`views` yields a group's current view and then every change, in trio, asyncio and threads."""
+
+from __future__ import annotations
+
+import asyncio
+import dataclasses
+import gc
+import threading
+import uuid
+import weakref
+from contextlib import AsyncExitStack
+
+import pytest
+import trio
+from hypothesis import given, settings
+from hypothesis import strategies as st
+from trio.testing import MockClock
+
+import gossipgroups as gg
+from gossipgroups.ownership import Owners
+from gossipgroups.testing import SimulatedNetwork
+from tests.support.waiting import LIMIT
+
+HOSTS = ["10.0.0.1", "10.0.0.2", "10.0.0.3"]
+
+
+def open_on(index, name=None, **options):
+    bind = f"{HOSTS[index]}:7946"
+    return gg.open_coordinator(name or "abc"[index], bind=bind, seeds=HOSTS[:1], **options)
+
+
+@pytest.fixture
+async def network():
+    with SimulatedNetwork(1) as network:
+        yield network
+
+
+async def assert_nothing_follows(views):
+    with trio.move_on_after(30):
+        pytest.fail(f"unexpected {await anext(views)}")
+
+
+async def test_views_start_before_the_group_exists_and_follow_each_change(network, autojump_clock):
+    async with open_on(0) as a, open_on(1) as b:
+        views = a.views("g")
+        first = await anext(views)
+        assert (first.group_id, first.members, first.converged, first.owner("k")) == ("g", set(), True, None)
+
+        await b.join_group("g", {"load": 1}, create=True)
+        view = await anext(views)
+        assert (view.members, view.joined, view.left, view.converged) == ({"b"}, {"b"}, set(), True)
+
+        await b.update_capabilities("g", {"load": 2})
+        update = await anext(views)
+        assert (update.capabilities, update.joined, update.left) == ({"b": {"load": 2}}, set(), set())
+        assert view.capabilities == {"b": {"load": 1}}
+
+        await b.leave_group("g")
+        await b.delete_group("g")
+        view = await anext(views)
+        assert (view.members, view.left) == (set(), {"b"})
+        await assert_nothing_follows(views)
+
+
+async def test_slow_reader_gets_the_net_change(network, autojump_clock):
+    async with open_on(0) as a, open_on(1) as b, open_on(2) as c:
+        await b.join_group("g", create=True)
+        await a.settle()
+        views = a.views("g")
+        await anext(views)
+        await c.join_group("g")
+        await b.leave_group("g")
+        for load in range(50):
+            await c.update_capabilities("g", load)
+        await a.settle()
+        view = await anext(views)
+        assert (view.capabilities, view.joined, view.left) == ({"c": 49}, {"c"}, {"b"})
+        await assert_nothing_follows(views)
+
+
+async def test_min_members_delays_only_the_first_view(network, autojump_clock):
+    async with open_on(0) as a, open_on(1) as b:
+        views = a.views("g", min_members=2)
+        await a.join_group("g", create=True)
+        await assert_nothing_follows(views)
+        await b.join_group("g")
+        assert (await anext(views)).joined == {"a", "b"}
+        await b.leave_group("g")
+        assert (await anext(views)).left == {"b"}
+
+
+async def test_restarted_member_has_both_left_and_joined(network, autojump_clock):
+    async with open_on(0) as a:
+        async with open_on(1, "worker") as old:
+            await old.join_group("g", create=True)
+            views = a.views("g")
+            await anext(views)
+        async with open_on(2, "worker") as new:
+            await new.join_group("g")
+            await a.settle()
+            view = await anext(views)
+            assert view.members == view.joined == view.left == {"worker"}
+
+
+async def test_unconverged_view_is_repeated_once_it_converges(network, autojump_clock):
+    config = gg.Config.lan().but(convergence_deadline=0.2)
+    async with open_on(0, config=config) as a, open_on(1):
+        views = a.views("g")
+        await anext(views)
+        network.pause(HOSTS[1])
+        assert not await a.join_group("g", create=True)
+        late = await anext(views)
+        assert (late.members, late.converged) == ({"a"}, False)
+        assert not (await anext(a.views("g"))).converged
+        network.resume(HOSTS[1])
+        view = await anext(views)
+        assert (view.members, view.joined, view.converged) == ({"a"}, set(), True)
+
+
+async def test_view_cannot_be_modified(network, autojump_clock):
+    async with open_on(0) as a:
+        await a.join_group("g", {"tags": []}, create=True)
+        view = await anext(a.views("g"))
+    view.capabilities["a"]["tags"].append("changed")
+    assert view.capabilities["a"] == {"tags": []}
+    with pytest.raises(dataclasses.FrozenInstanceError):
+        view.members = frozenset()
+
+
+async def test_abandoned_stream_is_released(network, autojump_clock):
+    async with open_on(0) as a:
+        views = a.views("g")
+        await anext(views)
+        feed = weakref.ref(views._following.result()[1])
+        del views
+        gc.collect()
+        assert feed() is None
+
+
+async def test_bad_use_is_refused(network, autojump_clock):
+    async with open_on(0) as a:
+        for bad in (-1, 1.5, "2", True):
+            with pytest.raises(gg.InvalidValue, match="min_members"):
+                a.views("g", bad)
+        with pytest.raises(gg.InvalidValue, match="async for"):
+            next(a.views("g"))
+        waiting = a.views("g", min_members=5)
+    assert [view async for view in waiting] == []
+    with pytest.raises(gg.CoordinatorClosed):
+        a.views("g")
+
+
+@settings(max_examples=25)
+@given(
+    steps=st.lists(st.tuples(st.integers(0, 2), st.sampled_from([0, 0.0005, 0.003, 0.1])), max_size=12),
+    opened_at=st.integers(0, 11),
+    reading_time=st.sampled_from([0, 0.002, 0.5]),
+)
+def test_differences_add_up_to_the_group_whenever_the_stream_opens(steps, opened_at, reading_time):
+    members = set()
+
+    async def read(views):
+        async for view in views:
+            assert view.left <= members
+            members.difference_update(view.left)
+            assert not view.joined & members
+            members.update(view.joined)
+            assert members == view.members
+            await trio.sleep(reading_time)
+
+    async def main():
+        with SimulatedNetwork(1):
+            async with AsyncExitStack() as stack:
+                coordinators = [await stack.enter_async_context(open_on(index)) for index in range(3)]
+                nursery = await stack.enter_async_context(trio.open_nursery())
+                joined = set()
+                for number, (index, pause) in enumerate([*steps, (0, 2)]):
+                    if number == min(opened_at, len(steps)):
+                        nursery.start_soon(read, coordinators[0].views("g"))
+                    coordinator = coordinators[index]
+                    if coordinator.member_id in joined:
+                        await coordinator.leave_group("g", wait=False)
+                    else:
+                        await coordinator.join_group("g", create=True, wait=False)
+                    joined ^= {coordinator.member_id}
+                    await trio.sleep(pause)
+                assert members == joined
+                nursery.cancel_scope.cancel()
+
+    trio.run(main, clock=MockClock(autojump_threshold=0))
+
+
+def test_views_in_asyncio():
+    async def main():
+        url = "gossip:///views-asyncio?preset=local"
+        async with gg.get_coordinator(url, "a") as a:
+            views = a.views("g", min_members=1)
+            async with gg.get_coordinator(url, "b") as b:
+                b.join_group("g", create=True)
+                assert (await anext(views)).members == {"b"}
+            async for view in views:
+                if view.left == {"b"}:
+                    break
+        assert [view async for view in views] == []
+
+    asyncio.run(asyncio.wait_for(main(), LIMIT))
+
+
+def test_views_in_threads():
+    with gg.get_coordinator("gossip:///views-threads?preset=local", "a") as a:
+        views = a.views("g")
+        assert views.get(LIMIT).members == set()
+        with pytest.raises(TimeoutError):
+            views.get(0.01)
+        a.join_group("g", create=True)
+        assert next(views).joined == {"a"}
+
+        reader = threading.Thread(target=list, args=[views])
+        reader.start()
+        views.close()
+        reader.join(LIMIT)
+        assert not reader.is_alive()
+        with pytest.raises(gg.CoordinatorClosed):
+            views.get()
+
+
+@given(st.sets(st.text(min_size=1, max_size=8), max_size=20), st.text() | st.binary() | st.integers())
+def test_view_owner_equals_owner(members, key):
+    assert Owners(members).of(key) == gg.owner(members, key)
+
+
+@given(st.integers() | st.uuids())
+def test_numbers_and_uuids_have_the_owner_of_their_text(key: int | uuid.UUID):
+    members = [f"member {number}" for number in range(50)]
+    assert gg.owner(members, key) == gg.owner(members, str(key))
