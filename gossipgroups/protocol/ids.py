@@ -20,6 +20,8 @@ ANYBODY = NodeId(bytes(NODE_ID_BYTES))
 """Wildcard receiver for an address whose node is unknown. No node has this id."""
 MAX_NAME = 255
 """Maximum UTF-8 bytes in a group id, member id or node name, so that a register fits in one datagram."""
+CLAIM_GROUPS = tuple(f"gossipgroups.claims/{digit:x}" for digit in range(16))
+"""Hidden groups that store the claims of all jobs. Using several limits the cost of one change."""
 
 
 class Random(Protocol):

@@ -1,0 +1,115 @@
+"""The validated description of a job, and the names under which its claims are stored."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from hashlib import blake2b
+from urllib.parse import quote, unquote
+
+from gossipgroups.errors import InvalidValue, shortened
+from gossipgroups.protocol.ids import CLAIM_GROUPS, NodeId, encode_name
+
+MAX_SHARDS = 1024
+MAX_MAJORITY_SHARDS = 256
+MAX_VOTERS = 31
+"""These three limits keep a claim within the 512 bytes of a member's capabilities."""
+MIN_LEASE = 0.5
+MAX_LABEL = 100
+"""Characters of the quoted group id, and of the quoted key, that a record carries for display."""
+
+Arguments = tuple[int, int, int, int]
+"""The shard count and the `Majority` (times in milliseconds), on which all members must agree."""
+
+
+@dataclass(frozen=True, slots=True)
+class Majority:
+    """Makes a job run only under a lease from more than half of `of` processes.
+
+    Two processes never run the job concurrently, even in a partition, provided that:
+
+    - `of`: at most this many processes take part at any moment, including during a deployment.
+    - `cleanup`: a cancelled job ends within this many seconds, including any pause of its process or loop.
+    - All processes pass the same values, and their clock rates differ by at most 1 %.
+
+    A job is cancelled when its lease has not been renewed for `lease` seconds. Raises `InvalidValue`.
+    """
+
+    of: int
+    lease: float = 6.0
+    cleanup: float = 4.0
+
+    def __post_init__(self) -> None:
+        if type(self.of) is not int or not 1 <= self.of <= MAX_VOTERS:
+            raise InvalidValue(
+                f"Majority.of must be an integer from 1 to {MAX_VOTERS}, got {shortened(self.of)}"
+            )
+        for name, minimum in (("lease", MIN_LEASE), ("cleanup", 0)):
+            value = getattr(self, name)
+            if isinstance(value, bool) or not isinstance(value, int | float) or not minimum <= value <= 1e6:
+                raise InvalidValue(
+                    f"Majority.{name} must be from {minimum:g} to 1e6 seconds, got {shortened(value)}"
+                )
+
+
+@dataclass(frozen=True, slots=True)
+class Job:
+    """The arguments of `run_in_one` (`shards` is `None`) or `run_shards`. Raises `InvalidValue`."""
+
+    group: str
+    key: bytes
+    shards: int | None = None
+    majority: Majority | None = None
+
+    def __post_init__(self) -> None:
+        if not isinstance(self.majority, Majority | None):
+            raise InvalidValue(
+                f"'majority' must be a Majority, such as Majority(of=5), got {shortened(self.majority)}"
+            )
+        limit = MAX_SHARDS if self.majority is None else MAX_MAJORITY_SHARDS
+        if self.shards is not None and (type(self.shards) is not int or not 1 <= self.shards <= limit):
+            raise InvalidValue(
+                f"'count' must be an integer from 1 to {limit}, got {shortened(self.shards)}; "
+                "let each shard cover several partitions"
+            )
+
+    @property
+    def id(self) -> str:
+        """A hash of the job's kind, group and key. Members with different `arguments` share it."""
+        group = encode_name(self.group)
+        return blake2b(
+            bytes([self.shards is None, len(group)]) + group + self.key, digest_size=12
+        ).hexdigest()
+
+    @property
+    def arguments(self) -> Arguments:
+        """The remaining arguments, as published. The shard count of a single job is 0."""
+        majority = self.majority
+        if majority is None:
+            return self.shards or 0, 0, 0, 0
+        return self.shards or 0, majority.of, round(majority.lease * 1000), round(majority.cleanup * 1000)
+
+    @property
+    def claim_group(self) -> str:
+        """The hidden group that stores the job's claims."""
+        return CLAIM_GROUPS[int(self.id[0], 16)]
+
+    def record_name(self, node_id: NodeId) -> str:
+        """Return the member id of a node's claim.
+
+        It contains the node id, so a process never overwrites the claim of another with the same member id.
+        """
+        labels = (
+            quote(label[:MAX_LABEL], safe="")[:MAX_LABEL] for label in (encode_name(self.group), self.key)
+        )
+        return "/".join((self.id, node_id.hex(), *labels))
+
+
+def job_id_of(record_name_untrusted: str) -> str:
+    """Return the job id in the member id of a claim."""
+    return record_name_untrusted.partition("/")[0]
+
+
+def labels_of(record_name_untrusted: str) -> tuple[str, str]:
+    """Return the group id and key in the member id of a claim. Long ones are truncated."""
+    group, key = [*record_name_untrusted.split("/", 3)[2:], "", ""][:2]
+    return unquote(group, errors="backslashreplace"), unquote(key, errors="backslashreplace")

@@ -1,0 +1,145 @@
+"""Majority leases, which rely on neither the failure detector nor convergence.
+
+A claimant regularly publishes a new *ticket*. Every participant votes by repeating the ticket, and thereby
+promises not to vote for another node's claim on those shards until the lease and the cleanup time have passed
+or the shards are released. The claimant counts a lease from when it drew the ticket, and voters from when
+they saw it, so a promise always outlasts the job. A new participant refuses all shards for as long as a
+promise lasts, because the process that it replaces may have promised anything.
+"""
+
+from __future__ import annotations
+
+from hashlib import blake2b
+from math import inf
+from typing import NamedTuple
+
+from gossipgroups.claims.claimant import Claimant, Conditions
+from gossipgroups.claims.job import MAX_VOTERS, Job, Majority
+from gossipgroups.claims.record import TICKET_BYTES, Claim, Participant, shards_in
+from gossipgroups.protocol.ids import NodeId
+
+RENEWALS_PER_LEASE = 6
+MAX_CLOCK_RATIO = 1.01
+"""The highest tolerated ratio between the rates of two clocks."""
+
+
+class _Promise(NamedTuple):
+    node_id: NodeId
+    version: int
+    """The version of the claim that was voted for. Only a later one can release the shard."""
+    until: float
+
+
+class _Ticket(NamedTuple):
+    version: int
+    until: float
+
+
+class MajorityClaimant(Claimant):
+    """A claimant that runs a shard only while a majority's votes give it a lease."""
+
+    def __init__(
+        self, job: Job, majority: Majority, node_id: NodeId, distance: float, version: int, now: float
+    ) -> None:
+        super().__init__(job, node_id, distance, version, now)
+        self._majority = majority
+        self._quorum = majority.of // 2 + 1
+        self._interval = majority.lease / RENEWALS_PER_LEASE
+        self._promise_time = MAX_CLOCK_RATIO * (majority.lease + majority.cleanup)
+        self._votes_from = now + self._promise_time
+        self._promises: dict[int, _Promise] = {}
+        self._seen_at: dict[bytes, float] = {}
+        """When each participant's current ticket was first seen."""
+        self._tickets: dict[bytes, _Ticket] = {}
+        """This node's unexpired tickets."""
+        self._leases: dict[int, float] = {}
+        """The end of the lease on each shard."""
+        self._renew_at = now
+
+    def _permission(self, peers: list[Participant], local: Conditions, now: float) -> tuple[int, int]:
+        own = self.claim
+        self._tickets = {name: ticket for name, ticket in self._tickets.items() if now < ticket.until}
+        votes = [
+            (ticket, claim.refused)
+            for claim in (own, *(peer.claim for peer in peers))
+            if (ticket := self._voted_for(claim.votes)) is not None
+        ]
+        votes.sort(reverse=True)
+        previous, self._leases = self._leases, {}
+        may_start = must_stop = 0
+        for shard in shards_in(own.waiting | own.running):
+            bit, version = 1 << shard, self._claimed_in[shard]
+            ends = [
+                ticket.until for ticket, refused in votes if ticket.version >= version and not refused & bit
+            ]
+            until = ends[self._quorum - 1] if len(ends) >= self._quorum else -inf
+            if own.running & bit:
+                until = max(until, previous[shard])
+            self._leases[shard] = until
+            if self._is_due(until, now):
+                must_stop |= bit
+            elif until > now + self._interval:  # a shorter lease would end before its renewal
+                may_start |= bit
+        count, limit = len(peers) + 1, self._majority.of
+        if count > limit:
+            self.obstacle = f"{count} processes take part, so Majority(of={limit}) is unsafe; stop some"
+        elif own.waiting & ~may_start and now >= self._votes_from:
+            self.obstacle = f"its lease needs {self._quorum} votes, and {count} process(es) take part"
+        return may_start, must_stop
+
+    def _voted_for(self, votes: bytes) -> _Ticket | None:
+        """Return this node's latest ticket among a participant's votes."""
+        names = (votes[start : start + TICKET_BYTES] for start in range(0, len(votes), TICKET_BYTES))
+        return max((self._tickets[name] for name in names if name in self._tickets), default=None)
+
+    def _complete(self, claim: Claim, added: int, peers: list[Participant], now: float) -> Claim:
+        version = self.claim.version + 1
+        is_renewal = now >= self._renew_at
+        if is_renewal or added:
+            self._renew_at = now + self._interval
+        self.deadline = min(self.deadline, self._renew_at)
+        if not claim.claimed:
+            claim = claim._replace(ticket=b"")
+        elif is_renewal or added:
+            name = blake2b(b"%d" % version, key=self._node_id, digest_size=TICKET_BYTES).digest()
+            self._tickets[name] = _Ticket(version, now + self._majority.lease)
+            claim = claim._replace(ticket=name)
+
+        # The own claim goes through the same promises as any other.
+        claims = {peer.node_id: peer.claim for peer in peers} | {
+            self._node_id: claim._replace(version=version)
+        }
+        requests = [(node_id, other) for node_id, other in claims.items() if other.ticket][:MAX_VOTERS]
+        refused = self._promise(claims, requests, now)
+        # Votes for renewals wait for the next regular update, which keeps the traffic linear.
+        if is_renewal or added or any(other.waiting & ~refused for _, other in requests):
+            claim = claim._replace(votes=b"".join(other.ticket for _, other in requests), refused=refused)
+        if claim.waiting and claim.votes != self.claim.votes:
+            self.deadline = now  # the own vote may complete the majority
+        return claim
+
+    def _promise(self, claims: dict[NodeId, Claim], requests: list[tuple[NodeId, Claim]], now: float) -> int:
+        """Promise the requested shards where possible, and return the others."""
+        self._seen_at = {claim.ticket: self._seen_at.get(claim.ticket, now) for _, claim in requests}
+        if now < self._votes_from:
+            return (1 << self._count) - 1
+        for shard, promise in list(self._promises.items()):
+            holder = claims.get(promise.node_id)
+            # A claim that is merely missing releases nothing: its node may be running across a partition.
+            is_released = (
+                holder is not None and holder.version > promise.version and not holder.claimed >> shard & 1
+            )
+            if is_released or now >= promise.until:
+                del self._promises[shard]
+        refused = 0
+        for node_id, claim in requests:
+            new = _Promise(node_id, claim.version, self._seen_at[claim.ticket] + self._promise_time)
+            for shard in shards_in(claim.claimed):
+                old = self._promises.get(shard, new)
+                if old.node_id == node_id:
+                    self._promises[shard] = _Promise(
+                        node_id, max(old.version, new.version), max(old.until, new.until)
+                    )
+                else:
+                    refused |= 1 << shard
+        return refused

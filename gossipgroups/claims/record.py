@@ -1,0 +1,95 @@
+"""The record in which a node publishes its part in one job. Sets of shards are bitmaps in an `int`."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from typing import NamedTuple
+
+from gossipgroups.claims.job import MAX_SHARDS, MAX_VOTERS, Arguments
+from gossipgroups.protocol.ids import NodeId
+from gossipgroups.protocol.registers import decode_capabilities, encode_capabilities
+
+TICKET_BYTES = 8
+
+
+class Claim(NamedTuple):
+    """One node's claims on the shards of a job. A single job has one shard."""
+
+    arguments: Arguments
+    is_candidate: bool = False
+    """Whether the node accepts shards."""
+    has_returned: bool = False
+    """Whether its single job has returned. For display only: the claim stays."""
+    penalty: int = 0
+    """Ranks a node whose job raised behind the other candidates."""
+    waiting: int = 0
+    """Shards that are claimed, but not confirmed yet."""
+    running: int = 0
+    stopping: int = 0
+    """Shards whose job was cancelled and has not ended."""
+    refused: int = 0
+    """Shards that `votes` do not cover."""
+    ticket: bytes = b""
+    """Identifies the latest request for a majority lease on the claimed shards."""
+    votes: bytes = b""
+    """The concatenated tickets that the node votes for."""
+    version: int = 0
+    """Increases with each change, also across calls."""
+
+    @property
+    def claimed(self) -> int:
+        """The shards that no other node may start."""
+        return self.waiting | self.running | self.stopping
+
+    def encode(self) -> bytes:
+        """Encode the claim as a member's capabilities."""
+        bitmaps = (self.waiting, self.running, self.stopping, self.refused)
+        packed = (bits.to_bytes((bits.bit_length() + 7) // 8, "little") for bits in bitmaps)
+        return encode_capabilities([*self[:4], *packed, *self[8:]])
+
+
+class Participant(NamedTuple):
+    """A live node that has published a claim."""
+
+    node_id: NodeId
+    distance: float
+    """The rendezvous score of its member id for the job's key."""
+    claim: Claim
+
+    @property
+    def rank(self) -> tuple[int, float, bytes]:
+        """The order in which all nodes prefer the candidates, lowest first."""
+        return self.claim.penalty, self.distance, self.node_id
+
+
+_FIELD_TYPES = [list, bool, bool, int, bytes, bytes, bytes, bytes, bytes, bytes, int]
+
+
+def decode_claim(packed_untrusted: bytes) -> Claim | None:
+    """Decode a claim, or return `None` if it is invalid. Trailing fields of later releases are ignored."""
+    fields = decode_capabilities(packed_untrusted)
+    if type(fields) is not list or [type(field) for field in fields[: len(_FIELD_TYPES)]] != _FIELD_TYPES:
+        return None
+    arguments, is_candidate, has_returned, penalty, *packed, ticket, votes, version = fields[:11]
+    if len(arguments) != 4 or any(type(number) is not int or number < 0 for number in arguments):
+        return None
+    waiting, running, stopping, refused = (int.from_bytes(bits, "little") for bits in packed)
+    is_valid = (
+        arguments[0] <= MAX_SHARDS
+        and 0 <= penalty < 2**32
+        and not (waiting | running | stopping | refused) >> (arguments[0] or 1)
+        and len(ticket) in (0, TICKET_BYTES)
+        and len(votes) in range(0, MAX_VOTERS * TICKET_BYTES + 1, TICKET_BYTES)
+    )
+    if not is_valid:
+        return None
+    bitmaps = waiting, running, stopping, refused
+    return Claim(tuple(arguments), is_candidate, has_returned, penalty, *bitmaps, ticket, votes, version)
+
+
+def shards_in(bits: int) -> Iterator[int]:
+    """Yield the shards in a bitmap, in ascending order."""
+    while bits:
+        lowest = bits & -bits
+        yield lowest.bit_length() - 1
+        bits ^= lowest
