@@ -42,7 +42,7 @@ MAX_COUNTER = 2**48 - 1
 """The largest incarnation, epoch or clock (about 2.8e14). Counters do not wrap."""
 MAX_CAPABILITIES = 512
 """Maximum encoded size of capabilities, so that a record with two 255-byte names fits in one datagram."""
-PROTOCOLS = 0x13
+PROTOCOLS = 0x14
 """Supported protocol versions: the minimum in the high nibble, and the maximum in the low nibble."""
 REGISTER_CACHE = 16_384
 """Size of the cache of decoded registers, which lets all nodes in a process share the same objects."""
@@ -117,6 +117,11 @@ class NodeRegister(_Register):
         Such a node includes tombstones in its digest, and its leaves do not identify the join that they end.
         """
         return self.protocols & 15 < 2
+
+    @property
+    def ignores_claims(self) -> bool:
+        """Whether the node's `run_in_one` predates claims, and follows rendezvous hashing alone."""
+        return self.protocols & 15 < 4
 
     @property
     def listener(self) -> Address | None:

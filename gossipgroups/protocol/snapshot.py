@@ -18,7 +18,7 @@ from typing import Any
 from gossipgroups.errors import GroupNotCreated, MemberNotJoined
 from gossipgroups.protocol.groups.epochs import epoch_of, exists
 from gossipgroups.protocol.groups.view import capabilities_of
-from gossipgroups.protocol.ids import Address, NodeId
+from gossipgroups.protocol.ids import CLAIM_GROUPS, Address, NodeId
 from gossipgroups.protocol.keys import PLAIN, unpack_key_ids
 from gossipgroups.protocol.registers import REGISTER_CACHE, NodeRegister, PresenceRegister
 from gossipgroups.protocol.state import State
@@ -112,6 +112,8 @@ class Snapshot:
     views: ShardedViews = field(default_factory=ShardedViews)
     registers: Mapping[NodeId, NodeRegister] = field(default_factory=dict)
     sequence: int = 0
+    claims: Mapping[str, View] = field(default_factory=dict)
+    """The views of the `CLAIM_GROUPS`, which `views` omits."""
 
     def groups(self) -> frozenset[str]:
         """Return the groups that exist."""
@@ -162,8 +164,11 @@ class Snapshot:
 
     def next(self, state: State, sequence: int) -> Snapshot:
         """Build the next snapshot, consuming the changes recorded in `state`."""
-        views = self.views
+        views, claims = self.views, self.claims
         registers: Mapping[NodeId, NodeRegister] = self.registers
+        if changed_claims := state.changed_groups.intersection(CLAIM_GROUPS):
+            claims = {**claims, **{group: MappingProxyType(state.shown(group)) for group in changed_claims}}
+            state.changed_groups -= changed_claims
         if state.changed_groups:
             views = views.but(
                 {
@@ -177,7 +182,7 @@ class Snapshot:
         if state.nodes_changed:
             registers = state.replica.nodes.copy()
             state.nodes_changed = False
-        return Snapshot(views, registers, sequence)
+        return Snapshot(views, registers, sequence, claims)
 
     def _presence(self, group: str, member: str) -> PresenceRegister:
         presence = self.view(group).get(member)

@@ -7,8 +7,9 @@ from itertools import repeat
 from typing import Any
 
 from gossipgroups.errors import CoordinatorClosed
-from gossipgroups.events import Event, MemberCapabilitiesUpdated
+from gossipgroups.events import Event, GroupEvent, MemberCapabilitiesUpdated
 from gossipgroups.protocol.convergence.operations import Applied, Done, Refused
+from gossipgroups.protocol.ids import CLAIM_GROUPS
 from gossipgroups.protocol.node import Node
 from gossipgroups.runtime.calls import Operation, Query
 from gossipgroups.runtime.handle import NodeHandle
@@ -42,7 +43,12 @@ class Publisher:
         """Publish the node's current state as a snapshot."""
         state = node.state
         if state.events or state.changed_groups or state.nodes_changed:
-            handle, events = self._handle, node.events()
+            handle = self._handle
+            events = [
+                event
+                for event in node.events()
+                if not (isinstance(event, GroupEvent) and event.group_id in CLAIM_GROUPS)
+            ]
             self._events += events
             handle.snapshot = handle.snapshot.next(state, handle.snapshot.sequence + len(events))
 
