@@ -20,6 +20,7 @@ MAY_BE_ZERO = (
     "indirect_probes",
     "awareness_limit",
     "confirmations",
+    "drain_timeout",
 )
 """Fields that accept 0."""
 BOOLEANS = ("local_socket",)
@@ -118,6 +119,8 @@ class Config:
     """Average interval between attempts, cluster-wide, to contact each dead node. This heals partitions."""
     leave_timeout: float = 2.0
     """Maximum time that a stopping coordinator waits for its leave to propagate."""
+    drain_timeout: float = 10.0
+    """Maximum time that a stopping coordinator waits for its cancelled jobs to end, before it leaves."""
     stall_tolerance: float = 0.05
     """A wake-up later than this counts as a local stall. The excess does not count towards peers' timeouts.
     """

@@ -33,9 +33,9 @@ class FieldLogger:
         """Log a normal event."""
         self._log(logging.INFO, text, fields)
 
-    def warning(self, text: str, /, **fields: object) -> None:
+    def warning(self, text: str, /, exc_info: BaseException | bool = False, **fields: object) -> None:
         """Log a condition that needs the operator's attention."""
-        self._log(logging.WARNING, text, fields)
+        self._log(logging.WARNING, text, fields, exc_info)
 
     def error(self, text: str, /, exc_info: BaseException | bool = False, **fields: object) -> None:
         """Log a failure, with the traceback of `exc_info` if given."""

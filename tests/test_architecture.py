@@ -39,6 +39,7 @@ FORBIDDEN = {
 LAYERS = [
     ["", "__main__", "cli", "tooz", "web"],
     ["single_jobs"],
+    ["jobs"],
     ["blocking", "coordinator", "testing"],
     ["api", "diagnostics"],
     ["runtime"],

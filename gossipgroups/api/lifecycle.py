@@ -25,6 +25,7 @@ from gossipgroups.events import Event
 from gossipgroups.protocol.ids import check_name
 from gossipgroups.protocol.snapshot import Snapshot
 from gossipgroups.runtime.handle import EventListener, NodeHandle, Settings, ignore_events
+from gossipgroups.runtime.jobs.calls import Drain
 from gossipgroups.runtime.runner import NodeRunner
 from gossipgroups.transport.network import KERNEL, current_network
 from gossipgroups.transport.reactor import thread
@@ -127,6 +128,8 @@ class Lifecycle(CoordinatorBase):
     def stop(self) -> None:
         """Leave all groups and the cluster, and remove all watches.
 
+        Running jobs are cancelled first, and get `Config.drain_timeout` to end.
+
         Blocks until the leave has propagated or `Config.leave_timeout` expires, unless called by the garbage
         collector (from `__del__`). A polled coordinator keeps its watches: after a restart, `run_callbacks`
         reports the net changes since its last call.
@@ -135,6 +138,8 @@ class Lifecycle(CoordinatorBase):
         """
         try:
             with self._transition_lock:
+                if self._must_drain and may_wait():
+                    _wait(self._handle.send(Drain(threading.get_ident())).result, self._stop_timeout)
                 handle = self._end()
                 if may_wait():
                     _wait(handle.stopped, self._stop_timeout)
@@ -184,6 +189,8 @@ class Lifecycle(CoordinatorBase):
         try:
             if self._started and not handle.is_forked:
                 await self._callbacks.end_tasks()
+                if self._must_drain:
+                    await _wait_in_asyncio(handle.send(Drain()).result, self._stop_timeout)
                 await _wait_in_asyncio(self._end().stopped, self._stop_timeout)
                 self._close_callbacks(handle)
         except BaseException:  # a cancelled exit does not wait, but the node still leaves
@@ -192,7 +199,13 @@ class Lifecycle(CoordinatorBase):
 
     @property
     def _stop_timeout(self) -> float:
-        return self._settings.config.leave_timeout + START_MARGIN
+        config = self._settings.config
+        return config.leave_timeout + START_MARGIN + (config.drain_timeout if self._handle.has_jobs else 0)
+
+    @property
+    def _must_drain(self) -> bool:
+        """Whether to drain jobs before the stop, so that their cleanup can still use the coordinator."""
+        return self._started and self._handle.has_jobs
 
     def _new_handle(self) -> NodeHandle:
         # Workers that inherit one unstarted coordinator from their parent must not share its pid as their id.

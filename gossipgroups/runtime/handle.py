@@ -85,6 +85,8 @@ class NodeHandle:
         self._claims: list[Callable[[], None]] = []
         """Functions that abort startup. The runner and `stop` race to append one, and the first wins."""
         self._is_stopping = False
+        self.has_jobs: bool = False
+        """Whether the application has ever offered a job, which a stop must drain."""
         self.is_closed: bool = False
 
     # Called from the application's thread.

@@ -19,6 +19,7 @@ class Lease:
         self._on_expiry = on_expiry
         self._until = float("inf")
         self._renewed = trio.Event()
+        self.is_expired = False
 
     def renew(self) -> None:
         """Restart the lease."""
@@ -26,6 +27,7 @@ class Lease:
             # After a process pause, this may run before `keep` notices the expiry.
             self._expire_if_due()
             self._until = trio.current_time() + self._seconds
+            self.is_expired = False
             self._renewed.set()
 
     async def keep(self) -> None:
@@ -38,5 +40,5 @@ class Lease:
 
     def _expire_if_due(self) -> None:
         if trio.current_time() >= self._until:
-            self._until = float("inf")
+            self._until, self.is_expired = float("inf"), True
             self._on_expiry()

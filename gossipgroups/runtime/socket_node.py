@@ -22,6 +22,8 @@ from gossipgroups.protocol.node import Node
 from gossipgroups.runtime.calls import ChangeKeys, GetSightings, Operation, Query, RenewLease, Stop
 from gossipgroups.runtime.drop_log import DropLog
 from gossipgroups.runtime.handle import NodeHandle, crash_error
+from gossipgroups.runtime.jobs.calls import Drain, JobCall
+from gossipgroups.runtime.jobs.table import JobTable
 from gossipgroups.runtime.lease import Lease
 from gossipgroups.runtime.node_log import LimitLog, are_findings_wanted
 from gossipgroups.runtime.publisher import Publisher
@@ -72,6 +74,11 @@ class SocketNode:
         node.findings.are_wanted = are_findings_wanted
         self._stop_by = inf
         """The deadline for peers to acknowledge the leave; infinity until a stop is requested."""
+        self._jobs: JobTable | None = None
+        """Created by the first job call, so that a node without jobs pays nothing for it."""
+        self._drain: Drain | None = None
+        """Set when a stop is requested while there may be jobs."""
+        self._started_at = trio.current_time()
         self._calls_taken = 0
         """Calls executed since the last turn."""
         self._take_calls_soon: Callable[[], object] = self._take_calls
@@ -148,6 +155,8 @@ class SocketNode:
                         self._change_keys(call)
                     case RenewLease():
                         self._renew_lease()
+                    case JobCall():
+                        self._execute_job_call(call)
                     case Stop():
                         self._stop()
             except Exception as error:
@@ -168,6 +177,15 @@ class SocketNode:
         self._publisher.operations[self._node.submit(operation.command, now)] = operation
         self._turns.ask(now)
 
+    def _execute_job_call(self, call: JobCall) -> None:
+        if self._is_stopping:
+            call.fail(CoordinatorClosed("cannot run the job: the coordinator has stopped"))
+            return
+        if self._jobs is None:
+            self._jobs = JobTable(self._handle, self._node.node_id, self._enqueue, self._started_at)
+        self._jobs.execute(call, trio.current_time())
+        self._turns.ask(trio.current_time())
+
     def _change_keys(self, call: ChangeKeys) -> None:
         try:
             if self._node.keys is None:
@@ -184,6 +202,8 @@ class SocketNode:
         ]
 
     def _renew_lease(self) -> None:
+        if self.lease.is_expired and self._jobs is not None:
+            self._turns.ask(trio.current_time())  # to restore the claims
         self.lease.renew()
         if not self._is_stopping:
             for operation in self._rejoiner.resume():
@@ -200,11 +220,19 @@ class SocketNode:
         self._submit(Operation(LeaveAll(name)))
 
     def _stop(self) -> None:
-        if not self._is_stopping:
-            now = trio.current_time()
-            self._stop_by = now + self._settings.config.leave_timeout
-            self._node.leave(now)
-            self._turns.act()
+        if self._is_stopping:
+            return
+        if self._jobs is None:
+            self._leave_cluster()
+        elif self._drain is None:
+            self._drain = Drain()
+            self._jobs.execute(self._drain, trio.current_time())
+        self._turns.act()
+
+    def _leave_cluster(self) -> None:
+        now = trio.current_time()
+        self._stop_by = now + self._settings.config.leave_timeout
+        self._node.leave(now)
 
     @property
     def _is_stopping(self) -> bool:
@@ -213,7 +241,7 @@ class SocketNode:
     @property
     def _is_frozen(self) -> bool:
         """Whether a simulated network has paused this node. Stopping overrides it, so that tests finish."""
-        return self.datagrams.stalled and not self._is_stopping
+        return self.datagrams.stalled and not self._is_stopping and self._drain is None
 
     # Turns.
 
@@ -256,7 +284,17 @@ class SocketNode:
             self.turn_ended.unpark_all()
         if self._is_stopping and (node.departed or datagrams.crashed or trio.current_time() >= self._stop_by):
             self._turns.end()
-        return min(node.next_deadline(self._turns.slack), self._stop_by)
+        jobs_due = inf if self._jobs is None or self._is_stopping else self._step_jobs(self._jobs)
+        return min(node.next_deadline(self._turns.slack), self._stop_by, jobs_due)
+
+    def _step_jobs(self, jobs: JobTable) -> float:
+        """Step the jobs, and leave the cluster once a stop has drained them. Returns their next deadline."""
+        now = trio.current_time()
+        jobs.step(now, has_peers=len(self._node.state.live) > 1, is_lease_expired=self.lease.is_expired)
+        if self._drain is not None and (self._drain.result.done() or self.datagrams.crashed):
+            self._leave_cluster()
+            return now
+        return jobs.deadline
 
     def _read_connections(self, connections: Connections, now: float) -> None:
         try:

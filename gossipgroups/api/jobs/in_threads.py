@@ -1,0 +1,113 @@
+"""Runs the jobs of one call in threads."""
+
+from __future__ import annotations
+
+import threading
+from collections.abc import Callable
+from concurrent.futures import CancelledError
+from typing import Any, Generic, Self, TypeVar
+
+from gossipgroups.api.jobs.supervisor import Supervisor
+from gossipgroups.claims.job import Job
+from gossipgroups.errors import InvalidValue, LimitExceeded
+from gossipgroups.logs import logger
+from gossipgroups.protocol.ids import decode_name
+from gossipgroups.runtime.handle import NodeHandle
+from gossipgroups.runtime.jobs.calls import Grant
+from gossipgroups.transport.reactor import thread
+from gossipgroups.transport.reactor.futures import Future
+
+T = TypeVar("T")
+
+
+class BackgroundJob(Generic[T]):
+    """A call of `start_in_one` or `start_shards`. Leaving its `with` block cancels it and waits for it.
+
+    Its threads do not keep the process alive. Stop the coordinator before exiting, so that they can clean up.
+    """
+
+    def __init__(self, handle: NodeHandle, job: Job, function: Callable[..., Any]) -> None:
+        self._handle = handle
+        self._job = job
+        self._function = function
+        self._supervisor = Supervisor(handle, job, None)
+        self._outcome: Future[T] = Future()
+        try:
+            self._supervisor.open()
+            thread.start(threading.Thread(target=self._supervise, name="gossipgroups-jobs", daemon=True))
+        except BaseException:
+            self._supervisor.close()
+            raise
+
+    def get(self, timeout: float | None = None) -> T:
+        """Wait up to `timeout` seconds until the call and all of its threads have ended.
+
+        Returns the result of a single job. Raises the job's exception, `TimeoutError`, `CoordinatorClosed` if
+        the coordinator stopped, or `concurrent.futures.CancelledError` after `cancel`.
+        """
+        if not self._outcome.done():
+            self._handle.check_process()
+        return self._outcome.result(timeout)
+
+    def done(self) -> bool:
+        """Return whether `get` would return immediately."""
+        return self._outcome.done()
+
+    def cancel(self) -> None:
+        """Set the `stop` events, and hand each shard over when its function returns. Does not wait."""
+        self._supervisor.abort(CancelledError())
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(self, *exc_info: object) -> None:
+        self.cancel()
+        if not self._handle.is_forked:
+            ended: Future[None] = Future()
+            self._outcome.call_when_done(lambda: ended.set_result(None))
+            ended.result()
+
+    def _supervise(self) -> None:
+        supervisor, workers = self._supervisor, list[threading.Thread]()
+        try:
+            while not supervisor.is_over:
+                supervisor.changed.result()
+                workers = [worker for worker in workers if worker.is_alive()]
+                workers += filter(None, map(self._start, supervisor.take_grants()))
+            supervisor.close()
+            for worker in workers:
+                worker.join()
+            self._outcome.set_result(supervisor.result())
+        except BaseException as error:
+            if isinstance(error, InvalidValue | LimitExceeded) and error is supervisor.refusal:
+                logger.error(  # the application may never call `get`
+                    "cannot offer job %(job)r of group %(group_id)r: %(error)s",
+                    job=decode_name(self._job.key),
+                    group_id=self._job.group,
+                    error=error,
+                )
+            self._outcome.set_exception(error)
+
+    def _start(self, grant: Grant) -> threading.Thread | None:
+        name = f"gossipgroups-job-{grant.shard}"
+        worker = threading.Thread(target=self._run, args=[grant], name=name, daemon=True)
+        try:
+            thread.start(worker)
+        except RuntimeError as error:  # the process has reached its thread limit
+            self._supervisor.raised(grant, error)
+            return None
+        return worker
+
+    def _run(self, grant: Grant) -> None:
+        stop = threading.Event()
+        grant.thread = threading.get_ident()
+        grant.revoked.call_when_done(stop.set)
+        try:
+            result = self._supervisor.call(self._function, grant, stop)
+        except BaseException as error:
+            self._supervisor.raised(grant, error)
+        else:
+            if grant.revoked.done():  # it may have returned early
+                self._supervisor.cancelled(grant)
+            else:
+                self._supervisor.returned(grant, result)

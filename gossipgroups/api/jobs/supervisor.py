@@ -1,0 +1,126 @@
+"""The part of a job call that is the same in trio, asyncio and threads."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator
+from typing import Any
+
+from gossipgroups.claims.job import Job
+from gossipgroups.errors import CoordinatorClosed
+from gossipgroups.logs import logger
+from gossipgroups.protocol.ids import decode_name
+from gossipgroups.runtime.handle import NodeHandle
+from gossipgroups.runtime.jobs.calls import Grant, Offer, Outcome, Release, Withdraw
+from gossipgroups.transport.network import report_error
+from gossipgroups.transport.reactor.futures import Future
+
+
+class Supervisor:
+    """Tracks one call's running jobs and its outcome.
+
+    Until `is_over`, an adapter waits for `changed`, starts the jobs that `take_grants` yields, cancels each
+    when its grant is revoked, and reports each end. It always calls `close`, and then waits for its jobs.
+
+    `thread` is the thread of the event loop that runs the jobs, if any.
+    """
+
+    def __init__(self, handle: NodeHandle, job: Job, thread: int | None) -> None:
+        handle.check_running()
+        self.changed: Future[None] = Future()
+        self._handle = handle
+        self._offer = Offer(job, self._wake, thread)
+        self._running: dict[Grant, None] = {}
+        self._outcome: Future[Any] = Future()
+        self._is_closed = False
+
+    def open(self) -> None:
+        """Offer to run the job."""
+        self._outcome.call_when_done(self._wake)
+        self._offer.refused.call_when_done(self._wake)
+        self._handle.stopped.call_when_done(self._wake)
+        self._handle.has_jobs = True
+        self._handle.send(self._offer)
+
+    @property
+    def is_over(self) -> bool:
+        """Whether the call must end."""
+        return self._is_closed or self._outcome.done() or self._offer.refused.done() or self._handle.is_closed
+
+    def take_grants(self) -> Iterator[Grant]:
+        """Reset `changed`, and yield the grants whose job must be started."""
+        self.changed = Future()
+        for grant in self._offer.take_grants():
+            if grant.revoked.done() or self.is_over:
+                self._release(grant, "cancelled")
+            else:
+                self._running[grant] = None
+                yield grant
+
+    def call(self, function: Callable[..., Any], grant: Grant, *arguments: object) -> Any:
+        """Call the application's function, with the shard as its first argument if the job has shards."""
+        return function(*(() if self._offer.job.shards is None else (grant.shard,)), *arguments)
+
+    def returned(self, grant: Grant, result: object) -> None:
+        """Report that a job ran to completion."""
+        self._release(grant, "returned")
+        if self._offer.job.shards is None:
+            self._outcome.set_result(result)
+
+    def cancelled(self, grant: Grant) -> None:
+        """Report that a job was cancelled and has ended."""
+        self._release(grant, "cancelled")
+
+    def raised(self, grant: Grant, error: BaseException) -> None:
+        """Report that a job raised. The first error ends the call, and another member takes over."""
+        is_lost = self._outcome.done() or (self._is_closed and self.refusal is None)
+        if isinstance(error, Exception):
+            job = self._offer.job
+            logger.warning(
+                "coordinator %(coordinator)r: job %(job)r of group %(group_id)r raised %(error)s"
+                + ("" if job.shards is None else " in shard %(shard)d"),
+                coordinator=self._handle.settings.name,
+                job=decode_name(job.key),
+                group_id=job.group,
+                shard=grant.shard,
+                error=type(error).__name__,
+                exc_info=error,
+            )
+            if is_lost:
+                report_error(error)
+        self._release(grant, "raised")
+        self._outcome.set_exception(error)
+
+    def abort(self, error: BaseException) -> None:
+        """Make the call end with `error`, unless a job returns or raises first. Thread-safe."""
+        self._offer.fail(error)
+
+    def close(self) -> None:
+        """Withdraw the offer and cancel the running jobs. Idempotent."""
+        if self._is_closed:
+            return
+        self._is_closed = True
+        self._handle.stopped.remove_callback(self._wake)
+        if not self._handle.is_forked:
+            self._handle.send(Withdraw(self._offer))
+        for grant in list(self._running):
+            grant.revoked.set_result(None)  # a crashed coordinator revokes nothing
+        self._wake()
+
+    def result(self) -> Any:
+        """Return the job's result, or raise its error or the reason why the call had to end."""
+        if self._outcome.done():
+            return self._outcome.result()
+        raise self.refusal or CoordinatorClosed("cannot run the job: the coordinator has stopped")
+
+    @property
+    def refusal(self) -> BaseException | None:
+        """The error with which the gossip loop or `abort` ended the call, if any."""
+        return self._offer.refused.error
+
+    def _release(self, grant: Grant, outcome: Outcome) -> None:
+        self._running.pop(grant, None)
+        if not self._handle.is_forked:
+            self._handle.send(Release(self._offer, grant, outcome))
+
+    def _wake(self) -> None:
+        self.changed.set_result(None)

@@ -1,0 +1,126 @@
+"""Divides work among the members of a group: single jobs and shards, with handover."""
+
+from __future__ import annotations
+
+import inspect
+import threading
+from collections.abc import Awaitable, Callable
+from typing import Any, TypeVar
+
+from gossipgroups.api.base import Name, handle_of
+from gossipgroups.api.jobs.in_threads import BackgroundJob
+from gossipgroups.api.jobs.in_trio import run_in_trio
+from gossipgroups.blocking import BlockingCoordinator
+from gossipgroups.claims.job import Job, Majority
+from gossipgroups.coordinator import Coordinator
+from gossipgroups.errors import InvalidValue, shortened
+from gossipgroups.ownership import OwnedKey, encode_key
+from gossipgroups.protocol.ids import check_name
+from gossipgroups.transport.network import KERNEL, current_network
+
+T = TypeVar("T")
+
+
+async def run_in_one(
+    coordinator: Coordinator | BlockingCoordinator,
+    group_id: Name,
+    job: Callable[[], Awaitable[T]],
+    *,
+    key: OwnedKey = "",
+    majority: Majority | None = None,
+) -> T:
+    """Run `job()` on one of the group members that call this, in trio or asyncio.
+
+    The call waits until this member is chosen. If the job has to move, it is cancelled and the call waits
+    again. A successor starts once the job has ended or its process was declared dead. During a partition,
+    each side runs the job, unless `majority` is set.
+
+    `key` names the job. Jobs with different keys are distributed across the members.
+
+    Returns the job's result, after which the job stays with this member. If the job raises, another member
+    takes over and the exception propagates. Raises `CoordinatorClosed` if the coordinator stops.
+    """
+    result: T = await _run(coordinator, _describe(group_id, key, None, majority), job)
+    return result
+
+
+async def run_shards(
+    coordinator: Coordinator | BlockingCoordinator,
+    group_id: Name,
+    count: int,
+    job: Callable[[int], Awaitable[object]],
+    *,
+    key: OwnedKey = "",
+    majority: Majority | None = None,
+) -> None:
+    """Run `job(shard)` for each shard in `range(count)`, divided evenly among the members that call this.
+
+    Shards are handed over like the job of `run_in_one`. A shard that returns runs again only if it moves.
+
+    Runs until it is cancelled. If a shard raises, this member hands over all of its shards and the exception
+    propagates. Raises `CoordinatorClosed` if the coordinator stops.
+    """
+    await _run(coordinator, _describe(group_id, key, _check_count(count), majority), job)
+
+
+def start_in_one(
+    coordinator: BlockingCoordinator,
+    group_id: Name,
+    job: Callable[[threading.Event], T],
+    *,
+    key: OwnedKey = "",
+    majority: Majority | None = None,
+) -> BackgroundJob[T]:
+    """Like `run_in_one`, but return immediately and call `job(stop)` in a thread.
+
+    The job must return soon after the event `stop` is set. Its result is then discarded.
+    """
+    return _start(coordinator, _describe(group_id, key, None, majority), job)
+
+
+def start_shards(
+    coordinator: BlockingCoordinator,
+    group_id: Name,
+    count: int,
+    job: Callable[[int, threading.Event], object],
+    *,
+    key: OwnedKey = "",
+    majority: Majority | None = None,
+) -> BackgroundJob[None]:
+    """Like `run_shards`, but return immediately and call `job(shard, stop)` in one thread per shard."""
+    return _start(coordinator, _describe(group_id, key, _check_count(count), majority), job)
+
+
+def _describe(group_id: Name, key: OwnedKey, shards: int | None, majority: Majority | None) -> Job:
+    return Job(check_name("group id", group_id), encode_key(key), shards, majority)
+
+
+def _check_count(count: int | None) -> int:
+    if count is None:  # `Job` would take it for a single job
+        raise InvalidValue("'count' must be an integer, got None")
+    return count
+
+
+async def _run(
+    coordinator: Coordinator | BlockingCoordinator, job: Job, function: Callable[..., Awaitable[Any]]
+) -> Any:
+    _check_callable(function)
+    if isinstance(coordinator, Coordinator):
+        return await run_in_trio(handle_of(coordinator), job, function)
+    from gossipgroups.api.jobs.in_asyncio import run_in_asyncio  # noqa: PLC0415 - only with asyncio
+
+    return await run_in_asyncio(handle_of(coordinator), job, function)
+
+
+def _start(coordinator: BlockingCoordinator, job: Job, function: Callable[..., Any]) -> BackgroundJob[Any]:
+    _check_callable(function)
+    if inspect.iscoroutinefunction(function):
+        raise InvalidValue(f"job {function!r} is async; use run_in_one or run_shards")
+    if current_network.get() is not KERNEL:
+        raise InvalidValue("cannot run threads in virtual time; use run_in_one or run_shards")
+    return BackgroundJob(handle_of(coordinator), job, function)
+
+
+def _check_callable(function: object) -> None:
+    if not callable(function):
+        raise InvalidValue(f"job {shortened(function)} is not callable; pass the function without calling it")

@@ -1,0 +1,82 @@
+"""The messages between an application's job calls and the gossip loop."""
+
+from __future__ import annotations
+
+from collections import deque
+from collections.abc import Callable, Iterator
+from contextlib import suppress
+from dataclasses import dataclass, field
+from typing import Literal
+
+from gossipgroups.claims.job import Job
+from gossipgroups.runtime.calls import Call
+from gossipgroups.transport.reactor.futures import Future
+
+Outcome = Literal["returned", "raised", "cancelled"]
+
+
+class JobCall(Call):
+    """A call for the node's `JobTable`."""
+
+    __slots__ = ()
+
+
+@dataclass(eq=False, slots=True)
+class Grant:
+    """Permission to run one shard. The shard stays claimed until the grant is released."""
+
+    shard: int
+    thread: int | None
+    """The thread that runs the job, and so cannot wait for it to end."""
+    revoked: Future[None] = field(default_factory=Future)
+    """Completes when the job must be cancelled."""
+
+
+@dataclass(eq=False, slots=True)
+class Offer(JobCall):
+    """One call of `run_in_one` or `run_shards`. `wake` is called in the gossip loop after new `grants`."""
+
+    job: Job
+    wake: Callable[[], object]
+    thread: int | None
+    """The thread of the caller's event loop, if the jobs run in one."""
+    grants: deque[Grant] = field(default_factory=deque)
+    refused: Future[None] = field(default_factory=Future)
+    """Fails if the call cannot continue, for example because the coordinator is stopping."""
+
+    def take_grants(self) -> Iterator[Grant]:
+        """Remove and yield the new grants. The caller and the gossip loop may do this concurrently."""
+        with suppress(IndexError):
+            while True:
+                yield self.grants.popleft()
+
+    def fail(self, error: BaseException) -> None:  # noqa: D102
+        self.refused.set_exception(error)
+
+
+@dataclass(frozen=True, slots=True)
+class Release(JobCall):
+    """Report that a granted job has ended, or will never start."""
+
+    offer: Offer
+    grant: Grant
+    outcome: Outcome
+
+
+@dataclass(frozen=True, slots=True)
+class Withdraw(JobCall):
+    """End an offer. The caller cancels its jobs and releases them as they end."""
+
+    offer: Offer
+
+
+@dataclass(frozen=True, slots=True)
+class Drain(JobCall):
+    """Cancel all jobs, and wait for them for up to `Config.drain_timeout`."""
+
+    blocked_thread: int | None = None
+    """A thread that blocks until the result, so that its jobs cannot end."""
+    result: Future[None] = field(default_factory=Future)
+
+    def fail(self, error: BaseException) -> None:  # noqa: D102
+        self.result.set_result(None)  # a stopped coordinator has nothing to wait for

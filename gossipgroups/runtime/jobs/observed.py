@@ -1,0 +1,123 @@
+"""Extracts what the jobs depend on from successive snapshots, in time proportional to the changed groups."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from gossipgroups.claims.job import Job, job_id_of
+from gossipgroups.claims.listing import claim_in
+from gossipgroups.claims.record import Participant
+from gossipgroups.logs import logger
+from gossipgroups.ownership import Owners, distance
+from gossipgroups.protocol.ids import NodeId, decode_name
+from gossipgroups.protocol.registers import PresenceRegister
+from gossipgroups.protocol.snapshot import Snapshot, View
+from gossipgroups.runtime.jobs.local_job import Standing
+
+_EMPTY: View = {}
+
+
+class ClaimIndex:
+    """The records of the claim groups, by job."""
+
+    def __init__(self, member: str, node_id: NodeId) -> None:
+        self._member = member
+        self._node_id = node_id
+        self._views: dict[str, View] = {}
+        self._records: dict[str, dict[str, PresenceRegister]] = {}
+        self._decoded: dict[str, dict[PresenceRegister, Participant | None]] = {}
+        self._invalid = 0
+
+    def update(self, snapshot: Snapshot) -> Iterator[str]:
+        """Read a snapshot, and yield the ids of the jobs whose records changed."""
+        for group in sorted({*self._views, *snapshot.claims}):
+            old, new = self._views.get(group, _EMPTY), snapshot.claims.get(group, _EMPTY)
+            if old is new:
+                continue
+            self._views[group] = new
+            for name in [name for name in old if name not in new]:
+                job_id = job_id_of(name)
+                del self._records[job_id][name]
+                if not self._records[job_id]:
+                    del self._records[job_id]
+                yield job_id
+            for name in [name for name, record in new.items() if old.get(name) is not record]:
+                self._records.setdefault(job_id_of(name), {})[name] = new[name]
+                yield job_id_of(name)
+
+    def others(self, job_id: str, job: Job, snapshot: Snapshot) -> list[Participant]:
+        """Return the valid claims of the other live nodes."""
+        known = self._decoded.get(job_id, {})
+        decoded = self._decoded[job_id] = {
+            record: known[record] if record in known else self._decode(record, job, snapshot)
+            for record in self._records.get(job_id, {}).values()
+            if record.node_id != self._node_id
+        }
+        # One claim per node, so that no node can vote twice.
+        return list({other.node_id: other for other in decoded.values() if other is not None}.values())
+
+    def forget(self, job_id: str) -> None:
+        """Drop the decoded claims of a job that has no local calls."""
+        self._decoded.pop(job_id, None)
+
+    def _decode(self, record: PresenceRegister, job: Job, snapshot: Snapshot) -> Participant | None:
+        name, claim = snapshot.registers[record.node_id].name, claim_in(record)
+        if claim is not None:
+            return Participant(record.node_id, distance(job.key, name), claim)
+        self._invalid += 1
+        if self._invalid.bit_count() == 1:  # 1, 2, 4, 8, …: a flood must not fill the log
+            logger.warning(
+                "coordinator %(coordinator)r is ignoring an invalid claim of node %(node)r on job %(job)r "
+                "of group %(group_id)r",
+                coordinator=self._member,
+                node=name,
+                job=decode_name(job.key),
+                group_id=job.group,
+            )
+        return None
+
+
+class Roster:
+    """The members of a group in which this node has jobs."""
+
+    def __init__(self, group: str, member: str, node_id: NodeId) -> None:
+        self.jobs: dict[str, None] = {}
+        self.running: set[str] = set()
+        """The single jobs that run here."""
+        self._group = group
+        self._member = member
+        self._node_id = node_id
+        self._view = _EMPTY
+        self._nodes: dict[str, NodeId] = {}
+        self._legacy: set[str] = set()
+        self._owners = Owners(())
+        self._standings: dict[bytes, Standing] = {}
+
+    def update(self, snapshot: Snapshot) -> bool:
+        """Read a snapshot, and return whether the members changed. Capabilities do not matter."""
+        view = snapshot.views.get(self._group, _EMPTY)
+        if view is self._view:
+            return False
+        nodes = {member: record.node_id for member, record in view.items()}
+        self._view, previous, self._nodes = view, self._nodes, nodes
+        if nodes == previous:
+            return False
+        self._legacy = {name for name, node_id in nodes.items() if snapshot.registers[node_id].ignores_claims}
+        self._owners, self._standings = Owners(nodes), {}
+        return True
+
+    def standing(self, job: Job) -> Standing:
+        """Return this node's position for a job."""
+        is_member = self._nodes.get(self._member) == self._node_id
+        if job.shards is not None:
+            return Standing(is_member)
+        if job.key not in self._standings:
+            owner = self._owners.of(job.key)
+            legacy_owner = owner if owner in self._legacy else None
+            self._standings[job.key] = Standing(is_member, owner == self._member, legacy_owner)
+        return self._standings[job.key]
+
+    def remove(self, job_id: str, job: Job) -> None:
+        """Forget a job."""
+        del self.jobs[job_id]
+        self._standings.pop(job.key, None)

@@ -1,0 +1,237 @@
+"""All jobs of one node. Steps each job when its inputs change or its deadline passes."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from functools import partial
+from math import inf
+
+from gossipgroups.claims.job import Job
+from gossipgroups.discovery.url import DEFAULT_PORT, parse_endpoint
+from gossipgroups.errors import CoordinatorClosed, InvalidValue
+from gossipgroups.logs import logger
+from gossipgroups.protocol.ids import NodeId, decode_name
+from gossipgroups.protocol.snapshot import Snapshot
+from gossipgroups.runtime.calls import Operation
+from gossipgroups.runtime.handle import NodeHandle, Settings
+from gossipgroups.runtime.jobs.calls import Drain, JobCall, Offer, Release, Withdraw
+from gossipgroups.runtime.jobs.local_job import LocalJob
+from gossipgroups.runtime.jobs.observed import ClaimIndex, Roster
+from gossipgroups.runtime.jobs.writer import ClaimWriter
+
+RELEASE_TIME = 0.5
+"""Longest wait, in seconds, for voters to receive the release of a majority lease before the record goes."""
+SEED_INTERVALS_TO_BE_FOUND = 1.4
+"""The longest interval between attempts to contact a seed (1.25), plus a margin."""
+
+
+class JobTable:
+    """Executes job calls, and writes claims through `submit`. `started_at` is when the node started."""
+
+    def __init__(
+        self, handle: NodeHandle, node_id: NodeId, submit: Callable[[Operation], None], started_at: float
+    ) -> None:
+        self.deadline = inf
+        """When `step` must be called even if nothing changes."""
+        self._handle = handle
+        self._member = handle.settings.name
+        self._node_id = node_id
+        self._submit_to_node = submit
+        self._has_submitted = False
+        self._alone_until = started_at + _time_to_be_found(handle.settings)
+        """A node that has never had a peer claims nothing before this time."""
+        self._jobs: dict[str, LocalJob] = {}
+        self._rosters: dict[str, Roster] = {}
+        self._index = ClaimIndex(self._member, node_id)
+        self._snapshot = Snapshot()
+        self._dirty: dict[str, None] = {}
+        self._remove_at: dict[str, float] = {}
+        """When to remove the record of each inactive majority job."""
+        self._version = 0
+        """The highest version of any finished job."""
+        self._is_suspended = False
+        self._drains: list[Drain] = []
+        self._drain_by = inf
+
+    def execute(self, call: JobCall, now: float) -> None:
+        """Execute a call. Its effects follow in the next `step`."""
+        match call:
+            case Offer():
+                self._add(call, now)
+            case Release(offer) if (local := self._touch(offer.job.id)) is not None:
+                local.release(call, now)
+            case Withdraw(offer) if (local := self._touch(offer.job.id)) is not None:
+                local.withdraw(offer)
+            case Drain():
+                self._drains.append(call)
+                self._drain_by = min(self._drain_by, now + self._handle.settings.config.drain_timeout)
+                for job_id, local in self._jobs.items():
+                    local.refuse(_stopping())
+                    self._dirty[job_id] = None
+
+    def step(self, now: float, *, has_peers: bool, is_lease_expired: bool) -> None:
+        """Step the jobs that need it. Call this after the node's snapshot and outcomes are published.
+
+        An expired lease withdraws all claims immediately, because a hung application never ends its jobs.
+        """
+        if is_lease_expired != self._is_suspended:
+            self._is_suspended = is_lease_expired
+            self._dirty.update(dict.fromkeys(self._jobs))
+        if self._alone_until > -inf and (has_peers or now >= self._alone_until):
+            self._alone_until = -inf
+            self._dirty.update(dict.fromkeys(self._jobs))
+        if self._handle.snapshot is not self._snapshot and self._jobs:
+            self._read(self._handle.snapshot)
+        if now >= self.deadline:
+            self._dirty.update({job_id: None for job_id, job in self._jobs.items() if now >= job.deadline})
+        elif not (self._dirty or self._drains):
+            return
+        dirty, self._dirty, self._has_submitted = self._dirty, {}, False
+        for job_id in dirty:
+            if job_id in self._jobs:
+                self._step_job(job_id, self._jobs[job_id], now)
+        self._finish_drains(now)
+        self.deadline = min(
+            now if self._dirty or self._has_submitted else inf,  # the next turn sends the writes
+            self._drain_by if self._drains else inf,
+            self._alone_until if self._alone_until > now else inf,
+            *(local.deadline for local in self._jobs.values()),
+        )
+
+    def _submit(self, operation: Operation) -> None:
+        self._has_submitted = True
+        self._submit_to_node(operation)
+
+    def _touch(self, job_id: str) -> LocalJob | None:
+        self._dirty[job_id] = None
+        return self._jobs.get(job_id)
+
+    def _add(self, offer: Offer, now: float) -> None:
+        job, job_id = offer.job, offer.job.id
+        local = self._touch(job_id)
+        if self._drain_by < inf:
+            offer.fail(_stopping())
+        elif local is None or (local.job != job and not local.is_active):
+            self._create(job, job_id, local, now).add(offer)
+        elif local.job == job:
+            local.add(offer)
+        else:
+            offer.fail(
+                InvalidValue(
+                    f"job {decode_name(job.key)!r} of group {job.group!r} is already offered here with a "
+                    "different shard count or majority; end that call first, or use another key"
+                )
+            )
+
+    def _create(self, job: Job, job_id: str, previous: LocalJob | None, now: float) -> LocalJob:
+        if previous is None:
+            name = job.record_name(self._node_id)
+            writer = ClaimWriter(job.claim_group, name, self._submit, partial(self._touch, job_id))
+        else:
+            writer = previous.writer
+            self._version = max(self._version, previous.claimant.claim.version)
+        local = LocalJob(job, self._member, self._node_id, writer, self._version + 1, now)
+        self._jobs[job_id] = local
+        if job.group not in self._rosters:
+            self._rosters[job.group] = Roster(job.group, self._member, self._node_id)
+            self._snapshot = Snapshot()  # forces the next step to read the new group
+        self._rosters[job.group].jobs[job_id] = None
+        return local
+
+    def _read(self, snapshot: Snapshot) -> None:
+        if snapshot.claims is not self._snapshot.claims:
+            self._dirty.update(dict.fromkeys(self._index.update(snapshot)))
+        if snapshot.views is not self._snapshot.views:
+            for roster in self._rosters.values():
+                if roster.update(snapshot):
+                    self._dirty.update(roster.jobs)
+        self._snapshot = snapshot
+
+    def _step_job(self, job_id: str, local: LocalJob, now: float) -> None:
+        roster, writer = self._rosters[local.job.group], local.writer
+        if writer.limit_error is not None:
+            local.refuse(writer.limit_error)
+            writer.limit_error = None
+        standing = roster.standing(local.job)
+        if self._is_suspended or now < self._alone_until:
+            standing = standing._replace(is_paused=True)
+        others = self._index.others(job_id, local.job, self._snapshot)
+        local.step(others, standing, local.is_running and len(roster.running) > 1, now)
+
+        if not local.is_running:
+            roster.running.discard(job_id)
+        elif job_id not in roster.running:
+            roster.running.add(job_id)
+            if len(roster.running) == 2:  # the first job may now move too
+                self._dirty.update(dict.fromkeys(sorted(roster.running)))
+
+        is_published = not self._is_suspended and (local.is_active or self._is_releasing(job_id, local, now))
+        if local.is_active:
+            self._remove_at.pop(job_id, None)
+        is_stored = writer.name in self._snapshot.claims.get(writer.group, ())
+        writer.write(local.claimant.claim if is_published else None, now, is_stored=is_stored)
+        local.deadline = min(local.deadline, writer.retry_at)
+        if local.is_finished:
+            self._forget(job_id, local)
+
+    def _is_releasing(self, job_id: str, local: LocalJob, now: float) -> bool:
+        """Return whether voters may still lack the empty claim that frees their promises."""
+        if local.job.majority is None or not local.writer.has_record:
+            return False
+        remove_at = self._remove_at.setdefault(job_id, now + RELEASE_TIME)
+        if now >= remove_at or local.writer.converged >= local.claimant.claim.version:
+            return False
+        local.deadline = min(local.deadline, remove_at)
+        return True
+
+    def _forget(self, job_id: str, local: LocalJob) -> None:
+        self._version = max(self._version, local.claimant.claim.version)
+        del self._jobs[job_id]
+        self._remove_at.pop(job_id, None)
+        self._index.forget(job_id)
+        roster = self._rosters[local.job.group]
+        roster.remove(job_id, local.job)
+        if not roster.jobs:
+            del self._rosters[local.job.group]
+
+    def _finish_drains(self, now: float) -> None:
+        if not self._drains:
+            return
+        blocked = {drain.blocked_thread for drain in self._drains} - {None}
+        if now < self._drain_by and any(
+            any(grant.thread not in blocked for grant in local.unreleased)
+            or (local.job.majority is not None and local.writer.has_record and not local.unreleased)
+            for local in self._jobs.values()
+        ):
+            return
+        unfinished = [local.job for local in self._jobs.values() if local.unreleased]
+        if unfinished and self._drain_by > -inf:
+            logger.warning(
+                "coordinator %(coordinator)r is stopping before %(count)d job(s) have ended, including "
+                "%(job)r of group %(group_id)r, so a successor may overlap them: %(why)s",
+                coordinator=self._member,
+                count=len(unfinished),
+                job=decode_name(unfinished[0].key),
+                group_id=unfinished[0].group,
+                why="shorten their cleanup, or raise drain_timeout"
+                if now >= self._drain_by
+                else "stop() blocks the thread that runs them; in asyncio, use 'async with'",
+            )
+        self._drain_by = -inf  # a later drain neither waits nor warns again
+        drains, self._drains = self._drains, []
+        for drain in drains:
+            drain.result.set_result(None)
+
+
+def _stopping() -> CoordinatorClosed:
+    return CoordinatorClosed("cannot run the job: the coordinator has stopped")
+
+
+def _time_to_be_found(settings: Settings) -> float:
+    """Return how long a running cluster may need to contact this node, if it is the cluster's only seed.
+
+    A restarted seed is a cluster of its own until then, and would start jobs that already run elsewhere.
+    """
+    port = parse_endpoint(settings.bind, default_port=DEFAULT_PORT, what="bind")[1]
+    may_be_seed = settings.seeds is not None and port != 0
+    return SEED_INTERVALS_TO_BE_FOUND * settings.config.seed_interval if may_be_seed else 0.0

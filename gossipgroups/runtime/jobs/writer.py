@@ -1,0 +1,79 @@
+"""Keeps a node's record in a claim group equal to its current claim."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from functools import partial
+from math import inf
+
+import trio
+
+from gossipgroups.claims.record import Claim
+from gossipgroups.errors import LimitExceeded, MemberAlreadyJoined
+from gossipgroups.protocol.groups.rules import Command, Join, Leave, Update
+from gossipgroups.runtime.calls import Operation
+
+RETRY_DELAY = 1.0
+"""Seconds before a failed or unconverged write is repeated."""
+
+
+class ClaimWriter:
+    """Writes one record. `on_outcome` is called when a write completes."""
+
+    def __init__(
+        self, group: str, name: str, submit: Callable[[Operation], None], on_outcome: Callable[[], object]
+    ) -> None:
+        self.group = group
+        self.name = name
+        self.converged = 0
+        """The latest version that has converged."""
+        self.in_flight = 0
+        self.limit_error: LimitExceeded | None = None
+        """Set if the cluster has no capacity for the record."""
+        self.retry_at = inf
+        self._submit = submit
+        self._on_outcome = on_outcome
+        self._written: Claim | None = None
+
+    @property
+    def has_record(self) -> bool:
+        """Whether the last write was a claim, and not a removal."""
+        return self._written is not None
+
+    def write(self, claim: Claim | None, now: float, *, is_stored: bool) -> None:
+        """Write a claim, or remove the record. `is_stored` says whether the local view has the record."""
+        if not (is_stored or self.in_flight) and self._written is not None:
+            self._written, self.retry_at = None, min(self.retry_at, now)  # a peer removed it
+        if claim == self._written and now < self.retry_at:
+            return
+        if self._written is None and claim is not None and now < self.retry_at < inf:
+            return  # the last join failed
+        command: Command | None = None
+        if claim is not None:
+            encoded = claim.encode()
+            if self._written is None:
+                command = Join(self.group, self.name, encoded, create=True)
+            else:
+                command = Update(self.group, self.name, encoded)
+        elif self._written is not None:
+            command = Leave(self.group, self.name, own=True)
+        self._written, self.retry_at = claim, inf
+        if command is not None:
+            operation = Operation(command)
+            self.in_flight += 1
+            operation.converged.call_when_done(partial(self._completed, operation, claim))
+            self._submit(operation)
+
+    def _completed(self, operation: Operation, claim: Claim | None) -> None:
+        self.in_flight -= 1
+        error = operation.converged.error
+        if error is None and operation.converged.result() and claim is not None:
+            self.converged = max(self.converged, claim.version)
+        elif isinstance(error, LimitExceeded):
+            self.limit_error = error
+        elif claim is not None and claim is self._written and (error is not None or claim.waiting):
+            # Only a new write can confirm a claim that missed its convergence deadline.
+            self.retry_at = trio.current_time() + (0 if error is None else RETRY_DELAY)
+            if error is not None and not isinstance(error, MemberAlreadyJoined):
+                self._written = None
+        self._on_outcome()
