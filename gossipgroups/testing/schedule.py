@@ -77,7 +77,8 @@ class Schedule:
             logger.addHandler(errors)
             try:
                 with seeded_scheduler(self.seed):
-                    _outside_event_loop(partial(trio.run, play, clock=MockClock(autojump_threshold=0)))
+                    # Created lazily, because in trio 0.29 a new clock reconfigures the caller's run.
+                    _outside_event_loop(lambda: trio.run(play, clock=MockClock(autojump_threshold=0)))
             except BaseException as group:
                 error = first_exception(group)  # hypothesis distinguishes failures by their origin
                 if isinstance(error, RuntimeError) and "no running event loop" in str(error):
