@@ -1,5 +1,9 @@
 """The released import path of `run_in_one`."""
 
-from gossipgroups.jobs import run_in_one
+from collections.abc import Awaitable, Callable
 
-__all__ = ["run_in_one"]
+from gossipgroups.jobs import T, run_in_one
+
+__all__ = ["Job", "run_in_one"]
+
+Job = Callable[[], Awaitable[T]]

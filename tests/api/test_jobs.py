@@ -1,0 +1,392 @@
+"""Jobs and shards on a simulated network, with each test run in trio and in asyncio."""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from collections import Counter
+from contextlib import asynccontextmanager, nullcontext
+from dataclasses import dataclass, field
+from functools import partial
+
+import pytest
+import trio
+
+import gossipgroups as gg
+from gossipgroups.claims.job import Job
+from gossipgroups.claims.record import Claim
+from gossipgroups.protocol.groups.rules import Join, Leave
+from gossipgroups.protocol.ids import CLAIM_GROUPS
+from gossipgroups.runtime.calls import Operation
+from gossipgroups.runtime.jobs.local_job import RETENTION, WARN_INTERVAL
+from gossipgroups.testing import SimulatedNetwork
+
+HOSTS = ["a", "b", "c"]
+SLOW = gg.Config.wan().but(probe_period=60, seed_interval=600)
+"""Makes an hour of virtual time cheap."""
+
+
+@dataclass
+class Cluster:
+    """Runs one program per host, and fails if a shard ever runs twice."""
+
+    backend: str
+    network: SimulatedNetwork
+    nursery: trio.Nursery
+    running: dict[int, list[str]] = field(default_factory=dict)
+    starts: list[str] = field(default_factory=list)
+    overlaps: int = 0
+    coordinators: dict[str, gg.Coordinator | gg.BlockingCoordinator] = field(default_factory=dict)
+    scopes: dict[str, trio.CancelScope] = field(default_factory=dict)
+
+    def sleep(self, seconds):
+        return (trio if self.backend == "trio" else asyncio).sleep(seconds)
+
+    async def work(self, host, shard=0, *, cleanup=2.0):
+        self.overlaps += bool(self.running.setdefault(shard, []))
+        self.running[shard].append(host)
+        self.starts.append(host)
+        try:
+            await self.sleep(1e6)
+        finally:
+            try:
+                if self.backend == "trio":
+                    with trio.CancelScope(shield=True):
+                        await trio.sleep(cleanup)
+                else:
+                    await asyncio.sleep(cleanup)
+            finally:
+                self.running[shard].remove(host)
+
+    def shares(self):
+        return Counter(host for hosts in self.running.values() for host in hosts)
+
+    def one(self, coordinator, **options):
+        work = partial(self.work, coordinator.member_id, cleanup=options.pop("cleanup", 2.0))
+        return gg.run_in_one(coordinator, "g", work, **options)
+
+    def shards(self, coordinator, count=12, **options):
+        return gg.run_shards(coordinator, "g", count, partial(self.work, coordinator.member_id), **options)
+
+    async def start(self, host, body, *, wait=10, seeds=HOSTS, **options):
+        """Run `body(coordinator)` in a member of "g". The coordinator stays open afterwards."""
+
+        async def program():
+            if self.backend == "trio":
+                opened = gg.open_coordinator(host, bind=":7946", seeds=seeds, **options)
+            else:
+                opened = gg.get_coordinator("gossip://?bind=:7946", host, seeds=seeds, **options)
+            async with opened as coordinator:
+                self.coordinators[host] = coordinator
+                await coordinator.join_group("g", create=True)
+                await body(coordinator)
+                await self.sleep(1e6)
+
+        async def run(scope):
+            with scope:
+                await (self.network.run if self.backend == "trio" else self.network.run_asyncio)(
+                    host, program
+                )
+
+        self.scopes[host] = trio.CancelScope()
+        self.nursery.start_soon(run, self.scopes[host])
+        await trio.sleep(wait)
+
+    @asynccontextmanager
+    async def outliving(self, call, coordinator_block):
+        """Run `call(coordinator)` in a task that is still running when the coordinator's block ends."""
+        if self.backend == "trio":
+            async with trio.open_nursery() as nursery, coordinator_block as coordinator:
+                nursery.start_soon(call, coordinator)
+                yield coordinator
+        else:
+            async with asyncio.TaskGroup() as tasks, coordinator_block as coordinator:
+                tasks.create_task(call(coordinator))
+                yield coordinator
+
+    def records(self, host):
+        return [name for view in self.coordinators[host]._handle.snapshot.claims.values() for name in view]
+
+
+@pytest.fixture(params=["trio", "asyncio"])
+async def cluster(request):
+    with SimulatedNetwork(1, hosts=HOSTS) as network:
+        async with trio.open_nursery() as programs:
+            yield Cluster(request.param, network, programs)
+            programs.cancel_scope.cancel()
+
+
+def warnings_in(caplog):
+    return [record.getMessage() for record in caplog.records if record.levelno >= logging.WARNING]
+
+
+async def idle(coordinator):
+    pass
+
+
+async def test_job_stays_put_and_moves_only_after_cleanup(cluster, autojump_clock):
+    for host in HOSTS:
+        await cluster.start(host, cluster.one)
+    assert cluster.starts == ["a"]
+    cluster.scopes["a"].cancel()
+    await trio.sleep(1.9)
+    assert cluster.starts == ["a"]
+    await trio.sleep(0.3)
+    assert len(cluster.starts) == 2
+    assert cluster.overlaps == 0
+
+
+async def test_shards_are_balanced_with_the_fewest_moves(cluster, autojump_clock):
+    for host in HOSTS:
+        await cluster.start(host, cluster.shards)
+    assert cluster.shares() == dict.fromkeys(HOSTS, 4)
+    assert Counter(cluster.starts) == {"a": 12, "b": 6, "c": 4}
+    assert cluster.overlaps == 0
+
+
+async def test_failing_member_that_retries_loses_the_job(cluster, autojump_clock, caplog):
+    broken = gg.owner(HOSTS, "")
+    attempts = []
+
+    async def fail():
+        attempts.append(broken)
+        await cluster.sleep(25)
+        raise OSError("disk full")
+
+    async def retry(coordinator):
+        while True:
+            with pytest.raises(OSError, match="disk full"):
+                await gg.run_in_one(coordinator, "g", fail)
+
+    await cluster.start(broken, retry)
+    for host in sorted(set(HOSTS) - {broken}):
+        await cluster.start(host, cluster.one, wait=1)
+    await trio.sleep(100)
+    assert (len(attempts), len(cluster.starts)) == (1, 1)
+    (record,) = [record for record in caplog.records if record.exc_info]
+    assert (record.group_id, record.error) == ("g", "OSError")
+
+
+async def test_raising_shard_hands_over_all_shards(cluster, autojump_clock):
+    async def consume(shard):
+        if shard == 3:
+            await cluster.sleep(30)
+            raise KeyError(shard)
+        await cluster.work("a", shard)
+
+    async def body(coordinator):
+        with pytest.raises(KeyError):
+            await gg.run_shards(coordinator, "g", 12, consume)
+        assert "a" not in cluster.shares()
+
+    await cluster.start("a", body)
+    await cluster.start("b", cluster.shards, wait=40)
+    assert (cluster.shares(), cluster.overlaps) == ({"b": 12}, 0)
+
+
+async def test_returned_shard_is_not_restarted(cluster, autojump_clock):
+    done = []
+
+    async def finish(shard):
+        done.append(shard)
+
+    await cluster.start("a", lambda coordinator: gg.run_shards(coordinator, "g", 3, finish), wait=60)
+    assert sorted(done) == [0, 1, 2]
+
+
+async def test_two_calls_with_one_key_both_run_on_the_owner(cluster, autojump_clock):
+    async def twice(coordinator):
+        if cluster.backend == "asyncio":
+            await asyncio.gather(cluster.one(coordinator), cluster.one(coordinator))
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(cluster.one, coordinator)
+            nursery.start_soon(cluster.one, coordinator)
+
+    await cluster.start("a", twice)
+    await cluster.start("b", twice)
+    assert cluster.starts == ["a", "a"]
+
+
+async def test_returned_job_stays_while_others_wait_and_is_then_forgotten(cluster, autojump_clock):
+    async def finish():
+        cluster.starts.append("finished")
+
+    await cluster.start(
+        "a", lambda coordinator: gg.run_in_one(coordinator, "g", finish), config=SLOW, seeds=()
+    )
+    await trio.sleep(1.4 * SLOW.seed_interval)
+    await cluster.start("b", cluster.one, config=SLOW, wait=2 * RETENTION)
+    assert cluster.starts == ["finished"]
+    cluster.scopes["b"].cancel()
+    await trio.sleep(RETENTION - 10)
+    assert len(cluster.records("a")) == 1
+    await trio.sleep(20)
+    assert cluster.records("a") == []
+
+
+@pytest.mark.parametrize(("cleanup", "overlaps"), [(9, 0), (11, 1)])
+async def test_stop_drains_jobs_for_up_to_drain_timeout(cluster, autojump_clock, caplog, cleanup, overlaps):
+    used = []
+
+    async def job(coordinator):
+        try:
+            await cluster.work("a", cleanup=cleanup)
+        finally:
+            if not overlaps:
+                with trio.CancelScope(shield=True) if cluster.backend == "trio" else nullcontext():
+                    used.append(await coordinator.update_capabilities("g", "drained"))
+
+    async def call(coordinator):
+        with pytest.raises(gg.CoordinatorClosed):
+            await gg.run_in_one(coordinator, "g", partial(job, coordinator))
+
+    async def program():
+        if cluster.backend == "trio":
+            block = gg.open_coordinator("a", bind=":7946", seeds=HOSTS)
+        else:
+            block = gg.get_coordinator("gossip://?bind=:7946", "a", seeds=HOSTS)
+        async with cluster.outliving(call, block) as coordinator:
+            await coordinator.join_group("g", create=True)
+            await cluster.sleep(20)
+
+    run = cluster.network.run if cluster.backend == "trio" else cluster.network.run_asyncio
+    cluster.nursery.start_soon(run, "a", program)
+    await trio.sleep(10)
+    await cluster.start("b", cluster.one, wait=30)
+    assert (cluster.starts, cluster.overlaps, used) == (["a", "b"], overlaps, [True] * (1 - overlaps))
+    assert sum("drain_timeout" in line for line in warnings_in(caplog)) == overlaps
+
+
+async def test_hung_cleanup_blocks_the_job_and_is_logged_hourly(cluster, autojump_clock, caplog):
+    await cluster.start("a", partial(cluster.one, cleanup=1.5 * WARN_INTERVAL), config=SLOW, wait=1)
+    await cluster.start("b", idle, config=SLOW)
+    await cluster.start("c", cluster.one, config=SLOW)
+    cluster.coordinators["c"]._leave("g", "a")
+    await trio.sleep(1.4 * WARN_INTERVAL)
+    assert cluster.starts == ["a"]
+    assert sum("has not ended" in line for line in warnings_in(caplog)) == 2
+    await trio.sleep(0.2 * WARN_INTERVAL)
+    assert (cluster.starts, cluster.overlaps) == (["a", "c"], 0)
+
+
+async def test_expired_lease_releases_a_job_that_does_not_end(cluster, autojump_clock):
+    await cluster.start("a", partial(cluster.one, cleanup=100), lease=15)
+    await cluster.start("b", cluster.one, wait=4)
+    assert cluster.starts == ["a"]
+    await trio.sleep(2)
+    assert cluster.starts == ["a", "b"]
+
+
+async def test_restarted_only_seed_does_not_start_a_running_job(cluster, autojump_clock):
+    await cluster.start("a", idle, seeds=["a"])
+    await cluster.start("b", cluster.one, seeds=["a"])
+    for _ in range(5):
+        cluster.scopes["a"].cancel()
+        await trio.sleep(1)
+        await cluster.start("a", cluster.one, seeds=["a"], wait=12)
+    assert cluster.starts == ["b"]
+
+
+async def test_new_shard_count_takes_over_after_the_old_one(cluster, autojump_clock, caplog):
+    await cluster.start("a", partial(cluster.shards, count=8))
+    await cluster.start("b", partial(cluster.shards, count=4), wait=20)
+    assert cluster.shares() == {"a": 8}
+    assert any("different shard count" in line for line in warnings_in(caplog))
+    cluster.scopes["a"].cancel()
+    await trio.sleep(5)
+    assert (cluster.shares(), cluster.overlaps) == ({"b": 4}, 0)
+
+
+async def test_majority_runs_only_on_the_larger_side(cluster, autojump_clock, caplog):
+    body = partial(cluster.one, majority=gg.Majority(of=3))
+    await cluster.start("a", body, wait=30)
+    assert cluster.starts == []
+    assert any("needs 2 votes" in line for line in warnings_in(caplog))
+    await cluster.start("b", body, wait=0)
+    await cluster.start("c", body, wait=15)
+    (first,) = cluster.starts
+    cluster.network.partition({first})
+    await trio.sleep(30)
+    (second,) = cluster.shares()
+    assert second != first
+    assert cluster.overlaps == 0
+
+
+async def test_majority_lease_is_released_on_stop(cluster, autojump_clock):
+    for host in HOSTS:
+        await cluster.start(host, partial(cluster.one, majority=gg.Majority(of=3)))
+    await trio.sleep(5)
+    cluster.scopes[cluster.starts[0]].cancel()
+    await trio.sleep(3)
+    assert (len(cluster.starts), cluster.overlaps) == (2, 0)
+
+
+async def test_mistyped_group_is_logged(cluster, autojump_clock, caplog):
+    await cluster.start("a", lambda coordinator: gg.run_in_one(coordinator, "G", idle), wait=11)
+    (line,) = warnings_in(caplog)
+    assert "'G'" in line
+    assert "join_group" in line
+
+
+async def test_claim_groups_are_hidden(cluster, autojump_clock):
+    await cluster.start("a", idle)
+    await cluster.start("b", cluster.shards)
+    handle = cluster.coordinators["a"]._handle
+    assert len(cluster.records("a")) == 1
+    assert handle.snapshot.groups() == cluster.coordinators["a"].stats()["members"].keys() == {"g"}
+    assert {event.group_id for event in handle.history[1] if isinstance(event, gg.GroupEvent)} == {"g"}
+    with pytest.raises(gg.InvalidValue, match="reserved"):
+        cluster.coordinators["a"]._create(CLAIM_GROUPS[0])
+
+
+@pytest.mark.parametrize("kind", ["garbage", "another node's name"])
+async def test_invalid_claim_is_ignored_and_logged(cluster, autojump_clock, caplog, kind):
+    job = Job("g", b"")
+
+    async def forge(coordinator):
+        node_id = coordinator.node.node_id if kind == "garbage" else bytes(8)
+        claim = b"\x93\x01\x02\x03" if kind == "garbage" else Claim(job.arguments, True, running=1).encode()
+        coordinator._handle.send(
+            Operation(Join(job.claim_group, job.record_name(node_id), claim, create=True))
+        )
+
+    await cluster.start("a", forge)
+    await cluster.start("b", cluster.one)
+    assert cluster.starts == ["b"]
+    assert sum("invalid claim" in line for line in warnings_in(caplog)) == 1
+
+
+async def test_removed_claim_is_restored(cluster, autojump_clock):
+    await cluster.start("a", cluster.one)
+    await cluster.start("b", idle)
+    (name,) = cluster.records("b")
+    cluster.coordinators["b"]._handle.send(Operation(Leave(Job("g", b"").claim_group, name)))
+    await trio.sleep(5)
+    assert (cluster.records("b"), cluster.starts) == ([name], ["a"])
+
+
+@pytest.mark.parametrize(
+    ("arguments", "why"),
+    [
+        ({"count": 0}, "count"),
+        ({"count": None}, "count"),
+        ({"count": "8"}, "count"),
+        ({"count": 1025}, "1024"),
+        ({"count": 257, "majority": gg.Majority(3)}, "256"),
+        ({"majority": 3}, "Majority"),
+        ({"key": 1.5}, "key"),
+        ({"job": None}, "not callable"),
+        ({"group_id": ""}, "group id"),
+    ],
+)
+async def test_invalid_arguments_are_refused(autojump_clock, arguments, why):
+    with SimulatedNetwork(1):
+        async with gg.open_coordinator("a", seeds=()) as coordinator:
+            with pytest.raises(gg.InvalidValue, match=why):
+                await gg.run_shards(coordinator, **{"group_id": "g", "count": 4, "job": idle} | arguments)
+
+
+@pytest.mark.parametrize("values", [(0,), (32,), (True,), (3, 0.1), (3, "6"), (3, 6, -1), (3, float("nan"))])
+def test_invalid_majority_is_refused(values):
+    with pytest.raises(gg.InvalidValue, match="Majority"):
+        gg.Majority(*values)
