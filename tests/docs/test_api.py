@@ -29,7 +29,7 @@ PUBLIC = {name: getattr(module, name) for module in (gossipgroups, testing, web)
 CLASSES = {name: cls for name, cls in PUBLIC.items() if inspect.isclass(cls)}
 ERRORS = {name: cls for name, cls in CLASSES.items() if issubclass(cls, GossipError)}
 NOT_CONSTRUCTED = {"BlockingCoordinator", "Coordinator", "Latency", "Request", "Status"}
-NOT_CONSTRUCTED |= {"BlockingEventStream", "EventStream"}
+NOT_CONSTRUCTED |= {"BackgroundJob", "BlockingEventStream", "EventStream", "ViewStream"}
 """Classes that applications never instantiate directly."""
 WITH_TABLE = {"Config": Config, "Line": Line}
 """Classes whose fields are documented in a table instead of a signature (`Config` in configuration.md)."""
@@ -46,19 +46,21 @@ INTERNAL = {
 }
 """Undocumented members of public classes, used only by the library."""
 OBJECTS = {
+    "BackgroundJob": "job",
     "BlockingCoordinator": "coordinator",
     "BlockingEventStream": "stream",
     "EventStream": "stream",
     "KeyFile": "file",
     "KeyRing": "ring",
     "SimulatedNetwork": "network",
+    "ViewStream": "views",
 }
 """The page's variable name for instances of a class, if not the lower-case class name."""
 OTHER_WORDS = {
     *("asyncio", "gossipgroups", "inf", "os", "random", "Random", "testing", "trio", "urandom", "web"),
     *("default", "env", "host", "lan", "local", "NAME", "no", "port", "wan", "yes"),  # in values
     *("get_", "unwatch_"),  # name prefixes
-    "__cause__",
+    *("__cause__", "CancelledError"),
     *("max_examples", "settings"),  # from hypothesis
     *("PATIENT", "schedules", "strategies"),
     *inspect.signature(schedules).parameters,
