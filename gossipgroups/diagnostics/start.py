@@ -134,7 +134,7 @@ def _diagnose_bind(start: Startup, node: NodeReport | None) -> Iterator[Finding]
             f"this machine does not have the address {host}: bind to a local address or 0.0.0.0",
         )
     elif start.error == EACCES:
-        yield error(Cause.BIND, f"this user may not bind UDP port {bind.port}: use a port above 1023")
+        yield error(Cause.BIND, f"permission denied binding UDP port {bind.port}: use a port above 1023")
     else:
         yield error(Cause.BIND, f"UDP address {bind} cannot be bound: {start.reason}")
 

@@ -331,7 +331,7 @@ def _parse_cluster(text: str, path: str) -> str:
     if not path:
         return "default"
     if "/" in path:
-        raise InvalidValue(f"URL {text!r}: cluster {path!r} contains '/'; write it as %2F, or leave it out")
+        raise InvalidValue(f"URL {text!r}: cluster {path!r} contains '/'; percent-encode the slash as %2F")
     return unquote(path, errors="surrogateescape")
 
 

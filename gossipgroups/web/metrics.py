@@ -77,7 +77,7 @@ class CoordinatorCollector(Collector):
     def __init__(self, coordinator: CoordinatorBase, groups: Groups = None) -> None:
         self._coordinator = coordinator
         self._groups = check_groups(groups)
-        self._boundary = ErrorBoundary("metrics", "the scrape lacks the gossipgroups metrics")
+        self._boundary = ErrorBoundary("metrics", "gossipgroups metrics are omitted from the scrape")
 
     def describe(self) -> Iterator[Metric]:
         """Return the metric families, so that a registry can detect duplicates and filter by name."""

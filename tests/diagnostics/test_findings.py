@@ -401,7 +401,7 @@ def start(**values: Any) -> Startup:
     [
         ({"error": errno.EADDRINUSE}, Cause.BIND, "UDP port 7946 is in use"),
         ({"error": errno.EADDRNOTAVAIL}, Cause.BIND, "does not have the address"),
-        ({"error": errno.EACCES}, Cause.BIND, "may not bind"),
+        ({"error": errno.EACCES}, Cause.BIND, "permission denied binding"),
         ({"error": errno.EMFILE, "reason": "Too many open files"}, Cause.BIND, "Too many open files"),
         (
             {"bind": Address("127.0.0.1", 0), "wanted": Address("127.0.0.1", 0)},

@@ -40,7 +40,7 @@ class CallbackTasks:
             pending.append((event, result))
         else:
             logger.error(
-                "callback %(callback)s is too far behind: it was not awaited for %(event)s",
+                "callback %(callback)s is too far behind: its queue is full; dropped %(event)s",
                 callback=watch.callback,
                 event=event,
             )

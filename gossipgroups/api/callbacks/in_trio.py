@@ -92,7 +92,7 @@ class TrioCallbacks:
         pending.append((event, result))
         if len(pending) > MAX_QUEUED_EVENTS:
             logger.error(
-                "callback %(callback)s is too far behind: it was not awaited for %(event)s",
+                "callback %(callback)s is too far behind: its queue is full; dropped %(event)s",
                 callback=watch.callback,
                 event=event,
             )
