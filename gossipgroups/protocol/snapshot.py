@@ -30,16 +30,28 @@ SHARD_COUNT = 128
 """Number of shards in the map of groups. A change copies only one shard."""
 
 
+class _Names:
+    """A cache shared by the `ShardedViews` that have the same groups. Racing threads store equal values."""
+
+    __slots__ = ("value",)
+
+    def __init__(self) -> None:
+        self.value: frozenset[str] | None = None
+
+
 class ShardedViews(Mapping[str, View]):
     """An immutable, sharded mapping from groups to their views.
 
     Copies share unchanged shards, because a full copy would dominate the cost with thousands of groups.
     """
 
-    __slots__ = ("_shards",)
+    __slots__ = ("_names", "_shards")
 
-    def __init__(self, shards: Mapping[int, Mapping[str, View]] = MappingProxyType({})) -> None:
+    def __init__(
+        self, shards: Mapping[int, Mapping[str, View]] = MappingProxyType({}), names: _Names | None = None
+    ) -> None:
         self._shards = shards
+        self._names = names or _Names()
 
     def __getitem__(self, group: str) -> View:
         return self._shards[hash(group) % SHARD_COUNT][group]
@@ -50,18 +62,31 @@ class ShardedViews(Mapping[str, View]):
     def __len__(self) -> int:
         return sum(map(len, self._shards.values()))
 
+    def names(self) -> frozenset[str]:
+        """Return the groups. The set is built on first use, and reused until a group is added or removed."""
+        if self._names.value is None:
+            self._names.value = frozenset(self)
+        return self._names.value
+
+    def sizes(self) -> dict[str, int]:
+        """Return each group's number of members, without the lookup per group that `items` would make."""
+        return {group: len(view) for shard in self._shards.values() for group, view in shard.items()}
+
     def but(self, changes: Mapping[str, View | None]) -> ShardedViews:
         """Return a copy with `changes` applied. A value of `None` removes the group."""
         changed: dict[int, dict[str, View]] = {}
+        names: _Names | None = self._names
         for group, view in changes.items():
             index = hash(group) % SHARD_COUNT
             if index not in changed:
                 changed[index] = dict(self._shards.get(index, {}))
+            if (group in changed[index]) == (view is None):
+                names = None
             if view is None:
                 changed[index].pop(group, None)
             else:
                 changed[index][group] = view
-        return ShardedViews({**self._shards, **changed})
+        return ShardedViews({**self._shards, **changed}, names)
 
 
 @dataclass(frozen=True, slots=True)
@@ -117,7 +142,7 @@ class Snapshot:
 
     def groups(self) -> frozenset[str]:
         """Return the groups that exist."""
-        return frozenset(self.views)
+        return self.views.names()
 
     def view(self, group: str) -> View:
         """Return the members of a group. Raises `GroupNotCreated`."""

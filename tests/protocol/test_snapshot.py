@@ -3,10 +3,12 @@
 from __future__ import annotations
 
 import pytest
+from hypothesis import given
+from hypothesis import strategies as st
 
 from gossipgroups.errors import GroupNotCreated, MemberNotJoined
 from gossipgroups.protocol.registers import GroupRegister, encode_capabilities
-from gossipgroups.protocol.snapshot import MemberInfo, NodeInfo, Snapshot
+from gossipgroups.protocol.snapshot import MemberInfo, NodeInfo, ShardedViews, Snapshot
 from gossipgroups.protocol.state import State
 from gossipgroups.protocol.status import Status
 from tests.support.nodes import a_node, a_presence, an_address, an_id
@@ -81,3 +83,29 @@ def test_unchanged_maps_are_shared_between_snapshots() -> None:
     second = first.next(state, 2)
     assert second.views is first.views
     assert second.registers is first.registers
+
+
+VIEWS = st.sampled_from([None, {}, {"a": a_presence("g", "a", 1)}])
+
+
+@given(st.lists(st.tuples(st.dictionaries(st.sampled_from("abcd"), VIEWS), st.booleans()), max_size=8))
+def test_names_and_sizes_match_each_copy_whenever_they_are_first_read(steps) -> None:
+    views, model, copies = ShardedViews(), {}, []
+    for changes, is_read in steps:
+        views = views.but(changes)
+        model = {group: view for group, view in (model | changes).items() if view is not None}
+        copies.append((views, model))
+        if is_read:
+            assert views.names() == model.keys()
+    for views, model in copies:
+        assert views.names() == model.keys()
+        assert views.sizes() == {group: len(view) for group, view in model.items()}
+
+
+def test_member_changes_do_not_rebuild_the_set_of_groups() -> None:
+    state = _state()
+    before = Snapshot().next(state, 0)
+    state.changed_groups.add("g")
+    after = before.next(state, 1)
+    assert after.views is not before.views
+    assert after.groups() is before.groups()
