@@ -1,6 +1,6 @@
 """Benchmark of bulk operations: `python -m sims.bulk`.
 
-Coordinators share a simulated network, so CPU load does not affect virtual time. The results cover all work
+Clusters run on a simulated network, so CPU load does not affect virtual time. Their results cover all work
 except socket I/O. A per-join cost that grows with the number of joins indicates a linear scan.
 """
 
@@ -8,8 +8,10 @@ from __future__ import annotations
 
 import time
 from collections.abc import AsyncIterator
-from contextlib import AsyncExitStack, asynccontextmanager
+from contextlib import AsyncExitStack, ExitStack, asynccontextmanager
+from dataclasses import replace
 from math import inf
+from secrets import token_hex
 from statistics import median
 
 import click
@@ -17,7 +19,7 @@ import trio
 import trio.testing
 from rich.console import Console
 
-from gossipgroups import Coordinator, open_coordinator
+from gossipgroups import BlockingCoordinator, Coordinator, get_coordinator, open_coordinator
 from gossipgroups.protocol.groups.rules import Join
 from gossipgroups.protocol.registers import encode_capabilities
 from gossipgroups.runtime.calls import Operation
@@ -30,6 +32,10 @@ BASELINE_DIVISOR = 4
 """Ratio of joins in the main run to joins in the baseline run."""
 UPDATERS, UPDATE_RATE, UPDATE_SECONDS = 8, 320, 3
 """Number of members that update their capabilities, their total updates per second, and the duration."""
+GROUP_RATIO = 10
+"""Ratio of groups between the two coordinators whose updates and reads are compared."""
+PASSES = 5
+"""Number of times that each of them is timed, in alternation."""
 NO_CAPABILITIES = encode_capabilities(None)
 Pair = tuple[Coordinator, Coordinator]
 
@@ -95,6 +101,33 @@ async def measure_single_join(groups: int, streams: int, joins: int) -> tuple[fl
             with_streams = await join_sequentially(nodes, joins, "with-streams")
         await join_all(nodes, groups, groups)
         return first, with_streams, await join_sequentially(nodes, joins, "with-groups")
+
+
+def measure_update_and_read(groups: int, rounds: int) -> list[tuple[str, float]]:
+    """Return table rows that compare one update and one read in `groups` groups with a tenth as many.
+
+    This uses the blocking API without peers, because the constant cost of convergence would hide a linear
+    scan. The two coordinators take turns, so that a change in CPU speed affects both.
+    """
+    few = max(1, groups // GROUP_RATIO)
+    costs: dict[BlockingCoordinator, list[float]] = {}
+    with ExitStack() as stack:
+        for count in (few, groups):
+            member = stack.enter_context(get_coordinator(f"gossip:///bulk-{token_hex(8)}", "member"))
+            for join in [member.join_group(f"group-{index}", create=True) for index in range(count)]:
+                join.get()
+            costs[member] = []
+        for member, samples in [*costs.items()] * PASSES:
+            for _ in range(rounds):
+                started_at = time.process_time()
+                _ = member.update_capabilities(f"group-{len(samples) % few}", len(samples))
+                member.get_groups().get()
+                samples.append(time.process_time() - started_at)
+    in_few, in_many = map(median, costs.values())
+    return [
+        (f"one update and one read in {groups:,} groups, CPU ms", 1e3 * in_many),
+        (f"cost relative to {few:,} groups", in_many / in_few),
+    ]
 
 
 async def measure_updates() -> list[float]:
@@ -168,9 +201,16 @@ async def measure(joins: int, groups: int, streams: int, each: int) -> Table:
     type=click.IntRange(1, 1_000),
     default=100,
     show_default=True,
-    help="Number of individual joins to time.",
+    help="Number of individual joins and updates to time.",
 )
-def main(joins: int, groups: int, streams: int, each: int) -> None:
+@click.option(
+    "--joined",
+    type=click.IntRange(1, 60_000),
+    default=5_000,
+    show_default=True,
+    help="Number of groups to join before timing updates and reads.",
+)
+def main(joins: int, groups: int, streams: int, each: int, joined: int) -> None:
     """Run the benchmark and print the results."""
     tables: list[Table] = []
     with SimulatedNetwork(seed=1, hosts=["host"]) as network:
@@ -179,7 +219,8 @@ def main(joins: int, groups: int, streams: int, each: int) -> None:
             tables.append(await measure(joins, groups, streams, each))
 
         trio.run(network.run, "host", run, clock=trio.testing.MockClock(autojump_threshold=0))
-    Console().print(tables[0].rich())
+    rows = (*tables[0].rows, *measure_update_and_read(joined, each))
+    Console().print(replace(tables[0], rows=rows).rich())
 
 
 if __name__ == "__main__":

@@ -23,7 +23,7 @@ GROWTH = 1.15
 
 
 def test_command_prints_all_metrics() -> None:
-    options = ["--joins", "20", "--groups", "10", "--streams", "3", "--each", "2"]
+    options = ["--joins", "20", "--groups", "10", "--streams", "3", "--each", "2", "--joined", "30"]
     result = CliRunner().invoke(bulk.main, options)
     assert result.exit_code == 0, result.output
     for what in (
@@ -31,6 +31,8 @@ def test_command_prints_all_metrics() -> None:
         "to 4 groups",
         "open event streams",
         "groups exist",
+        "one update and one read in 30 groups",
+        "cost relative to 3 groups",
         "320 updates per second",
         "not converged, of 960 │ 0 │",
     ):
