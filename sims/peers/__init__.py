@@ -1,0 +1,1 @@
+"""Compares gossipgroups with Serf and kinship on this machine: `python -m sims.peers`."""

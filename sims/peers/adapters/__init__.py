@@ -1,0 +1,30 @@
+"""One adapter per system. A worker imports only its own, because kinship may have another interpreter."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Protocol
+
+Report = Callable[[str, str], None]
+"""Records that a member `JOINED` or `LEFT` the local view. Thread-safe."""
+JOINED, LEFT = "joined", "left"
+"""`LEFT` covers both graceful leaves and failures."""
+
+
+class Adapter(Protocol):
+    """One node, with LAN defaults and no encryption. The worker can call any method by name."""
+
+    pid: int
+    """The process that runs the protocol."""
+
+    def __init__(self, name: str, address: str, report: Report) -> None:
+        """Prepare a node that will listen on `address`. This step is not timed."""
+
+    def join(self, seeds: list[str]) -> None:
+        """Become a member through the seeds, or start a cluster if there are none."""
+
+    def leave(self) -> None:
+        """Stop gracefully."""
+
+    def members(self) -> list[str]:
+        """Return the names in the local view, including this node's."""

@@ -1,0 +1,208 @@
+"""The processes of one system, and the changes that are timed on them.
+
+A latency runs from its cause until the last other node reports it, and is infinite if one misses the limit.
+"""
+
+from __future__ import annotations
+
+import os
+import random
+import signal
+import subprocess
+import tempfile
+import time
+from collections.abc import AsyncIterator, Awaitable, Callable
+from contextlib import asynccontextmanager, suppress
+from dataclasses import dataclass
+from itertools import count
+from math import inf
+from typing import Any
+
+import trio
+
+from sims.loopback.cluster import ROOT, WORKER_TIMEOUT, WorkerFailed, WorkerProcess
+from sims.loopback.ledger import Ledger
+from sims.peers.adapters import JOINED, LEFT
+from sims.peers.hosts import Host, open_hosts
+from sims.peers.systems import System
+from sims.peers.worker import BATCHING
+
+POLL_INTERVAL = 0.25
+AGREEMENT_TIMEOUT = 150.0
+"""Seconds allowed for views to agree. The peers repair a missed rumour only in a periodic full exchange."""
+
+
+@dataclass(slots=True, eq=False)
+class Member:
+    """A worker and its node."""
+
+    name: str
+    host: Host
+    address: str
+    process: trio.Process
+    worker: WorkerProcess
+    pid: int = 0
+    """The process that runs the protocol: the worker itself, or its Serf agent."""
+    is_killed: bool = False
+
+    async def call(self, action: str, *, within: float = WORKER_TIMEOUT, **arguments: object) -> Any:
+        """Call a method of the adapter, and return its result."""
+        return (await self.worker.request(action, within=within, **arguments))["result"]
+
+    async def timed(self, action: str, **arguments: object) -> float:
+        """Call a method of the adapter, and return the time at which the call began."""
+        return float((await self.worker.request(action, within=WORKER_TIMEOUT, **arguments))["called"])
+
+    async def kill(self) -> None:
+        """Kill the worker together with its children."""
+        if not self.is_killed:  # once the worker is reaped, the id of its group may be reused
+            self.is_killed = True
+            with suppress(ProcessLookupError):
+                os.killpg(self.process.pid, signal.SIGKILL)
+        await self.process.wait()
+        for pipe in (self.process.stdin, self.process.stdout):
+            assert pipe is not None
+            await pipe.aclose()
+
+
+class Cluster:
+    """One system's members. Each removal must be followed by `replace`."""
+
+    def __init__(
+        self, system: System, hosts: list[Host], limit: float, folder: str, nursery: trio.Nursery
+    ) -> None:
+        self.system = system
+        self.members: list[Member] = []
+        self._vacant = list(hosts)
+        self._limit = limit
+        self._environment = {**os.environ, "TMPDIR": folder, "XDG_RUNTIME_DIR": folder}
+        self._nursery = nursery
+        self._ledger = Ledger()
+        self._numbers = count()
+        self._spawned: list[Member] = []
+        self._removed_at: dict[str, float] = {}
+
+    async def start(self) -> None:
+        """Start a member on every host."""
+        while self._vacant:
+            member = await self._spawn()
+            await member.call("join", seeds=[seed.address for seed in self.members[:1]])
+            self.members.append(member)
+        await self.agree()
+
+    async def replace(self) -> float:
+        """Start a new member on the vacant host, and return the latency of its join."""
+        member = await self._spawn()
+        seeds = [random.choice(self.members).address]
+        latency = await self.latency(JOINED, member.name, lambda: member.timed("join", seeds=seeds))
+        self.members.append(member)
+        return latency
+
+    async def stop(self) -> float:
+        """Stop a random member gracefully, and return the latency."""
+        return await self._remove(lambda member: member.timed("leave"))
+
+    async def kill(self) -> float:
+        """Kill a random member, and return the latency."""
+
+        async def kill(member: Member) -> float:
+            killed_at = time.monotonic()
+            await member.kill()
+            return killed_at
+
+        return await self._remove(kill)
+
+    async def unplug(self) -> float:
+        """Disconnect a random member's host, and return the latency."""
+
+        async def unplug(member: Member) -> float:
+            await member.host.set_link("down")
+            return time.monotonic()
+
+        latency = await self._remove(unplug)
+        await self._vacant[-1].set_link("up")
+        return latency
+
+    async def hold(self, seconds: int) -> bool:
+        """Hold the GIL in a random member's application, and return whether that caused a false leave."""
+        before = self.false_leaves
+        await random.choice(self.members).call("hold", within=seconds + WORKER_TIMEOUT, seconds=seconds)
+        await trio.sleep(1 + BATCHING)  # a verdict from the end of the hold may still be spreading
+        await self.agree()
+        return self.false_leaves > before
+
+    @property
+    def false_leaves(self) -> int:
+        """The number of times that a running member reported another running member as gone."""
+        return sum(
+            record.kind == LEFT
+            and all(record.at < self._removed_at.get(name, inf) for name in (record.observer, record.subject))
+            for record in self._ledger.unexpected
+        )
+
+    async def latency(self, kind: str, subject: str, cause: Callable[[], Awaitable[float]]) -> float:
+        """Return the seconds until all members have reported a change. `cause` returns its start time."""
+        change = self._ledger.expect(kind, subject, (member.name for member in self.members))
+        caused_at = await cause()
+        is_complete = await self._ledger.outcome(change, self._limit)
+        latency = change.last - caused_at if is_complete and change.last is not None else inf
+        return latency if latency <= self._limit else inf
+
+    async def agree(self) -> None:
+        """Wait until every view has exactly the running members. Raises `WorkerFailed`."""
+        names = {member.name for member in self.members}
+        with trio.move_on_after(AGREEMENT_TIMEOUT):
+            for member in self.members:
+                while set(await member.call("members")) != names:
+                    await trio.sleep(POLL_INTERVAL)
+            return
+        raise WorkerFailed(f"the views of {self.system.name} still differ after {AGREEMENT_TIMEOUT:g} s")
+
+    async def close(self) -> None:
+        """Kill all workers."""
+        self._ledger.close()
+        for member in self._spawned:
+            await member.kill()
+
+    async def _remove(self, cause: Callable[[Member], Awaitable[float]]) -> float:
+        member = self.members.pop(random.randrange(len(self.members)))
+        self._removed_at[member.name] = time.monotonic()
+        latency = await self.latency(LEFT, member.name, lambda: cause(member))
+        await member.kill()
+        self._vacant.append(member.host)
+        return latency
+
+    async def _spawn(self) -> Member:
+        host, name = self._vacant.pop(), f"node-{next(self._numbers):03}"
+        address = host.new_address()
+        with trio.CancelScope(shield=True):  # `close` must find every process
+            process = await trio.lowlevel.open_process(
+                [*host.prefix, self.system.python, "-m", "sims.peers.worker", self.system.name, name],
+                stdin=subprocess.PIPE,
+                stdout=subprocess.PIPE,
+                cwd=ROOT,
+                env=self._environment,
+                start_new_session=True,
+            )
+            worker = WorkerProcess(process, self._ledger)
+            member = Member(name, host, address, process, worker)
+            self._spawned.append(member)
+        self._nursery.start_soon(worker.read)
+        await worker.ready()
+        member.pid = await member.call("prepare", address=member.address)
+        return member
+
+
+@asynccontextmanager
+async def open_cluster(system: System, size: int, limit: float, *, isolated: bool) -> AsyncIterator[Cluster]:
+    """Start a cluster. On exit, remove its processes, files and namespaces."""
+    with tempfile.TemporaryDirectory(prefix="peers-") as folder:
+        async with open_hosts(system.name, size, isolated=isolated) as hosts, trio.open_nursery() as nursery:
+            cluster = Cluster(system, hosts, limit, folder, nursery)
+            try:
+                await cluster.start()
+                yield cluster
+            finally:
+                with trio.CancelScope(shield=True):
+                    await cluster.close()
+                nursery.cancel_scope.cancel()

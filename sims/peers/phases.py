@@ -1,0 +1,139 @@
+"""The phases of a run. All clusters are up throughout, so that they are measured under the same conditions.
+
+To add a row, give the adapters a method, time it with `Cluster.latency` in a new phase, and list the samples'
+key in `report.METRICS`.
+"""
+
+from __future__ import annotations
+
+import random
+import time
+from collections import defaultdict
+from collections.abc import Awaitable, Callable
+from contextlib import AsyncExitStack
+from dataclasses import dataclass
+from functools import partial
+
+import trio
+
+from sims.loopback.progress import Progress
+from sims.peers import usage
+from sims.peers.cluster import Cluster, open_cluster
+from sims.peers.systems import System
+
+PROBE_PERIOD = 1.0
+"""The default of all three systems, in seconds."""
+HEAD_START = 1.0
+"""Seconds that a cluster has the CPUs to itself after a fault. Slower detection only waits for timers."""
+
+Samples = dict[str, dict[str, list[float]]]
+"""Measurements by metric and system."""
+
+
+@dataclass(frozen=True, slots=True)
+class Options:
+    """The extent of a run. Times are in seconds."""
+
+    nodes: int
+    rounds: int
+    drain: float
+    window: float
+    holds: tuple[int, ...]
+    limit: float
+    phases: tuple[str, ...]
+    isolated: bool
+    """Whether each node has its own network namespace."""
+
+
+class Bench:
+    """Runs phases on a cluster of each system."""
+
+    def __init__(self, clusters: list[Cluster], options: Options) -> None:
+        self.samples: Samples = defaultdict(lambda: defaultdict(list))
+        self._clusters = clusters
+        self._options = options
+
+    async def idle(self) -> None:
+        """Sample each process's CPU time, traffic and memory."""
+        counters: dict[str, Callable[[int], float]] = {"idle_cpu": usage.cpu_seconds}
+        if self._options.isolated:
+            counters["idle_bytes"] = usage.sent_bytes
+        members = [(cluster, member.pid) for cluster in self._clusters for member in cluster.members]
+        await trio.sleep(self._options.drain)
+        before = {(key, pid): read(pid) for key, read in counters.items() for _, pid in members}
+        started_at = time.monotonic()
+        await trio.sleep(self._options.window)
+        seconds = time.monotonic() - started_at
+        for key, read in counters.items():
+            for cluster, pid in members:
+                self._add(key, cluster, (read(pid) - before[key, pid]) / seconds)
+        for cluster, pid in members:
+            self._add("rss", cluster, usage.memory_mib(pid, "Rss"))
+            self._add("pss", cluster, usage.memory_mib(pid, "Pss"))
+
+    async def removal(self, key: str, remove: Callable[[Cluster], Awaitable[float]]) -> None:
+        """Time the removal of a member from each cluster, and then the join of its replacement."""
+        await trio.sleep(random.random() * PROBE_PERIOD)
+        await self._staggered(key, remove)
+        for cluster in self._clusters:
+            await cluster.agree()
+            self._add("join", cluster, await cluster.replace())
+        for cluster in self._clusters:
+            await cluster.agree()
+
+    async def hold(self, seconds: int) -> None:
+        """Hold the GIL in one application of each cluster."""
+        await self._staggered("holds", lambda cluster: cluster.hold(seconds))
+
+    async def _staggered(self, key: str, sample: Callable[[Cluster], Awaitable[float]]) -> None:
+        """Take a sample from each cluster, overlapping those that outlast `HEAD_START`."""
+
+        async def take(cluster: Cluster, done: trio.Event) -> None:
+            self._add(key, cluster, await sample(cluster))
+            done.set()
+
+        async with trio.open_nursery() as nursery:
+            for cluster in self._clusters:
+                nursery.start_soon(take, cluster, done := trio.Event())
+                with trio.move_on_after(HEAD_START):
+                    await done.wait()
+
+    def _add(self, key: str, cluster: Cluster, value: float) -> None:
+        self.samples[key][cluster.system.name].append(float(value))
+
+
+REMOVALS = {"leave": Cluster.stop, "kill": Cluster.kill, "lost": Cluster.unplug}
+PHASES = ("idle", *REMOVALS, "holds")
+
+Step = tuple[str, Callable[[Bench], Awaitable[None]]]
+"""A description for the progress bar, and the work."""
+
+
+def steps(options: Options) -> list[Step]:
+    """Return the steps of a run. Holds come last, because they raise the detectors' timeouts for a while."""
+    planned: list[Step] = [("idle", Bench.idle)] if "idle" in options.phases else []
+    planned += [
+        (f"{key}, round {number + 1}", partial(Bench.removal, key=key, remove=remove))
+        for number in range(options.rounds)
+        for key, remove in REMOVALS.items()
+        if key in options.phases
+    ]
+    if "holds" in options.phases:
+        planned += [(f"hold of {hold} s", partial(Bench.hold, seconds=hold)) for hold in options.holds]
+    return planned
+
+
+async def measure(systems: list[System], options: Options, progress: Progress) -> Samples:
+    """Start the clusters, run all steps and return the samples."""
+    async with AsyncExitStack() as stack:
+        clusters = []
+        for system in systems:
+            progress.doing(f"starting {system.name}")
+            opening = open_cluster(system, options.nodes, options.limit, isolated=options.isolated)
+            clusters.append(await stack.enter_async_context(opening))
+        bench = Bench(clusters, options)
+        for description, step in steps(options):
+            progress.doing(description)
+            await step(bench)
+            progress.step()
+        return bench.samples

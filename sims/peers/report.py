@@ -1,0 +1,124 @@
+"""Summarises the samples of a run as a table or as JSON, with ratios between the systems."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from dataclasses import asdict, dataclass
+from math import inf, isfinite
+from statistics import fmean, median
+from typing import Any
+
+from sims.peers.phases import Options, Samples
+from sims.peers.systems import SUBJECT, System
+from sims.tables import Cell, Table, shown
+
+
+@dataclass(frozen=True, slots=True)
+class Metric:
+    """A row of the table. Lower values are better."""
+
+    name: str
+    """The key in JSON."""
+    label: str
+    """`{count}` stands for the number of samples."""
+    samples: str
+    """The key in `Samples`."""
+    summarise: Callable[[list[float]], float]
+    scale: float = 1.0
+    """Converts samples to the label's unit."""
+    has_ratio: bool = True
+
+
+METRICS = (
+    Metric("join_ms", "join, median of {count}, ms", "join", median, 1e3),
+    Metric("leave_ms", "graceful stop, median of {count}, ms", "leave", median, 1e3),
+    Metric("kill_ms", "killed process, median of {count}, ms", "kill", median, 1e3),
+    Metric("lost_ms", "lost machine, median of {count}, ms", "lost", median, 1e3),
+    Metric(
+        "holds_with_false_leave", "GIL holds with a false leave, of {count}", "holds", sum, has_ratio=False
+    ),
+    Metric("idle_cpu_ms", "idle CPU time, ms/s", "idle_cpu", fmean, 1e3),
+    Metric("idle_bytes", "idle traffic, bytes/s", "idle_bytes", fmean),
+    Metric("rss_mib", "memory, RSS, MiB", "rss", fmean),
+    Metric("pss_mib", "memory, PSS, MiB", "pss", fmean),
+)
+
+
+@dataclass(frozen=True, slots=True)
+class Report:
+    """The results of one run."""
+
+    systems: list[System]
+    skipped: dict[str, str]
+    """The reason for each omitted peer or measurement."""
+    options: Options
+    samples: Samples
+    load: tuple[float, float]
+    """The load average before and after the run."""
+
+    def table(self) -> Table:
+        """Return one row per metric, with a column for each system and for each peer's ratio."""
+        peers = [system.name for system in self.systems if system.name != SUBJECT]
+        rows: list[tuple[Cell, ...]] = []
+        for metric in self._metrics():
+            values, ratios = self._values(metric), self._ratios(metric)
+            label = metric.label.format(count=len(self.samples[metric.samples][SUBJECT]))
+            cells = [value if isfinite(value) else "missed" for value in values.values()]
+            rows.append((label, *cells, *(ratios[peer] for peer in peers)))
+        columns = (
+            "metric",
+            *(f"{system.name} {system.version}" for system in self.systems),
+            *(f"{peer} ÷ ours" for peer in peers),
+        )
+        network = "in network namespaces" if self.options.isolated else "on loopback"
+        title = f"{self.options.nodes} processes each, {network}"
+        return Table(title, columns, tuple(rows), " ".join(self._notes(bool(peers))))
+
+    def as_object(self) -> dict[str, Any]:
+        """Return everything as JSON values. A change that some node missed is `None`."""
+        return {
+            "versions": {system.name: system.version for system in self.systems},
+            "skipped": self.skipped,
+            "options": asdict(self.options),
+            "load": dict(zip(("before", "after"), self.load, strict=True)),
+            "metrics": {
+                metric.name: {
+                    "values": {name: _finite(value) for name, value in self._values(metric).items()},
+                    "ratios": self._ratios(metric),
+                    "samples": {
+                        name: [_finite(metric.scale * sample) for sample in samples]
+                        for name, samples in self.samples[metric.samples].items()
+                    },
+                }
+                for metric in self._metrics()
+            },
+        }
+
+    def _metrics(self) -> list[Metric]:
+        return [metric for metric in METRICS if metric.samples in self.samples]
+
+    def _values(self, metric: Metric) -> dict[str, float]:
+        samples = self.samples[metric.samples]
+        return {system.name: metric.scale * metric.summarise(samples[system.name]) for system in self.systems}
+
+    def _ratios(self, metric: Metric) -> dict[str, float | None]:
+        values = self._values(metric)
+        ours = values.pop(SUBJECT)
+        has_ratio = metric.has_ratio and 0 < ours < inf
+        return {peer: _finite(value / ours) if has_ratio else None for peer, value in values.items()}
+
+    def _notes(self, has_peers: bool) -> list[str]:
+        notes = ["A ratio below 1 means that gossipgroups is worse."] if has_peers else []
+        notes += [
+            f"{name} missed {samples.count(inf)} of {len(samples)} changes ({key}) at a limit of "
+            f"{self.options.limit:g} s."
+            for key, by_system in self.samples.items()
+            for name, samples in by_system.items()
+            if inf in samples
+        ]
+        notes += [f"Skipped {what}: {reason}." for what, reason in self.skipped.items()]
+        return [*notes, f"Load average: {shown(self.load[0])} before, {shown(self.load[1])} after."]
+
+
+def _finite(value: float) -> float | None:
+    return value if isfinite(value) else None

@@ -1,0 +1,163 @@
+"""Tests for the comparison with Serf and kinship. They assert on counts and cleanup, never on durations."""
+
+from __future__ import annotations
+
+import json
+import os
+import shutil
+import signal
+import subprocess
+import sys
+import time
+from contextlib import suppress
+from importlib.util import find_spec
+from math import inf
+from pathlib import Path
+
+import pytest
+from click.testing import CliRunner
+
+from sims.loopback.namespaces import obstacle
+from sims.peers import usage
+from sims.peers.__main__ import main
+from sims.peers.cluster import open_cluster
+from sims.peers.phases import Options
+from sims.peers.report import Report
+from sims.peers.systems import PEERS, SUBJECT, System, find
+
+ROOT = Path(__file__).parents[2]
+COMMAND = [sys.executable, "-m", "sims.peers", "--nodes=2", "--rounds=1", "--drain=0.1"]
+ALONE = ["--skip=serf", "--skip=kinship"]
+
+pytestmark = pytest.mark.skipif(sys.platform != "linux", reason="the benchmark reads /proc")
+
+
+def _report(**samples) -> Report:
+    options = Options(16, 3, 1.0, 1.0, (5,), 30.0, (), isolated=True)
+    systems = [System(SUBJECT, "1"), System("serf", "2")]
+    return Report(systems, {"kinship": "not installed"}, options, samples, (0.0, 0.5))
+
+
+def test_table_shows_wins_and_losses_as_ratios() -> None:
+    text = (
+        _report(
+            kill={SUBJECT: [0.01, 0.02, 0.9], "serf": [7.0, 8.0, 9.0]},
+            rss={SUBJECT: [29.0, 31.0], "serf": [15.0, 15.0]},
+            holds={SUBJECT: [1.0, 1.0, 0.0], "serf": [0.0, 0.0, 0.0]},
+        )
+        .table()
+        .markdown()
+    )
+    assert "| killed process, median of 3, ms | 20 | 8,000 | 400 |" in text
+    assert "| memory, RSS, MiB | 30 | 15 | 0.5 |" in text
+    assert "| GIL holds with a false leave, of 3 | 2 | 0 | – |" in text
+    assert "Skipped kinship: not installed." in text
+
+
+def test_missed_changes_count_against_the_median() -> None:
+    report = _report(join={SUBJECT: [0.1, 0.2, inf], "serf": [0.1, inf, inf]})
+    text = report.table().markdown()
+    assert "| 200 | missed | – |" in text
+    assert "gossipgroups missed 1 of 3 changes (join)" in text
+    join = json.loads(json.dumps(report.as_object(), allow_nan=False))["metrics"]["join_ms"]
+    assert join["values"] == {SUBJECT: 200, "serf": None}
+    assert join["samples"]["serf"] == [100, None, None]
+
+
+def test_missing_peers_are_skipped_with_a_remedy(monkeypatch, tmp_path) -> None:
+    failing = shutil.which("false")
+    monkeypatch.setenv("PATH", str(tmp_path))
+    systems, skipped = find(PEERS, failing)
+    assert [system.name for system in systems] == [SUBJECT]
+    assert "Debian package" in skipped["serf"]
+    assert "--kinship-python" in skipped["kinship"]
+
+
+@pytest.mark.parametrize(
+    ("arguments", "message"),
+    [
+        (["--kinship-python=/no/such/python"], "is not an executable"),
+        (["--json", "--markdown"], "choose one"),
+        ([*ALONE, "--loopback", "--phase=lost"], "cannot measure lost machines"),
+    ],
+)
+def test_impossible_runs_are_refused(arguments, message) -> None:
+    result = CliRunner().invoke(main, arguments)
+    assert result.exit_code != 0
+    assert message in result.output
+
+
+def test_cpu_time_agrees_with_the_process_clock() -> None:
+    assert time.process_time() <= usage.cpu_seconds(os.getpid()) <= time.process_time()
+
+
+@pytest.mark.long
+async def test_leave_of_a_member_that_should_be_running_is_false() -> None:
+    async with open_cluster(System(SUBJECT, ""), 3, 60.0, isolated=False) as cluster:
+        assert await cluster.kill() < inf
+        assert cluster.false_leaves == 0
+        member = cluster.members.pop()
+        await member.call("leave")
+        await cluster.agree()
+        await cluster.replace()  # its records follow those of the leave
+        assert cluster.false_leaves >= 1
+
+
+@pytest.mark.long
+def test_every_phase_produces_a_row() -> None:
+    command = [*COMMAND, *ALONE, "--window=2", "--hold=1", "--limit=120", "--json"]
+    found = json.loads(subprocess.check_output(command, cwd=ROOT))
+    values = {name: metric["values"][SUBJECT] for name, metric in found["metrics"].items()}
+    assert values.pop("holds_with_false_leave") in (0, 1)
+    expected = {"join_ms", "leave_ms", "kill_ms", "idle_cpu_ms", "rss_mib", "pss_mib"}
+    assert values.keys() == expected | (set() if obstacle() else {"lost_ms", "idle_bytes"})
+    assert None not in values.values()
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("peer", PEERS)
+async def test_peer_reports_leaves_and_joins(peer) -> None:
+    if not (shutil.which(peer) if peer == "serf" else find_spec(peer)):
+        pytest.skip(f"{peer} is not installed")
+    async with open_cluster(System(peer, ""), 2, 60.0, isolated=False) as cluster:
+        assert await cluster.stop() < inf
+        assert await cluster.replace() < inf
+        await cluster.agree()
+
+
+def _sessions() -> dict[int, tuple[int, int]]:
+    """Return the parent and the session of each running process."""
+    found = {}
+    for path in Path("/proc").glob("[0-9]*/stat"):
+        with suppress(OSError):
+            state, parent, _group, session = path.read_text().rpartition(")")[2].split()[:4]
+            if state != "Z":
+                found[int(path.parent.name)] = int(parent), int(session)
+    return found
+
+
+def _wait_for(condition) -> None:
+    deadline = time.monotonic() + 120
+    while not condition():
+        assert time.monotonic() < deadline
+        time.sleep(0.1)
+
+
+@pytest.mark.long
+def test_ctrl_c_removes_processes_files_and_namespaces(tmp_path) -> None:
+    environment = {**os.environ, "TMPDIR": str(tmp_path)}
+    workers = set()
+
+    def has_started() -> bool:
+        workers.update(pid for pid, ids in _sessions().items() if ids == (run.pid, pid))
+        return len(workers) >= (4 if shutil.which("serf") else 2)
+
+    with subprocess.Popen([*COMMAND, "--window=600"], cwd=ROOT, env=environment) as run:
+        try:
+            _wait_for(has_started)
+        finally:
+            run.send_signal(signal.SIGINT)
+    assert run.returncode == 128 + signal.SIGINT
+    _wait_for(lambda: not workers & {session for _, session in _sessions().values()})
+    assert not list(tmp_path.iterdir())
+    assert not list(Path("/run/netns").glob(f"gg{run.pid}-*"))
