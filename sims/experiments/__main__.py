@@ -8,7 +8,17 @@ import click
 
 from gossipgroups.testing.sweep import Where, options
 from sims.experiments import NAMES, load
-from sims.experiments.experiment import PLOT, RESULTS, RESUME, ROWS, RUN, TABLES, Scale
+from sims.experiments.experiment import (
+    MAX_NODES,
+    PLOT,
+    REPETITIONS,
+    RESULTS,
+    RESUME,
+    ROWS,
+    RUN,
+    TABLES,
+    Scale,
+)
 
 
 @click.command(help="Run the named experiments, or all, and write their tables and plots.")
@@ -17,11 +27,24 @@ from sims.experiments.experiment import PLOT, RESULTS, RESUME, ROWS, RUN, TABLES
 @click.option("--seed", type=click.IntRange(0), default=0, show_default=True, help="The first seed.")
 @click.option("--out", type=click.Path(file_okay=False, path_type=Path), default=RESULTS, show_default=True)
 @click.option("--resume", is_flag=True, help=RESUME)
+@REPETITIONS
+@MAX_NODES
 @options
-def main(names: tuple[str, ...], quick: bool, seed: int, out: Path, resume: bool, where: Where) -> None:
+def main(
+    *,
+    names: tuple[str, ...],
+    quick: bool,
+    seed: int,
+    out: Path,
+    resume: bool,
+    repetitions: int | None,
+    max_nodes: int | None,
+    where: Where,
+) -> None:
     """Run experiments."""
+    scale = Scale(quick, seed, repetitions=repetitions, max_nodes=max_nodes)
     for name in names or NAMES:
-        load(name).carry_out(Scale(quick, seed), where, out / name, resume=resume, label=name)
+        load(name).carry_out(scale, where, out / name, resume=resume, label=name)
         click.echo(f"{out / name}: {ROWS}, {RUN}, {TABLES}, {PLOT}")
 
 

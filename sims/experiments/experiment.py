@@ -15,9 +15,10 @@ import platform
 import shutil
 import subprocess
 import sys
+from collections import Counter
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from contextlib import closing
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from importlib import import_module
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
@@ -57,6 +58,31 @@ class Scale:
     """The first seed; all others are derived from it."""
     options: Mapping[str, Any] = field(default_factory=dict)
     """Values of the experiment-specific options, by name."""
+    repetitions: int | None = None
+    """The maximum number of seeds per condition."""
+    max_nodes: int | None = None
+    """The size of the largest cluster to run."""
+
+    def select(self, cases: Sequence[Any]) -> list[Any]:
+        """Return the cases within the limits. Cases that differ only in `seed` repeat one condition."""
+        selected = []
+        seeds: Counter[str] = Counter()
+        for case in cases:
+            if self.max_nodes is not None and getattr(case, "nodes", 0) > self.max_nodes:
+                continue
+            if self.repetitions is not None:
+                condition = repr(replace(case, seed=0))
+                seeds[condition] += 1
+                if seeds[condition] > self.repetitions:
+                    continue
+            selected.append(case)
+        return selected
+
+
+REPETITIONS = click.option(
+    "--repetitions", type=click.IntRange(1), help="Run each condition with at most this many seeds."
+)
+MAX_NODES = click.option("--max-nodes", type=click.IntRange(1), help="Skip conditions with larger clusters.")
 
 
 @dataclass(frozen=True, slots=True)
@@ -85,7 +111,11 @@ class Experiment:
         With `resume`, completed cases are skipped. Raises `OtherRun` if the folder contains a different
         run, and `ValueError` for rows that would not survive a CSV round trip.
         """
-        cases = self.cases(scale)
+        cases = scale.select(self.cases(scale))
+        if not cases:
+            raise click.ClickException(
+                f"{self.name} has no condition with at most {scale.max_nodes} nodes; raise --max-nodes"
+            )
         metadata = self._metadata(scale, len(cases))
         if resume and (folder / RUN).is_file() and not (folder / CASES).exists():
             check_same(folder / RUN, read_metadata(folder / RUN), metadata)
@@ -119,6 +149,8 @@ class Experiment:
             "command": f"python -m sims.experiments.{self.name}"
             + (" --quick" if scale.quick else "")
             + (f" --seed {scale.seed}" if scale.seed else "")
+            + (f" --repetitions {scale.repetitions}" if scale.repetitions else "")
+            + (f" --max-nodes {scale.max_nodes}" if scale.max_nodes else "")
             + "".join(_as_typed(option, scale.options.get(str(option.name))) for option in self.own_options),
             "version": gossipgroups.__version__,
             "commit": _commit(),
@@ -158,10 +190,23 @@ class Experiment:
             help="Output folder; each experiment writes its CSV file, tables and plot to a subfolder.",
         )
         @click.option("--resume", is_flag=True, help=RESUME)
+        @REPETITIONS
+        @MAX_NODES
         @options
-        def command(quick: bool, seed: int, out: Path, resume: bool, where: Where, **own: Any) -> None:
+        def command(
+            *,
+            quick: bool,
+            seed: int,
+            out: Path,
+            resume: bool,
+            repetitions: int | None,
+            max_nodes: int | None,
+            where: Where,
+            **own: Any,
+        ) -> None:
             folder = out / self.name
-            rows = self.carry_out(Scale(quick, seed, own), where, folder, resume=resume, label=self.name)
+            scale = Scale(quick, seed, own, repetitions, max_nodes)
+            rows = self.carry_out(scale, where, folder, resume=resume, label=self.name)
             console = Console()
             for table in self.tables(rows):
                 console.print(table.rich())

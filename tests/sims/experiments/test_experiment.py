@@ -18,7 +18,7 @@ from click.testing import CliRunner
 
 import gossipgroups
 from gossipgroups.testing.sweep import CaseFailed, Where
-from sims.experiments import NAMES, experiment
+from sims.experiments import NAMES, experiment, load
 from sims.experiments.__main__ import main as run_several
 from sims.experiments.experiment import (
     PLOT,
@@ -336,3 +336,25 @@ def test_main_runs_the_named_experiment(
         main(swim_is_tiny.name)
     assert exit_.value.code == 0
     assert (tmp_path / swim_is_tiny.name / RUN).is_file()
+
+
+@pytest.mark.parametrize("name", NAMES)
+def test_one_repetition_keeps_each_condition_once(name: str) -> None:
+    scale = Scale(quick=False, seed=0, repetitions=1)
+    cases = load(name).cases(scale)
+    conditions = [repr(replace(case, seed=0)) for case in scale.select(cases)]
+    assert sorted(conditions) == sorted({repr(replace(case, seed=0)) for case in cases})
+
+
+def test_max_nodes_skips_larger_clusters_and_refuses_to_skip_all(tmp_path: Path) -> None:
+    scale = Scale(quick=False, seed=0, repetitions=2, max_nodes=32)
+    assert [case.nodes for case in scale.select(load("lossy").cases(scale))] == [32] * 4
+    result = CliRunner().invoke(run_several, ["lossy", "--max-nodes=8", f"--out={tmp_path}"])
+    assert "lossy has no condition with at most 8 nodes" in result.output
+
+
+def test_limits_are_recorded_in_the_command(tmp_path: Path) -> None:
+    arguments = ["--repetitions=1", "--max-nodes=99", "--jobs=1", f"--out={tmp_path}"]
+    assert CliRunner().invoke(EXPERIMENT.command(), arguments).exit_code == 0
+    recorded = json.loads((tmp_path / EXPERIMENT.name / RUN).read_text())
+    assert recorded["command"].endswith(" --repetitions 1 --max-nodes 99")
