@@ -53,6 +53,7 @@ def gossipgroups() -> None:
     Inspect the cluster:    gossipgroups groups
                             gossipgroups members workers
                             gossipgroups nodes
+                            gossipgroups jobs
     Diagnose problems:      gossipgroups check
     Predict performance:    gossipgroups plan --nodes 500 --loss 1%
     Enable encryption:      gossipgroups keygen --out cluster.keys
@@ -240,6 +241,24 @@ def nodes(
     from gossipgroups.cli.query.show import show_nodes  # noqa: PLC0415
 
     sys.exit(run(lambda: show_nodes(connection, selector, which, as_json)))
+
+
+@gossipgroups.command()
+@click.option("--group", metavar="NAME", help="Show only the jobs of this group.")
+@click.option("--all", "show_all", is_flag=True, help="Do not abridge the table.")
+@ask_option
+@observer_options
+@as_json_option
+def jobs(
+    *, group: str | None, show_all: bool, selector: str | None, connection: Connection, as_json: bool
+) -> None:
+    """Print which member runs each job and shard.
+
+    Jobs that need attention, such as those that nobody runs, come first.
+    """
+    from gossipgroups.cli.query.show import show_jobs  # noqa: PLC0415
+
+    sys.exit(run(lambda: show_jobs(connection, selector, group, show_all=show_all, as_json=as_json)))
 
 
 @gossipgroups.command()

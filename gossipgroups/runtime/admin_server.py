@@ -26,6 +26,7 @@ import trio
 from gossipgroups.discovery.key_source import KeyFile
 from gossipgroups.error_boundary import ErrorBoundary
 from gossipgroups.errors import GossipError, InvalidValue
+from gossipgroups.formatting.jobs import job_rows
 from gossipgroups.formatting.rows import Fields, group_rows, member_rows, node_rows
 from gossipgroups.logs import logger
 from gossipgroups.protocol.ids import NodeId
@@ -169,6 +170,8 @@ def _run_query(command_untrusted: bytes, running: Mapping[NodeHandle, float]) ->
         return 1, [_check_row(handle)]
     if show == "groups":
         return len(snapshot.views), group_rows(snapshot)
+    if show == "jobs":
+        return job_rows(snapshot)
     if show == "members" and isinstance(group, str):
         return len(snapshot.view(group)), member_rows(snapshot, group)
     raise InvalidValue(f"this release cannot show {show!r}; use the command line of the same release")
@@ -185,6 +188,7 @@ def _coordinator_rows(running: Mapping[NodeHandle, float]) -> Iterator[Fields]:
                 "cluster": handle.settings.cluster,
                 "pid": os.getpid(),
                 "seconds": round(seconds, 3),
+                "lists_jobs": True,
             }
 
 

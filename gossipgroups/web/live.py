@@ -20,8 +20,11 @@ import anyio
 import anyio.to_thread
 
 from gossipgroups.api.base import CoordinatorBase
+from gossipgroups.claims.listing import ListedJob, list_jobs
 from gossipgroups.events import Event
 from gossipgroups.formatting.events import describe
+from gossipgroups.formatting.job_text import MAX_JOBS, summarise
+from gossipgroups.formatting.jobs import job_row, problem_of
 from gossipgroups.formatting.rows import Fields, member_row, node_row
 from gossipgroups.protocol.snapshot import Snapshot
 from gossipgroups.protocol.status import Status
@@ -29,6 +32,8 @@ from gossipgroups.web.source import Source, handle_of
 
 INTERVAL = 0.25
 """Seconds between polls for changes, and the minimum time between updates."""
+MAX_CPU_FRACTION = 0.1
+"""Limit on the time spent on updates, each of which reads the claims of all jobs."""
 MAX_NODES = 500
 """Maximum number of nodes shown, applied separately to current and departed nodes."""
 MAX_GROUPS = 100
@@ -45,7 +50,7 @@ class LiveState:
         self._render_lock = threading.Lock()
         """Held while a client's task rebuilds the document."""
         self._rendered_from: tuple[object, ...] = ()
-        self._rendered_at = -inf
+        self._render_after = -inf
         self._text = ""
 
     async def texts(self, seconds: float = inf) -> AsyncGenerator[str, None]:
@@ -53,7 +58,7 @@ class LiveState:
         text = ""
         deadline = anyio.current_time() + seconds
         while not self._source.is_closing and anyio.current_time() < deadline:
-            if self._has_changed() and time.monotonic() >= self._rendered_at + INTERVAL:
+            if self._has_changed() and time.monotonic() >= self._render_after:
                 await self._refresh()
             if text != self._text:
                 text = self._text
@@ -64,19 +69,21 @@ class LiveState:
         if self._render_lock.acquire(blocking=False):
             try:
                 # Use a thread, because serialising thousands of members is slow.
-                self._rendered_from, self._text = await anyio.to_thread.run_sync(self._render)
-                self._rendered_at = time.monotonic()
+                self._rendered_from, self._text, cost = await anyio.to_thread.run_sync(self._render)
+                self._render_after = time.monotonic() + max(INTERVAL, cost / MAX_CPU_FRACTION)
             finally:
                 self._render_lock.release()
 
-    def _render(self) -> tuple[tuple[object, ...], str]:
+    def _render(self) -> tuple[tuple[object, ...], str, float]:
+        """Return the inputs, the document, and the CPU time that it took."""
+        started = time.thread_time()
         inputs = self._inputs()  # read first, so that a concurrent change is not missed
         phase, coordinator = self._source.phase, self._source.coordinator
         state: Fields = {}
         # A coordinator inherited through fork is not running and cannot be queried.
         if coordinator is not None and not handle_of(coordinator).is_forked:
             state = _state(coordinator)
-        return inputs, json.dumps({"phase": phase, **state})
+        return inputs, json.dumps({"phase": phase, **state}), time.thread_time() - started
 
     def _has_changed(self) -> bool:
         inputs = self._inputs()
@@ -100,6 +107,7 @@ def _state(coordinator: CoordinatorBase) -> Fields:
         "reachable": stats["reachable"],
         "convergence": stats["convergence"] | {"within": list(stats["convergence"]["within"].items())},
         **_nodes(snapshot),
+        **_jobs(snapshot),
         "group_count": len(snapshot.views),
         "groups": [
             {
@@ -135,6 +143,19 @@ def _nodes(snapshot: Snapshot) -> Fields:
         "nodes": [node_row(node) for node in islice(chain.from_iterable(current.values()), MAX_NODES)],
         "gone_count": len(gone),
         "gone": [node_row(node) for node in gone[:MAX_NODES]],
+    }
+
+
+def _jobs(snapshot: Snapshot) -> Fields:
+    """Return a truncated job list, with those that need attention first, and its totals."""
+    troubled: list[ListedJob] = []
+    healthy: list[ListedJob] = []
+    for job in list_jobs(snapshot.claims):
+        (troubled if job.not_running or job.duplicated or problem_of(snapshot, job) else healthy).append(job)
+    return {
+        "job_count": len(troubled) + len(healthy),
+        "attention_count": len(troubled),
+        "jobs": [summarise(job_row(snapshot, job)) for job in islice(chain(troubled, healthy), MAX_JOBS)],
     }
 
 

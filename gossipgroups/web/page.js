@@ -59,6 +59,23 @@
     return within(make("div", "", { class: "group" }), title, list, ...more(size - members.length, "member"));
   };
 
+  const job = ({ group_id, key, state, majority, needs_attention, lines, warnings }) => {
+    const title = within(
+      make("h3"),
+      make("bdi", group_id),
+      ...(key ? [" / ", make("bdi", key)] : []),
+      " ",
+      make("span", state, { class: needs_attention ? "is-bad" : "" }),
+      ...(majority ? [make("span", `, majority ${majority}`)] : []),
+    );
+    const list = within(
+      make("ul"),
+      ...warnings.map((warning) => make("li", warning, { class: "is-bad" })),
+      ...lines.map(([names, activity]) => within(make("li"), make("span", names), make("span", activity))),
+    );
+    return within(make("div", "", { class: "group job" }), title, list);
+  };
+
   const historyItem = ({ time, event, text }) => {
     const isBad = BAD.has(event) || text.endsWith("(failed)") || text.endsWith("(not converged)");
     const line = make("span", text, { class: isBad ? "is-bad" : event === "NodeSuspected" ? "is-suspect" : "" });
@@ -133,6 +150,10 @@
         ? [...groups.map(group), ...more(state.group_count - groups.length, "group")]
         : [make("p", "No groups.", { class: "faint" })],
     );
+    const { jobs, job_count, attention_count } = state;
+    find("jobs-section").hidden = !job_count;
+    find("jobs-summary").textContent = attention_count ? `${count(attention_count, "needs", "need")} attention` : "";
+    draw("jobs", [jobs, job_count], () => [...jobs.map(job), ...more(job_count - jobs.length, "job")]);
     draw("history", history, () => [...history].reverse().map(historyItem));
     newestShown = history.length ? history[history.length - 1].time : 0;
     find("convergence").textContent = summary(convergence);

@@ -215,6 +215,7 @@ def test_version() -> None:
         ("members",),
         ("groups",),
         ("nodes",),
+        ("jobs",),
         ("keygen",),
         ("keys",),
         ("keys", "add"),

@@ -10,6 +10,9 @@ import json
 import math
 import time
 from collections.abc import Awaitable, Callable
+from contextlib import aclosing
+from itertools import count
+from types import SimpleNamespace
 from typing import Any
 
 import anyio
@@ -28,7 +31,8 @@ from gossipgroups.protocol.state import State
 from gossipgroups.protocol.status import Status
 from gossipgroups.runtime.handle import NodeHandle
 from gossipgroups.web import CoordinatorCollector, make_app
-from gossipgroups.web.live import MAX_GROUPS, _nodes
+from gossipgroups.web.live import MAX_GROUPS, LiveState, _nodes
+from gossipgroups.web.source import Source
 from tests.support.nodes import an_address, an_id
 from tests.support.waiting import LIMIT
 
@@ -412,3 +416,20 @@ async def test_forked_child_reports_stopped(monkeypatch: pytest.MonkeyPatch) -> 
                 await wait_for(lambda: reader.states, "a state")
                 nursery.cancel_scope.cancel()
     assert reader.states == [{"phase": "stopped"}]
+
+
+async def test_expensive_page_state_is_rebuilt_less_often(monkeypatch):
+    clock = SimpleNamespace(now=0.0)
+    one_second_each = SimpleNamespace(monotonic=lambda: clock.now, thread_time=count().__next__)
+    monkeypatch.setattr("gossipgroups.web.live.time", one_second_each)
+    async with gg.open_coordinator("host-1", seeds=(), config=LOCAL) as coordinator:
+        state = LiveState(Source(coordinator))
+
+        async def groups_at(seconds):
+            clock.now = seconds
+            async with aclosing(state.texts()) as texts:
+                return json.loads(await anext(texts))["group_count"]
+
+        assert await groups_at(0) == 0
+        await coordinator.create_group("later")
+        assert (await groups_at(9), await groups_at(10)) == (0, 1)

@@ -90,11 +90,35 @@ def test_page_updates_as_members_join_and_leave(browser: webdriver.Chrome) -> No
         assert console_messages(browser) == []
 
 
+def test_page_shows_which_member_runs_each_job(browser):
+    with a_coordinator("host-1") as one, serving(one) as url, a_coordinator("host-2", one) as two:
+        browser.get(url)
+        wait_for_text(browser, "groups", "No groups.")
+        assert not browser.find_element("id", "jobs-section").is_displayed()
+        for coordinator in (one, two):
+            coordinator.join_group("workers", create=True).get(WAIT)
+        gg.start_shards(one, "workers", 8, lambda shard, stop: stop.wait(), key="queue")
+        wait_for_text(browser, "jobs", "workers / queue 8 of 8 shards", "host-1running 0-7")
+        assert browser.find_element("id", "jobs-title").text == "Jobs"
+        gg.start_shards(two, "workers", 8, lambda shard, stop: stop.wait(), key="queue")
+        gg.start_in_one(two, "workers", lambda stop: None, key="lease", majority=gg.Majority(of=3))
+        wait_for_text(browser, "jobs", "host-1running 0-3", "host-2running 4-7")
+        wait_for_text(browser, "jobs", "lease not running, majority 2 of 3", "needs 2 votes")
+        wait_for_text(browser, "jobs-summary", "1 needs attention")
+        for path in ("members", "metrics"):
+            assert "gossipgroups.claims" not in get(url + path).text
+        assert "gossipgroups_groups 1.0" in get(f"{url}metrics").text
+        assert "gossipgroups.claims" not in browser.find_element("tag name", "main").text
+        assert console_messages(browser) == []
+        browser.get("about:blank")
+
+
 def test_html_in_names_is_rendered_as_text(browser: webdriver.Chrome) -> None:
     with a_coordinator(HTML) as one, serving(one) as url:
         one.join_group(HTML, {HTML: HTML}, create=True).get(WAIT)
+        gg.start_in_one(one, HTML, lambda stop: stop.wait(), key=HTML)
         browser.get(url)
-        for where in ("groups", "nodes", "history", "seen-by"):
+        for where in ("groups", "jobs", "nodes", "history", "seen-by"):
             wait_for_text(browser, where, HTML)
         assert browser.find_elements("css selector", "img, main script") == []
         assert console_messages(browser) == [], "injected HTML must not load or run anything"
@@ -147,9 +171,11 @@ def test_page_fits_viewport_and_follows_colour_scheme(
 ) -> None:
     with a_coordinator("host-1-" + "x" * 100) as one, serving(one) as url:
         one.join_group("long-" + "y" * 200, {"url": "http://" + "z" * 200}, create=True).get(WAIT)
+        gg.start_in_one(one, "long-" + "y" * 200, lambda stop: stop.wait(), key="k" * 200)
         emulate(browser, width, 740, prefers_color_scheme=scheme)
         browser.get(url)
         wait_for_text(browser, "groups", "long-", "host-1")
+        wait_for_text(browser, "jobs", "long-", "host-1")
         assert browser.execute_script("return document.documentElement.scrollWidth") <= width
         background, text = (
             sum(

@@ -1,1 +1,1 @@
-"""`gossipgroups nodes`, `groups` and `members`."""
+"""`gossipgroups nodes`, `groups`, `members` and `jobs`."""

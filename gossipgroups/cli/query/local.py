@@ -38,6 +38,8 @@ class LocalNode:
     pid: int
     seconds: float
     """Uptime."""
+    lists_jobs: bool = False
+    """False for older releases."""
 
     def matches(self, selector: str | None) -> bool:
         """Return whether `selector` is this node's name, node id or process id. `None` matches any node."""
@@ -48,6 +50,11 @@ class LocalNode:
 
     def read(self, show: str, group: str | None = None) -> list[Fields]:
         """Query the node. Raises `GossipError` on failure or timeout."""
+        if show == "jobs" and not self.lists_jobs:
+            raise GossipError(
+                f"{self} runs an older release, which cannot list jobs; query it over the network with "
+                f"--seeds {printable(self.address)}, and --keys if the cluster is encrypted"
+            )
         try:
             with _send_request(self.path, {"show": show, "node": self.node_id, "group": group}) as connection:
                 return _read(connection, group)
@@ -86,7 +93,9 @@ def find_nodes() -> tuple[list[LocalNode], list[int]]:
                 pass  # the process exited, or uses another protocol version
             else:
                 keys = ("node_id", "name", "address", "cluster", "pid", "seconds")
-                running.extend(LocalNode(path, *(row[key] for key in keys)) for row in rows)
+                for row in rows:
+                    fields = {key: row[key] for key in keys}
+                    running.append(LocalNode(path, **fields, lists_jobs=row.get("lists_jobs", False)))
     return running, sorted(silent)
 
 

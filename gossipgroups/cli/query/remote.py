@@ -19,6 +19,7 @@ from gossipgroups.discovery.names import resolve
 from gossipgroups.discovery.seeds import NamedSeeds, Seeds
 from gossipgroups.discovery.url import default_bind
 from gossipgroups.errors import BadPacket, GossipError, SeedsUnreachable
+from gossipgroups.formatting.jobs import job_rows
 from gossipgroups.formatting.rows import Fields, group_rows, member_rows, node_rows
 from gossipgroups.formatting.text import printable
 from gossipgroups.protocol.ids import Address, Peer
@@ -163,6 +164,8 @@ def _warn_if_incomplete(observation: Observation) -> None:
 
 
 def _rows(observation: Observation, show: str, group: str | None) -> list[Fields]:
+    if show == "jobs":
+        return list(job_rows(observation.snapshot)[1])
     if show == "groups":
         return list(group_rows(observation.snapshot))
     return list(

@@ -1,4 +1,4 @@
-"""`gossipgroups groups`, `members` and `nodes`: print a node's view of the cluster."""
+"""`gossipgroups groups`, `members`, `nodes` and `jobs`: print a node's view of the cluster."""
 
 from __future__ import annotations
 
@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING
 from gossipgroups.cli.options import Connection
 from gossipgroups.cli.query.sources import open_source
 from gossipgroups.errors import GossipError, GroupNotCreated, name_list
+from gossipgroups.formatting.job_text import MAX_JOBS, needs_attention, summarise
 from gossipgroups.formatting.text import printable
 
 if TYPE_CHECKING:
@@ -49,6 +50,29 @@ def show_members(connection: Connection, selector: str | None, group: str, as_js
         for row in rows
     ]
     _print(rows, as_json, ("member", "address", "status", "node", "capabilities"), lines)
+    return 0
+
+
+def show_jobs(
+    connection: Connection, selector: str | None, group: str | None, *, show_all: bool, as_json: bool
+) -> int:
+    """Print which member runs each job, optionally for one group. `show_all` lifts the table's limits."""
+    with open_source(connection, selector, with_jobs=True) as source:
+        rows = [row for row in source.read("jobs") if group in (None, row["group_id"])]
+    shown = (
+        [] if as_json else sorted(rows, key=needs_attention, reverse=True)[: None if show_all else MAX_JOBS]
+    )
+    lines = []
+    for row in shown:
+        job = summarise(row, is_complete=show_all)
+        # Every line names its job, so that the table can be filtered with grep.
+        cells = job["group_id"], job["key"], job["state"], job["majority"]
+        lines += [(*cells, *line) for line in job["lines"]]
+        lines += [(*cells, "!", warning) for warning in job["warnings"]]
+    _print(rows, as_json, ("group", "key", "state", "majority", "member", "activity"), lines)
+    if not as_json and len(shown) < len(rows):
+        hidden = sum(map(needs_attention, rows)) - sum(map(needs_attention, shown))
+        print(f"and {len(rows) - len(shown)} more ({hidden} needing attention); use --group, --all or --json")
     return 0
 
 

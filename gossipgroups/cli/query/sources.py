@@ -26,16 +26,18 @@ class Source(Protocol):
         ...
 
     def read(self, show: str, group: str | None = None) -> list[Fields]:
-        """Return the "nodes", the "groups", or the "members" of a group. Raises `GossipError`."""
+        """Return the "nodes", the "groups", the "jobs", or the "members" of a group. Raises `GossipError`."""
         ...
 
 
 @contextmanager
-def open_source(connection: Connection, selector: str | None, *, with_dead: bool = False) -> Iterator[Source]:
+def open_source(
+    connection: Connection, selector: str | None, *, with_dead: bool = False, with_jobs: bool = False
+) -> Iterator[Source]:
     """Choose the node to query, and identify it on standard error.
 
     `selector` is the name, node id or process id of a local node. `with_dead` also requests departed nodes.
-    Raises `GossipError` if no node is available.
+    `with_jobs` prefers a local node that can list jobs. Raises `GossipError` if no node is available.
     """
     if connection.seeds is None or selector is not None:
         _require_safe_directory()
@@ -43,7 +45,7 @@ def open_source(connection: Connection, selector: str | None, *, with_dead: bool
         for pid in silent:
             _print_stderr(f"process {pid} {UNRESPONSIVE}")
         connection = with_local_cluster(connection, running, selector)
-        node = _choose(running, connection.cluster, selector)
+        node = _choose(running, connection.cluster, selector, with_jobs)
         if node is not None:
             yield node
             return
@@ -73,7 +75,9 @@ def with_local_cluster(connection: Connection, running: list[LocalNode], selecto
     return replace(connection, cluster=clusters.pop())
 
 
-def _choose(running: list[LocalNode], cluster: str, selector: str | None) -> LocalNode | None:
+def _choose(
+    running: list[LocalNode], cluster: str, selector: str | None, with_jobs: bool
+) -> LocalNode | None:
     """Return the longest-running local node that matches `selector`."""
     local = [node for node in running if node.cluster == cluster]
     found = [node for node in local if node.matches(selector)]
@@ -84,7 +88,7 @@ def _choose(running: list[LocalNode], cluster: str, selector: str | None) -> Loc
         raise GossipError(
             f"--ask {selector}: no such local node in cluster {cluster!r}; available nodes: {names}"
         )
-    chosen = max(found, key=lambda node: (node.seconds, node.node_id))
+    chosen = max(found, key=lambda node: (with_jobs and node.lists_jobs, node.seconds, node.node_id))
     others = len(local) - 1
     hint = f"; --ask NAME selects one of the {len(local)} local nodes" if others and selector is None else ""
     _print_stderr(f"asked {chosen}{hint}")

@@ -1,0 +1,97 @@
+"""Summarises the rows of `formatting.jobs` for the command line and the live page, in bounded space.
+
+Imports nothing at run time, so that local queries start quickly. Names are not escaped.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import TYPE_CHECKING
+
+if TYPE_CHECKING:
+    from gossipgroups.formatting.rows import Fields
+
+MAX_JOBS = 100
+"""Maximum number of jobs shown."""
+MAX_OWNERS = 100
+"""Maximum number of members with claims that are shown per job."""
+MAX_NAMES = 3
+"""Maximum number of members without claims that are named per job."""
+MAX_RANGES = 12
+"""Maximum number of ranges in a set of shards."""
+
+Ranges = Sequence[Sequence[int]]
+
+
+def needs_attention(row: Fields) -> bool:
+    """Return whether a job has a problem, or any part of it does not run exactly once."""
+    return bool(row["not_running"] or row["duplicated"] or row["problem"])
+
+
+def summarise(row: Fields, *, is_complete: bool = False) -> Fields:
+    """Return a job's `state` and `majority` as text, and `lines` that pair members with their activities.
+
+    Long lists are abridged unless `is_complete`.
+    """
+    is_single, majority = row["shards"] is None, row["majority"]
+
+    def shards(ranges: Ranges) -> str:
+        return "" if is_single else f" {_format_ranges(ranges, is_complete)}"
+
+    owners: list[tuple[str, str]] = []
+    others: dict[str, list[str]] = {"standby": [], "not a candidate": []}
+    for member in row["members"]:
+        name = member["member_id"] + ("" if member["status"] == "alive" else f" ({member['status']})")
+        parts = [part + shards(member[part]) for part in ("running", "waiting", "stopping") if member[part]]
+        if parts:
+            owners.append((name, "returned" if _has_returned(member) else "; ".join(parts)))
+        else:
+            others["standby" if member["candidate"] else "not a candidate"].append(name)
+
+    lines = owners if is_complete else owners[:MAX_OWNERS]
+    if len(lines) < len(owners):
+        lines.append((f"and {len(owners) - len(lines)} more", ""))
+    lines += [(_abridge(names, MAX_NAMES, is_complete), role) for role, names in others.items() if names]
+    warnings = [
+        label + shards(row[field])
+        for field, label in (("not_running", "nobody runs"), ("duplicated", "several members run"))
+        if row[field] and not is_single
+    ]
+    return {
+        "group_id": row["group_id"],
+        "key": row["key"],
+        "state": _state(row),
+        "majority": "" if majority is None else f"{majority['of'] // 2 + 1} of {majority['of']}",
+        "needs_attention": needs_attention(row),
+        "lines": lines,
+        "warnings": [*warnings, row["problem"]] if row["problem"] else warnings,
+    }
+
+
+def _has_returned(member: Fields) -> bool:
+    return bool(member["returned"] and member["running"])
+
+
+def _state(row: Fields) -> str:
+    if (count := row["shards"]) is not None:
+        missing = sum(last - first + 1 for first, last in row["not_running"])
+        return f"{count - missing} of {count} shards"
+    if row["not_running"]:
+        return "not running"
+    if row["duplicated"]:
+        return "duplicated"
+    return "returned" if any(map(_has_returned, row["members"])) else "running"
+
+
+def _format_ranges(ranges: Ranges, is_complete: bool) -> str:
+    texts = [str(first) if first == last else f"{first}-{last}" for first, last in ranges]
+    if is_complete or len(texts) <= MAX_RANGES:
+        return ", ".join(texts)
+    hidden = sum(last - first + 1 for first, last in ranges[MAX_RANGES:])
+    return f"{', '.join(texts[:MAX_RANGES])} and {hidden} more"
+
+
+def _abridge(names: list[str], limit: int, is_complete: bool) -> str:
+    if is_complete or len(names) <= limit:
+        return ", ".join(names)
+    return f"{', '.join(names[:limit])} and {len(names) - limit} more"

@@ -1,0 +1,77 @@
+"""The jobs of a snapshot, as rows of JSON values. Later releases may add fields, but must not remove any."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from gossipgroups.claims.listing import ListedJob, list_jobs
+from gossipgroups.claims.record import Claim
+from gossipgroups.formatting.rows import Fields
+from gossipgroups.protocol.registers import NodeRegister
+from gossipgroups.protocol.snapshot import Snapshot
+
+
+def job_rows(snapshot: Snapshot) -> tuple[int, Iterator[Fields]]:
+    """Return the number of jobs and their rows, sorted by group and key."""
+    jobs = list_jobs(snapshot.claims)
+    return len(jobs), (job_row(snapshot, job) for job in jobs)
+
+
+def job_row(snapshot: Snapshot, job: ListedJob) -> Fields:
+    """Return the row for a job. Sets of shards are lists of inclusive ranges."""
+    shards, of, lease, cleanup = job.arguments
+    nodes = sorted(
+        map(snapshot.registers.__getitem__, job.claims), key=lambda node: (node.name, node.node_id)
+    )
+    return {
+        "group_id": job.group_id,
+        "key": job.key,
+        "shards": shards or None,
+        "majority": {"of": of, "lease": lease / 1000, "cleanup": cleanup / 1000} if of else None,
+        "not_running": _ranges(job.not_running),
+        "duplicated": _ranges(job.duplicated),
+        "problem": problem_of(snapshot, job),
+        "members": [_member_row(node, job.claims[node.node_id]) for node in nodes],
+    }
+
+
+def _member_row(node: NodeRegister, claim: Claim) -> Fields:
+    return {
+        "member_id": node.name,
+        "node_id": node.node_id.hex(),
+        "status": str(node.status),
+        "candidate": claim.is_candidate,
+        "returned": claim.has_returned,
+        "running": _ranges(claim.running),
+        "waiting": _ranges(claim.waiting),
+        "stopping": _ranges(claim.stopping),
+    }
+
+
+def problem_of(snapshot: Snapshot, job: ListedJob) -> str | None:
+    """Return a cause that an operator may have to remove, as far as the claims reveal one."""
+    shards, of, _, _ = job.arguments
+    count, quorum = len(job.claims), of // 2 + 1
+    if job.has_conflict:
+        return "members pass different shard counts or majorities"
+    if of and count > of:
+        return f"{count} processes take part, so Majority(of={of}) is unsafe"
+    if not any(claim.is_candidate or claim.claimed for claim in job.claims.values()):
+        members = snapshot.views.get(job.group_id, {}).values()
+        if not shards and any(snapshot.registers[member.node_id].ignores_claims for member in members):
+            return "a member of an older release may run it without a claim"
+        return "it has no candidate; check that its callers are in the group"
+    if count < quorum:
+        return f"its lease needs {quorum} votes, but only {count} can vote"
+    return None
+
+
+def _ranges(shards: int) -> list[list[int]]:
+    """Return the first and last shard of each run in a bitmap."""
+    ranges = []
+    while shards:
+        lowest = shards & -shards
+        carried = shards + lowest  # clears the lowest run, and sets the bit above it
+        ranges.append([lowest.bit_length() - 1, (carried & -carried).bit_length() - 2])
+        shards &= carried
+    return ranges

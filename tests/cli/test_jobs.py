@@ -1,0 +1,233 @@
+"""`gossipgroups jobs`, the job summaries that it shares with the live page, and the hidden claim groups."""
+
+from __future__ import annotations
+
+import json
+import threading
+from contextlib import contextmanager, nullcontext
+from dataclasses import replace
+from types import SimpleNamespace
+
+import pytest
+from hypothesis import given
+from hypothesis import strategies as st
+
+import gossipgroups as gg
+from gossipgroups.claims.job import MAX_SHARDS, Job
+from gossipgroups.claims.record import Claim, shards_in
+from gossipgroups.cli.query.local import find_nodes
+from gossipgroups.formatting.job_text import MAX_JOBS, MAX_OWNERS, summarise
+from gossipgroups.formatting.jobs import job_rows
+from gossipgroups.protocol.snapshot import ShardedViews, Snapshot
+from gossipgroups.protocol.status import Status
+from gossipgroups.web.live import _jobs
+from tests.cli.test_commands import CONTROL, invoke, running
+from tests.runtime.test_admin_socket import home, rows  # noqa: F401 - isolates the per-user directory
+from tests.support.nodes import a_node, a_presence, an_id
+from tests.support.releases import Release
+from tests.support.waiting import LIMIT, address_of, wait_until
+
+SINGLE = Job("workers", b"billing")
+SHARDS = Job("workers", b"queue", 16)
+LEASED = Job("workers", b"billing", majority=gg.Majority(of=3))
+
+
+def claim(job, node, **fields):
+    encoded = Claim(job.arguments, **{"is_candidate": True, **fields}).encode()
+    return a_presence(job.claim_group, job.record_name(an_id(node)), node, capabilities=encoded)
+
+
+def snapshot_of(*records):
+    claims = {}
+    for record in records:
+        claims.setdefault(record.group, {})[record.member] = record
+    return Snapshot(registers={an_id(number): a_node(number) for number in range(200)}, claims=claims)
+
+
+def summaries(snapshot):
+    return [summarise(row) for row in job_rows(snapshot)[1]]
+
+
+def table_lines(result):
+    assert result.exit_code == 0, result.output
+    return [" ".join(line.split()) for line in result.stdout.splitlines()[2:]]
+
+
+# Summaries.
+
+
+def test_shards_are_listed_as_ranges_with_those_that_nobody_runs():
+    snapshot = snapshot_of(
+        claim(SHARDS, 1, running=0b10_1111_1111, stopping=1 << 8),
+        claim(SHARDS, 2, running=0b111 << 9, waiting=0b1111 << 12),
+        claim(SHARDS, 3),
+        claim(SHARDS, 4, is_candidate=False),
+    )
+    snapshot.registers[an_id(2)] = a_node(2, status=Status.SUSPECT)
+    (job,) = summaries(snapshot)
+    assert job["state"] == "11 of 16 shards"
+    assert job["lines"] == [
+        ("n1", "running 0-7, 9; stopping 8"),
+        ("n2 (suspect)", "running 9-11; waiting 12-15"),
+        ("n3", "standby"),
+        ("n4", "not a candidate"),
+    ]
+    assert job["warnings"] == ["nobody runs 8, 12-15", "several members run 9"]
+
+
+@given(st.integers(0, 2**MAX_SHARDS - 1))
+def test_ranges_cover_exactly_the_shards(bits):
+    (row,) = job_rows(snapshot_of(claim(Job("g", b"", MAX_SHARDS), 1, running=bits)))[1]
+    runs, rest = (
+        [shard for first, last in ranges for shard in range(first, last + 1)]
+        for ranges in (row["members"][0]["running"], row["not_running"])
+    )
+    assert runs == list(shards_in(bits))
+    assert sorted(runs + rest) == list(range(MAX_SHARDS))
+
+
+@pytest.mark.parametrize(
+    ("records", "state", "warning"),
+    [
+        ([claim(SINGLE, 1, stopping=1), claim(SINGLE, 2)], "not running", ""),
+        ([claim(SINGLE, 1, running=1), claim(SINGLE, 2, running=1)], "duplicated", ""),
+        ([claim(SINGLE, 1, is_candidate=False)], "not running", "it has no candidate"),
+        ([claim(LEASED, 1, waiting=1)], "not running", "needs 2 votes, but only 1"),
+        ([claim(LEASED, n, running=int(n == 0)) for n in range(4)], "running", "Majority(of=3) is unsafe"),
+    ],
+)
+def test_single_job_that_needs_attention_says_why(records, state, warning):
+    snapshot = snapshot_of(*records)
+    (job,) = summaries(snapshot)
+    assert (job["state"], job["needs_attention"], _jobs(snapshot)["attention_count"]) == (state, True, 1)
+    assert warning in "".join(job["warnings"])
+
+
+def test_different_shard_counts_are_listed_separately():
+    jobs = summaries(snapshot_of(claim(SHARDS, 1), claim(replace(SHARDS, shards=2), 2, running=0b11)))
+    assert [job["state"] for job in jobs] == ["2 of 2 shards", "0 of 16 shards"]
+    assert all("different shard counts" in job["warnings"][-1] for job in jobs)
+
+
+def test_job_deferred_to_an_older_release_mentions_it():
+    views = ShardedViews().but({"workers": {"n2": a_presence("workers", "n2", 2)}})
+    snapshot = replace(snapshot_of(claim(SINGLE, 1, is_candidate=False)), views=views)
+    snapshot.registers[an_id(2)] = replace(a_node(2), protocols=0x13)
+    assert "older release" in summaries(snapshot)[0]["warnings"][0]
+
+
+def test_invalid_claims_are_skipped():
+    record = claim(SINGLE, 1, running=1)
+    assert summaries(snapshot_of(replace(record, capabilities=b"\x01"))) == []
+    assert summaries(snapshot_of(replace(record, node_id=an_id(2)))) == []
+
+
+def test_summary_of_a_large_job_is_bounded():
+    job = Job("workers", b"", MAX_SHARDS)
+    scattered = sum(1 << shard for shard in range(200, MAX_SHARDS, 2))
+    others = [claim(job, n, running=1 << n if n < 150 else 0) for n in range(1, 200)]
+    (summary,) = summaries(snapshot_of(claim(job, 0, running=scattered), *others))
+    assert summary["lines"][0][1].endswith("220, 222 and 400 more")
+    assert summary["lines"][MAX_OWNERS:] == [("and 50 more", ""), ("n150, n151, n152 and 47 more", "standby")]
+
+
+def test_thousands_of_jobs_are_abridged_without_hiding_problems(monkeypatch):
+    records = [claim(Job("workers", b"%d" % number), 1, running=1) for number in range(2000)]
+    snapshot = snapshot_of(*records, claim(Job("zoo", b"stuck"), 1, stopping=1))
+    source = SimpleNamespace(read=lambda show: list(job_rows(snapshot)[1]))
+    monkeypatch.setattr("gossipgroups.cli.query.show.open_source", lambda *_, **__: nullcontext(source))
+
+    first, *others, last = table_lines(invoke("jobs"))
+    assert (first, len(others)) == ("zoo stuck not running n1 stopping", MAX_JOBS - 1)
+    assert last == "and 1901 more (0 needing attention); use --group, --all or --json"
+    assert table_lines(invoke("jobs", "--group", "zoo")) == [first]
+    assert len(rows("jobs")) == 2001
+    page = _jobs(snapshot)
+    assert (page["job_count"], len(page["jobs"]), page["jobs"][0]["key"]) == (2001, MAX_JOBS, "stuck")
+
+    snapshot = snapshot_of(*records[: MAX_JOBS + 1])
+    assert len(table_lines(invoke("jobs", "--all"))) == MAX_JOBS + 1
+
+
+def test_table_shows_markup_and_control_characters_as_text(monkeypatch):
+    snapshot = snapshot_of(claim(Job("[red]g", b"\x1b[2J\n\xff"), 1, running=1))
+    snapshot.registers[an_id(1)] = replace(a_node(1), name="a\x07")
+    source = SimpleNamespace(read=lambda show: list(job_rows(snapshot)[1]))
+    monkeypatch.setattr("gossipgroups.cli.query.show.open_source", lambda *_, **__: nullcontext(source))
+    result = invoke("jobs")
+    assert table_lines(result) == [r"[red]g \x1b[2J\n\xff running a\x07 running"]
+    assert not CONTROL.search(result.stdout)
+
+
+# Real nodes.
+
+
+@contextmanager
+def worker(name, seed=""):
+    with gg.get_coordinator(f"gossip://{seed}/default?bind=127.0.0.1:0&preset=local", name) as coordinator:
+        coordinator.join_group("workers", create=True).get(LIMIT)
+        yield coordinator
+
+
+def test_jobs_follow_a_handover_locally_and_over_the_network():
+    may_end = threading.Event()
+
+    def shard(number, stop):
+        stop.wait()
+        may_end.wait(LIMIT)
+
+    def shows(*lines):
+        wait_until(lambda: table_lines(invoke("jobs")) == list(lines), lines)
+
+    with worker("one") as one, worker("two", address_of(one)) as two:
+        assert invoke("jobs").stdout == "none\n"
+        gg.start_in_one(one, "workers", lambda stop: None, key="setup")
+        gg.start_shards(one, "workers", 8, shard, key="queue")
+        returned = "workers setup returned one returned"
+        shows("workers queue 8 of 8 shards one running 0-7", returned)
+
+        gg.start_shards(two, "workers", 8, shard, key="queue")
+        partial = ("one running 0-3; stopping 4-7", "two standby", "! nobody runs 4-7")
+        shows(*(f"workers queue 4 of 8 shards {line}" for line in partial), returned)
+        may_end.set()
+        complete = ("one running 0-3", "two running 4-7")
+        shows(*(f"workers queue 8 of 8 shards {line}" for line in complete), returned)
+
+        queue, _ = local = rows("jobs")
+        assert (queue["shards"], queue["not_running"], queue["members"][1]["running"]) == (8, [], [[4, 7]])
+        assert rows("jobs", "--seeds", str(address_of(two))) == local
+
+
+def test_claim_groups_are_hidden_from_other_commands():
+    with running("node", "--json", "--alone", "--member-id", "watcher") as node:
+        seed = node.event("Started")["address"]
+        with worker("one", seed) as one:
+            gg.start_in_one(one, "workers", lambda stop: stop.wait())
+            wait_until(lambda: "running" in invoke("jobs", "--ask", "watcher").stdout, "the claim")
+            for source in ((), ("--seeds", seed)):
+                assert [row["group_id"] for row in rows("groups", *source)] == ["workers"]
+                assert invoke("members", Job("workers", b"").claim_group, *source).exit_code == 1
+            report = invoke("check", "--json").stdout
+            assert json.loads(report)["findings"]
+        node.event("NodeLeft")
+        _, rest, errors = node.stop()
+    assert "gossipgroups.claims" not in "".join((report, *node.seen, rest, errors))
+
+
+@pytest.mark.long
+def test_older_local_node_is_explained_and_avoided(tmp_path):
+    release = Release.from_git("1eb9aff", tmp_path)
+    arguments = ("node", "--json", "--alone", "--member-id", "old")
+    with running(*arguments, PYTHONPATH=str(release.folder), PYTHONSAFEPATH="1") as old:
+        seed = old.event("Started")["address"]
+        wait_until(lambda: find_nodes()[0], "the local socket")
+        result = invoke("jobs")
+        assert result.exit_code == 1
+        assert "runs an older release, which cannot list jobs" in result.stderr
+        assert f"--seeds {seed}" in result.stderr
+
+        with worker("new", seed) as new:
+            gg.start_in_one(new, "workers", lambda stop: stop.wait())
+            expected = ["workers running new running"]
+            wait_until(lambda: table_lines(invoke("jobs", "--seeds", seed)) == expected, "the claim")
+            assert "asked new" in invoke("jobs").stderr
