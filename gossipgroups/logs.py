@@ -6,6 +6,8 @@ JSON formatters can therefore emit the values without parsing. docs/troubleshoot
 from __future__ import annotations
 
 import logging
+from collections.abc import Callable
+from contextvars import ContextVar
 from typing import Any
 
 
@@ -86,3 +88,17 @@ def _jsonable(value: object) -> Any:
 
 logger = FieldLogger("gossipgroups")
 discovery_logger = FieldLogger("gossipgroups.discovery")
+
+error_hook: ContextVar[Callable[[BaseException], None] | None] = ContextVar(
+    "gossipgroups.error_hook", default=None
+)
+"""Receives the argument of `report_error`. `Schedule.play` sets it."""
+
+
+def report_error(error: BaseException) -> None:
+    """Fail the current simulated test, if any, with an exception that production code logs and survives.
+
+    Call this in addition to logging the exception, because an application can disable the log.
+    """
+    if (hook := error_hook.get()) is not None:
+        hook(error)

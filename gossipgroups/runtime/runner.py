@@ -15,7 +15,7 @@ from gossipgroups.discovery.names import resolve
 from gossipgroups.discovery.seeds import NamedSeeds, Seeds
 from gossipgroups.error_boundary import ErrorBoundary
 from gossipgroups.errors import InvalidValue, SeedsUnreachable, first_exception
-from gossipgroups.logs import logger
+from gossipgroups.logs import logger, report_error
 from gossipgroups.protocol.backoff import backoff
 from gossipgroups.protocol.node import Node
 from gossipgroups.protocol.wire.seal import make_seal
@@ -87,6 +87,7 @@ class NodeRunner:
                 logger.exception(
                     "coordinator %(coordinator)r crashed with an internal error", coordinator=settings.name
                 )
+                report_error(error)
                 error = crash_error(settings.name, error)
         finally:
             self._publisher.fail_unfinished()

@@ -14,7 +14,7 @@ from math import inf
 import trio
 
 from gossipgroups.errors import CoordinatorClosed, GossipError, InvalidValue, LimitExceeded
-from gossipgroups.logs import logger
+from gossipgroups.logs import logger, report_error
 from gossipgroups.protocol.groups.rules import Join, LeaveAll
 from gossipgroups.protocol.ids import Address
 from gossipgroups.protocol.keys import KeyRing
@@ -312,8 +312,9 @@ class SocketNode:
                 self._address_finder.on_datagram(source)
             if reason is not None:
                 self._drop_log.report(reason, datagram_untrusted, source, now)
-        except Exception:
+        except Exception as error:
             # An internal error must lose only this datagram, not stop the loop.
+            report_error(error)
             refused = self._node.stats.refused
             refused["internal error"] += 1
             if refused["internal error"].bit_count() == 1:  # 1, 2, 4, 8, …: a flood must not fill the log

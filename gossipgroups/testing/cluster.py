@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import inspect
-import logging
 from collections import Counter
 from collections.abc import Awaitable, Callable, Iterable, Iterator
 from contextlib import contextmanager
@@ -12,9 +11,9 @@ from typing import Protocol
 import trio
 
 from gossipgroups.errors import InvalidValue, SeedsUnreachable, first_exception
+from gossipgroups.logs import error_hook
 from gossipgroups.testing.medium import Line
 from gossipgroups.testing.network import SimulatedNetwork
-from gossipgroups.transport.network import error_hook, report_error
 
 Program = Callable[[str], Awaitable[object]]
 """The program under test, called with the host name on every start."""
@@ -266,12 +265,3 @@ class Cluster:
 
 def _name(check: Check) -> str:
     return getattr(check, "__name__", repr(check))
-
-
-class InternalErrors(logging.Handler):
-    """Fails the test on a bug in this library, which a node would log and survive."""
-
-    def emit(self, record: logging.LogRecord) -> None:
-        """Report the logged exception, if any."""
-        if record.exc_info is not None and record.exc_info[1] is not None:
-            report_error(record.exc_info[1])

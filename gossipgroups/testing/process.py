@@ -9,9 +9,10 @@ from typing import Any, TypeVar
 
 import trio
 
+from gossipgroups.logs import error_hook
 from gossipgroups.testing.scheduler import ForcedCancellation, Suspension
 from gossipgroups.testing.virtual_loop import VirtualLoop
-from gossipgroups.transport.network import Network, current_network, error_hook, in_asyncio
+from gossipgroups.transport.network import Network, current_network, in_asyncio
 
 T = TypeVar("T")
 

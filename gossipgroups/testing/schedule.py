@@ -6,7 +6,6 @@
 from __future__ import annotations
 
 import asyncio
-import logging
 import threading
 from collections import Counter
 from collections.abc import Callable
@@ -20,7 +19,7 @@ import trio
 from gossipgroups.config import Config
 from gossipgroups.errors import InvalidValue, first_exception
 from gossipgroups.plan.bounds import rest_seconds
-from gossipgroups.testing.cluster import Check, Cluster, InternalErrors, Program
+from gossipgroups.testing.cluster import Check, Cluster, Program
 from gossipgroups.testing.network import SimulatedNetwork
 from gossipgroups.testing.scheduler import seeded_scheduler
 from gossipgroups.testing.steps import Step, Wait
@@ -73,8 +72,6 @@ class Schedule:
             cluster = Cluster(network, self.hosts, run, program)
             actions = [step.seconds if isinstance(step, Wait) else step for step in self.steps]
             play = partial(cluster.play, actions, always=always, after_calm=after_calm, within=within)
-            logger, errors = logging.getLogger("gossipgroups"), InternalErrors(logging.ERROR)
-            logger.addHandler(errors)
             try:
                 with seeded_scheduler(self.seed):
                     # Created lazily, because in trio 0.29 a new clock reconfigures the caller's run.
@@ -87,7 +84,6 @@ class Schedule:
                 error.add_note(f"to keep this case, paste it above the test:\n@example({self!r})")
                 raise error from error.__cause__
             finally:
-                logger.removeHandler(errors)
                 played.happened += cluster.happened
 
     def __repr__(self) -> str:

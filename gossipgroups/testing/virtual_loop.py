@@ -24,7 +24,7 @@ from weakref import WeakKeyDictionary
 import sniffio  # a dependency of trio
 import trio
 
-from gossipgroups.transport.network import error_hook
+from gossipgroups.logs import error_hook
 
 T = TypeVar("T")
 Ts = TypeVarTuple("Ts")

@@ -92,17 +92,3 @@ in_asyncio: ContextVar[bool] = ContextVar("gossipgroups.in_asyncio", default=Fal
 
 current_network: ContextVar[Network] = ContextVar("gossipgroups.network", default=KERNEL)
 """The network used by coordinators opened in this context or its child tasks."""
-
-error_hook: ContextVar[Callable[[BaseException], None] | None] = ContextVar(
-    "gossipgroups.error_hook", default=None
-)
-"""Receives the argument of `report_error`. `Schedule.play` sets it."""
-
-
-def report_error(error: BaseException) -> None:
-    """Fail the current simulated test, if any, with an exception that production code logs and survives.
-
-    Call this in addition to logging the exception, because an application can disable the log.
-    """
-    if (hook := error_hook.get()) is not None:
-        hook(error)

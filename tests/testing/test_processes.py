@@ -10,8 +10,8 @@ from contextlib import suppress
 import pytest
 import trio
 
+from gossipgroups.logs import report_error
 from gossipgroups.testing import Crash, Pause, Resume, Schedule, SimulatedNetwork, Start, Stop, Wait
-from gossipgroups.transport.network import report_error
 from tests.testing.programs import GROUP, LIBRARIES
 
 both_backends = pytest.mark.parametrize("backend", LIBRARIES)

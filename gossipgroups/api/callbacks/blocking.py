@@ -18,9 +18,8 @@ from gossipgroups.api.reentrancy import SharedLock
 from gossipgroups.api.streams.queue import MAX_QUEUED_EVENTS
 from gossipgroups.errors import CoordinatorClosed
 from gossipgroups.events import Event
-from gossipgroups.logs import logger
+from gossipgroups.logs import logger, report_error
 from gossipgroups.protocol.snapshot import Snapshot
-from gossipgroups.transport.network import report_error
 
 if TYPE_CHECKING:
     from gossipgroups.api.callbacks.in_asyncio import CallbackTasks

@@ -20,8 +20,7 @@ from gossipgroups.api.streams.in_trio import Backlog
 from gossipgroups.api.streams.queue import MAX_QUEUED_EVENTS
 from gossipgroups.errors import CoordinatorClosed
 from gossipgroups.events import Event, EventsLost
-from gossipgroups.logs import logger
-from gossipgroups.transport.network import report_error
+from gossipgroups.logs import logger, report_error
 
 
 class TrioCallbacks:

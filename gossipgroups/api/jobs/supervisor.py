@@ -7,11 +7,10 @@ from typing import Any
 
 from gossipgroups.claims.job import Job
 from gossipgroups.errors import CoordinatorClosed
-from gossipgroups.logs import logger
+from gossipgroups.logs import logger, report_error
 from gossipgroups.protocol.ids import decode_name
 from gossipgroups.runtime.handle import NodeHandle
 from gossipgroups.runtime.jobs.calls import Grant, Offer, Outcome, Release, Withdraw
-from gossipgroups.transport.network import report_error
 from gossipgroups.transport.reactor.futures import Future
 
 

@@ -10,7 +10,7 @@ from typing import Any, Generic, TypeVar
 
 import trio
 
-from gossipgroups.logs import logger
+from gossipgroups.logs import logger, report_error
 from gossipgroups.transport.reactor.loop import call_in
 
 T = TypeVar("T")
@@ -87,7 +87,8 @@ class Future(Generic[T]):
                 return
             try:
                 callback()
-            except Exception:
+            except Exception as error:
+                report_error(error)
                 logger.exception("completion callback %(callback)s failed", callback=callback)
 
 
