@@ -24,11 +24,15 @@ from weakref import WeakKeyDictionary
 import sniffio  # a dependency of trio
 import trio
 
-from gossipgroups.logs import error_hook
+from gossipgroups.logs import error_hook, logger
 
 T = TypeVar("T")
 Ts = TypeVarTuple("Ts")
 
+STOP_GRACE = 660.0
+"""Seconds after which the other tasks of a cancelled program are cancelled too, so that a test cannot hang.
+It exceeds the time after which a `Stop` step fails.
+"""
 NEED_REAL_TIME = (
     *("run_in_executor", "getaddrinfo", "getnameinfo", "add_reader", "add_writer"),
     *("create_connection", "create_server", "create_datagram_endpoint", "create_unix_connection"),
@@ -83,8 +87,14 @@ class VirtualLoop(asyncio.BaseEventLoop):
                     self._add(self._signal_handlers[signal.SIGTERM])
                 else:
                     task.cancel()
-                with trio.CancelScope(shield=True):
+                with trio.CancelScope(shield=True, deadline=trio.current_time() + STOP_GRACE) as grace:
                     await self._drive([task])
+                if grace.cancelled_caught:
+                    logger.warning(
+                        "a cancelled asyncio program did not exit within %(seconds)g s; cancelling all of "
+                        "its tasks",
+                        seconds=STOP_GRACE,
+                    )
                 if task.done() and not task.cancelled():
                     task.result()  # an error during cleanup takes precedence
                 raise

@@ -223,6 +223,20 @@ async def test_cancelling_a_paused_program_resumes_it(backend, autojump_clock):
     assert records == ["started", "saved"]
 
 
+async def test_cancelled_program_that_waits_for_its_other_tasks_still_ends(autojump_clock, caplog):
+    async def program():
+        task = asyncio.create_task(asyncio.Event().wait())
+        try:
+            await asyncio.wait([task])
+        finally:
+            await asyncio.wait([task])
+
+    with SimulatedNetwork(hosts=["alpha"]) as network, trio.move_on_after(1) as scope:
+        await network.run_asyncio("alpha", program)
+    assert scope.cancelled_caught
+    assert "did not exit" in caplog.text
+
+
 # Verdicts.
 
 
