@@ -10,26 +10,23 @@ from __future__ import annotations
 import argparse
 import asyncio
 import os
+from contextlib import suppress
 
-from gossipgroups import MemberJoinedGroup, MemberLeftGroup, get_coordinator
+from gossipgroups import get_coordinator
 
 
 async def main(url: str, seconds: float) -> None:
-    events: asyncio.Queue[MemberJoinedGroup | MemberLeftGroup] = asyncio.Queue()
-
     async with get_coordinator(url, f"host-{os.getpid()}") as coordinator:
-        coordinator.watch_join_group("workers", events.put_nowait)
-        coordinator.watch_leave_group("workers", events.put_nowait)
         await coordinator.join_group("workers", create=True)
-        print("members:", *sorted(await coordinator.get_members("workers")), flush=True)
-        try:
+        views = coordinator.views("workers")
+        print("members:", *sorted((await anext(views)).members), flush=True)
+        with suppress(TimeoutError):
             async with asyncio.timeout(seconds):
-                while True:
-                    event = await events.get()
-                    label = "joined:" if isinstance(event, MemberJoinedGroup) else "left:"
-                    print(label, event.member_id, flush=True)
-        except TimeoutError:
-            pass
+                async for view in views:
+                    for member in sorted(view.left):  # first, because a restarted member is in both sets
+                        print("left:", member, flush=True)
+                    for member in sorted(view.joined):
+                        print("joined:", member, flush=True)
 
 
 if __name__ == "__main__":

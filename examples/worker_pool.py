@@ -1,8 +1,8 @@
 """A pool of workers that split jobs among themselves: no server, no queue, no lock.
 
-Each worker is a process and a group member. Consistent hashing (uhashring) assigns the jobs, so workers with
-the same membership view agree without communicating. Join and leave callbacks trigger a rebalance, and each
-worker advertises its job count in its capabilities.
+Each worker is a process and a group member. Rendezvous hashing (`View.owner`) assigns the jobs, so workers
+with the same view agree without communicating. Each worker advertises its job count in its capabilities. A
+job may briefly have two owners while views differ; `run_shards` adds a handover for jobs that need one.
 
     python examples/worker_pool.py
 
@@ -17,9 +17,8 @@ import subprocess
 import sys
 
 import trio
-from uhashring import HashRing
 
-from gossipgroups import Coordinator, GroupEvent, open_coordinator
+from gossipgroups import Coordinator, open_coordinator
 
 GROUP = "workers"
 TIMEOUT = 60.0
@@ -28,38 +27,29 @@ TIMEOUT = 60.0
 
 async def work(member_id: str, seed: str, jobs: int) -> None:
     """Run one worker until standard input is closed."""
-    async with open_coordinator(member_id, seeds=[seed]) as coordinator:
-        await share(coordinator, member_id, jobs)
-        await trio.to_thread.run_sync(sys.stdin.read)
+    async with open_coordinator(member_id, seeds=[seed]) as coordinator, trio.open_nursery() as nursery:
+        nursery.start_soon(share, coordinator, member_id, jobs)
+        await trio.to_thread.run_sync(sys.stdin.read, abandon_on_cancel=True)
+        nursery.cancel_scope.cancel()
 
 
 async def share(coordinator: Coordinator, member_id: str, jobs: int) -> None:
-    """Claim a share of the jobs, and rebalance whenever a worker joins or leaves."""
-
-    async def rebalance(event: GroupEvent | None = None) -> None:
-        members = sorted(coordinator.get_members(GROUP))
-        ring = HashRing(members)
-        mine = [job for job in range(jobs) if ring.get_node(f"job-{job}") == member_id]
-        # A real worker would start and stop jobs here.
-        await coordinator.update_capabilities(GROUP, {"jobs": len(mine), "among": len(members)})
-
+    """Take a share of the jobs, and rebalance whenever a worker joins or leaves."""
     await coordinator.join_group(GROUP, {"jobs": 0, "among": 0})
-    coordinator.watch_join_group(GROUP, rebalance)
-    coordinator.watch_leave_group(GROUP, rebalance)
-    await rebalance()
+    async for view in coordinator.views(GROUP):
+        if view.joined or view.left:
+            mine = [job for job in range(jobs) if view.owner(job) == member_id]
+            # A real worker would start and stop jobs here.
+            await coordinator.update_capabilities(GROUP, {"jobs": len(mine), "among": len(view.members)})
 
 
 async def balanced(coordinator: Coordinator, workers: int) -> dict[str, int]:
     """Wait until the jobs are split among `workers` members, and return each member's job count."""
-    async with coordinator.events(GROUP) as events:
-        while True:
-            advertised = {
-                member: coordinator.get_member_capabilities(GROUP, member)
-                for member in sorted(coordinator.get_members(GROUP))
-            }
-            if [share["among"] for share in advertised.values()] == [workers] * workers:
-                return {member: share["jobs"] for member, share in advertised.items()}
-            await anext(events)
+    views = coordinator.views(GROUP)
+    while True:
+        shares = (await anext(views)).capabilities
+        if [share["among"] for share in shares.values()] == [workers] * workers:
+            return {member: share["jobs"] for member, share in shares.items()}
 
 
 async def show(workers: int, jobs: int) -> bool:
@@ -93,7 +83,7 @@ async def show(workers: int, jobs: int) -> bool:
 
 
 if __name__ == "__main__":
-    parser = argparse.ArgumentParser(description="Workers split jobs by consistent hashing over a group.")
+    parser = argparse.ArgumentParser(description="Workers split jobs by rendezvous hashing over a group.")
     parser.add_argument("--workers", type=int, default=4, help="how many processes (default: %(default)s)")
     parser.add_argument("--jobs", type=int, default=1000, help="how many jobs (default: %(default)s)")
     parser.add_argument(

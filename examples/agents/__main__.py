@@ -36,23 +36,21 @@ async def main() -> None:
     cluster = f"gossip:///agents-{os.getpid()}"
     files = sorted(Path(gossipgroups.__file__).parent.rglob("*.py"), key=lambda path: path.stat().st_size)
     sources = [path.read_text() for path in files[-TASKS:]]
-    joined: asyncio.Queue[gossipgroups.MemberJoinedGroup] = asyncio.Queue()
     processes: dict[str, subprocess.Popen[bytes]] = {}
 
     async with (
         gossipgroups.get_coordinator(cluster, "client") as coordinator,
         httpx.AsyncClient(timeout=httpx.Timeout(5, read=None), trust_env=False) as http,
     ):
-        coordinator.watch_join_group(GROUP, joined.put_nowait)
         client = AgentClient(coordinator, http)
         try:
             for name, skills in AGENTS.items():
                 command = [sys.executable, "-m", "examples.agents.agent", cluster, name, *skills]
                 processes[name] = subprocess.Popen(command)
             async with asyncio.timeout(START_TIMEOUT):
-                for _ in AGENTS:
-                    event = await joined.get()
-                    print(event.member_id, "joined with skills", *event.capabilities["skills"])
+                view = await anext(coordinator.views(GROUP, min_members=len(AGENTS)))
+            for name, capabilities in view.capabilities.items():
+                print(name, "joined with skills", *capabilities["skills"])
 
             answer = await client.ask("undocumented", sources[0])
             print(f"a task for the skill undocumented goes to {answer.agent}")

@@ -52,8 +52,7 @@ async def membership(app: FastAPI) -> AsyncIterator[dict[str, Any]]:
         job = partial(send_reminders, coordinator)
         periodic = asyncio.create_task(run_in_one(coordinator, GROUP, job))
         yield {"coordinator": coordinator}
-        periodic.cancel()
-        await asyncio.wait({periodic})  # so that it ends while this worker is still a member
+        periodic.cancel()  # the coordinator waits for the job's cleanup before it leaves
 
 
 app = FastAPI(lifespan=membership)

@@ -134,6 +134,29 @@ def test_task_goes_to_least_busy_agent_and_fails_over(
     asyncio.run(main())
 
 
+def test_job_cleans_up_before_its_worker_leaves(monkeypatch):
+    from examples.web_workers import service
+
+    async def main():
+        async with service.membership(service.app) as state:
+            coordinator = state["coordinator"]
+            async for view in coordinator.views(service.GROUP, min_members=1):
+                if view.capabilities[coordinator.member_id]["runs_job"]:
+                    break
+            update = coordinator.update_capabilities
+
+            async def record(group, capabilities):
+                await update(group, capabilities)
+                completed.append(capabilities["runs_job"])
+
+            monkeypatch.setattr(coordinator, "update_capabilities", record)
+        assert completed == [False]
+
+    completed = []
+    monkeypatch.setattr(service, "CLUSTER", f"gossip:///web-cleanup-{os.getpid()}?preset=local")
+    asyncio.run(asyncio.wait_for(main(), LIMIT))
+
+
 def test_job_cancelled_during_its_first_update_clears_its_flag():
     from examples.web_workers.service import send_reminders
 

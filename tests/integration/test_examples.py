@@ -79,13 +79,17 @@ def test_asyncio_watch() -> None:
     with subprocess.Popen(command, stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True) as first:
         try:
             assert first.stdout is not None
-            own = first.stdout.readline().split()[1]
-            members, *_ = run("asyncio_watch.py", url, "--seconds", "0.1")
-            (other,) = set(members.split()[1:]) - {own}
-            output = [first.stdout.readline() for _ in range(3)]
+            assert first.stdout.readline() == f"members: host-{first.pid}\n"
+            # Views coalesce, so each change must be printed before the next is made.
+            with gossipgroups.get_coordinator(url, "other") as other:
+                other.join_group("workers").get(LIMIT)
+                assert first.stdout.readline() == "joined: other\n"
+            assert first.stdout.readline() == "left: other\n"
+            members = run("asyncio_watch.py", url, "--seconds", "0.1")[0].split()[1:]
+            assert len(members) == 2
+            assert f"host-{first.pid}" in members
         finally:
             first.kill()
-    assert output == [f"joined: {own}\n", f"joined: {other}\n", f"left: {other}\n"]
 
 
 def test_blocking() -> None:
