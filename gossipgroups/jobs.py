@@ -7,7 +7,7 @@ import threading
 from collections.abc import Awaitable, Callable
 from typing import Any, TypeVar
 
-from gossipgroups.api.base import Name, handle_of
+from gossipgroups.api.base import Name, check_group, handle_of
 from gossipgroups.api.jobs.in_threads import BackgroundJob
 from gossipgroups.api.jobs.in_trio import run_in_trio
 from gossipgroups.blocking import BlockingCoordinator
@@ -15,7 +15,6 @@ from gossipgroups.claims.job import Job, Majority
 from gossipgroups.coordinator import Coordinator
 from gossipgroups.errors import InvalidValue, shortened
 from gossipgroups.ownership import OwnedKey, encode_key
-from gossipgroups.protocol.ids import check_name
 from gossipgroups.transport.network import KERNEL, current_network
 
 T = TypeVar("T")
@@ -92,7 +91,7 @@ def start_shards(
 
 
 def _describe(group_id: Name, key: OwnedKey, shards: int | None, majority: Majority | None) -> Job:
-    return Job(check_name("group id", group_id), encode_key(key), shards, majority)
+    return Job(check_group(group_id), encode_key(key), shards, majority)
 
 
 def _check_count(count: int | None) -> int:

@@ -337,6 +337,16 @@ async def test_claim_groups_are_hidden(cluster, autojump_clock):
     assert {event.group_id for event in handle.history[1] if isinstance(event, gg.GroupEvent)} == {"g"}
     with pytest.raises(gg.InvalidValue, match="reserved"):
         cluster.coordinators["a"]._create(CLAIM_GROUPS[0])
+    with pytest.raises(gg.InvalidValue, match="reserved"):
+        cluster.coordinators["a"].views(CLAIM_GROUPS[0])
+
+
+async def test_lease_renewals_do_not_count_as_converged_changes(cluster, autojump_clock):
+    await cluster.start("a", partial(cluster.one, majority=gg.Majority(of=1)), wait=20)
+    before = cluster.coordinators["a"].stats()["convergence"]
+    await trio.sleep(10)
+    assert cluster.starts == ["a"]
+    assert cluster.coordinators["a"].stats()["convergence"] == before
 
 
 @pytest.mark.parametrize("kind", ["garbage", "another node's name"])

@@ -13,7 +13,7 @@ from gossipgroups.protocol.convergence.operations import Operations
 from gossipgroups.protocol.convergence.reports import Reports
 from gossipgroups.protocol.convergence.tracker import Convergence
 from gossipgroups.protocol.gossip import Gossip
-from gossipgroups.protocol.ids import NodeId, Peer
+from gossipgroups.protocol.ids import CLAIM_GROUPS, NodeId, Peer
 from gossipgroups.protocol.registers import PresenceRegister
 from gossipgroups.protocol.state import State
 from gossipgroups.protocol.status import Status
@@ -185,7 +185,7 @@ class ConvergenceExchange:
     def _report(self, scope: Scope, now: float, converged: bool) -> None:
         since = self._reports.changed_at(scope)
         if self._reports.report(scope, converged):
-            if since is not None:
+            if since is not None and scope not in CLAIM_GROUPS:  # lease renewals would dominate the times
                 self._reports.times.add(now - since, converged)
             self._operations.reported(scope, converged)
         self._state.events += self._reports.events
