@@ -19,6 +19,7 @@ SCRIPTS = {
     "sims.fuzz.guided": "fuzz with coverage guidance",
     "sims.fuzz.corpus": "record the fuzzer's corpus",
     "sims.loopback": "benchmark real processes on this machine",
+    "sims.peers": "compare with Serf and kinship",
     "sims.partitioner": "benchmark tooz partitioners",
     "sims.bulk": "benchmark thousands of concurrent joins",
     "sims.cost": "measure the CPU time per datagram",
