@@ -344,7 +344,12 @@ def test_every_script_is_listed() -> None:
         for file in (ROOT / "sims").rglob("*.py")
         if '__name__ == "__main__"' in file.read_text("utf-8")
     }
-    subprocesses = {"sims.loopback.worker", "sims.loopback.flooder", "sims.partitioner.worker"}
+    subprocesses = {
+        "sims.loopback.worker",
+        "sims.loopback.flooder",
+        "sims.partitioner.worker",
+        "sims.peers.worker",
+    }
     assert scripts - subprocesses == {script.split()[0] for script in SCRIPTS}
     assert invoke().stdout.count("python -m ") == len(SCRIPTS)
 
