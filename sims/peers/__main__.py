@@ -103,7 +103,9 @@ def main(
     elif markdown:
         click.echo(report.table().markdown(), nl=False)
     else:
-        Console().print(report.table().rich())
+        table = report.table().rich()
+        table.columns[1].no_wrap = True  # 80 columns would otherwise truncate the heading
+        Console().print(table)
 
 
 def _run(systems: list[System], options: Options) -> Samples:

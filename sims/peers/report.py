@@ -67,11 +67,12 @@ class Report:
             rows.append((label, *cells, *(ratios[peer] for peer in peers)))
         columns = (
             "metric",
-            *(f"{system.name} {system.version}" for system in self.systems),
+            *(system.name for system in self.systems),
             *(f"{peer} ÷ ours" for peer in peers),
         )
         network = "in network namespaces" if self.options.isolated else "on loopback"
-        title = f"{self.options.nodes} processes each, {network}"
+        versions = ", ".join(f"{system.name} {system.version}" for system in self.systems)
+        title = f"{versions}: {self.options.nodes} processes each, {network}"
         return Table(title, columns, tuple(rows), " ".join(self._notes(bool(peers))))
 
     def as_object(self) -> dict[str, Any]:
