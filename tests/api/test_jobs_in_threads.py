@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import sys
 import threading
 import uuid
 from concurrent.futures import CancelledError
@@ -118,3 +119,40 @@ def test_async_function_and_unstarted_coordinator_are_refused(member):
         gg.start_in_one(member("a"), "g", asyncio.sleep)
     with pytest.raises(gg.CoordinatorClosed, match="not started"):
         gg.start_in_one(gg.get_coordinator("gossip://", "b"), "g", print)
+
+
+def test_thread_limit_ends_the_call_and_hands_over_its_shards(member, monkeypatch, caplog):
+    start, running = threading.Thread.start, []
+
+    def start_below_limit(thread):
+        if thread.name == "gossipgroups-job-1":
+            raise RuntimeError("can't start new thread")
+        start(thread)
+
+    def consume(name, shard, stop):
+        running.append(name)
+        stop.wait()
+        running.remove(name)
+
+    a, b = member("a"), member("b")
+    with monkeypatch.context() as patch:
+        patch.setattr(threading.Thread, "start", start_below_limit)
+        with pytest.raises(OSError, match="reduce the number of threads"):
+            gg.start_shards(a, "g", 3, partial(consume, "a")).get(LIMIT)
+    assert running == []
+    assert "raised BlockingIOError in shard 1" in caplog.text
+    with gg.start_shards(b, "g", 3, partial(consume, "b")):
+        wait_until(lambda: running == ["b"] * 3, lambda: running)
+
+
+def test_sys_exit_in_a_job_is_logged(member, caplog):
+    job = gg.start_in_one(member("a"), "g", lambda stop: sys.exit("no database"))
+    wait_until(job.done)
+    assert "raised SystemExit" in caplog.text
+
+
+def test_wrapped_async_function_does_not_hold_shards_without_running(member):
+    job = gg.start_shards(member("a"), "g", 1, lambda shard, stop: asyncio.sleep(shard))
+    wait_until(job.done)
+    with pytest.raises(gg.InvalidValue, match="run_shards"):
+        job.get(0)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import inspect
 import threading
 from collections.abc import Callable
 from concurrent.futures import CancelledError
@@ -93,7 +94,7 @@ class BackgroundJob(Generic[T]):
         worker = threading.Thread(target=self._run, args=[grant], name=name, daemon=True)
         try:
             thread.start(worker)
-        except RuntimeError as error:  # the process has reached its thread limit
+        except OSError as error:  # the process has reached its thread limit
             self._supervisor.raised(grant, error)
             return None
         return worker
@@ -104,6 +105,7 @@ class BackgroundJob(Generic[T]):
         grant.revoked.call_when_done(stop.set)
         try:
             result = self._supervisor.call(self._function, grant, stop)
+            _reject_coroutine(result)
         except BaseException as error:
             self._supervisor.raised(grant, error)
         else:
@@ -111,3 +113,10 @@ class BackgroundJob(Generic[T]):
                 self._supervisor.cancelled(grant)
             else:
                 self._supervisor.returned(grant, result)
+
+
+def _reject_coroutine(result: object) -> None:
+    """Detect an async function behind a lambda, which would hold its shards without running."""
+    if inspect.iscoroutine(result):
+        result.close()
+        raise InvalidValue(f"job {result.__qualname__!r} is async; use run_in_one or run_shards")

@@ -72,7 +72,7 @@ class Supervisor:
     def raised(self, grant: Grant, error: BaseException) -> None:
         """Report that a job raised. The first error ends the call, and another member takes over."""
         is_lost = self._outcome.done() or (self._is_closed and self.refusal is None)
-        if isinstance(error, Exception):
+        if not isinstance(error, KeyboardInterrupt):
             job = self._offer.job
             logger.warning(
                 "coordinator %(coordinator)r: job %(job)r of group %(group_id)r raised %(error)s"
@@ -84,7 +84,7 @@ class Supervisor:
                 error=type(error).__name__,
                 exc_info=error,
             )
-            if is_lost:
+            if is_lost and isinstance(error, Exception):
                 report_error(error)
         self._release(grant, "raised")
         self._outcome.set_exception(error)
