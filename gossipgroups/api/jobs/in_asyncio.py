@@ -24,9 +24,17 @@ async def run_in_asyncio(handle: NodeHandle, job: Job, function: Callable[..., A
     schedule = current_scheduler()
     supervisor = Supervisor(handle, job, threading.get_ident())
     tasks: dict[asyncio.Task[Any], None] = {}
+    closed = asyncio.Event()
+    sentinel = asyncio.create_task(closed.wait())
 
     async def run(grant: Grant) -> Any:
         return await supervisor.call(function, grant)
+
+    def cancel(task: asyncio.Task[Any]) -> None:
+        # `asyncio.run` ends by cancelling every task, and a second cancellation would abort the cleanup.
+        # Only the sentinel reveals that case, because the job's own timeouts and task groups also cancel it.
+        if not (sentinel.cancelling() and task.cancelling()):
+            task.cancel()
 
     def report(grant: Grant, task: asyncio.Task[Any]) -> None:
         del tasks[task]
@@ -51,15 +59,9 @@ async def run_in_asyncio(handle: NodeHandle, job: Job, function: Callable[..., A
                 task = asyncio.create_task(run(grant))
                 tasks[task] = None
                 task.add_done_callback(partial(report, grant))
-                grant.revoked.call_when_done(partial(schedule, partial(_cancel_once, task)))
+                grant.revoked.call_when_done(partial(schedule, partial(cancel, task)))
     finally:
         supervisor.close()
-        if tasks:
-            await asyncio.wait(tasks)
+        closed.set()
+        await asyncio.wait([sentinel, *tasks])
     return supervisor.result()
-
-
-def _cancel_once(task: asyncio.Task[Any]) -> None:
-    """Cancel a task, unless `asyncio.run` has already: a second cancellation would abort its cleanup."""
-    if not task.cancelling():
-        task.cancel()

@@ -11,6 +11,7 @@ import trio
 
 from gossipgroups.api.jobs.supervisor import Supervisor
 from gossipgroups.claims.job import Job
+from gossipgroups.errors import first_exception
 from gossipgroups.runtime.handle import NodeHandle
 from gossipgroups.runtime.jobs.calls import Grant
 from gossipgroups.transport.reactor.futures import wait_for
@@ -23,25 +24,33 @@ async def run_in_trio(handle: NodeHandle, job: Job, function: Callable[..., Awai
     token = trio.lowlevel.current_trio_token()
 
     async def run(grant: Grant) -> None:
-        with trio.CancelScope() as scope:
-            grant.revoked.call_when_done(partial(call_in, token, scope.cancel))
-            try:
-                result = await supervisor.call(function, grant)
-            except Exception as error:  # re-raised outside the nursery to avoid an exception group
-                supervisor.raised(grant, error)
-            except BaseException:
-                supervisor.cancelled(grant)
-                raise
-            else:
-                supervisor.returned(grant, result)
-
-    async with trio.open_nursery() as nursery:
         try:
-            supervisor.open()
-            while not supervisor.is_over:
-                await wait_for(supervisor.changed)
-                for grant in supervisor.take_grants():
-                    nursery.start_soon(run, grant)
-        finally:
-            supervisor.close()
+            # The scope is inside, so that it strips its `Cancelled` from a group that also has real errors.
+            with trio.CancelScope() as scope:
+                grant.revoked.call_when_done(partial(call_in, token, scope.cancel))
+                supervisor.returned(grant, await supervisor.call(function, grant))
+        except Exception as error:  # re-raised outside the nursery to avoid an exception group
+            supervisor.raised(grant, error)
+        except BaseException:
+            supervisor.cancelled(grant)
+            raise
+        else:
+            if scope.cancelled_caught:
+                supervisor.cancelled(grant)
+
+    try:
+        async with trio.open_nursery() as nursery:
+            try:
+                supervisor.open()
+                while not supervisor.is_over:
+                    await wait_for(supervisor.changed)
+                    for grant in supervisor.take_grants():
+                        nursery.start_soon(run, grant)
+            finally:
+                supervisor.close()
+    except BaseExceptionGroup as group:
+        exits, others = group.split((KeyboardInterrupt, SystemExit))
+        if exits is None or (others is not None and others.split(trio.Cancelled)[1] is not None):
+            raise
+        raise first_exception(exits) from None  # `except KeyboardInterrupt` does not match a group
     return supervisor.result()
