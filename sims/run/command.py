@@ -24,8 +24,9 @@ from sims.schedules import dump
 MAX_RUNS = 10_000
 HELP = """Simulate a cluster under faults, and summarise what its applications see.
 
-Every node runs the real protocol in virtual time, and is a member of one group. Describe the scenario with
-flags, a TOML FILE (see sims/scenarios/), or both: flags override the file's settings and add to its faults.
+Every node runs the real protocol in virtual time, and is a member of one group. 200 nodes can take a minute
+of CPU time. Describe the scenario with flags, a TOML FILE (see sims/scenarios/), or both: flags override the
+file's settings and add to its faults.
 
 \b
 How soon are 5 lost machines of 100 noticed, and what is the traffic?
@@ -39,7 +40,7 @@ Does a 3 s pause evict a node with this setting, in any of 20 runs?
 A FAULT is TARGET[:DURATION][@TIME], such as zone3:60s or 10%@2m.
   TARGET    a zone, node7, node1-5, a count, a percentage, all, or a list
   DURATION  default: the fault is permanent
-  TIME      default: after the previous fault has had time to settle
+  TIME      default: 10s, or 25s after the previous fault ends (with lan)
 """
 EPILOG = """\b
 The summary has a row for each fault and side (affected nodes, others):

@@ -48,6 +48,8 @@ def _hint(text: str, error: str) -> str:
         return "; replay JSON schedules with python -m sims.replay"
     position = re.search(r"line (\d+)", error)
     line = text.split("\n")[int(position[1]) - 1] if position else text.rstrip().rpartition("\n")[2]
+    if "\xa0" in line:
+        return "; replace the no-break space with a plain space"
     unquoted = re.match(r"\s*(\w+)\s*=\s*(\w[\w.% -]*?)\s*(#|$)", line)
     if unquoted and not error.startswith("Cannot"):
         return f'; put the value in quotes: {unquoted[1]} = "{unquoted[2]}"'

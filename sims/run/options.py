@@ -20,7 +20,7 @@ SETTINGS = (
     ("--loss", "FRACTION", "Packet loss on every link, such as 2% or 0.02."),
     ("--preset", "NAME", "Timing of the nodes: local, lan or wan.  [default: lan]"),
     ("--seed-nodes", "N", f"Nodes join through the first N nodes.  [default: {DEFAULT_SEED_NODES}]"),
-    ("--duration", "TIME", "Length of the run.  [default: long enough to recover from the last fault]"),
+    ("--duration", "TIME", "Length of the run.  [default: until 25s after the last fault, with lan]"),
 )
 FAULTS = (
     ("--kill", "FAULT", "Kill processes. They restart after DURATION."),

@@ -71,12 +71,12 @@ def _title(phase: Phase) -> str:
 
 
 def _number(value: float | None, scale: float = 1.0) -> str:
-    if value is None:
-        return "-"
-    return "never" if value == inf else shown(round(value * scale, 3))
+    return "-" if value is None else shown(round(value * scale, 3))
 
 
-def _cells(figures: Figures) -> list[str]:
+def _cells(figures: Figures, observed: float) -> list[str]:
+    """Format one row. The run continued for `observed` seconds after the phase's last action."""
+    recovery = figures.recoveries.longest
     unconverged = f"{figures.unconverged / figures.callbacks:.0%}" if figures.callbacks else "-"
     return [
         shown(figures.nodes),
@@ -86,17 +86,24 @@ def _cells(figures: Figures) -> list[str]:
         _number(figures.joins.longest),
         "<1%" if figures.unconverged and unconverged == "0%" else unconverged,
         shown(figures.false_leaves),
-        _number(figures.recoveries.longest),
+        f">{_number(observed)}" if recovery == inf else _number(recovery),
         _number(figures.rate(figures.datagrams)),
         _number(figures.rate(figures.sent_bytes), 0.001),
         _number(figures.peak_bytes, 0.001),
     ]
 
 
+def _rows(scenario: Scenario, summary: Summary) -> list[dict[str, list[str]]]:
+    return [
+        {side: _cells(figures, scenario.duration - phase.end) for side, figures in sides.items()}
+        for phase, sides in zip(scenario.phases, summary, strict=True)
+    ]
+
+
 def _legend(summary: Summary) -> str:
     """Explain the columns."""
     if any(figures.recoveries.longest == inf for sides in summary for figures in sides.values()):
-        return f"{LEGEND} Never: a view was still wrong at the end of the run; try a longer --duration."
+        return f"{LEGEND} A > means that callbacks were still missing at the end; try a longer --duration."
     return LEGEND
 
 
@@ -107,7 +114,7 @@ def text(scenario: Scenario, summary: Summary, source: str) -> str:
 
 def _lines(scenario: Scenario, summary: Summary, source: str) -> Iterator[str]:
     headings = list(zip(*COLUMNS, strict=True))
-    rows = [{side: _cells(figures) for side, figures in sides.items()} for sides in summary]
+    rows = _rows(scenario, summary)
     every_row = [*headings, *(cells for sides in rows for cells in sides.values())]
     widths = [max(map(len, column)) for column in zip(*every_row, strict=True)]
 
@@ -132,9 +139,9 @@ def table(scenario: Scenario, summary: Summary, source: str) -> Table:
     """Return the summary for the page."""
     columns = ("phase", "side", *(" ".join(column).replace("- ", "").strip() for column in COLUMNS))
     rows = tuple(
-        ("" if index else _title(phase), side, *_cells(figures))
-        for phase, sides in zip(scenario.phases, summary, strict=True)
-        for index, (side, figures) in enumerate(sides.items())
+        ("" if index else _title(phase), side, *cells)
+        for phase, sides in zip(scenario.phases, _rows(scenario, summary), strict=True)
+        for index, (side, cells) in enumerate(sides.items())
     )
     return Table(source, columns, rows, _legend(summary))
 

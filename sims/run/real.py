@@ -34,6 +34,8 @@ MAX_PROCESSES = 64
 """Limit on process starts, because all interpreters are started in advance."""
 MAX_LATENCY = 0.002
 """Scenarios with more latency, in seconds, are too unlike a veth link to compare."""
+POLL_LEAD = 0.3
+"""Counters are read this long before each whole second, so that the reads do not compete with faults."""
 GRACE = 0.5
 """Seconds allowed for the last callbacks to be reported."""
 
@@ -131,10 +133,10 @@ class _Run:
         await self._count_traffic(slot, worker)
 
     async def _count_traffic(self, slot: int, worker: WorkerProcess) -> None:
-        """Read a worker's counters at the end of every second. A paused worker replies when it resumes."""
+        """Read a worker's counters once a second. A paused worker replies when it resumes."""
         sent = sent_bytes = 0
         while True:
-            await self._sleep_until(ceil(time.monotonic() - self._origin))
+            await self._sleep_until(ceil(time.monotonic() - self._origin + POLL_LEAD) - POLL_LEAD)
             reply = await worker.request("counters", within=self._scenario.duration + WORKER_TIMEOUT)
             datagrams = reply["sent"] - sent
             size = reply["sent_bytes"] - sent_bytes + HEADER_BYTES * datagrams

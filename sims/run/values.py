@@ -5,6 +5,7 @@ from __future__ import annotations
 import re
 from collections.abc import Collection, Mapping
 from contextlib import suppress
+from unicodedata import normalize
 
 from gossipgroups.errors import InvalidValue
 from gossipgroups.parsing import parse_duration, quoted, suggestion
@@ -73,6 +74,6 @@ def words(value: object, what: str) -> list[str]:
     items = value.split(",") if isinstance(value, str) else value if isinstance(value, list) else [value]
     if any(isinstance(item, bool) or not isinstance(item, str | int) for item in items):
         raise InvalidValue(f"{what} must be a number, a name or a list of names, got {quoted(value)}")
-    if result := [word for item in items if (word := str(item).strip())]:
+    if result := [word for item in items if (word := normalize("NFC", str(item).strip()))]:
         return result
     raise InvalidValue(f"{what} must not be empty")

@@ -107,6 +107,10 @@ def test_targets(fault: str, slots: set[int]) -> None:
     assert scenario_of(f"--nodes 9 --zones 3 {fault}").phases[-1].slots == slots
 
 
+def test_zone_names_match_in_any_unicode_normal_form() -> None:
+    assert scenario_of("--nodes 2 --zones nord,su\u0308d --cut s\u00fcd").phases[-1].slots == {1}
+
+
 def test_faults_follow_the_order_of_flags_unless_timed() -> None:
     scenario = scenario_of("--pause 1:5s --kill 1:2s --pause node1:1s --cut 2:3s@1s")
     assert [(phase.start, phase.title) for phase in scenario.phases[2:]] == [
@@ -164,6 +168,7 @@ def test_invalid_flags_are_refused(flags: str, message: str) -> None:
         ("[fault]\nkill = 1", "write [[fault]]"),
         ("nodes = 3\nloss = 2%\n", 'in quotes: loss = "2%"'),
         ("preset = wan", 'in quotes: preset = "wan"'),
+        ("nodes =\xa03", "no-break space"),
         ("nodes = true", "must be an integer"),
         ('zones = ["a\\u001b[2J"]', "control characters"),
         ('{"seed": 1}', "sims.replay"),
@@ -174,7 +179,7 @@ def test_invalid_flags_are_refused(flags: str, message: str) -> None:
 )
 def test_invalid_files_are_refused(tmp_path: Path, text: str, message: str) -> None:
     file = tmp_path / "scenario.toml"
-    file.write_text(text)
+    file.write_text(text, "utf-8")
     with pytest.raises(InvalidValue, match=re.escape(message)):
         build(read(file))
 
@@ -302,7 +307,6 @@ FAULTS = st.fixed_dictionaries(
 )
 
 
-@pytest.mark.long
 @settings(max_examples=25, deadline=None)
 @given(st.lists(FAULTS, min_size=1, max_size=3), st.integers(0, 1000))
 def test_views_recover_from_overlapping_faults(faults, seed: int) -> None:
@@ -316,6 +320,12 @@ def test_views_recover_from_overlapping_faults(faults, seed: int) -> None:
             assert all(delay >= 0 for delay in (*figures.leaves.counts, *figures.joins.counts))
 
 
+def test_summary_marks_a_recovery_that_outlasts_the_run() -> None:
+    text = invoke("run", "--nodes", "3", "--power-off", "1@1s", "--duration", "1.5s").stdout
+    assert ">0.5" in text.split()
+    assert "--duration" in text
+
+
 def test_summary_fits_one_screen() -> None:
     lines = invoke(
         "run", "--nodes", "4", "--zones", "[b]x[/b],y", "--cut", "[b]x[/b]:20s"
@@ -325,7 +335,6 @@ def test_summary_fits_one_screen() -> None:
     assert "at 10 s: cut [b]x[/b] for 20 s" in lines
 
 
-@pytest.mark.long
 def test_runs_are_pooled_identically_by_worker_processes() -> None:
     flags = "--nodes 4 --power-off 1"
     singles = [figures_of(f"{flags} --seed {seed}")[0]["others"]["leave_seconds"] for seed in (1, 2, 3)]
@@ -375,7 +384,6 @@ def test_schedule_error_suggests_the_closest_field() -> None:
         load('{"seed": 1, "nodse": 2, "up": 2}')
 
 
-@pytest.mark.long
 def test_speedup_measures_both_commands() -> None:
     result = CliRunner().invoke(speedup.main, ["--nodes", "3", "--kill", "1"])
     assert re.search(r"CPU time: run [\d.]+ s, replay [\d.]+ s, ratio [\d.]+", result.stdout)
@@ -386,7 +394,6 @@ def test_real_run_refuses_what_it_cannot_reproduce(flags: str) -> None:
     assert unsupported(scenario_of(flags))
 
 
-@pytest.mark.long
 def test_real_run_reports_the_same_phases() -> None:
     if reason := obstacle():
         pytest.skip(reason)

@@ -16,7 +16,6 @@ from sims.run.summary import Traffic, summarise
 from sims.run.views import Views
 from tests.support.browser import WAIT, chromium, console_messages, emulate
 
-pytestmark = pytest.mark.long
 MARKUP = "</script><img src=x>$seed"
 
 
