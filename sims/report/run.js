@@ -92,18 +92,22 @@
     return y;
   }
 
-  // Draws one column per pixel: `range` returns a dark and a light value for a span of time.
-  function drawPlot(top, title, range) {
+  // Draws one column per pixel: `range` returns a solid and a faint value for a span of time.
+  function drawPlot(top, title, range, scale = (value) => value) {
     const columns = Array.from({ length: plotWidth() }, (_, x) => range(timeAt(LEFT + x), timeAt(LEFT + x + 1)));
-    const highest = Math.max(...columns.map(([, light]) => light)) || 1;
+    const highest = Math.max(...columns.map(([, faint]) => faint)) || 1;
     const bottom = top + TITLE + PLOT;
     label(title, LEFT + 4, top + TITLE - 10, "left", plotWidth());
     label(highest.toLocaleString("en", { maximumSignificantDigits: 3 }), LEFT - 6, bottom - PLOT + 5, "right");
     label("0", LEFT - 6, bottom - 5, "right");
+    for (let tick = 1; tick < highest; tick *= 10) {
+      const height = (scale(tick) / scale(highest)) * PLOT;
+      if (height > 18 && height < PLOT - 18) label(tick.toLocaleString("en"), LEFT - 6, bottom - height, "right");
+    }
     context.fillStyle = colour("accent");
-    columns.forEach((values, x) => values.forEach((value, isLight) => {
-      context.globalAlpha = isLight ? 0.25 : 0.6;
-      context.fillRect(LEFT + x, bottom, 1, (-value / highest) * PLOT);
+    columns.forEach((values, x) => values.forEach((value, isFaint) => {
+      context.globalAlpha = isFaint ? 0.25 : 0.6;
+      context.fillRect(LEFT + x, bottom, 1, (-scale(value) / scale(highest)) * PLOT);
     }));
     context.globalAlpha = 1;
     return bottom;
@@ -157,8 +161,10 @@
     context.font = "13px system-ui, sans-serif";
     context.textBaseline = "middle";
     let y = drawStates(6);
-    y = drawPlot(y, "Members seen: smallest view (dark) and largest (light)", viewRange);
-    y = drawPlot(y, "kB/s sent per node: mean (dark) and busiest node (light)", trafficRange);
+    y = drawPlot(y, "Members seen: smallest view (solid) and largest (faint)", viewRange);
+    // Bursts are thousands of times the idle traffic, which a linear scale would hide.
+    y = drawPlot(y, "kB/s sent, log scale: mean (solid) and busiest node (faint)", trafficRange,
+      (rate) => Math.log1p(10 * rate));
     drawAxis(y);
   }
 
