@@ -24,9 +24,9 @@ from sims.schedules import dump
 MAX_RUNS = 10_000
 HELP = """Simulate a cluster under faults, and summarise what its applications see.
 
-Every node runs the real protocol in virtual time, and is a member of one group. 200 nodes can take a minute
-of CPU time. Describe the scenario with flags, a TOML FILE (see sims/scenarios/), or both: flags override the
-file's settings and add to its faults.
+Every node runs the real protocol in virtual time, and is a member of one group. 200 nodes can take two
+minutes of CPU time. Describe the scenario with flags, a TOML FILE (see sims/scenarios/), or both: flags
+override the file's settings and add to its faults.
 
 \b
 How soon are 5 lost machines of 100 noticed, and what is the traffic?

@@ -1,9 +1,15 @@
-"""The schedules in `docs/internals/simulation.md` load, replay and converge."""
+"""The schedules and scenarios in the two simulation pages load, run and converge."""
 
 from __future__ import annotations
 
+import tomllib
+from math import inf
+
 import pytest
 
+from sims.run.document import KEYS, build
+from sims.run.faults import OUTAGES
+from sims.run.simulate import simulate
 from sims.schedules import load, replay
 from tests.docs.test_pages import ROOT, Block, blocks_of
 
@@ -24,3 +30,17 @@ def test_schedules_replay(block: Block) -> None:
 
 def test_page_contains_a_schedule() -> None:
     assert SCHEDULES
+
+
+def test_scenario_has_every_setting_and_recovers() -> None:
+    [block] = [block for block in blocks_of(ROOT / "docs" / "simulation.md") if block.language == "toml"]
+    document = tomllib.loads(block.code)
+    assert set(KEYS) <= set(document)
+    sides = simulate(build(document), 1).summary[-1]
+    assert (sides["affected"].nodes, sides["others"].leaves.counts.total()) == (3, 9 * 3)
+    assert sides["others"].recoveries.longest < inf
+
+
+def test_page_describes_every_fault() -> None:
+    page = (ROOT / "docs" / "simulation.md").read_text("utf-8")
+    assert [fault for fault in OUTAGES if f"| `{fault}` |" not in page] == []
