@@ -106,12 +106,13 @@ class Views:
     def _leave_cause(self, now: float, observer: int, subject: int) -> tuple[float, int] | None:
         """Return the start and phase of the outage that explains a leave, which may arrive after its end."""
         last_leave = self._left_at[observer][subject]
+        last_join = self._explained_at[observer][subject]
         ongoing, ended = [], []
         for phase, outage in self._outages[subject]:
             if -inf < outage.start <= now and outage.hides(subject, observer):
                 if now < outage.end:
                     ongoing.append((outage.start, phase))
-                elif last_leave < outage.start and now < outage.end + self._grace:
+                elif last_leave < outage.start and last_join < outage.end and now < outage.end + self._grace:
                     ended.append((outage.start, phase))
         return min(ongoing) if ongoing else max(ended, default=None)
 

@@ -232,6 +232,11 @@ def test_late_leave_is_attributed_once() -> None:
     assert (others.leaves.counts, others.joins.counts, others.false_leaves) == ({2: 1}, {2: 1}, 1)
 
 
+def test_leave_after_the_member_was_seen_again_is_false() -> None:
+    affected = summary_of("--stop 2:1s@10s", [(11.5, 1, 2, True), (12, 1, 2, False)])[2]["affected"]
+    assert (affected.false_leaves, affected.leaves.longest) == (1, None)
+
+
 def test_missing_callback_means_no_recovery() -> None:
     [(side, figures)] = summary_of("--kill node3@10s", [(11, 0, 2, False)])[2].items()
     assert (side, figures.recoveries.longest) == ("others", inf)
