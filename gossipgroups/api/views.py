@@ -99,6 +99,7 @@ class ViewStream:
 
         Raises `TimeoutError`, or `CoordinatorClosed` if the stream has ended.
         """
+        self._handle.check_process()
         deadline = None if timeout is None else monotonic() + timeout
         while True:
             with self._next_change() as changed:
@@ -114,7 +115,7 @@ class ViewStream:
         return self
 
     def __next__(self) -> View:
-        self._handle.check_process()
+        self._handle.check_process()  # a fork is an error, not the end of the stream
         try:
             return self.get()
         except CoordinatorClosed:

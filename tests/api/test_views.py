@@ -224,6 +224,16 @@ def test_views_in_threads():
             views.get()
 
 
+def test_views_fail_instead_of_hanging_in_a_forked_child(monkeypatch):
+    with gg.get_coordinator(f"gossip:///{uuid.uuid4().hex}", "a") as coordinator:
+        views = coordinator.views("g")
+        views.get(LIMIT)
+        with monkeypatch.context() as patch:
+            patch.setattr(coordinator._handle, "_process", -1)
+            with pytest.raises(gg.CoordinatorClosed, match="fork"):
+                views.get(0)
+
+
 @given(st.sets(st.text(min_size=1, max_size=8), max_size=20), st.text() | st.binary() | st.integers())
 def test_view_owner_equals_owner(members, key):
     assert Owners(members).of(key) == gg.owner(members, key)
