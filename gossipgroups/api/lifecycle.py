@@ -137,10 +137,11 @@ class Lifecycle(CoordinatorBase):
         Raises `CoordinatorClosed` if the coordinator is not started.
         """
         try:
+            drained = self._handle if self._must_drain and may_wait() else None
+            if drained is not None:  # without the lock, because a job's cleanup may call `stop` too
+                _wait(drained.send(Drain(threading.get_ident())).result, self._stop_timeout)
             with self._transition_lock:
-                if self._must_drain and may_wait():
-                    _wait(self._handle.send(Drain(threading.get_ident())).result, self._stop_timeout)
-                handle = self._end()
+                handle = self._end(drained)
                 if may_wait():
                     _wait(handle.stopped, self._stop_timeout)
                     self._close_callbacks(handle)
@@ -189,9 +190,10 @@ class Lifecycle(CoordinatorBase):
         try:
             if self._started and not handle.is_forked:
                 await self._callbacks.end_tasks()
-                if self._must_drain:
-                    await _wait_in_asyncio(handle.send(Drain()).result, self._stop_timeout)
-                await _wait_in_asyncio(self._end().stopped, self._stop_timeout)
+                drained = handle if self._must_drain else None
+                if drained is not None:
+                    await _wait_in_asyncio(drained.send(Drain()).result, self._stop_timeout)
+                await _wait_in_asyncio(self._end(drained).stopped, self._stop_timeout)
                 self._close_callbacks(handle)
         except BaseException:  # a cancelled exit does not wait, but the node still leaves
             self._abort(handle)
@@ -252,9 +254,12 @@ class Lifecycle(CoordinatorBase):
             self._request_stop(handle)
             self._close_callbacks(handle)
 
-    def _end(self) -> NodeHandle:
-        """Make the current run stop, and return its handle."""
+    def _end(self, drained: NodeHandle | None) -> NodeHandle:
+        """Make the `drained` run, or else the current one, stop. Returns its handle."""
         with self._lock:
+            if drained is not None:  # another thread or a signal handler may have stopped it meanwhile
+                self._request_stop(drained)
+                return drained
             if not self._launched:
                 raise _not_started()
             self._handle.check_process()

@@ -156,3 +156,39 @@ def test_wrapped_async_function_does_not_hold_shards_without_running(member):
     wait_until(job.done)
     with pytest.raises(gg.InvalidValue, match="run_shards"):
         job.get(0)
+
+
+def test_cleanup_that_stops_the_draining_coordinator_does_not_deadlock(member, caplog):
+    coordinator, started = member("a"), threading.Event()
+
+    def job(stop):
+        started.set()
+        stop.wait()
+        coordinator.stop()
+
+    with gg.start_in_one(coordinator, "g", job):
+        assert started.wait(LIMIT)
+        coordinator.stop()
+    assert "drain_timeout" not in caplog.text
+    assert "raised" not in caplog.text
+
+
+def test_async_with_ends_normally_after_a_stop_during_its_drain():
+    async def main():
+        started = asyncio.Event()
+
+        async def job():
+            try:
+                started.set()
+                await asyncio.sleep(LIMIT)
+            finally:
+                coordinator.stop()  # as a signal handler might
+
+        async with gg.get_coordinator(f"gossip:///{uuid.uuid4().hex}", "a") as coordinator:
+            await coordinator.join_group("g", create=True)
+            call = asyncio.create_task(gg.run_in_one(coordinator, "g", job))
+            await started.wait()
+        with pytest.raises(gg.CoordinatorClosed):
+            await call
+
+    asyncio.run(main())
