@@ -66,6 +66,9 @@ class Claimant:
         self._claimed_in: dict[int, int] = {}
         """For each claimed shard, the version since which it has been claimed without interruption."""
 
+    def rejoin(self, now: float) -> None:
+        """Take part again after a time without a published claim."""
+
     def step(self, others: Iterable[Participant], local: Conditions, now: float) -> None:
         """Update `claim`, given the valid claims of all other live nodes."""
         old = self.claim

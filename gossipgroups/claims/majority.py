@@ -56,6 +56,10 @@ class MajorityClaimant(Claimant):
         """The end of the lease on each shard."""
         self._renew_at = now
 
+    def rejoin(self, now: float) -> None:
+        """Wait like a new participant, because other processes may have voted in this one's place."""
+        self._votes_from, self._renew_at = now + self._promise_time, now
+
     def _permission(self, peers: list[Participant], local: Conditions, now: float) -> tuple[int, int]:
         own = self.claim
         self._tickets = {name: ticket for name, ticket in self._tickets.items() if now < ticket.until}

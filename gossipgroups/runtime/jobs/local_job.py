@@ -59,6 +59,8 @@ class LocalJob:
         self._forget_at = -inf
         self._was_member = False
         self._has_waiters = False
+        self._ending = 0
+        """Shards whose grant was revoked and has not been released."""
         self._obstacle: str | None = None
         self._warn_at = inf
 
@@ -79,8 +81,10 @@ class LocalJob:
         """Whether this is a single job that runs here now."""
         return self.job.shards is None and bool(self.offers and self.claimant.claim.running)
 
-    def add(self, offer: Offer) -> None:
+    def add(self, offer: Offer, now: float) -> None:
         """Add a call. Concurrent calls share the claim, and each runs its own function."""
+        if not (self.is_active or self.writer.has_record):
+            self.claimant.rejoin(now)
         self.offers[offer] = {}
         self._returned_at = None
 
@@ -114,13 +118,12 @@ class LocalJob:
         self._remember(others, now)
         has_caller = bool(self.offers) or self._returned_at is not None
         if has_raised and not any(self.offers.values()):
-            has_caller, self.deadline = (
-                False,
-                now,
-            )  # give up the claim, even if the caller has already retried
-        busy = 0
+            # Give up the claim, even if the caller has already retried.
+            has_caller, self.deadline = False, now
+        busy = self._ending = 0
         for grant in self.unreleased:
             busy |= 1 << grant.shard
+            self._ending |= grant.revoked.done() << grant.shard
         local = Conditions(
             is_candidate=has_caller
             and standing.is_member
@@ -160,7 +163,9 @@ class LocalJob:
     def _grant(self, offer: Offer, grants: dict[int, Grant], running: int) -> None:
         for shard in [shard for shard in grants if not running >> shard & 1]:
             grants.pop(shard).revoked.set_result(None)
-        new = {shard: Grant(shard, offer.thread) for shard in shards_in(running) if shard not in grants}
+        # A call that replaces a cancelled one inherits its claim, but must still wait for its cleanup.
+        ready = shards_in(running & ~self._ending)
+        new = {shard: Grant(shard, offer.thread) for shard in ready if shard not in grants}
         if new:
             grants.update(new)
             self.unreleased.update(new.values())
@@ -184,7 +189,7 @@ class LocalJob:
 
     def _find_obstacle(self, standing: Standing) -> str | None:
         self._was_member |= standing.is_member
-        if self.claimant.claim.stopping:
+        if self.claimant.claim.stopping or self._ending:
             return "it was cancelled but has not ended, so no other member can start it; check its cleanup"
         if not self.offers:
             return None

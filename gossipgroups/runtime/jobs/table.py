@@ -112,9 +112,9 @@ class JobTable:
         if self._drain_by < inf:
             offer.fail(_stopping())
         elif local is None or (local.job != job and not local.is_active):
-            self._create(job, job_id, local, now).add(offer)
+            self._create(job, job_id, local, now).add(offer, now)
         elif local.job == job:
-            local.add(offer)
+            local.add(offer, now)
         else:
             offer.fail(
                 InvalidValue(

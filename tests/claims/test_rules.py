@@ -1,0 +1,132 @@
+"""Single rules of the claimants, stepped by hand."""
+
+import pytest
+
+from gossipgroups import Majority
+from gossipgroups.claims.claimant import STABLE_TIME, Claimant, Conditions
+from gossipgroups.claims.job import Job
+from gossipgroups.claims.majority import MajorityClaimant
+from gossipgroups.claims.record import Claim, Participant
+
+SINGLE, SHARDS = Job("g", b""), Job("g", b"", 4)
+VOTED = Job("g", b"", 2, Majority(of=3, lease=6, cleanup=4))
+PROMISE_TIME = 10.1
+CANDIDATE = Conditions(is_candidate=True)
+
+
+def peer(job, name=b"peer", **fields):
+    """Return a candidate that ranks before the claimant under test."""
+    return Participant(name, 0.0, Claim(job.arguments, **{"is_candidate": True} | fields))
+
+
+def running(job):
+    """Return a claimant that runs all shards, and its conditions."""
+    claimant = Claimant(job, b"own", 1.0, 1, 0.0)
+    claimant.step([], CANDIDATE, STABLE_TIME)
+    claimant.step([], CANDIDATE._replace(converged=claimant.claim.version), STABLE_TIME)
+    assert claimant.claim.running == 2 ** (job.shards or 1) - 1
+    return claimant, CANDIDATE._replace(busy=claimant.claim.running)
+
+
+def voter():
+    return MajorityClaimant(VOTED, VOTED.majority, b"own", 1.0, 1, 0.0)
+
+
+def refusals(claimant, now, *others):
+    claimant.step(others, Conditions(is_candidate=False), now)
+    return claimant.claim.refused
+
+
+def request(name, ticket):
+    return peer(VOTED, name, waiting=1, ticket=ticket * 8)
+
+
+def test_new_call_waits_for_other_calls_unless_it_is_preferred():
+    claimant = Claimant(SINGLE, b"own", 1.0, 1, 0.0)
+    claimant.step([], CANDIDATE, 0.0)
+    assert (claimant.claim.claimed, claimant.deadline) == (0, STABLE_TIME)
+    claimant.step([], CANDIDATE._replace(is_preferred=True), 0.0)
+    assert claimant.claim.waiting == 1
+
+
+def test_shard_starts_only_after_its_claim_converged_and_without_another_claim():
+    claimant = Claimant(SINGLE, b"own", 1.0, 1, 0.0)
+    claimant.step([], CANDIDATE, 1.0)
+    version = claimant.claim.version
+    claimant.step([], CANDIDATE._replace(converged=version - 1), 1.0)
+    assert "does not converge" in claimant.obstacle
+    converged = CANDIDATE._replace(converged=version)
+    claimant.step([peer(SINGLE, is_candidate=False, stopping=1)], converged, 1.0)
+    assert claimant.claim.running == 0
+    claimant.step([], converged, 1.0)
+    assert claimant.claim.running == 1
+
+
+def test_surplus_moves_once_the_candidates_are_stable_and_stays_claimed_until_it_ends():
+    claimant, local = running(SHARDS)
+    claimant.step([peer(SHARDS)], local, 5.0)
+    assert (claimant.claim.running, claimant.deadline) == (0b1111, 5.0 + STABLE_TIME)
+    claimant.step([peer(SHARDS)], local, 6.0)
+    assert (claimant.claim.running, claimant.claim.stopping) == (0b0011, 0b1100)
+    claimant.step([peer(SHARDS)], local._replace(busy=0b0111), 7.0)
+    assert claimant.claim.claimed == 0b0111
+
+
+@pytest.mark.parametrize("may_yield", [False, True])
+def test_single_job_moves_to_a_better_candidate_only_if_the_node_runs_several(may_yield):
+    claimant, local = running(SINGLE)
+    for now in (5.0, 6.0):
+        claimant.step([peer(SINGLE)], local._replace(may_yield=may_yield), now)
+    assert claimant.claim.stopping == may_yield
+
+
+def test_loser_of_a_conflict_stops_immediately():
+    claimant, local = running(SINGLE)
+    claimant.step([peer(SINGLE, running=1)], local, 5.0)
+    assert claimant.claim.stopping == 1
+
+
+def test_different_shard_counts_never_run_together():
+    other = Job("g", b"", 2)
+    claimant, local = running(SHARDS)
+    claimant.step([peer(other)], local, 5.0)
+    assert claimant.claim.running == 0b1111
+    claimant.step([peer(other, running=1)], local, 5.0)
+    assert claimant.claim.running == 0
+    assert "different shard count" in claimant.obstacle
+    for _ in range(2):
+        claimant.step([peer(other, is_candidate=False, stopping=1)], CANDIDATE, 6.0)
+    assert claimant.claim.claimed == 0
+    claimant.step([], CANDIDATE, 7.0)
+    assert claimant.claim.waiting == 0b1111
+
+
+def test_promise_outlasts_the_lease_and_cleanup_by_the_clock_drift():
+    claimant = voter()
+    assert refusals(claimant, 20.0, request(b"first", b"1")) == 0
+    assert refusals(claimant, 20.0 + PROMISE_TIME - 0.01, request(b"second", b"2")) == 1
+    assert refusals(claimant, 20.0 + PROMISE_TIME + 0.01, request(b"second", b"2")) == 0
+
+
+def test_voter_that_takes_part_again_waits_like_a_new_one():
+    claimant = voter()
+    assert refusals(claimant, 20.0, request(b"first", b"1")) == 0
+    claimant.rejoin(20.5)
+    assert refusals(claimant, 20.5, request(b"first", b"1")) == 0b11
+    assert refusals(claimant, 20.6 + PROMISE_TIME, request(b"first", b"2")) == 0
+
+
+def test_vote_for_a_ticket_does_not_cover_a_shard_that_was_claimed_later():
+    claimant, other = voter(), peer(VOTED, running=0b10)
+    claimant.step([other], CANDIDATE, 20.0)
+    vote = peer(VOTED, is_candidate=False, votes=claimant.claim.ticket)
+    for _ in range(3):
+        claimant.step([vote], CANDIDATE._replace(busy=claimant.claim.running), 20.1)
+    assert (claimant.claim.running, claimant.claim.waiting) == (0b01, 0b10)
+    assert "needs 2 votes" in claimant.obstacle
+
+
+def test_too_many_participants_are_reported():
+    claimant = voter()
+    claimant.step([peer(VOTED, name) for name in (b"a", b"b", b"c")], CANDIDATE, 20.0)
+    assert "Majority(of=3) is unsafe" in claimant.obstacle
