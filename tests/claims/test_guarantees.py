@@ -1,0 +1,97 @@
+"""The guarantees of jobs and shards under random fault schedules, in trio and asyncio.
+
+Every schedule must also end with each shard running once, in balance, and with no claim left after the calls.
+GOSSIPGROUPS_JOB_SCHEDULES sets the number of schedules per test; HYPOTHESIS_PROFILE=random draws new ones.
+"""
+
+import os
+
+import pytest
+from hypothesis import given, settings
+from hypothesis import strategies as st
+
+from gossipgroups import Majority
+from gossipgroups.claims.claimant import Claimant
+from gossipgroups.claims.majority import MajorityClaimant
+from gossipgroups.runtime.jobs.table import JobTable
+from gossipgroups.testing import BadLines, Crash, Partition, Schedule, Start, Stop, Wait
+from gossipgroups.testing.strategies import PATIENT
+from tests.claims.guarantees import CLEANUP, cases, check_handover, check_majority, check_no_overlap
+from tests.claims.mutation import mutate
+from tests.claims.trial import Disturb, Workload
+
+COUNT = int(os.environ.get("GOSSIPGROUPS_JOB_SCHEDULES", "4"))
+pytestmark = [pytest.mark.long, pytest.mark.usefixtures("untraced"), pytest.mark.timeout(600 + 5 * COUNT)]
+search = settings(PATIENT, max_examples=COUNT)
+on_each_backend = pytest.mark.parametrize("backend", ["trio", "asyncio"])
+
+
+@on_each_backend
+@search
+@given(st.data())
+def test_stops_starts_and_crashes_cause_no_overlap(backend, data):
+    check_no_overlap(*data.draw(cases(backend, is_orderly=True)))
+
+
+@on_each_backend
+@search
+@given(st.data())
+def test_runs_overlap_only_if_a_process_was_not_considered_alive(backend, data):
+    check_handover(*data.draw(cases(backend)))
+
+
+@on_each_backend
+@search
+@given(st.data())
+def test_majority_prevents_overlap(backend, data):
+    check_majority(*data.draw(cases(backend, has_majority=True)))
+
+
+SHARDS = Workload(shards=7)
+VOTED = Workload(shards=3, majority=Majority(of=3, cleanup=CLEANUP))
+ISOLATE = [Wait(5), Partition(frozenset("a"))]
+# Each rule has a mutation that removes it, and the check, workload and steps that notice.
+RULES = {
+    "wait for convergence": (
+        (Claimant._permission, "<= local.converged", "< inf"),
+        (check_handover, SHARDS, [BadLines(latency=0.1), *(Disturb(h, "raise") for h in "abc"), Wait(5)]),
+    ),
+    "keep the claim while stopping": (
+        (Claimant.step, "& local.busy", "& 0"),
+        (check_no_overlap, SHARDS, [Disturb("a", "leave", 4)]),
+    ),
+    "respect other claims": (
+        (Claimant.step, "|= other.claim.claimed", "|= 0"),
+        (check_no_overlap, SHARDS, [Crash("a"), Wait(1), Start("a")]),
+    ),
+    "drain before leaving": (
+        (JobTable._finish_drains, "now < self._drain_by and", "False and"),
+        (check_no_overlap, Workload(shards=7, stops_under_jobs=True), [Stop("a")]),
+    ),
+    "sole seed waits to be found": (
+        (JobTable.step, "has_peers or now >= self._alone_until", "True"),
+        (check_no_overlap, Workload(shards=7, has_one_seed=True), [Stop("a"), Start("a"), Wait(8)]),
+    ),
+    "hand over the surplus": (
+        (Claimant.step, "must_stop | surplus", "must_stop"),
+        (check_no_overlap, SHARDS, [Crash("a"), Wait(1), Start("a")]),
+    ),
+    "lease ends": (
+        (MajorityClaimant._permission, "must_stop |= bit", "pass"),
+        (check_majority, VOTED, [*ISOLATE, Wait(13)]),
+    ),
+    "new voter waits": (
+        (MajorityClaimant._promise, "now < self._votes_from", "False"),
+        (check_majority, VOTED, [*ISOLATE, Crash("b"), Crash("c"), Start("b"), Start("c"), Wait(13)]),
+    ),
+}
+
+
+@pytest.mark.parametrize("rule", RULES)
+def test_property_fails_without_a_rule(rule, monkeypatch):
+    mutation, (check, workload, steps) = RULES[rule]
+    schedules = [Schedule(("a", "b", "c"), tuple(steps), seed) for seed in range(20)]
+    check(workload, schedules[0])
+    mutate(monkeypatch, *mutation)
+    with pytest.raises(AssertionError, match=r"runs overlap|not divided"):
+        [check(workload, schedule) for schedule in schedules]

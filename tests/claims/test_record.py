@@ -1,0 +1,121 @@
+"""The encoding of claims, and the names under which they are stored."""
+
+import msgpack
+import pytest
+from hypothesis import given
+from hypothesis import strategies as st
+
+from gossipgroups import InvalidValue, Majority
+from gossipgroups.claims.job import MAX_MAJORITY_SHARDS, MAX_SHARDS, MAX_VOTERS, Job, job_id_of, labels_of
+from gossipgroups.claims.record import TICKET_BYTES, Claim, decode_claim, shards_in
+from gossipgroups.protocol.ids import CLAIM_GROUPS, check_name
+from gossipgroups.protocol.registers import MAX_CAPABILITIES
+
+NODE_ID = bytes(range(16))
+
+
+@st.composite
+def claims(draw):
+    count = draw(st.integers(0, MAX_MAJORITY_SHARDS))
+    bitmap = st.integers(0, 2 ** (count or 1) - 1)
+    ticket = st.binary(min_size=TICKET_BYTES, max_size=TICKET_BYTES)
+    return Claim(
+        (count, *draw(st.tuples(*[st.integers(0, 10**9)] * 3))),
+        *draw(st.tuples(st.booleans(), st.booleans(), st.integers(0, 2**32 - 1), *[bitmap] * 4)),
+        ticket=draw(ticket | st.just(b"")),
+        votes=b"".join(draw(st.lists(ticket, max_size=MAX_VOTERS))),
+        version=draw(st.integers(0, 2**64 - 1)),
+    )
+
+
+def fields_of(claim):
+    return msgpack.unpackb(claim.encode())
+
+
+@given(claims())
+def test_claim_survives_a_round_trip(claim):
+    assert decode_claim(claim.encode()) == claim
+    assert decode_claim(msgpack.packb([*fields_of(claim), "a field of a later release"])) == claim
+
+
+@pytest.mark.parametrize(
+    "job", [Job("g", b"", MAX_SHARDS), Job("g", b"", MAX_MAJORITY_SHARDS, Majority(MAX_VOTERS, 1e6, 1e6))]
+)
+def test_largest_claim_fits_in_the_capabilities(job):
+    everything = 2**job.shards - 1
+    claim = Claim(job.arguments, True, True, 2**32 - 1, everything, everything, everything, version=2**64 - 1)
+    if job.majority is not None:
+        ticket = bytes(TICKET_BYTES)
+        claim = claim._replace(refused=everything, ticket=ticket, votes=ticket * MAX_VOTERS)
+    assert len(claim.encode()) <= MAX_CAPABILITIES
+    assert decode_claim(claim.encode()) == claim
+
+
+SCALARS = st.integers(-(2**63), 2**64 - 1) | st.binary() | st.sampled_from([None, True, 1.5, "text", {}])
+
+
+@st.composite
+def damaged_claims(draw):
+    fields = fields_of(draw(claims()))
+    target = draw(st.sampled_from([fields, fields[0]]))
+    target[draw(st.integers(0, len(target) - 1))] = draw(SCALARS | st.lists(SCALARS, max_size=5))
+    return msgpack.packb(fields)
+
+
+@given(st.binary() | damaged_claims())
+def test_any_bytes_decode_to_a_usable_claim_or_none(packed):
+    claim = decode_claim(packed)
+    if claim is not None:
+        assert all(shard < (claim.arguments[0] or 1) <= MAX_SHARDS for shard in shards_in(claim.claimed))
+        assert decode_claim(claim.encode()) == claim
+
+
+@pytest.mark.parametrize(
+    "changes",
+    [
+        {"arguments": (MAX_SHARDS + 1, 0, 0, 0)},
+        {"arguments": (4, 0, 0)},
+        {"arguments": (4, -1, 0, 0)},
+        {"penalty": -1},
+        {"running": 1 << 4},
+        {"ticket": b"short"},
+        {"votes": bytes(TICKET_BYTES * (MAX_VOTERS + 1))},
+        {"version": None},
+    ],
+)
+def test_invalid_claim_is_rejected(changes):
+    assert decode_claim(Claim((4, 0, 0, 0))._replace(**changes).encode()) is None
+
+
+@given(st.text("a/%é\U0001f600", min_size=1, max_size=60), st.binary(max_size=2000))
+def test_record_name_is_a_valid_member_id(group, key):
+    job = Job(group, key)
+    name = job.record_name(NODE_ID)
+    assert check_name("member id", name) == name
+    assert job_id_of(name) == job.id
+    assert job.claim_group in CLAIM_GROUPS
+
+
+def test_record_name_shows_the_group_and_key():
+    assert labels_of(Job("eu/west", "café".encode()).record_name(NODE_ID)) == ("eu/west", "café")
+    assert labels_of("no labels") == ("", "")
+
+
+def test_job_id_separates_kind_group_and_key_but_not_arguments():
+    assert len({job.id for job in (Job("a", b"b"), Job("ab", b""), Job("a", b"b", 1))}) == 3
+    assert Job("a", b"b", 1).id == Job("a", b"b", 2, Majority(3)).id
+
+
+@pytest.mark.parametrize(
+    "describe",
+    [
+        lambda: Majority(MAX_VOTERS + 1),
+        lambda: Majority(3, lease=float("nan")),
+        lambda: Job("g", b"", majority=3),
+        lambda: Job("g", b"", MAX_SHARDS + 1),
+        lambda: Job("g", b"", MAX_MAJORITY_SHARDS + 1, Majority(3)),
+    ],
+)
+def test_job_that_no_claim_can_describe_is_refused(describe):
+    with pytest.raises(InvalidValue):
+        describe()
