@@ -8,6 +8,7 @@ from pathlib import Path
 
 import pytest
 
+from gossipgroups.api.base import check_settings
 from gossipgroups.config import DATAGRAM_BYTES, MAY_BE_ZERO, PRESETS, Config
 from gossipgroups.errors import GossipError, InvalidValue
 
@@ -92,3 +93,9 @@ def test_manual_lists_every_field_with_its_preset_value(preset: str) -> None:
     documented = [(row[0], float(row[column].replace(",", ""))) for row in rows]
     assert documented == [(field.name, getattr(config, field.name)) for field in fields(Config)]
     assert all(len(row) == len(header) and row[-1] for row in rows)
+
+
+@pytest.mark.parametrize(("value", "expected"), [("no", False), ("True", True), (None, False), (1, True)])
+def test_start_alone_argument_accepts_text(value, expected):
+    arguments = {"bind": ":0", "advertise": None, "seeds": (), "cluster": "c", "join_timeout": 1}
+    assert check_settings("a", config=Config(), start_alone=value, **arguments).start_alone is expected
