@@ -34,9 +34,9 @@ async def call(host: str, function: Callable[..., Any], /, *args: Any, **kwargs:
     is paused and killed with that program. Cancelling the call does not recall the request.
 
     Raises `ConnectionRefusedError` if no program is running there, `ConnectionResetError` if the program ends
-    during the call, and `TimeoutError` if the request or the reply is still lost after 100 s of
-    retransmissions. The call waits indefinitely for a paused host, and for a machine that went down after it
-    received the request.
+    or the function is cancelled during the call, and `TimeoutError` if the request or the reply is still lost
+    after 100 s of retransmissions. The call waits indefinitely for a paused host, and for a machine that went
+    down after it received the request.
     """
     network = current_network.get()
     if not isinstance(network, SimulatedNetwork):
@@ -103,6 +103,8 @@ class Exchange:
                 result = await result
         except Exception as raised:
             error = raised
+        except asyncio.CancelledError:  # a real server would close the connection
+            error = OSError(errno.ECONNRESET, f"the call was cancelled on {self._host}")
         if self._server.is_alive:
             del self._server.at_exit[self._on_server_exit]
             self._reply(result, error)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 from contextlib import asynccontextmanager
 from dataclasses import dataclass, field
 
@@ -182,3 +183,16 @@ async def test_misuse_is_rejected(autojump_clock):
             await call("sever", print)
         with pytest.raises(InvalidValue, match="pass a function and its arguments"):
             await call("server", trio.sleep(1))  # noqa: ASYNC105
+
+
+@pytest.mark.parametrize("open_pair", ["asyncio"], indirect=True)
+async def test_cancelled_function_resets_the_connection(open_pair, autojump_clock):
+    async def await_cancelled_task(_):
+        task = asyncio.create_task(asyncio.sleep(WORK))
+        task.cancel()
+        await task
+
+    async with open_pair() as pair:
+        pair.handle = await_cancelled_task
+        await pair.request()
+        assert pair.outcomes == [(ConnectionResetError, 2 * LATENCY)]
