@@ -15,6 +15,7 @@ from typing import Any, TypeVar, overload
 import trio
 
 from gossipgroups.errors import InvalidValue
+from gossipgroups.logs import error_hook
 from gossipgroups.protocol.ids import Address
 from gossipgroups.testing.network import LOOPBACK, SimulatedNetwork
 from gossipgroups.testing.process import Process
@@ -31,7 +32,8 @@ async def call(host: str, function: Callable[..., Any], /, *args: Any, **kwargs:
     """Run a sync or async function in the program on another host, and return its result or raise its error.
 
     It works in trio and in asyncio. The function runs as a task of the host's oldest running program, so it
-    is paused and killed with that program. Cancelling the call does not recall the request.
+    is paused and killed with that program. Cancelling the call does not recall the request. In
+    `Schedule.play`, an `AssertionError` in the function fails the test even if the caller never receives it.
 
     Raises `ConnectionRefusedError` if no program is running there, `ConnectionResetError` if the program ends
     or the function is cancelled during the call, and `TimeoutError` if the request or the reply is still lost
@@ -103,6 +105,8 @@ class Exchange:
                 result = await result
         except Exception as raised:
             error = raised
+            if isinstance(raised, AssertionError) and (fail_test := error_hook.get()) is not None:
+                fail_test(raised)  # the reply may be lost, or the caller may have given up
         except asyncio.CancelledError:  # a real server would close the connection
             error = OSError(errno.ECONNRESET, f"the call was cancelled on {self._host}")
         if self._server.is_alive:

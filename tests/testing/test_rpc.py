@@ -10,7 +10,7 @@ import pytest
 import trio
 
 from gossipgroups import InvalidValue
-from gossipgroups.testing import Constant, Line, SimulatedNetwork
+from gossipgroups.testing import Constant, Crash, Line, Schedule, SimulatedNetwork
 from gossipgroups.testing.rpc import call
 from tests.testing.programs import LIBRARIES
 
@@ -196,3 +196,18 @@ async def test_cancelled_function_resets_the_connection(open_pair, autojump_cloc
         pair.handle = await_cancelled_task
         await pair.request()
         assert pair.outcomes == [(ConnectionResetError, 2 * LATENCY)]
+
+
+@pytest.mark.parametrize("backend", LIBRARIES)
+def test_failed_assertion_fails_the_schedule_after_the_caller_is_gone(backend):
+    sleep = LIBRARIES[backend].sleep
+
+    async def handle():
+        await sleep(10)
+        raise AssertionError("charged twice")
+
+    async def program(host):
+        await (call("server", handle) if host == "client" else sleep(100))
+
+    with pytest.raises(AssertionError, match="charged twice"):
+        Schedule(("server", "client"), (Crash("client"),)).play(program, backend=backend, within=20)
