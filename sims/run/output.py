@@ -103,7 +103,10 @@ def _rows(scenario: Scenario, summary: Summary) -> list[dict[str, list[str]]]:
 def _legend(summary: Summary) -> str:
     """Explain the columns."""
     if any(figures.recoveries.longest == inf for sides in summary for figures in sides.values()):
-        return f"{LEGEND} A > means that callbacks were still missing at the end; try a longer --duration."
+        return (
+            f"{LEGEND} A > means that callbacks were still missing at the end; try a longer --duration, or "
+            "more --seed-nodes if a node started while no seed was reachable."
+        )
     return LEGEND
 
 
