@@ -6,7 +6,8 @@ from functools import partial
 import pytest
 import trio
 
-from gossipgroups import Majority, open_coordinator, run_in_one
+from gossipgroups import Majority, open_coordinator, run_in_one, run_shards
+from gossipgroups.claims.claimant import Claimant
 from gossipgroups.testing import SimulatedNetwork
 from tests.support.waiting import eventually
 
@@ -62,3 +63,58 @@ async def test_voter_waits_again_after_a_time_without_a_call(network, autojump_c
                 await run_in_one(coordinator, "g", partial(job, trio.current_time()), majority=majority)
             await trio.sleep(30)
     assert min(waits) > majority.lease + majority.cleanup
+
+
+async def rule_steps(monkeypatch, members, keys, shards=None):
+    """Return how often the rules run to start all jobs, while idle, and to replace a member that stops."""
+    steps, running, step = [0], set(), Claimant.step
+
+    def counted(*arguments):
+        steps[-1] += 1
+        step(*arguments)
+
+    async def job(key, shard=0):
+        assert (key, shard) not in running
+        running.add((key, shard))
+        try:
+            await trio.sleep_forever()
+        finally:
+            running.remove((key, shard))
+
+    async def member(name, task_status):
+        async with open_coordinator(name) as coordinator, trio.open_nursery() as calls:
+            await coordinator.join_group("g", create=True)
+            task_status.started(calls.cancel_scope)
+            await everyone_joined.wait()
+            run = run_in_one if shards is None else lambda c, g, f, key: run_shards(c, g, shards, f, key=key)
+            for key in range(keys):
+                calls.start_soon(partial(run, coordinator, "g", partial(job, key), key=key))
+
+    everyone_joined = trio.Event()
+    with monkeypatch.context() as patch:
+        patch.setattr(Claimant, "step", counted)
+        async with trio.open_nursery() as nursery:
+            scopes = [await nursery.start(member, str(number)) for number in range(members)]
+            for act in (everyone_joined.set, lambda: None, scopes[0].cancel):
+                act()
+                await trio.sleep(5)
+                assert len(running) == keys * (shards or 1)
+                steps.append(0)
+            nursery.cancel_scope.cancel()
+    return steps[:3]
+
+
+@pytest.mark.long
+@pytest.mark.usefixtures("untraced_test")
+async def test_work_grows_linearly_with_the_keys(network, autojump_clock, monkeypatch):
+    few, many = [await rule_steps(monkeypatch, 4, keys) for keys in (15, 150)]
+    assert few[1] == many[1] == 0
+    assert sum(many) < 12 * sum(few)
+
+
+@pytest.mark.long
+@pytest.mark.usefixtures("untraced_test")
+async def test_rule_steps_do_not_grow_with_the_shards(network, autojump_clock, monkeypatch):
+    few, many = [await rule_steps(monkeypatch, 4, 1, shards) for shards in (16, 1024)]
+    assert many[1] == 0
+    assert sum(many) < 2 * sum(few)
