@@ -2,6 +2,7 @@
 
 from contextlib import suppress
 from functools import partial
+from statistics import median
 
 import pytest
 import trio
@@ -118,3 +119,37 @@ async def test_rule_steps_do_not_grow_with_the_shards(network, autojump_clock, m
     few, many = [await rule_steps(monkeypatch, 4, 1, shards) for shards in (16, 1024)]
     assert many[1] == 0
     assert sum(many) < 2 * sum(few)
+
+
+async def takeover_ratio(seed):
+    """Return the time until a crashed member's shards run again, divided by the time until its leave."""
+    hosts, leaves, starts = list("abcdefgh"), [], []
+
+    async def job(shard):
+        starts.append(trio.current_time())
+        await trio.sleep_forever()
+
+    async def program(host):
+        async with open_coordinator(host, bind="0.0.0.0:7946", seeds=hosts) as coordinator:
+            await coordinator.join_group("g", create=True)
+            coordinator.watch_leave_group("g", lambda event: leaves.append(trio.current_time()))
+            await run_shards(coordinator, "g", 64, job)
+
+    with SimulatedNetwork(seed, hosts=hosts) as network:
+        async with trio.open_nursery() as nursery:
+            for host in hosts:
+                nursery.start_soon(network.run, host, program, host)
+            await trio.sleep(5)
+            crashed_at = trio.current_time()
+            network.crash(hosts[seed])
+            await trio.sleep(2)
+            assert len(starts) == 64 + 8
+            ratio = (max(starts) - crashed_at) / (max(leaves) - crashed_at)
+            nursery.cancel_scope.cancel()
+    return ratio
+
+
+@pytest.mark.long
+@pytest.mark.usefixtures("untraced_test")
+async def test_takeover_typically_takes_less_than_three_leave_latencies(autojump_clock):
+    assert median([await takeover_ratio(seed) for seed in range(5)]) < 3

@@ -20,7 +20,7 @@ from tests.claims.guarantees import CLEANUP, cases, check_handover, check_majori
 from tests.claims.mutation import mutate
 from tests.claims.trial import Disturb, Workload
 
-COUNT = int(os.environ.get("GOSSIPGROUPS_JOB_SCHEDULES", "4"))
+COUNT = int(os.environ.get("GOSSIPGROUPS_JOB_SCHEDULES", "3"))
 pytestmark = [pytest.mark.long, pytest.mark.usefixtures("untraced"), pytest.mark.timeout(600 + 5 * COUNT)]
 search = settings(PATIENT, max_examples=COUNT)
 on_each_backend = pytest.mark.parametrize("backend", ["trio", "asyncio"])

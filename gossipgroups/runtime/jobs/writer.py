@@ -15,6 +15,10 @@ from gossipgroups.runtime.calls import Operation
 
 RETRY_DELAY = 1.0
 """Seconds before a failed or unconverged write is repeated."""
+START_DELAY = 0.5
+"""Seconds before a start is published. After a failure, the first successors' starts would otherwise reset
+the convergence of the others' claims, and trigger batching. The claimed shards are the same either way.
+"""
 
 
 class ClaimWriter:
@@ -44,7 +48,10 @@ class ClaimWriter:
         """Write a claim, or remove the record. `is_stored` says whether the local view has the record."""
         if not (is_stored or self.in_flight) and self._written is not None:
             self._written, self.retry_at = None, min(self.retry_at, now)  # a peer removed it
-        if claim == self._written and now < self.retry_at:
+        is_start = _has_only_started(self._written, claim)
+        if is_start:
+            self.retry_at = min(self.retry_at, now + START_DELAY)
+        if (is_start or claim == self._written) and now < self.retry_at:
             return
         if self._written is None and claim is not None and now < self.retry_at < inf:
             return  # the last join failed
@@ -77,3 +84,12 @@ class ClaimWriter:
             if error is not None and not isinstance(error, MemberAlreadyJoined):
                 self._written = None
         self._on_outcome()
+
+
+def _has_only_started(old: Claim | None, new: Claim | None) -> bool:
+    """Return whether the only change is that waiting shards now run."""
+    if old is None or new is None or not (started := new.running & old.waiting):
+        return False
+    return new == old._replace(
+        waiting=old.waiting ^ started, running=old.running | started, version=new.version
+    )
