@@ -5,7 +5,9 @@ from __future__ import annotations
 import os
 import socket
 from collections.abc import Container
+from dataclasses import fields
 
+from gossipgroups.config import Config
 from gossipgroups.discovery.url import parse_url
 from gossipgroups.errors import InvalidValue, LimitExceeded
 from gossipgroups.logs import logger
@@ -22,6 +24,7 @@ def read_environment(*, skip: Container[str] = ()) -> dict[str, object]:
 
     An empty variable counts as unset, except for the keys. Raises `InvalidValue`, naming the variable.
     """
+    _warn_about_unread_variables()
     settings: dict[str, object] = {}
     for name, variable in VARIABLES.items():
         value = os.environ.get(variable)
@@ -39,6 +42,28 @@ def read_environment(*, skip: Container[str] = ()) -> dict[str, object]:
     return settings
 
 
+def _warn_about_unread_variables() -> None:
+    """Warn about variables that look like settings. Others with the prefix may be the application's own."""
+    from difflib import get_close_matches  # noqa: PLC0415 - most commands never get here
+
+    settings = {field.name.upper() for field in fields(Config)} | {"PRESET", "ADVERTISE", "URL"}
+    known = [name.upper() for name in VARIABLES]
+    for variable in sorted(os.environ):
+        prefix, _, name = variable.partition("_")
+        if (
+            prefix != "GOSSIPGROUPS"
+            or name in known
+            or os.environ.get(VARIABLES["keys"]) == f"env:{variable}"
+        ):
+            continue
+        if name in settings or get_close_matches(name, known, cutoff=0.75):
+            logger.warning(
+                "%(variable)s is ignored: only %(known)s are read; use a URL for other settings",
+                variable=variable,
+                known=", ".join(VARIABLES.values()),
+            )
+
+
 def default_member_id() -> str:
     """Return the member id for this process: "hostname-pid"."""
     return f"{socket.gethostname()}-{os.getpid()}"
@@ -54,6 +79,11 @@ def warn_about_cluster_name(cluster: str) -> None:
             "cluster name %(cluster)r contains quotes, whitespace or control characters; they are part of "
             "the name, so nodes that omit them are in a different cluster",
             cluster=HIDDEN if looks_like_key(cluster) else cluster,
+        )
+    elif "=" in cluster.partition("&")[2]:
+        logger.warning(
+            "cluster name %(cluster)r appears to contain a URL option; separate the first one with '?'",
+            cluster=cluster.partition("=")[0] + "=…",  # the value may be a key
         )
 
 

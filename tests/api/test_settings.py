@@ -169,6 +169,18 @@ def test_suspicious_cluster_name_is_kept_with_a_warning(name, monkeypatch, caplo
     assert [record.cluster for record in caplog.records] == [name]
 
 
+def test_option_in_the_cluster_name_causes_a_warning(caplog):
+    get_coordinator("gossip:///shop&preset=local")
+    assert "'shop&preset=…' appears to contain a URL option" in caplog.text
+
+
+@pytest.mark.parametrize(("name", "warns"), [("SEED", True), ("DRAIN_TIMEOUT", True), ("COLOUR", False)])
+def test_variable_that_resembles_a_setting_causes_a_warning(name, warns, monkeypatch, caplog):
+    monkeypatch.setenv(f"GOSSIPGROUPS_{name}", "1")
+    get_coordinator()
+    assert (f"GOSSIPGROUPS_{name} is ignored" in caplog.text) == warns
+
+
 @pytest.mark.parametrize("seed", range(20))
 def test_misplaced_key_is_never_printed(seed, monkeypatch, caplog):
     key = gg.Key(random.Random(seed).randbytes(32)).text
