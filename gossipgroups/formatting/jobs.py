@@ -60,6 +60,8 @@ def problem_of(snapshot: Snapshot, job: ListedJob) -> str | None:
         members = snapshot.views.get(job.group_id, {}).values()
         if not shards and any(snapshot.registers[member.node_id].ignores_claims for member in members):
             return "a member of an older release may run it without a claim"
+        if any(member.node_id in job.claims for member in members):
+            return "its callers are not ready; a seed without peers waits a few seconds after its start"
         return "it has no candidate; check that its callers are in the group"
     if count < quorum:
         return f"its lease needs {quorum} votes, but only {count} can vote"

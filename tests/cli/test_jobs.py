@@ -103,6 +103,12 @@ def test_single_job_that_needs_attention_says_why(records, state, warning):
     assert warning in "".join(job["warnings"])
 
 
+def test_caller_that_is_in_the_group_is_not_blamed_for_being_outside():
+    views = Snapshot().views.but({"workers": {"n1": a_presence("workers", "n1", 1)}})
+    (job,) = summaries(replace(snapshot_of(claim(SINGLE, 1, is_candidate=False)), views=views))
+    assert "a seed without peers waits" in job["warnings"][0]
+
+
 def test_different_shard_counts_are_listed_separately():
     jobs = summaries(snapshot_of(claim(SHARDS, 1), claim(replace(SHARDS, shards=2), 2, running=0b11)))
     assert [job["state"] for job in jobs] == ["2 of 2 shards", "0 of 16 shards"]
