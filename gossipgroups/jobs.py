@@ -69,12 +69,16 @@ def start_in_one(
     *,
     key: OwnedKey = "",
     majority: Majority | None = None,
+    retry: bool = True,
 ) -> BackgroundJob[T]:
     """Like `run_in_one`, but return immediately and call `job(stop)` in a thread.
 
     The job must return soon after the event `stop` is set. Its result is then discarded.
+
+    If it raises, another member takes over. With `retry`, this one offers the job again after a backoff;
+    otherwise the call ends, and `get` raises the exception.
     """
-    return _start(coordinator, _describe(group_id, key, None, majority), job)
+    return _start(coordinator, _describe(group_id, key, None, majority), job, retry)
 
 
 def start_shards(
@@ -85,9 +89,10 @@ def start_shards(
     *,
     key: OwnedKey = "",
     majority: Majority | None = None,
+    retry: bool = True,
 ) -> BackgroundJob[None]:
     """Like `run_shards`, but return immediately and call `job(shard, stop)` in one thread per shard."""
-    return _start(coordinator, _describe(group_id, key, _check_count(count), majority), job)
+    return _start(coordinator, _describe(group_id, key, _check_count(count), majority), job, retry)
 
 
 def _describe(group_id: Name, key: OwnedKey, shards: int | None, majority: Majority | None) -> Job:
@@ -111,13 +116,15 @@ async def _run(
     return await run_in_asyncio(handle_of(coordinator), job, function)
 
 
-def _start(coordinator: BlockingCoordinator, job: Job, function: Callable[..., Any]) -> BackgroundJob[Any]:
+def _start(
+    coordinator: BlockingCoordinator, job: Job, function: Callable[..., Any], retry: bool
+) -> BackgroundJob[Any]:
     _check_callable(function)
     if inspect.iscoroutinefunction(function):
         raise InvalidValue(f"job {function!r} is async; use run_in_one or run_shards")
     if current_network.get() is not KERNEL:
         raise InvalidValue("cannot run threads in virtual time; use run_in_one or run_shards")
-    return BackgroundJob(handle_of(coordinator), job, function)
+    return BackgroundJob(handle_of(coordinator), job, function, retry=retry)
 
 
 def _check_callable(function: object) -> None:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import subprocess
 import sys
 import threading
 import uuid
@@ -33,7 +34,7 @@ def member():
 def test_result_and_exception_reach_get(member):
     coordinator = member("a")
     assert gg.start_in_one(coordinator, "g", lambda stop: 17).get(LIMIT) == 17
-    job = gg.start_in_one(coordinator, "g", lambda stop: 1 / 0, key=uuid.uuid4())
+    job = gg.start_in_one(coordinator, "g", lambda stop: 1 / 0, key=uuid.uuid4(), retry=False)
     with pytest.raises(ZeroDivisionError):
         job.get(LIMIT)
     assert job.done()
@@ -138,7 +139,7 @@ def test_thread_limit_ends_the_call_and_hands_over_its_shards(member, monkeypatc
     with monkeypatch.context() as patch:
         patch.setattr(threading.Thread, "start", start_below_limit)
         with pytest.raises(OSError, match="reduce the number of threads"):
-            gg.start_shards(a, "g", 3, partial(consume, "a")).get(LIMIT)
+            gg.start_shards(a, "g", 3, partial(consume, "a"), retry=False).get(LIMIT)
     assert running == []
     assert "raised BlockingIOError in shard 1" in caplog.text
     with gg.start_shards(b, "g", 3, partial(consume, "b")):
@@ -152,7 +153,7 @@ def test_sys_exit_in_a_job_is_logged(member, caplog):
 
 
 def test_wrapped_async_function_does_not_hold_shards_without_running(member):
-    job = gg.start_shards(member("a"), "g", 1, lambda shard, stop: asyncio.sleep(shard))
+    job = gg.start_shards(member("a"), "g", 1, lambda shard, stop: asyncio.sleep(shard), retry=False)
     wait_until(job.done)
     with pytest.raises(gg.InvalidValue, match="run_shards"):
         job.get(0)
@@ -192,3 +193,34 @@ def test_async_with_ends_normally_after_a_stop_during_its_drain():
             await call
 
     asyncio.run(main())
+
+
+def test_job_that_raises_is_offered_again(member, monkeypatch, caplog):
+    monkeypatch.setattr("gossipgroups.api.jobs.in_threads.FIRST_RETRY", 0.01)
+    divisors = iter([0, 0, 1])
+    assert gg.start_in_one(member("a"), "g", lambda stop: 1 / next(divisors)).get(LIMIT) == 1
+    assert caplog.text.count("raised ZeroDivisionError") == 2
+
+
+@pytest.mark.parametrize("error", [CancelledError, gg.CoordinatorClosed])
+def test_cancel_and_stop_interrupt_the_backoff(member, monkeypatch, error):
+    monkeypatch.setattr("gossipgroups.api.jobs.in_threads.backoff", lambda *_, **__: waiting.set() or 1e6)
+    coordinator, waiting = member("a"), threading.Event()
+    job = gg.start_in_one(coordinator, "g", lambda stop: 1 / 0)
+    assert waiting.wait(LIMIT)
+    (job.cancel if error is CancelledError else coordinator.stop)()
+    with pytest.raises(error):
+        job.get(LIMIT)
+
+
+def test_job_cleans_up_at_interpreter_exit():
+    program = """
+import threading, gossipgroups as gg
+coordinator, started = gg.get_coordinator("gossip://", "a", seeds=()), threading.Event()
+coordinator.start()
+coordinator.join_group("g", create=True).get()
+gg.start_in_one(coordinator, "g", lambda stop: (started.set(), stop.wait(), print("cleaned up")))
+started.wait()
+"""
+    result = subprocess.run([sys.executable, "-c", program], capture_output=True, timeout=LIMIT, check=True)
+    assert (result.stdout.strip(), result.stderr) == (b"cleaned up", b"")

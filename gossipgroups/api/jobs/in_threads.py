@@ -2,16 +2,21 @@
 
 from __future__ import annotations
 
+import atexit
 import inspect
 import threading
 from collections.abc import Callable
 from concurrent.futures import CancelledError
+from contextlib import suppress
+from functools import partial
+from time import monotonic
 from typing import Any, Generic, Self, TypeVar
 
 from gossipgroups.api.jobs.supervisor import Supervisor
 from gossipgroups.claims.job import Job
 from gossipgroups.errors import InvalidValue, LimitExceeded
 from gossipgroups.logs import logger
+from gossipgroups.protocol.backoff import backoff
 from gossipgroups.protocol.ids import decode_name
 from gossipgroups.runtime.handle import NodeHandle
 from gossipgroups.runtime.jobs.calls import Grant
@@ -20,31 +25,42 @@ from gossipgroups.transport.reactor.futures import Future
 
 T = TypeVar("T")
 
+FIRST_RETRY, MAX_RETRY = 1.0, 60.0
+"""The range of the delay, in seconds, before a job that raised is offered again."""
+
+_unfinished: dict[BackgroundJob[Any], None] = {}
+
 
 class BackgroundJob(Generic[T]):
     """A call of `start_in_one` or `start_shards`. Leaving its `with` block cancels it and waits for it.
 
-    Its threads do not keep the process alive. Stop the coordinator before exiting, so that they can clean up.
+    At interpreter exit it is cancelled, and gets `Config.drain_timeout` to end.
     """
 
-    def __init__(self, handle: NodeHandle, job: Job, function: Callable[..., Any]) -> None:
+    def __init__(self, handle: NodeHandle, job: Job, function: Callable[..., Any], *, retry: bool) -> None:
         self._handle = handle
         self._job = job
         self._function = function
+        self._retry = retry
         self._supervisor = Supervisor(handle, job, None)
         self._outcome: Future[T] = Future()
+        self._ended: Future[None] = Future()
+        """Completes after `_outcome`, and never fails."""
+        self._cancelled: Future[None] = Future()
         try:
+            _unfinished[self] = None
             self._supervisor.open()
-            thread.start(threading.Thread(target=self._supervise, name="gossipgroups-jobs", daemon=True))
+            thread.start(threading.Thread(target=self._main, name="gossipgroups-jobs", daemon=True))
         except BaseException:
+            _unfinished.pop(self, None)
             self._supervisor.close()
             raise
 
     def get(self, timeout: float | None = None) -> T:
         """Wait up to `timeout` seconds until the call and all of its threads have ended.
 
-        Returns the result of a single job. Raises the job's exception, `TimeoutError`, `CoordinatorClosed` if
-        the coordinator stopped, or `concurrent.futures.CancelledError` after `cancel`.
+        Returns the result of a single job. Raises `TimeoutError`, `CoordinatorClosed` if the coordinator
+        stopped, `concurrent.futures.CancelledError` after `cancel`, or the job's exception without `retry`.
         """
         if not self._outcome.done():
             self._handle.check_process()
@@ -56,6 +72,7 @@ class BackgroundJob(Generic[T]):
 
     def cancel(self) -> None:
         """Set the `stop` events, and hand each shard over when its function returns. Does not wait."""
+        self._cancelled.set_result(None)
         self._supervisor.abort(CancelledError())
 
     def __enter__(self) -> Self:
@@ -64,23 +81,13 @@ class BackgroundJob(Generic[T]):
     def __exit__(self, *exc_info: object) -> None:
         self.cancel()
         if not self._handle.is_forked:
-            ended: Future[None] = Future()
-            self._outcome.call_when_done(lambda: ended.set_result(None))
-            ended.result()
+            self._ended.result()
 
-    def _supervise(self) -> None:
-        supervisor, workers = self._supervisor, list[threading.Thread]()
+    def _main(self) -> None:
         try:
-            while not supervisor.is_over:
-                supervisor.changed.result()
-                workers = [worker for worker in workers if worker.is_alive()]
-                workers += filter(None, map(self._start, supervisor.take_grants()))
-            supervisor.close()
-            for worker in workers:
-                worker.join()
-            self._outcome.set_result(supervisor.result())
+            self._outcome.set_result(self._supervise_with_retries())
         except BaseException as error:
-            if isinstance(error, InvalidValue | LimitExceeded) and error is supervisor.refusal:
+            if isinstance(error, InvalidValue | LimitExceeded) and error is self._supervisor.refusal:
                 logger.error(  # the application may never call `get`
                     "cannot offer job %(job)r of group %(group_id)r: %(error)s",
                     job=decode_name(self._job.key),
@@ -88,6 +95,50 @@ class BackgroundJob(Generic[T]):
                     error=error,
                 )
             self._outcome.set_exception(error)
+        _unfinished.pop(self, None)
+        self._ended.set_result(None)
+
+    def _supervise_with_retries(self) -> Any:
+        failures = 0
+        while True:
+            began = monotonic()
+            try:
+                return self._supervise()
+            except Exception:
+                if not self._retry or self._supervisor.refusal is not None or self._handle.is_closed:
+                    raise
+            if monotonic() - began > MAX_RETRY:
+                failures = 0
+            self._sleep(backoff(failures, initial=FIRST_RETRY, maximum=MAX_RETRY))
+            failures += 1
+            self._supervisor = Supervisor(self._handle, self._job, None)
+            if self._cancelled.done():  # checked after the assignment, so that `cancel` cannot miss both
+                raise CancelledError
+            self._supervisor.open()
+
+    def _sleep(self, seconds: float) -> None:
+        """Wait, unless the call is cancelled or the coordinator stops."""
+        woken: Future[None] = Future()
+        wake = partial(woken.set_result, None)
+        for cause in (self._cancelled, self._handle.stopped):
+            cause.call_when_done(wake)
+        with suppress(TimeoutError):
+            woken.result(seconds)
+        for cause in (self._cancelled, self._handle.stopped):
+            cause.remove_callback(wake)
+
+    def _supervise(self) -> Any:
+        supervisor, workers = self._supervisor, list[threading.Thread]()
+        try:
+            while not supervisor.is_over:
+                supervisor.changed.result()
+                workers = [worker for worker in workers if worker.is_alive()]
+                workers += filter(None, map(self._start, supervisor.take_grants()))
+        finally:
+            supervisor.close()
+        for worker in workers:
+            worker.join()
+        return supervisor.result()
 
     def _start(self, grant: Grant) -> threading.Thread | None:
         name = f"gossipgroups-job-{grant.shard}"
@@ -120,3 +171,15 @@ def _reject_coroutine(result: object) -> None:
     if inspect.iscoroutine(result):
         result.close()
         raise InvalidValue(f"job {result.__qualname__!r} is async; use run_in_one or run_shards")
+
+
+@atexit.register
+def _drain_at_exit() -> None:
+    """Let jobs clean up, because daemon threads are frozen after the exit handlers have run."""
+    jobs = [job for job in list(_unfinished) if not job._handle.is_forked]
+    began = monotonic()
+    for job in jobs:
+        job.cancel()
+    for job in jobs:
+        with suppress(TimeoutError):
+            job._ended.result(began + job._handle.settings.config.drain_timeout - monotonic())
