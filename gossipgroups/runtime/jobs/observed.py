@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
+from itertools import compress, filterfalse
+from operator import is_not
 
 from gossipgroups.claims.job import Job, job_id_of
 from gossipgroups.claims.listing import claim_in
@@ -35,13 +37,16 @@ class ClaimIndex:
             if old is new:
                 continue
             self._views[group] = new
-            for name in [name for name in old if name not in new]:
+            # These scans avoid Python code per record, because a view can have thousands.
+            changed = list(compress(new, map(is_not, new.values(), map(old.get, new))))
+            has_removals = len(old) + sum(name not in old for name in changed) > len(new)
+            for name in filterfalse(new.__contains__, old if has_removals else ()):
                 job_id = job_id_of(name)
                 del self._records[job_id][name]
                 if not self._records[job_id]:
                     del self._records[job_id]
                 yield job_id
-            for name in [name for name, record in new.items() if old.get(name) is not record]:
+            for name in changed:
                 self._records.setdefault(job_id_of(name), {})[name] = new[name]
                 yield job_id_of(name)
 

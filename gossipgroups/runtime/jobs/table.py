@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from functools import partial
+from heapq import heappop, heappush
 from math import inf
 
 from gossipgroups.claims.job import Job
@@ -45,6 +46,8 @@ class JobTable:
         self._index = ClaimIndex(self._member, node_id)
         self._snapshot = Snapshot()
         self._dirty: dict[str, None] = {}
+        self._timers: list[tuple[float, str]] = []
+        """A heap of the jobs' deadlines, including outdated ones."""
         self._remove_at: dict[str, float] = {}
         """When to remove the record of each inactive majority job."""
         self._version = 0
@@ -82,9 +85,9 @@ class JobTable:
             self._dirty.update(dict.fromkeys(self._jobs))
         if self._handle.snapshot is not self._snapshot and self._jobs:
             self._read(self._handle.snapshot)
-        if now >= self.deadline:
-            self._dirty.update({job_id: None for job_id, job in self._jobs.items() if now >= job.deadline})
-        elif not (self._dirty or self._drains):
+        while self._next_timer() <= now:
+            self._dirty[heappop(self._timers)[1]] = None
+        if now < self.deadline and not (self._dirty or self._drains):
             return
         dirty, self._dirty, self._has_submitted = self._dirty, {}, False
         for job_id in dirty:
@@ -95,8 +98,19 @@ class JobTable:
             now if self._dirty or self._has_submitted else inf,  # the next turn sends the writes
             self._drain_by if self._drains else inf,
             self._alone_until if self._alone_until > now else inf,
-            *(local.deadline for local in self._jobs.values()),
+            self._next_timer(),
         )
+
+    def _next_timer(self) -> float:
+        """Return the earliest deadline of any job, and discard outdated timers."""
+        if len(self._timers) > 4 * len(self._jobs):
+            self._timers = sorted((local.deadline, job_id) for job_id, local in self._jobs.items())
+        while self._timers:
+            deadline, job_id = self._timers[0]
+            if job_id in self._jobs and self._jobs[job_id].deadline == deadline:
+                return deadline
+            heappop(self._timers)
+        return inf
 
     def _submit(self, operation: Operation) -> None:
         self._has_submitted = True
@@ -171,7 +185,9 @@ class JobTable:
         is_stored = writer.name in self._snapshot.claims.get(writer.group, ())
         writer.write(local.claimant.claim if is_published else None, now, is_stored=is_stored)
         local.deadline = min(local.deadline, writer.retry_at)
-        if local.is_finished:
+        if local.deadline < inf:
+            heappush(self._timers, (local.deadline, job_id))
+        elif local.is_finished:
             self._forget(job_id, local)
 
     def _is_releasing(self, job_id: str, local: LocalJob, now: float) -> bool:
