@@ -14,6 +14,7 @@ from typing import Any, Self
 from gossipgroups.errors import InvalidValue, shortened
 
 MAY_BE_ZERO = (
+    "busy_timeout",
     "connections",
     "listener_port",
     "local_socket",
@@ -29,6 +30,8 @@ RATES_AND_FACTORS = ("suspicion_multiplier", "suspicion_max_factor", "news_rate"
 """The float fields that are not durations."""
 MIN_POSITIVE_VALUE = 1e-9
 """Lower bound for durations, rates and factors."""
+MAX_BUSY_TIMEOUT = 3600
+"""Upper bound for `Config.busy_timeout`, in seconds."""
 DATAGRAM_BYTES = 1400
 """Maximum datagram size, sent or received. Fits in an Ethernet frame with IPv6, UDP and tunnel headers."""
 TARGET_DATAGRAM_BYTES = 1232
@@ -73,6 +76,10 @@ class Config:
     silent_timeout: float = 0.8
     """Remaining suspicion timeout once enough nodes' direct probes have failed. Must cover a refutation plus
     the longest tolerated process pause, minus the duration of two probes.
+    """
+    busy_timeout: float = 60.0
+    """How long peers keep this node while it is silent but its kernel accepts TCP connections, as when a call
+    holds the GIL. A hung or stopped process stays a member for as long. A lease caps it; 0 disables it.
     """
     connections: int = 3
     """Number of TCP connections to other processes. The kernel closes them when a process dies, so peers
@@ -143,6 +150,10 @@ class Config:
                 raise InvalidValue(f"Config.{field.name} must be an integer, got {shortened(value)}")
         if self.listener_port > 65_535:
             raise InvalidValue(f"Config.listener_port must be at most 65535, got {self.listener_port}")
+        if self.busy_timeout > MAX_BUSY_TIMEOUT:
+            raise InvalidValue(
+                f"Config.busy_timeout must be at most {MAX_BUSY_TIMEOUT} s, got {self.busy_timeout} s"
+            )
         if self.probe_timeout >= self.probe_period:
             raise InvalidValue(
                 f"Config.probe_timeout must be below probe_period ({self.probe_period} s) to leave time for "

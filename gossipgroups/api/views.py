@@ -47,6 +47,7 @@ class View:
     - `joined`, `left`: the difference from the previous view of the same stream. A member whose process was
       replaced is in both. In the first view, all members have joined.
     - `converged`: whether every live node had exactly this view.
+    - `busy`: the members whose processes are running but unresponsive, as seen by this node.
     """
 
     group_id: str
@@ -55,6 +56,7 @@ class View:
     joined: frozenset[str]
     left: frozenset[str]
     converged: bool
+    busy: frozenset[str] = frozenset()
     _owners: Owners | None = field(default=None, init=False, repr=False, compare=False)
 
     def owner(self, key: OwnedKey) -> str | None:
@@ -174,8 +176,10 @@ class ViewStream:
             for member, record in records.items()
             if member in before and before[member].node_id == record.node_id
         }
+        busy = _busy_members(report)
         if (
             previous is not None
+            and _busy_members(previous) == busy
             and previous.converged == report.converged
             and len(stayed) == len(before) == len(records)
             and all(before[member].capabilities == records[member].capabilities for member in stayed)
@@ -184,4 +188,12 @@ class ViewStream:
         self._yielded = report
         members = frozenset(records)
         left = frozenset(before.keys() - stayed)
-        return View(self._group, members, _Capabilities(records), members - stayed, left, report.converged)
+        return View(
+            self._group, members, _Capabilities(records), members - stayed, left, report.converged, busy
+        )
+
+
+def _busy_members(report: Report) -> frozenset[str]:
+    if not report.busy:
+        return frozenset()
+    return frozenset(member for member, record in report.records.items() if record.node_id in report.busy)

@@ -29,7 +29,7 @@ class View:
 
 
 def diagnose_lost(name: str, contact: Contact, settings: ProbeSettings) -> Iterator[Finding]:
-    """Yield findings that explain why a former member is dead."""
+    """Yield findings that explain why a member is dead or busy."""
     if contact.error is DeliveryError.CLOSED:
         yield note(Cause.CLOSED, f"{name} exited: its port is closed")
     elif ProbeKind.ANY_CLUSTER in contact.replies and ProbeKind.OURS not in contact.replies:

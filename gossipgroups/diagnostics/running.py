@@ -72,14 +72,18 @@ class NodeReport:
         return any(age is not None and age < seconds for age in ages)
 
     def lost(self) -> dict[Address, str]:
-        """Return labels for recently failed nodes, keyed by address."""
+        """Return labels for recently failed and busy nodes, keyed by address."""
         live = {row["address"] for row in self.nodes if row["live"]}
         lost = [
             (row["status_seconds"], row)
             for row in self.nodes
             if row["status"] == "dead" and row["address"] not in live and row["status_seconds"] is not None
         ]
-        return {
+        busy = {
+            read_address(row["address"]): f"node {row['name']!r} ({row['address']}, busy)"
+            for row in [row for row in self.nodes if row.get("busy")][:MAX_DEAD_PROBED]
+        }
+        return busy | {
             read_address(row["address"]): f"node {row['name']!r} ({row['address']}, dead for {seconds:.0f} s)"
             for seconds, row in sorted(lost, key=lambda entry: entry[0])[:MAX_DEAD_PROBED]
             if seconds < MAX_DEAD_AGE

@@ -43,6 +43,7 @@ def member_row(snapshot: Snapshot, group: str, member: str) -> Fields:
         "node_id": info.node_id.hex(),
         "address": str(info.address),
         "status": str(snapshot.registers[info.node_id].status),
+        "busy": info.node_id in snapshot.busy,
     }
 
 
@@ -56,6 +57,7 @@ def node_row(node: NodeInfo) -> Fields:
         "incarnation": node.incarnation,
         "key_ids": list(node.key_ids),
         "live": node.status.live,
+        "busy": node.busy,
     }
 
 

@@ -10,7 +10,7 @@ from dataclasses import dataclass
 
 from gossipgroups.config import Config
 from gossipgroups.errors import InvalidValue
-from gossipgroups.plan.detection import machine_crash, process_crash
+from gossipgroups.plan.detection import machine_crash, process_crash, process_hang
 from gossipgroups.plan.memory import Largest, largest, table_bytes
 from gossipgroups.plan.network import Network
 from gossipgroups.plan.spreading import convergence
@@ -42,6 +42,8 @@ class Plan:
     """Callback latency after a process crash, where the host reports the closed port."""
     machine_crash: Times
     """Callback latency after a silent machine or network failure."""
+    process_hang: Times
+    """Callback latency after a process becomes busy and stays so. Shorter stalls cause no leave."""
     change: Times
     """Callback latency after a join or leave."""
     idle: Rate
@@ -81,6 +83,7 @@ def plan(
     converged = convergence(config, network, nodes)
     last_callback = converged.last_node
     process, machine = process_crash(config, network, nodes), machine_crash(config, network, nodes)
+    hang = process_hang(config, network, nodes)
     return Plan(
         nodes=nodes,
         groups=groups,
@@ -88,6 +91,7 @@ def plan(
         ack_wait=network.wait(config),
         process_crash=Times(process.quantile(MEDIAN), process.quantile(P99)),
         machine_crash=Times(machine.quantile(MEDIAN), machine.quantile(P99)),
+        process_hang=Times(hang.quantile(MEDIAN), hang.quantile(P99)),
         change=Times(last_callback.quantile(MEDIAN), last_callback.quantile(P99)),
         idle=idle(config, network, nodes, sealed=False),
         idle_sealed=idle(config, network, nodes, sealed=True),

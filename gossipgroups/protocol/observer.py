@@ -26,6 +26,7 @@ from gossipgroups.protocol.wire.messages import (
     AskAddress,
     AskGone,
     Buckets,
+    Busy,
     Cookie,
     Gone,
     Hashes,
@@ -132,6 +133,8 @@ class Observer:
             self._peer_digest, self._is_acked = section.digest, True
         elif isinstance(section, YourAddress):
             self.seen_at = unpack_address(section.address)
+        elif isinstance(section, Busy):
+            self.state.live.busy |= {report.subject for report in section.reports}
         elif isinstance(section, Gone):
             self.gone = section.nodes
         elif isinstance(section, Repair):

@@ -22,6 +22,7 @@ from typing import Any, ClassVar
 import msgpack
 
 from gossipgroups.errors import BadPacket, InvalidValue, LimitExceeded, shortened
+from gossipgroups.protocol.grace import GRACE_INDEX, GRACE_PERIODS
 from gossipgroups.protocol.ids import (
     ANYBODY,
     MAX_NAME,
@@ -128,6 +129,12 @@ class NodeRegister(_Register):
         """The address of the TCP listener, if any, which is shared by all nodes in the process."""
         port = int.from_bytes(self.node_id[-2:], "big") if self.protocols & 15 >= 3 else 0
         return Address(self.address.host, port) if port else None
+
+    @property
+    def grace(self) -> float:
+        """The longest time, in seconds, for which the node may be busy without being declared dead."""
+        has_grace = self.protocols & 15 >= 4 and self.listener is not None
+        return GRACE_PERIODS[self.node_id[GRACE_INDEX]] if has_grace else 0.0
 
     def become(
         self,

@@ -7,8 +7,8 @@ event or callback always includes the corresponding change.
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Callable, Iterator, Mapping
-from dataclasses import dataclass, field
+from collections.abc import Callable, Iterable, Iterator, Mapping
+from dataclasses import dataclass, field, replace
 from functools import lru_cache
 from itertools import chain
 from operator import attrgetter
@@ -100,6 +100,8 @@ class NodeInfo:
     incarnation: int
     key_ids: tuple[str, ...] = ()
     """The node's key ids, primary key first. Empty without encryption."""
+    busy: bool = False
+    """Whether the node is a suspect whose process is still running."""
 
     @classmethod
     def of(cls, register: NodeRegister) -> NodeInfo:
@@ -139,6 +141,8 @@ class Snapshot:
     sequence: int = 0
     claims: Mapping[str, View] = field(default_factory=dict)
     """The views of the `CLAIM_GROUPS`, which `views` omits."""
+    busy: frozenset[NodeId] = frozenset()
+    """The suspects whose processes are still running."""
 
     def groups(self) -> frozenset[str]:
         """Return the groups that exist."""
@@ -168,7 +172,9 @@ class Snapshot:
 
     def nodes(self) -> tuple[NodeInfo, ...]:
         """Return all nodes sorted by name, including dead and departed nodes that have not expired."""
-        infos = map(_info_of, self.registers.values())
+        infos: Iterable[NodeInfo] = map(_info_of, self.registers.values())
+        if self.busy:
+            infos = (replace(info, busy=True) if info.node_id in self.busy else info for info in infos)
         return tuple(sorted(infos, key=attrgetter("name", "node_id")))
 
     def count_nodes(self) -> dict[str, int]:
@@ -207,7 +213,7 @@ class Snapshot:
         if state.nodes_changed:
             registers = state.replica.nodes.copy()
             state.nodes_changed = False
-        return Snapshot(views, registers, sequence, claims)
+        return Snapshot(views, registers, sequence, claims, state.live.busy)
 
     def _presence(self, group: str, member: str) -> PresenceRegister:
         presence = self.view(group).get(member)

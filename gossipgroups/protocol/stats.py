@@ -64,6 +64,8 @@ class Stats:
     """Registers rejected or evicted, by limit: `nodes`, `groups`, `members` (per group) or `presences`."""
     stalls: int = 0
     """Wake-ups that were more than `Config.stall_tolerance` late."""
+    stalled_seconds: float = 0.0
+    """The total lateness of those wake-ups."""
     refutations: int = 0
     """Number of times that this node refuted a suspicion or death report."""
     suspicions: int = 0

@@ -1,4 +1,4 @@
-"""Logs membership events, exceeded limits and, at DEBUG level, why a node is suspect or dead.
+"""Logs membership events, stalls, exceeded limits and, at DEBUG level, why a node is suspect or dead.
 
 Warnings are reserved for problems that need an operator. Partitions and pauses are normal and heal by
 themselves. The protocol records the reasons for status changes only while DEBUG logging is enabled.
@@ -25,8 +25,33 @@ from gossipgroups.events import (
 from gossipgroups.logs import logger
 from gossipgroups.protocol.groups.replica import Replica
 from gossipgroups.protocol.registers import GroupRegister, NodeRegister, Register
+from gossipgroups.protocol.stats import Stats
 from gossipgroups.protocol.swim.findings import Finding
 from gossipgroups.runtime.drop_log import REMINDER_INTERVAL
+
+MIN_LOGGED_STALL = 1.0
+"""Seconds from which a stall is logged. Shorter ones are only counted."""
+
+
+class StallLog:
+    """Logs the long stalls of the coordinator called `name`."""
+
+    __slots__ = ("_name", "_total")
+
+    def __init__(self, name: str) -> None:
+        self._name = name
+        self._total = 0.0
+
+    def report(self, stats: Stats) -> None:
+        """Log a stall since the last call. It is measured from the missed wake-up, not from its start."""
+        seconds, self._total = stats.stalled_seconds - self._total, stats.stalled_seconds
+        if seconds >= MIN_LOGGED_STALL:
+            logger.info(
+                "coordinator %(coordinator)r stalled for at least %(seconds).1f s: a call held the GIL, or "
+                "the process was stopped or starved of CPU",
+                coordinator=self._name,
+                seconds=seconds,
+            )
 
 
 class LimitLog:

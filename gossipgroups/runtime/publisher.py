@@ -35,15 +35,19 @@ class Publisher:
 
     def follow(self, node: Node, call: FollowGroup) -> None:
         """Add a reader of a group's views."""
-        self.publish(node)
         self._feeds = self._feeds or ViewFeeds(node.reports)
+        self.publish(node)
         self._feeds.follow(call)
 
     def update_snapshot(self, node: Node) -> None:
         """Publish the node's current state as a snapshot."""
-        state = node.state
-        if state.events or state.changed_groups or state.nodes_changed:
-            handle = self._handle
+        state, handle = node.state, self._handle
+        if (
+            state.events
+            or state.changed_groups
+            or state.nodes_changed
+            or state.live.busy != handle.snapshot.busy
+        ):
             events = [
                 event
                 for event in node.events()
@@ -67,7 +71,7 @@ class Publisher:
             self._record_history(events)
             handle.on_events(events, handle.snapshot.sequence - len(events))
         if self._feeds is not None:
-            self._feeds.publish()
+            self._feeds.publish(node.state.live.busy)
         for outcome in node.outcomes():
             match outcome:
                 case Applied(number):

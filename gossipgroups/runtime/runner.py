@@ -149,7 +149,8 @@ class NodeRunner:
             name=settings.name,
             address=address,
             seal=make_seal(settings.cluster, self._keys, network.entropy(bound)),
-            config=settings.config,
+            # A frozen process cannot enforce its own lease, so its peers must.
+            config=settings.config.but(busy_timeout=min(settings.config.busy_timeout, settings.lease or inf)),
             random=network.chance(bound),
             now=now,
             listener_port=0 if connections is None else connections.port,

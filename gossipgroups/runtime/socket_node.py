@@ -25,7 +25,7 @@ from gossipgroups.runtime.handle import NodeHandle, crash_error
 from gossipgroups.runtime.jobs.calls import Drain, JobCall
 from gossipgroups.runtime.jobs.table import JobTable
 from gossipgroups.runtime.lease import Lease
-from gossipgroups.runtime.node_log import LimitLog, are_findings_wanted
+from gossipgroups.runtime.node_log import LimitLog, StallLog, are_findings_wanted
 from gossipgroups.runtime.publisher import Publisher
 from gossipgroups.runtime.rejoin import Rejoiner
 from gossipgroups.runtime.view_feed import FollowGroup
@@ -71,6 +71,7 @@ class SocketNode:
         self._turns = turns_of(datagrams, self._turn, SLACK * settings.config.probe_period)
         self._drop_log = DropLog(settings.name, node.state, node.stats)
         self._limit_log = LimitLog(settings.name)
+        self._stall_log = StallLog(settings.name)
         node.findings.are_wanted = are_findings_wanted
         self._stop_by = inf
         """The deadline for peers to acknowledge the leave; infinity until a stop is requested."""
@@ -277,6 +278,7 @@ class SocketNode:
                 self._connections.hold(node.connections)
             except Exception as error:
                 node.tcp.disable(error)
+        self._stall_log.report(node.stats)
         if node.stats.over_limit:
             self._limit_log.report(node.state.replica, now)
         self._publisher.publish(node)

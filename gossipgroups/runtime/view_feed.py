@@ -7,6 +7,7 @@ from typing import NamedTuple
 from weakref import WeakValueDictionary
 
 from gossipgroups.protocol.convergence.reports import Report, Reports
+from gossipgroups.protocol.ids import NodeId
 from gossipgroups.runtime.calls import Call
 from gossipgroups.transport.reactor.futures import Future
 
@@ -48,16 +49,30 @@ class ViewFeeds:
         self._reports = reports
         self._feeds: WeakValueDictionary[str, ViewFeed] = WeakValueDictionary()
         reports.followed = self._feeds
+        self._busy: frozenset[NodeId] = frozenset()
+        self._may_be_outdated = False
+        """Whether a feed may not show `_busy` yet."""
 
     def follow(self, call: FollowGroup) -> None:
         """Add a reader. Call `publish` first, because an unpublished report predates the current view."""
-        current = self._reports.current(call.group)
+        current = self._reports.current(call.group)._replace(busy=self._busy)
         feed = self._feeds.setdefault(call.group, ViewFeed(current))
         call.result.set_result((Version(current, feed.latest.replaced), feed))
 
-    def publish(self) -> None:
-        """Publish the reports since the last call."""
+    def publish(self, busy: frozenset[NodeId]) -> None:
+        """Publish the reports since the last call, and any change of the busy nodes."""
+        self._may_be_outdated |= busy != self._busy
+        self._busy = busy
         while self._reports.unpublished:
             group, report = self._reports.unpublished.popitem()
             if (feed := self._feeds.get(group)) is not None:
-                feed.publish(report)
+                feed.publish(report._replace(busy=busy))
+        if self._may_be_outdated:
+            self._may_be_outdated = False
+            for group, feed in list(self._feeds.items()):
+                if feed.latest.report.busy == busy:
+                    continue
+                if group in self._reports.pending:  # a new reader may already have a newer view than the feed
+                    self._may_be_outdated = True
+                else:
+                    feed.publish(feed.latest.report._replace(busy=busy))

@@ -17,6 +17,7 @@ from gossipgroups.testing.network import SimulatedNetwork
 from gossipgroups.testing.schedule import Schedule
 from gossipgroups.testing.steps import (
     BadLines,
+    Busy,
     Crash,
     Cut,
     Heal,
@@ -31,6 +32,7 @@ from gossipgroups.testing.steps import (
 
 __all__ = [
     "BadLines",
+    "Busy",
     "Constant",
     "Crash",
     "Cut",

@@ -108,12 +108,12 @@ class Cluster:
                 return False
         return self._end(host) if was_running else True
 
-    def pause(self, host: str) -> bool:
-        """Pause a host. Return `False` if it is down or already paused."""
+    def pause(self, host: str, *, busy: bool = False) -> bool:
+        """Pause a host, or only its program if `busy`. Return `False` if it is down or already paused."""
         if not self._is_running(host) or host in self._paused:
             return False
         self._paused[host] = None
-        self.network.pause(host)
+        self.network.pause(host, busy=busy)
         return True
 
     def resume(self, host: str) -> bool:

@@ -104,6 +104,8 @@ class SimulatedConnections:
         self.port: int = address.port
         self.established: set[Attempt] = set()
         """The outgoing connections that this process considers open."""
+        self.is_frozen: bool = False
+        """Whether busy checks go unanswered, because the whole machine is paused."""
         self._tcp = tcp
         self._rng = rng
         self._changed: Callable[[], object] = _noop
@@ -112,6 +114,8 @@ class SimulatedConnections:
         """Attempts that are pending or open. Notifications about any other attempt are stale."""
         self._accepted: list[tuple[SimulatedConnections, Attempt]] = []
         """Accepted incoming connections."""
+        self._checks: list[tuple[SimulatedConnections, Attempt]] = []
+        """Incoming busy checks, which the process closes when it next runs."""
         self._changes: list[tuple[Attempt, Change]] = []
 
     def use(self, changed: Callable[[], object]) -> None:
@@ -131,6 +135,9 @@ class SimulatedConnections:
 
     def changes(self) -> list[tuple[Attempt, Change]]:
         """Return the connection state changes since the last call."""
+        while self._checks:
+            client, attempt = self._checks.pop()
+            client._notify(attempt, Change.ENDED)
         changes, self._changes = self._changes, []
         return changes
 
@@ -145,7 +152,7 @@ class SimulatedConnections:
 
     def end_accepted(self) -> None:
         """Close all incoming connections."""
-        accepted, self._accepted = self._accepted, []
+        accepted, self._accepted, self._checks = self._accepted + self._checks, [], []
         for client, attempt in accepted:
             client._notify(attempt, Change.ENDED)
 
@@ -153,7 +160,12 @@ class SimulatedConnections:
         def arrived() -> None:
             is_refused = attempt.listener.host in self._tcp.refusing
             process = None if is_refused else self._tcp.processes.get(attempt.listener)
-            if process is not None:
+            if process is not None and attempt.is_check:
+                if process.is_frozen:
+                    return
+                process._checks.append((self, attempt))
+                process._changed()
+            elif process is not None:
                 process._accepted.append((self, attempt))
             self._notify(attempt, Change.REFUSED if process is None else Change.OPENED, lost)
 

@@ -254,23 +254,33 @@ class SimulatedNetwork:
         if silent:
             self._udp.silent.update(hosts)
 
-    def pause(self, host: str) -> None:
-        """Suspend the programs and coordinators on a host until `resume`, as SIGSTOP does.
+    def pause(self, host: str, *, busy: bool = False) -> None:
+        """Suspend the programs and coordinators on a host until `resume`, as if the machine were frozen.
+
+        If `busy`, the kernel keeps running, as with a call that holds the GIL or with SIGSTOP, so that peers
+        keep the members for `Config.busy_timeout`.
 
         A coordinator opened outside `run` queues operations, and leaves gracefully if it is closed.
         """
         self._udp.paused.update(self._addresses(host))
+        self._freeze_kernel(host, is_frozen=not busy)
         for process in self._processes_on(self._addresses(host)):
             process.pause()
 
     def resume(self, host: str) -> None:
         """Resume a paused host."""
         self._udp.paused.difference_update(self._addresses(host))
+        self._freeze_kernel(host, is_frozen=False)
         for process in self._processes_on(self._addresses(host)):
             process.resume()
         for address in list(self._udp.sockets):
             if address.host in self._addresses(host):
                 self._udp.sockets[address].wake()
+
+    def _freeze_kernel(self, host: str, *, is_frozen: bool) -> None:
+        for address, connections in self._udp.tcp.processes.items():
+            if address.host in self._addresses(host):
+                connections.is_frozen = is_frozen
 
     # Implementation of `gossipgroups.transport.network.Network`.
 

@@ -77,7 +77,7 @@ class Start(Step):
 
 @dataclass(frozen=True, repr=False)
 class Pause(Step):
-    """Suspend a host's program and its coordinators, like SIGSTOP."""
+    """Suspend a host's program and its coordinators, as when a hypervisor freezes the machine."""
 
     host: str
 
@@ -86,8 +86,21 @@ class Pause(Step):
 
 
 @dataclass(frozen=True, repr=False)
+class Busy(Step):
+    """Stall a host's program and its coordinators, like a call that holds the GIL, or SIGSTOP.
+
+    Unlike after `Pause`, its members stay in their groups for `Config.busy_timeout`.
+    """
+
+    host: str
+
+    def take(self, cluster: Cluster) -> bool:  # noqa: D102
+        return cluster.pause(self.host, busy=True)
+
+
+@dataclass(frozen=True, repr=False)
 class Resume(Step):
-    """Resume a paused host."""
+    """Resume a paused or busy host."""
 
     host: str
 

@@ -22,6 +22,7 @@ from gossipgroups.errors import InvalidValue
 from gossipgroups.testing.schedule import Schedule
 from gossipgroups.testing.steps import (
     BadLines,
+    Busy,
     Crash,
     Cut,
     Heal,
@@ -37,7 +38,8 @@ from gossipgroups.testing.steps import (
 WAITS = (0.0, 1.0, 0.1, 5.0, 20.0)
 """Delays after a step, in seconds: within a probe period, within a suspicion timeout, and past removal."""
 FAULTS: tuple[type[Step], ...] = (Crash, Stop, Partition, Cut, Pause, BadLines)
-"""All fault types, which is the default for `schedules`."""
+"""The default fault types for `schedules`."""
+ALL_FAULTS: tuple[type[Step], ...] = (*FAULTS, Busy)
 
 MOST = 10
 """Default limit on the number of faults in a schedule."""
@@ -72,8 +74,8 @@ def schedules(
 ) -> st.SearchStrategy[Schedule]:
     """Return a strategy that generates schedules for these hosts.
 
-    - `faults`: the fault types to use, such as `[Crash, Pause]`. A fault may be temporary or last until the
-      end: a crashed host either restarts or stays down.
+    - `faults`: the fault types to use, such as `[Crash, Busy]`; by default, all but `Busy`. A fault may be
+      temporary or last until the end: a crashed host either restarts or stays down.
     - `spare`: hosts that never fail, such as a permanent seed. Cuts and partitions can still separate them
       from other hosts.
     - `also`: a strategy for custom steps, such as `st.builds(Submit, st.sampled_from(hosts))`.
@@ -81,7 +83,7 @@ def schedules(
     """
     _validate(hosts, faults, spare, also)
     targets = [host for host in hosts if host not in spare]
-    kinds = [_steps_of(kind, targets, hosts) for kind in FAULTS if kind in faults]
+    kinds = [_steps_of(kind, targets, hosts) for kind in ALL_FAULTS if kind in faults]
     step = st.one_of([*kinds, *([] if also is None else [also])])
     # Built once, because hypothesis validates every new strategy recursively before drawing from it.
     return _schedules(tuple(hosts), st.tuples(step, st.booleans(), st.sampled_from(WAITS)), most)
@@ -109,8 +111,8 @@ def _validate(hosts: object, faults: object, spare: Collection[str], also: objec
         raise InvalidValue(f"spare host {unknown[0]!r} is not one of the hosts {', '.join(hosts)}")
     if set(hosts) <= set(spare):
         raise InvalidValue(f"all hosts in {list(hosts)!r} are spare; include at least one that may fail")
-    names = ", ".join(fault.__name__ for fault in FAULTS)
-    if not isinstance(faults, Collection) or any(fault not in FAULTS for fault in faults):
+    names = ", ".join(fault.__name__ for fault in ALL_FAULTS)
+    if not isinstance(faults, Collection) or any(fault not in ALL_FAULTS for fault in faults):
         raise InvalidValue(f"'faults' must be a list of fault classes ({names}), got {faults!r}")
     if also is not None and not isinstance(also, st.SearchStrategy):
         raise InvalidValue(f"'also' must be a hypothesis strategy for steps, got {also!r}")
@@ -142,7 +144,7 @@ def _recovery_for(step: Step) -> Step | None:
     match step:
         case Crash(host) | Stop(host):
             return Start(host)
-        case Pause(host):
+        case Pause(host) | Busy(host):
             return Resume(host)
         case Partition() | Cut():
             return Heal()

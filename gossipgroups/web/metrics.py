@@ -33,6 +33,7 @@ COUNTERS = {
     "sent_bytes": ("sent_bytes", "Bytes sent"),
     "unsent": ("unsent_datagrams", "Datagrams counted as sent but rejected by the kernel"),
     "stalls": ("stalls", "Late wake-ups caused by a busy or paused process"),
+    "stalled_seconds": ("stalled_seconds", "Time lost to late wake-ups"),
     "suspicions": ("suspicions", "Times this node marked a peer as suspect"),
     "refutations": ("refutations", "Times this node refuted a suspicion or death report"),
 }
@@ -60,7 +61,7 @@ ESCAPED = re.compile(r"[\x00-\x09\x0b-\x1f\x7f-\x9f\u2028\u2029\ud800-\udfff]|\\
 undecodable bytes, and a backslash that looks like such an escape, so that distinct ids stay distinct."""
 
 EMPTY_STATS: Mapping[str, Any] = {
-    **dict.fromkeys((*COUNTERS, "reachable"), 0),
+    **dict.fromkeys((*COUNTERS, "reachable", "busy_nodes"), 0),
     **{key: {} for key in (*LABELLED, "nodes", "members")},
     "convergence": {"within": {}, "count": 0, "seconds": 0, "late": 0},
 }
@@ -135,6 +136,9 @@ def _families(stats: Mapping[str, Any], groups: Groups) -> Iterator[Metric]:
     yield _labelled(
         GaugeMetricFamily("gossipgroups_nodes", "Nodes by status, this one included.", labels=["status"]),
         stats["nodes"],
+    )
+    yield GaugeMetricFamily(
+        "gossipgroups_busy_nodes", "Suspects whose processes are still running.", value=stats["busy_nodes"]
     )
     yield from _members(stats["members"], groups)
     yield GaugeMetricFamily(

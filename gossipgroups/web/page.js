@@ -37,19 +37,19 @@
     return time;
   };
 
-  const node = ({ name, address, status }) =>
+  const node = ({ name, address, status, busy }) =>
     within(
       make("li", "", { "data-status": status }),
       make("span", name),
       make("span", address, { class: "faint" }),
-      ...(status === "alive" ? [] : [make("span", status, { class: "status" })]),
+      ...(status === "alive" ? [] : [make("span", busy ? "busy" : status, { class: "status" })]),
     );
 
-  const member = ({ member_id, capabilities, status }) =>
+  const member = ({ member_id, capabilities, status, busy }) =>
     within(
       make("li", "", { "data-status": status }),
       make("span", member_id),
-      ...(status === "alive" ? [] : [make("span", status, { class: "status" })]),
+      ...(status === "alive" ? [] : [make("span", busy ? "busy" : status, { class: "status" })]),
       ...(capabilities === null ? [] : [make("code", JSON.stringify(capabilities))]),
     );
 

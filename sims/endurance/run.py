@@ -17,6 +17,7 @@ import trio
 from trio.testing import MockClock
 
 from gossipgroups import Config
+from gossipgroups.config import MAX_BUSY_TIMEOUT
 from sims.endurance.cluster import HEARTBEAT_PERIODS, Cluster
 from sims.endurance.conditions import CONDITIONS
 from sims.endurance.memory import measure
@@ -55,7 +56,9 @@ class Plan:
         """The `lan` preset, with its timers multiplied by `slowdown`."""
         lan = Config.lan()
         slowed = [setting.name for setting in fields(lan) if setting.name.endswith(SLOWED)]
-        return lan.but(**{name: getattr(lan, name) * self.slowdown for name in slowed})
+        values = {name: getattr(lan, name) * self.slowdown for name in slowed}
+        values["busy_timeout"] = min(values["busy_timeout"], MAX_BUSY_TIMEOUT)
+        return lan.but(**values)
 
 
 @dataclass(slots=True)

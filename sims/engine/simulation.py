@@ -265,10 +265,15 @@ class Simulation(Scheduler):
             self._called(process)
             self._wake(process, self.now)
 
-    def pause(self, process: Process) -> None:
-        """Suspend a process. Incoming datagrams are buffered until its receive buffer overflows."""
+    def pause(self, process: Process, *, busy: bool = False) -> None:
+        """Suspend a process. Incoming datagrams are buffered until its receive buffer overflows.
+
+        If `busy`, its kernel still accepts connections, as when a call holds the GIL.
+        """
         if not process.paused:
-            self.did("pause", process)
+            self.did("busy" if busy else "pause", process)
+            if process.connections is not None:
+                process.connections.is_frozen = not busy
             process.paused = True
             process.turn_at = float("inf")
 
@@ -277,6 +282,8 @@ class Simulation(Scheduler):
         if process.paused:
             self.did("resume", process)
             process.paused = False
+            if process.connections is not None:
+                process.connections.is_frozen = False
             self._wake(process, self.now)
 
     def block(self, process: Process) -> None:

@@ -67,6 +67,9 @@ def record() -> dict[bytes, str]:
     simulation.submit(processes[0], Delete("short"))
     simulation.start(address_of(5), "host-5", seeds=[address_of(1)])
     simulation.advance(20.0)
+    simulation.pause(processes[3], busy=True)
+    simulation.advance(5.0)
+    simulation.resume(processes[3])
     simulation.stop(processes[4])
     simulation.advance(5.0)
     mutual_seeds = [address_of(NODES), address_of(NODES + 1)]

@@ -35,6 +35,8 @@ from gossipgroups.protocol.wire.messages import (
     AskGone,
     AskSettling,
     Buckets,
+    Busy,
+    BusyReport,
     Cookie,
     Entry,
     Gone,
@@ -237,6 +239,7 @@ _SECTIONS: tuple[Callable[[Rng], Section], ...] = (
     lambda rng: AskGone(),
     lambda rng: Joining(rng.randrange(8)),
     lambda rng: Gone(_u32(rng)),
+    lambda rng: Busy([BusyReport(_node_id(rng), _number(rng, MAX_COUNTER), _number(rng, MAX_COUNTER))]),
 )
 
 

@@ -101,7 +101,8 @@ async def _blocked(options: Options) -> Blocked:
 
 
 async def _stopped(options: Options) -> Stopped:
-    async with group_of(options) as cluster:
+    # This phase measures a leave and a rejoin, which the grace period would prevent.
+    async with group_of(options, busy_timeout=0) as cluster:
         ledger = cluster.ledger
         victim = random.choice(NAMES)
         others = [name for name in NAMES if name != victim]

@@ -26,6 +26,7 @@ async def group_of(
     binds: Sequence[str] | None = None,
     seeds: Sequence[str] = (),
     keys: Mapping[str, str] | None = None,
+    busy_timeout: float | None = None,
 ) -> AsyncIterator[Cluster]:
     """Start a process for each name, with a coordinator that has joined the group and watches it.
 
@@ -39,7 +40,9 @@ async def group_of(
         for index, (worker, name) in enumerate(zip(workers, names, strict=True)):
             bind = "127.0.0.1:0" if binds is None else binds[index]
             file = None if keys is None else keys[name]
-            await cluster.open(worker, [name], known, WORKER_TIMEOUT, bind=bind, keys=file)
+            await cluster.open(
+                worker, [name], known, WORKER_TIMEOUT, bind=bind, keys=file, busy_timeout=busy_timeout
+            )
             known = known or [cluster.addresses[name]]
         if await cluster.wait_all_live(options.limit) is None:
             raise WorkerFailed(f"{len(names)} nodes did not see each other within {options.limit:g} s")

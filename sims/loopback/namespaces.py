@@ -94,6 +94,10 @@ class Network:
         """Connect or disconnect one node."""
         await _ip("-n", self._hub, "link", "set", f"port{node}", "up" if up else "down")
 
+    async def set_tcp(self, node: int, *, up: bool) -> None:
+        """Allow or drop a node's outgoing TCP. Without it, a stopped process looks like a frozen machine."""
+        await _ip("-n", self._nodes[node], "rule", "delete" if up else "add", "ipproto", "tcp", "blackhole")
+
     async def lose(self, fraction: float) -> None:
         """Make every node drop a random fraction of the IP packets that it receives. Requires nftables."""
         rule = f"iifname eth0 numgen random mod 1000000 <= {max(0, round(fraction * 1_000_000) - 1)} drop"

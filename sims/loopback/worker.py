@@ -117,9 +117,16 @@ class Worker:
     # Requests.
 
     async def _open(
-        self, names: list[str], seeds: list[str], bind: str = "127.0.0.1:0", keys: str | None = None
+        self,
+        names: list[str],
+        seeds: list[str],
+        bind: str = "127.0.0.1:0",
+        keys: str | None = None,
+        busy_timeout: float | None = None,
     ) -> dict[str, Any]:
-        """Open coordinators concurrently."""
+        """Open coordinators concurrently. `busy_timeout` overrides the preset from now on."""
+        if busy_timeout is not None:
+            self._config = self._config.but(busy_timeout=busy_timeout)
         called = stamp()
         async with trio.open_nursery() as nursery:
             for name in names:

@@ -126,6 +126,7 @@ class Recorder(Watcher):
     def did(self, what: str, process: Process | None, detail: str = "") -> None:
         condition = {
             "pause": "paused",
+            "busy": "paused",
             "resume": "up",
             "crash": "down",
             "crash silent": "down",

@@ -19,6 +19,7 @@ OUTAGES: dict[str, Kind] = {
     "power_off": "power_off",
     "stop": "stop",
     "pause": "pause",
+    "busy": "busy",
     "cut": "cut",
     "restart": "stop",
     "add": "absent",

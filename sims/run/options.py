@@ -26,7 +26,8 @@ FAULTS = (
     ("--kill", "FAULT", "Kill processes. They restart after DURATION."),
     ("--power-off", "FAULT", "Lose machines, which close no connections. They restart after DURATION."),
     ("--stop", "FAULT", "Stop processes gracefully (scale down). They restart after DURATION."),
-    ("--pause", "FAULT", "Freeze processes, as in a long GC pause."),
+    ("--pause", "FAULT", "Freeze machines, as a hypervisor does."),
+    ("--busy", "FAULT", "Stall processes, as a call that holds the GIL or a long GC pause does."),
     ("--cut", "FAULT", "Partition the targets from all other nodes."),
     (
         "--restart",

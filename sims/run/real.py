@@ -25,7 +25,7 @@ from sims.loopback.ledger import GROUP_KINDS, Record
 from sims.loopback.namespaces import Network, obstacle, open_network
 from sims.run import output
 from sims.run.options import ScenarioCommand
-from sims.run.scenario import DOWN, GROUP, Change, Scenario, node_name
+from sims.run.scenario import DOWN, GROUP, SUSPENDED, Change, Scenario, node_name
 from sims.run.simulate import simulate
 from sims.run.summary import Summary, Traffic, summarise
 from sims.run.views import Views
@@ -104,6 +104,8 @@ class _Run:
     async def _apply(self, change: Change, slot: int) -> None:
         kind, host = change.outage.kind, self._host_of[slot]
         if kind == "pause":
+            await self._network.set_tcp(host, up=not change.is_start)
+        if kind in SUSPENDED:
             self._workers[slot].signal(signal.SIGSTOP if change.is_start else signal.SIGCONT)
         elif change.is_start:
             self._tasks[slot].cancel()

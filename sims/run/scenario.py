@@ -16,9 +16,11 @@ from gossipgroups.testing.latency import Uniform
 GROUP = "workers"
 """The group that every application joins and watches."""
 
-Kind = Literal["kill", "power_off", "stop", "absent", "pause", "cut"]
+Kind = Literal["kill", "power_off", "stop", "absent", "pause", "busy", "cut"]
 DOWN: tuple[Kind, ...] = ("kill", "power_off", "stop", "absent")
 """Outages without a running process. `absent` is the time before a node's first start."""
+SUSPENDED: tuple[Kind, ...] = ("pause", "busy")
+"""Outages in which a process makes no progress. A busy one's kernel still accepts connections."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -11,13 +11,13 @@ from gossipgroups.protocol.ids import Address
 from gossipgroups.testing.medium import HEADER_BYTES, Line
 from sims.engine import Process, Simulation, Watcher, host_of
 from sims.run.recording import Recording
-from sims.run.scenario import GROUP, Change, Scenario
+from sims.run.scenario import GROUP, SUSPENDED, Change, Scenario
 from sims.run.summary import Summary, Traffic, summarise
 from sims.run.views import Views
 from sims.schedules.schedule import Schedule, begin
 from sims.schedules.steps import MAX_WAIT, Fault, Heal, Launch, Partition, Step, Wait, Weather, Within
 
-FAULTS = {"kill": "crash", "power_off": "crash silent", "stop": "stop", "pause": "pause"}
+FAULTS = {"kill": "crash", "power_off": "crash silent", "stop": "stop", "pause": "pause", "busy": "busy"}
 """The schedule fault that starts each kind of outage."""
 
 
@@ -35,7 +35,14 @@ def schedule_of(scenario: Scenario, seed: int) -> Schedule:
     """Return the schedule that `simulate` runs."""
     steps = tuple(_steps(scenario))
     return Schedule(
-        seed, scenario.slots, 0, groups=(GROUP,), steps=steps, connections=True, config=scenario.config
+        seed,
+        scenario.slots,
+        0,
+        groups=(GROUP,),
+        steps=steps,
+        connections=True,
+        config=scenario.config,
+        grace=True,
     )
 
 
@@ -74,7 +81,7 @@ def _partition(cuts: Sequence[frozenset[int]]) -> Step:
 def _process_step(scenario: Scenario, change: Change, slot: int) -> Step:
     if change.is_start:
         return Fault(FAULTS[change.outage.kind], slot)
-    if change.outage.kind == "pause":
+    if change.outage.kind in SUSPENDED:
         return Fault("resume", slot)
     return Launch(slot, GROUP, tuple(range(scenario.seed_nodes)))
 

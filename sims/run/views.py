@@ -14,7 +14,7 @@ from math import inf
 from typing import Literal
 
 from sims.run.figures import Figures
-from sims.run.scenario import DOWN, Outage, Scenario
+from sims.run.scenario import DOWN, SUSPENDED, Outage, Scenario
 
 State = Literal["correct", "partitioned", "stale", "incomplete", "paused", "down"]
 """`partitioned` is correct for one side of a cut. `stale` holds unreachable members, and `incomplete` lacks
@@ -75,7 +75,7 @@ class Views:
         bitmap = _bitmap(outage.slots)
         if outage.kind == "cut":
             (self._cuts.append if is_start else self._cuts.remove)(bitmap)
-        elif outage.kind == "pause":
+        elif outage.kind in SUSPENDED:
             self._paused ^= bitmap
         else:
             self._down ^= bitmap

@@ -92,6 +92,7 @@ FAULTS: dict[str, Kind] = {
         lambda world, slot, _: world.simulation.forget_ports(),
     ),
     "pause": Kind(1, _can_act, lambda world, slot, _: world.simulation.pause(world.at(slot))),
+    "busy": Kind(1, _can_act, lambda world, slot, _: world.simulation.pause(world.at(slot), busy=True)),
     "resume": Kind(
         1,
         lambda world, slot: world.is_paused(slot),

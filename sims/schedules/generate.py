@@ -189,6 +189,11 @@ class StepGenerator:
             self._fault("resume", slot),
         )
 
+    def long_call(self) -> Steps:
+        """Keep a process busy, for less or more than its grace period, while the group changes."""
+        slot, wait = self.slot, Wait(self.rng.choice((1.0, 3.0, 8.0)))
+        return (self._fault("busy", slot), wait, *self._work(), wait, self._fault("resume", slot))
+
     def fault(self, name: str) -> Steps:
         return (self._fault(name, self.slot),)
 
@@ -276,6 +281,7 @@ KINDS: tuple[tuple[int, Callable[[StepGenerator], Steps]], ...] = (
     (1, StepGenerator.long_partition),
     (1, StepGenerator.concurrent_recreation),
     (1, StepGenerator.stall),
+    (1, StepGenerator.long_call),
     *((kind.weight, partial(StepGenerator.fault, name=name)) for name, kind in FAULTS.items()),
     (2, StepGenerator.cut),
     (2, StepGenerator.partition),
@@ -327,4 +333,5 @@ def draw(seed: int, large_share: float = LARGE_SHARE) -> Schedule:
         steps=tuple(step for draw_steps in kinds for step in draw_steps(generator)),
         threads=rng.random() < 0.5,
         connections=rng.random() < 0.7,
+        grace=rng.random() < 0.9,
     )

@@ -47,11 +47,15 @@ class Schedule:
     """Whether TCP connections are enabled. Schedules saved by the first release lack this field."""
     config: Config = CONFIG
     """The nodes' settings. The default has shorter timeouts than real programs; `{}` is the `lan` preset."""
+    grace: bool = False
+    """Whether `Config.busy_timeout` applies. Schedules saved by earlier releases lack this field."""
 
     @property
     def node_config(self) -> Config:
-        """`config`, overridden by `connections`, and by `together` and `forget_after` if they are set."""
+        """`config`, overridden by `connections` and `grace`, and by `together` and `forget_after` if set."""
         config = self.config if self.connections else self.config.but(connections=0)
+        if not self.grace:
+            config = config.but(busy_timeout=0.0)
         if self.together != CONFIG.settle_together:
             config = config.but(settle_together=self.together)
         if self.forget_after != CONFIG.forget_after:

@@ -122,5 +122,6 @@ def schedules(draw: st.DrawFn) -> Schedule:
         recorded=draw(st.sampled_from((0.0, 0.2, 1.0))),
         threads=draw(st.booleans()),
         connections=draw(st.booleans()),
+        grace=draw(st.booleans()),
         steps=tuple(step for phase in phases for step in phase),
     )

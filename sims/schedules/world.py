@@ -30,6 +30,7 @@ CONFIG = Config.lan().but(
     awareness_limit=3,
     suspicion_multiplier=2.0,
     suspicion_max_factor=3.0,
+    busy_timeout=12.0,
     convergence_deadline=4.0,
     seed_interval=2.0,
     leave_timeout=2.0,

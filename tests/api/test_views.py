@@ -243,3 +243,27 @@ def test_view_owner_equals_owner(members, key):
 def test_numbers_and_uuids_have_the_owner_of_their_text(key: int | uuid.UUID):
     members = [f"member {number}" for number in range(50)]
     assert gg.owner(members, key) == gg.owner(members, str(key))
+
+
+async def test_busy_member_is_shown_in_views_nodes_and_stats(network, autojump_clock, caplog):
+    caplog.set_level("INFO", "gossipgroups")
+    async with open_on(0) as a, open_on(1) as b:
+        await a.join_group("g", create=True)
+        await b.join_group("g")
+        views = a.views("g")
+        assert (await anext(views)).busy == set()
+
+        network.pause(HOSTS[1], busy=True)
+        view = await anext(views)
+        assert (view.members, view.busy, view.left, view.converged) == ({"a", "b"}, {"b"}, set(), True)
+        assert (await anext(a.views("g"))).busy == {"b"}
+        assert [(node.name, node.busy) for node in a.nodes()] == [("a", False), ("b", True)]
+        assert a.stats()["busy_nodes"] == 1
+        await assert_nothing_follows(views)
+
+        network.resume(HOSTS[1])
+        view = await anext(views)
+        assert (view.members, view.busy, view.joined) == ({"a", "b"}, set(), set())
+        [stall] = [record for record in caplog.records if "stalled" in record.getMessage()]
+        assert stall.coordinator == "b"
+        assert 29 < stall.seconds == b.stats()["stalled_seconds"] < 33

@@ -311,3 +311,21 @@ def test_brief_firewall_rejection_causes_no_failures(lab: Lab) -> None:
             host.nft("delete table inet t")
         time.sleep(2)
     assert [process.count("NodeFailed") for process in processes] == [0] * 4, errors(processes)
+
+
+def test_lost_machine_behind_a_sidecar_gets_no_grace(lab: Lab) -> None:
+    hosts = lab.hosts(2, "10.1.0.{}/24")
+    # The backlog of a listener accepts every connection, as a proxy does.
+    code = (
+        "import socket, sys; proxy = socket.create_server(('', 15001)); print(flush=True); sys.stdin.read()"
+    )
+    command = [*hosts[0].within, sys.executable, "-c", code]
+    with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE) as proxy:
+        proxy.stdout.readline()
+        chain = "type nat hook output priority -100; meta l4proto tcp redirect to :15001;"
+        hosts[0].nft(f"table ip mesh {{ chain out {{ {chain} }}; }}")
+        options = ("--bind", "0.0.0.0:7946", "--seeds", "10.1.0.1", "--set", "busy_timeout=3600")
+        processes = [start(lab, host, f"n{index}", *options) for index, host in enumerate(hosts)]
+        wait_for_convergence(processes)
+        hosts[1].ip("link set eth0 down")
+        processes[0].wait_for("MemberLeftGroup", member_id="n1", reason="failed")

@@ -179,8 +179,35 @@ def test_graceful_stop_is_reported_as_left() -> None:
             assert not observer.events("NodeFailed")
 
 
-def test_paused_process_rejoins_automatically() -> None:
+def test_stopped_process_stays_a_member_and_delays_no_change():
     with cluster(4) as processes:
+        *observers, victim = processes
+        join(victim, processes)
+        victim.signal(signal.SIGSTOP)
+        wait_until(lambda: observers[0].do("busy")["result"] == [victim.member_id], "the victim is busy")
+        # A lost machine would be dropped long before this loop ends.
+        for _ in range(2):
+            observers[0].do("block 1.5")
+            flush_events(observers[0], observers)
+        victim.signal(signal.SIGCONT)
+        flush_events(observers[0], processes)
+        assert_history(observers, victim.member_id, "joined")
+
+
+def test_lease_expires_while_process_is_stopped():
+    with cluster(3) as observers:
+        config = {"busy_timeout": 3600}  # far beyond the test's deadline
+        victim = Process("victim", seeds=[observers[0].address], join_timeout=LIMIT, lease=2, config=config)
+        try:
+            join(victim, observers)
+            victim.signal(signal.SIGSTOP)
+            wait_for(observers, "victim", "joined", "failed")
+        finally:
+            victim.end()
+
+
+def test_stopped_process_rejoins_after_busy_timeout() -> None:
+    with cluster(4, config={"busy_timeout": 1}) as processes:
         *observers, victim = processes
         join(victim, processes)
         join(observers[1], processes)

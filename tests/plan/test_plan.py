@@ -295,3 +295,10 @@ def test_extreme_rates_avoid_scientific_notation(loss: str, expected: str) -> No
     lines = invoke("--nodes", "8192", "--loss", loss).stdout.splitlines()
     assert f", {loss.rstrip('%')}% packet loss," in lines[0]
     assert next(line for line in lines if "false suspicions" in line).endswith(expected)
+
+
+def test_hung_process_is_dropped_after_its_grace_if_tcp_is_enabled():
+    assert 60 < planned("lan", 8, 0.0).process_hang.p50 < 62
+    for disabled in ({"busy_timeout": 0}, {"connections": 0}):
+        prediction = planned("lan", 8, 0.0, **disabled)
+        assert prediction.process_hang == prediction.machine_crash

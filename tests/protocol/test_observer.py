@@ -6,8 +6,11 @@ import random
 
 import pytest
 
+from gossipgroups.cli.query.show import node_table
 from gossipgroups.config import Config
 from gossipgroups.errors import BadPacket
+from gossipgroups.formatting.rows import node_rows
+from gossipgroups.protocol.grace import encode_grace
 from gossipgroups.protocol.groups.rules import Create, Delete, Join
 from gossipgroups.protocol.ids import Address, NodeId
 from gossipgroups.protocol.keys import Key, KeyRing
@@ -17,7 +20,7 @@ from gossipgroups.protocol.receiving import receiver
 from gossipgroups.protocol.registers import NodeRegister
 from gossipgroups.protocol.snapshot import Snapshot
 from gossipgroups.protocol.status import Status
-from gossipgroups.protocol.wire.messages import MAX_GONE, AskGone
+from gossipgroups.protocol.wire.messages import MAX_GONE, AskGone, BusyReport
 from gossipgroups.protocol.wire.seal import Seal, make_seal
 
 OBSERVER, SEED = Address("192.0.2.1", 1), Address("192.0.2.2", 7946)
@@ -48,6 +51,7 @@ def observe(node: Node, observer: Observer, loss: float = 0.0) -> int:
     """Exchange datagrams until the observer finishes, and return how many the node sent."""
     rng = random.Random(3)
     now, sent = 100.0, 0
+    peers = [node.state.replica.nodes[node_id].address for node_id in node.state.live.suspects]
     while not observer.is_complete:
         now += 0.25
         assert now < 200.0, "the observer did not finish"
@@ -60,6 +64,8 @@ def observe(node: Node, observer: Observer, loss: float = 0.0) -> int:
                     assert node.receive(datagram, OBSERVER, now) is None
             node.tick(now)
             for datagram, address in node.datagrams(now):
+                if address in peers:
+                    continue
                 sent += 1
                 assert address == OBSERVER
                 if rng.random() >= loss:
@@ -160,3 +166,20 @@ def test_observer_finishes_despite_permanent_digest_mismatch() -> None:
     observer.state.merge(stray.state.replica.groups["only here"], 101.0)
     observe(node, observer)
     assert observer.is_complete
+
+
+def test_observer_learns_which_suspects_are_busy():
+    node = a_seed(0)
+    for number, grace in enumerate((60, 0), 1):
+        node_id = NodeId(bytes([number] * 5) + encode_grace(grace) + b"\x01\x01")
+        node._merge(NodeRegister(node_id, 0, Status.SUSPECT, Address("192.0.2.3", number), f"{grace}"), 100.0)
+        node._detector.busy.on_report(BusyReport(node_id, 0, 1), 100.0)
+    observer = Observer(a_seal(), random.Random(4))
+    observe(node, observer)
+    rows = list(node_rows(Snapshot().next(observer.state, 0)))
+    assert [(row["name"], row["status"], row["busy"]) for row in rows] == [
+        ("0", "suspect", False),
+        ("60", "suspect", True),
+        ("seed", "alive", False),
+    ]
+    assert [cells[2] for cells in node_table(rows, "live")[1]] == ["suspect", "busy", "alive"]

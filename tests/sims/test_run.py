@@ -410,3 +410,12 @@ def test_real_run_reports_the_same_phases() -> None:
         nodes, *delays = row.split()[:5]
         assert nodes == "2"
         assert all(float(delay) > 0 for delay in delays)
+
+
+def test_busy_process_outlasts_a_paused_machine():
+    def leaves(fault):
+        summary = simulate(scenario_of(f"--nodes 4 --{fault} node4:10s"), 1).summary
+        return summary[2]["others"].leaves.longest
+
+    assert leaves("busy") is None
+    assert leaves("pause") < 3

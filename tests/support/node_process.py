@@ -27,11 +27,16 @@ async def block(coordinator: Coordinator, seconds: str) -> None:
     time.sleep(float(seconds))  # deliberately blocks the event loop
 
 
+async def busy(coordinator: Coordinator) -> list[str]:
+    return [node.name for node in coordinator.nodes() if node.busy]
+
+
 COMMANDS: dict[str, Callable[..., Awaitable[object]]] = {
     "create": Coordinator.create_group,
     "join": Coordinator.join_group,
     "leave": Coordinator.leave_group,
     "block": block,
+    "busy": busy,
 }
 
 

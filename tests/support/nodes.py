@@ -14,6 +14,7 @@ from gossipgroups.events import Event
 from gossipgroups.protocol.batching.delayed_updates import DelayedUpdates
 from gossipgroups.protocol.batching.schedule import BatchSchedule
 from gossipgroups.protocol.convergence.operations import Outcome
+from gossipgroups.protocol.grace import GRACE_INDEX
 from gossipgroups.protocol.groups.limits import LIMITS, Limits
 from gossipgroups.protocol.groups.replica import Replica
 from gossipgroups.protocol.groups.rules import Command
@@ -37,7 +38,11 @@ NOTHING = b"\xc0"
 
 def an_id(number: int) -> NodeId:
     """Return an id that sorts by `number`, with a hashed suffix so that XOR digests do not cancel."""
-    return NodeId(number.to_bytes(2, "big") + blake2b(number.to_bytes(2, "big"), digest_size=6).digest())
+    node_id = bytearray(
+        number.to_bytes(2, "big") + blake2b(number.to_bytes(2, "big"), digest_size=6).digest()
+    )
+    node_id[GRACE_INDEX] = 0
+    return NodeId(bytes(node_id))
 
 
 def number_of(node_id: NodeId) -> int:

@@ -13,9 +13,11 @@ from contextlib import asynccontextmanager, suppress
 
 import trio
 
-from gossipgroups import get_coordinator, open_coordinator
+from gossipgroups import Config, get_coordinator, open_coordinator
 
 GROUP = "workers"
+CONFIG = Config(busy_timeout=5)
+"""Limits the wait for a stopped process to be dropped."""
 CLEANUP = 0.05
 """Seconds that a cleanup step takes."""
 TICK = 0.02
@@ -29,7 +31,7 @@ class Trio:
 
     @staticmethod
     def coordinator(name, bind, seed):
-        return open_coordinator(name, bind=bind, seeds=[seed])
+        return open_coordinator(name, bind=bind, seeds=[seed], config=CONFIG)
 
     @staticmethod
     async def uninterrupted(function):
@@ -53,7 +55,7 @@ class Asyncio:
 
     @staticmethod
     def coordinator(name, bind, seed):
-        return get_coordinator(f"gossip://{seed}?bind={bind}", name)
+        return get_coordinator(f"gossip://{seed}?bind={bind}", name, config=CONFIG)
 
     @staticmethod
     async def uninterrupted(function):

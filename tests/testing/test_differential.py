@@ -1,6 +1,6 @@
 """Simulated faults have the same observable effects as signals to real processes.
 
-Each program runs twice: under `Stop`, `Crash` or `Pause`, and as a process that receives SIGINT or SIGTERM,
+Each program runs twice: under `Stop`, `Crash` or `Busy`, and as a process that receives SIGINT or SIGTERM,
 SIGKILL or SIGSTOP. The test compares its side effects, and the events that a peer receives.
 """
 
@@ -16,7 +16,7 @@ from pathlib import Path
 import pytest
 
 from gossipgroups import get_coordinator
-from gossipgroups.testing import Crash, Pause, Resume, Schedule, Step, Stop, Wait
+from gossipgroups.testing import Busy, Crash, Resume, Schedule, Step, Stop, Wait
 from tests.support.waiting import LIMIT, address_of, free_port, wait_until
 from tests.testing.programs import GROUP, LIBRARIES, member
 
@@ -63,11 +63,11 @@ def simulate(backend, name, fault):
         await member(backend, name, "0.0.0.0:7946", "peer:7946", records.append)
 
     steps = [fault("subject")]
-    if fault is Pause:
+    if fault is Busy:
         measure = Do(lambda: sizes.append(len(records)))
         steps += [measure, Wait(10), measure, Resume("subject"), Wait(10), measure, Stop("subject")]
     Schedule(("peer", "subject"), tuple(steps)).play(program, backend=backend, within=10)
-    if fault is Pause:
+    if fault is Busy:
         outcome.worked_while_paused, outcome.worked_after_resume = sizes[1] > sizes[0], sizes[2] > sizes[1]
     outcome.effects = without_ticks(records)
     return outcome
@@ -91,7 +91,7 @@ def run_for_real(backend, name, fault, log):
             try:
                 wait_until(lambda: "ready" in records(), records)
                 expect_events(1)
-                if fault is Pause:
+                if fault is Busy:
                     process.send_signal(signal.SIGSTOP)
                     os.waitpid(process.pid, os.WUNTRACED)
                     before = len(records())
@@ -118,7 +118,7 @@ CASES = [
     ("idle", Stop, ["joined", "left"]),
     ("busy", Stop, ["joined", "left"]),
     ("busy", Crash, ["joined", "failed"]),
-    ("busy", Pause, ["joined", "failed", "joined", "left"]),
+    ("busy", Busy, ["joined", "failed", "joined", "left"]),
 ]
 
 

@@ -193,3 +193,19 @@ def test_forked_child_does_not_affect_connections() -> None:
         local.close()
 
     in_gossip_loop(test)
+
+
+@needs_loopback_range
+def test_check_is_closed_by_a_running_process_but_not_by_a_kernel_alone():
+    async def test(process):
+        local, remote = process.open(), process.open(bind="127.0.0.2")
+        with socket.create_server((LOOPBACK, 0)) as stalled:
+            kept = Attempt(Address(*stalled.getsockname()), 1, is_check=True)
+            local.hold([kept])
+            assert await next_changes(local) == [(1, Change.OPENED)]
+            local.hold([kept, Attempt(Address("127.0.0.2", remote.port), 2, is_check=True)])
+            assert await next_changes(local, 2) == [(2, Change.OPENED), (2, Change.ENDED)]
+            local.close()
+        remote.close()
+
+    in_gossip_loop(test)

@@ -176,11 +176,19 @@ def test_members_endpoint_lists_groups_members_and_nodes(run: Callable[[Test], N
         }
         assert found == {
             "groups": [
-                {"group_id": HTML, "members": [member | node | {"status": "alive"}]},
+                {"group_id": HTML, "members": [member | node | {"status": "alive", "busy": False}]},
                 {"group_id": "\udcff", "members": []},
             ],
             "nodes": [
-                node | {"name": "host-1", "status": "alive", "incarnation": 0, "key_ids": [], "live": True}
+                node
+                | {
+                    "name": "host-1",
+                    "status": "alive",
+                    "incarnation": 0,
+                    "key_ids": [],
+                    "live": True,
+                    "busy": False,
+                }
             ],
         }
         assert response.headers["content-type"] == "application/json"

@@ -90,6 +90,21 @@ def test_page_updates_as_members_join_and_leave(browser: webdriver.Chrome) -> No
         assert console_messages(browser) == []
 
 
+def test_page_and_metrics_show_a_busy_member(browser):
+    with a_coordinator("host-1") as one, serving(one) as url:
+        seeds = ("--seeds", str(address_of(one)), "--cluster", "page", "--preset", "local")
+        with running("node", "--json", "--member-id", "host-2", "--group", "workers", *seeds) as two:
+            two.event("OperationDone", operation="join")
+            browser.get(url)
+            two.popen.send_signal(signal.SIGSTOP)
+            try:
+                wait_for_text(browser, "groups", "host-2busy")
+                wait_for_text(browser, "nodes", "busy")
+                assert "gossipgroups_busy_nodes 1.0" in get(f"{url}metrics").text
+            finally:
+                two.popen.send_signal(signal.SIGCONT)
+
+
 def test_page_shows_which_member_runs_each_job(browser):
     with a_coordinator("host-1") as one, serving(one) as url, a_coordinator("host-2", one) as two:
         browser.get(url)

@@ -43,7 +43,7 @@ def show_members(connection: Connection, selector: str | None, group: str, as_js
         (
             row["member_id"],
             row["address"],
-            row["status"],
+            status_of(row),
             row["node_id"],
             _format_capabilities(row["capabilities"]),
         )
@@ -97,13 +97,18 @@ def node_table(rows: list[Fields], which: str) -> tuple[tuple[str, ...], list[tu
         cells = (
             row["name"],
             row["address"],
-            row["status"],
+            status_of(row),
             row["node_id"],
             str(row["incarnation"]),
             " ".join(row["key_ids"]),
         )
         lines.append(cells + _sighting_cells(row, names) if has_sightings else cells)
     return NODE_COLUMNS + SIGHTING_COLUMNS if has_sightings else NODE_COLUMNS, lines, chosen
+
+
+def status_of(row: Fields) -> str:
+    """Return the status to display for a node or member. Earlier releases do not report `busy`."""
+    return "busy" if row.get("busy") else str(row["status"])
 
 
 def _sighting_cells(row: Fields, names: dict[str, str]) -> tuple[str, ...]:

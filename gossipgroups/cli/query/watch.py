@@ -16,7 +16,7 @@ from rich.text import Text
 
 from gossipgroups.cli.console import open_console, table
 from gossipgroups.cli.options import Connection
-from gossipgroups.cli.query.show import node_table
+from gossipgroups.cli.query.show import node_table, status_of
 from gossipgroups.cli.query.sources import open_source
 from gossipgroups.errors import GossipError
 from gossipgroups.formatting.text import printable
@@ -47,7 +47,7 @@ def watch_nodes(connection: Connection, selector: str | None, which: str) -> NoR
             columns, cells, chosen = node_table(rows, which)
             caption = Text(f"{datetime.now().astimezone():%H:%M:%S}  {len(chosen)} nodes  ", "dim")
             frame = Group(table(columns, cells, ("incarnation",)), caption + Text(fault, "bold red"))
-            state = (fault, [(row["node_id"], row["status"], row["address"]) for row in chosen])
+            state = (fault, [(row["node_id"], status_of(row), row["address"]) for row in chosen])
             if isinstance(screen, Live):
                 screen.update(frame, refresh=True)
             elif state != last:

@@ -25,6 +25,7 @@ from gossipgroups.events import (
 )
 from gossipgroups.protocol.groups.epochs import epoch_of, exists
 from gossipgroups.protocol.groups.view import capabilities_of, joined
+from gossipgroups.protocol.ids import NodeId
 from gossipgroups.protocol.registers import MAX_COUNTER, PresenceRegister
 from gossipgroups.protocol.state import State
 from gossipgroups.protocol.stats import ConvergenceTimes
@@ -37,6 +38,8 @@ class Report(NamedTuple):
 
     records: Mapping[str, PresenceRegister]
     converged: bool
+    busy: frozenset[NodeId] = frozenset()
+    """The busy nodes, which the publisher adds."""
 
 
 class Reports:

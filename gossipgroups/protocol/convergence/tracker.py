@@ -40,6 +40,8 @@ RETRY_GROWTH = 1.4
 """Backoff factor between retries."""
 MAX_RETRY_FACTOR = 10
 """Maximum retry delay, as a multiple of the initial delay."""
+OVERDUE_FACTOR = 3
+"""Retry delay, as a multiple of the initial delay, from which a silent child is overdue."""
 
 
 @dataclass(slots=True)
@@ -252,6 +254,23 @@ class Convergence:
             for target in self._poll_targets(progress, first):
                 targets.setdefault(target, []).append(self.entry(scope))
         return targets.items()
+
+    def overdue_neighbours(self, now: float) -> list[NodeId]:
+        """Return the tree neighbours that were polled in vain, and that `asks` would poll again now."""
+        index = self._index() if self.open else None
+        if index is None:
+            return []
+        overdue: dict[int, None] = {}
+        for scope in self._polled_scopes():
+            progress = self._scopes[scope]
+            if self._poll_at(scope) <= now and progress.wait > self._config.settle_retry:
+                tree = self._tree(progress)
+                missing = [child for child in tree.children(index) if not progress.bits >> child & 1]
+                if missing and progress.wait > OVERDUE_FACTOR * self._config.settle_retry:
+                    overdue.update(dict.fromkeys(missing[:POLL_FANOUT]))
+                elif not missing and (parent := tree.parent(index)) is not None:
+                    overdue[parent] = None
+        return [self._live.ids[neighbour] for neighbour in overdue]
 
     def entry(self, scope: Scope) -> Entry:
         """Return a scope's entry for transmission, and mark its stamp as used."""

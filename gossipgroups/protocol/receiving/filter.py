@@ -190,6 +190,10 @@ class DatagramFilter:
         sender = self._senders.get(peer.node_id)
         return sender is not None and sender.validated == peer.address
 
+    def is_authentic(self, advertised: Peer) -> bool:
+        """Return whether an advertised address is genuine. Without keys, anyone can forge a register."""
+        return self.sealed or self.is_validated(advertised)
+
     def forget(self, node_id: NodeId) -> None:
         """Drop a sender whose register was removed, and invalidate all outstanding cookies."""
         self._unknown.pop(node_id, None)

@@ -31,6 +31,7 @@ from gossipgroups.protocol.wire.messages import (
     AskGone,
     AskSettling,
     Buckets,
+    Busy,
     Cookie,
     Gone,
     Hashes,
@@ -226,7 +227,7 @@ class Receiver:
         """Return the destination for replies, limiting their size if the address is unvalidated."""
         register = self._state.replica.nodes.get(sender)
         # With keys the advertised address is authentic, whereas a replay can come from any source.
-        if register is not None and (self._filter.sealed or self._filter.is_validated(register.peer)):
+        if register is not None and self._filter.is_authentic(register.peer):
             return register.peer
         here = Peer(sender, source)
         if self._filter.is_validated(here):
@@ -312,9 +313,20 @@ class Receiver:
         for accusation in section.accusations:
             if accusation.subject != self._me:
                 self._detector.on_accusation(accusation, now)
+                if accusation.accuser == message.sender:
+                    self._detector.busy.inform(peer, [accusation.subject])
             elif accusation.incarnation == self._state.own.incarnation:
                 # A higher incarnation must be forged, and refuting it could exhaust the counter.
                 self._updater.refute(accusation.incarnation, now, accusation.accuser)
+
+    def _on_ping_req(self, message: Message, peer: Peer, section: PingReq, now: float) -> None:
+        self._prober.on_ping_req(peer, section, now)
+        self._detector.busy.inform(peer, [section.target])
+
+    def _on_busy(self, message: Message, peer: Peer, section: Busy, now: float) -> None:
+        if message.sender in self._state.live:
+            for report in section.reports:
+                self._detector.busy.on_report(report, now)
 
     def _on_settling(self, message: Message, peer: Peer, section: Settling | AskSettling, now: float) -> None:
         if self._exchange.receive(peer, section, now):
@@ -322,6 +334,8 @@ class Receiver:
 
     def _on_ask_address(self, message: Message, peer: Peer, section: AskAddress, now: float) -> None:
         self._outbox.answer(peer, pack_section(YourAddress(pack_address(peer.address))))
+        # Only observers send this, and they receive no gossip.
+        self._detector.busy.inform(peer, sorted(self._state.live.busy))
 
     def _on_ask_gone(self, message: Message, peer: Peer, section: AskGone, now: float) -> None:
         if not self._outbox.withholds(peer):
@@ -353,10 +367,11 @@ Handler = Callable[[Receiver, Message, Peer, Any, float], None]
 _HANDLERS: dict[type[Any], Handler] = {
     Ping: Receiver._on_ping,
     Ack: Receiver._on_ack,
-    PingReq: lambda self, message, peer, section, now: self._prober.on_ping_req(peer, section, now),
+    PingReq: Receiver._on_ping_req,
     Nack: lambda self, message, peer, section, now: self._prober.on_nack(message.sender, section),
     NotMe: lambda self, message, peer, section, now: self._detector.on_not_me(peer.address, section, now),
     Accusations: Receiver._on_accusations,
+    Busy: Receiver._on_busy,
     AskAddress: Receiver._on_ask_address,
     AskGone: Receiver._on_ask_gone,
     Settling: Receiver._on_settling,

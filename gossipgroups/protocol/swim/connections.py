@@ -7,6 +7,9 @@ Within a process, the node with the lowest id manages the connections.
 - **Open:** the process is alive, even if a firewall reports its UDP ports as closed.
 - **Closed:** inconclusive, but triggers an immediate probe of the process's nodes.
 - **Closed, then refused:** the process is dead, unless its nodes ack.
+
+A connection that a local proxy accepted shows nothing about the process, although its closure triggers a
+probe. Separate connections, called checks, show whether a suspect is busy (`busy.py`).
 """
 
 from __future__ import annotations
@@ -36,7 +39,9 @@ PINGS_PER_STEP = 8
 """Pings to an unverified listener before the backoff doubles, so that a few lost pings add no delay."""
 
 MAX_SUSPECTS = 16
-"""Maximum number of suspects checked over TCP concurrently."""
+"""Maximum number of suspects with a closed UDP port that are checked over TCP concurrently."""
+MAX_CHECKS = 64
+"""Maximum number of concurrent busy checks. The oldest is abandoned, because it is unlikely to change."""
 
 
 class Change(Enum):
@@ -48,6 +53,8 @@ class Change(Enum):
     """The port has no listener."""
     FAILED = 4
     """The attempt got no response, or the peer sent data, which a coordinator never does."""
+    PROXIED = 5
+    """A transparent proxy on this host accepted the connection, as it would for any destination."""
 
 
 class Attempt(NamedTuple):
@@ -55,6 +62,8 @@ class Attempt(NamedTuple):
 
     listener: Address
     number: int
+    is_check: bool = False
+    """Whether to half-close the connection once it is open, so that a responsive process closes it."""
 
 
 @dataclass(slots=True)
@@ -66,6 +75,7 @@ class Connection:
     is_wanted: bool = False
     """Whether the latest attempt is pending or open."""
     opened_at: float = inf
+    is_proxied: bool = False
     was_open: bool = False
     """Whether an earlier connection was open and closed unexpectedly."""
     is_refused: bool = False
@@ -75,8 +85,8 @@ class Connection:
 
     @property
     def is_open(self) -> bool:
-        """Whether the connection is established."""
-        return self.opened_at < inf
+        """Whether the connection is established with the process itself."""
+        return self.opened_at < inf and not self.is_proxied
 
     @property
     def is_gone(self) -> bool:
@@ -89,8 +99,8 @@ class Connection:
 
     def note(self, change: Change, now: float) -> None:
         """Apply an event to the latest attempt."""
-        if change is Change.OPENED:
-            self.opened_at = now
+        if change in (Change.OPENED, Change.PROXIED):
+            self.opened_at, self.is_proxied = now, change is Change.PROXIED
             self.was_open = self.is_refused = False
             return
         if now - self.opened_at >= STABLE_AFTER:
@@ -136,6 +146,8 @@ class Connections:
         self._reached: set[Address] = set()
         """Listeners verified by an ack from a node's registered address."""
         self._known: dict[Address, Connection] = {}
+        self._checks: dict[Address, Attempt] = {}
+        """Pending and open busy checks by listener, oldest first."""
         self._attempts = 0
         self._ping_rounds = 0
         """Rounds of pings to unverified listeners since the ring last changed."""
@@ -148,7 +160,7 @@ class Connections:
         if self.on_error is None:
             raise error
         self._count, self._is_passive = 0, True
-        self._successors, self._suspects, self._known = [], {}, {}
+        self._successors, self._suspects, self._known, self._checks = [], {}, {}, {}
         self.wanted, self.deadline, self.is_any_gone = (), inf, False
         self.on_error(error)
 
@@ -243,10 +255,32 @@ class Connections:
             self.disable(error)
         return []
 
-    def suspicion_ended(self, node_id: NodeId, now: float) -> None:
-        """Release the connection requested by `suspect`, unless it is still needed."""
+    def check(self, node_id: NodeId, now: float) -> None:
+        """Open a new connection to a suspect's process. An existing one stays open when a machine is lost."""
+        listener = None if self._is_passive else self._listener(node_id)
+        if listener is None or listener == self._listener(self._me):
+            return
         try:
-            if self._suspects.pop(node_id, None) is not None:
+            self._checks.pop(listener, None)
+            if len(self._checks) >= MAX_CHECKS:
+                del self._checks[next(iter(self._checks))]
+            self._attempts += 1
+            self._checks[listener] = Attempt(listener, self._attempts, is_check=True)
+            self._update_wanted(now)
+        except Exception as error:
+            self.disable(error)
+
+    def suspicion_ended(self, node_id: NodeId, now: float) -> None:
+        """Release the connections requested by `suspect` and `check`, unless they are still needed."""
+        try:
+            before = len(self._suspects) + len(self._checks)
+            self._suspects.pop(node_id, None)
+            if self._checks:
+                needed = set(map(self._listener, self._live.suspects))
+                self._checks = {
+                    listener: check for listener, check in self._checks.items() if listener in needed
+                }
+            if len(self._suspects) + len(self._checks) < before:
                 self._update_wanted(now)
         except Exception as error:
             self.disable(error)
@@ -256,7 +290,10 @@ class Connections:
         if attempt not in self.wanted:
             return False
         try:
-            self._known[attempt.listener].note(change, now)
+            if not attempt.is_check:
+                self._known[attempt.listener].note(change, now)
+            elif change is not Change.OPENED:
+                del self._checks[attempt.listener]
             self._update_wanted(now)
         except Exception as error:
             self.disable(error)
@@ -318,8 +355,9 @@ class Connections:
                     self._attempt(known[listener])
         self._known = known
         self.is_any_gone = any(connection.is_gone for connection in known.values())
-        self.wanted = tuple(
-            Attempt(address, known[address].number) for address in known if known[address].is_wanted
+        self.wanted = (
+            *(Attempt(address, known[address].number) for address in known if known[address].is_wanted),
+            *self._checks.values(),
         )
         self.deadline = self._change_at if self._has_changed else inf
         if not self._reached.issuperset(self._successors):

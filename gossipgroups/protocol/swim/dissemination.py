@@ -1,4 +1,4 @@
-"""The queue of rumours (registers and accusations) to piggyback on datagrams (SWIM, section 4.1).
+"""The queue of rumours (registers and reports about suspects) to piggyback on datagrams (SWIM, section 4.1).
 
 - Rumours with the fewest transmissions go first. Each is transmitted at most `limit` times.
 - A newer register replaces the queued rumour with the same key.
@@ -22,6 +22,8 @@ from gossipgroups.protocol.wire.messages import (
     SILENT,
     Accusation,
     Accusations,
+    Busy,
+    BusyReport,
     Repair,
     Rumours,
     Scope,
@@ -38,6 +40,9 @@ thousands are queued, as during the startup of a large cluster."""
 _BROADCASTING = -1
 """The priority tier of rumours that are being broadcast along spanning trees in this turn."""
 
+Item = Register | Accusation | BusyReport
+Value = bytes | Accusation | BusyReport
+"""An item's wire value, before msgpack encoding."""
 Age = Callable[[Register], int]
 """The age of a tombstone in seconds; 0 for other registers."""
 
@@ -49,19 +54,18 @@ def retransmit_limit(multiplier: int, live: int) -> int:
 
 
 class Rumour:
-    """An immutable register or accusation queued for gossip."""
+    """An immutable register, accusation or busy report queued for gossip."""
 
     __slots__ = ("chatter", "counts", "is_live_node", "item", "size", "value")
 
-    def __init__(self, item: Register | Accusation, counts: int = 1) -> None:
-        self.item: Register | Accusation = item
+    def __init__(self, item: Item, counts: int = 1) -> None:
+        self.item: Item = item
         self.counts: int = counts
         """Amount by which each transmission increases the transmit count."""
         self.is_live_node: bool = isinstance(item, NodeRegister) and item.status.live
         """Whether this is the register of a live node, which is never a tombstone."""
         self.chatter: bool = _is_chatter(item)
-        self.value: Accusation | bytes = item if isinstance(item, Accusation) else item.packed
-        """The wire value, before msgpack encoding."""
+        self.value: Value = item if isinstance(item, tuple) else item.packed
         self.size: int = len(pack(self.value))
 
 
@@ -71,7 +75,7 @@ def _rumour_of(register: Register) -> Rumour:
     return Rumour(register)
 
 
-def _is_chatter(item: Register | Accusation) -> bool:
+def _is_chatter(item: Item) -> bool:
     """Return whether an item is a timeout accusation, or the refutation of a suspicion or death.
 
     This traffic has a separate rate limit because flapping nodes generate it continuously.
@@ -81,9 +85,9 @@ def _is_chatter(item: Register | Accusation) -> bool:
     return isinstance(item, NodeRegister) and item.status is Status.ALIVE and item.incarnation > 0
 
 
-def _scope(item: Register | Accusation) -> Scope | None:
+def _scope(item: Item) -> Scope | None:
     """Return the view whose convergence proves that all nodes have the item, or `None` if there is none."""
-    if isinstance(item, Accusation):
+    if isinstance(item, tuple):
         return None
     if isinstance(item, PresenceRegister):
         return item.group
@@ -122,6 +126,12 @@ class RumourQueue:
         key = (accusation.subject, accusation.accuser)
         self.drop(key)
         self._put(key, Rumour(accusation, counts=2 if confirms else 1), 0)
+
+    def report_busy(self, report: BusyReport) -> None:
+        """Queue a busy report. It is exempt from the accusations' rate limit, because it must outrun them."""
+        key = (report.subject, BusyReport)
+        self.drop(key)
+        self._put(key, Rumour(report), 0)
 
     def tree_updates(self, limit: int) -> list[Register]:
         """Return the unsent group changes and node departures, for broadcast along spanning trees.
@@ -223,14 +233,15 @@ class RumourQueue:
 
 
 class _Batch:
-    """Collects the rumours of one datagram: registers, tombstones with their ages, and accusations."""
+    """Collects the rumours of one datagram: registers, tombstones with their ages, and reports."""
 
     def __init__(self, age: Age) -> None:
         self._age = age
-        self._registers: list[bytes | Accusation] = []
-        self._tombstones: list[bytes | Accusation] = []
+        self._registers: list[Value] = []
+        self._tombstones: list[Value] = []
         self._ages: list[int] = []
-        self._accusations: list[bytes | Accusation] = []
+        self._accusations: list[Value] = []
+        self._busy: list[Value] = []
 
     def put(self, rumour: Rumour, room: int) -> int:
         """Add a rumour if it fits. Return the bytes used, or 0."""
@@ -239,6 +250,8 @@ class _Batch:
             pass  # the common case during cluster startup
         elif isinstance(item, Accusation):
             section = self._accusations
+        elif isinstance(item, BusyReport):
+            section = self._busy
         elif age := self._age(item):
             section = self._tombstones
         cost = rumour.size + (_AGE_BYTES if age else 0) + (0 if section else _OVERHEAD)
@@ -258,4 +271,6 @@ class _Batch:
             sections.append(pack((KINDS[Repair], self._tombstones, self._ages)))
         if self._accusations:
             sections.append(pack((KINDS[Accusations], self._accusations)))
+        if self._busy:
+            sections.append(pack((KINDS[Busy], self._busy)))
         return sections

@@ -22,3 +22,5 @@ class Part(Enum):
     """Verify a death report with a ping before accepting it."""
     BUDDY = auto()
     """Piggyback the accusation on pings to a suspect (Lifeguard's buddy system, section IV.C)."""
+    EXTRA_PROBES = auto()
+    """Probe a node that delays convergence, and sweep the cluster after a mass failure."""

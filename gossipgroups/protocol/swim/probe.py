@@ -27,6 +27,8 @@ class Purpose(Enum):
     DEFEND = "defend a local member id"
     MOVE = "verify an address change"
     CONNECT = "verify its address before connecting"
+    AWAITED = "its acknowledgement of a change is overdue"
+    SWEEP = "find the survivors of a mass failure"
     VERIFY_DEATH = "verify a death report"
 
 

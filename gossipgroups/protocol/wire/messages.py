@@ -7,8 +7,8 @@ validators, and `docs/internals/protocol.md` specifies the format.
                         A --PingReq--> C --Ping--> B --Ack--> C --Ack (A's number)--> A, or C --Nack--> A
                         A --Ping to another id--> B --NotMe--> A
     handshake           A --Ping to anybody--> B --Cookie--> A --Proof, Ping--> B --Ack--> A
-    diagnostics         A --AskAddress--> B --YourAddress--> A;  A --AskGone--> B --Gone, Repair--> A
-    rumours             Rumours, Accusations: piggybacked on datagrams to live nodes
+    diagnostics         A --AskAddress--> B --YourAddress, Busy--> A;  A --AskGone--> B --Gone, Repair--> A
+    rumours             Rumours, Accusations, Busy: piggybacked on datagrams to live nodes
     convergence         A --Settling--> B;  A --AskSettling--> B --Settling--> A
     anti-entropy        A --Buckets--> B --Hashes--> A --Want, Repair--> B --Repair--> A
 """
@@ -198,6 +198,20 @@ class Joining(NamedTuple):
     hops: int
 
 
+class BusyReport(NamedTuple):
+    """A report that a suspect's kernel responds, but not its process. Each new check increments `number`."""
+
+    subject: NodeId
+    incarnation: int
+    number: int
+
+
+class Busy(NamedTuple):
+    """Which suspects are busy rather than gone. See `swim/busy.py`."""
+
+    reports: list[BusyReport]
+
+
 Section = (
     Ping
     | Ack
@@ -219,6 +233,7 @@ Section = (
     | AskGone
     | Gone
     | Joining
+    | Busy
 )
 
 Check = Callable[[Any], Any]
@@ -285,6 +300,7 @@ _register = _octets(limit=1200)
 _cookie = _octets(COOKIE_BYTES)
 _entry = _tuple(Entry, _scope, _counter, _u64, _octets(limit=MAX_LIVE // 8))
 _accusation = _tuple(Accusation, _node, _counter, _node, _integer(REFUSED))
+_busy_report = _tuple(BusyReport, _node, _counter, _counter)
 _interval = _tuple(Interval, _u64, _u64, _octets(limit=1200, unit=8))
 
 _GRAMMAR: tuple[tuple[Any, ...], ...] = (
@@ -308,6 +324,7 @@ _GRAMMAR: tuple[tuple[Any, ...], ...] = (
     (AskGone,),
     (Gone, _u32),
     (Joining, _u32),
+    (Busy, _items(_busy_report)),
 )
 """Section types and their field validators. The 1-based position is the wire kind, so only append."""
 

@@ -13,6 +13,7 @@ from collections import Counter
 from collections.abc import Callable, Sequence
 from contextlib import suppress
 from functools import partial
+from ipaddress import ip_address
 from selectors import EVENT_READ, EVENT_WRITE
 
 import trio
@@ -29,6 +30,8 @@ from gossipgroups.transport.udp.kernel import KernelDatagrams
 MAX_ACCEPTED = 64
 """Limit on accepted connections; about `Config.connections` are expected. At the limit, the host with the
 most connections loses one."""
+UNUSED_PORT = 1
+"""A TCP port that is practically always closed: it is assigned to the obsolete TCPMUX service."""
 
 
 class Listener:
@@ -147,7 +150,9 @@ class KernelConnections:
         sock.setblocking(False)
         error = sock.connect_ex(attempt.listener)
         if error in (0, errno.EINPROGRESS, errno.EWOULDBLOCK):
-            self._loop.watch(sock, EVENT_WRITE, partial(self._connected, attempt))
+            is_proxied = _is_connected(sock) and _is_intercepted(attempt.listener)
+            opened = Change.PROXIED if is_proxied else Change.OPENED
+            self._loop.watch(sock, EVENT_WRITE, partial(self._connected, attempt, opened))
         else:
             self._after_turn(partial(self._end, attempt, _change_of(error)))
 
@@ -158,7 +163,7 @@ class KernelConnections:
 
         self._loop.call(call)
 
-    def _connected(self, attempt: Attempt) -> None:
+    def _connected(self, attempt: Attempt, opened: Change) -> None:
         sock = self._sockets.get(attempt)
         if sock is None:
             return  # it was closed in the same round
@@ -171,7 +176,10 @@ class KernelConnections:
         else:
             self._loop.forget(sock)
             self._loop.watch(sock, EVENT_READ, partial(self._read, attempt))
-            self._report(attempt, Change.OPENED)
+            if attempt.is_check:
+                with suppress(OSError):  # `_read` reports a reset
+                    sock.shutdown(socket.SHUT_WR)
+            self._report(attempt, opened)
 
     def _read(self, attempt: Attempt) -> None:
         sock = self._sockets.get(attempt)
@@ -238,11 +246,36 @@ def _listen(address: Address) -> socket.socket:
         if os.name == "posix":  # allows an immediate rebind on restart; on Windows it would share the port
             sock.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
         sock.bind(address)
-        sock.listen(MAX_ACCEPTED)
+        sock.listen(socket.SOMAXCONN)  # while the process is busy, its peers' checks accumulate here
     except BaseException:
         sock.close()
         raise
     return sock
+
+
+def _is_connected(sock: socket.socket) -> bool:
+    """Return whether the handshake is complete. Right after `connect`, this implies a local peer."""
+    try:
+        sock.getpeername()
+    except OSError:
+        return False
+    return True
+
+
+def _is_intercepted(listener: Address) -> bool:
+    """Return whether a transparent proxy, such as a service-mesh sidecar, accepts connections to this host.
+
+    Such a proxy also accepts a connection to a port that has no listener.
+    """
+    if ip_address(listener.host).is_loopback:
+        return False
+    try:
+        with socket.socket(family(listener), socket.SOCK_STREAM) as control:
+            control.setblocking(False)
+            control.connect_ex((listener.host, UNUSED_PORT))
+            return _is_connected(control)
+    except OSError:  # out of file descriptors
+        return False
 
 
 def _change_of(error: int) -> Change:

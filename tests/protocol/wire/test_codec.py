@@ -34,6 +34,8 @@ from gossipgroups.protocol.wire.messages import (
     AskGone,
     AskSettling,
     Buckets,
+    Busy,
+    BusyReport,
     Cookie,
     Entry,
     Gone,
@@ -84,6 +86,7 @@ one_of_each: list[st.SearchStrategy[Section]] = [
     st.builds(
         Accusations, st.lists(st.builds(Accusation, ids, counters, ids, st.integers(0, 1)), max_size=4)
     ),
+    st.builds(Busy, st.lists(st.builds(BusyReport, ids, counters, counters), max_size=4)),
     st.builds(Settling, u64, entries),
     st.builds(AskSettling, u64, entries),
     st.builds(Buckets, u64, st.integers(0, 64).map(lambda count: bytes(8 * count))),

@@ -1,0 +1,155 @@
+"""A busy process stays a member for its grace period, and no other failure is detected later."""
+
+from dataclasses import replace
+
+import pytest
+from hypothesis import given
+from hypothesis import strategies as st
+
+from gossipgroups.config import MAX_BUSY_TIMEOUT, Config
+from gossipgroups.errors import InvalidValue
+from gossipgroups.protocol.grace import GRACE_PERIODS, encode_grace
+from gossipgroups.protocol.groups.rules import Join
+from gossipgroups.protocol.status import Status
+from gossipgroups.protocol.swim.connections import Change, Connection
+from sims.engine import Simulation, address_of
+from sims.measures.cluster import NOTHING, make_whole, start_nodes
+from tests.protocol.swim.test_connections import Events, node
+
+pytestmark = pytest.mark.usefixtures("untraced_test")
+
+
+def cluster(nodes, seed=0, age=3.0, **config):
+    events = Events()
+    simulation = Simulation(seed, Config.lan().but(**config), watchers=[events])
+    processes = start_nodes(simulation, nodes)
+    simulation.advance(age)
+    return simulation, events, processes
+
+
+def seconds_until_dropped(simulation, victim, observers):
+    began, node_id = simulation.now, victim.node.node_id
+    assert simulation.advance_until(
+        lambda: all(node_id not in observer.node.state.live for observer in observers), within=100, every=0.01
+    )
+    return simulation.now - began
+
+
+@given(st.floats(0, MAX_BUSY_TIMEOUT))
+def test_advertised_grace_is_slightly_below_the_setting(seconds):
+    assert min(0.9 * seconds, seconds - 0.25) <= GRACE_PERIODS[encode_grace(seconds)[0]] <= seconds
+
+
+def test_every_byte_is_a_grace_period():
+    assert len(GRACE_PERIODS) == 256
+
+
+def test_busy_timeout_beyond_the_limit_is_refused():
+    with pytest.raises(InvalidValue, match="busy_timeout must be at most 3600 s"):
+        Config(busy_timeout=3601)
+
+
+def test_earlier_releases_and_nodes_without_listener_have_no_grace():
+    assert node(80, port=1).grace == 50
+    assert replace(node(80, port=1), protocols=0x13).grace == 0
+    assert node(80, port=0).grace == 0
+
+
+@pytest.mark.parametrize("nodes", [2, 3, 8])
+def test_busy_process_is_kept_until_it_resumes(nodes):
+    simulation, events, (*others, busy) = cluster(nodes)
+    simulation.pause(busy, busy=True)
+    simulation.advance(55)
+    assert {other.node.state.live.busy for other in others} == {frozenset([busy.node.node_id])}
+    assert len(busy.connections._checks) < 64, "the checks must fit a small backlog"
+    simulation.resume(busy)
+    make_whole(simulation)
+    assert not events.failed
+    assert not any(other.node.state.live.busy for other in others)
+
+
+def test_grace_is_that_of_the_suspect():
+    simulation, _, others = cluster(3, busy_timeout=0)
+    busy = simulation.start(address_of(3), seeds=[address_of(0)], config=Config(busy_timeout=10))
+    simulation.advance(5)
+    simulation.pause(busy, busy=True)
+    assert 10 < seconds_until_dropped(simulation, busy, others) < 12.5
+
+
+@pytest.mark.parametrize("seed", range(3))
+def test_only_busy_processes_with_a_grace_are_detected_later(seed):
+    def detection(fault, **config):
+        simulation, _, (*others, victim) = cluster(6, seed, age=8, **config)
+        fault(simulation, victim)
+        return seconds_until_dropped(simulation, victim, others)
+
+    usual = pytest.approx(detection(Simulation.pause, busy_timeout=0), abs=0.15)
+    assert detection(Simulation.pause) == usual
+    assert detection(Simulation.block) == usual, "a process that is cut off from UDP closes the checks"
+    assert detection(lambda simulation, victim: simulation.crash(victim, silent=True)) == usual
+    assert detection(lambda simulation, victim: simulation.pause(victim, busy=True), busy_timeout=0) == usual
+
+
+@pytest.mark.parametrize(("silent", "limit"), [(False, 0.05), (True, 9.5)])
+def test_crash_ends_the_grace(silent, limit):
+    simulation, _, (*others, busy) = cluster(5, age=6)
+    simulation.pause(busy, busy=True)
+    simulation.advance(10)
+    simulation.crash(busy, silent=silent)
+    assert seconds_until_dropped(simulation, busy, others) < limit
+
+
+@pytest.mark.parametrize("seed", range(3))
+def test_busy_process_outlasts_half_of_a_new_cluster(seed):
+    simulation, _, processes = cluster(16, seed, age=1)
+    busy, *others = simulation.random.sample(processes, 16)
+    simulation.pause(busy, busy=True)
+    simulation.advance(seed)
+    for process in others[:8]:
+        simulation.stop(process)
+    simulation.advance(25)
+    assert all(busy.node.node_id in process.node.state.live for process in others[8:])
+
+
+def test_newcomers_and_nodes_without_tcp_keep_a_busy_process():
+    simulation, events, (first, _, busy) = cluster(3)
+    simulation.start(address_of(3), seeds=[first.address], config=Config(connections=0))
+    simulation.tcp.blocked.add(first.host)
+    simulation.advance(4)
+    simulation.pause(busy, busy=True)
+    simulation.advance(5)
+    for host in range(4, 8):
+        simulation.start(address_of(host), seeds=[first.address])
+    simulation.advance(40)
+    assert not events.failed
+
+
+def test_forged_suspect_is_never_connected_to():
+    simulation, _, (first, _) = cluster(2)
+    forged = replace(node(255, port=22, host=100), status=Status.SUSPECT)
+    simulation.silent.add(forged.address.host)
+    first.node._merge(forged, first.clock.read(simulation.now))
+    for _ in range(300):
+        simulation.advance(0.1)
+        assert forged.listener not in [attempt.listener for attempt in first.node.connections]
+    assert forged.node_id not in first.node.state.live
+
+
+def test_proxied_connection_is_no_evidence():
+    connection = Connection()
+    connection.note(Change.PROXIED, 0.0)
+    assert not connection.is_open
+    connection.note(Change.ENDED, 5.0)
+    assert connection.retry_at == 5.0
+    connection.note(Change.REFUSED, 5.0)
+    assert not connection.is_gone
+
+
+@pytest.mark.parametrize("seed", range(6))
+def test_change_waits_for_only_one_probe_of_a_busy_process(seed):
+    simulation, _, (*others, busy) = cluster(8, seed, age=12)
+    simulation.pause(busy, busy=True)
+    simulation.submit(others[0], Join("g", "m", NOTHING, create=True))
+    simulation.advance(0.55)
+    assert not any(other.node.reports.pending for other in others)
+    assert all(other.node.reports.reported("g") for other in others)
