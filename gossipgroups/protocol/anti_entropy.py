@@ -30,7 +30,7 @@ from gossipgroups.protocol.groups.digest import (
 )
 from gossipgroups.protocol.groups.replica import Replica
 from gossipgroups.protocol.ids import Peer, Random
-from gossipgroups.protocol.registers import Register
+from gossipgroups.protocol.registers import PresenceRegister, Register
 from gossipgroups.protocol.token_bucket import TokenBucket
 from gossipgroups.protocol.wire.codec import pack_section
 from gossipgroups.protocol.wire.messages import MAX_ENTRIES, Buckets, Hashes, Interval, Repair, Want
@@ -203,7 +203,7 @@ class Reconciler:
         """
         newcomers = [peer for peer, request in self._requests.items() if self._is_newcomer(peer, request)]
         if newcomers:
-            registers = chain.from_iterable(bucket.values() for bucket in self._replica.compared)
+            registers = _records_last(self._replica.compared)
             messages = list(islice(self._pack(registers), self._config.repair_datagrams))
             for peer in newcomers:
                 del self._requests[peer]
@@ -256,8 +256,11 @@ class Reconciler:
         differing = [bucket for bucket, digest in enumerate(digests) if digest != remote[bucket]]
         local = self._replica.compared
         empty = [bucket for bucket in differing if not remote[bucket]]
-        self.push(peer, (register for bucket in empty for register in local[bucket].values()), now)
         listed = [bucket for bucket in differing if remote[bucket]]
+        missing = _records_last(local[bucket] for bucket in empty)
+        # Leave space for the hashes, which reveal the nodes in the other buckets.
+        reserved = self._config.repair_datagrams // 4 if listed else 0
+        self._send(peer, islice(self._pack(missing), self._config.repair_datagrams - reserved), now)
         capacity = HASHES_PER_MESSAGE * (self._config.repair_datagrams - self._sent.get(peer, 0))
         # Start a truncated reply at a random bucket, so that no bucket is starved.
         is_truncated = sum(len(local[bucket]) + _INTERVAL_OVERHEAD for bucket in listed) > capacity
@@ -296,6 +299,16 @@ class Reconciler:
             self._sent[peer] = sent + 1
             self._total_sent += 1
             self._outbox.answer(peer, message)
+
+
+def _records_last(buckets: Iterable[dict[int, Register]]) -> list[Register]:
+    """Return the registers in `buckets`, with the membership records after the nodes and groups.
+
+    A peer's digests omit the records whose node or group it does not know. A truncated reply without these
+    would leave its request unchanged, and be repeated for ever.
+    """
+    registers = chain.from_iterable(bucket.values() for bucket in buckets)
+    return sorted(registers, key=lambda register: isinstance(register, PresenceRegister))
 
 
 def _pack_listings(buckets: Sequence[int], local: Sequence[Collection[int]]) -> Iterator[bytes]:
