@@ -1,7 +1,8 @@
 """Follows each application's view of the group, and attributes every callback to its cause.
 
 A view is correct if it holds exactly the running members on the observer's side of all cuts. Paused members
-may be present or absent. Sets of slots are bitmaps, so that checking a view after each callback is cheap.
+may be present or absent, unless they never resume. Sets of slots are bitmaps, so that checking a view after
+each callback is cheap.
 """
 
 from __future__ import annotations
@@ -48,6 +49,7 @@ class Views:
                     self._outages[slot].append((index, outage))
         self._everyone = self._down = _bitmap(slots)
         self._paused = 0
+        self._never_resuming = 0
         self._cuts: list[int] = []
         self._views = [0 for _ in slots]
         self._reachable = [0 for _ in slots]
@@ -64,8 +66,10 @@ class Views:
             while self._changes and self._changes[0].time == time:
                 change = self._changes.popleft()
                 self._apply(change.outage, change.is_start)
+                if change.outage.end == inf and change.outage.kind != "cut":
+                    self._never_resuming |= self._paused & _bitmap(change.outage.slots)
             for slot in range(len(self._views)):
-                reachable = self._everyone & ~self._down
+                reachable = self._everyone & ~self._down & ~self._never_resuming
                 for cut in self._cuts:
                     reachable &= cut if cut >> slot & 1 else ~cut
                 self._reachable[slot] = reachable
@@ -142,7 +146,7 @@ class Views:
             return "incomplete"
         if view & ~reachable:
             return "stale"
-        return "correct" if reachable | self._down == self._everyone else "partitioned"
+        return "correct" if reachable | self._down | self._never_resuming == self._everyone else "partitioned"
 
     def correct_at(self, slot: int, since: float, until: float) -> float:
         """Return when the view's last error between two times ended: `since` if none, infinity if never."""

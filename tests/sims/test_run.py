@@ -237,6 +237,11 @@ def test_leave_after_the_member_was_seen_again_is_false() -> None:
     assert (affected.false_leaves, affected.leaves.longest) == (1, None)
 
 
+def test_permanent_pause_recovers_with_the_last_leave() -> None:
+    others = summary_of("--pause node3@10s", [(11, 0, 2, False), (12, 1, 2, False)])[2]["others"]
+    assert others.recoveries.longest == 2
+
+
 def test_missing_callback_means_no_recovery() -> None:
     [(side, figures)] = summary_of("--kill node3@10s", [(11, 0, 2, False)])[2].items()
     assert (side, figures.recoveries.longest) == ("others", inf)
