@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
+import time
 from collections.abc import Awaitable, Callable, Iterator, Mapping
 from contextlib import contextmanager
 from dataclasses import dataclass, field
-from time import monotonic
 from typing import Any, Self
 
 from gossipgroups.errors import CoordinatorClosed, InvalidValue, shortened
@@ -102,10 +102,10 @@ class ViewStream:
         Raises `TimeoutError`, or `CoordinatorClosed` if the stream has ended.
         """
         self._handle.check_process()
-        deadline = None if timeout is None else monotonic() + timeout
+        deadline = None if timeout is None else time.monotonic() + timeout
         while True:
             with self._next_change() as changed:
-                self._block(changed, None if deadline is None else deadline - monotonic())
+                self._block(changed, None if deadline is None else deadline - time.monotonic())
             if (view := self._take()) is not None:
                 return view
 

@@ -388,6 +388,7 @@ def test_wall_clock_is_used_only_for_files_and_display() -> None:
     }
     # The publisher timestamps events for the web page, and diagnostics detect clock jumps.
     allowed = {"discovery/local_directory.py", "runtime/publisher.py", "diagnostics/reading.py"}
+    allowed |= {"testing/search.py", "testing/search_batch.py"}  # a search's deadline spans machines
     assert {path for path in reading if not path.startswith("cli/")} <= allowed
 
 

@@ -5,11 +5,11 @@ from __future__ import annotations
 import atexit
 import inspect
 import threading
+import time
 from collections.abc import Callable
 from concurrent.futures import CancelledError
 from contextlib import suppress
 from functools import partial
-from time import monotonic
 from typing import Any, Generic, Self, TypeVar
 
 from gossipgroups.api.jobs.supervisor import Supervisor
@@ -101,13 +101,13 @@ class BackgroundJob(Generic[T]):
     def _supervise_with_retries(self) -> Any:
         failures = 0
         while True:
-            began = monotonic()
+            began = time.monotonic()
             try:
                 return self._supervise()
             except Exception:
                 if not self._retry or self._supervisor.refusal is not None or self._handle.is_closed:
                     raise
-            if monotonic() - began > MAX_RETRY:
+            if time.monotonic() - began > MAX_RETRY:
                 failures = 0
             self._sleep(backoff(failures, initial=FIRST_RETRY, maximum=MAX_RETRY))
             failures += 1
@@ -177,9 +177,9 @@ def _reject_coroutine(result: object) -> None:
 def _drain_at_exit() -> None:
     """Let jobs clean up, because daemon threads are frozen after the exit handlers have run."""
     jobs = [job for job in list(_unfinished) if not job._handle.is_forked]
-    began = monotonic()
+    began = time.monotonic()
     for job in jobs:
         job.cancel()
     for job in jobs:
         with suppress(TimeoutError):
-            job._ended.result(began + job._handle.settings.config.drain_timeout - monotonic())
+            job._ended.result(began + job._handle.settings.config.drain_timeout - time.monotonic())
