@@ -7,6 +7,7 @@ from hashlib import blake2b
 from urllib.parse import quote, unquote
 
 from gossipgroups.errors import InvalidValue, shortened
+from gossipgroups.parsing import parse_duration
 from gossipgroups.protocol.ids import CLAIM_GROUPS, NodeId, encode_name
 
 MAX_SHARDS = 1024
@@ -45,6 +46,9 @@ class Majority:
             )
         for name, minimum in (("lease", MIN_LEASE), ("cleanup", 0)):
             value = getattr(self, name)
+            if isinstance(value, str):
+                value = parse_duration(value, f"Majority.{name}")
+                object.__setattr__(self, name, value)
             if isinstance(value, bool) or not isinstance(value, int | float) or not minimum <= value <= 1e6:
                 raise InvalidValue(
                     f"Majority.{name} must be from {minimum:g} to 1e6 seconds, got {shortened(value)}"

@@ -87,8 +87,13 @@ class MajorityClaimant(Claimant):
         count, limit = len(peers) + 1, self._majority.of
         if count > limit:
             self.obstacle = f"{count} processes take part, so Majority(of={limit}) is unsafe; stop some"
-        elif own.waiting & ~may_start and now >= self._votes_from:
-            self.obstacle = f"its lease needs {self._quorum} votes, and {count} process(es) take part"
+        elif own.waiting & ~may_start and count < self._quorum:
+            self.obstacle = f"its lease needs {self._quorum} votes, but only {count} can vote"
+        elif own.waiting & ~may_start and now >= max(
+            self._votes_from, self._rebalance_at + self._promise_time
+        ):
+            # Until then, a new participant is expected to refuse.
+            self.obstacle = f"fewer than {self._quorum} processes vote for it; run `gossipgroups check`"
         return may_start, must_stop
 
     def _voted_for(self, votes: bytes) -> _Ticket | None:

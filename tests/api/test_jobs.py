@@ -396,7 +396,20 @@ async def test_invalid_arguments_are_refused(autojump_clock, arguments, why):
                 await gg.run_shards(coordinator, **{"group_id": "g", "count": 4, "job": idle} | arguments)
 
 
-@pytest.mark.parametrize("values", [(0,), (32,), (True,), (3, 0.1), (3, "6"), (3, 6, -1), (3, float("nan"))])
+@pytest.mark.parametrize(
+    "values", [(0,), (32,), (True,), (3, 0.1), (3, "soon"), (3, 6, -1), (3, float("nan"))]
+)
 def test_invalid_majority_is_refused(values):
     with pytest.raises(gg.InvalidValue, match="Majority"):
         gg.Majority(*values)
+
+
+def test_majority_accepts_durations_as_text():
+    assert gg.Majority(3, "1m", "500ms") == gg.Majority(3, 60, 0.5)
+
+
+async def test_waiting_for_new_voters_causes_no_warning(cluster, autojump_clock, caplog):
+    for host in HOSTS:
+        await cluster.start(host, partial(cluster.one, majority=gg.Majority(of=3, lease=30)), wait=8)
+    await trio.sleep(30)
+    assert (len(cluster.starts), warnings_in(caplog)) == (1, [])
