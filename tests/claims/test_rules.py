@@ -123,7 +123,10 @@ def test_vote_for_a_ticket_does_not_cover_a_shard_that_was_claimed_later():
     for _ in range(3):
         claimant.step([vote], CANDIDATE._replace(busy=claimant.claim.running), 20.1)
     assert (claimant.claim.running, claimant.claim.waiting) == (0b01, 0b10)
-    assert "needs 2 votes" in claimant.obstacle
+    assert claimant.obstacle is None, "the voter may be new"
+    for _ in range(3):
+        claimant.step([vote], CANDIDATE, 40.0)
+    assert "fewer than 2 processes vote" in claimant.obstacle
 
 
 def test_too_many_participants_are_reported():
