@@ -22,6 +22,8 @@ SHORT_ARRAY, ARRAY_GROWTH = 15, 2
 """Above `SHORT_ARRAY` sections, the msgpack array header grows by `ARRAY_GROWTH` bytes."""
 ROOM = TARGET_DATAGRAM_BYTES - SEAL_BYTES - ARRAY_BYTES
 """Bytes available for sections in an encrypted datagram."""
+RUMOUR_SECTIONS = 4
+"""Slots reserved for piggybacked sections: registers, tombstones, accusations and busy reports."""
 
 Filler = Callable[[int], list[bytes]]
 """Returns packed sections whose total size is at most the given number of bytes."""
@@ -39,8 +41,8 @@ class _Packet:
         self.room = room
 
     def has_room(self, content: bytes, count: int = 1) -> bool:
-        """Return whether `count` sections with this content fit. Three slots are reserved for rumours."""
-        return self.room >= len(content) and len(self.sections) + count <= MAX_SECTIONS - 3
+        """Return whether `count` sections with this content fit beside the rumours."""
+        return self.room >= len(content) and len(self.sections) + count <= MAX_SECTIONS - RUMOUR_SECTIONS
 
 
 class Outbox:

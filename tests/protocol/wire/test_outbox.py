@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from functools import partial
 from itertools import pairwise
 
 from hypothesis import given
@@ -9,10 +10,15 @@ from hypothesis import strategies as st
 
 from gossipgroups.config import DATAGRAM_BYTES, TARGET_DATAGRAM_BYTES
 from gossipgroups.protocol.ids import Peer
+from gossipgroups.protocol.status import Status
+from gossipgroups.protocol.swim.dissemination import RumourQueue
 from gossipgroups.protocol.wire.codec import pack_section
 from gossipgroups.protocol.wire.messages import (
     MAX_SECTIONS,
+    SILENT,
+    Accusation,
     Ack,
+    BusyReport,
     Cookie,
     Joining,
     Nack,
@@ -20,9 +26,9 @@ from gossipgroups.protocol.wire.messages import (
     Section,
     Want,
 )
-from gossipgroups.protocol.wire.outbox import ROOM, Outbox
+from gossipgroups.protocol.wire.outbox import ROOM, RUMOUR_SECTIONS, Outbox
 from gossipgroups.protocol.wire.seal import SEAL_BYTES, TAGGED_BYTES, TaggedSeal
-from tests.support.nodes import CLUSTER, a_peer, an_address, an_id, opened
+from tests.support.nodes import CLUSTER, a_node, a_peer, an_address, an_id, opened
 
 
 def _outbox() -> Outbox:
@@ -70,7 +76,7 @@ def test_new_datagram_starts_only_when_previous_is_full(added: list[Section]) ->
     packets = [opened(datagram).sections for datagram, _ in outbox.drain(_no_rumours, _challenge)]
     for first, second in pairwise(packets):
         size = sum(len(pack_section(item)) for item in first)
-        assert size + len(pack_section(second[0])) > ROOM or len(first) >= MAX_SECTIONS - 3
+        assert size + len(pack_section(second[0])) > ROOM or len(first) >= MAX_SECTIONS - RUMOUR_SECTIONS
 
 
 def test_remaining_space_is_filled_with_rumours() -> None:
@@ -90,17 +96,19 @@ def test_remaining_space_is_filled_with_rumours() -> None:
     assert [type(item) for item in opened(datagram).sections] == [Want, Rumours]
 
 
-def test_section_slots_are_reserved_for_rumours() -> None:
-    outbox = _outbox()
-    for number in range(100):
-        outbox.add(a_peer(0), pack_section(Nack(number)))
-    outbox.open(a_peer(0))
-    rumours = [pack_section(Rumours([b"r"]))] * 3
-    counts = [
-        len(opened(datagram).sections) for datagram, _ in outbox.drain(lambda room: rumours, _challenge)
-    ]
-    assert max(counts) <= MAX_SECTIONS
-    assert sum(counts) == 100 + 3
+def test_section_slots_are_reserved_for_every_kind_of_rumour() -> None:
+    for count in range(2 * MAX_SECTIONS):
+        queue = RumourQueue()
+        queue.add(a_node(2))
+        queue.add(a_node(3, status=Status.DEAD))
+        queue.accuse(Accusation(an_id(4), 0, an_id(1), SILENT))
+        queue.report_busy(BusyReport(an_id(4), 0, 1))
+        outbox = _outbox()
+        for number in range(count):
+            outbox.add(a_peer(0), pack_section(Nack(number)))
+        outbox.open(a_peer(0))
+        datagrams = outbox.drain(partial(queue.take, limit=1, age=lambda register: 5), _challenge)
+        assert sum(len(opened(datagram).sections) for datagram, _ in datagrams) == count + RUMOUR_SECTIONS
 
 
 def test_rumours_are_piggybacked_only_on_last_datagram() -> None:
