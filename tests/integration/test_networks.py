@@ -329,3 +329,48 @@ def test_lost_machine_behind_a_sidecar_gets_no_grace(lab: Lab) -> None:
         wait_for_convergence(processes)
         hosts[1].ip("link set eth0 down")
         processes[0].wait_for("MemberLeftGroup", member_id="n1", reason="failed")
+
+
+CONNECT = """
+import socket, sys, trio
+from gossipgroups.protocol.ids import Address
+from gossipgroups.protocol.swim.connections import Attempt
+from tests.transport.test_tcp import in_gossip_loop, next_changes
+
+async def connect(process):
+    local = process.open(bind="0.0.0.0")
+    local.hold([Attempt(Address(sys.argv[1], 7946), 1)])
+    [(_, change)] = await next_changes(local)
+    print(change.name)
+    local.close()
+
+with socket.create_server(("", 15001)), socket.create_server(("", 7946)):  # the sidecar; a local peer
+    in_gossip_loop(connect)
+"""
+
+
+@pytest.mark.parametrize(
+    ("peer", "intercepted", "expected"),
+    [
+        ("10.1.0.1", "dport 9", "OPENED"),
+        ("10.1.0.2", "dport 9", "OPENED"),
+        ("10.1.0.2", "dport != 7946", "OPENED"),
+        ("10.1.0.2", "dport != 9", "PROXIED"),
+    ],
+    ids=["own address", "neighbouring container", "listener excluded from the mesh", "sidecar"],
+)
+def test_only_a_proxied_connection_is_followed_by_another(lab: Lab, peer, intercepted, expected) -> None:
+    local, remote = lab.hosts(2, "10.1.0.{}/24")
+    lab.start(remote, "--bind", "0.0.0.0:7946", "--alone", "--set", "listener_port=7946").wait_for("Started")
+    local.nft(
+        "table ip mesh { chain out { type nat hook output priority -100; "
+        f"tcp dport != 7946 counter; tcp {intercepted} redirect to :15001; }}; }}"
+    )
+
+    def run(*command: str) -> str:
+        return subprocess.check_output([*local.within, *command], text=True, cwd=Path(__file__).parents[2])
+
+    # The first connection waits for ARP, so only the second completes as quickly as a proxied one.
+    changes = [run(sys.executable, "-c", CONNECT, peer).strip() for _ in range(2)]
+    assert changes == [expected] * 2
+    assert ("packets 0 " in run("nft", "list", "ruleset")) == (expected == "OPENED")

@@ -13,7 +13,6 @@ from collections import Counter
 from collections.abc import Callable, Sequence
 from contextlib import suppress
 from functools import partial
-from ipaddress import ip_address
 from selectors import EVENT_READ, EVENT_WRITE
 
 import trio
@@ -24,14 +23,13 @@ from gossipgroups.protocol.ids import Address
 from gossipgroups.protocol.swim.connections import Attempt, Change
 from gossipgroups.transport.forks import close_in_child
 from gossipgroups.transport.reactor.loop import Loop, current_loop
+from gossipgroups.transport.tcp.proxy import connect
 from gossipgroups.transport.udp.interface import Datagrams, family, numeric
 from gossipgroups.transport.udp.kernel import KernelDatagrams
 
 MAX_ACCEPTED = 64
 """Limit on accepted connections; about `Config.connections` are expected. At the limit, the host with the
 most connections loses one."""
-UNUSED_PORT = 1
-"""A TCP port that is practically always closed: it is assigned to the obsolete TCPMUX service."""
 
 
 class Listener:
@@ -148,9 +146,8 @@ class KernelConnections:
         close_in_child(sock)
         self._sockets[attempt] = sock
         sock.setblocking(False)
-        error = sock.connect_ex(attempt.listener)
+        error, is_proxied = connect(sock, attempt.listener)
         if error in (0, errno.EINPROGRESS, errno.EWOULDBLOCK):
-            is_proxied = _is_connected(sock) and _is_intercepted(attempt.listener)
             opened = Change.PROXIED if is_proxied else Change.OPENED
             self._loop.watch(sock, EVENT_WRITE, partial(self._connected, attempt, opened))
         else:
@@ -251,31 +248,6 @@ def _listen(address: Address) -> socket.socket:
         sock.close()
         raise
     return sock
-
-
-def _is_connected(sock: socket.socket) -> bool:
-    """Return whether the handshake is complete. Right after `connect`, this implies a local peer."""
-    try:
-        sock.getpeername()
-    except OSError:
-        return False
-    return True
-
-
-def _is_intercepted(listener: Address) -> bool:
-    """Return whether a transparent proxy, such as a service-mesh sidecar, accepts connections to this host.
-
-    Such a proxy also accepts a connection to a port that has no listener.
-    """
-    if ip_address(listener.host).is_loopback:
-        return False
-    try:
-        with socket.socket(family(listener), socket.SOCK_STREAM) as control:
-            control.setblocking(False)
-            control.connect_ex((listener.host, UNUSED_PORT))
-            return _is_connected(control)
-    except OSError:  # out of file descriptors
-        return False
 
 
 def _change_of(error: int) -> Change:
