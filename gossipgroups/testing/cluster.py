@@ -6,6 +6,7 @@ import inspect
 from collections import Counter
 from collections.abc import Awaitable, Callable, Iterable, Iterator
 from contextlib import contextmanager
+from math import inf
 from typing import Protocol
 
 import trio
@@ -57,7 +58,10 @@ class Cluster:
         """The cancel scope of each running program, by host."""
         self._ended: dict[str, trio.Event] = {}
         """Set once a host's latest program has exited, which is shortly after it is stopped."""
+        self._stopped: dict[str, trio.Event] = {}
+        """The exit event of each host's last stopped program, unless a crash cut its cleanup short."""
         self._paused: dict[str, None] = {}
+        self._resumed_at: dict[str, float] = {}
         self._nursery: trio.Nursery
         self._script = trio.CancelScope()
         """Cancelled at the first error."""
@@ -69,7 +73,7 @@ class Cluster:
 
     @property
     def up(self) -> frozenset[str]:
-        """The hosts on which the program is running."""
+        """The hosts on which the program is running, or will start once its predecessor has exited."""
         return frozenset(self._scopes)
 
     def note(self, what: object) -> None:
@@ -93,7 +97,10 @@ class Cluster:
 
     def stop(self, host: str) -> bool:
         """Cancel a host's program so that its coordinators leave. Return `False` if it is not running."""
-        return self._is_running(host) and self._end(host)
+        if not self._is_running(host):
+            return False
+        self._stopped[host] = self._ended[host]
+        return self._end(host)
 
     def crash(self, host: str, *, silent: bool = False) -> bool:
         """Crash a host's program, or the machine if `silent`. Return `False` if it has exited.
@@ -106,11 +113,16 @@ class Cluster:
         except InvalidValue:  # no process exists, though one may be about to start
             if not was_running:
                 return False
+        self._stopped.pop(host, None)
+        self.resume(host)
         return self._end(host) if was_running else True
 
     def pause(self, host: str, *, busy: bool = False) -> bool:
-        """Pause a host, or only its program if `busy`. Return `False` if it is down or already paused."""
-        if not self._is_running(host) or host in self._paused:
+        """Pause a host, or only its program if `busy`. Return `False` if it is down or already paused.
+
+        This also suspends the cleanup of a program that was stopped.
+        """
+        if not self._is_alive(host) or host in self._paused:
             return False
         self._paused[host] = None
         self.network.pause(host, busy=busy)
@@ -118,9 +130,11 @@ class Cluster:
 
     def resume(self, host: str) -> bool:
         """Resume a host. Return `False` if it is not paused."""
-        if not self._is_running(host) or host not in self._paused:
+        self._check_host(host)
+        if host not in self._paused:
             return False
         del self._paused[host]
+        self._resumed_at[host] = trio.current_time()
         self.network.resume(host)
         return True
 
@@ -159,6 +173,7 @@ class Cluster:
                 self.note("faults cleared")
                 await self._recover(after_calm, within, always)
             for host in self._hosts:
+                self.resume(host)  # after an error, a paused cleanup would never end
                 self.stop(host)
         if self._errors:
             first, *others = self._errors
@@ -178,10 +193,17 @@ class Cluster:
             del self._history[index]
         return result is not False
 
-    def _is_running(self, host: str) -> bool:
+    def _check_host(self, host: str) -> None:
         if host not in self._hosts:
             raise InvalidValue(f"unknown host {host!r}; choose from {', '.join(self._hosts)}")
+
+    def _is_running(self, host: str) -> bool:
+        self._check_host(host)
         return host in self._scopes
+
+    def _is_alive(self, host: str) -> bool:
+        """Return whether a host's program is running or cleaning up."""
+        return self._is_running(host) or (host in self._stopped and not self._stopped[host].is_set())
 
     def fail(self, error: BaseException) -> None:
         """Abort the run with `error`."""
@@ -214,6 +236,8 @@ class Cluster:
         if previous is not None:
             await previous.wait()  # even if this instance was cancelled before it started
         ended.set()
+        if not self._is_alive(host):
+            self.resume(host)  # a pause can hit an instance that was stopped before it had a process
         if self._scopes.get(host) is scope and not self._errors:
             self.note(f"the program on {host} exited")
             self._end(host)
@@ -226,9 +250,11 @@ class Cluster:
 
     async def _expect_exit(self, host: str, ended: trio.Event) -> None:
         while not ended.is_set():
+            since = trio.current_time()
             with trio.move_on_after(STOP_TIMEOUT):
                 await ended.wait()
-            if not ended.is_set() and host not in self._paused:
+            was_paused = host in self._paused or self._resumed_at.get(host, since) > since
+            if not ended.is_set() and not was_paused:
                 message = f"the program on {host} did not exit within {STOP_TIMEOUT:g} s of being cancelled"
                 self.fail(AssertionError(message))
                 self.crash(host)
@@ -244,6 +270,13 @@ class Cluster:
             self._check(always)
 
     async def _recover(self, after_calm: Check | None, within: float, always: Check | None) -> None:
+        # A program that is cleaning up may still be a member, and its successor has yet to start.
+        for ended in self._stopped.values():
+            while not ended.is_set():
+                with trio.move_on_after(inf if always is None else CHECK_INTERVAL):
+                    await ended.wait()
+                if always is not None and not ended.is_set():
+                    self._check(always)
         # Ending as soon as the check passes would miss whatever the last fault has yet to cause.
         await self._wait(within, always)
         if after_calm is not None:

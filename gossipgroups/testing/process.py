@@ -40,7 +40,7 @@ class Process:
     async def run(self, main: Callable[[], Awaitable[T]], on_cancel: Callable[[], None]) -> T | None:
         """Run the program, and return its result, or `None` after a crash or `sys.exit(0)`.
 
-        `on_cancel` is called if the caller is cancelled, even while the process is paused.
+        `on_cancel` is called if the caller is cancelled while the process is paused.
         """
         result: T | None = None
         error: BaseException | None = None
@@ -120,9 +120,17 @@ class Process:
             function()
 
     async def _watch_caller(self, on_cancel: Callable[[], None]) -> None:
+        was_paused = False
+
+        def abort(raise_cancel: object) -> trio.lowlevel.Abort:
+            # trio calls this during the cancellation, so a pause that directly follows it is not undone.
+            nonlocal was_paused
+            was_paused = self._suspension is not None
+            return trio.lowlevel.Abort.SUCCEEDED
+
         with suppress(trio.Cancelled):
-            await trio.sleep_forever()
-        if self.is_alive and self._suspension is not None:
+            await trio.lowlevel.wait_task_rescheduled(abort)
+        if self.is_alive and was_paused:
             on_cancel()
 
     async def _run_daemon(self, function: Callable[[], Awaitable[None]]) -> None:

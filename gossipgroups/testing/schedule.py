@@ -48,8 +48,8 @@ class Schedule:
         faults are cleared, but programs that have exited are not restarted.
 
         - `always`: an invariant, checked every 0.1 s from the first step onwards.
-        - `after_calm`: a check that must pass `within` seconds after the faults were cleared, when the run
-          ends. The default is the worst-case recovery time with `Config.lan()`.
+        - `after_calm`: a check that must pass `within` seconds after the faults were cleared and all stopped
+          programs exited. The run then ends. The default is the worst-case recovery time with `Config.lan()`.
         - `backend`: the async library that the program uses.
 
         Both checks receive the set of running hosts. A check fails by raising `AssertionError` or by

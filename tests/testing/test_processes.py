@@ -11,7 +11,7 @@ import pytest
 import trio
 
 from gossipgroups.logs import report_error
-from gossipgroups.testing import Crash, Pause, Resume, Schedule, SimulatedNetwork, Start, Stop, Wait
+from gossipgroups.testing import Busy, Crash, Pause, Resume, Schedule, SimulatedNetwork, Start, Stop, Wait
 from tests.testing.programs import GROUP, LIBRARIES
 
 both_backends = pytest.mark.parametrize("backend", LIBRARIES)
@@ -47,6 +47,57 @@ def test_restart_waits_for_a_long_cleanup(backend):
     records = []
     play(saving_program(backend, records, 300), Stop("alpha"), Start("alpha"), Wait(400), backend=backend)
     assert records == ["started", "saved", "started", "saved"]
+
+
+@both_backends
+@pytest.mark.parametrize(
+    ("steps", "expected"), [((), ["started", "saved"]), ((Start("alpha"),), ["started", "saved", "started"])]
+)
+def test_recovery_time_starts_after_a_long_cleanup(backend, steps, expected):
+    records, checked_at = [], []
+    play(
+        saving_program(backend, records, 20),
+        *(Stop("alpha"), *steps),
+        backend=backend,
+        always=lambda up: checked_at.append(trio.current_time()),
+        after_calm=lambda up: records == expected,
+    )
+    assert (checked_at[0], checked_at[-1]) == pytest.approx((5.1, 26))
+
+
+@both_backends
+@pytest.mark.parametrize("fault", [Pause, Busy])
+@pytest.mark.parametrize("delay", [(), (Wait(1),)], ids=["immediately", "later"])
+def test_pause_suspends_the_cleanup_of_a_stopped_program(backend, fault, delay):
+    records = []
+    play(
+        saving_program(backend, records, 2),
+        *(Stop("alpha"), *delay, fault("alpha"), Wait(10)),
+        backend=backend,
+        always=lambda up: trio.current_time() >= 15 or records == ["started"],
+        after_calm=lambda up: records == ["started", "saved"],
+    )
+
+
+def test_time_spent_paused_does_not_make_a_cleanup_hung():
+    records = []
+    play(saving_program("asyncio", records, 20), Stop("alpha"), Pause("alpha"), Wait(590))
+    assert records == ["started", "saved"]
+
+
+def test_failed_check_ends_a_paused_cleanup():
+    program = saving_program("asyncio", [], 2)
+    with pytest.raises(AssertionError, match="does not hold"):
+        play(program, Stop("alpha"), Pause("alpha"), Wait(1), always=lambda up: False)
+
+
+@pytest.mark.parametrize("after_crash", [(), (Pause("alpha"),)])
+def test_crash_clears_the_pause_of_a_cleanup(after_crash):
+    steps = (Stop("alpha"), Wait(1), Pause("alpha"), Crash("alpha"), *after_crash, Start("alpha"), Wait(1))
+    with pytest.raises(AssertionError) as caught:
+        play(saving_program("asyncio", [], 2), *steps, Resume("alpha"), after_calm=lambda up: False)
+    [history] = [note for note in caught.value.__notes__ if note.startswith("history")]
+    assert (history.count("Pause"), history.count("Resume")) == (1, 0)
 
 
 @both_backends
