@@ -46,9 +46,13 @@ EPILOG = """\b
 The summary has a row for each fault and side (affected nodes, others):
   leave, join   seconds from the cause to each callback; "-" if there was none
   unconverged   callbacks delivered at the deadline, before all nodes agreed
-  false leaves  leave callbacks for running, reachable members
+  false leaves  leave callbacks that no fault explains
   recovery      seconds from the fault's last action until all views are right
   sent, peak    UDP traffic per node: mean, and the busiest second of any node
+The line below them counts the leave callbacks of both sides:
+  late          caused by the fault, but delivered after the member was back
+  evicted       nodes dropped although their process had not exited; with
+                --runs, also the seeds in which that happened
 """
 
 
@@ -90,9 +94,9 @@ def run(
     if schedule is not None:
         _write(schedule, dump(schedule_of(scenario, seed)))
     seeds = range(seed, seed + runs)
-    first, traces = _run_all(scenario, seeds, where, record=html is not None)
+    first, per_run = _run_all(scenario, seeds, where, record=html is not None)
     if as_json:
-        click.echo(json.dumps(output.as_json(scenario, first.summary) | {"runs": traces}, indent=2))
+        click.echo(json.dumps(output.as_json(scenario, first.summary) | {"runs": per_run}, indent=2))
     else:
         click.echo(output.text(scenario, first.summary, output.describe_runs(seeds)))
     if html is not None:
@@ -102,24 +106,29 @@ def run(
 def _run_all(
     scenario: Scenario, seeds: range, where: Where, *, record: bool
 ) -> tuple[Result, list[dict[str, object]]]:
-    """Return the first result with the figures of all runs pooled into it, and each run's trace hash."""
+    """Return the first result with the figures of all runs pooled into it, and a JSON object for each run."""
     show_progress = sys.stderr.isatty()
     if len(seeds) == 1 and where.dask is None:
         with Progress(console=Console(stderr=True), transient=True, disable=not show_progress) as progress:
             task = progress.add_task("simulating", total=scenario.warm_up + scenario.duration)
             first = simulate(scenario, seeds[0], record=record, on_second=partial(progress.advance, task))
-        return first, [{"seed": first.seed, "trace": first.trace}]
+        return first, [_run_json(first)]
     run_seed = partial(_run_seed, scenario, seeds[0] if record else None)
     try:
         with closing(sweep(run_seed, seeds, where, label="runs" if show_progress else "")) as results:
             first = next(results)
-            traces: list[dict[str, object]] = [{"seed": first.seed, "trace": first.trace}]
+            per_run = [_run_json(first)]
             for result in results:
                 pool(first.summary, result.summary)
-                traces.append({"seed": result.seed, "trace": result.trace})
+                per_run.append(_run_json(result))
     except CaseFailed as error:
         raise click.ClickException(str(error)) from None
-    return first, traces
+    return first, per_run
+
+
+def _run_json(result: Result) -> dict[str, object]:
+    phases = [output.leaves_json(sides) for sides in result.summary]
+    return {"seed": result.seed, "trace": result.trace, "phases": phases}
 
 
 def _run_seed(scenario: Scenario, recorded_seed: int | None, seed: int) -> Result:

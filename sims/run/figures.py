@@ -43,6 +43,7 @@ class Delays:
 class Figures:
     """What the applications on one side saw, and the traffic that their nodes sent."""
 
+    runs: int = 1
     nodes: int = 0
     leaves: Delays = field(default_factory=Delays)
     joins: Delays = field(default_factory=Delays)
@@ -51,6 +52,12 @@ class Figures:
     callbacks: int = 0
     unconverged: int = 0
     false_leaves: int = 0
+    """Leaves that no fault explains."""
+    late_leaves: int = 0
+    """Leaves that a fault caused, but that arrived after its end. They are included in `leaves`."""
+    evicted: set[int] = field(default_factory=set)
+    """The slots whose member was dropped although its process had not exited."""
+    evicted_in_seeds: set[int] = field(default_factory=set)
     node_seconds: float = 0.0
     datagrams: int = 0
     sent_bytes: int = 0
@@ -59,6 +66,7 @@ class Figures:
 
     def pool(self, other: Figures) -> None:
         """Add the figures of another run."""
+        self.runs += other.runs
         self.nodes = max(self.nodes, other.nodes)
         self.leaves.counts += other.leaves.counts
         self.joins.counts += other.joins.counts
@@ -66,10 +74,18 @@ class Figures:
         self.callbacks += other.callbacks
         self.unconverged += other.unconverged
         self.false_leaves += other.false_leaves
+        self.late_leaves += other.late_leaves
+        self.evicted |= other.evicted
+        self.evicted_in_seeds |= other.evicted_in_seeds
         self.node_seconds += other.node_seconds
         self.datagrams += other.datagrams
         self.sent_bytes += other.sent_bytes
         self.peak_bytes = max(self.peak_bytes, other.peak_bytes)
+
+    @property
+    def leave_callbacks(self) -> int:
+        """The number of leaves, including late and false ones."""
+        return self.leaves.counts.total() + self.false_leaves
 
     def rate(self, total: int) -> float | None:
         """Return a total per node and second."""
@@ -84,6 +100,7 @@ class Figures:
             "callbacks": self.callbacks,
             "unconverged_fraction": self.unconverged / self.callbacks if self.callbacks else None,
             "false_leaves": self.false_leaves,
+            "late_leaves": self.late_leaves,
             "recovery_seconds": self.recoveries.json(),
             "unrecovered_runs": self.recoveries.counts[inf],
             "datagrams_per_node_second": self.rate(self.datagrams),

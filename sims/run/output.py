@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import asdict
 from math import inf
-from textwrap import fill
+from textwrap import fill, wrap
 from typing import Any
 
 from gossipgroups.config import PRESETS
@@ -32,9 +32,12 @@ COLUMNS = (
 WIDTH = 80
 LEGEND = (
     "Times are seconds. Leave and join: from the cause to each callback. Unconverged: callbacks delivered at "
-    "the deadline. False leaves: of reachable members. Recovery: from the fault's last action until every "
-    "view is correct. Traffic: UDP per node; peak is the busiest second of any node."
+    "the deadline. False leaves: not explained by a fault; late ones are, but arrived after it. Evicted: "
+    "dropped although the process had not exited. Recovery: from the fault's last action until every view is "
+    "correct. Traffic: UDP per node; peak is the busiest second of any node."
 )
+MAX_LISTED = 8
+"""The text lists this many nodes or seeds. The JSON has all of them."""
 
 
 def describe(scenario: Scenario) -> str:
@@ -47,7 +50,7 @@ def describe(scenario: Scenario) -> str:
     latency = f"latency {_milliseconds(scenario.latency)}"
     if scenario.zone_latency != scenario.latency:
         latency += f" ({_milliseconds(scenario.zone_latency)} between zones)"
-    size = f"{scenario.nodes:,} node{'s' * (scenario.nodes > 1)}{zones}"
+    size = _counted(scenario.nodes, "node") + zones
     settings = [size, f"{scenario.preset} preset", *overrides, latency, f"{100 * scenario.loss:g}% loss"]
     return f"{', '.join(settings)}, {scenario.duration:g} s"
 
@@ -56,7 +59,7 @@ def describe_runs(seeds: Sequence[int]) -> str:
     """Say which runs the figures cover."""
     if len(seeds) == 1:
         return f"Seed {seeds[0]}."
-    return f"Seeds {seeds[0]} to {seeds[-1]}, pooled: false leaves are totals, and recovery is the slowest."
+    return f"Seeds {seeds[0]} to {seeds[-1]}, pooled: leave counts are totals, and recovery is the slowest."
 
 
 def _milliseconds(latency: Uniform) -> str:
@@ -65,9 +68,13 @@ def _milliseconds(latency: Uniform) -> str:
     )
 
 
+def _is_fault(phase: Phase) -> bool:
+    return bool(phase.outages) and phase.start >= 0
+
+
 def _title(phase: Phase) -> str:
     """Return a phase's title, preceded by its time if it is a fault."""
-    return f"at {phase.start:g} s: {phase.title}" if phase.outages and phase.start >= 0 else phase.title
+    return f"at {phase.start:g} s: {phase.title}" if _is_fault(phase) else phase.title
 
 
 def _number(value: float | None, scale: float = 1.0) -> str:
@@ -100,6 +107,42 @@ def _rows(scenario: Scenario, summary: Summary) -> list[dict[str, list[str]]]:
     ]
 
 
+def _total(sides: dict[str, Figures]) -> Figures:
+    total = Figures(runs=0)
+    for figures in sides.values():
+        total.pool(figures)
+    return total
+
+
+def _names(slots: Iterable[int]) -> list[str]:
+    return [node_name(slot) for slot in sorted(slots)]
+
+
+def _counted(count: int, noun: str) -> str:
+    return f"{count:,} {noun}{'s' * (count != 1)}"
+
+
+def _listed(items: Sequence[object]) -> str:
+    return ", ".join(map(str, items[:MAX_LISTED])) + ", ..." * (len(items) > MAX_LISTED)
+
+
+def _evictions(phase: Phase, sides: dict[str, Figures]) -> str:
+    """Count a phase's leaves and name the evicted nodes. Returns "" if it has no fault and no leave."""
+    total = _total(sides)
+    if not sides or not (total.leave_callbacks or _is_fault(phase)):
+        return ""
+    leaves = _counted(total.leave_callbacks, "leave callback")
+    if total.late_leaves:
+        leaves += f" ({total.late_leaves:,} late)"
+    if not total.evicted:
+        return f"{leaves}; no node evicted"
+    text = f"{leaves}; {_counted(len(total.evicted), 'node')} evicted ({_listed(_names(total.evicted))})"
+    if (runs := max(figures.runs for figures in sides.values())) > 1:
+        seeds = sorted(total.evicted_in_seeds)
+        text += f" in {len(seeds):,} of {runs:,} runs (seed{'s' * (len(seeds) > 1)} {_listed(seeds)})"
+    return text
+
+
 def _legend(summary: Summary) -> str:
     """Explain the columns."""
     if any(figures.recoveries.longest == inf for sides in summary for figures in sides.values()):
@@ -129,9 +172,10 @@ def _lines(scenario: Scenario, summary: Summary, source: str) -> Iterator[str]:
     yield fill(f"{describe(scenario)}. {source}", WIDTH, break_on_hyphens=False)
     yield ""
     yield from (line("", heading) for heading in headings)
-    for phase, sides in zip(scenario.phases, rows, strict=True):
+    for phase, sides, cells in zip(scenario.phases, summary, rows, strict=True):
         yield _title(phase)
-        yield from (line(side, cells) for side, cells in sides.items())
+        yield from (line(side, cells[side]) for side in sides)
+        yield from wrap(_evictions(phase, sides), WIDTH, initial_indent="  ", subsequent_indent="    ")
         if not sides:
             yield "  no node is running"
     yield ""
@@ -146,7 +190,23 @@ def table(scenario: Scenario, summary: Summary, source: str) -> Table:
         for phase, sides in zip(scenario.phases, _rows(scenario, summary), strict=True)
         for index, (side, cells) in enumerate(sides.items())
     )
-    return Table(source, columns, rows, _legend(summary))
+    notes = [
+        f"{_title(phase)[0].upper()}{_title(phase)[1:]}: {evictions}."
+        for phase, sides in zip(scenario.phases, summary, strict=True)
+        if (evictions := _evictions(phase, sides))
+    ]
+    return Table(source, columns, rows, " ".join([*notes, _legend(summary)]))
+
+
+def leaves_json(sides: dict[str, Figures]) -> dict[str, Any]:
+    """Return the leave counts and evicted nodes of a phase, over both sides."""
+    total = _total(sides)
+    return {
+        "leave_callbacks": total.leave_callbacks,
+        "false_leaves": total.false_leaves,
+        "late_leaves": total.late_leaves,
+        "evicted": _names(total.evicted),
+    }
 
 
 def as_json(scenario: Scenario, summary: Summary) -> dict[str, Any]:
@@ -166,7 +226,9 @@ def as_json(scenario: Scenario, summary: Summary) -> dict[str, Any]:
                 "title": phase.title,
                 "start": phase.start,
                 "end": phase.end,
-                "affected": [node_name(slot) for slot in sorted(phase.slots)],
+                "affected": _names(phase.slots),
+                **leaves_json(sides),
+                "evicted_in_seeds": sorted(_total(sides).evicted_in_seeds),
                 "sides": {side: figures.json() for side, figures in sides.items()},
             }
             for phase, sides in zip(scenario.phases, summary, strict=True)

@@ -132,4 +132,7 @@ def simulate(
     world.simulation.after(1.0, tick)
     for step in schedule.steps:
         step.take(world)
-    return Result(seed, world.simulation.trace_hash, summarise(scenario, views, traffic), recording)
+    summary = summarise(scenario, views, traffic)
+    for figures in (figures for sides in summary for figures in sides.values() if figures.evicted):
+        figures.evicted_in_seeds.add(seed)
+    return Result(seed, world.simulation.trace_hash, summary, recording)

@@ -23,6 +23,16 @@ reachable ones.
 """
 Listener = Callable[[float, int, State, int], None]
 """Receives the time, a slot, its state and the size of its view, whenever these may have changed."""
+Cause = tuple[int, Outage]
+"""An outage, preceded by the index of its phase."""
+
+
+def _by_start(cause: Cause) -> tuple[float, int]:
+    return cause[1].start, cause[0]
+
+
+def _by_end(cause: Cause) -> tuple[float, int]:
+    return cause[1].end, cause[0]
 
 
 def _bitmap(slots: Iterable[int]) -> int:
@@ -41,8 +51,8 @@ class Views:
         self._starts = [phase.start for phase in scenario.phases]
         self._affected = [phase.slots for phase in scenario.phases]
         self._changes = deque(scenario.changes())
-        self._outages: list[list[tuple[int, Outage]]] = [[] for _ in slots]
-        """The outages that can hide each slot, with their phase indices."""
+        self._outages: list[list[Cause]] = [[] for _ in slots]
+        """The outages that can hide each slot."""
         for index, phase in enumerate(scenario.phases):
             for outage in phase.outages:
                 for slot in slots if outage.kind == "cut" else outage.slots:
@@ -94,40 +104,44 @@ class Views:
         self._views[observer] ^= 1 << subject
         self._check(now, observer)
         cause = (self._join_cause if joined else self._leave_cause)(now, observer, subject)
-        phase = bisect_right(self._starts, now) - 1 if cause is None else cause[1]
+        phase, outage = cause or (bisect_right(self._starts, now) - 1, None)
         figures = self.figures[phase, observer in self._affected[phase]]
         figures.callbacks += 1
         figures.unconverged += not converged
-        if cause is not None:
-            (figures.joins if joined else figures.leaves).add(now - cause[0])
-        elif not joined:
-            figures.false_leaves += 1
+        if outage is None:
+            figures.false_leaves += not joined
+        elif joined:
+            figures.joins.add(now - outage.end)
+        else:
+            figures.leaves.add(now - outage.start)
+            figures.late_leaves += now >= outage.end
         if joined or cause is None:
             self._explained_at[observer][subject] = now
         if not joined:
             self._left_at[observer][subject] = now
+            has_exited = self._down >> subject & 1 or (outage is not None and outage.kind in DOWN)
+            if not has_exited:
+                figures.evicted.add(subject)
 
-    def _leave_cause(self, now: float, observer: int, subject: int) -> tuple[float, int] | None:
-        """Return the start and phase of the outage that explains a leave, which may arrive after its end."""
+    def _leave_cause(self, now: float, observer: int, subject: int) -> Cause | None:
+        """Return the outage that explains a leave, which may arrive after its end."""
         last_leave = self._left_at[observer][subject]
         last_join = self._explained_at[observer][subject]
         ongoing, ended = [], []
         for phase, outage in self._outages[subject]:
             if -inf < outage.start <= now and outage.hides(subject, observer):
                 if now < outage.end:
-                    ongoing.append((outage.start, phase))
+                    ongoing.append((phase, outage))
                 elif last_leave < outage.start and last_join < outage.end and now < outage.end + self._grace:
-                    ended.append((outage.start, phase))
-        return min(ongoing) if ongoing else max(ended, default=None)
+                    ended.append((phase, outage))
+        return min(ongoing, key=_by_start) if ongoing else max(ended, key=_by_start, default=None)
 
-    def _join_cause(self, now: float, observer: int, subject: int) -> tuple[float, int] | None:
-        """Return the end and phase of the last outage that kept the subject out of the observer's view."""
+    def _join_cause(self, now: float, observer: int, subject: int) -> Cause | None:
+        """Return the last outage that kept the subject out of the observer's view."""
         since = self._explained_at[observer][subject]
         causes = [entry for entry in self._outages[subject] if entry[1].hides(subject, observer)]
         causes += [entry for entry in self._outages[observer] if entry[1].kind in DOWN]
-        return max(
-            ((outage.end, phase) for phase, outage in causes if since < outage.end <= now), default=None
-        )
+        return max((cause for cause in causes if since < cause[1].end <= now), key=_by_end, default=None)
 
     def _check(self, now: float, slot: int) -> None:
         state = self._state(slot)

@@ -223,7 +223,16 @@ def test_callbacks_are_timed_from_their_cause_on_each_side() -> None:
 def test_false_leave_is_counted_and_its_rejoin_is_not_timed() -> None:
     others = summary_of("--pause node3:1s@10s", [(12, 0, 1, False), (13, 0, 1, True)])[2]["others"]
     assert (others.false_leaves, others.leaves.longest, others.joins.longest) == (1, None, None)
-    assert others.recoveries.longest == 2
+    assert (others.recoveries.longest, others.evicted, others.late_leaves) == (2, {1}, 0)
+
+
+@pytest.mark.parametrize(
+    ("fault", "evicted"), [("pause", {2}), ("cut", {2}), ("kill", set()), ("stop", set())]
+)
+def test_leave_after_the_fault_is_late_and_evicts_only_a_surviving_process(fault, evicted) -> None:
+    others = summary_of(f"--{fault} node3:2s@10s", [(11, 0, 2, False), (13, 1, 2, False)])[2]["others"]
+    assert (others.leave_callbacks, others.late_leaves, others.false_leaves) == (2, 1, 0)
+    assert others.evicted == evicted
 
 
 def test_late_leave_is_attributed_once() -> None:
@@ -352,6 +361,25 @@ def test_runs_are_pooled_identically_by_worker_processes() -> None:
     assert pooled == figures_of(f"{flags} --runs 3 --jobs 1")
     leaves = pooled[0]["others"]["leave_seconds"]
     assert (leaves["count"], leaves["max"]) == (9, max(single["max"] for single in singles))
+
+
+def test_pooled_runs_name_the_evicted_nodes_and_their_seeds() -> None:
+    # At this length, the outcome depends on when the node is next probed.
+    flags = ["run", "--nodes", "4", "--pause", "node4:2s", "--duration", "16s", "--jobs", "1"]
+    singles = [json.loads(invoke(*flags, "--json", "--seed", str(seed)).stdout) for seed in range(1, 9)]
+    seeds = [seed for seed, single in enumerate(singles, 1) if single["phases"][2]["leave_callbacks"]]
+    assert 1 < len(seeds) < 8
+    pooled = json.loads(invoke(*flags, "--json", "--runs", "8").stdout)
+    assert pooled["runs"] == [single["runs"][0] for single in singles]
+    assert [run["seed"] for run in pooled["runs"] if run["phases"][2]["evicted"] == ["node4"]] == seeds
+    assert (pooled["phases"][2]["evicted"], pooled["phases"][2]["evicted_in_seeds"]) == (["node4"], seeds)
+    text = " ".join(invoke(*flags, "--runs", "8").stdout.split())
+    assert f"1 node evicted (node4) in {len(seeds)} of 8 runs (seeds {', '.join(map(str, seeds))})" in text
+
+
+def test_summary_says_when_no_node_was_evicted() -> None:
+    text = invoke("run", "--nodes", "3", "--kill", "1", "--duration", "12s").stdout
+    assert "  2 leave callbacks; no node evicted" in text.splitlines()
 
 
 # The other commands.
