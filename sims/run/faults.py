@@ -88,6 +88,23 @@ class Fault:
         return f"{self.action.replace('_', ' ')} {target}{length}"
 
 
+_Plan = dict[int, tuple[float, float]]
+"""The start and end of one fault's outage, by slot."""
+
+
+def _conflict(slot: int, until: float) -> InvalidValue:
+    fix = f"start this one at {until:g}s or later" if until < inf else "give that fault a duration"
+    return InvalidValue(f"an earlier fault still affects {node_name(slot)}; {fix}, or choose other nodes")
+
+
+def _phase(fault: Fault, at: float, plan: _Plan) -> Phase:
+    batches: dict[tuple[float, float], list[int]] = {}
+    for slot, times in plan.items():
+        batches.setdefault(times, []).append(slot)
+    kind = OUTAGES[fault.action]
+    return Phase(fault.title, at, tuple(Outage(kind, frozenset(batches[times]), *times) for times in batches))
+
+
 class Resolver:
     """Turns faults into phases. It works in time order, because targets depend on earlier faults."""
 
@@ -95,7 +112,9 @@ class Resolver:
         self._slots = slots
         self._zones = {zone.lower(): index for index, zone in enumerate(zones)}
         self._free_at = [0.0] * nodes
-        """For each node started so far, the end of its last outage other than a cut."""
+        """For each node started so far, the end of its last outage other than a cut or a rolling restart."""
+        self._restarts: dict[int, _Plan] = {}
+        """For each node, the plan of its last rolling restart, which later faults can still change."""
         self._removed: set[int] = set()
 
     def resolve(self, faults: Sequence[Fault], first_at: float, gap: float) -> list[Phase]:
@@ -104,42 +123,73 @@ class Resolver:
         if faults and faults[0].at is None:
             due.append((first_at, 0))
         heapify(due)
-        phases = []
+        plans = []
         while due:
             at, index = heappop(due)
             fault = faults[index]
             try:
-                phases.append(Phase(fault.title, at, self._outages(fault, at)))
+                plans.append((fault, at, self._plan(fault, at)))
             except InvalidValue as error:
                 raise InvalidValue(f"cannot {fault.title} at {at:g} s: {error}") from None
             if index + 1 < len(faults) and faults[index + 1].at is None:
-                heappush(due, (phases[-1].end + gap, index + 1))
-        return phases
+                heappush(due, (_phase(*plans[-1]).end + gap, index + 1))
+        return [_phase(*plan) for plan in plans]
 
-    def _outages(self, fault: Fault, at: float) -> tuple[Outage, ...]:
-        kind = OUTAGES[fault.action]
+    def _plan(self, fault: Fault, at: float) -> _Plan:
         if fault.added:
             first = len(self._free_at)
             self._free_at += [at] * fault.added
-            return (Outage(kind, frozenset(range(first, len(self._free_at))), -inf, at),)
-        slots = self._select(fault, at)
-        batch = fault.batch if fault.action == "restart" else len(slots)
-        outages = []
-        for number, first in enumerate(range(0, len(slots), batch)):
+            return dict.fromkeys(range(first, len(self._free_at)), (-inf, at))
+        slots, end = self._select(fault, at), round(at + fault.duration, 6)
+        if fault.action == "restart":
+            return self._plan_restart(fault, at, slots)
+        if fault.action != "cut":
+            slots = self._occupy(slots, OUTAGES[fault.action], at, end)
+        return dict.fromkeys(slots, (at, end))
+
+    def _plan_restart(self, fault: Fault, at: float, slots: list[int]) -> _Plan:
+        """Plan a rolling restart. It skips the nodes that another fault affects when their turn comes."""
+        plan: _Plan = {}
+        for position, slot in enumerate(slots):
+            if (until := self._restart_of(slot)[1]) > at:
+                raise _conflict(slot, until)
+            number = position // fault.batch
             start = round(at + number * fault.every, 6) if number else at
-            end = round(start + fault.duration, 6)
-            outages.append(Outage(kind, frozenset(slots[first : first + batch]), start, end))
-            if kind != "cut":
-                for slot in outages[-1].slots:
-                    self._free_at[slot] = end
-        if kind in DOWN and fault.duration == inf:
-            self._removed.update(slots)
-        return tuple(outages)
+            if self._free_at[slot] <= start:
+                plan[slot] = (start, round(start + fault.duration, 6))
+                self._restarts[slot] = plan
+        if not plan:
+            raise _conflict(slots[0], self._free_at[slots[0]])
+        return plan
+
+    def _restart_of(self, slot: int) -> tuple[float, float]:
+        return self._restarts.get(slot, {}).get(slot, (-inf, -inf))
+
+    def _occupy(self, slots: list[int], kind: Kind, at: float, end: float) -> list[int]:
+        """Reserve nodes for an outage, which overrides a rolling restart. Return those it hits."""
+        occupied = []
+        for slot in slots:
+            if self._free_at[slot] > at:
+                raise _conflict(slot, self._free_at[slot])
+            stopped, restarted = self._restart_of(slot)
+            if stopped < at < restarted:
+                if kind not in DOWN:
+                    continue  # there is no process to suspend
+                self._restarts[slot][slot] = (stopped, at)
+            elif at <= stopped < end:
+                del self._restarts[slot][slot]
+            self._free_at[slot] = end
+            occupied.append(slot)
+        if not occupied:
+            raise _conflict(slots[0], self._restart_of(slots[0])[1])
+        if kind in DOWN and end == inf:
+            self._removed.update(occupied)
+        return occupied
 
     def _select(self, fault: Fault, at: float) -> list[int]:
         present = {slot for slot in range(len(self._free_at)) if slot not in self._removed}
         is_cut = fault.action == "cut"
-        free = sorted(slot for slot in present if is_cut or self._free_at[slot] <= at)
+        free = sorted(slot for slot in present if is_cut or self._is_free(slot, at))
         selected = set().union(*(self._match(target, present, free) for target in fault.targets))
         if not selected & present:
             raise InvalidValue("none of these nodes is running")
@@ -148,9 +198,11 @@ class Resolver:
                 raise InvalidValue("no node would be on the other side; cut fewer nodes, or use more zones")
             # Nodes that are added to a zone during the cut are behind it too.
             return sorted(selected)
-        if busy := selected & present - set(free):
-            raise InvalidValue(f"an earlier fault still affects {node_name(min(busy))}; start this one later")
         return sorted(selected & present)
+
+    def _is_free(self, slot: int, at: float) -> bool:
+        stopped, restarted = self._restart_of(slot)
+        return self._free_at[slot] <= at and not stopped < at < restarted
 
     def _match(self, target: str, present: set[int], free: list[int]) -> set[int]:
         if target.lower() in self._zones:

@@ -32,7 +32,8 @@ FAULTS = (
     (
         "--restart",
         "FAULT",
-        f"Rolling restart. Each node is down for DURATION.  [default: {RESTART_DOWNTIME:g}s]",
+        f"Rolling restart. Each node is down for DURATION (default {RESTART_DOWNTIME:g}s), or is skipped if "
+        "another fault affects it then.",
     ),
     ("--add", "N[@TIME]", "Start N more nodes (scale up)."),
 )

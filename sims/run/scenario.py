@@ -6,7 +6,8 @@ slots, assigned to zones round-robin.
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+from collections import defaultdict
+from dataclasses import dataclass, replace
 from math import ceil, inf
 from typing import Literal
 
@@ -97,7 +98,10 @@ class Scenario:
         return range(zone, self.slots, len(self.zones))
 
     def changes(self) -> list[Change]:
-        """Return all changes in time order. At equal times, outages end before others start."""
+        """Return all changes in time order. At equal times, outages end before others start.
+
+        A node that passes directly from one `DOWN` outage to the next stays down, and is in neither change.
+        """
         changes = [
             Change(time, is_start, outage)
             for phase in self.phases
@@ -105,6 +109,14 @@ class Scenario:
             for time, is_start in ((outage.start, True), (outage.end, False))
             if abs(time) < inf
         ]
+        slots: defaultdict[tuple[float, bool], set[int]] = defaultdict(set)
+        for change in changes:
+            if change.outage.kind in DOWN:
+                slots[change.time, change.is_start] |= change.outage.slots
+        for index, change in enumerate(changes):
+            if change.outage.kind in DOWN:
+                changing = change.outage.slots - slots[change.time, not change.is_start]
+                changes[index] = replace(change, outage=replace(change.outage, slots=changing))
         return sorted(changes, key=lambda change: (change.time, change.is_start))
 
 

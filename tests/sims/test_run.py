@@ -29,6 +29,7 @@ from sims.run.summary import Traffic, summarise
 from sims.run.views import Views
 from sims.schedules import BadDocument, dump, load
 from sims.schedules.schedule import begin
+from sims.schedules.steps import Launch
 
 ROOT = Path(__file__).parents[2]
 SHIPPED = sorted((ROOT / "sims" / "scenarios").glob("*.toml"))
@@ -107,6 +108,33 @@ def test_targets(fault: str, slots: set[int]) -> None:
     assert scenario_of(f"--nodes 9 --zones 3 {fault}").phases[-1].slots == slots
 
 
+@pytest.mark.parametrize(
+    ("fault", "restarts", "slots"),
+    [
+        ("--power-off node2-3@16s", {0: (10, 12), 1: (15, 16), 3: (25, 27)}, {1, 2}),
+        ("--kill node3-4:5s@20s", {0: (10, 12), 1: (15, 17), 3: (25, 27)}, {2, 3}),
+        ("--pause node2-3:5s@16s", {0: (10, 12), 1: (15, 17), 3: (25, 27)}, {2}),
+        ("--stop node2-3:15s@5s", {0: (10, 12), 2: (20, 22), 3: (25, 27)}, {1, 2}),
+    ],
+)
+def test_rolling_restart_yields_to_other_faults(fault, restarts, slots) -> None:
+    phases = scenario_of(f"--nodes 4 --restart all {fault}").phases[2:]
+    restart, other = sorted(phases, key=lambda phase: not phase.title.startswith("restart"))
+    assert {
+        slot: (outage.start, outage.end) for outage in restart.outages for slot in outage.slots
+    } == restarts
+    assert other.slots == slots
+
+
+def test_node_that_is_lost_while_restarting_stays_down() -> None:
+    flags = "--nodes 4 --restart node4:5s --power-off node4:10s@12s"
+    steps = schedule_of(scenario_of(flags), 1).steps
+    assert sum(isinstance(step, Launch) for step in steps) == 4 + 1
+    restart, power_off = (sides["others"] for sides in figures_of(flags))
+    assert (restart["leave_seconds"]["count"], restart["join_seconds"]["count"]) == (3, 0)
+    assert (power_off["leave_seconds"]["count"], power_off["join_seconds"]["count"]) == (0, 3)
+
+
 def test_zone_names_match_in_any_unicode_normal_form() -> None:
     assert scenario_of("--nodes 2 --zones nord,su\u0308d --cut s\u00fcd").phases[-1].slots == {1}
 
@@ -143,7 +171,10 @@ def test_faults_follow_the_order_of_flags_unless_timed() -> None:
         ("--kill 17", "between 1 and 16"),
         ("--kill 0%", "between 1 and 16"),
         ("--kill node1 --kill node1", "none of these nodes is running"),
-        ("--pause node1:9s --kill node1@12s", "still affects node1"),
+        ("--pause node1:9s --kill node1@12s", "still affects node1; start this one at 19s or later"),
+        ("--pause node1 --restart node1", "give that fault a duration"),
+        ("--restart all --restart node2@11s", "still affects node2; start this one at 17s"),
+        ("--restart node1 --pause node1@11s", "still affects node1; start this one at 12s"),
         ("--pause 1:0s", "at least 1ms"),
         ("--add 1:5s", "add does not take 'for'"),
         ("--batch 2", "only to --restart"),
