@@ -25,8 +25,16 @@ HIDDEN = "<hidden: looks like a literal key>"
 MAX_DURATION_LENGTH = 100
 """Longer text is rejected without being matched."""
 
-_UNITS = {"us": "1e-6", "ms": "1e-3", "s": "1", "min": "60", "m": "60", "h": "3600", "d": "86400"}
-_TERM = re.compile(rf"([0-9]+(?:\.[0-9]*)?|\.[0-9]+) *({'|'.join(_UNITS)}) *")
+_SPELLINGS = {
+    "1e-6": "us µs μs usec usecs microsecond microseconds",
+    "1e-3": "ms msec msecs millis millisecond milliseconds",
+    "1": "s sec secs second seconds",
+    "60": "m min mins minute minutes",
+    "3600": "h hr hrs hour hours",
+    "86400": "d day days",
+}
+_UNITS = {unit: seconds for seconds, units in _SPELLINGS.items() for unit in units.split()}
+_TERM = re.compile(rf"([0-9]+(?:\.[0-9]*)?|\.[0-9]+) *({'|'.join(_UNITS)})(?![a-z]) *")
 _TERMS = re.compile(f"(?:{_TERM.pattern})+")
 _TRUE, _FALSE = ("yes", "true", "on", "1"), ("no", "false", "off", "0")
 
@@ -41,14 +49,21 @@ def quoted(value: object) -> str:
 
 def suggestion(name: object, known: Iterable[str]) -> str:
     """Return " (did you mean 'x'?)" for the known name that is closest to `name`, or "" if none is close."""
-    matches = get_close_matches(name.lower(), list(known), n=1) if isinstance(name, str) else []
+    if not isinstance(name, str):
+        return ""
+    # A qualifier, as in "packet_loss" for "loss", makes a name too long to count as similar.
+    candidates, words = list(known), re.split(r"[-_ ]", name.lower())
+    matches = get_close_matches(name.lower(), candidates, n=1) or [
+        word for word in candidates if word in words
+    ]
     return f" (did you mean {matches[0]!r}?)" if matches else ""
 
 
 def parse_duration(text: str | float, what: str = "duration") -> float:
     """Return the seconds in "30s", "2ms", "5m", "1h30m" or "1.5". The result is finite, and may be 0.
 
-    The units are us, ms, s, m (or min), h and d. `what` labels the value in errors.
+    The units are us, ms, s, m, h and d, or words such as "sec" and "minutes".
+    `what` labels the value in errors.
     """
     seconds = _seconds(text)
     if not 0 <= seconds < math.inf:
@@ -108,12 +123,17 @@ def apply_overrides(config: Config, overrides: Mapping[str, object]) -> Config:
     return config.but(**parse_overrides(overrides))
 
 
+def is_duration(name: str) -> bool:
+    """Return whether a `Config` field is a number of seconds."""
+    return CONFIG_FIELDS[name] != "int" and name not in RATES_AND_FACTORS
+
+
 def _parse_field(name: str, value: object) -> float:
     if name not in CONFIG_FIELDS:
         hint = suggestion(name, CONFIG_FIELDS) or f"; its fields are {', '.join(CONFIG_FIELDS)}"
         raise InvalidValue(f"Config has no field {quoted(name)}{hint}")
     what, is_integer = f"Config.{name}", CONFIG_FIELDS[name] == "int"
-    if not is_integer and name not in RATES_AND_FACTORS:
+    if is_duration(name):
         return parse_duration(value, what)  # type: ignore[arg-type]  # it rejects other types
     if isinstance(value, int | float):
         return value

@@ -9,6 +9,7 @@ from textwrap import fill, wrap
 from typing import Any
 
 from gossipgroups.config import PRESETS
+from gossipgroups.parsing import is_duration
 from gossipgroups.testing.latency import Uniform
 from sims.run.figures import Figures
 from sims.run.scenario import Phase, Scenario, node_name
@@ -45,7 +46,9 @@ def describe(scenario: Scenario) -> str:
     zones = f" in {len(scenario.zones)} zones" if len(scenario.zones) > 1 else ""
     preset = asdict(PRESETS[scenario.preset]())
     overrides = [
-        f"{name}={value:g}" for name, value in asdict(scenario.config).items() if value != preset[name]
+        f"{name}={value:g}{'s' * is_duration(name)}"
+        for name, value in asdict(scenario.config).items()
+        if value != preset[name]
     ]
     latency = f"latency {_milliseconds(scenario.latency)}"
     if scenario.zone_latency != scenario.latency:

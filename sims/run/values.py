@@ -13,15 +13,24 @@ from gossipgroups.testing.latency import Uniform
 
 MAX_SECONDS = 86_400.0
 MAX_LATENCY = 5.0
+SYNONYMS = {
+    "duration": "for",
+    "time": "at",
+    "start": "at",
+    "interval": "every",
+    "crash": "kill",
+    "partition": "cut",
+}
+"""The keys that people mean by other words."""
 
 
 def check_keys(table: Mapping[str, object], known: Collection[str]) -> None:
     """Reject unknown keys."""
     for key in table:
         if key not in known:
-            raise InvalidValue(
-                f"unknown key {quoted(key)}{suggestion(key, known)}; choose from {', '.join(known)}"
-            )
+            synonym = SYNONYMS.get(key.lower())
+            hint = suggestion(synonym if synonym in known else key, known)
+            raise InvalidValue(f"unknown key {quoted(key)}{hint}; choose from {', '.join(known)}")
 
 
 def count(value: object, what: str, limit: int) -> int:

@@ -23,6 +23,7 @@ from sims.run import speedup
 from sims.run.command import run
 from sims.run.document import build, read
 from sims.run.figures import Delays
+from sims.run.output import describe
 from sims.run.real import unsupported
 from sims.run.simulate import schedule_of, simulate
 from sims.run.summary import Traffic, summarise
@@ -72,6 +73,11 @@ def test_flags_override_settings_and_append_faults(tmp_path: Path) -> None:
     assert [phase.title for phase in scenario.phases[2:]] == ["cut zone2 for 5 s", "kill 1 node"]
 
 
+def test_overridden_durations_are_echoed_with_their_unit() -> None:
+    text = describe(build({"config": {"silent_timeout": "4 sec", "suspicion_multiplier": 8, "fanout": 2}}))
+    assert {"silent_timeout=4s,", "suspicion_multiplier=8,", "fanout=2,"} <= set(text.split())
+
+
 def test_scenarios_use_the_timing_of_real_programs() -> None:
     assert begin(schedule_of(build({}), 1)).simulation.config == Config.lan()
 
@@ -83,6 +89,7 @@ def test_scenarios_use_the_timing_of_real_programs() -> None:
         (0.002, (0.002, 0.002)),
         ("2e-3", (0.002, 0.002)),
         ("1ms-5ms", (0.001, 0.005)),
+        ("1-5 milliseconds", (0.001, 0.005)),
         ("1 - 5 ms", (0.001, 0.005)),
         ("500us–1s", (0.0005, 1.0)),
     ],
@@ -193,6 +200,8 @@ def test_invalid_flags_are_refused(flags: str, message: str) -> None:
     ("text", "message"),
     [
         ("nodse = 3", "unknown key 'nodse' (did you mean 'nodes'?)"),
+        ("packet_loss = 0.1", "did you mean 'loss'"),
+        ("[[fault]]\nkill = 1\nduration = 5", "unknown key 'duration' (did you mean 'for'?)"),
         ("[[fault]]\npuase = 1", "fault 1: unknown key 'puase' (did you mean 'pause'?)"),
         ("[[fault]]\nkill = 1\nloss = 0.1", "move it to the top"),
         ("[[fault]]\nkill = 1\ncut = 1", "exactly one of"),
@@ -435,6 +444,7 @@ def test_every_script_is_listed() -> None:
 def test_help_has_every_option_and_valid_examples() -> None:
     text = invoke("--help").stdout
     assert all(option in text for parameter in run.params[1:] for option in parameter.opts)
+    assert "suspicion_multiplier" in text
     examples = re.findall(r"python -m sims run (--.*)", text)
     assert len([scenario_of(flags) for flags in examples]) == 3
 
