@@ -228,12 +228,13 @@ def as_json(scenario: Scenario, summary: Summary) -> dict[str, Any]:
             {
                 "title": phase.title,
                 "start": phase.start,
-                "end": phase.end,
+                "end": end,
+                "last_action": phase.end if phase.outages else None,
                 "affected": _names(phase.slots),
                 **leaves_json(sides),
                 "evicted_in_seeds": sorted(_total(sides).evicted_in_seeds),
                 "sides": {side: figures.json() for side, figures in sides.items()},
             }
-            for phase, sides in zip(scenario.phases, summary, strict=True)
+            for phase, end, sides in zip(scenario.phases, scenario.window_ends(), summary, strict=True)
         ],
     }

@@ -119,6 +119,12 @@ class Scenario:
                 changes[index] = replace(change, outage=replace(change.outage, slots=changing))
         return sorted(changes, key=lambda change: (change.time, change.is_start))
 
+    def window_ends(self) -> list[float]:
+        """Return when each phase's measurement ends: at the first change after its last action."""
+        times = [change.time for change in self.changes()]
+        last_actions = [phase.end for phase in self.phases[1:]]
+        return [0.0, *(next((time for time in times if time > last), self.duration) for last in last_actions)]
+
 
 def settling_time(config: Config) -> int:
     """Return the whole seconds that normally suffice to detect a change and deliver its callbacks."""

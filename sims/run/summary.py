@@ -33,7 +33,6 @@ class Traffic:
 def summarise(scenario: Scenario, views: Views, traffic: Traffic) -> Summary:
     """Return the figures of a finished run. Sides without a running node are omitted."""
     views.advance(scenario.duration)
-    times = [change.time for change in scenario.changes()]
     downtimes: list[list[tuple[float, float]]] = [[] for _ in range(scenario.slots)]
     for outage in (outage for phase in scenario.phases for outage in phase.outages if outage.kind in DOWN):
         for slot in outage.slots:
@@ -45,10 +44,8 @@ def summarise(scenario: Scenario, views: Views, traffic: Traffic) -> Summary:
         )
 
     summary: Summary = []
-    for index, phase in enumerate(scenario.phases):
+    for index, (phase, until) in enumerate(zip(scenario.phases, scenario.window_ends(), strict=True)):
         affected, end = phase.slots, phase.end
-        next_change = next((time for time in times if time > end), scenario.duration)
-        until = next_change if index else 0.0
         sides = {}
         for is_affected in (True, False):
             slots = [

@@ -417,6 +417,14 @@ def test_pooled_runs_name_the_evicted_nodes_and_their_seeds() -> None:
     assert f"1 node evicted (node4) in {len(seeds)} of 8 runs (seeds {', '.join(map(str, seeds))})" in text
 
 
+def test_json_phases_give_their_measurement_windows() -> None:
+    phases = json.loads(invoke("run", "--json", "--nodes", "2", "--pause", "1:1s", "--kill", "1").stdout)[
+        "phases"
+    ]
+    times = [(phase["start"], phase["last_action"], phase["end"]) for phase in phases]
+    assert times == [(-25, -25, 0), (0, None, 10), (10, 11, 36), (36, 36, 61)]
+
+
 def test_summary_says_when_no_node_was_evicted() -> None:
     text = invoke("run", "--nodes", "3", "--kill", "1", "--duration", "12s").stdout
     assert "  2 leave callbacks; no node evicted" in text.splitlines()
