@@ -190,12 +190,17 @@ def _unpack(received: Message | Outcome) -> list[Message]:
         return [Refused(f"cannot run pytest on a worker: {type(error).__name__}: {error}")]
 
 
+def _counted(count: int, noun: str) -> str:
+    return f"{count:,} {noun}{'s' * (count != 1)}"
+
+
 def _print_results(found: SearchResults) -> None:
     for test, reason in found.skipped.items():
         click.echo(f"{test}: {reason}")
     if found.played:
         click.echo(
-            f"{found.played:,} schedules; {found.failed} cases failed, at {len(found.shortest)} locations"
+            f"{_counted(found.played, 'schedule')}; {_counted(found.failed, 'case')} failed, "
+            f"at {_counted(len(found.shortest), 'location')}"
         )
         happened = ", ".join(f"{kind} {times:,}" for kind, times in found.happened.most_common())
         click.echo(f"steps applied: {happened or 'none'}")

@@ -6,6 +6,7 @@ Searches end after a number of cases instead of at a deadline, because a busy ma
 from __future__ import annotations
 
 import os
+import re
 import signal
 import subprocess
 import sys
@@ -181,7 +182,7 @@ def find_bug(schedule):
 """
     result = run(source, test="mine/agent.py::find_bug", cases=12)
     assert result.exit_code == 1
-    assert "at 1 locations" in result.stdout, result.output
+    assert "at 1 location\n" in result.stdout, result.output
     assert example_of(result).count("Crash(") == 1
     assert not list(Path().glob(".coverage*"))
 
@@ -353,4 +354,4 @@ def test_it(server, schedule):
     wait_until(lambda: logged()[-1] == "stop")
     assert process.returncode != 0
     if number == signal.SIGINT:
-        assert f"{logged().count('played')} schedules; 0 cases failed" in output
+        assert re.search(rf"\b{logged().count('played')} schedules?; 0 cases failed", output)
