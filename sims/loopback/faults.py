@@ -18,7 +18,7 @@ from sims.loopback.flood import measure_flood
 from sims.loopback.group import GRACE, NAMES, changed, group_of
 from sims.loopback.hostile.measure import measure_hostile
 from sims.loopback.ledger import Change, Record
-from sims.loopback.namespaces import Network, obstacle, open_network
+from sims.loopback.namespaces import Network, open_network, unavailable_reason
 from sims.loopback.options import FAULT_PHASES, HOSTILE, ROTATION, Options
 from sims.loopback.progress import Progress
 from sims.loopback.rotation import measure_rotation
@@ -40,7 +40,7 @@ async def measure_faults(options: Options, progress: Progress) -> dict[str, Figu
     if "split" in options.phases:
         for label, all_seeds in (("split, one seed", False), ("split, all seeds", True)):
             progress.doing(label)
-            reason = obstacle()
+            reason = unavailable_reason()
             figures[label] = Skipped(reason) if reason else await _split(options, all_seeds)
         progress.step()
     if "flood" in options.phases:

@@ -21,7 +21,7 @@ import trio
 PORT = 7946
 
 
-def obstacle() -> str | None:
+def unavailable_reason() -> str | None:
     """Return the reason why network namespaces are unavailable, or `None` if they work."""
     if sys.platform != "linux":
         return "network namespaces require Linux"

@@ -16,7 +16,7 @@ from rich.console import Console
 
 from gossipgroups.errors import first_exception
 from sims.loopback.cluster import WorkerFailed
-from sims.loopback.namespaces import obstacle
+from sims.loopback.namespaces import unavailable_reason
 from sims.loopback.progress import open_progress
 from sims.peers.phases import PHASES, Options, Samples, measure, steps
 from sims.peers.report import Report
@@ -86,7 +86,7 @@ def main(
     if sys.platform != "linux":
         raise click.ClickException("this benchmark requires Linux, because it reads /proc")
     systems, skipped = find(tuple(peer for peer in PEERS if peer not in skip), kinship_python)
-    reason = "--loopback was given" if loopback else obstacle()
+    reason = "--loopback was given" if loopback else unavailable_reason()
     if reason is not None:
         skipped["lost machines and traffic"] = reason
         extent["phases"] = tuple(phase for phase in extent["phases"] if phase != "lost")

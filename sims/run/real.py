@@ -22,7 +22,7 @@ from gossipgroups.errors import first_exception
 from gossipgroups.testing.medium import HEADER_BYTES
 from sims.loopback.cluster import WORKER_TIMEOUT, Cluster, WorkerFailed, WorkerProcess, open_cluster
 from sims.loopback.ledger import GROUP_KINDS, Record
-from sims.loopback.namespaces import Network, obstacle, open_network
+from sims.loopback.namespaces import Network, open_network, unavailable_reason
 from sims.run import output
 from sims.run.options import ScenarioCommand
 from sims.run.scenario import DOWN, GROUP, SUSPENDED, Change, Scenario, node_name
@@ -172,7 +172,7 @@ async def run_real(scenario: Scenario) -> Summary:
 @click.command(cls=ScenarioCommand, help=__doc__)
 def main(scenario: Scenario, seed: int) -> None:
     """Print the simulated and the real summary."""
-    reason = unsupported(scenario) or obstacle()
+    reason = unsupported(scenario) or unavailable_reason()
     if reason is None and scenario.loss and shutil.which("nft") is None:
         reason = "packet loss requires the nft command (nftables)"
     if reason is not None:

@@ -22,7 +22,7 @@ from sims.loopback.hostile import measure
 from sims.loopback.hostile.packets import PacketBuilder, flood_of
 from sims.loopback.hostile.scene import Source
 from sims.loopback.hostile.wire import packet, udp
-from sims.loopback.namespaces import obstacle
+from sims.loopback.namespaces import unavailable_reason
 from sims.loopback.options import Options, parse
 from sims.loopback.report import rows
 from tests.support.nodes import an_address, an_id
@@ -61,7 +61,7 @@ def faulty(tmp_path: Path, patch: str) -> tuple[str, ...]:
 
 @pytest.fixture
 def _no_network(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(measure, "obstacle", lambda: "pretended")
+    monkeypatch.setattr(measure, "unavailable_reason", lambda: "pretended")
 
 
 @pytest.fixture
@@ -85,10 +85,10 @@ async def test_unencrypted_cluster_withstands_attacks() -> None:
     flood = assault(found["flood, tiny"])
     assert flood.returned == 0 < flood.refused["size"] < flood.sent
     assert isinstance(life, Churn)
-    assert life.kill.count == 4 - (obstacle() is not None)
+    assert life.kill.count == 4 - (unavailable_reason() is not None)
     assert life.join.count == life.leave.count > 0
     assert life.join.missed == life.leave.missed == life.kill.missed == life.failures == 0
-    if obstacle() is None:
+    if unavailable_reason() is None:
         forged = assault(found["forged source"])
         assert forged.sound, forged.broken
         assert 0 < forged.returned_bytes <= forged.sent_bytes

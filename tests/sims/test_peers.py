@@ -17,7 +17,7 @@ from pathlib import Path
 import pytest
 from click.testing import CliRunner
 
-from sims.loopback.namespaces import obstacle
+from sims.loopback.namespaces import unavailable_reason
 from sims.peers import usage
 from sims.peers.__main__ import main
 from sims.peers.cluster import open_cluster
@@ -110,7 +110,7 @@ def test_every_phase_produces_a_row() -> None:
     values = {name: metric["values"][SUBJECT] for name, metric in found["metrics"].items()}
     assert values.pop("holds_with_false_leave") in (0, 1)
     expected = {"join_ms", "leave_ms", "kill_ms", "idle_cpu_ms", "rss_mib", "pss_mib"}
-    assert values.keys() == expected | (set() if obstacle() else {"lost_ms", "idle_bytes"})
+    assert values.keys() == expected | (set() if unavailable_reason() else {"lost_ms", "idle_bytes"})
     assert None not in values.values()
 
 

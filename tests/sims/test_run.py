@@ -18,7 +18,7 @@ from gossipgroups import Config, InvalidValue
 from gossipgroups.testing.latency import Uniform
 from sims import replay as replay_command
 from sims.__main__ import SCRIPTS, main
-from sims.loopback.namespaces import obstacle
+from sims.loopback.namespaces import unavailable_reason
 from sims.run import speedup
 from sims.run.command import run
 from sims.run.document import build, read
@@ -482,7 +482,7 @@ def test_real_run_refuses_what_it_cannot_reproduce(flags: str) -> None:
 
 
 def test_real_run_reports_the_same_phases() -> None:
-    if reason := obstacle():
+    if reason := unavailable_reason():
         pytest.skip(reason)
     flags = "--nodes 3 --preset local --kill node3:2s@1s --duration 8s"
     command = [sys.executable, "-m", "sims.run.real", *flags.split()]

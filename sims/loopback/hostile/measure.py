@@ -24,7 +24,7 @@ from sims.loopback.hostile.churn import FLOODED, Churn
 from sims.loopback.hostile.relay import free_addresses, relaying
 from sims.loopback.hostile.replays import replay
 from sims.loopback.hostile.scene import Scene
-from sims.loopback.namespaces import obstacle, open_network
+from sims.loopback.namespaces import open_network, unavailable_reason
 from sims.loopback.options import Options
 
 SIDES = (len(NAMES), 2)
@@ -107,7 +107,9 @@ async def measure_hostile(
         for name in names:
             doing(f"{label}: {name}")
             if name in NEED_NETWORK and scene.network is None:
-                result[f"{label}: {name}"] = Skipped(obstacle() or "spoofing requires network namespaces")
+                result[f"{label}: {name}"] = Skipped(
+                    unavailable_reason() or "spoofing requires network namespaces"
+                )
                 continue
             result[f"{label}: {name}"] = await ATTACKS[name](scene, churn, options.seconds / len(names))
             await churn.sample_memory()
@@ -127,7 +129,7 @@ async def open_scene(options: Options, *, keyed: bool, prefix: Sequence[str] = (
             path = Path(stack.enter_context(tempfile.TemporaryDirectory()), "cluster.keys")
             KeyFile(path).write(KeyRing([key]))
         relay = None
-        if obstacle() is None:
+        if unavailable_reason() is None:
             network = await stack.enter_async_context(open_network(SIDES))
             binds, seeds = network.endpoints[: len(NAMES)], network.endpoints[:1]
             prefixes = [[*enter, *prefix] for enter in network.prefixes[: len(NAMES)]]
