@@ -14,6 +14,7 @@ import trio
 
 import gossipgroups as gg
 from gossipgroups.api.base import snapshot_of
+from gossipgroups.logs import error_hook
 from gossipgroups.testing import Step, Wait
 from gossipgroups.testing.process import current_process
 
@@ -161,7 +162,9 @@ class App:
         event.set()
 
     async def run(self, seeds):
-        io = self._io
+        io, report = self._io, error_hook.get()
+        # A planted error that coincides with the cancellation of its call reaches no caller, and is reported.
+        error_hook.set(lambda error: isinstance(error, JobError) or report(error))
         async with AsyncExitStack() as stack:
             if self._workload.stops_under_jobs:
                 tasks = await stack.enter_async_context(_without_groups(io.open_tasks()))
