@@ -7,6 +7,7 @@ The predictions come from an analytical model of the protocol.
 from __future__ import annotations
 
 from dataclasses import dataclass
+from math import nan
 
 from gossipgroups.config import Config
 from gossipgroups.errors import InvalidValue
@@ -28,6 +29,10 @@ class Times:
     p99: float
 
 
+_UNKNOWN = Times(nan, nan)
+"""The default of fields that are newer than the released constructor of `Plan`."""
+
+
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Plan:
     """The predictions for a cluster."""
@@ -42,8 +47,6 @@ class Plan:
     """Callback latency after a process crash, where the host reports the closed port."""
     machine_crash: Times
     """Callback latency after a silent machine or network failure."""
-    process_hang: Times
-    """Callback latency after a process becomes busy and stays so. Shorter stalls cause no leave."""
     change: Times
     """Callback latency after a join or leave."""
     idle: Rate
@@ -59,6 +62,8 @@ class Plan:
     memory: int
     """Size of one node's tables in bytes."""
     largest: Largest
+    process_hang: Times = _UNKNOWN
+    """Callback latency after a process becomes busy and stays so. Shorter stalls cause no leave."""
 
 
 def plan(
