@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import random
 from collections.abc import Callable
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from functools import partial
 from typing import Any, Literal
 
@@ -40,6 +40,8 @@ MIN_NODES, MAX_NODES = 2, 12
 LARGE = 128
 LARGE_SHARE = 0.005
 """Fraction of seeds that produce `LARGE` nodes."""
+NO_GRACE_FRACTION = 0.1
+"""The fraction of schedules in which busy processes get no grace, as with `busy_timeout=0`."""
 ENCRYPTED_FRACTION = 1 / 3
 """Fraction of schedules with an encrypted cluster."""
 ATTACKS_WEIGHT = 4
@@ -281,8 +283,11 @@ KINDS: tuple[tuple[int, Callable[[StepGenerator], Steps]], ...] = (
     (1, StepGenerator.long_partition),
     (1, StepGenerator.concurrent_recreation),
     (1, StepGenerator.stall),
-    (1, StepGenerator.long_call),
-    *((kind.weight, partial(StepGenerator.fault, name=name)) for name, kind in FAULTS.items()),
+    *(
+        (kind.weight, partial(StepGenerator.fault, name=name))
+        for name, kind in FAULTS.items()
+        if name != "busy"
+    ),
     (2, StepGenerator.cut),
     (2, StepGenerator.partition),
     (2, StepGenerator.heal),
@@ -320,7 +325,7 @@ def draw(seed: int, large_share: float = LARGE_SHARE) -> Schedule:
     if rng.random() < 0.3:
         kinds.insert(0, StepGenerator.nat)
     kinds.append(StepGenerator.calm)
-    return Schedule(
+    schedule = Schedule(
         seed,
         nodes,
         up=rng.choice((nodes, rng.randint(1, nodes))),
@@ -333,5 +338,25 @@ def draw(seed: int, large_share: float = LARGE_SHARE) -> Schedule:
         steps=tuple(step for draw_steps in kinds for step in draw_steps(generator)),
         threads=rng.random() < 0.5,
         connections=rng.random() < 0.7,
-        grace=rng.random() < 0.9,
     )
+    return _add_busy_processes(schedule, generator)
+
+
+def _add_busy_processes(schedule: Schedule, generator: StepGenerator) -> Schedule:
+    """Turn some pauses into busy processes, and add a long call.
+
+    These are drawn last, so that a seed keeps the other steps that it had in earlier releases.
+    """
+    rng = generator.rng
+    if rng.random() < NO_GRACE_FRACTION:
+        return replace(schedule, grace=False)
+    steps = [
+        replace(step, what="busy")
+        if isinstance(step, Fault) and step.what == "pause" and rng.random() < 0.5
+        else step
+        for step in schedule.steps
+    ]
+    if rng.random() < 0.4:
+        position = rng.randrange(len(steps))
+        steps[position:position] = generator.long_call()
+    return replace(schedule, steps=tuple(steps), grace=True)

@@ -332,7 +332,7 @@ MUTATIONS: dict[Callable[[pytest.MonkeyPatch], None], int] = {
     revive_without_incarnation: 10,
     raise_others_incarnation: 0,
     ignore_epoch: 3,
-    never_repair: 5,
+    never_repair: 0,
     members_before_their_group: 0,
     never_retry_dead_nodes: 47,
     accept_replays: 0,
