@@ -11,6 +11,7 @@ from __future__ import annotations
 
 import argparse
 import asyncio
+import logging
 
 from hypothesis import given, settings
 
@@ -71,6 +72,7 @@ def find_the_defect(schedule: Schedule) -> None:
 if __name__ == "__main__":
     parser = argparse.ArgumentParser(description="Search for faults that break an agent.")
     parser.add_argument("--defect", action="store_true", help="inject a lost-wakeup bug")
+    logging.getLogger("gossipgroups").setLevel(logging.ERROR)  # the injected faults cause warnings
     if parser.parse_args().defect:
         find_the_defect()
     test_every_shard_has_one_owner_after_faults_stop()

@@ -12,6 +12,7 @@ from __future__ import annotations
 
 import argparse
 import asyncio
+import logging
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from itertools import count
@@ -105,6 +106,7 @@ def find_the_defect(schedule: Schedule) -> None:
 if __name__ == "__main__":
     parser = argparse.ArgumentParser(description="Search for faults that break calls between agents.")
     parser.add_argument("--defect", action="store_true", help="make the ledger count retries")
+    logging.getLogger("gossipgroups").setLevel(logging.ERROR)  # the injected faults cause warnings
     if parser.parse_args().defect:
         find_the_defect()
     test_every_payment_is_recorded_once()
