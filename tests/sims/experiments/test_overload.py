@@ -89,11 +89,14 @@ def test_any_disturbance_violates_the_recovery_criteria(unrest: dict[str, Any]) 
     assert not replace(CALM, **unrest).is_quiet(IDLE)
 
 
-def test_cpu_starved_nodes_are_declared_dead_and_recover_within_bound() -> None:
+@pytest.mark.parametrize("has_grace", [False, True])
+def test_cpu_starved_nodes_die_only_without_grace_and_recover_within_bound(has_grace, monkeypatch) -> None:
+    config = Config.lan() if has_grace else Config.lan().but(busy_timeout=0)
+    monkeypatch.setattr(Config, "lan", lambda: config)
     case = Case("run", 16, "own", 1 / 10, "quarter", lasting=20.0, limit=120.0, seed=3)
     rows = run(case)
     print(case)
-    assert sum(numbers(rows, "deaths")) > 0, "the starvation caused no false deaths"
+    assert (sum(numbers(rows, "deaths")) == 0) == has_grace
     assert sum(numbers(rows, "refutations")) > 0
     assert number(rows[0], "quiet_s") <= quiet_bound(Config.lan(), 16)
     assert number(rows[0], "trusted_s") <= trust_bound(Config.lan(), 16)

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from statistics import median
+
 import pytest
 from matplotlib.figure import Figure
 
@@ -22,8 +24,10 @@ def rows() -> list[Row]:
 
 def test_updates_do_not_delay_joins_and_leaves(rows: list[Row]) -> None:
     quiet, busy = rows
-    assert quiet["untold"] == busy["untold"] == 0
-    assert number(busy, "p50_s") < 1.5 * number(quiet, "p50_s")
+    # One run has too few changes for a stable median.
+    more = [run(Case(nodes=16, loss=0.0, rate=5.0, seconds=6.0, seed=seed))[0] for seed in range(2, 6)]
+    assert {row["untold"] for row in (quiet, busy, *more)} == {0}
+    assert median(number(row, "p50_s") for row in (busy, *more)) < 1.5 * number(quiet, "p50_s")
 
 
 def test_capability_updates_cost_less_than_one_datagram_each(rows: list[Row]) -> None:
