@@ -33,17 +33,6 @@ if signal.getsignal(signal.SIGINT) is signal.SIG_IGN:
 LONG_SUITES = ("tests/compat/", "tests/docs/", "tests/integration/", "tests/sims/")
 SMOKE_TESTS = ("README.md", "tests/integration/test_processes.py", "tests/sims/test_explore.py")
 """Parts of the long suites that the quick run includes, except for their explicitly marked tests."""
-SANS_IO_SUITES = (
-    *(
-        "tests/protocol/",
-        "tests/claims/",
-        "tests/plan/",
-        "tests/test_parsing.py",
-        "tests/testing/test_medium.py",
-    ),
-    *("tests/api/test_config.py", "tests/api/test_errors.py", "tests/api/test_ownership.py"),
-)
-"""With GOSSIPGROUPS_COVERAGE=sans-io, only these are traced, because tracing triples a test's CPU time."""
 
 
 def pytest_collection_modifyitems(items):
@@ -54,8 +43,6 @@ def pytest_collection_modifyitems(items):
 def pytest_itemcollected(item):
     if item.nodeid.startswith(LONG_SUITES) and not any(name in item.nodeid for name in SMOKE_TESTS):
         item.add_marker(pytest.mark.long)
-    if os.environ.get("GOSSIPGROUPS_COVERAGE") == "sans-io" and not item.nodeid.startswith(SANS_IO_SUITES):
-        item.add_marker(pytest.mark.no_cover)
 
 
 @pytest.fixture(autouse=True, scope="session")
