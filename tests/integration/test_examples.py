@@ -161,7 +161,8 @@ def test_worker_pool() -> None:
 
 
 @pytest.mark.long
-def test_property_test_passes_and_prints_reproducer_for_injected_bug() -> None:
+def test_property_test_passes_and_prints_reproducer_for_injected_bug(monkeypatch) -> None:
+    monkeypatch.setenv("CI", "true")  # makes hypothesis deterministic in the example's process
     assert run("property_test.py")[-1].startswith("passed 100 fault schedules: every shard had one owner")
     command = [sys.executable, str(EXAMPLES / "property_test.py"), "--defect"]
     found = subprocess.run(command, capture_output=True, text=True, timeout=4 * LIMIT, check=False)
