@@ -1,7 +1,8 @@
 """Eight real processes run 64 shards through a scale-up, a rolling restart and kills.
 
-`python -m tests.integration.test_shard_handover [KILLS]` does the same with the default configuration, and
+`python -m tests.integration.test_shard_handover [KILLS [REST]]` does the same with the default settings, and
 compares the time until a killed worker's shards run again with the time until its leave is reported.
+Each kill follows the previous rebalancing by REST seconds.
 """
 
 import sys
@@ -57,9 +58,9 @@ def test_shards_never_overlap_in_real_processes(tmp_path):
     assert runs > 2 * SHARDS
 
 
-def main(kills=8):
+def main(kills=8, rest=1.0):
     with TemporaryDirectory() as folder:
-        runs, latencies = exercise(Path(folder), {}, int(kills), rest=1.0)
+        runs, latencies = exercise(Path(folder), {}, int(kills), float(rest))
     print(f"{runs} runs of {SHARDS} shards, no overlap")
     for leave, restart in latencies:
         print(f"leave {leave * 1000:6.1f} ms, restart {restart * 1000:6.1f} ms, ratio {restart / leave:.2f}")
