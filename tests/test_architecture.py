@@ -49,7 +49,7 @@ LAYERS = [
     ["claims"],
     ["ownership", "protocol.receiving"],
     ["protocol.contacts", "protocol.anti_entropy", "protocol.convergence"],
-    ["protocol.batching", "protocol.gossip"],
+    ["protocol.batching", "protocol.gossip", "protocol.messaging"],
     ["protocol.spanning", "protocol.state"],
     ["protocol.swim"],
     ["protocol.groups"],
@@ -65,7 +65,7 @@ LAYERS = [
     ],
     ["protocol", "protocol.ids", "protocol.keys", "protocol.status"],
     ["error_boundary"],
-    ["errors", "green_threads", "logs"],
+    ["errors", "green_threads", "logs", "replies"],
 ]
 """Layers from top to bottom. A module may import from lower layers, or from its own package within its layer.
 Unlisted `protocol` modules belong to the layer of `protocol` itself.

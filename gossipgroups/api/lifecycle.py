@@ -9,11 +9,13 @@ from __future__ import annotations
 import inspect
 import sys
 import threading
+from collections import deque
 from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import replace
 from typing import Self, TypeVar
 
+from gossipgroups.api import handlers
 from gossipgroups.api.base import CoordinatorBase, Name, check_watch
 from gossipgroups.api.callbacks.blocking import BlockingCallbacks
 from gossipgroups.api.callbacks.watches import Callback, Kind, Watch, WatchTable
@@ -24,7 +26,7 @@ from gossipgroups.errors import CoordinatorClosed, InvalidValue, WatchCallbackNo
 from gossipgroups.events import Event
 from gossipgroups.protocol.ids import check_name
 from gossipgroups.protocol.snapshot import Snapshot
-from gossipgroups.runtime.handle import EventListener, NodeHandle, Settings, ignore_events
+from gossipgroups.runtime.handle import EventListener, Handler, NodeHandle, Settings, ignore_events
 from gossipgroups.runtime.jobs.calls import Drain
 from gossipgroups.runtime.runner import NodeRunner
 from gossipgroups.transport.network import KERNEL, current_network
@@ -63,6 +65,7 @@ class Lifecycle(CoordinatorBase):
         """Watches that were added while the coordinator was not running. The next run adopts them."""
         self._callbacks = BlockingCallbacks()
         self._streams = BlockingStreams()
+        self._polled_requests: deque[handlers.HandlerCall] = deque()
         super().__init__(NodeHandle(settings), self._callbacks.watches)
 
     def __reduce__(self) -> tuple[object, ...]:
@@ -72,7 +75,11 @@ class Lifecycle(CoordinatorBase):
                 "cannot pickle a running coordinator; pass it to the other process before it is started"
             )
         watches = [(watch.kind, watch.group, watch.callback) for watch in self._early_watches.all()]
-        return _unpickle, (type(self), self._settings, self._polled, self._has_default_id, watches)
+        return (
+            _unpickle,
+            (type(self), self._settings, self._polled, self._has_default_id, watches),
+            {"_handlers": dict(self._handlers)},
+        )
 
     @property
     def is_started(self) -> bool:
@@ -89,7 +96,7 @@ class Lifecycle(CoordinatorBase):
 
         Raises `SeedsUnreachable` if no seed responds in time, `OSError` if the address cannot be bound, and
         `CoordinatorClosed` if already started. Raises `InvalidValue` if the key file has become unreadable,
-        if a watch has an async callback, or if called on a simulated network, in the gossip thread or during
+        if a callback or handler is async, or if called on a simulated network, in the gossip thread or during
         interpreter shutdown.
         """
         if thread.is_current() or sys.is_finalizing():  # the gossip loop could not run while this call waits
@@ -104,6 +111,8 @@ class Lifecycle(CoordinatorBase):
             )
         for watch in self._early_watches.all():
             _require_sync(watch.callback)
+        for handler in list(self._handlers.values()):
+            _require_sync(handler, "handler")
         handle = self._new_handle()
         try:
             with self._transition_lock:
@@ -114,7 +123,7 @@ class Lifecycle(CoordinatorBase):
                 try:
                     self._begin(handle)
                     _wait(handle.ready, self._settings.join_timeout + START_MARGIN)
-                    self._serve(handle, self._serve_in_thread)
+                    self._serve(handle, self._serve_in_threads)
                 except Exception as error:
                     handle.record_start_error(error)
                     self._abort(handle)  # before another thread's `start` can see the failed run
@@ -232,7 +241,7 @@ class Lifecycle(CoordinatorBase):
             self._handle, self._launched, self._started = handle, True, False
             network.spawn(runner.run, runner.abandon)
 
-    def _serve(self, handle: NodeHandle, serve: Callable[[], None]) -> None:
+    def _serve(self, handle: NodeHandle, serve: Callable[[], handlers.Runner]) -> None:
         """Start dispatching callbacks once the run is ready. `serve` attaches the thread or event loop."""
         with self._lock:
             if self._handle is not handle or not self._launched:
@@ -245,8 +254,8 @@ class Lifecycle(CoordinatorBase):
             self._callbacks.resume(lambda: handle.snapshot)
             # Set this first, because the callbacks of early watches may use the coordinator immediately.
             self._started = self._launched  # false if a signal handler has just called `stop`
-            if not self._polled:
-                serve()
+            self._polled_requests = deque()
+            handlers.serve(handle, self._handlers, self._polled_requests.append if self._polled else serve())
 
     def _abort(self, handle: NodeHandle) -> None:
         """End a run without waiting, however far its start or stop got."""
@@ -279,9 +288,16 @@ class Lifecycle(CoordinatorBase):
             if self._handle is handle and not (self._polled or handle.is_forked):
                 self._callbacks.close()
 
-    def _serve_in_thread(self) -> None:
+    def _serve_in_threads(self) -> handlers.Runner:
         serve = self._callbacks.serve
         thread.start(threading.Thread(target=serve, name="gossipgroups-callbacks", daemon=True))
+        return handlers.in_threads(self._handle)
+
+    def _check_handler(self, handler: Handler) -> None:
+        if self._launched:
+            self._handle.check_process()
+        if self._polled or (self._started and not self._callbacks.may_be_async):
+            _require_sync(handler, "handler")
 
     def _watch(self, kind: Kind, group_id: Name, callback: Callback) -> Watch:
         if self._launched:
@@ -343,10 +359,10 @@ def _unpickle(
     return coordinator
 
 
-def _require_sync(callback: Callback) -> None:
+def _require_sync(callback: Callable[..., object], what: str = "callback") -> None:
     if inspect.iscoroutinefunction(callback):
         raise InvalidValue(
-            f"callback {callback!r} is async; pass a synchronous function, or enter the coordinator "
+            f"{what} {callback!r} is async; pass a synchronous function, or enter the coordinator "
             "with 'async with' in asyncio"
         )
 

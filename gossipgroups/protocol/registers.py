@@ -125,6 +125,11 @@ class NodeRegister(_Register):
         return self.protocols & 15 < 4
 
     @property
+    def answers_asks(self) -> bool:
+        """Whether the node understands `Ask` sections."""
+        return self.protocols & 15 >= 4
+
+    @property
     def listener(self) -> Address | None:
         """The address of the TCP listener, if any, which is shared by all nodes in the process."""
         port = int.from_bytes(self.node_id[-2:], "big") if self.protocols & 15 >= 3 else 0
@@ -216,21 +221,26 @@ def encode_capabilities(capabilities: object) -> bytes:
 
     Raises `InvalidValue` if msgpack cannot encode them, and `LimitExceeded` above `MAX_CAPABILITIES` bytes.
     """
+    return encode_value(capabilities, "capabilities", MAX_CAPABILITIES)
+
+
+def encode_value(value: object, what: str, limit: int) -> bytes:
+    """Encode an application's value in at most `limit` bytes. Raises `InvalidValue` or `LimitExceeded`."""
     try:
-        _check_expansion(capabilities)
-        packed: bytes = msgpack.packb(capabilities)
+        _check_expansion(value, what, limit)
+        packed: bytes = msgpack.packb(value)
         msgpack.unpackb(packed, strict_map_key=False)  # msgpack packs a tuple as a key, but cannot unpack it
     except (TypeError, ValueError, OverflowError, RecursionError, BufferError) as error:
         raise InvalidValue(
-            f"capabilities cannot be encoded ({str(error)[:160]}); use 64-bit numbers, strings, bytes, "
+            f"{what} cannot be encoded ({str(error)[:160]}); use 64-bit numbers, strings, bytes, "
             "lists and dicts"
         ) from None
-    if len(packed) > MAX_CAPABILITIES:
-        raise LimitExceeded("capabilities", len(packed), MAX_CAPABILITIES)
+    if len(packed) > limit:
+        raise LimitExceeded(what, len(packed), limit)
     return packed
 
 
-def _check_expansion(capabilities: object) -> None:
+def _check_expansion(root: object, what: str, limit: int) -> None:
     """Refuse, in bounded time, a value that could be expensive to encode.
 
     msgpack has no output limit and holds the GIL, which stalls the gossip loop. A few lists that share their
@@ -238,7 +248,7 @@ def _check_expansion(capabilities: object) -> None:
     """
     size = 1
     ancestors: set[int] = set()
-    stack = [(capabilities, False)]
+    stack = [(root, False)]
     while stack:
         value, is_finished = stack.pop()
         if is_finished:
@@ -246,7 +256,7 @@ def _check_expansion(capabilities: object) -> None:
             continue
         size += _minimum_content_size(value)
         if size > _MAX_MEASURED_BYTES:
-            raise LimitExceeded("capabilities", size, MAX_CAPABILITIES, "bytes or more")
+            raise LimitExceeded(what, size, limit, "bytes or more")
         if isinstance(value, list | tuple | dict):
             if id(value) in ancestors:
                 raise ValueError(f"a {type(value).__name__} contains itself")

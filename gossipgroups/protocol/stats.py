@@ -24,6 +24,10 @@ IGNORED_REPORT_REASONS = ("unquoted", "too many")
 """All possible keys of `Stats.disbelieved`."""
 LIMIT_NAMES = ("nodes", "groups", "members", "presences")
 """All possible keys of `Stats.over_limit`."""
+ANSWER_OUTCOMES = ("answered", "error", "no handler", "busy", "gone")
+"""All possible keys of `Stats.answers`."""
+ASK_OUTCOMES = (*ANSWER_OUTCOMES, "timeout", "unsupported")
+"""All possible keys of `Stats.asks`."""
 
 
 @dataclass(slots=True)
@@ -70,6 +74,12 @@ class Stats:
     """Number of times that this node refuted a suspicion or death report."""
     suspicions: int = 0
     """Number of times that this node marked a peer as suspect."""
+    asks: Counter[str] = field(default_factory=Counter)
+    """Recipients of this node's `ask` calls, by outcome."""
+    ask_retries: int = 0
+    """Requests that were sent again, to recover from packet loss or to poll a slow handler."""
+    answers: Counter[str] = field(default_factory=Counter)
+    """Requests that this node has served, by outcome."""
     is_reachable: bool = True
     """Whether peers can reach this node's advertised address, as far as it knows."""
     convergence: ConvergenceTimes = field(default_factory=ConvergenceTimes)

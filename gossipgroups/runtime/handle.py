@@ -17,7 +17,7 @@ from collections import deque
 from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import dataclass
-from typing import TypeVar
+from typing import Any, TypeVar
 
 import trio
 
@@ -27,6 +27,7 @@ from gossipgroups.discovery.seeds import FindSeeds
 from gossipgroups.errors import CoordinatorClosed
 from gossipgroups.events import Event
 from gossipgroups.protocol.ids import NodeId
+from gossipgroups.protocol.messaging.answerer import Incoming
 from gossipgroups.protocol.snapshot import Snapshot
 from gossipgroups.protocol.stats import Stats
 from gossipgroups.runtime.calls import Call, Operation, Query, Stop
@@ -36,6 +37,8 @@ AnyCall = TypeVar("AnyCall", bound=Call)
 T = TypeVar("T")
 EventListener = Callable[[list[Event], int], None]
 """Receives events and the sequence number of the first. Runs in the gossip loop, so it must not block."""
+Handler = Callable[[str, Any], object]
+"""Receives the sender's member id and its value, and returns the reply."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -62,6 +65,10 @@ class NodeHandle:
     def __init__(self, settings: Settings) -> None:
         self.settings = settings
         self.on_events: EventListener = ignore_events
+        self.handlers: dict[tuple[str, str], Handler] = {}
+        """The application's handlers, by group and topic."""
+        self.run_handler: Callable[[Handler, Incoming], object] = lambda handler, request: None
+        """Starts a handler without blocking the gossip loop. Set before `handlers`."""
         self.snapshot: Snapshot = Snapshot()
         """The node's latest state. Immutable, so any thread may read it."""
         self.stats: Stats = Stats()

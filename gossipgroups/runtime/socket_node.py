@@ -25,6 +25,7 @@ from gossipgroups.runtime.handle import NodeHandle, crash_error
 from gossipgroups.runtime.jobs.calls import Drain, JobCall
 from gossipgroups.runtime.jobs.table import JobTable
 from gossipgroups.runtime.lease import Lease
+from gossipgroups.runtime.messages import AskCall, MessageTable, Reply
 from gossipgroups.runtime.node_log import LimitLog, StallLog, are_findings_wanted
 from gossipgroups.runtime.publisher import Publisher
 from gossipgroups.runtime.rejoin import Rejoiner
@@ -77,6 +78,8 @@ class SocketNode:
         """The deadline for peers to acknowledge the leave; infinity until a stop is requested."""
         self._jobs: JobTable | None = None
         """Created by the first job call, so that a node without jobs pays nothing for it."""
+        self._messages: MessageTable | None = None
+        """Likewise created by the first message."""
         self._drain: Drain | None = None
         """Set when a stop is requested while there may be jobs."""
         self._started_at = trio.current_time()
@@ -158,6 +161,9 @@ class SocketNode:
                         self._renew_lease()
                     case JobCall():
                         self._execute_job_call(call)
+                    case AskCall() | Reply():
+                        self._message_table().execute(call, trio.current_time())
+                        self._turns.ask(trio.current_time())
                     case Stop():
                         self._stop()
             except Exception as error:
@@ -186,6 +192,10 @@ class SocketNode:
             self._jobs = JobTable(self._handle, self._node.node_id, self._enqueue, self._started_at)
         self._jobs.execute(call, trio.current_time())
         self._turns.ask(trio.current_time())
+
+    def _message_table(self) -> MessageTable:
+        self._messages = self._messages or MessageTable(self._handle, self._node.messenger)
+        return self._messages
 
     def _change_keys(self, call: ChangeKeys) -> None:
         try:
@@ -282,12 +292,14 @@ class SocketNode:
         if node.stats.over_limit:
             self._limit_log.report(node.state.replica, now)
         self._publisher.publish(node)
+        has_messages = self._messages is not None or node.messenger.answerer.incoming
+        messages_due = self._message_table().step(now) if has_messages else inf
         if self.turn_ended:  # has waiters only during startup, and even an empty wakeup has a cost
             self.turn_ended.unpark_all()
         if self._is_stopping and (node.departed or datagrams.crashed or trio.current_time() >= self._stop_by):
             self._turns.end()
         jobs_due = inf if self._jobs is None or self._is_stopping else self._step_jobs(self._jobs)
-        return min(node.next_deadline(self._turns.slack), self._stop_by, jobs_due)
+        return min(node.next_deadline(self._turns.slack), self._stop_by, jobs_due, messages_due)
 
     def _step_jobs(self, jobs: JobTable) -> float:
         """Step the jobs, and leave the cluster once a stop has drained them. Returns their next deadline."""

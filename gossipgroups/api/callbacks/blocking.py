@@ -14,6 +14,7 @@ from itertools import chain
 from typing import TYPE_CHECKING, Any
 
 from gossipgroups.api.callbacks.watches import Callback, Change, Watch, WatchTable
+from gossipgroups.api.handlers import Runner
 from gossipgroups.api.reentrancy import SharedLock
 from gossipgroups.api.streams.queue import MAX_QUEUED_EVENTS
 from gossipgroups.errors import CoordinatorClosed
@@ -116,14 +117,15 @@ class BlockingCallbacks:
                     return
             self._serve_due(BaseException)  # also SystemExit: other callbacks still need this thread
 
-    def serve_in_asyncio(self, call_soon: Callable[[Callable[[], None]], object]) -> None:
-        """Run callbacks in an asyncio loop. `call_soon` must be thread-safe."""
+    def serve_in_asyncio(self, call_soon: Callable[[Callable[[], None]], object]) -> Runner:
+        """Run callbacks in an asyncio loop, and return a runner for handlers. `call_soon` is thread-safe."""
         from gossipgroups.api.callbacks.in_asyncio import CallbackTasks  # noqa: PLC0415 - only with asyncio
 
         self._call_soon = call_soon
-        self._tasks = CallbackTasks(self._log_failure)
+        tasks = self._tasks = CallbackTasks(self._log_failure)
         if self._behind or self._waiting:
             self._schedule_dispatch()
+        return lambda call: call_soon(lambda: tasks.start_handler(call))
 
     @property
     def may_be_async(self) -> bool:

@@ -8,9 +8,11 @@ from collections.abc import Callable, Coroutine
 from typing import Any
 
 from gossipgroups.api.callbacks.watches import Watch
+from gossipgroups.api.handlers import HandlerCall
 from gossipgroups.api.streams.queue import MAX_QUEUED_EVENTS
 from gossipgroups.events import Event
 from gossipgroups.logs import logger
+from gossipgroups.protocol.wire.messages import GONE
 
 Pending = deque[tuple[Event, Coroutine[Any, Any, Any]]]
 """A watch's queue of events and the coroutines that its callback returned for them."""
@@ -33,9 +35,7 @@ class CallbackTasks:
         pending = self._pending.get(watch)
         if pending is None:
             pending = self._pending[watch] = deque()
-            task = asyncio.get_running_loop().create_task(self._drain(watch, pending))
-            self._tasks.add(task)
-            task.add_done_callback(self._tasks.discard)
+            self._start(self._drain(watch, pending))
         if len(pending) < MAX_QUEUED_EVENTS:
             pending.append((event, result))
         else:
@@ -45,6 +45,24 @@ class CallbackTasks:
                 event=event,
             )
             result.close()
+
+    def start_handler(self, call: HandlerCall) -> None:
+        """Run a handler of `answer` in its own task."""
+        if self._stopping:
+            call.refuse(GONE)
+        else:
+            self._start(call.run_async(self._is_failure))
+
+    def _is_failure(self, error: BaseException) -> bool:
+        # Before the stop, a cancellation means that the handler awaited a cancelled task.
+        return isinstance(error, Exception) or (
+            isinstance(error, asyncio.CancelledError) and not self._stopping
+        )
+
+    def _start(self, coroutine: Coroutine[Any, Any, None]) -> None:
+        task = asyncio.get_running_loop().create_task(coroutine)
+        self._tasks.add(task)
+        task.add_done_callback(self._tasks.discard)
 
     def cancel(self) -> None:
         """Cancel all running callbacks and reject new ones."""

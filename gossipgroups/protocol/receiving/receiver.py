@@ -13,6 +13,7 @@ from gossipgroups.errors import BadPacket
 from gossipgroups.events import AddressUnreachable, Reconnected
 from gossipgroups.protocol.convergence.exchange import ConvergenceExchange
 from gossipgroups.protocol.ids import ANYBODY, Address, NodeId, Peer, pack_address
+from gossipgroups.protocol.messaging.messenger import Messenger
 from gossipgroups.protocol.receiving.filter import FOR_ANOTHER
 from gossipgroups.protocol.receiving.host_limits import FLOOD, HostLimits
 from gossipgroups.protocol.receiving.other_clusters import DIAGNOSTIC_PROBE, FOREIGN_REASONS, OtherClusters
@@ -27,6 +28,8 @@ from gossipgroups.protocol.wire.messages import (
     MAX_GONE,
     Accusations,
     Ack,
+    Answer,
+    Ask,
     AskAddress,
     AskGone,
     AskSettling,
@@ -62,7 +65,12 @@ class Receiver:
     """Processes one node's incoming datagrams. Times are in seconds on the node's clock."""
 
     def __init__(
-        self, seal: Seal, outbox: Outbox, updater: StateUpdater, exchange: ConvergenceExchange
+        self,
+        seal: Seal,
+        outbox: Outbox,
+        updater: StateUpdater,
+        exchange: ConvergenceExchange,
+        messenger: Messenger,
     ) -> None:
         self._me = updater.state.me
         self._state = updater.state
@@ -76,11 +84,12 @@ class Receiver:
         self._reconciler = updater.propagation.reconciler
         self._exchange = exchange
         self._updater = updater
+        self._messenger = messenger
         self._host_limits = HostLimits(updater.state)
         self._other_clusters = OtherClusters(outbox)
         self._live_senders: dict[Peer, None] = {}
         self.has_only_probes: bool = True
-        """Whether only regular pings and acks have arrived since the caller last set this flag."""
+        """Whether only regular probes and messages have arrived since the caller last set this flag."""
         self._greetings: list[tuple[Peer, int]] = []
         """Senders and ping numbers of this turn's greetings, while this node is itself starting."""
         self._cookies_since_ack = 0
@@ -157,7 +166,7 @@ class Receiver:
             kind = type(section)
             handler = _HANDLERS.get(kind)
             if handler is not None:
-                if kind is not Ping and kind is not Ack:
+                if kind not in _ROUTINE:
                     self.has_only_probes = False
                 handler(self, message, peer, section, now)
         stored = self._state.replica.nodes.get(message.sender)
@@ -281,6 +290,12 @@ class Receiver:
         self._count_cookie(now)
         if not self._prober.on_cookie(message.sender, section, now):
             self._contacts.on_cookie(message.sender, section, now)
+        if message.sender in self._state.live:
+            self._messenger.receive(self._state.replica.nodes[message.sender].peer, section)
+
+    def _on_ask(self, message: Message, peer: Peer, section: Ask, now: float) -> None:
+        if not self._outbox.withholds(peer):
+            self._messenger.receive(peer, section)
 
     def _count_cookie(self, now: float) -> None:
         if not self._cookies_since_ack:
@@ -363,6 +378,9 @@ def _is_from_writer(register: Register, sender: NodeId) -> bool:
     return isinstance(register, GroupRegister)
 
 
+_ROUTINE: frozenset[type[Any]] = frozenset((Ping, Ack, Ask, Answer))
+"""The sections that need no full turn, unless their handlers clear `has_only_probes`."""
+
 Handler = Callable[[Receiver, Message, Peer, Any, float], None]
 _HANDLERS: dict[type[Any], Handler] = {
     Ping: Receiver._on_ping,
@@ -380,5 +398,7 @@ _HANDLERS: dict[type[Any], Handler] = {
     Hashes: lambda self, message, peer, section, now: self._reconciler.on_hashes(peer, section),
     Want: lambda self, message, peer, section, now: self._reconciler.on_want(peer, section, now),
     Cookie: Receiver._on_cookie,
+    Ask: Receiver._on_ask,
+    Answer: lambda self, message, peer, section, now: self._messenger.receive(peer, section),
 }
 """Handlers by section type, called after the datagram's registers are merged."""

@@ -11,6 +11,7 @@ validators, and `docs/internals/protocol.md` specifies the format.
     rumours             Rumours, Accusations, Busy: piggybacked on datagrams to live nodes
     convergence         A --Settling--> B;  A --AskSettling--> B --Settling--> A
     anti-entropy        A --Buckets--> B --Hashes--> A --Want, Repair--> B --Repair--> A
+    messages            A --Ask--> B --Answer--> A
 """
 
 from __future__ import annotations
@@ -39,6 +40,15 @@ NO_COOKIE = bytes(COOKIE_BYTES)
 
 SILENT, REFUSED = 0, 1
 """Evidence for an accusation: a probe timeout, or an ICMP port unreachable error."""
+
+MAX_MESSAGE = 1024
+"""Maximum bytes of a request's group, topic and value together, and of a reply."""
+SLOTS = 64
+"""Maximum number of open requests from one node to another."""
+ANSWERED, ERROR, NO_HANDLER, BUSY, GONE, EXPIRED, WORKING = range(7)
+"""The statuses of an `Answer`. `EXPIRED` means that the reply is no longer cached."""
+OUTCOMES = ("answered", "error", "no handler", "busy", "gone", "timeout")
+"""The outcome that each final status gives a recipient."""
 
 ROOT, WHOLE = 0, 1
 """Convergence scopes other than groups: the live set plus the list of groups, and the entire state."""
@@ -212,6 +222,26 @@ class Busy(NamedTuple):
     reports: list[BusyReport]
 
 
+class Ask(NamedTuple):
+    """A request for an application's handler. `timeout` is the remaining time in milliseconds."""
+
+    number: int
+    slot: int
+    timeout: int
+    group: bytes
+    topic: bytes
+    value: bytes
+
+
+class Answer(NamedTuple):
+    """The result of the `Ask` with this number and slot, or an acknowledgement if `status` is `WORKING`."""
+
+    number: int
+    slot: int
+    status: int
+    value: bytes
+
+
 Section = (
     Ping
     | Ack
@@ -234,6 +264,8 @@ Section = (
     | Gone
     | Joining
     | Busy
+    | Ask
+    | Answer
 )
 
 Check = Callable[[Any], Any]
@@ -301,6 +333,9 @@ _cookie = _octets(COOKIE_BYTES)
 _entry = _tuple(Entry, _scope, _counter, _u64, _octets(limit=MAX_LIVE // 8))
 _accusation = _tuple(Accusation, _node, _counter, _node, _integer(REFUSED))
 _busy_report = _tuple(BusyReport, _node, _counter, _counter)
+_slot = _integer(SLOTS - 1)
+_name = _octets(limit=MAX_NAME)
+_value = _octets(limit=MAX_MESSAGE)
 _interval = _tuple(Interval, _u64, _u64, _octets(limit=1200, unit=8))
 
 _GRAMMAR: tuple[tuple[Any, ...], ...] = (
@@ -325,6 +360,8 @@ _GRAMMAR: tuple[tuple[Any, ...], ...] = (
     (Gone, _u32),
     (Joining, _u32),
     (Busy, _items(_busy_report)),
+    (Ask, _counter, _slot, _u32, _name, _name, _value),
+    (Answer, _counter, _slot, _integer(WORKING), _value),
 )
 """Section types and their field validators. The 1-based position is the wire kind, so only append."""
 

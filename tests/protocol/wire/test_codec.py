@@ -30,6 +30,8 @@ from gossipgroups.protocol.wire.messages import (
     Accusation,
     Accusations,
     Ack,
+    Answer,
+    Ask,
     AskAddress,
     AskGone,
     AskSettling,
@@ -87,6 +89,8 @@ one_of_each: list[st.SearchStrategy[Section]] = [
         Accusations, st.lists(st.builds(Accusation, ids, counters, ids, st.integers(0, 1)), max_size=4)
     ),
     st.builds(Busy, st.lists(st.builds(BusyReport, ids, counters, counters), max_size=4)),
+    st.builds(Ask, counters, st.integers(0, 63), st.integers(0, 2**32 - 1), *[st.binary(max_size=255)] * 3),
+    st.builds(Answer, counters, st.integers(0, 63), st.integers(0, 6), st.binary(max_size=1024)),
     st.builds(Settling, u64, entries),
     st.builds(AskSettling, u64, entries),
     st.builds(Buckets, u64, st.integers(0, 64).map(lambda count: bytes(8 * count))),

@@ -1,0 +1,1 @@
+"""Direct requests and replies between members: the protocol behind `ask` and `answer`."""

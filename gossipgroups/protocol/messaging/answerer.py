@@ -1,0 +1,96 @@
+"""Passes each request to the application at most once, and repeats its reply for retransmissions.
+
+A request is new if its number is the highest yet from its sender. Replies are cached in a slot table, as in
+NFSv4.1 sessions (RFC 8881, section 2.10.6): a sender reuses a slot only after its previous request has ended.
+"""
+
+from __future__ import annotations
+
+from collections import OrderedDict, deque
+from collections.abc import Callable
+from dataclasses import dataclass
+from math import inf
+
+from gossipgroups.protocol.ids import NodeId, Peer, decode_name
+from gossipgroups.protocol.state import State
+from gossipgroups.protocol.stats import Stats
+from gossipgroups.protocol.wire.messages import EXPIRED, OUTCOMES, WORKING, Answer, Ask
+
+ACK_DELAY = 0.005
+"""Seconds after which a request without a reply is acknowledged, so that its sender can send the next."""
+MAX_CACHED_REPLIES = 4096
+"""Limit for all senders together. The oldest reply is evicted first."""
+MAX_DEPARTED_SENDERS = 4096
+"""Number of senders that are remembered although they are not live, because a dead node may return."""
+
+
+@dataclass(slots=True, eq=False)
+class Incoming:
+    """A request for the application. `expires_at` is roughly when its sender stops waiting."""
+
+    sender: str
+    group: str
+    topic: str
+    value: bytes
+    expires_at: float
+    peer: Peer
+    answer: Answer
+
+
+class Answerer:
+    """The requests that one node has received. The caller must `reply` once to each item of `incoming`."""
+
+    def __init__(self, state: State, stats: Stats, transmit: Callable[[Peer, Answer], None]) -> None:
+        self.incoming: list[Incoming] = []
+        self._state = state
+        self._stats = stats
+        self._transmit = transmit
+        self._highest: OrderedDict[NodeId, int] = OrderedDict()
+        self._cache: OrderedDict[tuple[NodeId, int], Incoming] = OrderedDict()
+        self._unacknowledged: deque[tuple[float, Incoming]] = deque()
+
+    def on_ask(self, peer: Peer, ask: Ask, now: float) -> None:
+        """Handle a request from a validated address. It is ignored unless its sender is live."""
+        sender, key = peer.node_id, (peer.node_id, ask.slot)
+        if sender not in self._state.live:
+            return
+        if ask.number <= self._highest.get(sender, 0):
+            cached = self._cache.get(key)
+            if cached is not None and cached.answer.number == ask.number:
+                cached.peer = peer
+                self._transmit(peer, cached.answer)
+            else:
+                self._transmit(peer, Answer(ask.number, ask.slot, EXPIRED, b""))
+            return
+        self._remember(sender, ask.number)
+        names = self._state.replica.nodes[sender].name, decode_name(ask.group), decode_name(ask.topic)
+        working = Answer(ask.number, ask.slot, WORKING, b"")
+        request = self._cache[key] = Incoming(*names, ask.value, now + ask.timeout / 1000, peer, working)
+        self._cache.move_to_end(key)
+        if len(self._cache) > MAX_CACHED_REPLIES:
+            self._cache.popitem(last=False)
+        self.incoming.append(request)
+        self._unacknowledged.append((now + ACK_DELAY, request))
+
+    def _remember(self, sender: NodeId, number: int) -> None:
+        self._highest[sender] = number
+        self._highest.move_to_end(sender)
+        if len(self._highest) > len(self._state.live) + MAX_DEPARTED_SENDERS:
+            del self._highest[next(node_id for node_id in self._highest if node_id not in self._state.live)]
+
+    def reply(self, request: Incoming, status: int, value: bytes) -> None:
+        """Send and cache the result of a request."""
+        request.answer = Answer(request.answer.number, request.answer.slot, status, value)
+        self._stats.answers[OUTCOMES[status]] += 1
+        self._transmit(request.peer, request.answer)
+
+    def step(self, now: float) -> float:
+        """Acknowledge slow requests, and return the next deadline."""
+        while self._unacknowledged:
+            due, request = self._unacknowledged[0]
+            if request.answer.status == WORKING:
+                if due > now:
+                    return due
+                self._transmit(request.peer, request.answer)
+            self._unacknowledged.popleft()
+        return inf

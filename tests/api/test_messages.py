@@ -1,0 +1,334 @@
+"""`ask` and `answer` in trio, asyncio and threads."""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import pickle
+import sys
+import threading
+from collections import Counter
+from contextlib import AsyncExitStack, ExitStack, asynccontextmanager
+
+import pytest
+import trio
+
+import gossipgroups as gg
+from gossipgroups.protocol.wire.messages import MAX_MESSAGE, SLOTS
+from gossipgroups.runtime import messages
+from gossipgroups.runtime.messages import MAX_RUNNING
+from gossipgroups.testing import Line, SimulatedNetwork
+from gossipgroups.transport.reactor import thread
+from tests.support.waiting import LIMIT, wait_until
+
+
+def host(index):
+    return f"10.0.0.{index + 1}"
+
+
+def echo(sender, value):
+    return value
+
+
+async def hang(sender, value):
+    await trio.sleep_forever()
+
+
+@pytest.fixture
+async def network():
+    with SimulatedNetwork(1) as network:
+        yield network
+
+
+@asynccontextmanager
+async def cluster(size, handler=echo, **options):
+    """Run members n0, n1, … of group "g", which answer topic "t"."""
+    async with AsyncExitStack() as stack:
+        members = []
+        for index in range(size):
+            opening = gg.open_coordinator(f"n{index}", bind=f"{host(index)}:7946", seeds=host(0), **options)
+            members.append(await stack.enter_async_context(opening))
+            members[-1].answer("g", "t", handler)
+            await members[-1].join_group("g", create=True)
+        yield members
+
+
+async def timed(awaitable):
+    started = trio.current_time()
+    return await awaitable, trio.current_time() - started
+
+
+async def gather(*awaitables):
+    results = []
+
+    async def collect(awaitable):
+        results.append(await awaitable)
+
+    async with trio.open_nursery() as nursery:
+        for awaitable in awaitables:
+            nursery.start_soon(collect, awaitable)
+    return results
+
+
+@pytest.mark.parametrize("keys", [None, gg.KeyRing([gg.Key(bytes(32))])], ids=["plain", "encrypted"])
+async def test_call_returns_as_soon_as_every_member_has_answered(network, autojump_clock, keys):
+    async with cluster(12, lambda sender, value: [sender, value], keys=keys) as members:
+        replies, seconds = await timed(members[3].ask("g", "t", {"key": b"\xff"}))
+        assert replies == gg.Replies({f"n{index}": ["n3", {"key": b"\xff"}] for index in range(12)}, {})
+        assert seconds < 0.02  # without a retransmission timeout, although addresses had to be validated
+        assert members[3].stats()["asks"] == {"answered": 12}
+        assert members[4].stats()["answers"] == {"answered": 1}
+
+
+async def test_each_failure_has_its_own_reason(network, autojump_clock, caplog):
+    async with cluster(7) as members:
+        members[1].answer("g", "t", None)
+        members[2].answer("g", "t", lambda sender, value: 1 / 0)
+        members[3].answer("g", "t", lambda sender, value: bytes(MAX_MESSAGE))
+        members[4].answer("g", "t", lambda sender, value: object())
+        members[5].answer("g", "t", hang)
+        network.crash(host(6))
+        replies, seconds = await timed(members[0].ask("g", "t", timeout="1500ms"))
+        assert replies.values == {"n0": None}
+        errors = dict.fromkeys(["n2", "n3", "n4"], "error")
+        assert replies.failed == {"n1": "no handler", **errors, "n5": "timeout", "n6": "gone"}
+        assert seconds == pytest.approx(1.5)
+    logged = {type(record.exc_info[1]) for record in caplog.records if record.exc_info}
+    assert logged == {ZeroDivisionError, gg.LimitExceeded, gg.InvalidValue}
+
+
+async def test_recipients_can_be_selected_and_the_asker_need_not_be_a_member(network, autojump_clock):
+    async with cluster(3) as (a, _, _):
+        await a.leave_group("g")
+        assert (await a.ask("g", "t", 1)).values == {"n1": 1, "n2": 1}
+        assert await a.ask("g", "t", 1, to="n1") == gg.Replies({"n1": 1}, {})
+        assert await a.ask("g", "t", 1, to=iter([b"n2", "n2", "n0"])) == gg.Replies({"n2": 1}, {"n0": "gone"})
+        assert await a.ask("g", "t", to=[]) == gg.Replies({}, {})
+
+
+async def test_bad_arguments_are_refused_at_the_call(network, autojump_clock):
+    async with cluster(2) as (a, _):
+        largest = bytes(MAX_MESSAGE - len("gt") - 3)
+        assert (await a.ask("g", "t", largest)).values == {"n0": largest, "n1": largest}
+        with pytest.raises(gg.LimitExceeded, match="the value has 1023 bytes, the limit is 1022"):
+            await a.ask("g", "t", largest + b"x")
+        with pytest.raises(gg.GroupNotCreated):
+            await a.ask("typo", "t")
+        for arguments in ({"value": {1}}, {"to": 1}, {"to": [1]}, {"timeout": 0}, {"timeout": None}):
+            with pytest.raises(gg.InvalidValue):
+                await a.ask("g", "t", **arguments)
+        with pytest.raises(gg.InvalidValue, match="not callable"):
+            a.answer("g", "t", 3)
+
+
+async def test_handlers_run_once_despite_loss_duplication_and_reordering(network, autojump_clock):
+    calls = Counter()
+
+    async def count(sender, value):
+        calls[value] += 1
+        await trio.sleep(value % 3 / 4)
+
+    async with cluster(4, count) as members:
+        network.line = Line(loss=0.1, duplication=0.2, reordering=0.2)
+        results = await gather(
+            *(members[number % 4].ask("g", "t", number, timeout=60) for number in range(80))
+        )
+        assert not any(replies.failed for replies in results)
+        assert calls == dict.fromkeys(range(80), 4)
+        assert all(member.stats()["ask_retries"] for member in members)
+
+
+async def test_slow_handlers_run_concurrently(network, autojump_clock):
+    async def slow(sender, value):
+        await trio.sleep(1)
+
+    async with cluster(2, slow) as (a, _):
+        results, seconds = await timed(gather(*(a.ask("g", "t") for _ in range(MAX_RUNNING))))
+        assert not any(replies.failed for replies in results)
+        assert seconds < 1.2
+
+
+async def test_handlers_may_ask_more_deeply_than_the_concurrency_limit(network, autojump_clock):
+    async with cluster(2) as members:
+        for member in members:
+
+            async def bounce(sender, depth, member=member):
+                return depth and 1 + (await member.ask("g", "t", depth - 1, to=sender)).values[sender]
+
+            member.answer("g", "t", bounce)
+        assert (await members[0].ask("g", "t", 3 * MAX_RUNNING, to="n1")).values == {"n1": 3 * MAX_RUNNING}
+
+
+async def test_hung_handler_is_reported_as_busy_and_blocks_no_other_topic(network, autojump_clock, caplog):
+    async with cluster(2, hang) as (a, b):
+        b.answer("g", "health", echo)
+        results = await gather(*(a.ask("g", "t", to="n1") for _ in range(SLOTS + 10)))
+        outcomes = Counter(replies.failed["n1"] for replies in results)
+        assert outcomes == {"timeout": MAX_RUNNING, "busy": SLOTS + 10 - MAX_RUNNING}
+        assert (await a.ask("g", "health", 1, to="n1")).values == {"n1": 1}
+    warnings = [record for record in caplog.records if record.levelno == logging.WARNING]
+    assert [record.count for record in warnings] == [1, 2, 4, 8, 16, 32]
+
+
+async def test_full_queue_is_reported_without_delay(network, autojump_clock, monkeypatch):
+    monkeypatch.setattr(messages, "MAX_QUEUED", 2)
+    async with cluster(2, hang) as (a, _), trio.open_nursery() as nursery:
+        for _ in range(MAX_RUNNING + 2):
+            nursery.start_soon(lambda: a.ask("g", "t", to="n1", timeout=60))
+        await trio.sleep(1)
+        replies, seconds = await timed(a.ask("g", "t", to="n1"))
+        assert replies.failed == {"n1": "busy"}
+        assert seconds < 0.02
+        nursery.cancel_scope.cancel()
+
+
+async def test_call_ends_when_a_member_leaves_or_its_machine_is_lost(network, autojump_clock):
+    async with cluster(4, hang) as (a, b, _, _), trio.open_nursery() as nursery:
+        nursery.start_soon(b.leave_group, "g")
+        network.crash(host(2), silent=True)
+        replies, seconds = await timed(a.ask("g", "t", to=["n1", "n2"], timeout=60))
+        assert replies.failed == {"n1": "gone", "n2": "gone"}
+        assert seconds < 5
+
+
+@pytest.mark.parametrize("senders", [1, 7])
+async def test_flooding_a_slow_link_causes_no_suspicion(network, autojump_clock, senders):
+    outcomes = Counter()
+
+    async def ask(member):
+        outcomes.update(
+            (await member.ask("g", "t", bytes(1000), to="n0", timeout=2)).failed.values() or ["ok"]
+        )
+
+    async with cluster(8) as members:
+        await trio.sleep(3)
+        network.ingress[host(0)] = Line(bandwidth=125_000)
+        async with trio.open_nursery() as nursery:
+            for number in range(1500):  # three times the link's capacity
+                nursery.start_soon(ask, members[1 + number % senders])
+                await trio.sleep(1 / 375)
+        assert not any(member.stats()["suspicions"] for member in members)
+    assert outcomes["ok"] > 250  # half of what the link carries in that time
+    assert outcomes["busy"] > 5 * outcomes["timeout"]
+
+
+async def test_messages_leave_no_traffic_behind(network, autojump_clock):
+    async def idle_traffic():
+        before = a.stats()["sent"]
+        await trio.sleep(30)
+        return a.stats()["sent"] - before
+
+    async with cluster(3) as (a, b, _):
+        await trio.sleep(10)
+        expected = await idle_traffic()
+        b.answer("g", "t", hang)
+        await a.ask("g", "t")
+        assert await idle_traffic() == pytest.approx(expected, abs=2)
+
+
+# Real sockets.
+
+
+@pytest.fixture
+def pair():
+    with ExitStack() as stack:
+        a = stack.enter_context(gg.get_coordinator("gossip://", "a", seeds=()))
+        b = stack.enter_context(gg.get_coordinator("gossip://", "b", seeds=[a.node.address]))
+        for member in (a, b):
+            member.join_group("g", create=True).get(LIMIT)
+        yield a, b
+
+
+def test_threaded_handlers_may_block_on_their_own_calls(pair):
+    for member in pair:
+        member.answer("g", "thread", lambda sender, value: thread.is_current())
+        member.answer("g", "t", lambda *_, m=member: m.ask("g", "thread", timeout=LIMIT).get().values)
+    requests = [pair[0].ask("g", "t", timeout=LIMIT) for _ in range(MAX_RUNNING + 4)]
+    for request in requests:
+        assert request.get().values == {name: {"a": False, "b": False} for name in "ab"}
+
+
+def test_threaded_handler_that_exits_or_is_async_is_an_error(pair, caplog):
+    a, b = pair
+    with pytest.raises(gg.InvalidValue, match="is async"):
+        a.answer("g", "t", hang)
+    a.answer("g", "t", lambda sender, value: hang(sender, value))  # noqa: PLW0108 - hides that it is async
+    b.answer("g", "t", lambda sender, value: sys.exit())
+    assert a.ask("g", "t", timeout=LIMIT).get().failed == {"a": "error", "b": "error"}
+    wait_until(lambda: sum(record.levelno == logging.ERROR for record in caplog.records) == 2, "log records")
+
+
+def test_stop_fails_open_calls_and_ends_the_threads(pair):
+    a, b = pair
+    entered, release = threading.Event(), threading.Event()
+    b.answer("g", "t", lambda sender, value: (entered.set(), release.wait(LIMIT)))
+    request = a.ask("g", "t", timeout=LIMIT)
+    assert entered.wait(LIMIT)
+    a.stop()
+    with pytest.raises(gg.CoordinatorClosed):
+        request.get(LIMIT)
+    b.stop()
+    release.set()
+    wait_until(lambda: all(t.name != "gossipgroups-handler" for t in threading.enumerate()), "threads")
+
+
+def test_handlers_survive_pickling_and_restarts():
+    original = gg.get_coordinator("gossip://", "a", seeds=())
+    original.answer("g", "t", echo)
+    coordinator = pickle.loads(pickle.dumps(original))  # noqa: S301
+    for value in range(2):
+        with coordinator:
+            coordinator.join_group("g", create=True)
+            assert coordinator.ask("g", "t", value, timeout=LIMIT).get().values == {"a": value}
+
+
+def test_polled_handlers_run_in_run_callbacks():
+    with gg.get_coordinator("gossip://", "a", seeds=(), polled=True) as a:
+        a.answer("g", "t", lambda sender, value: threading.get_ident())
+        a.join_group("g", create=True)
+        request = a.ask("g", "t", timeout=LIMIT)
+        wait_until(lambda: a.run_callbacks() == [] and request.done(), "the reply")
+        assert request.get().values == {"a": threading.get_ident()}
+
+
+def test_asyncio_handlers_run_in_the_loop_and_are_cancelled_at_the_stop(pair, caplog):
+    async def main():
+        entered = asyncio.Event()
+
+        async def nested(sender, value):
+            return (await c.ask("g", "thread", to="c", timeout=LIMIT)).values
+
+        async def awaits_cancelled_future(sender, value):
+            future = asyncio.Future()
+            future.cancel()
+            await future
+
+        async def waits(sender, value):
+            entered.set()
+            await asyncio.Event().wait()
+
+        a = pair[0]
+        c = gg.get_coordinator("gossip://", "c", seeds=[a.node.address])
+        c.answer("g", "nested", nested)
+        async with c:
+            c.answer("g", "thread", lambda sender, value: threading.get_ident())
+            c.answer("g", "cancelled", awaits_cancelled_future)
+            c.answer("g", "waits", waits)
+            await c.join_group("g")
+            replies = await a.ask("g", "nested", to="c", timeout=LIMIT)
+            assert replies.values == {"c": {"c": threading.get_ident()}}
+            assert (await a.ask("g", "cancelled", to="c", timeout=LIMIT)).failed == {"c": "error"}
+            request = a.ask("g", "waits", to="c", timeout=LIMIT)
+            await entered.wait()
+        assert (await request).failed == {"c": "gone"}
+
+    asyncio.run(main())
+    assert [record.topic for record in caplog.records if record.exc_info] == ["cancelled"]
+
+
+async def test_trio_handlers_run_in_the_callers_run():
+    async with gg.open_coordinator("a", seeds=()) as a:
+        token = trio.lowlevel.current_trio_token()
+        a.answer("g", "t", lambda sender, value: trio.lowlevel.current_trio_token() is token)
+        await a.join_group("g", create=True)
+        assert (await a.ask("g", "t", timeout=LIMIT)).values == {"a": True}
