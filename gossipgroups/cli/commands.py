@@ -17,9 +17,10 @@ from gossipgroups import __version__
 from gossipgroups.cli.keys_commands import keygen, keys
 from gossipgroups.cli.options import Connection, as_json_option, ask_option, node_options, observer_options
 from gossipgroups.cli.plan_command import plan
-from gossipgroups.cli.running import INTERRUPTED, run, run_async
+from gossipgroups.cli.running import INTERRUPTED, run, run_async, usage_errors
 from gossipgroups.discovery.environment import default_member_id
 from gossipgroups.discovery.key_source import LITERAL_KEY_ERROR
+from gossipgroups.parsing import parse_timeout
 from gossipgroups.protocol.keys import looks_like_key
 
 _CONTEXT_SETTINGS = {"help_option_names": ["-h", "--help"], "max_content_width": 100}
@@ -140,6 +141,15 @@ def demo(nodes: int, preset: str, http: str | None, as_json: bool) -> None:
     help="Read operations from standard input, one per line (create GROUP, delete GROUP, join GROUP [JSON], "
     "update GROUP JSON, leave GROUP). The node stops at end of input.",
 )
+@click.option(
+    "--on-change",
+    metavar="COMMAND",
+    help="Run this command, without a shell, at startup and after changes to each --watch group (or else "
+    "each --group). It reads the group's view as JSON on standard input. Failed runs are retried.",
+)
+@click.option(
+    "--on-change-timeout", metavar="DURATION", help="Time limit for one run of the command.  [default: 60s]"
+)
 @_http_option
 @click.option(
     "--min-nodes",
@@ -157,6 +167,8 @@ def node(  # noqa: PLR0913  (one argument per option)
     watched: tuple[str, ...],
     alone: bool,
     stdin: bool,
+    on_change: str | None,
+    on_change_timeout: str | None,
     http: str | None,
     min_nodes: int | None,
     connection: Connection,
@@ -171,6 +183,7 @@ def node(  # noqa: PLR0913  (one argument per option)
     \b
     Examples:
       gossipgroups node --group workers --capabilities '{"slots": 4}'
+      gossipgroups node --watch workers --on-change ./update-upstreams
       gossipgroups node --bind 0.0.0.0:7946 --cluster blue
       gossipgroups node --seeds 192.0.2.7:7946,192.0.2.8:7946 --json
       gossipgroups node gossip://192.0.2.7/blue --set listener_port=7946
@@ -183,8 +196,16 @@ def node(  # noqa: PLR0913  (one argument per option)
         raise click.UsageError("--min-nodes only affects /ready; serve it with --http")
     if stdin and sys.stdin is None:
         raise click.UsageError("--stdin: standard input is closed")
+    if on_change is not None and not (groups or watched):
+        raise click.UsageError("--on-change requires --group or --watch")
+    if on_change_timeout is not None and on_change is None:
+        raise click.UsageError("--on-change-timeout requires --on-change")
+    from gossipgroups.cli.node.on_change import Command, split_command  # noqa: PLC0415
     from gossipgroups.cli.node.run import NodeSettings, run_node  # noqa: PLC0415
 
+    with usage_errors():
+        limit = parse_timeout(60 if on_change_timeout is None else on_change_timeout, "--on-change-timeout")
+        command = None if on_change is None else Command(split_command(on_change), limit, connection.keys)
     settings = NodeSettings(
         member_id=member_id if member_id is not None else default_member_id(),
         groups=tuple(dict.fromkeys(groups)),
@@ -193,6 +214,7 @@ def node(  # noqa: PLR0913  (one argument per option)
         stdin=stdin,
         http=http,
         min_nodes=min_nodes or 1,
+        on_change=command,
     )
     sys.exit(run_async(lambda: run_node(settings, connection, as_json)))
 

@@ -7,7 +7,8 @@ from __future__ import annotations
 
 import os
 import sys
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Iterator
+from contextlib import contextmanager
 
 import click
 
@@ -39,6 +40,15 @@ def run(main: Callable[[], int]) -> int:
     if isinstance(failure, BrokenPipeError):
         return discard_output()
     raise click.ClickException(explain(failure))
+
+
+@contextmanager
+def usage_errors() -> Iterator[None]:
+    """Report a `GossipError` as invalid usage, with exit status 2."""
+    try:
+        yield
+    except GossipError as error:
+        raise click.UsageError(str(error)) from None
 
 
 def explain(error: BaseException) -> str:

@@ -25,6 +25,7 @@ TEXT_FORMATS: Mapping[str, str] = {
     "Reconnected": "this process regained contact with its peers",
     "EventsLost": "{count} events were lost: the output is read too slowly",
     "OperationFailed": "{operation} failed: {message}",
+    "CommandFailed": "{group_id}: the --on-change command failed: {message}; retrying within {seconds} s",
     "Stopping": "stopping ({cause}): leaving all groups",
     "Stopped": "stopped",
 }

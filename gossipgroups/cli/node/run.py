@@ -18,6 +18,7 @@ import trio
 
 from gossipgroups.api.base import snapshot_of
 from gossipgroups.api.streams.in_trio import EventStream
+from gossipgroups.cli.node.on_change import ChangeHandler, Command
 from gossipgroups.cli.node.operations import Operation, run_operation, run_operation_line
 from gossipgroups.cli.node.output import Output, Printer
 from gossipgroups.cli.options import Connection
@@ -45,6 +46,7 @@ class NodeSettings:
     stdin: bool = False
     http: str | None = None
     min_nodes: int = 1
+    on_change: Command | None = None
 
 
 async def run_node(settings: NodeSettings, connection: Connection, as_json: bool) -> int:
@@ -136,6 +138,9 @@ async def _run_coordinator(
         nursery.start_soon(_print_events, events, frozenset(settings.watched), printer)
         for group in settings.groups:
             await run_operation(coordinator, Operation("join", group, settings.capabilities), printer)
+        if settings.on_change is not None:  # after the joins, so that the first views include this member
+            handler = ChangeHandler(settings.on_change, printer)
+            nursery.start_soon(handler.follow, coordinator, settings.watched or settings.groups)
         if not settings.stdin:
             await trio.sleep_forever()
         await _run_operations(coordinator, printer)

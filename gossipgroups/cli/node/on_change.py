@@ -1,0 +1,172 @@
+"""`gossipgroups node --on-change`: runs a command with each new view of a group on its standard input."""
+
+from __future__ import annotations
+
+import json
+import os
+import re
+import shlex
+import shutil
+import signal
+import subprocess
+import sys
+from collections.abc import Iterable
+from contextlib import suppress
+from dataclasses import dataclass, fields, replace
+from typing import cast
+
+import trio
+
+from gossipgroups.api.views import View
+from gossipgroups.cli.node.output import Printer
+from gossipgroups.cli.running import explain
+from gossipgroups.coordinator import Coordinator
+from gossipgroups.discovery.environment import VARIABLES
+from gossipgroups.discovery.key_source import ENVIRONMENT
+from gossipgroups.errors import InvalidValue
+from gossipgroups.formatting.rows import plain
+from gossipgroups.protocol.backoff import backoff
+
+FIRST_RETRY, MAX_RETRY = 1.0, 60.0
+"""Seconds before a failed run is repeated."""
+KILL_GRACE = 2.0
+"""Seconds between SIGTERM and SIGKILL."""
+_QUOTED = re.compile(r"""\\.|'[^']*'|"(?:\\.|[^"\\])*["]""", re.DOTALL)
+_SHELL_SYNTAX = re.compile(r"[|&;<>`$\n]|(?<!\S)~")
+
+
+@dataclass(frozen=True, slots=True)
+class Command:
+    """A program with its arguments, and the time limit of one run in seconds."""
+
+    arguments: list[str]
+    timeout: float
+    keys: str | None = None
+    """The node's key source, which is withheld if it is an environment variable."""
+
+    def environment(self) -> dict[str, str]:
+        """Return this process's environment without the variables that contain cluster keys."""
+        sources = self.keys or "", os.environ.get(VARIABLES["keys"], "")
+        return {name: value for name, value in os.environ.items() if ENVIRONMENT + name not in sources}
+
+
+def split_command(text: str) -> list[str]:
+    """Split a command line into words, and check that the program exists. Raises `InvalidValue`."""
+    try:
+        words = shlex.split(text)
+    except ValueError as error:
+        raise InvalidValue(f"--on-change: cannot parse {text!r}: {str(error).lower()}") from None
+    if found := _SHELL_SYNTAX.search(_QUOTED.sub("_", text.strip())):
+        raise InvalidValue(f"--on-change uses no shell, so {found[0]!r} has no effect; use \"sh -c '...'\"")
+    if shutil.which(program := words[0] if words else "") is None:
+        raise InvalidValue(f"--on-change: cannot run {program!r}: not found or not executable")
+    return words
+
+
+class ChangeHandler:
+    """Runs a command for the latest view of each group, one run at a time, until it succeeds."""
+
+    def __init__(self, command: Command, printer: Printer) -> None:
+        self._command = command
+        self._printer = printer
+        self._lock = trio.Lock()  # fair, so that a busy or failing group cannot starve the others
+        self._pending: dict[str, View] = {}
+        self._changed: dict[str, trio.Event] = {}
+
+    async def follow(self, coordinator: Coordinator, groups: Iterable[str]) -> None:
+        """Handle the views of `groups` until cancelled."""
+        async with trio.open_nursery() as nursery:
+            for group in groups:
+                self._changed[group] = trio.Event()
+                nursery.start_soon(self._collect, coordinator, group)
+                nursery.start_soon(self._deliver, group)
+
+    async def _collect(self, coordinator: Coordinator, group: str) -> None:
+        async for view in coordinator.views(group):
+            older = self._pending.get(group)
+            self._pending[group] = view if older is None else coalesce(older, view)
+            self._changed[group].set()
+
+    async def _deliver(self, group: str) -> None:
+        failures = 0
+        await self._changed[group].wait()
+        while True:
+            delay = backoff(failures, initial=FIRST_RETRY, maximum=MAX_RETRY)
+            async with self._lock:
+                self._changed[group] = trio.Event()
+                view = self._pending.pop(group)
+                process, error = await _run(self._command, encode_view(view))
+                if error is not None:
+                    newer = self._pending.get(group)
+                    self._pending[group] = view if newer is None else coalesce(view, newer)
+                    self._printer.print_line("CommandFailed", group_id=group, message=error, seconds=delay)
+                if process is not None:
+                    await process.wait()  # a command that cannot be killed must not overlap with the next
+            failures = 0 if error is None else failures + 1
+            with trio.move_on_after(delay if failures else float("inf")):
+                await self._changed[group].wait()
+
+
+def coalesce(older: View, newer: View) -> View:
+    """Return the newer view, with `joined` and `left` covering both."""
+    joined = (older.joined | newer.joined) & newer.members
+    return replace(newer, joined=joined, left=older.left | (newer.left - older.joined))
+
+
+def encode_view(view: View) -> bytes:
+    """Return a view as one line of ASCII JSON."""
+    values = {field.name: getattr(view, field.name) for field in fields(view) if field.init}
+    row = {name: sorted(value) if isinstance(value, frozenset) else value for name, value in values.items()}
+    return json.dumps(plain(row)).encode() + b"\n"
+
+
+async def _run(command: Command, data: bytes) -> tuple[trio.Process | None, str | None]:
+    """Run the command once. Return its process, if it started, and the reason if it failed."""
+    output = subprocess.DEVNULL if sys.__stderr__ is None else 2  # standard output is reserved for events
+    try:
+        process = await trio.lowlevel.open_process(
+            command.arguments,
+            stdin=subprocess.PIPE,
+            stdout=output,
+            stderr=output,
+            env=command.environment(),
+            start_new_session=True,  # so that its children can be stopped with it
+        )
+    except OSError as error:
+        return None, f"cannot start {explain(error)}"
+    stdin = cast(trio.abc.SendStream, process.stdin)
+    try:
+        async with stdin, trio.open_nursery() as nursery:
+            nursery.cancel_scope.relative_deadline = command.timeout
+            nursery.start_soon(_write, stdin, data)
+            await process.wait()
+            nursery.cancel_scope.cancel()
+    finally:
+        if (status := process.poll()) is None:
+            await _stop(process)
+    if status is None:
+        return process, f"still running after {command.timeout:g} s (--on-change-timeout)"
+    return process, (f"exit status {status}" if status > 0 else f"signal {-status}") if status else None
+
+
+async def _write(stream: trio.abc.SendStream, data: bytes) -> None:
+    async with stream:
+        with suppress(trio.BrokenResourceError):  # the command need not read its input
+            await stream.send_all(data)
+
+
+async def _stop(process: trio.Process) -> None:
+    """Terminate a process group, and kill what remains of it after `KILL_GRACE`."""
+    if sys.platform == "win32":
+        process.kill()
+        return
+    with trio.CancelScope(shield=True), suppress(ProcessLookupError, PermissionError):
+        os.killpg(process.pid, signal.SIGTERM)
+        with trio.move_on_after(KILL_GRACE):
+            await process.wait()
+            while True:
+                os.killpg(process.pid, 0)  # raises once the group is empty
+                await trio.sleep(0.02)
+        os.killpg(process.pid, signal.SIGKILL)
+        with trio.move_on_after(KILL_GRACE):
+            await process.wait()

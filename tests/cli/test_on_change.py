@@ -1,0 +1,194 @@
+"""`gossipgroups node --on-change`: delivery of views, and supervision of the command."""
+
+import json
+import os
+import shlex
+import signal
+from collections import deque
+from functools import reduce
+from itertools import pairwise
+from types import SimpleNamespace
+
+import pytest
+import trio
+from hypothesis import given
+from hypothesis import strategies as st
+from trio.testing import wait_all_tasks_blocked
+
+from gossipgroups import View
+from gossipgroups.cli.node import on_change
+from gossipgroups.cli.node.on_change import ChangeHandler, Command, coalesce, encode_view, split_command
+from gossipgroups.protocol.ids import decode_name
+from tests.cli.test_commands import SECONDS, invoke, running, runs, wait_until
+
+LARGER_THAN_A_PIPE = b"x" * 2_000_000
+
+
+def view_of(group, before, after):
+    """Return the view between two mappings from members to their processes."""
+    stayed = {member for member, _ in before.items() & after.items()}
+    joined, left = frozenset(after.keys() - stayed), frozenset(before.keys() - stayed)
+    return View(group, frozenset(after), after, joined, left, converged=True)
+
+
+@given(st.lists(st.dictionaries(st.sampled_from("abc"), st.booleans()), min_size=2))
+def test_coalesced_view_is_the_difference_between_first_and_last_state(steps):
+    states = [{}]
+    for number, step in enumerate(steps):
+        states.append({name: number if new else states[-1].get(name, number) for name, new in step.items()})
+    views = [view_of("g", *pair) for pair in pairwise(states[1:])]
+    assert reduce(coalesce, views) == view_of("g", states[1], states[-1])
+
+
+def test_view_with_binary_data_is_one_line_of_ascii_json():
+    name = decode_name(b"\xff\x1b\n")
+    data = encode_view(view_of("é", {"gone": 0}, {name: {b"\x01": float("nan")}}))
+    assert data.isascii()
+    assert data.count(b"\n") == 1
+    assert json.loads(data) == {
+        "group_id": "é",
+        "members": [name],
+        "capabilities": {name: {"01": "nan"}},
+        "joined": [name],
+        "left": ["gone"],
+        "converged": True,
+        "busy": [],
+    }
+
+
+@pytest.mark.parametrize(
+    ("arguments", "expected"),
+    [
+        (["--on-change", "cat"], "requires --group or --watch"),
+        (["--group", "g", "--on-change-timeout", "1s"], "requires --on-change"),
+        (["--group", "g", "--on-change", "cat", "--on-change-timeout", "0"], "above 0"),
+        (["--group", "g", "--on-change", "./no-such-program"], "not found or not executable"),
+        (["--group", "g", "--on-change", ""], "not found or not executable"),
+        (["--group", "g", "--on-change", "cat 'a"], "no closing quotation"),
+        (["--group", "g", "--on-change", "cat 'a'>'b'"], "no shell, so '>' has no effect"),
+        (["--group", "g", "--on-change", "tee ~/view"], "no shell, so '~' has no effect"),
+    ],
+)
+def test_unusable_command_is_a_usage_error(arguments, expected):
+    result = invoke("node", *arguments)
+    assert result.exit_code == 2
+    assert expected in result.stderr
+
+
+@given(st.lists(st.text()))
+def test_quoted_arguments_are_kept(words):
+    assert split_command(shlex.join(["sh", *words])) == ["sh", *words]
+
+
+@pytest.fixture
+async def rig(nursery, monkeypatch):
+    """A handler for groups "a" and "b", whose runs take 10 s and end with the next of `errors`."""
+    channels = {group: trio.open_memory_channel(100) for group in "ab"}
+    states = {group: {} for group in channels}
+
+    async def change(group, members):
+        before, states[group] = states[group], dict.fromkeys(members)
+        channels[group][0].send_nowait(view_of(group, before, states[group]))
+        await wait_all_tasks_blocked()
+
+    async def run(command, data):
+        view = json.loads(data)
+        rig.runs.append((trio.current_time(), view["group_id"], "".join(view["joined"])))
+        await trio.sleep(10)
+        return None, rig.errors.popleft() if rig.errors else None
+
+    rig = SimpleNamespace(runs=[], errors=deque(), printed=[], change=change)
+    monkeypatch.setattr(on_change, "_run", run)
+    printer = SimpleNamespace(print_line=lambda event, **values: rig.printed.append(values))
+    coordinator = SimpleNamespace(views=lambda group: channels[group][1])
+    nursery.start_soon(ChangeHandler(Command([], 60), printer).follow, coordinator, "ab")
+    return rig
+
+
+async def test_runs_are_sequential_coalesced_and_fair(rig, autojump_clock):
+    for group, members in [("a", "x"), ("a", "xy"), ("b", "p"), ("b", "q"), ("a", "xyz")]:
+        await rig.change(group, members)
+    await trio.sleep(1000)
+    assert rig.runs == [(0, "a", "x"), (10, "b", "q"), (20, "a", "yz")]
+    assert rig.printed == []
+
+
+async def test_failed_run_is_reported_and_retried_with_bounded_backoff(rig, autojump_clock):
+    rig.errors += ["exit status 3"] * 8
+    await rig.change("a", "x")
+    await trio.sleep(1000)
+    delays = [1, 2, 4, 8, 16, 32, 60, 60]
+    assert [later[0] - earlier[0] - 10 for earlier, later in pairwise(rig.runs)] == delays
+    assert rig.printed == [{"group_id": "a", "message": "exit status 3", "seconds": s} for s in delays]
+    rig.errors.append("signal 9")
+    await rig.change("a", "")
+    await trio.sleep(1000)
+    assert rig.printed[-1]["seconds"] == 1
+
+
+async def test_changes_of_a_failed_run_are_repeated_with_the_next_view(rig, autojump_clock):
+    rig.errors.append("exit status 3")
+    await rig.change("a", "x")
+    await rig.change("a", "xy")
+    await trio.sleep(1000)
+    assert rig.runs == [(0, "a", "x"), (10, "a", "xy")]
+
+
+@pytest.mark.parametrize(
+    ("arguments", "expected"),
+    [
+        (["true"], None),
+        (["sh", "-c", f"test $(wc -c) = {len(LARGER_THAN_A_PIPE)}"], None),
+        (["sh", "-c", "exit 3"], "exit status 3"),
+        (["sh", "-c", "kill -9 $$"], "signal 9"),
+        (["./removed"], "cannot start ./removed: No such file or directory"),
+    ],
+)
+async def test_outcome_of_a_run(arguments, expected):
+    _, error = await on_change._run(Command(arguments, SECONDS), LARGER_THAN_A_PIPE)
+    assert error == expected
+
+
+async def test_hung_command_and_its_children_are_killed_despite_ignoring_sigterm(tmp_path, mock_clock):
+    pids = tmp_path / "pids"
+    script = f"trap '' TERM; sleep 600 & echo $$ $! > {pids}; wait"
+
+    async def let_time_pass():
+        await trio.to_thread.run_sync(wait_until, lambda: pids.exists() and pids.read_text(), "the command")
+        mock_clock.rate = 1000
+
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(let_time_pass)
+        process, error = await on_change._run(Command(["sh", "-c", script], 60), LARGER_THAN_A_PIPE)
+    assert error == "still running after 60 s (--on-change-timeout)"
+    assert await process.wait() == -signal.SIGKILL
+    wait_until(lambda: not any(map(runs, pids.read_text().split())), "the children to exit")
+
+
+def test_key_variables_are_withheld(monkeypatch):
+    for name, value in {"GOSSIPGROUPS_KEYS": "env:OLD", "OLD": "secret", "NEW": "secret"}.items():
+        monkeypatch.setenv(name, value)
+    assert os.environ.keys() - Command([], 1, "env:NEW").environment().keys() == {"OLD", "NEW"}
+
+
+@pytest.mark.parametrize("number", [signal.SIGINT, signal.SIGTERM])
+def test_node_passes_views_and_stops_the_command_at_exit(tmp_path, number):
+    pids = tmp_path / "pids"
+    script = f"""
+        read -r view; printf '%s\\n' "$view"; test -z "$SECRET" || exit 9
+        case "$view" in *hang*) sleep 600 & echo $$ $! > {pids}; wait;; *) exit 3;; esac
+    """
+    name = "$(reboot); 'a'"
+    arguments = "--alone", "--json", "--stdin", "--member-id", name, "--group", "g", "--keys", "env:SECRET"
+    command = shlex.join(["sh", "-c", script])
+    with running("node", *arguments, "--on-change", command, SECRET=invoke("keygen").stdout) as node:
+        assert node.event("CommandFailed", group_id="g")["message"] == "exit status 3"
+        node.send_line('update g "hang"')
+        wait_until(lambda: pids.exists() and pids.read_text(), "the command")
+        status, rest, errors = node.stop(number)
+    assert status == 0
+    assert not any(map(runs, pids.read_text().split()))
+    assert all("event" in json.loads(line) for line in [*node.seen, *rest.splitlines()])
+    views = [json.loads(line) for line in errors.splitlines()]
+    assert (views[0]["capabilities"], views[-1]["capabilities"]) == ({name: None}, {name: "hang"})
+    assert views[-1]["joined"] == [name]
