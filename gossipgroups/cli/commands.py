@@ -15,7 +15,15 @@ import click
 
 from gossipgroups import __version__
 from gossipgroups.cli.keys_commands import keygen, keys
-from gossipgroups.cli.options import Connection, as_json_option, ask_option, node_options, observer_options
+from gossipgroups.cli.options import (
+    Connection,
+    as_json_option,
+    ask_option,
+    node_options,
+    observer_options,
+    read_guest_connection,
+    shared_flags,
+)
 from gossipgroups.cli.plan_command import plan
 from gossipgroups.cli.running import INTERRUPTED, run, run_async, usage_errors
 from gossipgroups.discovery.environment import default_member_id
@@ -55,6 +63,7 @@ def gossipgroups() -> None:
                             gossipgroups members workers
                             gossipgroups nodes
                             gossipgroups jobs
+    Query the members:      gossipgroups ask workers load
     Diagnose problems:      gossipgroups check
     Predict performance:    gossipgroups plan --nodes 500 --loss 1%
     Enable encryption:      gossipgroups keygen --out cluster.keys
@@ -210,7 +219,7 @@ def node(  # noqa: PLR0913  (one argument per option)
         member_id=member_id if member_id is not None else default_member_id(),
         groups=tuple(dict.fromkeys(groups)),
         watched=tuple(dict.fromkeys(watched)),
-        capabilities=_parse_json(capabilities),
+        capabilities=_parse_json(capabilities, "--capabilities"),
         stdin=stdin,
         http=http,
         min_nodes=min_nodes or 1,
@@ -284,6 +293,50 @@ def jobs(
 
 
 @gossipgroups.command()
+@click.argument("group")
+@click.argument("topic")
+@click.argument("value", required=False)
+@click.argument("url", required=False)
+@click.option("--to", multiple=True, metavar="MEMBER", help="Ask only this member; repeatable.")
+@click.option(
+    "--timeout", default="5s", metavar="DURATION", help="How long to wait for replies. Default: 5s."
+)
+@shared_flags(observes=True, joins=True)
+@as_json_option
+def ask(
+    *,
+    group: str,
+    topic: str,
+    value: str | None,
+    url: str | None,
+    to: tuple[str, ...],
+    timeout: str,
+    as_json: bool,
+    **flags: Any,
+) -> None:
+    """Send a JSON VALUE to the members of GROUP, and print their replies.
+
+    Members handle TOPIC with coordinator.answer(). The command joins the cluster as a temporary node, so it
+    needs the cluster's keys and preset. The exit status is 1 if any member fails, or if there is none.
+
+    \b
+    Examples:
+      gossipgroups ask workers load
+      gossipgroups ask workers evict '{"key": "a"}' --to host-2
+      gossipgroups ask workers load gossip://192.0.2.7/blue --json
+    """  # noqa: D301  (click needs the literal \b)
+    if url is None and value is not None and value.lower().startswith("gossip:"):
+        value, url = None, value
+    connection = read_guest_connection(url, flags)
+    from gossipgroups.cli.ask import Query, run_ask  # noqa: PLC0415
+
+    with usage_errors():
+        seconds = parse_timeout(timeout, "--timeout")
+    query = Query(group, topic, _parse_json(value, "VALUE"), to or None, seconds)
+    sys.exit(run_async(lambda: run_ask(query, connection, as_json)))
+
+
+@gossipgroups.command()
 @ask_option
 @node_options
 @as_json_option
@@ -307,12 +360,13 @@ for _command in (plan, keygen, keys):
     gossipgroups.add_command(_command)
 
 
-def _parse_json(text: str | None) -> Any:
+def _parse_json(text: str | None, name: str) -> Any:
     if text is None:
         return None
     try:
         return json.loads(text)
     except (ValueError, RecursionError) as error:
         raise click.BadParameter(
-            f"{text[:80]!r} is not JSON: {error}", param_hint="'--capabilities'"
+            f"{text[:80]!r} is not JSON: {error}; a string needs double quotes, as in '\"text\"'",
+            param_hint=repr(name),
         ) from None

@@ -112,14 +112,14 @@ FLAGS = ("seeds", "bind", "advertise", "cluster", "preset", "join_timeout", "key
 """The parameter names of the shared flags."""
 
 
-def _flags(*, observes: bool) -> tuple[Command, ...]:
+def _flags(*, observes: bool, joins: bool) -> tuple[Command, ...]:
     def variable(name: str) -> str:
         return f"  [env var: {VARIABLES[name]}]"
 
     seeds_help = (
         "Nodes to query over the network, separated by commas; repeatable. Default: one that this user runs "
         "on this machine."
-        if observes
+        if not joins
         else "Other coordinators to join, separated by commas; repeatable. Default: those that this user "
         "runs on this machine."
     )
@@ -134,7 +134,7 @@ def _flags(*, observes: bool) -> tuple[Command, ...]:
         click.option(
             "--advertise",
             metavar="HOST:PORT",
-            hidden=observes,  # queries ignore this and --preset, but still accept them
+            hidden=not joins,  # queries ignore this and --preset, but still accept them
             help="Address at which peers reach this node, if not the bound one (NAT, containers).",
         ),
         click.option(
@@ -146,10 +146,10 @@ def _flags(*, observes: bool) -> tuple[Command, ...]:
         click.option(
             "--preset",
             type=click.Choice(sorted(PRESETS), case_sensitive=False),
-            hidden=observes,
+            hidden=not joins,
             help="Timing preset: local (one machine), lan (one data centre) or wan (several). Default: lan.",
         ),
-        *(() if observes else (set_option,)),
+        *((set_option,) if joins else ()),
         click.option(
             "--join-timeout", metavar="DURATION", help="How long to wait for a seed to reply. Default: 5s."
         ),
@@ -173,11 +173,13 @@ def observer_options(command: Command) -> Command:
     return _with_connection(command, observes=True)
 
 
-def shared_flags(*, observes: bool) -> Callable[[Command], Command]:
-    """Return a decorator that adds only the flags, for a command that calls `read_connection` itself."""
-    return lambda command: functools.reduce(
-        lambda inner, flag: flag(inner), _flags(observes=observes)[::-1], command
-    )
+def shared_flags(*, observes: bool, joins: bool = False) -> Callable[[Command], Command]:
+    """Return a decorator that adds only the flags, for a command that calls `read_connection` itself.
+
+    `joins` adds the flags of a node to a command that `observes`.
+    """
+    flags = _flags(observes=observes, joins=joins or not observes)
+    return lambda command: functools.reduce(lambda inner, flag: flag(inner), flags[::-1], command)
 
 
 def _with_connection(command: Command, *, observes: bool) -> Command:
@@ -222,6 +224,13 @@ def read_connection(url: str | None, flags: Mapping[str, Any], *, observes: bool
         bind=connection.bind if has_bind else None,
         has_cluster=url is not None or "cluster" in given,
     )
+
+
+def read_guest_connection(url: str | None, flags: Mapping[str, Any]) -> Connection:
+    """Like `read_connection`, for a temporary node that may share its URL with a running one."""
+    changes = ("listener_port=0", "local_socket=0", *flags["changes"])
+    connection = read_connection(url, {**flags, "changes": changes}, observes=True)
+    return connection if flags["advertise"] else replace(connection, advertise=None)
 
 
 def _read_flags(flags: Mapping[str, Any]) -> dict[str, object]:

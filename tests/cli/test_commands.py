@@ -216,6 +216,7 @@ def test_version() -> None:
         ("groups",),
         ("nodes",),
         ("jobs",),
+        ("ask",),
         ("keygen",),
         ("keys",),
         ("keys", "add"),

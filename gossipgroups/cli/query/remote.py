@@ -65,7 +65,7 @@ async def observe(connection: Connection, with_gone: bool = False) -> Observatio
             await seeds.withdraw()
     if not observer.is_complete or observer.node is None:
         if names is None:
-            raise GossipError(_not_found_message(cluster))
+            raise GossipError(not_found_message(cluster))
         raise SeedsUnreachable(seeds.describe(), connection.join_timeout)
     snapshot = Snapshot().next(observer.state, 0)
     sightings = observer.state.sightings.copy({}, observer.state.tombstones.now)
@@ -74,7 +74,8 @@ async def observe(connection: Connection, with_gone: bool = False) -> Observatio
     return Observation(snapshot, observer.node, observer.seen_at, observer.gone, sightings)
 
 
-def _not_found_message(cluster: str) -> str:
+def not_found_message(cluster: str) -> str:
+    """Return the error message for when local discovery finds no node."""
     return (
         f"no other node of cluster {cluster!r} was found; start one with 'gossipgroups node', or pass "
         "--seeds host:port and matching --keys"

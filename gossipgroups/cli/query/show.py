@@ -26,7 +26,7 @@ def show_groups(connection: Connection, selector: str | None, as_json: bool) -> 
     with open_source(connection, selector) as source:
         rows = source.read("groups")
     lines = [(row["group_id"], str(row["members"]), ", ".join(row["member_ids"])) for row in rows]
-    _print(rows, as_json, ("group", "members", "who"), lines, numbers=("members",))
+    print_rows(rows, as_json, ("group", "members", "who"), lines, numbers=("members",))
     return 0
 
 
@@ -37,8 +37,7 @@ def show_members(connection: Connection, selector: str | None, group: str, as_js
             rows = source.read("members", group)
         except GroupNotCreated:
             groups = tuple(row["group_id"] for row in source.read("groups"))
-            known = f"its groups are {name_list(groups)}" if groups else "it has no groups"
-            raise GossipError(f"group {group!r} is not in cluster {source.cluster!r}: {known}") from None
+            raise missing_group(group, source.cluster, groups) from None
     lines = [
         (
             row["member_id"],
@@ -49,8 +48,14 @@ def show_members(connection: Connection, selector: str | None, group: str, as_js
         )
         for row in rows
     ]
-    _print(rows, as_json, ("member", "address", "status", "node", "capabilities"), lines)
+    print_rows(rows, as_json, ("member", "address", "status", "node", "capabilities"), lines)
     return 0
+
+
+def missing_group(group: str, cluster: str, groups: tuple[str, ...]) -> GossipError:
+    """Return the error for a group that is not among a cluster's `groups`."""
+    known = f"its groups are {name_list(groups)}" if groups else "it has no groups"
+    return GossipError(f"group {group!r} is not in cluster {cluster!r}: {known}")
 
 
 def show_jobs(
@@ -69,7 +74,7 @@ def show_jobs(
         cells = job["group_id"], job["key"], job["state"], job["majority"]
         lines += [(*cells, *line) for line in job["lines"]]
         lines += [(*cells, "!", warning) for warning in job["warnings"]]
-    _print(rows, as_json, ("group", "key", "state", "majority", "member", "activity"), lines)
+    print_rows(rows, as_json, ("group", "key", "state", "majority", "member", "activity"), lines)
     if not as_json and len(shown) < len(rows):
         hidden = sum(map(needs_attention, rows)) - sum(map(needs_attention, shown))
         print(f"and {len(rows) - len(shown)} more ({hidden} needing attention); use --group, --all or --json")
@@ -81,7 +86,7 @@ def show_nodes(connection: Connection, selector: str | None, which: str, as_json
     with open_source(connection, selector, with_dead=which != "live") as source:
         rows = source.read("nodes")
     columns, lines, chosen = node_table(rows, which)
-    _print(chosen, as_json, columns, lines, numbers=("incarnation",))
+    print_rows(chosen, as_json, columns, lines, numbers=("incarnation",))
     return 0
 
 
@@ -134,13 +139,14 @@ def _format_seconds(seconds: float) -> str:
     return f"{seconds:.1f} s" if seconds < 60 else str(timedelta(seconds=round(seconds)))
 
 
-def _print(
+def print_rows(
     rows: list[Fields],
     as_json: bool,
     columns: Sequence[str],
     lines: Sequence[Sequence[str]],
     numbers: Sequence[str] = (),
 ) -> None:
+    """Print `rows` as JSON, or `lines` as a table."""
     if as_json:
         print(json.dumps(rows, indent=2))
     elif rows:

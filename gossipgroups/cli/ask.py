@@ -1,0 +1,83 @@
+"""`gossipgroups ask`: joins the cluster, asks the members of a group, prints their replies and leaves.
+
+Members serve only live nodes, so this cannot use an observer or the read-only local socket.
+"""
+
+from __future__ import annotations
+
+import json
+import signal
+import sys
+from dataclasses import dataclass, replace
+from typing import Any
+
+import trio
+
+from gossipgroups import Coordinator, Replies
+from gossipgroups.cli.options import Connection
+from gossipgroups.cli.query.local import find_nodes
+from gossipgroups.cli.query.remote import not_found_message
+from gossipgroups.cli.query.show import missing_group, print_rows
+from gossipgroups.cli.query.sources import with_local_cluster
+from gossipgroups.discovery.environment import default_member_id
+from gossipgroups.errors import GossipError, GroupNotCreated
+from gossipgroups.formatting.rows import plain
+
+
+@dataclass(frozen=True, slots=True)
+class Query:
+    """The arguments of `Coordinator.ask`."""
+
+    group: str
+    topic: str
+    value: Any
+    to: tuple[str, ...] | None
+    timeout: float
+
+
+async def run_ask(query: Query, connection: Connection, as_json: bool) -> int:
+    """Print each member's outcome. Raises `GossipError` unless there are members and all of them replied."""
+    if connection.seeds is None:
+        connection = with_local_cluster(connection, find_nodes()[0], None)
+    replies = None
+    # Leave gracefully on SIGTERM, or the cluster would report a failed node.
+    with trio.open_signal_receiver(signal.SIGTERM) as signals:
+        async with trio.open_nursery() as nursery:
+
+            async def cancel_on_signal() -> None:
+                await anext(signals)
+                nursery.cancel_scope.cancel()
+
+            nursery.start_soon(cancel_on_signal)
+            async with replace(connection, start_alone=False).open(f"ask-{default_member_id()}") as node:
+                replies = await _ask(node, query, connection.cluster)
+            nursery.cancel_scope.cancel()
+    if replies is None:
+        return 128 + signal.SIGTERM
+    print_replies(replies, as_json)
+    sys.stdout.flush()
+    if replies.failed:
+        count = len(replies.failed)
+        raise GossipError(f"{count} of {count + len(replies.values)} members failed")
+    if not replies.values:
+        raise GossipError(f"group {query.group!r} has no members to ask")
+    return 0
+
+
+async def _ask(node: Coordinator, query: Query, cluster: str) -> Replies:
+    try:
+        return await node.ask(query.group, query.topic, query.value, to=query.to, timeout=query.timeout)
+    except GroupNotCreated:
+        if len(node.nodes()) == 1:
+            raise GossipError(not_found_message(cluster)) from None
+        raise missing_group(query.group, cluster, tuple(sorted(node.get_groups()))) from None
+
+
+def print_replies(replies: Replies, as_json: bool) -> None:
+    """Print one row for each member, sorted by name."""
+    rows, lines = [], []
+    for member in sorted({*replies.values, *replies.failed}):
+        outcome, value = replies.failed.get(member, "answered"), plain(replies.values.get(member))
+        rows.append({"member_id": member, "outcome": outcome, "value": value})
+        lines.append((member, outcome, "" if value is None else json.dumps(value, ensure_ascii=False)))
+    print_rows(rows, as_json, ("member", "outcome", "value"), lines)

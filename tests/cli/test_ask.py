@@ -1,0 +1,109 @@
+"""`gossipgroups ask`, against coordinators in this process."""
+
+import json
+import signal
+import threading
+from contextlib import ExitStack
+
+import pytest
+
+import gossipgroups as gg
+from tests.cli.test_commands import CONTROL, SECONDS, invoke, running
+from tests.support.waiting import free_port
+
+
+@pytest.fixture
+def members(tmp_path_factory, monkeypatch):
+    """Members "a" and "b" of "workers". Both answer "echo", and only "a" answers "load"."""
+    monkeypatch.setenv("XDG_RUNTIME_DIR", str(tmp_path_factory.mktemp("run")))
+    with ExitStack() as stack:
+        nodes = [stack.enter_context(gg.get_coordinator("gossip:///blue", name)) for name in "ab"]
+        for node in nodes:
+            node.join_group("workers", create=True).get()
+            node.answer("workers", "echo", lambda sender, value: value)
+        nodes[0].answer("workers", "load", lambda sender, value: 3)
+        yield nodes
+
+
+def ask(*arguments):
+    return invoke("ask", "--timeout", str(SECONDS), *arguments)
+
+
+def test_every_member_of_the_local_cluster_gets_the_value(members):
+    result = ask("workers", "echo", '{"key": [1]}', "--json")
+    assert (result.exit_code, result.stderr) == (0, "")
+    assert json.loads(result.stdout) == [
+        {"member_id": name, "outcome": "answered", "value": {"key": [1]}} for name in "ab"
+    ]
+
+
+def test_failed_member_is_listed_and_sets_the_exit_status(members):
+    result = ask("workers", "load")
+    assert (result.exit_code, result.stderr) == (1, "Error: 1 of 2 members failed\n")
+    rows = [line.split() for line in result.stdout.splitlines()[2:]]
+    assert rows == [["a", "answered", "3"], ["b", "no", "handler"]]
+
+
+def test_to_selects_members(members):
+    result = ask("workers", "load", "--to", "a", "--to", "typo", "--json")
+    assert result.exit_code == 1
+    assert {row["member_id"]: row["outcome"] for row in json.loads(result.stdout)} == {
+        "a": "answered",
+        "typo": "gone",
+    }
+
+
+def test_control_characters_and_bytes_in_replies_stay_text(members):
+    members[0].answer("workers", "load", lambda sender, value: ["\x1b[2J\x9b\u202e[red]", b"\xff"])
+    result = ask("workers", "load", "--to", "a")
+    assert r'["\u001b[2J\x9b\u202e[red]", "ff"]' in result.stdout
+    assert not CONTROL.search(result.stdout)
+
+
+def test_missing_group_empty_group_and_large_value_are_errors(members):
+    members[0].create_group("idle").get()
+    for arguments, expected in [
+        (("typo", "load"), "group 'typo' is not in cluster 'blue': its groups are 'idle'"),
+        (("idle", "load"), "group 'idle' has no members"),
+        (("workers", "echo", json.dumps("x" * 2000)), "bytes"),
+        (("workers", "load", "--cluster", "red"), "no other node of cluster 'red' was found"),
+    ]:
+        result = ask(*arguments)
+        assert result.exit_code == 1
+        assert expected in result.stderr
+
+
+@pytest.mark.parametrize("value", [(), ("7",)])
+def test_url_of_a_running_node_can_be_reused(value, monkeypatch):
+    monkeypatch.setenv("SECRET", invoke("keygen").stdout)
+    address = f"127.0.0.1:{(port := free_port())}"
+    url = f"gossip://{address}/own?bind={address}&advertise={address}&listener_port={port}&keys=env:SECRET"
+    with gg.get_coordinator(url, "a") as node:
+        node.join_group("workers", create=True).get()
+        node.answer("workers", "echo", lambda sender, value: value)
+        result = ask("workers", "echo", *value, url, "--json")
+        assert [peer.name for peer in node.nodes() if str(peer.address) == address] == ["a"]
+    assert json.loads(result.stdout)[0]["value"] == (7 if value else None)
+    assert result.exit_code == 0
+
+
+@pytest.mark.parametrize(
+    ("arguments", "expected"), [(["text"], "a string needs double quotes"), (["--timeout", "0"], "above 0")]
+)
+def test_invalid_argument_is_a_usage_error(arguments, expected):
+    result = ask("workers", "load", *arguments)
+    assert result.exit_code == 2
+    assert expected in result.stderr
+
+
+@pytest.mark.parametrize("number", [signal.SIGINT, signal.SIGTERM])
+def test_interrupted_command_leaves_the_cluster(members, number):
+    called, release = threading.Event(), threading.Event()
+    members[0].answer("workers", "hang", lambda sender, value: called.set() or release.wait(SECONDS))
+    with running("ask", "workers", "hang", "--timeout", "10m") as command:
+        try:
+            assert called.wait(SECONDS)
+            assert command.stop(number) == (128 + number, "", "")
+        finally:
+            release.set()
+    assert [str(node.status) for node in members[0].nodes() if node.name.startswith("ask-")] == ["left"]
