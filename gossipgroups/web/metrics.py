@@ -19,7 +19,13 @@ from gossipgroups.api.base import CoordinatorBase
 from gossipgroups.error_boundary import ErrorBoundary
 from gossipgroups.errors import InvalidValue
 from gossipgroups.protocol.ids import decode_name
-from gossipgroups.protocol.stats import DROP_REASONS, IGNORED_REPORT_REASONS, LIMIT_NAMES
+from gossipgroups.protocol.stats import (
+    ANSWER_OUTCOMES,
+    ASK_OUTCOMES,
+    DROP_REASONS,
+    IGNORED_REPORT_REASONS,
+    LIMIT_NAMES,
+)
 
 Groups = Collection[str | bytes] | None
 
@@ -36,6 +42,7 @@ COUNTERS = {
     "stalled_seconds": ("stalled_seconds", "Time lost to late wake-ups"),
     "suspicions": ("suspicions", "Times this node marked a peer as suspect"),
     "refutations": ("refutations", "Times this node refuted a suspicion or death report"),
+    "ask_retries": ("ask_retries", "Retransmissions of ask requests"),
 }
 """Name and description of each counter, by its key in `stats()`."""
 
@@ -53,8 +60,10 @@ LABELLED = {
         "Groups, members and nodes rejected or evicted because of a limit",
         LIMIT_NAMES,
     ),
+    "asks": ("asks", "outcome", "Recipients of this node's ask calls", ASK_OUTCOMES),
+    "answers": ("answers", "outcome", "Ask requests that this node served", ANSWER_OUTCOMES),
 }
-"""Name, label, description and label values of each counter that `stats()` breaks down by reason or limit."""
+"""Name, label, description and label values of each counter that `stats()` breaks down by a label."""
 
 ESCAPED = re.compile(r"[\x00-\x09\x0b-\x1f\x7f-\x9f\u2028\u2029\ud800-\udfff]|\\(?=u[0-9a-f]{4})")
 """Characters to escape in a label: control characters (the exposition format only escapes line feeds),

@@ -40,6 +40,20 @@ def test_labelled_counters_start_at_zero(coordinator, registry):
     assert samples(registry.collect())["over_limit_total", "groups"] == 3
 
 
+def test_ask_outcomes_are_counted(coordinator, registry):
+    assert samples(registry.collect())["asks_total", "timeout"] == 0
+    with gg.get_coordinator("gossip:///metrics?preset=local", "b") as other:
+        for node in (coordinator, other):
+            node.join_group("g", create=True).get()
+        coordinator.answer("g", "load", lambda sender, value: 1)
+        other.ask("g", "load", to=["a"], timeout=60).get()
+        coordinator.ask("g", "load", to=["b"], timeout=60).get()
+    counts = samples(registry.collect())
+    assert (counts["asks_total", "answered"], counts["asks_total", "no handler"]) == (0, 1)
+    assert (counts["answers_total", "answered"], counts["answers_total", "no handler"]) == (1, 0)
+    assert counts["ask_retries_total",] == coordinator.stats()["ask_retries"]
+
+
 def test_label_lists_cover_the_reasons_in_the_source():
     root = Path(gg.__file__).parent
     used = {"BadPacket": set(), "ReachedLimit": set()}
