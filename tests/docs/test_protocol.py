@@ -44,7 +44,7 @@ from gossipgroups.protocol.swim.suspicion import Suspicion
 from gossipgroups.protocol.wire import messages
 from gossipgroups.protocol.wire.codec import pack_payload, pack_section, unpack_payload
 from gossipgroups.protocol.wire.header import unpack_header
-from gossipgroups.protocol.wire.messages import CHECKS, KINDS, Buckets, Section
+from gossipgroups.protocol.wire.messages import CHECKS, KINDS, OUTCOMES, Buckets, Section
 from gossipgroups.protocol.wire.outbox import Outbox
 from gossipgroups.protocol.wire.seal import TAGGED_BYTES, TaggedSeal
 
@@ -143,11 +143,12 @@ FORMATS: dict[str, Callable[[Any], str]] = {
     ),
     **dict.fromkeys(("digest", "live", "first", "last", "mask"), _hash),
     **dict.fromkeys(("hashes", "digests", "cookie"), _hex_words),
-    **dict.fromkeys(("name", "group", "member"), _text),
+    **dict.fromkeys(("name", "group", "member", "topic"), _text),
     "bits": lambda value: bin(int.from_bytes(value, "big")),
     "scope": _scope,
     "address": _address,
     "status": lambda value: Status(value).name.lower(),
+    "value": lambda value: value.hex(" "),
     "evidence": lambda value: ("silent", "refused")[value],
     "capabilities": lambda value: "none" if value is None else value.hex(" "),
 }
@@ -161,7 +162,9 @@ REGISTER_FIELDS: dict[type, tuple[str, ...]] = {
 REGISTER_KINDS = {shape.__name__: shape.KIND for shape in (NodeRegister, GroupRegister, PresenceRegister)}
 
 
-def _format(name: str, value: Any) -> str:
+def _format(name: str, value: Any, section: str = "") -> str:
+    if (section, name) == ("answer", "status"):
+        return OUTCOMES[value]
     return FORMATS.get(name, str)(value)
 
 
@@ -181,7 +184,7 @@ def _of_section(section: tuple[Any, ...]) -> Iterator[tuple[str, str]]:
             for item in value:
                 yield from _of_section(item) if isinstance(item, tuple) else [(name, _format(name, item))]
         else:
-            yield name, _format(name, value)
+            yield name, _format(name, value, type(section).__name__.lower())
 
 
 def _decoded(example: Example) -> list[tuple[str, str]]:
@@ -206,7 +209,7 @@ def test_field_annotations_match_their_bytes(title: str) -> None:
     for octets, annotation in EXAMPLES[title].lines:
         name, equals, value = annotation.partition(" = ")
         if equals:
-            assert _format(name, msgpack.unpackb(octets)) == value
+            assert _format(name, msgpack.unpackb(octets), title) == value
 
 
 @pytest.mark.parametrize("title", EXAMPLES)
@@ -270,6 +273,10 @@ def _all_samples() -> dict[str, tuple[list[Any], list[Any]]]:
         "u32": ([0, 2**32 - 1], [-1, 2**32, True, None, b""]),
         "u48": ([0, 2**48 - 1], [-1, 2**48, 1.0]),
         "u64": ([0, 2**64 - 1], [-1, None]),
+        "slot": ([0, 63], [-1, 64]),
+        "status": ([0, 6], [-1, 7]),
+        "name": ([b"", bytes(255)], [bytes(256), 0]),
+        "value": ([b"", bytes(1024)], [bytes(1025), 0]),
         "flag": ([0, 1], [2, True]),
         "id": ([bytes(8)], [b"", bytes(7), bytes(9), 1]),
         "cookie": ([bytes(8)], [b"", bytes(7), bytes(9), 1]),
