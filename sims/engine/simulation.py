@@ -22,6 +22,8 @@ from gossipgroups.protocol.convergence.operations import Outcome
 from gossipgroups.protocol.groups.rules import Command
 from gossipgroups.protocol.ids import Address
 from gossipgroups.protocol.keys import KeyRing
+from gossipgroups.protocol.messaging.answerer import Incoming
+from gossipgroups.protocol.messaging.asker import Call
 from gossipgroups.protocol.node import MAX_LAG, Node
 from gossipgroups.protocol.swim.parts import Part
 from gossipgroups.protocol.wire.seal import make_seal
@@ -77,6 +79,9 @@ class Watcher:
 
     def sent(self, process: Process, datagram: bytes, target: Address, arrivals: Sequence[float]) -> None:
         """Handle a sent datagram. `arrivals` lists its arrival times, and is empty if it is lost."""
+
+    def turned(self, process: Process) -> None:
+        """Handle the end of a turn. The node's messenger may now have requests and finished calls."""
 
     def did(self, what: str, process: Process | None, detail: str = "") -> None:
         """Handle an action on a process (crash, pause, …) or on the network."""
@@ -138,6 +143,7 @@ class Simulation(Scheduler):
         self._on_received = _overriding(watchers, "received")
         self._on_taken = _overriding(watchers, "taken")
         self._on_sent = _overriding(watchers, "sent")
+        self._on_turned = _overriding(watchers, "turned")
         for watcher in watchers:
             watcher.began(self)
 
@@ -205,6 +211,17 @@ class Simulation(Scheduler):
         self._called(process)
         self._wake(process, self.now)
         return number
+
+    def ask(self, process: Process, call: Call, to: Iterable[str] | None = None) -> None:
+        """Start a call to the members of a group, by default all. Raises `GroupNotCreated`."""
+        process.node.messenger.ask(call, to, process.clock.read(self.now))
+        self.did("ask", process, f"{call.group} {call.topic}")
+        self._wake(process, self.now)
+
+    def reply(self, process: Process, request: Incoming, status: int, value: bytes = b"") -> None:
+        """Answer a request from the node's `messenger.take_incoming`."""
+        process.node.messenger.reply(request, status, value)
+        self._wake(process, self.now)
 
     def seek(self, process: Process, seeds: Iterable[Address]) -> None:
         """Replace a node's seed addresses."""
@@ -434,6 +451,8 @@ class Simulation(Scheduler):
             return
         deadline = process.clock.when(node.next_deadline(self.slack))
         self._wake(process, deadline if stop_at is None else min(deadline, stop_at))
+        for watcher in self._on_turned:
+            watcher.turned(process)
 
     def _lag(self) -> float:
         return self._lags.choice(LAGS) if self.slack else 0.0

@@ -17,6 +17,7 @@ from sims.invariants.durability import DurabilityCheck
 from sims.invariants.holdings import Histories, is_takeover
 from sims.invariants.limits import check_datagram, check_limits
 from sims.invariants.liveness import missing
+from sims.invariants.messages import MessageCheck
 from sims.invariants.monotonicity import MonotonicityCheck
 from sims.invariants.outcomes import Outcomes
 from sims.invariants.outsiders import Outsiders
@@ -40,6 +41,8 @@ class Checks(Watcher):
         self.tally: Counter[str] = Counter()
         self.outsiders: Outsiders = {}
         """Senders that are exempt from the invariants. Register each before it sends anything."""
+        self.messages = MessageCheck(self.tally)
+        """The simulated applications report their calls and handlers here."""
         self._histories = Histories()
         self._statuses = Statuses(self.tally)
         self._monotonicity = MonotonicityCheck()
@@ -64,6 +67,7 @@ class Checks(Watcher):
         if process.address in self.outsiders:
             if self.outsiders[process.address] == "twin":
                 self._histories.add_clone(process)
+                self.messages.cloned(process)
             return
         self._histories.add(process)
         meter(process.node, process.name)
@@ -148,5 +152,6 @@ class Checks(Watcher):
         node = process.node
         self.tally["refutations"] += node.stats.refutations
         self.tally["stalls"] += node.stats.stalls
+        self.tally["ask retries"] += node.stats.ask_retries
         self.tally["repairs"] += node._reconciler.started
         self.tally["batches"] += node._delayed.made

@@ -12,13 +12,16 @@ from dataclasses import dataclass, replace
 from functools import partial
 from typing import Any, Literal
 
+from gossipgroups.protocol.wire.messages import SLOTS
 from gossipgroups.testing.latency import Constant, Exponential, Latency, LogNormal, Recorded, Uniform
 from gossipgroups.testing.medium import Line
+from sims.schedules.applications import HANDLERS, MIXED
 from sims.schedules.attacker import ATTACKS
 from sims.schedules.faults import FAULTS
 from sims.schedules.operations import OPERATIONS
 from sims.schedules.schedule import Schedule
 from sims.schedules.steps import (
+    Ask,
     Attack,
     Calm,
     Clear,
@@ -73,6 +76,9 @@ CONDITIONS: dict[str, tuple[Any, ...]] = {
 """Link impairments other than latency."""
 QUEUE = 4_000
 """Queue capacity of a bandwidth-limited link, in bytes."""
+ASKING_FRACTION = 0.75
+"""Fraction of schedules that call `ask`."""
+ASK_TIMEOUTS = (0.003, 0.05, 0.25, 2.0, 8.0)
 
 Steps = tuple[Step, ...]
 
@@ -195,6 +201,17 @@ class StepGenerator:
         """Keep a process busy, for less or more than its grace period, while the group changes."""
         slot, wait = self.slot, Wait(self.rng.choice((1.0, 3.0, 8.0)))
         return (self._fault("busy", slot), wait, *self._work(), wait, self._fault("resume", slot))
+
+    def ask(self) -> Ask:
+        """Make one call, a burst or a series. A few bursts exceed the limit on open requests to one node."""
+        rng = self.rng
+        handler = rng.choice((*HANDLERS, "slow", MIXED, MIXED, MIXED))
+        count, interval = rng.choice(((1, 0.0), (4, 0.0), (6, 0.06), (8, 0.3), (8, 1.5)))
+        to = tuple(self.slot for _ in range(rng.choice((0, 0, 0, 1, 3))))
+        if rng.random() < 0.03:
+            count, interval, to = SLOTS + 6, 0.0, (0,)
+        timeout, size = rng.choice(ASK_TIMEOUTS), rng.choice((0, 0, 0, 1000))
+        return Ask(self.slot, self.group, handler, timeout, count, interval, to, size)
 
     def fault(self, name: str) -> Steps:
         return (self._fault(name, self.slot),)
@@ -339,13 +356,13 @@ def draw(seed: int, large_share: float = LARGE_SHARE) -> Schedule:
         threads=rng.random() < 0.5,
         connections=rng.random() < 0.7,
     )
-    return _add_busy_processes(schedule, generator)
+    return _add_asks(_add_busy_processes(schedule, generator), generator)
 
 
 def _add_busy_processes(schedule: Schedule, generator: StepGenerator) -> Schedule:
     """Turn some pauses into busy processes, and add a long call.
 
-    These are drawn last, so that a seed keeps the other steps that it had in earlier releases.
+    These are drawn late, so that a seed keeps the other steps that it had in earlier releases.
     """
     rng = generator.rng
     if rng.random() < NO_GRACE_FRACTION:
@@ -360,3 +377,12 @@ def _add_busy_processes(schedule: Schedule, generator: StepGenerator) -> Schedul
         position = rng.randrange(len(steps))
         steps[position:position] = generator.long_call()
     return replace(schedule, steps=tuple(steps), grace=True)
+
+
+def _add_asks(schedule: Schedule, generator: StepGenerator) -> Schedule:
+    """Insert calls of `ask`. They are drawn last, and take no time, so the other steps are unchanged."""
+    rng, steps = generator.rng, list(schedule.steps)
+    if rng.random() < ASKING_FRACTION:
+        for _ in range(rng.randint(4, 12) if schedule.nodes <= MAX_NODES else 3):
+            steps.insert(rng.randrange(len(steps)), generator.ask())
+    return replace(schedule, steps=tuple(steps))

@@ -44,6 +44,10 @@ MUST_OCCUR: dict[str, tuple[str, ...]] = {
         *("refutations", "repairs", "batches", "forgotten"),
     ),
     "join": ("join owed at rest", "member taken out by another", "member id of two processes"),
+    "message": (
+        *("ask answered", "ask error", "ask no handler", "ask busy", "ask gone", "ask timeout"),
+        *("ask retries", "ask answered without faults"),
+    ),
     "settled": ("settled group", "settled root", "settled whole"),
     "event": (
         *("NodeJoined", "NodeSuspected", "NodeFailed", "NodeLeft"),

@@ -10,10 +10,13 @@ from typing import Literal
 from gossipgroups.errors import InvalidValue
 from gossipgroups.protocol.groups.epochs import epoch_of, exists
 from gossipgroups.protocol.groups.rules import Join, Leave
+from gossipgroups.protocol.ids import encode_name
 from gossipgroups.protocol.registers import encode_capabilities
+from gossipgroups.protocol.wire.messages import MAX_MESSAGE
 from gossipgroups.testing.medium import Line
 from sims.engine import Process, Simulation
 from sims.engine.simulation import JOIN_TIMEOUT
+from sims.schedules.applications import HANDLERS, MIXED
 from sims.schedules.attacker import ATTACKS
 from sims.schedules.faults import FAULTS
 from sims.schedules.operations import OPERATIONS
@@ -138,6 +141,64 @@ class Clear(Step):
             owner = owners.get(presence.node_id, caller)
             slot = owner if self.at_home and world.can_act(owner) else caller
             world.simulation.submit(world.at(slot), Leave(self.group, member))
+
+    def places(self) -> Iterator[int]:
+        yield self.place
+
+
+@dataclass(frozen=True, slots=True)
+class Ask(Step):
+    """Make `count` calls of `ask`, `interval` seconds apart, until `World.calm`.
+
+    If the slot sees no members in the group, this falls back to another slot or group.
+    """
+
+    place: int
+    group: str
+    handler: str = "prompt"
+    """The behaviour of the recipients' handlers."""
+    timeout: float = 5.0
+    count: int = 1
+    interval: float = 0.0
+    to: tuple[int, ...] = ()
+    """Indices into the sorted members and one non-member, which wrap around. By default, all members."""
+    size: int = 0
+    """The minimum size of each request's value and of each reply, in bytes."""
+
+    def __post_init__(self) -> None:
+        if self.handler not in (*HANDLERS, MIXED):
+            raise InvalidValue(
+                f"unknown handler {self.handler!r}; choose from {', '.join(HANDLERS)}, {MIXED}"
+            )
+        limits = {
+            "timeout": (0, MAX_WAIT),
+            "count": (1, 10_000),
+            "interval": (0, MAX_WAIT),
+            "size": (0, MAX_MESSAGE - len(encode_name(self.group)) - len(self.handler)),
+        }
+        for name, (least, most) in limits.items():
+            if not least <= (value := getattr(self, name)) <= most:
+                raise InvalidValue(f"{name!r} of an ask must be between {least} and {most:g}, got {value}")
+
+    def take(self, world: World) -> None:
+        def sees_members(slot: int) -> bool:
+            return world.can_act(slot) and any(world.at(slot).node.state.views[name] for name in world.groups)
+
+        slot = world.place(self.place, sees_members)
+        if slot is None:
+            return
+        process = world.at(slot)
+        group = world.group(self.group, lambda name: bool(process.node.state.views[name]))
+        self._ask(world, process, group, world.calms)
+        for number in range(1, self.count):
+            world.simulation.after(number * self.interval, self._ask, world, process, group, world.calms)
+
+    def _ask(self, world: World, process: Process, group: str, calms: int) -> None:
+        can_act = process.is_up and not process.paused and world.calms == calms
+        if can_act and exists(epoch_of(process.node.state.replica, group)):
+            members = [*sorted(process.node.state.views[group]), "non-member"]
+            to = [members[index % len(members)] for index in self.to] or None
+            world.applications.ask(process, group, self.handler, self.timeout, to, self.size)
 
     def places(self) -> Iterator[int]:
         yield self.place
@@ -323,6 +384,7 @@ STEPS: dict[str, type[Step]] = {
         Operate,
         Launch,
         Clear,
+        Ask,
         Fault,
         Cut,
         Partition,

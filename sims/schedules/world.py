@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Callable, Sequence
+from math import inf
 from typing import Literal
 
 from gossipgroups.config import Config
@@ -20,6 +21,7 @@ from gossipgroups.transport.udp.advertise import CHECK_INTERVAL
 from sims.engine import Cost, Process, Simulation, Watcher, address_of, host_of
 from sims.engine.clock import Clock
 from sims.invariants import Broken, Checks
+from sims.schedules.applications import Applications
 from sims.schedules.attacker import Attacker
 
 CALM = Line()
@@ -41,6 +43,10 @@ FIRST_SPARE_SLOT = 45_000
 """New IP addresses are taken from this slot upwards, a range that no step can refer to."""
 POLL_INTERVAL = 0.25
 """Seconds between quiescence checks."""
+FINAL_ASKERS = 3
+"""Maximum number of processes that ask every member once the cluster is quiescent."""
+FINAL_TIMEOUT = 5.0
+"""The timeout of those calls, in seconds."""
 
 
 Seeds = Literal["all", "none", "stale", "own"]
@@ -73,6 +79,7 @@ class World:
         self.groups = tuple(groups)
         self.checks = Checks()
         self.attacker = Attacker(seed, recorded, self.checks.outsiders)
+        self.applications = Applications(seed, self.checks)
         self.simulation = Simulation(
             seed,
             config,
@@ -80,7 +87,7 @@ class World:
             cost=COST,
             keys=KEYS if sealed else None,
             slack=SLACK * config.probe_period if threads else 0.0,
-            watchers=(*watchers, self.attacker, self.checks) if checked else watchers,
+            watchers=(*watchers, self.applications, *((self.attacker, self.checks) if checked else ())),
         )
         self.cuts: set[str] = set()
         """The partitions that have occurred, each formatted as a list of its sides."""
@@ -294,6 +301,30 @@ class World:
         for process in self.running.values():
             self.checks.check_final_limits(process)
         self.checks.check_durability(self.running.values())
+        if self.applications.askers:  # other schedules keep the trace that they had in earlier releases
+            self._ask_every_member()
+
+    def _ask_every_member(self) -> None:
+        """Check that all members answer, preferably to processes whose earlier calls met faults."""
+        simulation, check = self.simulation, self.checks.messages
+        candidates = dict.fromkeys((*self.applications.askers, *self.running.values()))
+        askers = [process for process in candidates if process.running]
+
+        def have_finished() -> bool:
+            return not any(map(check.has_open_calls, askers))
+
+        # Open calls may occupy every slot. This wait ends, because their timeouts are checked.
+        simulation.advance_until(have_finished, inf)
+        timeout = FINAL_TIMEOUT + max(self._behind.values())
+        calls = [
+            self.applications.ask(process, group, "prompt", timeout)
+            for process in askers[:FINAL_ASKERS]
+            for group in self.groups
+            if process.node.state.views[group]
+        ]
+        simulation.advance_until(have_finished, inf)
+        for call in calls:
+            check.check_answered(call)
 
     def calm(self) -> None:
         """Clear all network and process faults, leaving clocks unchanged.

@@ -23,7 +23,9 @@ from gossipgroups.protocol.groups import view
 from gossipgroups.protocol.groups.epochs import epoch_of, exists
 from gossipgroups.protocol.groups.replica import Change, Replica
 from gossipgroups.protocol.groups.rules import Command, Leave, Rules
-from gossipgroups.protocol.ids import Address, NodeId
+from gossipgroups.protocol.ids import Address, NodeId, Peer
+from gossipgroups.protocol.messaging.answerer import Answerer
+from gossipgroups.protocol.messaging.asker import Asker, Request
 from gossipgroups.protocol.receiving import receiver
 from gossipgroups.protocol.receiving.filter import DatagramFilter
 from gossipgroups.protocol.receiving.receiver import Receiver
@@ -32,7 +34,7 @@ from gossipgroups.protocol.registers import NodeRegister, PresenceRegister, Regi
 from gossipgroups.protocol.status import Status
 from gossipgroups.protocol.token_bucket import TokenBucket
 from gossipgroups.protocol.wire.header import unpack_header
-from gossipgroups.protocol.wire.messages import Entry, Scope
+from gossipgroups.protocol.wire.messages import Answer, Ask, Entry, Scope
 from gossipgroups.protocol.wire.seal import TaggedSeal
 from gossipgroups.protocol.wire.window import Window
 from sims.explore import Campaign, examine
@@ -318,6 +320,56 @@ def never_send_corrections(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(Reconciler, "correct", lambda *_: None)
 
 
+def handle_duplicate_requests(patch: pytest.MonkeyPatch) -> None:
+    """Treat a retransmitted request as a new one (`delivery`)."""
+    patch.setattr(Answerer, "_remember", lambda *_: None)
+
+
+def match_answers_by_slot(patch: pytest.MonkeyPatch) -> None:
+    """Accept an answer for whichever request now occupies its slot (`replies`)."""
+    original = Asker.on_answer
+
+    def mutant(self: Asker, sender: NodeId, answer: Answer, now: float) -> None:
+        link = self._links.get(sender)
+        if link is not None and answer.slot in link.requests:
+            answer = answer._replace(number=link.requests[answer.slot].number)
+        original(self, sender, answer, now)
+
+    patch.setattr(Asker, "on_answer", mutant)
+
+
+def report_timeouts_as_busy(patch: pytest.MonkeyPatch) -> None:
+    """Claim that the handler of a request that timed out was not called (`replies`)."""
+    original = Asker._end
+
+    def mutant(self: Asker, request: Request, outcome: str, value: bytes = b"") -> None:
+        original(self, request, "busy" if outcome == "timeout" else outcome, value)
+
+    patch.setattr(Asker, "_end", mutant)
+
+
+def sleep_through_timeouts(patch: pytest.MonkeyPatch) -> None:
+    """Wake up for retransmissions, but not for the timeout of a call (`timeout`)."""
+    original = Asker.step
+
+    def mutant(self: Asker, now: float) -> float:
+        deadline = original(self, now)
+        return self._timers[0][0] if self._timers and deadline == self._expires_at else deadline
+
+    patch.setattr(Asker, "step", mutant)
+
+
+def share_request_numbers(patch: pytest.MonkeyPatch) -> None:
+    """Detect duplicates by the highest request number of all senders together (`unanswered`)."""
+    original = Answerer.on_ask
+
+    def mutant(self: Answerer, peer: Peer, ask: Ask, now: float) -> None:
+        self._highest[peer.node_id] = max(self._highest.values(), default=0)
+        original(self, peer, ask, now)
+
+    patch.setattr(Answerer, "on_ask", mutant)
+
+
 MUTATIONS: dict[Callable[[pytest.MonkeyPatch], None], int] = {
     keep_stale_acks: 0,
     mix_stamps: 0,
@@ -343,6 +395,11 @@ MUTATIONS: dict[Callable[[pytest.MonkeyPatch], None], int] = {
     ignore_leaves: 0,
     never_reassert_joins: 8,
     never_send_corrections: 5,
+    handle_duplicate_requests: 0,
+    match_answers_by_slot: 11,
+    report_timeouts_as_busy: 0,
+    sleep_through_timeouts: 0,
+    share_request_numbers: 0,
 }
 """Each mutation with a seed known to catch it, which is tried first because a search can take minutes. If a
 protocol change invalidates the seed, the test searches for another and prints it.
