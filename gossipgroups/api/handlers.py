@@ -10,6 +10,7 @@ import threading
 from collections import deque
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
+from contextvars import copy_context
 from dataclasses import dataclass
 from functools import partial
 from queue import SimpleQueue
@@ -103,15 +104,15 @@ def serve(handle: NodeHandle, handlers: dict[tuple[str, str], Handler], runner: 
 
 
 def in_trio(nursery: trio.Nursery) -> Runner:
-    """Return a runner that starts a task in `nursery`, until that is cancelled."""
-    token = trio.lowlevel.current_trio_token()
+    """Return a runner that starts a task in `nursery`, with the caller's context variables."""
+    token, context = trio.lowlevel.current_trio_token(), copy_context()
 
     def start(call: HandlerCall) -> None:
         if nursery.cancel_scope.cancel_called:
             call.refuse(GONE)
         else:
             with suppress(RuntimeError):  # the nursery has closed
-                nursery.start_soon(call.run_async)
+                context.run(lambda: nursery.start_soon(call.run_async))
 
     return lambda call: call_in(token, partial(start, call))
 

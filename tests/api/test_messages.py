@@ -9,6 +9,7 @@ import sys
 import threading
 from collections import Counter
 from contextlib import AsyncExitStack, ExitStack, asynccontextmanager
+from contextvars import ContextVar
 
 import pytest
 import trio
@@ -332,3 +333,13 @@ async def test_trio_handlers_run_in_the_callers_run():
         a.answer("g", "t", lambda sender, value: trio.lowlevel.current_trio_token() is token)
         await a.join_group("g", create=True)
         assert (await a.ask("g", "t", timeout=LIMIT)).values == {"a": True}
+
+
+async def test_trio_handlers_see_the_context_of_open_coordinator():
+    variable = ContextVar("variable")
+    variable.set("outer")
+    async with gg.open_coordinator("a", seeds=()) as a:
+        a.answer("g", "t", lambda sender, value: (variable.get(), variable.set("inner"))[0])
+        await a.join_group("g", create=True)
+        for _ in range(2):
+            assert (await a.ask("g", "t", timeout=LIMIT)).values == {"a": "outer"}
