@@ -187,7 +187,7 @@ class Lifecycle(CoordinatorBase):
         try:
             self._begin(handle)
             await _wait_in_asyncio(handle.ready, self._settings.join_timeout + START_MARGIN)
-            self._serve(handle, lambda: self._callbacks.serve_in_asyncio(schedule))
+            self._serve(handle, lambda: self._serve_in_asyncio(schedule))
             return self
         except BaseException as error:
             handle.record_start_error(error)
@@ -241,7 +241,7 @@ class Lifecycle(CoordinatorBase):
             self._handle, self._launched, self._started = handle, True, False
             network.spawn(runner.run, runner.abandon)
 
-    def _serve(self, handle: NodeHandle, serve: Callable[[], handlers.Runner]) -> None:
+    def _serve(self, handle: NodeHandle, serve: Callable[[], None]) -> None:
         """Start dispatching callbacks once the run is ready. `serve` attaches the thread or event loop."""
         with self._lock:
             if self._handle is not handle or not self._launched:
@@ -252,10 +252,13 @@ class Lifecycle(CoordinatorBase):
             handle.on_events = _fan_out(self._callbacks, streams)
             handle.stopped.call_when_done(streams.close)
             self._callbacks.resume(lambda: handle.snapshot)
+            self._polled_requests = deque()
+            if self._polled:
+                handlers.serve(handle, self._handlers, self._polled_requests.append)
             # Set this first, because the callbacks of early watches may use the coordinator immediately.
             self._started = self._launched  # false if a signal handler has just called `stop`
-            self._polled_requests = deque()
-            handlers.serve(handle, self._handlers, self._polled_requests.append if self._polled else serve())
+            if not self._polled:
+                serve()
 
     def _abort(self, handle: NodeHandle) -> None:
         """End a run without waiting, however far its start or stop got."""
@@ -288,10 +291,14 @@ class Lifecycle(CoordinatorBase):
             if self._handle is handle and not (self._polled or handle.is_forked):
                 self._callbacks.close()
 
-    def _serve_in_threads(self) -> handlers.Runner:
+    def _serve_in_asyncio(self, schedule: Callable[[Callable[[], None]], object]) -> None:
+        handlers.serve(self._handle, self._handlers, self._callbacks.serve_in_asyncio(schedule))
+
+    def _serve_in_threads(self) -> None:
+        # Handlers go first, because a callback may immediately join a group and be asked.
+        handlers.serve(self._handle, self._handlers, handlers.in_threads(self._handle))
         serve = self._callbacks.serve
         thread.start(threading.Thread(target=serve, name="gossipgroups-callbacks", daemon=True))
-        return handlers.in_threads(self._handle)
 
     def _check_handler(self, handler: Handler) -> None:
         if self._launched:

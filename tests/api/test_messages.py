@@ -10,6 +10,7 @@ import threading
 from collections import Counter
 from contextlib import AsyncExitStack, ExitStack, asynccontextmanager
 from contextvars import ContextVar
+from queue import SimpleQueue
 
 import pytest
 import trio
@@ -343,3 +344,24 @@ async def test_trio_handlers_see_the_context_of_open_coordinator():
         await a.join_group("g", create=True)
         for _ in range(2):
             assert (await a.ask("g", "t", timeout=LIMIT)).values == {"a": "outer"}
+
+
+def test_handlers_are_served_before_the_first_callback(pair, monkeypatch):
+    results, start = SimpleQueue(), thread.start
+
+    def join_and_ask(event):
+        c.join_group("own", create=True)
+        results.put(c.ask("own", "t", 1, timeout=LIMIT).get())
+
+    def start_and_lose_the_race(started):
+        start(started)
+        if started.name == "gossipgroups-callbacks":
+            wait_until(results.qsize, "the callback")
+
+    pair[1].leave_group("g").get(LIMIT)
+    monkeypatch.setattr(thread, "start", start_and_lose_the_race)
+    c = gg.get_coordinator("gossip://", "c", seeds=[pair[0].node.address])
+    c.answer("own", "t", echo)
+    c.watch_join_group("g", join_and_ask)
+    with c:
+        assert results.get().values == {"c": 1}
