@@ -46,6 +46,8 @@ class HandlerCall:
 
     def run(self, is_failure: IsFailure = _is_exception) -> None:
         """Call a synchronous handler."""
+        if self._refuse_if_stopping():
+            return
         with self._replying(is_failure) as set_result:
             result = self._call()
             if inspect.iscoroutine(result):
@@ -55,6 +57,8 @@ class HandlerCall:
 
     async def run_async(self, is_failure: IsFailure = _is_exception) -> None:
         """Call a handler that may be async. It is cancelled when the coordinator stops."""
+        if self._refuse_if_stopping():
+            return
         with self._replying(is_failure) as set_result:
             result = self._call()
             set_result(await result if inspect.isawaitable(result) else result)
@@ -74,6 +78,12 @@ class HandlerCall:
                 exc_info=error,
             )
             report_error(error)
+
+    def _refuse_if_stopping(self) -> bool:
+        # The application may already have released what the handler uses.
+        if is_stopping := self.handle.phase != "running":
+            self.refuse(GONE)
+        return is_stopping
 
     def _call(self) -> Any:
         return self.handler(self.request.sender, decode_capabilities(self.request.value))
@@ -108,11 +118,8 @@ def in_trio(nursery: trio.Nursery) -> Runner:
     token, context = trio.lowlevel.current_trio_token(), copy_context()
 
     def start(call: HandlerCall) -> None:
-        if nursery.cancel_scope.cancel_called:
-            call.refuse(GONE)
-        else:
-            with suppress(RuntimeError):  # the nursery has closed
-                context.run(lambda: nursery.start_soon(call.run_async))
+        with suppress(RuntimeError):  # the nursery has closed
+            context.run(lambda: nursery.start_soon(call.run_async))
 
     return lambda call: call_in(token, partial(start, call))
 

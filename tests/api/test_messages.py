@@ -365,3 +365,15 @@ def test_handlers_are_served_before_the_first_callback(pair, monkeypatch):
     c.watch_join_group("g", join_and_ask)
     with c:
         assert results.get().values == {"c": 1}
+
+
+def test_no_handler_starts_after_the_stop():
+    with gg.get_coordinator("gossip://", "a", seeds=(), polled=True) as a:
+        calls = []
+        a.answer("g", "t", lambda sender, value: (calls.append(value), a.stop()))
+        a.join_group("g", create=True)
+        for value in range(3):
+            a.ask("g", "t", value, timeout=LIMIT)
+        a.ask("g", "other", timeout=LIMIT).get()  # requests arrive in order
+        a.run_callbacks()
+    assert calls == [0]
