@@ -377,3 +377,24 @@ def test_no_handler_starts_after_the_stop():
         a.ask("g", "other", timeout=LIMIT).get()  # requests arrive in order
         a.run_callbacks()
     assert calls == [0]
+
+
+def test_asyncio_shutdown_that_cancels_all_tasks_is_not_a_handler_error(caplog):
+    async def main():
+        tasks = asyncio.Queue()
+
+        async def waits(sender, value):
+            tasks.put_nowait(asyncio.current_task())
+            await asyncio.Event().wait()
+
+        async with gg.get_coordinator("gossip://", "a", seeds=()) as a:
+            a.answer("g", "t", waits)
+            await a.join_group("g", create=True)
+            request = a.ask("g", "t", timeout=LIMIT)
+            task = await tasks.get()
+            task.cancel()
+            assert (await request).failed == {"a": "gone"}
+            assert task.cancelled()
+
+    asyncio.run(main())
+    assert not any(record.exc_info for record in caplog.records)

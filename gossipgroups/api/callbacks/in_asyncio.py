@@ -51,13 +51,7 @@ class CallbackTasks:
         if self._stopping:
             call.refuse(GONE)
         else:
-            self._start(call.run_async(self._is_failure))
-
-    def _is_failure(self, error: BaseException) -> bool:
-        # Before the stop, a cancellation means that the handler awaited a cancelled task.
-        return isinstance(error, Exception) or (
-            isinstance(error, asyncio.CancelledError) and not self._stopping
-        )
+            self._start(call.run_async(_is_failure))
 
     def _start(self, coroutine: Coroutine[Any, Any, None]) -> None:
         task = asyncio.get_running_loop().create_task(coroutine)
@@ -87,16 +81,21 @@ class CallbackTasks:
                     continue
                 try:
                     await result
-                except asyncio.CancelledError as error:
-                    task = asyncio.current_task()
-                    if task is None or task.cancelling():
+                except BaseException as error:
+                    if not _is_failure(error):
                         raise
-                    self._log_failure(watch, event, error)  # the callback awaited a cancelled task
-                except Exception as error:
                     self._log_failure(watch, event, error)
         finally:
             del self._pending[watch]
             _close(pending)
+
+
+def _is_failure(error: BaseException) -> bool:
+    """Whether the current task failed, which includes awaiting a cancelled task but not being cancelled."""
+    if isinstance(error, asyncio.CancelledError):
+        task = asyncio.current_task()
+        return task is not None and not task.cancelling()
+    return isinstance(error, Exception)
 
 
 def _close(pending: Pending) -> None:
