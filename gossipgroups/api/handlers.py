@@ -124,6 +124,29 @@ def in_trio(nursery: trio.Nursery) -> Runner:
     return lambda call: call_in(token, partial(start, call))
 
 
+class PolledRequests:
+    """The requests that wait for `run_callbacks`. `add` is their runner."""
+
+    def __init__(self) -> None:
+        self._calls: deque[tuple[trio.abc.Clock, HandlerCall]] = deque()
+
+    def add(self, call: HandlerCall) -> None:
+        """Queue a request, with the gossip loop's clock, which may be virtual."""
+        self._calls.append((trio.lowlevel.current_clock(), call))
+
+    def run(self) -> None:
+        """Serve the queued requests, except expired ones, which would make a backlog permanent."""
+        for _ in range(len(self._calls)):
+            try:
+                clock, call = self._calls.popleft()
+            except IndexError:  # another thread is polling too
+                return
+            if clock.current_time() < call.request.expires_at:
+                call.run()
+            else:
+                call.refuse(BUSY)
+
+
 def in_threads(handle: NodeHandle) -> Runner:
     """Return a runner with a pool of daemon threads, which grows on demand and ends with the coordinator."""
     calls: SimpleQueue[HandlerCall | None] = SimpleQueue()

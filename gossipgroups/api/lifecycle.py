@@ -9,7 +9,6 @@ from __future__ import annotations
 import inspect
 import sys
 import threading
-from collections import deque
 from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import replace
@@ -65,7 +64,7 @@ class Lifecycle(CoordinatorBase):
         """Watches that were added while the coordinator was not running. The next run adopts them."""
         self._callbacks = BlockingCallbacks()
         self._streams = BlockingStreams()
-        self._polled_requests: deque[handlers.HandlerCall] = deque()
+        self._polled_requests = handlers.PolledRequests()
         super().__init__(NodeHandle(settings), self._callbacks.watches)
 
     def __reduce__(self) -> tuple[object, ...]:
@@ -252,9 +251,9 @@ class Lifecycle(CoordinatorBase):
             handle.on_events = _fan_out(self._callbacks, streams)
             handle.stopped.call_when_done(streams.close)
             self._callbacks.resume(lambda: handle.snapshot)
-            self._polled_requests = deque()
             if self._polled:
-                handlers.serve(handle, self._handlers, self._polled_requests.append)
+                handle.is_polled, self._polled_requests = True, handlers.PolledRequests()
+                handlers.serve(handle, self._handlers, self._polled_requests.add)
             # Set this first, because the callbacks of early watches may use the coordinator immediately.
             self._started = self._launched  # false if a signal handler has just called `stop`
             if not self._polled:

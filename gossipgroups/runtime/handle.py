@@ -69,6 +69,8 @@ class NodeHandle:
         """The application's handlers, by group and topic."""
         self.run_handler: Callable[[Handler, Incoming], object] = lambda handler, request: None
         """Starts a handler without blocking the gossip loop. Set before `handlers`."""
+        self.is_polled: bool = False
+        """Whether `run_handler` only queues a request for the application's next poll."""
         self.snapshot: Snapshot = Snapshot()
         """The node's latest state. Immutable, so any thread may read it."""
         self.stats: Stats = Stats()

@@ -73,7 +73,10 @@ class MessageTable:
         """Execute a call from the application. The caller must then run a turn."""
         if isinstance(call, Reply):
             self._backlogs[call.request.group, call.request.topic].running -= 1
-            self._messenger.reply(call.request, call.status, call.value)
+            if call.status == BUSY:
+                self._refuse(call.request)
+            else:
+                self._messenger.reply(call.request, call.status, call.value)
             return
         started = asker.Call(call.group, call.topic, call.value, now + call.timeout)
         try:
@@ -107,7 +110,8 @@ class MessageTable:
 
     def _start_handlers(self, key: tuple[str, str], backlog: _Backlog) -> None:
         handler = self._handle.handlers.get(key)
-        while backlog.queued and (handler is None or backlog.running < MAX_RUNNING + len(self._calls)):
+        limit = MAX_QUEUED if self._handle.is_polled else MAX_RUNNING + len(self._calls)
+        while backlog.queued and (handler is None or backlog.running < limit):
             _, request = backlog.queued.popleft()
             if handler is None:
                 self._messenger.reply(request, NO_HANDLER)

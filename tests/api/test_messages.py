@@ -398,3 +398,18 @@ def test_asyncio_shutdown_that_cancels_all_tasks_is_not_a_handler_error(caplog):
 
     asyncio.run(main())
     assert not any(record.exc_info for record in caplog.records)
+
+
+def test_one_poll_serves_every_request_that_has_not_expired(pair):
+    a = pair[0]
+    with gg.get_coordinator("gossip://", "c", seeds=[a.node.address], polled=True) as c:
+        calls = []
+        c.answer("g", "t", lambda sender, value: calls.append(value))
+        c.join_group("g").get(LIMIT)
+        assert c.ask("g", "t", "expired", to="c", timeout=0.2).get().failed
+        for value in range(2 * MAX_RUNNING):
+            a.ask("g", "t", value, to="c", timeout=LIMIT)
+        for _ in range(2):  # requests arrive in order, and the second follows the end of their turn
+            a.ask("g", "other", to="c", timeout=LIMIT).get()
+        c.run_callbacks()
+        assert calls == list(range(2 * MAX_RUNNING))
