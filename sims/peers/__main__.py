@@ -22,7 +22,7 @@ from sims.peers.phases import PHASES, Options, Samples, measure, steps
 from sims.peers.report import Report
 from sims.peers.systems import PEERS, System, find
 
-HELP = """Compare gossipgroups with Serf and kinship, with one node per process. Takes about five minutes.
+HELP = """Compare gossipgroups with Serf and kinship, with one node per process. Takes about six minutes.
 
 A peer that is not installed is skipped. Lost machines and traffic are measured only with network namespaces,
 which require root and iproute2.
@@ -39,14 +39,15 @@ def _interpreter(_context: click.Context, _option: click.Parameter, value: str |
 
 @click.command(help=HELP, context_settings={"show_default": True})
 @click.option("--nodes", type=click.IntRange(2, 64), default=16, help="Processes per system.")
-@click.option("--rounds", type=click.IntRange(1, 1000), default=5, help="Stops, kills and losses to time.")
+@click.option("--rounds", type=click.IntRange(1, 1000), default=5, help="Repetitions of each timed phase.")
 @click.option(
     "--phase",
     "phases",
     type=click.Choice(PHASES),
     multiple=True,
     default=PHASES,
-    help="Run only this phase; repeatable. A join is timed after each leave, kill or loss.",
+    help="Run only this phase; repeatable. A join is timed after each leave, kill or loss. "
+    "The goal for query needs kill.",
 )
 @click.option(
     "--skip", type=click.Choice(PEERS), multiple=True, help="Leave out an installed peer; repeatable."
@@ -57,7 +58,7 @@ def _interpreter(_context: click.Context, _option: click.Parameter, value: str |
     callback=_interpreter,
     help="The interpreter that has kinship installed.  [default: this one]",
 )
-@click.option("--drain", type=SECONDS, default=10.0, help="Seconds between startup and the idle window.")
+@click.option("--drain", type=SECONDS, default=10.0, help="Seconds of rest before idle cost and broadcasts.")
 @click.option("--window", type=SECONDS, default=60.0, help="Seconds over which idle cost is measured.")
 @click.option(
     "--hold",

@@ -16,13 +16,14 @@ from contextlib import asynccontextmanager, suppress
 from dataclasses import dataclass
 from itertools import count
 from math import inf
+from secrets import token_hex
 from typing import Any
 
 import trio
 
 from sims.loopback.cluster import ROOT, WORKER_TIMEOUT, WorkerFailed, WorkerProcess
-from sims.loopback.ledger import Ledger
-from sims.peers.adapters import JOINED, LEFT
+from sims.loopback.ledger import Ledger, Record
+from sims.peers.adapters import DELIVERED, JOINED, LEFT
 from sims.peers.hosts import Host, open_hosts
 from sims.peers.systems import System
 from sims.peers.worker import BATCHING
@@ -65,6 +66,17 @@ class Member:
             await pipe.aclose()
 
 
+class _Ledger(Ledger):
+    """A ledger that also matches broadcasts, which it would otherwise count as accusations."""
+
+    def take(self, record: Record) -> None:
+        if record.kind == DELIVERED:
+            for change in self._expected.get((record.kind, record.subject), ()):
+                change.take(record)
+        else:
+            super().take(record)
+
+
 class Cluster:
     """One system's members. Each removal must be followed by `replace`."""
 
@@ -77,7 +89,7 @@ class Cluster:
         self._limit = limit
         self._environment = {**os.environ, "TMPDIR": folder, "XDG_RUNTIME_DIR": folder}
         self._nursery = nursery
-        self._ledger = Ledger()
+        self._ledger = _Ledger()
         self._numbers = count()
         self._spawned: list[Member] = []
         self._removed_at: dict[str, float] = {}
@@ -111,6 +123,31 @@ class Cluster:
             return killed_at
 
         return await self._remove(kill)
+
+    async def broadcast(self) -> float:
+        """Broadcast from a random member, and return the latency."""
+        sender, text = random.choice(self.members), token_hex(8)
+        return await self.latency(DELIVERED, text, lambda: sender.timed("broadcast", text=text))
+
+    async def kill_and_query(self) -> float:
+        """Kill a random member, and query all members as soon as its process has exited.
+
+        Returns the seconds until the query ends. They count from the signal, as those of `kill` do.
+        """
+        latency = inf
+
+        async def kill_and_query(member: Member) -> float:
+            nonlocal latency
+            sender, running = random.choice(self.members), [other.name for other in self.members]
+            killed_at = time.monotonic()
+            await member.kill()
+            ended_at = await sender.call("query", running=running, killed=member.name)
+            if ended_at is not None and ended_at - killed_at <= self._limit:
+                latency = ended_at - killed_at
+            return killed_at
+
+        await self._remove(kill_and_query)
+        return latency
 
     async def unplug(self) -> float:
         """Disconnect a random member's host, and return the latency."""

@@ -53,13 +53,16 @@ class Bench:
         self._clusters = clusters
         self._options = options
 
+    async def drain(self) -> None:
+        """Wait until the rumours from startup have been sent."""
+        await trio.sleep(self._options.drain)
+
     async def idle(self) -> None:
         """Sample each process's CPU time, traffic and memory."""
         counters: dict[str, Callable[[int], float]] = {"idle_cpu": usage.cpu_seconds}
         if self._options.isolated:
             counters["idle_bytes"] = usage.sent_bytes
         members = [(cluster, member.pid) for cluster in self._clusters for member in cluster.members]
-        await trio.sleep(self._options.drain)
         before = {(key, pid): read(pid) for key, read in counters.items() for _, pid in members}
         started_at = time.monotonic()
         await trio.sleep(self._options.window)
@@ -71,21 +74,31 @@ class Bench:
             self._add("rss", cluster, usage.memory_mib(pid, "Rss"))
             self._add("pss", cluster, usage.memory_mib(pid, "Pss"))
 
+    async def broadcast(self) -> None:
+        """Time a broadcast in each cluster, at a random phase of its timers."""
+        await trio.sleep(random.random() * PROBE_PERIOD)
+        await self._staggered("broadcast", Cluster.broadcast, self._clusters)
+
     async def removal(self, key: str, remove: Callable[[Cluster], Awaitable[float]]) -> None:
         """Time the removal of a member from each cluster, and then the join of its replacement."""
         await trio.sleep(random.random() * PROBE_PERIOD)
-        await self._staggered(key, remove)
-        for cluster in self._clusters:
+        clusters = [cluster for cluster in self._clusters if key != "query" or cluster.system.has_queries]
+        await self._staggered(key, remove, clusters)
+        for cluster in clusters:
             await cluster.agree()
-            self._add("join", cluster, await cluster.replace())
-        for cluster in self._clusters:
+            latency = await cluster.replace()
+            if key != "query":  # all systems must have the same number of join samples
+                self._add("join", cluster, latency)
+        for cluster in clusters:
             await cluster.agree()
 
     async def hold(self, seconds: int) -> None:
         """Hold the GIL in one application of each cluster."""
-        await self._staggered("holds", lambda cluster: cluster.hold(seconds))
+        await self._staggered("holds", lambda cluster: cluster.hold(seconds), self._clusters)
 
-    async def _staggered(self, key: str, sample: Callable[[Cluster], Awaitable[float]]) -> None:
+    async def _staggered(
+        self, key: str, sample: Callable[[Cluster], Awaitable[float]], clusters: list[Cluster]
+    ) -> None:
         """Take a sample from each cluster, overlapping those that outlast `HEAD_START`."""
 
         async def take(cluster: Cluster, done: trio.Event) -> None:
@@ -93,7 +106,7 @@ class Bench:
             done.set()
 
         async with trio.open_nursery() as nursery:
-            for cluster in self._clusters:
+            for cluster in clusters:
                 nursery.start_soon(take, cluster, done := trio.Event())
                 with trio.move_on_after(HEAD_START):
                     await done.wait()
@@ -102,8 +115,13 @@ class Bench:
         self.samples[key][cluster.system.name].append(float(value))
 
 
-REMOVALS = {"leave": Cluster.stop, "kill": Cluster.kill, "lost": Cluster.unplug}
-PHASES = ("idle", *REMOVALS, "holds")
+REMOVALS = {
+    "leave": Cluster.stop,
+    "kill": Cluster.kill,
+    "query": Cluster.kill_and_query,
+    "lost": Cluster.unplug,
+}
+PHASES = ("idle", "broadcast", *REMOVALS, "holds")
 
 Step = tuple[str, Callable[[Bench], Awaitable[None]]]
 """A description for the progress bar, and the work."""
@@ -111,7 +129,11 @@ Step = tuple[str, Callable[[Bench], Awaitable[None]]]
 
 def steps(options: Options) -> list[Step]:
     """Return the steps of a run. Holds come last, because they raise the detectors' timeouts for a while."""
-    planned: list[Step] = [("idle", Bench.idle)] if "idle" in options.phases else []
+    planned: list[Step] = [("drain", Bench.drain)] if {"idle", "broadcast"} & set(options.phases) else []
+    if "idle" in options.phases:
+        planned.append(("idle", Bench.idle))
+    if "broadcast" in options.phases:
+        planned += [(f"broadcast, round {number + 1}", Bench.broadcast) for number in range(options.rounds)]
     planned += [
         (f"{key}, round {number + 1}", partial(Bench.removal, key=key, remove=remove))
         for number in range(options.rounds)

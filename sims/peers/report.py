@@ -34,6 +34,8 @@ METRICS = (
     Metric("leave_ms", "graceful stop, median of {count}, ms", "leave", median, 1e3),
     Metric("kill_ms", "killed process, median of {count}, ms", "kill", median, 1e3),
     Metric("lost_ms", "lost machine, median of {count}, ms", "lost", median, 1e3),
+    Metric("broadcast_ms", "broadcast, median of {count}, ms", "broadcast", median, 1e3),
+    Metric("query_ms", "query after a kill, median of {count}, ms", "query", median, 1e3),
     Metric(
         "holds_with_false_leave", "GIL holds with a false leave, of {count}", "holds", sum, has_ratio=False
     ),
@@ -41,6 +43,23 @@ METRICS = (
     Metric("idle_bytes", "idle traffic, bytes/s", "idle_bytes", fmean),
     Metric("rss_mib", "memory, RSS, MiB", "rss", fmean),
     Metric("pss_mib", "memory, PSS, MiB", "pss", fmean),
+)
+
+
+@dataclass(frozen=True, slots=True)
+class Goal:
+    """An upper bound on the median of our samples, as a multiple of another median of the same run."""
+
+    description: str
+    samples: str
+    factor: float
+    baseline: tuple[str, str]
+    """The key in `Samples` and the system."""
+
+
+GOALS = (
+    Goal("a broadcast is at least 20 times faster than Serf's", "broadcast", 1 / 20, ("broadcast", "serf")),
+    Goal("a query after a kill takes at most twice the kill latency", "query", 2, ("kill", SUBJECT)),
 )
 
 
@@ -63,8 +82,10 @@ class Report:
         for metric in self._metrics():
             values, ratios = self._values(metric), self._ratios(metric)
             label = metric.label.format(count=len(self.samples[metric.samples][SUBJECT]))
-            cells = [value if isfinite(value) else "missed" for value in values.values()]
-            rows.append((label, *cells, *(ratios[peer] for peer in peers)))
+            cells = [values.get(system.name) for system in self.systems]
+            rows.append(
+                (label, *("missed" if cell == inf else cell for cell in cells), *map(ratios.get, peers))
+            )
         columns = (
             "metric",
             *(system.name for system in self.systems),
@@ -82,6 +103,7 @@ class Report:
             "skipped": self.skipped,
             "options": asdict(self.options),
             "load": dict(zip(("before", "after"), self.load, strict=True)),
+            "goals": {goal.samples: is_met for goal, is_met in self._goals().items()},
             "metrics": {
                 metric.name: {
                     "values": {name: _finite(value) for name, value in self._values(metric).items()},
@@ -99,8 +121,23 @@ class Report:
         return [metric for metric in METRICS if metric.samples in self.samples]
 
     def _values(self, metric: Metric) -> dict[str, float]:
+        """Return the value of each system that has the measured feature."""
         samples = self.samples[metric.samples]
-        return {system.name: metric.scale * metric.summarise(samples[system.name]) for system in self.systems}
+        names = [system.name for system in self.systems if system.name in samples]
+        return {name: metric.scale * metric.summarise(samples[name]) for name in names}
+
+    def _goals(self) -> dict[Goal, bool]:
+        """Return whether each goal is met, omitting those whose samples or baseline are missing."""
+        medians = {
+            (key, name): median(samples)
+            for key, by_system in self.samples.items()
+            for name, samples in by_system.items()
+        }
+        return {
+            goal: medians[goal.samples, SUBJECT] <= goal.factor * medians[goal.baseline]
+            for goal in GOALS
+            if (goal.samples, SUBJECT) in medians and medians.get(goal.baseline, inf) < inf
+        }
 
     def _ratios(self, metric: Metric) -> dict[str, float | None]:
         values = self._values(metric)
@@ -110,6 +147,10 @@ class Report:
 
     def _notes(self, has_peers: bool) -> list[str]:
         notes = ["A ratio below 1 means that gossipgroups is worse."] if has_peers else []
+        notes += [
+            f"Goal {'met' if is_met else 'missed'}: {goal.description}."
+            for goal, is_met in self._goals().items()
+        ]
         notes += [
             f"{name} missed {samples.count(inf)} of {len(samples)} changes ({key}) at a limit of "
             f"{self.options.limit:g} s."

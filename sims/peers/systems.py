@@ -22,6 +22,11 @@ class System:
     python: str = sys.executable
     """The interpreter of its workers."""
 
+    @property
+    def has_queries(self) -> bool:
+        """Whether its adapter is a `QueryAdapter`."""
+        return self.name != "kinship"
+
 
 def find(peers: tuple[str, ...], kinship_python: str) -> tuple[list[System], dict[str, str]]:
     """Return gossipgroups and the installed peers, and the reason for skipping each other peer."""

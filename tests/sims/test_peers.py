@@ -64,6 +64,26 @@ def test_missed_changes_count_against_the_median() -> None:
     assert join["samples"]["serf"] == [100, None, None]
 
 
+@pytest.mark.parametrize(("ours", "is_met"), [(0.019, True), (0.021, False), (inf, False)])
+def test_goals_compare_medians_of_the_same_run(ours, is_met) -> None:
+    report = _report(
+        broadcast={SUBJECT: [0.001, ours, inf], "serf": [0.4]},
+        query={SUBJECT: [ours], "serf": [6.4]},
+        kill={SUBJECT: [0.01], "serf": [7.0]},
+    )
+    assert report.as_object()["goals"] == {"broadcast": is_met, "query": is_met}
+    assert report.table().markdown().count("Goal met" if is_met else "Goal missed") == 2
+
+
+def test_goal_without_a_baseline_has_no_verdict() -> None:
+    report = _report(broadcast={SUBJECT: [0.01], "serf": [inf]}, query={SUBJECT: [0.01], "serf": [6.4]})
+    assert report.as_object()["goals"] == {}
+
+
+def test_peer_without_a_feature_has_empty_cells() -> None:
+    assert "median of 1, ms | 10 | – | – |" in _report(query={SUBJECT: [0.01]}).table().markdown()
+
+
 def test_missing_peers_are_skipped_with_a_remedy(monkeypatch, tmp_path) -> None:
     failing = shutil.which("false")
     monkeypatch.setenv("PATH", str(tmp_path))
@@ -109,17 +129,27 @@ def test_every_phase_produces_a_row() -> None:
     found = json.loads(subprocess.check_output(command, cwd=ROOT))
     values = {name: metric["values"][SUBJECT] for name, metric in found["metrics"].items()}
     assert values.pop("holds_with_false_leave") in (0, 1)
-    expected = {"join_ms", "leave_ms", "kill_ms", "idle_cpu_ms", "rss_mib", "pss_mib"}
+    expected = {
+        "join_ms",
+        "leave_ms",
+        "kill_ms",
+        "broadcast_ms",
+        "query_ms",
+        "idle_cpu_ms",
+        "rss_mib",
+        "pss_mib",
+    }
     assert values.keys() == expected | (set() if unavailable_reason() else {"lost_ms", "idle_bytes"})
     assert None not in values.values()
 
 
 @pytest.mark.long
 @pytest.mark.parametrize("peer", PEERS)
-async def test_peer_reports_leaves_and_joins(peer) -> None:
+async def test_peer_reports_broadcasts_leaves_and_joins(peer) -> None:
     if not (shutil.which(peer) if peer == "serf" else find_spec(peer)):
         pytest.skip(f"{peer} is not installed")
     async with open_cluster(System(peer, ""), 2, 60.0, isolated=False) as cluster:
+        assert await cluster.broadcast() < inf
         assert await cluster.stop() < inf
         assert await cluster.replace() < inf
         await cluster.agree()

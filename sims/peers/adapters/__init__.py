@@ -6,9 +6,10 @@ from collections.abc import Callable
 from typing import Protocol
 
 Report = Callable[[str, str], None]
-"""Records that a member `JOINED` or `LEFT` the local view. Thread-safe."""
+"""Records that a member `JOINED` or `LEFT` the view, or that a broadcast was `DELIVERED`. Thread-safe."""
 JOINED, LEFT = "joined", "left"
 """`LEFT` covers both graceful leaves and failures."""
+DELIVERED = "delivered"
 
 
 class Adapter(Protocol):
@@ -28,3 +29,13 @@ class Adapter(Protocol):
 
     def members(self) -> list[str]:
         """Return the names in the local view, including this node's."""
+
+    def broadcast(self, text: str) -> None:
+        """Send a text to all members. Each one, including the sender, reports it as `DELIVERED`."""
+
+
+class QueryAdapter(Adapter, Protocol):
+    """A node of a system that has queries."""
+
+    def query(self, running: list[str], killed: str) -> float | None:
+        """Query all members. Return the time at which the query ended, or `None` if its result was wrong."""

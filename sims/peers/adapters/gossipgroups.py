@@ -3,9 +3,10 @@
 from __future__ import annotations
 
 import os
+import time
 
 from gossipgroups import get_coordinator
-from sims.peers.adapters import JOINED, LEFT, Report
+from sims.peers.adapters import DELIVERED, JOINED, LEFT, Report
 
 GROUP = "workers"
 
@@ -26,6 +27,8 @@ class Node:
         self._coordinator = get_coordinator(self._url, self._name, seeds=seeds)
         self._coordinator.watch_join_group(GROUP, lambda event: self._report(JOINED, event.member_id))
         self._coordinator.watch_leave_group(GROUP, lambda event: self._report(LEFT, event.member_id))
+        self._coordinator.answer(GROUP, "broadcast", self._on_broadcast)
+        self._coordinator.answer(GROUP, "echo", lambda _sender, value: value)
         self._coordinator.start()
         self._coordinator.join_group(GROUP, create=True).get()
 
@@ -34,3 +37,17 @@ class Node:
 
     def members(self) -> list[str]:
         return list(self._coordinator.get_members(GROUP).get())
+
+    def broadcast(self, text: str) -> None:
+        # The sender reports last, so that our latency includes the confirmations, which the peers lack.
+        if not self._coordinator.ask(GROUP, "broadcast", text).get().failed:
+            self._report(DELIVERED, text)
+
+    def query(self, running: list[str], killed: str) -> float | None:
+        # Naming the recipients includes the killed member even if it has just left the view.
+        replies = self._coordinator.ask(GROUP, "echo", to=[*running, killed]).get()
+        return time.monotonic() if replies.failed == {killed: "gone"} else None
+
+    def _on_broadcast(self, sender: str, text: str) -> None:
+        if sender != self._name:
+            self._report(DELIVERED, text)

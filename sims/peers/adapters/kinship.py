@@ -8,7 +8,7 @@ from collections.abc import Iterable
 from importlib import import_module
 from typing import Any
 
-from sims.peers.adapters import JOINED, LEFT, Report
+from sims.peers.adapters import DELIVERED, JOINED, LEFT, Report
 
 kinship = import_module("kinship")  # not installed where types are checked
 
@@ -34,9 +34,15 @@ class Node:
     def members(self) -> list[str]:
         return [member.name for member in self._cluster.members()]
 
+    def broadcast(self, text: str) -> None:
+        self._cluster.broadcast(text.encode())
+        self._report(DELIVERED, text)  # kinship does not deliver to the sender
+
     def _follow(self, events: Iterable[Any]) -> None:
         for event in events:
             if isinstance(event, kinship.MemberJoined):
                 self._report(JOINED, event.member.name)
             elif isinstance(event, kinship.MemberLeft | kinship.MemberDead):
                 self._report(LEFT, event.member.name)
+            elif isinstance(event, kinship.UserMessage):
+                self._report(DELIVERED, event.data.decode())

@@ -1,7 +1,7 @@
 """Runs a Serf agent as a child process, and controls it over its MessagePack RPC interface.
 
 Changes are read from the agent's log, which shows them immediately. Event handlers and RPC streams receive
-them a second later, because the agent coalesces events.
+them a second later, because the agent coalesces events. User events are sent with coalescing disabled.
 """
 
 from __future__ import annotations
@@ -12,6 +12,7 @@ import socket
 import subprocess
 import tempfile
 import threading
+import time
 from collections.abc import Iterable
 from itertools import count
 from secrets import token_hex
@@ -19,10 +20,11 @@ from typing import Any
 
 import msgpack
 
-from sims.peers.adapters import JOINED, LEFT, Report
+from sims.peers.adapters import DELIVERED, JOINED, LEFT, Report
 from sims.peers.ports import free_port
 
 CHANGE = re.compile(r"serf: EventMember(?P<kind>Join|Leave|Failed): (?P<name>\S+)")
+USER_EVENT = re.compile(r"agent: Received event: user-event: (?P<name>\S+)")
 READY = "Serf agent running!"
 
 
@@ -66,6 +68,21 @@ class Node:
         members = self._replies.unpack()[b"Members"]
         return [member[b"Name"].decode() for member in members if member[b"Status"] == b"alive"]
 
+    def broadcast(self, text: str) -> None:
+        self._call("event", {"Name": text, "Coalesce": False})
+
+    def query(self, running: list[str], killed: str) -> float | None:
+        # Acks stand for replies, so that no handler process has to start. The timeout is Serf's default.
+        self._call("query", {"Name": "echo", "RequestAck": True})
+        acknowledged: set[str] = set()
+        while True:
+            self._replies.unpack()  # each record has its own header
+            record = self._replies.unpack()
+            if record[b"Type"] == b"done":
+                # Gossip sometimes misses a running member. That is not counted against Serf.
+                return time.monotonic() if acknowledged & set(running) else None
+            acknowledged.add(record[b"From"].decode())
+
     def _call(self, command: str, *body: dict[str, Any]) -> None:
         """Send a command and read the header of its reply. The caller reads the body, if there is one."""
         header = {"Command": command, "Seq": next(self._sequence)}
@@ -77,6 +94,8 @@ class Node:
         for line in log:
             if change := CHANGE.search(line):
                 self._report(JOINED if change["kind"] == "Join" else LEFT, change["name"])
+            elif event := USER_EVENT.search(line):
+                self._report(DELIVERED, event["name"])
 
 
 def _await_start(log: Iterable[str]) -> None:
