@@ -8,13 +8,15 @@ from __future__ import annotations
 import json
 import sys
 from pathlib import Path
+from secrets import token_hex
 from typing import Any
 
 import pytest
 
 from sims.schedules import load
 from tests.cli.test_commands import invoke
-from tests.support.releases import COMMITS, PRESENT, Cluster, Release, cluster
+from tests.support.releases import COMMITS, GROUP, PRESENT, Cluster, Release, cluster
+from tests.support.waiting import LIMIT
 
 linux_only = pytest.mark.skipif(sys.platform != "linux", reason="only Linux reports closed ports to nodes")
 
@@ -77,6 +79,19 @@ def change_groups(group: Cluster, one: str, other: str) -> None:
     group.check()
 
 
+def check_ask(group: Cluster, sender: str) -> None:
+    """Assert that `ask` immediately reports released members as unsupported, and that they drop nothing."""
+    expected = {
+        member_id: "no handler" if process.release is PRESENT else "unsupported"
+        for member_id, process in group.running.items()
+    }
+    # A call that waited for its timeout would outlast the wait for this command.
+    assert group.running[sender].do("ask", GROUP, 10 * LIMIT) == expected
+    group.update(sender, {"after": token_hex(4)})  # a barrier: it arrives after the call's datagrams
+    for process in group.running.values():
+        assert process.do("refused") == {}, f"{process} dropped datagrams"
+
+
 @linux_only
 def test_mixed_releases_jointly_detect_killed_process(released: Release, tmp_path: Path) -> None:
     """Detection needs two closed-port reports, which here come from different releases."""
@@ -85,6 +100,7 @@ def test_mixed_releases_jointly_detect_killed_process(released: Release, tmp_pat
         group.start("b", PRESENT)
         for release in (released, PRESENT):
             group.start("c", release)
+            check_ask(group, "b")
             group.kill("c")
             group.check()
 

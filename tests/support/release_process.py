@@ -102,6 +102,15 @@ async def wait(coordinator: Coordinator, getter: str, expected: object, seconds:
     return GETTERS[getter](coordinator)
 
 
+async def ask(coordinator: Coordinator, group: str, seconds: float) -> dict[str, str]:
+    """Return the failures of a request that has no handler. Only the present release has `ask`."""
+    return (await coordinator.ask(group, "load", {"key": "a"}, timeout=seconds)).failed
+
+
+async def get_refused(coordinator: Coordinator) -> dict[str, int]:
+    return dict(coordinator.stats()["refused"])
+
+
 COMMANDS: dict[str, Callable[..., Awaitable[object]]] = {
     "create": Coordinator.create_group,
     "delete": Coordinator.delete_group,
@@ -110,6 +119,8 @@ COMMANDS: dict[str, Callable[..., Awaitable[object]]] = {
     "update": Coordinator.update_capabilities,
     "watch": watch,
     "wait": wait,
+    "ask": ask,
+    "refused": get_refused,
 }
 
 
