@@ -26,6 +26,11 @@ def memory_mib(pid: int, kind: str) -> float:
     return int(_fields(f"/proc/{pid}/smaps_rollup", kind)[0]) / 1024
 
 
+def thread_count(pid: int) -> int:
+    """Return the number of the process's threads."""
+    return int(_fields(f"/proc/{pid}/status", "Threads")[0])
+
+
 def _fields(path: str, key: str) -> list[str]:
     for line in Path(path).read_text().splitlines():
         label, _, fields = line.partition(":")

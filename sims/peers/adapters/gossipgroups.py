@@ -4,6 +4,9 @@ from __future__ import annotations
 
 import os
 import time
+from collections import Counter
+from concurrent.futures import ThreadPoolExecutor
+from typing import Any
 
 from gossipgroups import get_coordinator
 from sims.peers.adapters import DELIVERED, JOINED, LEFT, Report
@@ -47,6 +50,27 @@ class Node:
         # Naming the recipients includes the killed member even if it has just left the view.
         replies = self._coordinator.ask(GROUP, "echo", to=[*running, killed]).get()
         return time.monotonic() if replies.failed == {killed: "gone"} else None
+
+    def flood(self, seconds: float, concurrency: int, size: int) -> Counter[str]:
+        """Ask all members to echo `size` bytes, from several threads without a pause. Return counters."""
+        deadline = time.monotonic() + seconds
+
+        def keep_asking(_: int) -> Counter[str]:
+            counts: Counter[str] = Counter()
+            while time.monotonic() < deadline:
+                value = os.urandom(size)
+                replies = self._coordinator.ask(GROUP, "echo", value).get()
+                counts["calls"] += 1
+                counts.update("answered" if echo == value else "corrupt" for echo in replies.values.values())
+                counts.update(replies.failed.values())
+            return counts
+
+        with ThreadPoolExecutor(concurrency) as pool:
+            return sum(pool.map(keep_asking, range(concurrency)), Counter())
+
+    def stats(self) -> dict[str, Any]:
+        """Return the coordinator's counters."""
+        return self._coordinator.stats()
 
     def _on_broadcast(self, sender: str, text: str) -> None:
         if sender != self._name:
