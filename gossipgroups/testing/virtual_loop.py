@@ -49,6 +49,20 @@ class Killed(BaseException):
     """Unwinds the tasks of a crashed program. Unlike `CancelledError`, programs do not handle it."""
 
 
+class Task(asyncio.Task[Any]):
+    """A task that is hashed by its number instead of its memory address.
+
+    A set of tasks, such as the one that `asyncio.TaskGroup` cancels, then has the same order in every run.
+    """
+
+    def __init__(self, number: int, coro: Any, **options: Any) -> None:
+        self._number = number
+        super().__init__(coro, **options)
+
+    def __hash__(self) -> int:
+        return self._number
+
+
 class VirtualLoop(asyncio.BaseEventLoop):
     """The event loop of one program. It makes progress only during a call to `run`."""
 
@@ -65,7 +79,7 @@ class VirtualLoop(asyncio.BaseEventLoop):
         self._is_killed = False
         self._signal_handlers: dict[int, asyncio.Handle] = {}
         self._tasks: dict[asyncio.Task[Any], Context] = {}
-        """Unfinished tasks in creation order. `asyncio.all_tasks` orders them by memory address."""
+        """Unfinished tasks in creation order. `asyncio.all_tasks` does not keep it."""
         self._failed: list[asyncio.Task[Any]] = []
         """Tasks whose exception may not have been retrieved. Keeping them makes the report independent of
         garbage collection.
@@ -200,9 +214,13 @@ class VirtualLoop(asyncio.BaseEventLoop):
     def create_task(  # noqa: D102
         self, coro: Any, *, context: Context | None = None, **options: Any
     ) -> asyncio.Task[Any]:
-        if context is None and self.get_task_factory() is None:  # a factory need not accept a context
-            context = copy_context()
-        task = super().create_task(coro, context=context, **options)
+        task: asyncio.Task[Any]
+        if self.get_task_factory() is None:
+            self._check_open()
+            context = copy_context() if context is None else context
+            task = Task(next(self._sequence), coro, loop=self, context=context, **options)
+        else:  # a factory need not accept a context
+            task = super().create_task(coro, context=context, **options)
         self._tasks[task] = copy_context() if context is None else context
         task.add_done_callback(self._on_task_done)
         return task
