@@ -7,14 +7,17 @@ For a longer search:
 
 from __future__ import annotations
 
+import asyncio
+import unicodedata
+
 import pytest
 import trio
-from hypothesis import given, settings
+from hypothesis import example, given, settings
 
-from examples import property_test, remote_calls, simulated_agent
+from examples import property_test, remote_calls, sharded_search, simulated_agent
 from examples.worker_pool import GROUP, share
-from gossipgroups import Coordinator, open_coordinator
-from gossipgroups.testing import Cut, Schedule, Wait
+from gossipgroups import Coordinator, get_coordinator, open_coordinator
+from gossipgroups.testing import Crash, Cut, Heal, Partition, Schedule, Wait
 from gossipgroups.testing.strategies import PATIENT, schedules
 
 pytestmark = pytest.mark.usefixtures("untraced")
@@ -69,6 +72,50 @@ def test_every_shard_has_one_asyncio_agent(schedule: Schedule) -> None:
     property_test.play(schedule)
 
 
+@settings(PATIENT, max_examples=3)
+@given(schedules(WORKERS))
+@example(Schedule(WORKERS, (Partition({"one"}), Wait(10.0), Heal(), Wait(10.0), Crash("two"))))
+def test_sharded_search_is_never_wrong_and_recovers(schedule: Schedule) -> None:
+    expected = sum("ARROW" in unicodedata.name(chr(point), "") for point in sharded_search.CODE_POINTS)
+    seeds = ",".join(f"{host}:7946" for host in WORKERS)
+    reports: dict[str, list[str]] = {}
+    served: dict[str, list[int]] = {}
+
+    async def query(coordinator, host):
+        """Search during the faults too, and record the shards that the group serves."""
+        while True:
+            await asyncio.sleep(4)
+            assert await sharded_search.count(coordinator, "arrow") in (expected, None)
+            replies = await coordinator.ask(sharded_search.GROUP, "count", "")
+            served[host] = sorted(shard for reply in replies.values.values() for shard, _ in reply)
+
+    async def program(host: str) -> None:
+        reports[host], served[host] = [], []
+        coordinator = get_coordinator(f"gossip://{seeds}?bind=0.0.0.0:7946", host)
+        async with coordinator, asyncio.TaskGroup() as tasks:
+            tasks.create_task(sharded_search.work(coordinator, "arrow", reports[host].append))
+            await anext(coordinator.views(sharded_search.GROUP, min_members=1))
+            await query(coordinator, host)
+
+    def no_wrong_count_is_reported(up: frozenset[str]) -> bool:
+        return all(line.startswith((f"{expected} ", "some ")) for lines in reports.values() for line in lines)
+
+    def every_worker_has_a_current_result(up: frozenset[str]) -> None:
+        for host in up:
+            assert reports[host][-1:] == [
+                f"{expected} names contain 'arrow'; workers: {' '.join(sorted(up))}"
+            ]
+            assert served[host] == list(range(sharded_search.SHARDS))
+
+    schedule.play(
+        program,
+        backend="asyncio",
+        always=no_wrong_count_is_reported,
+        after_calm=every_worker_has_a_current_result,
+        within=30,
+    )
+
+
 @settings(PATIENT, max_examples=5)
 @given(schedules(remote_calls.HOSTS, spare=["ledger"]))
 def test_every_payment_is_recorded_once(schedule: Schedule) -> None:
@@ -80,3 +127,20 @@ def test_lost_reply_exposes_a_ledger_that_counts_retries() -> None:
     remote_calls.play(schedule)
     with pytest.raises(AssertionError, match="no_payment_is_recorded_twice"):
         remote_calls.play(schedule, has_defect=True)
+
+
+def test_sharded_search_counts_a_shard_with_two_owners_once() -> None:
+    """Random schedules rarely query during the brief overlap after a partition."""
+    results = []
+
+    async def program(host: str) -> None:
+        async with get_coordinator("gossip://one:7946?bind=0.0.0.0:7946", host) as coordinator:
+            every_shard = [[shard, 1] for shard in range(sharded_search.SHARDS)]
+            coordinator.answer(sharded_search.GROUP, "count", lambda sender, query: every_shard)
+            await coordinator.join_group(sharded_search.GROUP, create=True)
+            await anext(coordinator.views(sharded_search.GROUP, min_members=2))
+            results.append(await sharded_search.count(coordinator, "arrow"))
+            await asyncio.Event().wait()
+
+    Schedule(("one", "two")).play(program, backend="asyncio", within=0)
+    assert results == [sharded_search.SHARDS] * 2

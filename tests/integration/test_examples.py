@@ -7,6 +7,7 @@ import os
 import re
 import subprocess
 import sys
+from contextlib import ExitStack
 from pathlib import Path
 
 import pytest
@@ -47,6 +48,7 @@ def test_every_example_has_a_test() -> None:
         "first_group.py",
         "property_test.py",
         "remote_calls.py",
+        "sharded_search.py",
         "simulated_agent.py",
         "tooz_group.py",
         "tooz_watch.py",
@@ -106,6 +108,28 @@ def test_blocking_in_existing_cluster() -> None:
         assert lines[0] == "the group already exists"
         assert lines[-1] == "neighbour offers advice"
         assert neighbour.get_members("workers").get(LIMIT) == {"neighbour"}, "the example must leave on exit"
+
+
+def test_sharded_search_survives_a_killed_worker() -> None:
+    url = f"gossip:///sharded-search-{os.getpid()}"
+
+    def start(word):
+        command = [sys.executable, str(EXAMPLES / "sharded_search.py"), word, url]
+        process = stack.enter_context(subprocess.Popen(command, stdout=subprocess.PIPE, text=True))
+        stack.callback(process.kill)
+        return process
+
+    def result(process, workers):
+        """Return the next result that the process prints for exactly these workers."""
+        suffix = f"; workers: {' '.join(sorted(f'worker-{worker.pid}' for worker in workers))}\n"
+        return next(line.removesuffix(suffix) for line in process.stdout if line.endswith(suffix))
+
+    with ExitStack() as stack:
+        first, second = start("snowman"), start("chess")
+        assert result(first, [first, second]) == "3 names contain 'snowman'"
+        assert result(second, [first, second]) == "12 names contain 'chess'"
+        first.kill()
+        assert result(second, [second]) == "12 names contain 'chess'"
 
 
 def test_simulated_agent() -> None:
