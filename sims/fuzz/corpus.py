@@ -14,7 +14,9 @@ import click
 
 from gossipgroups.protocol.groups.rules import Create, Delete, Join, Leave, Update
 from gossipgroups.protocol.ids import Address
+from gossipgroups.protocol.messaging.asker import Call
 from gossipgroups.protocol.wire.codec import pack_payload, pack_section
+from gossipgroups.protocol.wire.messages import ANSWERED
 from gossipgroups.testing.medium import Line
 from sims.engine.process import Process
 from sims.engine.simulation import Simulation, Watcher, address_of
@@ -75,6 +77,13 @@ def record() -> dict[bytes, str]:
     mutual_seeds = [address_of(NODES), address_of(NODES + 1)]
     for address in mutual_seeds:
         simulation.start(address, seeds=mutual_seeds)
+    simulation.advance(1.0)
+    simulation.ask(
+        processes[0], Call("group-0", "load", b"\xc0", processes[0].clock.read(simulation.now) + 5)
+    )
+    simulation.advance(1.0)
+    for request in processes[3].node.messenger.take_incoming():
+        simulation.reply(processes[3], request, ANSWERED, b"\xa5hello")
     simulation.advance(1.0)
     return recorder.payloads
 

@@ -14,7 +14,7 @@ from typing import Any
 import msgpack
 
 from gossipgroups.config import DATAGRAM_BYTES
-from gossipgroups.protocol.ids import Address, NodeId
+from gossipgroups.protocol.ids import Address, NodeId, encode_name
 from gossipgroups.protocol.registers import (
     MAX_COUNTER,
     GroupRegister,
@@ -26,11 +26,17 @@ from gossipgroups.protocol.status import Status
 from gossipgroups.protocol.wire.codec import pack_payload, pack_section
 from gossipgroups.protocol.wire.messages import (
     ADDRESS_BYTES,
+    CHECKS,
     COOKIE_BYTES,
+    MAX_MESSAGE,
     NO_COOKIE,
+    SLOTS,
+    WORKING,
     Accusation,
     Accusations,
     Ack,
+    Answer,
+    Ask,
     AskAddress,
     AskGone,
     AskSettling,
@@ -90,7 +96,7 @@ def damaged(rng: Rng) -> bytes:
 
 def nested(rng: Rng) -> bytes:
     """Generate valid msgpack with the wrong structure or field types."""
-    sections = [[rng.randrange(18), *_values(rng, 5, 3)] for _ in range(rng.randrange(5))]
+    sections = [[rng.randrange(len(CHECKS) + 2), *_values(rng, 6, 3)] for _ in range(rng.randrange(5))]
     message = sections if rng.random() < 0.9 else _value(rng, 5)
     packed: bytes = msgpack.packb(message, unicode_errors="surrogateescape")
     return packed
@@ -214,6 +220,25 @@ def _intervals(rng: Rng) -> list[Interval]:
     return [Interval(bounds[offset], bounds[offset + 1], _hashes(rng)) for offset in range(0, len(bounds), 2)]
 
 
+def _slot(rng: Rng) -> int:
+    return rng.choice((0, 0, 1, SLOTS - 1))
+
+
+def _message(rng: Rng) -> bytes:
+    return rng.choice((b"", b"\xc0", b"\x81\x01", rng.randbytes(rng.choice((30, MAX_MESSAGE)))))
+
+
+def _ask(rng: Rng) -> Ask:
+    group, topic = (encode_name(name) for name in rng.choices(NAMES, k=2))
+    return Ask(_number(rng, MAX_COUNTER), _slot(rng), _u32(rng), group, topic, _message(rng))
+
+
+def _answer(rng: Rng) -> Answer:
+    # A node's first request has number 1 and slot 0.
+    number, slot = (1, 0) if rng.random() < 0.6 else (_number(rng, MAX_COUNTER), _slot(rng))
+    return Answer(number, slot, rng.randint(0, WORKING), _message(rng))
+
+
 _SECTIONS: tuple[Callable[[Rng], Section], ...] = (
     lambda rng: Ping(
         _u32(rng),
@@ -240,6 +265,8 @@ _SECTIONS: tuple[Callable[[Rng], Section], ...] = (
     lambda rng: Joining(rng.randrange(8)),
     lambda rng: Gone(_u32(rng)),
     lambda rng: Busy([BusyReport(_node_id(rng), _number(rng, MAX_COUNTER), _number(rng, MAX_COUNTER))]),
+    _ask,
+    _answer,
 )
 
 

@@ -9,6 +9,7 @@ from pathlib import Path
 import pytest
 from click.testing import CliRunner
 
+from gossipgroups.protocol.messaging.asker import Asker
 from gossipgroups.protocol.node import Node
 from gossipgroups.protocol.wire.codec import unpack_payload
 from gossipgroups.protocol.wire.messages import KINDS as SECTIONS
@@ -32,6 +33,9 @@ def test_fuzzed_input_violates_no_invariant(kind: str, keyed: bool) -> None:
     else:
         assert tally.processed > COUNT // 20
         assert len(tally.refused) >= 3
+    if KINDS[kind].make is shaped:
+        assert tally.requests > 0
+        assert tally.replies > 0
 
 
 def test_forged_datagrams_are_dropped() -> None:
@@ -106,6 +110,12 @@ def test_fuzzer_detects_state_change_by_dropped_datagram(monkeypatch: pytest.Mon
     monkeypatch.setattr(Node, "receive", mutating_receive)
     with pytest.raises(Broken, match="changed the state"):
         target.feed(b"no datagram")
+
+
+def test_fuzzer_detects_call_that_outlives_its_timeout(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(Asker, "_end_expired", lambda self, now: None)
+    with pytest.raises(Broken, match="open after its timeout"):
+        fuzz(KINDS["raw bytes"], keyed=False, seed=1, count=2000)
 
 
 def test_command_prints_summary() -> None:
