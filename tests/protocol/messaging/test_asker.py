@@ -1,0 +1,235 @@
+"""Outcomes, retransmission, flow control and the cost of calls."""
+
+from __future__ import annotations
+
+import sys
+from collections import Counter
+from dataclasses import replace
+from itertools import pairwise
+from math import inf
+
+import pytest
+
+from gossipgroups.errors import GroupNotCreated
+from gossipgroups.protocol.messaging.asker import ASK_BURST, ASK_RATE, Call
+from gossipgroups.protocol.wire.messages import (
+    ANSWERED,
+    BUSY,
+    ERROR,
+    EXPIRED,
+    NO_COOKIE,
+    NO_HANDLER,
+    SLOTS,
+    WORKING,
+    Answer,
+    Cookie,
+    Proof,
+)
+from tests.protocol.messaging.support import MAX_TIMEOUT, MIN_TIMEOUT, Rig
+from tests.support.nodes import a_node, a_presence
+
+
+def nobody(number):
+    return False
+
+
+@pytest.mark.parametrize("protocols", [0x11, 0x12, 0x13])
+def test_older_node_is_unsupported_and_is_sent_nothing(protocols):
+    rig = Rig(2)
+    rig.state.merge(replace(a_node(2, incarnation=1), protocols=protocols), 0.0)
+    call = rig.ask()
+    assert call.failed == {"m2": "unsupported"}
+    assert [number for _, number, _ in rig.run()] == [1]
+    assert call.values == {"m1": b"reply"}
+    assert rig.stats.asks == {"answered": 1, "unsupported": 1}
+
+
+def test_unknown_group_raises():
+    with pytest.raises(GroupNotCreated):
+        Rig().messenger.ask(Call("other", "topic", b"", 5.0), None, 0.0)
+
+
+def test_call_to_non_member_finishes_immediately():
+    rig = Rig()
+    call = rig.ask(["m9", "m9"])
+    assert rig.messenger.take_finished() == [call]
+    assert (call.failed, rig.stats.asks, rig.run()) == ({"m9": "gone"}, {"gone": 1}, [])
+
+
+@pytest.mark.parametrize(
+    ("status", "outcome"),
+    [(ERROR, "error"), (NO_HANDLER, "no handler"), (BUSY, "busy"), (EXPIRED, "timeout")],
+)
+def test_first_final_answer_decides_the_outcome(status, outcome):
+    rig = Rig()
+    call = rig.ask()
+    ((_, ask),) = rig.step()
+    rig.receive(1, Answer(ask.number, ask.slot, status, b""))
+    rig.receive(1, Answer(ask.number, ask.slot, ANSWERED, b"late"))
+    assert (call.values, call.failed) == ({}, {"m1": outcome})
+    assert rig.messenger.take_finished() == [call]
+
+
+def test_late_answer_does_not_end_the_next_request_in_its_slot():
+    rig = Rig()
+    rig.ask(timeout=0.05)
+    ((_, _, old),) = rig.run(0.06, answering=nobody)
+    call = rig.ask()
+    (new,) = rig.receive(1, Answer(old.number, old.slot, ANSWERED, b"late"))
+    assert new.slot == old.slot
+    assert list(call.pending) == ["m1"]
+
+
+def test_recipient_is_gone_when_its_node_dies_or_is_replaced():
+    rig = Rig(3)
+    call = rig.ask()
+    rig.step()
+    rig.declare_dead(1)
+    rig.state.merge(a_presence("g", "m2", 3, clock=2), 0.0)
+    rig.step()
+    assert call.failed == {"m1": "gone", "m2": "gone"}
+    assert list(call.pending) == ["m3"]
+
+
+def test_retransmissions_back_off_until_the_timeout():
+    rig = Rig()
+    call = rig.ask(timeout=4.0)
+    sent = rig.run(3.999, answering=nobody)
+    gaps = [later[0] - earlier[0] for earlier, later in pairwise(sent)]
+    assert gaps == pytest.approx([MIN_TIMEOUT, 0.2, 0.4, 0.8, MAX_TIMEOUT, MAX_TIMEOUT])
+    assert rig.stats.ask_retries == len(gaps)
+    assert call.pending
+    assert rig.run(0.002, answering=nobody) == []
+    assert call.failed == {"m1": "timeout"}
+
+
+def test_short_calls_do_not_flood_a_silent_node():
+    rig, sent = Rig(), []
+    for _ in range(300):
+        rig.ask(timeout=0.02)
+        sent += rig.run(0.01, answering=nobody)
+    assert [time for time, _, _ in sent] == pytest.approx([0.0, 0.1, 0.3, 0.7, 1.5, 2.5])
+
+
+def test_acknowledged_request_frees_the_link_and_is_polled():
+    rig = Rig()
+    slow, quick = rig.ask(), rig.ask()
+    ((_, first),) = rig.step()
+    (second,) = rig.receive(1, Answer(first.number, first.slot, WORKING, b""))
+    assert rig.receive(1, Answer(second.number, second.slot, ANSWERED, b"quick")) == []
+    assert rig.messenger.take_finished() == [quick]
+    assert [(time, ask.number) for time, _, ask in rig.run()] == [(MIN_TIMEOUT, first.number)]
+    assert slow.values == {"m1": b"reply"}
+
+
+def test_request_without_time_for_a_round_trip_is_busy_and_unsent():
+    rig = Rig()
+    rig.ask()
+    late = rig.ask(timeout=0.08)
+    ((_, first),) = rig.step()
+    rig.now = 0.05
+    assert rig.receive(1, Answer(first.number, first.slot, ANSWERED, b"")) == []
+    assert late.failed == {"m1": "busy"}
+
+
+def test_calls_beyond_the_slot_limit_are_busy_for_that_node_only():
+    rig = Rig(2)
+    for _ in range(SLOTS):
+        rig.ask(["m1"])
+    call = rig.ask()
+    assert Counter(number for _, number, _ in rig.run()) == {1: SLOTS, 2: 1}
+    assert (call.values, call.failed) == ({"m2": b"reply"}, {"m1": "busy"})
+
+
+def test_cookie_triggers_only_one_early_retransmission():
+    rig, cookie = Rig(), Cookie(0, NO_COOKIE)
+    assert rig.receive(1, cookie) == []
+    rig.ask()
+    ((_, ask),) = rig.step()
+    assert rig.receive(1, cookie) == [Proof(NO_COOKIE), ask]
+    assert rig.receive(1, cookie) == []
+
+
+def test_rate_limit_includes_retransmissions_and_is_fully_used():
+    rig = Rig(400)
+    rig.ask()
+    times = [time for time, _, _ in rig.run(0.8, answering=nobody)]
+    assert rig.stats.ask_retries > 300
+    assert len(times) >= 0.8 * ASK_RATE
+    # The surplus over the steady rate may rise by at most the burst in any interval.
+    lowest = inf
+    for count, time in enumerate(times):
+        lowest = min(lowest, count - time * ASK_RATE)
+        assert count + 1 - time * ASK_RATE - lowest <= ASK_BURST + 1e-3
+
+
+def test_rate_limit_is_shared_equally_between_recipients():
+    rig = Rig(50)
+    for _ in range(20):
+        rig.ask()
+    counts = dict.fromkeys(range(1, 51), 0)
+    for _, number, _ in rig.run():
+        counts[number] += 1
+        assert max(counts.values()) - min(counts.values()) <= 2
+    assert set(counts.values()) == {20}
+
+
+def test_continuous_overload_starves_no_recipient():
+    rig, counts = Rig(100), Counter()
+    for _ in range(25):
+        rig.ask()
+        counts.update(number for _, number, _ in rig.run(0.02))
+    assert len(counts) == 100
+    assert max(counts.values()) - min(counts.values()) <= 2
+
+
+def test_call_does_not_wait_for_the_backlog_of_other_nodes():
+    rig = Rig(11)
+    for _ in range(SLOTS):
+        rig.ask([f"m{number}" for number in range(1, 11)])
+    rig.run(0.1)
+    rig.ask(["m11"])
+    order = [number for _, number, _ in rig.run()]
+    assert len(order) > 400
+    assert max(Counter(order[: order.index(11)]).values()) <= 2
+
+
+def test_silent_node_does_not_delay_the_other_recipients():
+    rig = Rig(3)
+    calls = [rig.ask() for _ in range(10)]
+    rig.run(MIN_TIMEOUT / 2, answering=lambda number: number != 1)
+    assert [sorted(call.values) for call in calls] == [["m2", "m3"]] * 10
+
+
+def count_lines(action):
+    """Return the number of source lines that `action` executes."""
+    lines = 0
+
+    def trace(frame, event, argument):
+        nonlocal lines
+        lines += event == "line"
+        return trace
+
+    previous = sys.gettrace()
+    sys.settrace(trace)
+    try:
+        action()
+    finally:
+        sys.settrace(previous)
+    return lines
+
+
+@pytest.mark.parametrize("silent", [0, 1], ids=["all answer", "half are silent"])
+def test_work_per_call_is_linear_in_the_members(silent):
+    def work(members):
+        rig = Rig(members)
+
+        def call():
+            rig.ask(timeout=2.0)
+            rig.run(answering=lambda number: number % 2 >= silent)
+
+        lines = count_lines(call)
+        assert rig.stats.asks.total() == members
+        return lines
+
+    assert 5 < work(1000) / work(100) < 15
