@@ -12,12 +12,14 @@ from hypothesis import strategies as st
 
 from gossipgroups.testing.latency import Uniform
 from gossipgroups.testing.medium import Line
+from sims.schedules.applications import HANDLERS, MIXED
 from sims.schedules.attacker import ATTACKS
 from sims.schedules.faults import FAULTS
-from sims.schedules.generate import CONDITIONS, GROUPS, LATENCIES, QUEUE
+from sims.schedules.generate import ASK_TIMEOUTS, CONDITIONS, GROUPS, LATENCIES, QUEUE
 from sims.schedules.operations import OPERATIONS
 from sims.schedules.schedule import Schedule
 from sims.schedules.steps import (
+    Ask,
     Attack,
     Calm,
     Clear,
@@ -99,6 +101,17 @@ def steps(nodes: int, groups: tuple[str, ...]) -> st.SearchStrategy[Step]:
             st.sampled_from(tuple(ATTACKS)),
             st.sampled_from((1, 8, 64)),
             st.sampled_from((0.0, 0.5, 5.0)),
+        ),
+        st.builds(
+            Ask,
+            slots,
+            names,
+            st.sampled_from((*HANDLERS, MIXED)),
+            st.sampled_from(ASK_TIMEOUTS),
+            st.sampled_from((1, 4, 8)),
+            st.sampled_from((0.0, 0.06, 1.5)),
+            st.lists(slots, max_size=2).map(tuple),
+            st.sampled_from((0, 1000)),
         ),
     )
 
