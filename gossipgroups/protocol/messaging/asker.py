@@ -134,7 +134,8 @@ class Asker:
         if link is None:
             return
         if link.in_flight and answer.number == link.in_flight:
-            if not link.retries:  # Karn's algorithm: the RTT of a retransmission is ambiguous
+            # The RTT of a retransmission is ambiguous (Karn), and one beyond the timeout is our own stall.
+            if not link.retries and now - link.sent_at <= link.timeout:
                 link.round_trip = now - link.sent_at
                 link.timeout = min(max(self._min_timeout(), 3 * link.round_trip), self._max_timeout)
             link.in_flight = link.retries = 0

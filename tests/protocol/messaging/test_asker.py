@@ -132,6 +132,16 @@ def test_request_without_time_for_a_round_trip_is_busy_and_unsent():
     assert late.failed == {"m1": "busy"}
 
 
+def test_stall_of_the_asker_is_not_taken_for_a_long_round_trip():
+    rig = Rig()
+    calls = [rig.ask() for _ in range(3)]
+    ((_, first),) = rig.step()
+    rig.now = 3.0
+    (second,) = rig.receive(1, Answer(first.number, first.slot, ANSWERED, b""))
+    assert second.number == first.number + 1
+    assert not any(call.failed for call in calls)
+
+
 def test_calls_beyond_the_slot_limit_are_busy_for_that_node_only():
     rig = Rig(2)
     for _ in range(SLOTS):
