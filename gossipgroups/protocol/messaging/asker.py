@@ -106,7 +106,8 @@ class Asker:
                 self._stats.asks[refusal] += 1
         if call.pending:
             self._calls.setdefault(call.group, {})[call] = None
-            self._digests[call.group] = None
+            if self._digests.get(call.group) != self._state.views.digests[call.group]:
+                self._digests[call.group] = None
             self._expires_at = min(self._expires_at, call.expires_at)
         else:
             self.finished.append(call)
@@ -118,10 +119,12 @@ class Asker:
             return "gone"
         if not self._state.replica.nodes[presence.node_id].answers_asks:
             return "unsupported"
-        link = self._links.setdefault(presence.node_id, Link(presence.node_id, self._min_timeout()))
-        slot = next((slot for slot in range(SLOTS) if slot not in link.requests), None)
-        if slot is None:
+        link = self._links.get(presence.node_id)
+        if link is None:
+            link = self._links[presence.node_id] = Link(presence.node_id, self._min_timeout())
+        if len(link.requests) == SLOTS:
             return "busy"
+        slot = next(slot for slot in range(SLOTS) if slot not in link.requests)
         self._number += 1
         link.requests[slot] = call.pending[member] = Request(call, member, link, self._number, slot, now, now)
         if not link.in_flight and link.due > now:  # a link that is already due keeps its turn
