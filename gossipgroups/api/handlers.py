@@ -18,7 +18,7 @@ from typing import Any
 
 import trio
 
-from gossipgroups.errors import CoordinatorClosed, InvalidValue
+from gossipgroups.errors import CoordinatorClosed, InvalidValue, shortened
 from gossipgroups.logs import logger, report_error
 from gossipgroups.protocol.messaging.answerer import Incoming
 from gossipgroups.protocol.registers import decode_capabilities, encode_value
@@ -30,6 +30,24 @@ from gossipgroups.transport.reactor.loop import call_in
 
 IsFailure = Callable[[BaseException], bool]
 """Selects the exceptions that are the handler's failure. Others propagate, and the sender gets "gone"."""
+
+
+def check_signature(handler: Handler) -> None:
+    """Raise `InvalidValue` unless the handler takes two arguments, before it can fail on a request."""
+    advice = "pass a function of the sender and the value"
+    if not callable(handler):
+        raise InvalidValue(f"handler {shortened(handler)} is not callable; {advice}")
+    try:
+        # A decorator may supply some arguments of the function that it wraps.
+        signature = inspect.signature(handler, follow_wrapped=False)
+    except (TypeError, ValueError):  # many extension functions have no signature
+        return
+    try:
+        signature.bind("sender", "value")
+    except TypeError as error:
+        raise InvalidValue(
+            f"handler {shortened(handler)} cannot take two arguments ({error}); {advice}"
+        ) from None
 
 
 def _is_exception(error: BaseException) -> bool:

@@ -10,6 +10,7 @@ import threading
 from collections import Counter
 from contextlib import AsyncExitStack, ExitStack, asynccontextmanager
 from contextvars import ContextVar
+from functools import wraps
 from queue import SimpleQueue
 
 import pytest
@@ -121,6 +122,25 @@ async def test_bad_arguments_are_refused_at_the_call(network, autojump_clock):
                 await a.ask("g", "t", **arguments)
         with pytest.raises(gg.InvalidValue, match="not callable"):
             a.answer("g", "t", 3)
+
+
+async def test_handler_with_wrong_signature_is_refused_and_the_previous_one_stays(network, autojump_clock):
+    async with cluster(1) as (a,):
+        for handler in (lambda value: 0, lambda self, sender, value: 0, lambda sender, value, *, key: 0):
+            with pytest.raises(gg.InvalidValue, match="cannot take two arguments"):
+                a.answer("g", "t", handler)
+        assert (await a.ask("g", "t", 7)).values == {"n0": 7}
+
+
+async def test_decorated_and_built_in_handlers_are_accepted(network, autojump_clock):
+    def with_database(database, sender, value):
+        return database
+
+    async with cluster(1) as (a,):
+        a.answer("g", "decorated", wraps(with_database)(lambda *arguments: with_database("db", *arguments)))
+        a.answer("g", "built in", max)
+        assert (await a.ask("g", "decorated")).values == {"n0": "db"}
+        assert (await a.ask("g", "built in", "z")).values == {"n0": "z"}
 
 
 async def test_handlers_run_once_despite_loss_duplication_and_reordering(network, autojump_clock):
