@@ -8,6 +8,7 @@ from __future__ import annotations
 import json
 import signal
 import sys
+from collections.abc import Iterator
 from dataclasses import dataclass, replace
 from typing import Any
 
@@ -20,7 +21,7 @@ from gossipgroups.cli.query.remote import not_found_message
 from gossipgroups.cli.query.show import missing_group, print_rows
 from gossipgroups.cli.query.sources import with_local_cluster
 from gossipgroups.discovery.environment import default_member_id
-from gossipgroups.errors import GossipError, GroupNotCreated
+from gossipgroups.errors import GossipError, GroupNotCreated, name_list
 from gossipgroups.formatting.rows import plain
 
 
@@ -50,7 +51,7 @@ async def run_ask(query: Query, connection: Connection, as_json: bool) -> int:
 
             nursery.start_soon(cancel_on_signal)
             async with replace(connection, start_alone=False).open(f"ask-{default_member_id()}") as node:
-                replies = await _ask(node, query, connection.cluster)
+                replies, members = await _ask(node, query, connection.cluster)
             nursery.cancel_scope.cancel()
     if replies is None:
         return 128 + signal.SIGTERM
@@ -58,19 +59,41 @@ async def run_ask(query: Query, connection: Connection, as_json: bool) -> int:
     sys.stdout.flush()
     if replies.failed:
         count = len(replies.failed)
-        raise GossipError(f"{count} of {count + len(replies.values)} members failed")
+        causes = "; ".join(_explain_failures(replies, query, members))
+        raise GossipError(f"{count} of {count + len(replies.values)} members failed: {causes}")
     if not replies.values:
         raise GossipError(f"group {query.group!r} has no members to ask")
     return 0
 
 
-async def _ask(node: Coordinator, query: Query, cluster: str) -> Replies:
+async def _ask(node: Coordinator, query: Query, cluster: str) -> tuple[Replies, frozenset[str]]:
+    """Return the replies, and the group's members at the time of the call."""
     try:
-        return await node.ask(query.group, query.topic, query.value, to=query.to, timeout=query.timeout)
+        members = node.get_members(query.group)
+        replies = await node.ask(query.group, query.topic, query.value, to=query.to, timeout=query.timeout)
     except GroupNotCreated:
         if len(node.nodes()) == 1:
             raise GossipError(not_found_message(cluster)) from None
         raise missing_group(query.group, cluster, tuple(sorted(node.get_groups()))) from None
+    return replies, members
+
+
+def _explain_failures(replies: Replies, query: Query, members: frozenset[str]) -> Iterator[str]:
+    """Yield the cause of each kind of failure, with the members concerned."""
+    causes = {
+        "error": "the handler failed (see the member's log)",
+        "no handler": f"no handler for topic {query.topic!r}",
+        "busy": "too many requests",
+        "unsupported": "an earlier release without messages",
+        "gone": "the process stopped, failed or left the group",
+        "timeout": f"no reply within {query.timeout:g} s",
+    }
+    for outcome, cause in causes.items():
+        if names := tuple(sorted(name for name in members if replies.failed.get(name) == outcome)):
+            yield f"{cause} on {name_list(names)}"
+    if unknown := tuple(sorted(replies.failed.keys() - members)):
+        known = f"its members are {name_list(tuple(sorted(members)))}" if members else "it is empty"
+        yield f"group {query.group!r} does not contain {name_list(unknown)} ({known})"
 
 
 def print_replies(replies: Replies, as_json: bool) -> None:

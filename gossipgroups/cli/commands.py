@@ -323,6 +323,8 @@ def ask(
     Examples:
       gossipgroups ask workers load
       gossipgroups ask workers evict '{"key": "a"}' --to host-2
+      gossipgroups ask workers has-model '"llama"'
+      gossipgroups ask workers scale -- -1
       gossipgroups ask workers load gossip://192.0.2.7/blue --json
     """  # noqa: D301  (click needs the literal \b)
     if url is None and value is not None and value.lower().startswith("gossip:"):

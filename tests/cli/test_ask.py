@@ -39,7 +39,8 @@ def test_every_member_of_the_local_cluster_gets_the_value(members):
 
 def test_failed_member_is_listed_and_sets_the_exit_status(members):
     result = ask("workers", "load")
-    assert (result.exit_code, result.stderr) == (1, "Error: 1 of 2 members failed\n")
+    assert result.exit_code == 1
+    assert result.stderr == "Error: 1 of 2 members failed: no handler for topic 'load' on 'b'\n"
     rows = [line.split() for line in result.stdout.splitlines()[2:]]
     assert rows == [["a", "answered", "3"], ["b", "no", "handler"]]
 
@@ -51,6 +52,12 @@ def test_to_selects_members(members):
         "a": "answered",
         "typo": "gone",
     }
+    assert "group 'workers' does not contain 'typo' (its members are 'a'" in result.stderr
+
+
+def test_failed_handler_refers_to_the_log(members):
+    members[1].answer("workers", "load", lambda sender, value: {"a set"})
+    assert "the handler failed (see the member's log) on 'b'" in ask("workers", "load").stderr
 
 
 def test_control_characters_and_bytes_in_replies_stay_text(members):
