@@ -38,7 +38,8 @@ class Query:
 
 async def run_ask(query: Query, connection: Connection, as_json: bool) -> int:
     """Print each member's outcome. Raises `GossipError` unless there are members and all of them replied."""
-    if connection.seeds is None:
+    # Listing the local nodes waits for hung processes, so skip it if the cluster is named.
+    if connection.seeds is None and not connection.has_cluster:
         connection = with_local_cluster(connection, find_nodes()[0], None)
     replies = None
     # Leave gracefully on SIGTERM, or the cluster would report a failed node.

@@ -60,6 +60,12 @@ def test_failed_handler_refers_to_the_log(members):
     assert "the handler failed (see the member's log) on 'b'" in ask("workers", "load").stderr
 
 
+def test_named_cluster_does_not_wait_for_hung_local_processes(members, monkeypatch):
+    monkeypatch.setattr("gossipgroups.cli.ask.find_nodes", lambda: pytest.fail("queried the local sockets"))
+    result = ask("workers", "echo", "--cluster", "blue", "--json", "--", "-1")
+    assert [row["value"] for row in json.loads(result.stdout)] == [-1, -1]
+
+
 def test_control_characters_and_bytes_in_replies_stay_text(members):
     members[0].answer("workers", "load", lambda sender, value: ["\x1b[2J\x9b\u202e[red]", b"\xff"])
     result = ask("workers", "load", "--to", "a")
