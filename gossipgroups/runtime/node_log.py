@@ -7,7 +7,7 @@ themselves. The protocol records the reasons for status changes only while DEBUG
 from __future__ import annotations
 
 import logging
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from dataclasses import fields
 from math import inf
 
@@ -142,6 +142,20 @@ def log_events(events: Sequence[Event], coordinator: str) -> None:
         if "name" in values:
             values["node"] = values.pop("name")  # `LogRecord.name` is reserved for the logger
         logger.log(level, f"coordinator %(coordinator)r: {text}", coordinator=coordinator, **values)
+
+
+def log_busy(nodes: Iterable[NodeRegister], coordinator: str) -> None:
+    """Log the peers that have become busy."""
+    for node in nodes:
+        logger.info(
+            "coordinator %(coordinator)r: node %(node)r at %(address)s is busy or stopped, and is kept for "
+            "up to %(seconds)g s",
+            coordinator=coordinator,
+            node=node.name,
+            node_id=node.node_id,
+            address=node.address,
+            seconds=node.grace,
+        )
 
 
 def are_findings_wanted() -> bool:

@@ -13,7 +13,7 @@ from gossipgroups.protocol.ids import CLAIM_GROUPS
 from gossipgroups.protocol.node import Node
 from gossipgroups.runtime.calls import Operation, Query
 from gossipgroups.runtime.handle import NodeHandle
-from gossipgroups.runtime.node_log import log_events, log_findings
+from gossipgroups.runtime.node_log import log_busy, log_events, log_findings
 from gossipgroups.runtime.view_feed import FollowGroup, ViewFeeds
 
 HISTORY = 200
@@ -54,6 +54,10 @@ class Publisher:
                 if not (isinstance(event, GroupEvent) and event.group_id in CLAIM_GROUPS)
             ]
             self._events += events
+            if newly_busy := state.live.busy - handle.snapshot.busy:
+                log_busy(
+                    (state.replica.nodes[node_id] for node_id in sorted(newly_busy)), handle.settings.name
+                )
             handle.snapshot = handle.snapshot.next(state, handle.snapshot.sequence + len(events))
 
     def publish(self, node: Node) -> None:

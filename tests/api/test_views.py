@@ -264,6 +264,8 @@ async def test_busy_member_is_shown_in_views_nodes_and_stats(network, autojump_c
         network.resume(HOSTS[1])
         view = await anext(views)
         assert (view.members, view.busy, view.joined) == ({"a", "b"}, set(), set())
+        [busy] = [record for record in caplog.records if "is busy" in record.getMessage()]
+        assert (busy.coordinator, busy.node, busy.seconds) == ("a", "b", 60)
         [stall] = [record for record in caplog.records if "stalled" in record.getMessage()]
         assert stall.coordinator == "b"
         assert 29 < stall.seconds == b.stats()["stalled_seconds"] < 33
