@@ -111,7 +111,7 @@ def _diagnose_path(name: str, contact: Contact, seconds: float, settings: ProbeS
         yield note(
             Cause.SLOW,
             f"{name} takes {seconds * 1000:.0f} ms to reply, but probes time out after "
-            f"{settings.slow * 1000:.0f} ms: use the wan preset",
+            f"{settings.slow * 1000:.0f} ms: unless that process was briefly busy, use the wan preset",
         )
     headers = HEADERS[6 if ":" in contact.address.host else 4]
     mtu = f"{contact.max_unfragmented + headers:.0f}" if contact.max_unfragmented < math.inf else "unknown"

@@ -101,8 +101,9 @@ def diagnose_silent(processes: Iterable[int], seconds: float) -> Iterator[Findin
     for process in processes:
         yield error(
             Cause.HANGS,
-            f"process {process} did not respond within {seconds:g} s: it is stopped or overloaded, so peers "
-            f"will declare its nodes dead. Resume it with 'kill -CONT {process}', or restart it",
+            f"process {process} did not respond within {seconds:g} s: it is stopped, overloaded or holding "
+            "the GIL. Peers declare its nodes dead after busy_timeout. If it is stopped, resume it with "
+            f"'kill -CONT {process}'; if it hangs, restart it",
         )
 
 
