@@ -433,7 +433,11 @@ class Simulation(Scheduler):
                 node.connection_changed(attempt, change, now)
         node.tick(now, self._lag())
         self._called(process)
+        digest = node.state.replica.digest
         datagrams = node.datagrams(now)
+        if node.state.replica.digest != digest:
+            # Its acknowledgement bitmaps would be sent for a view that they do not describe.
+            raise AssertionError(f"{process.name} changed its state while sending")
         if process.connections is not None:
             process.connections.hold(node.connections)
         cost = process.cost

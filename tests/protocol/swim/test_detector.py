@@ -186,6 +186,14 @@ def test_peer_at_own_address_is_declared_dead() -> None:
 # Closed-port reports.
 
 
+def test_probing_an_awaited_peer_at_own_address_changes_no_state() -> None:
+    rig = Rig(3)
+    rig.learn(NodeRegister(an_id(TARGET), 1, Status.ALIVE, an_address(ME), "old"), 0.0)
+    rig.detector.probe_awaited([an_id(TARGET), an_id(2)], 0.0)
+    assert rig.status() is Status.ALIVE
+    assert [number for number, _ in rig.sent()] == [2]
+
+
 def test_closed_port_triggers_immediate_suspicion_and_indirect_probes() -> None:
     rig = Rig(8)
     ping = rig.probe()
