@@ -52,12 +52,6 @@ CRASH_KINDS = {
     "process": "process, port refused",
     "machine": "machine, silence",
 }
-PEERS = {
-    ("lan", 32): "memberlist 7.6, kinship 7.4",
-    ("lan", 128): "memberlist 10.8, kinship 10.2",
-    ("local", 32): "memberlist 5.0 to 8.5 (n = 8 to 128), kinship 1.6",
-}
-"""Other libraries' crash detection times in seconds, measured in one process on two cores without loss."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -168,19 +162,17 @@ def _resume(simulation: Simulation, process: Process) -> None:
 
 
 def tables(rows: Sequence[Row]) -> Sequence[Table]:
-    """Tabulate detection times against other libraries, packet loss and stalls."""
+    """Tabulate detection times without other faults, under packet loss and with stalls."""
     fault_free = [row for row in rows if not row["loss"] and not row["stalled"]]
     return [
         Table(
             "Detection: seconds from a crash to the last callback, with no other faults",
-            ("preset", "nodes", "crash", "crashes", "first: p50", "last: p50", "p99", "max", "peers, last"),
+            ("preset", "nodes", "crash", "crashes", "first: p50", "last: p50", "p99", "max"),
             tuple(
-                (preset, nodes, CRASH_KINDS[str(crash)], len(subset), _first(subset), *_last(subset), peers)
+                (preset, nodes, CRASH_KINDS[str(crash)], len(subset), _first(subset), *_last(subset))
                 for (preset, nodes, crash), subset in grouped(fault_free, "preset", "nodes", "crash").items()
-                for peers in [PEERS.get((str(preset), int(str(nodes))))]
             ),
-            "The times for other libraries are for killed processes. Those libraries ignore ICMP errors, so "
-            "a closed port does not speed up their detection.",
+            "The first and last columns refer to the first and the last node that reports each crash.",
         ),
         _conditions(
             "Detection under packet loss",
@@ -259,7 +251,7 @@ def plot(rows: Sequence[Row], figure: Figure) -> None:
 EXPERIMENT = Experiment(
     name="detection",
     title="Detection under packet loss and stalls",
-    source="memberlist and kinship, measured with killed processes and no packet loss",
+    source="a cluster without other faults; python -m sims.peers measures other libraries",
     cases=cases,
     run=run,
     tables=tables,

@@ -229,9 +229,7 @@ def tables(rows: Sequence[Row]) -> Sequence[Table]:
             tuple(lines),
             f"In {parted} of {len(rows)} partitions, a node was considered dead at the time of healing. "
             "Later deaths count once per observer. A leave reported after healing is late if the observer "
-            "had already declared the node dead, and false otherwise. After a 40 s partition of 3 + 2 "
-            "processes, aiocluster recovered fully in 1.7 s, swim-protocol in 7.2 s, kinship in 9.1 s and "
-            "casty in 15.5 s; swim-p2p and aiogossip never recovered.",
+            "had already declared the node dead, and false otherwise.",
         )
     ]
 
@@ -255,7 +253,7 @@ def plot(rows: Sequence[Row], figure: Figure) -> None:
 EXPERIMENT = Experiment(
     name="partition",
     title="Recovery from partitions with changes on every side",
-    source="other libraries, five processes split 3 + 2 for 40 s",
+    source="goal: every partition heals without a false leave",
     cases=cases,
     run=run,
     tables=tables,
