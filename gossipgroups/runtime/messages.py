@@ -15,6 +15,7 @@ from gossipgroups.protocol.registers import decode_capabilities
 from gossipgroups.protocol.wire.messages import BUSY, NO_HANDLER
 from gossipgroups.replies import Replies
 from gossipgroups.runtime.calls import Call
+from gossipgroups.runtime.drop_log import REMINDER_INTERVAL
 from gossipgroups.runtime.handle import NodeHandle
 from gossipgroups.transport.reactor.futures import Future
 
@@ -66,7 +67,8 @@ class MessageTable:
         self._messenger = messenger
         self._calls: dict[asker.Call, AskCall] = {}
         self._backlogs: dict[tuple[str, str], _Backlog] = {}
-        self._refusals = 0
+        self._refusals: dict[tuple[str, str], tuple[int, float]] = {}
+        """For each handler, the number of refused requests and the time of the last warning."""
         handle.stopped.call_when_done(self._fail_unfinished)
 
     def execute(self, call: AskCall | Reply, now: float) -> None:
@@ -74,7 +76,7 @@ class MessageTable:
         if isinstance(call, Reply):
             self._backlogs[call.request.group, call.request.topic].running -= 1
             if call.status == BUSY:
-                self._refuse(call.request)
+                self._refuse(call.request, now)
             else:
                 self._messenger.reply(call.request, call.status, call.value)
             return
@@ -99,7 +101,7 @@ class MessageTable:
                 backlog.queued.append((refuse_at, request))
                 backlog.due = min(backlog.due, refuse_at)
             else:
-                self._refuse(request)
+                self._refuse(request, now)
         deadline = inf
         for key, backlog in list(self._backlogs.items()):
             self._start_handlers(key, backlog)
@@ -123,22 +125,29 @@ class MessageTable:
         if now >= backlog.due:
             for refuse_at, request in backlog.queued:
                 if refuse_at <= now:
-                    self._refuse(request)
+                    self._refuse(request, now)
             backlog.queued = deque(entry for entry in backlog.queued if entry[0] > now)
             backlog.due = min((refuse_at for refuse_at, _ in backlog.queued), default=inf)
         return backlog.due
 
-    def _refuse(self, request: Incoming) -> None:
+    def _refuse(self, request: Incoming, now: float) -> None:
         self._messenger.reply(request, BUSY)
-        self._refusals += 1
-        if self._refusals.bit_count() == 1:  # 1, 2, 4, 8, …: overload must not fill the log
+        key = request.group, request.topic
+        if key not in self._handle.handlers:  # peers must not be able to grow the table
+            return
+        count, logged_at = self._refusals.get(key, (0, now))
+        count += 1
+        # Warn at 1, 2, 4, 8, … so that overload cannot fill the log, and again for a later incident.
+        is_due = count.bit_count() == 1 or now - logged_at >= REMINDER_INTERVAL
+        self._refusals[key] = count, now if is_due else logged_at
+        if is_due:
             logger.warning(
                 "the handler for %(topic)r in group %(group_id)r is too slow or hangs: %(count)d request(s) "
                 "refused as busy so far",
                 coordinator=self._handle.settings.name,
                 topic=request.topic,
                 group_id=request.group,
-                count=self._refusals,
+                count=count,
             )
 
     def _fail_unfinished(self) -> None:

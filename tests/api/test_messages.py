@@ -192,6 +192,24 @@ async def test_hung_handler_is_reported_as_busy_and_blocks_no_other_topic(networ
     assert [record.count for record in warnings] == [1, 2, 4, 8, 16, 32]
 
 
+async def test_earlier_overload_does_not_hide_a_hung_handler(network, autojump_clock, caplog, monkeypatch):
+    monkeypatch.setattr(messages, "MAX_RUNNING", 1)
+    monkeypatch.setattr(messages, "REMINDER_INTERVAL", 10)
+
+    async def warnings_after(topic, calls):
+        caplog.clear()
+        await gather(*(a.ask("g", topic, to="n1", timeout=1) for _ in range(calls)))
+        return [(record.topic, record.count) for record in caplog.records if "hangs" in record.getMessage()]
+
+    async with cluster(2, hang) as (a, b):
+        b.answer("g", "other", hang)
+        assert await warnings_after("t", 5) == [("t", 1), ("t", 2), ("t", 4)]
+        assert await warnings_after("other", 2) == [("other", 1)]
+        assert await warnings_after("t", 1) == []
+        await trio.sleep(10)
+        assert await warnings_after("t", 1) == [("t", 6)]
+
+
 async def test_full_queue_is_reported_without_delay(network, autojump_clock, monkeypatch):
     monkeypatch.setattr(messages, "MAX_QUEUED", 2)
     async with cluster(2, hang) as (a, _), trio.open_nursery() as nursery:
