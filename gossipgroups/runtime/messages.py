@@ -21,6 +21,8 @@ from gossipgroups.transport.reactor.futures import Future
 
 MAX_RUNNING = 16
 """Concurrent calls of one handler. Each open `ask` allows one more, because it may be waiting for it."""
+MAX_RUNNING_WHILE_ASKING = 256
+"""The limit including those additional calls, each of which may occupy a thread."""
 MAX_QUEUED = 1024
 """Requests that wait for one handler."""
 
@@ -112,7 +114,8 @@ class MessageTable:
 
     def _start_handlers(self, key: tuple[str, str], backlog: _Backlog) -> None:
         handler = self._handle.handlers.get(key)
-        limit = MAX_QUEUED if self._handle.is_polled else MAX_RUNNING + len(self._calls)
+        concurrency = min(MAX_RUNNING + len(self._calls), MAX_RUNNING_WHILE_ASKING)
+        limit = MAX_QUEUED if self._handle.is_polled else concurrency
         while backlog.queued and (handler is None or backlog.running < limit):
             _, request = backlog.queued.popleft()
             if handler is None:

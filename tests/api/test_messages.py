@@ -181,6 +181,13 @@ async def test_handlers_may_ask_more_deeply_than_the_concurrency_limit(network, 
         assert (await members[0].ask("g", "t", 3 * MAX_RUNNING, to="n1")).values == {"n1": 3 * MAX_RUNNING}
 
 
+async def test_open_calls_raise_the_concurrency_only_up_to_a_limit(network, autojump_clock, monkeypatch):
+    monkeypatch.setattr(messages, "MAX_RUNNING_WHILE_ASKING", MAX_RUNNING + 4)
+    async with cluster(1, hang) as (a,):
+        results = await gather(*(a.ask("g", "t") for _ in range(MAX_RUNNING + 10)))
+    assert Counter(replies.failed["n0"] for replies in results) == {"timeout": MAX_RUNNING + 4, "busy": 6}
+
+
 async def test_hung_handler_is_reported_as_busy_and_blocks_no_other_topic(network, autojump_clock, caplog):
     async with cluster(2, hang) as (a, b):
         b.answer("g", "health", echo)
