@@ -27,7 +27,7 @@ RUMOUR_SECTIONS = 4
 
 Filler = Callable[[int], list[bytes]]
 """Returns packed sections whose total size is at most the given number of bytes."""
-Ask = Callable[[Peer], bytes]
+Challenger = Callable[[Peer], bytes]
 """Returns the packed section that asks a peer to validate its address."""
 
 
@@ -156,13 +156,13 @@ class Outbox:
             self._over_limit[peer] = None
         return peer in self._limits
 
-    def drain(self, fill: Filler, ask: Ask) -> list[tuple[bytes, Address]]:
-        """Build the turn's datagrams, calling `fill` per live node and `ask` per peer over its limit."""
+    def drain(self, fill: Filler, challenge: Challenger) -> list[tuple[bytes, Address]]:
+        """Build the datagrams, calling `fill` per live node and `challenge` per peer over its limit."""
         if not (self._parcels or self._over_limit or self._sealed):
             self._limits.clear()
             return []
         for peer in list(self._over_limit):
-            self.answer(peer, ask(peer))
+            self.answer(peer, challenge(peer))
         datagrams, self._sealed = self._sealed, []
         for peer, packets in self._parcels.items():
             if peer in self._members:
