@@ -43,7 +43,7 @@ def cases(scale: Scale) -> Sequence[Case]:
 EXPERIMENT = Experiment(
     name="overload",
     title="Overload and recovery",
-    source="memberlist HEAD, 256 nodes in one process on two cores, started simultaneously",
+    source="the recovery bounds that the timers imply",
     cases=cases,
     run=run,
     tables=tables,

@@ -35,8 +35,7 @@ def tables(rows: Sequence[Row]) -> Sequence[Table]:
             "Supply is the CPU available to the starved nodes, relative to their idle demand. The cluster "
             "is quiet after 5 consecutive seconds with all nodes alive and converged, no suspicions, and at "
             "most 1.2 times the idle traffic; relapses are later seconds that were not quiet. It is healthy "
-            "when every local health score is 0. With 256 memberlist nodes in one process on two cores, 4 "
-            "of 10 starts never recovered.",
+            "when every local health score is 0.",
         ),
         Table(
             "Overload: peak traffic and false accusations",
@@ -49,8 +48,7 @@ def tables(rows: Sequence[Row]) -> Sequence[Table]:
             tuple(_traffic(kind, subset) for kind, subset in grouped(rows, *KINDS).items()),
             "Traffic is in datagrams per second for the whole cluster, and is the maximum over all runs. "
             "Suspicions and deaths are counted at each observer and refutations at the refuting node, "
-            "averaged over the runs. When 256 memberlist nodes failed to recover, they sent 1,000 to 3,400 "
-            "datagrams per second indefinitely.",
+            "averaged over the runs.",
         ),
     ]
 
