@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import sys
+from modulefinder import ModuleFinder
+from pathlib import Path
 from types import SimpleNamespace
 
 import pytest
@@ -18,6 +20,16 @@ def test_all_public_names_can_be_imported() -> None:
     )
     assert (result.stdout, result.stderr) == ("set()\n", "")
     assert set(gossipgroups.__all__) <= set(dir(gossipgroups))
+
+
+def test_bundlers_find_every_lazily_imported_module(tmp_path: Path) -> None:
+    """PyInstaller and its peers follow import statements in bytecode, as `modulefinder` does."""
+    (tmp_path / "program.py").write_text("import gossipgroups")
+    finder = ModuleFinder(path=[str(Path(gossipgroups.__file__).parents[1])])
+    finder.run_script(str(tmp_path / "program.py"))
+    loaded = run_code("import sys; from gossipgroups import *; print(*sys.modules)").stdout.split()
+    assert "gossipgroups.blocking" in loaded
+    assert {name for name in loaded if name.startswith("gossipgroups")} <= finder.modules.keys()
 
 
 @pytest.mark.parametrize("used", ["blocking.get_coordinator", "coordinator.Coordinator"])
