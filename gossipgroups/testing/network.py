@@ -284,8 +284,8 @@ class SimulatedNetwork:
 
     # Implementation of `gossipgroups.transport.network.Network`.
 
-    async def bind(self, bind: Address) -> SimulatedDatagrams:
-        """Open a socket on the calling program's host."""
+    async def bind(self, bind: Address, nursery: trio.Nursery | None = None) -> SimulatedDatagrams:
+        """Open a socket on the calling program's host. `nursery`, which 0.2.0 required, is ignored."""
         await trio.lowlevel.checkpoint()
         process = self._calling_process()
         host, requested = LOOPBACK if process is None else process.host, ipaddress.ip_address(bind.host)
