@@ -1,13 +1,13 @@
-"""A `run_in_one` job during a rolling upgrade and a rollback, in real processes."""
+"""Jobs and shards during a rolling upgrade and a rollback, in real processes."""
 
 import sys
-from itertools import permutations
+from itertools import permutations, product
 
 import pytest
 
 from gossipgroups import owner
 from tests.support.job_workers import Workers
-from tests.support.releases import CONFIG, PRESENT, Release
+from tests.support.releases import CONFIG, PRESENT, SINCE_0_3, Release
 from tests.support.waiting import wait_until
 
 NAMES = "abc"
@@ -54,3 +54,43 @@ def test_job_is_neither_orphaned_nor_doubled(order, tmp_path, tmp_path_factory):
         # No process starts the job in a steady state, which would double it after a check had passed.
         changes = len(workers.select("ready")) + len(workers.select("stopped"))
         assert len(workers.select("start")) <= changes
+
+
+@pytest.mark.skipif(sys.platform != "linux", reason="only Linux reports closed ports to nodes")
+@pytest.mark.parametrize("commit", SINCE_0_3)
+def test_single_job_is_handed_over_between_releases(commit, tmp_path, tmp_path_factory):
+    released = Release.from_git(commit, tmp_path_factory.mktemp("released"))
+    with Workers(tmp_path, None, 0.1, CONFIG) as workers:
+        workers.start("0", released)
+        workers.wait_until_divided()
+        steps = product((workers.stop, workers.kill), (PRESENT, released))
+        for number, (end, release) in enumerate(steps):
+            workers.start(str(number + 1), release)
+            end(str(number))
+            workers.wait_until_divided()
+        assert [record["name"] for record in workers.select("start")] == list("01234")
+        assert not workers.overlaps()
+
+
+@pytest.mark.skipif(sys.platform != "linux", reason="only Linux reports closed ports to nodes")
+@pytest.mark.parametrize("has_majority", [False, True], ids=["claims", "majority"])
+@pytest.mark.parametrize("commit", SINCE_0_3)
+def test_shards_are_divided_between_releases(commit, has_majority, tmp_path, tmp_path_factory):
+    released = Release.from_git(commit, tmp_path_factory.mktemp("released"))
+    majority = {"majority": {"of": 3, "lease": 1.5, "cleanup": 0.5}} if has_majority else {}
+    with Workers(tmp_path, 6, 0.1, CONFIG | majority) as workers:
+        # With a majority, each of these two needs the vote of the other release.
+        workers.start("a", released)
+        workers.start("b", PRESENT)
+        workers.wait_until_divided()
+        for end, release in ((workers.stop, released), (workers.kill, PRESENT)):
+            workers.start("c", release)
+            workers.wait_until_divided()
+            end("c")
+            workers.wait_until_divided()
+        workers.kill("a")
+        if has_majority:
+            wait_until(lambda: not workers.runs(), "the minority cancels its shards")
+        else:
+            workers.wait_until_divided()
+        assert not workers.overlaps()

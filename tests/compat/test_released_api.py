@@ -33,6 +33,8 @@ PACKAGES = (
 """Packages whose entire `__all__` is public."""
 NAMES = (
     "gossipgroups.protocol.node.Node",
+    "gossipgroups.single_jobs.run_in_one",
+    "gossipgroups.testing.rpc.call",
     "gossipgroups.testing.strategies.PATIENT",
     "gossipgroups.testing.strategies.schedules",
     # Documented for custom scenarios in docs/internals/simulation.md.
@@ -48,15 +50,18 @@ NAMES = (
     "gossipgroups.testing.medium.Line",
     "gossipgroups.testing.medium.Medium",
     "gossipgroups.protocol.swim.parts.Part",  # the values of `omit=`
+    "gossipgroups.testing.sweep.sweep_on",
     "sims.sweep.sweep_on",
 )
 """Further public names."""
 INTERNAL = {
+    "gossipgroups.BackgroundJob": ("__init__",),
     "gossipgroups.BlockingCoordinator": ("__init__", "polled_callbacks"),
     "gossipgroups.Coordinator": ("__init__", "publish", "ending", "end_streams"),
     "gossipgroups.EventStream": ("__init__", "offer"),
     "gossipgroups.Request": ("__init__",),
     "gossipgroups.testing.SimulatedNetwork": ("look_up", "directory", "chance", "entropy"),
+    "gossipgroups.ViewStream": ("__init__",),
 }
 """Methods of public classes that only the library itself calls."""
 
@@ -83,8 +88,8 @@ def existing(source, paths):
 
 def find_breakages(old: griffe.ModulesCollection, new: griffe.ModulesCollection) -> list[str]:
     """Return one line for each breaking change to the public names of `old`."""
-    for owner, methods in INTERNAL.items():
-        for method in old[owner].all_members.keys() & methods:
+    for owner in existing(old, INTERNAL):
+        for method in old[owner].all_members.keys() & INTERNAL[owner]:
             old[owner].all_members[method].final_target.public = False
     # Collect the public names in one module, so that griffe compares nothing else.
     before, after = griffe.Module("before"), griffe.Module("after")

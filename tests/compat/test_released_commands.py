@@ -118,7 +118,7 @@ def _uses_in_argparse(action: argparse.Action) -> list[str]:
 def main() -> None:
     """Print command lines for every documented command."""
     documents = "".join(path.read_text("utf-8") for path in (ROOT / "docs").rglob("*.md"))
-    modules = {"gossipgroups.cli", *re.findall(r"python -m (sims[\w.]*\w)", documents)}
+    modules = {"gossipgroups.cli", *re.findall(r"python -m (sims(?:\.\w+)*)", documents)}
     for module in sorted(modules):
         found: list[Parser] = []
 

@@ -1,7 +1,7 @@
-"""Options in `gossip://` URLs that worked with any release must keep working.
+"""URL options and environment variables that worked with any release must keep working.
 
-Unknown options are ignored, so a removed one would go unnoticed. Each is therefore tested with a valid value
-and with an invalid one, which must be rejected.
+Unknown variables and tooz options are ignored, so a removed one would go unnoticed. Each setting is therefore
+tested with a valid value and with an invalid one, which must be rejected.
 """
 
 from __future__ import annotations
@@ -23,6 +23,44 @@ OPTIONS = (
     "keys=env:CLUSTER_KEY",
     # Since 1eb9aff.
     *(f"start_alone={value}" for value in ("yes", "no", "true", "false", "on", "off", "1", "0")),
+    # Since 853ebcc: the shared value syntax, and every field of Config.
+    "bind=:7946",
+    "preset=WAN",
+    "start_alone=Yes",
+    "local_socket=off",
+    *(f"join_timeout={value}" for value in ("500us", "500ms", "30s", "2m", "1h30m", "1d")),
+    "silent_timeout=800ms",
+    "probe_period=1",
+    "probe_timeout=0.5",
+    "probe_timeout_min=0.1",
+    "indirect_probes=3",
+    "awareness_limit=8",
+    "suspicion_multiplier=4",
+    "suspicion_max_factor=6",
+    "confirmations=2",
+    "refused_timeout=0.1",
+    "silent_timeout=0.8",
+    "busy_timeout=60",
+    "connections=3",
+    "listener_port=0",
+    "local_socket=1",
+    "gossip_interval=0.2",
+    "fanout=3",
+    "retransmit_multiplier=4",
+    "news_rate=400",
+    "settle_pace=0.005",
+    "settle_retry=0.05",
+    "settle_together=8",
+    "convergence_deadline=10",
+    "repair_rate=5",
+    "repair_datagrams=32",
+    "join_retry=0.25",
+    "seed_interval=5",
+    "reach_interval=1",
+    "leave_timeout=2",
+    "drain_timeout=10",
+    "stall_tolerance=0.05",
+    "forget_after=86400",
 )
 TOOZ_URL = "gossip://[::1]:7946,127.0.0.1:7946/blue"
 """tooz parses URLs with urllib, which since Python 3.11.12 rejects a bracketed host after another host."""
@@ -54,3 +92,21 @@ def test_released_options_are_read_by_tooz(option: str) -> None:
 @pytest.mark.parametrize("seed", ["seed.example.com", "_gossip._udp.example.com", "_gossip._udp.local"])
 def test_released_forms_of_seeds_are_accepted(seed):
     gossipgroups.get_coordinator(f"gossip://{seed}/blue", "a")  # resolves nothing until it is started
+
+
+@pytest.mark.parametrize(
+    ("variable", "valid", "invalid"),
+    [
+        ("GOSSIPGROUPS_SEEDS", "127.0.0.1, 127.0.0.1:7947,", "wrong!"),
+        ("GOSSIPGROUPS_BIND", ":7946", "wrong!"),
+        ("GOSSIPGROUPS_CLUSTER", "blue", "x" * 256),
+        ("GOSSIPGROUPS_KEYS", "env:CLUSTER_KEY", "wrong!"),
+    ],
+    ids=["seeds", "bind", "cluster", "keys"],
+)
+def test_released_variables_are_read(variable, valid, invalid, monkeypatch):
+    monkeypatch.setenv(variable, valid)
+    gossipgroups.get_coordinator()
+    monkeypatch.setenv(variable, invalid)
+    with pytest.raises(gossipgroups.InvalidValue):
+        gossipgroups.get_coordinator()

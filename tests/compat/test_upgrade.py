@@ -13,9 +13,10 @@ from typing import Any
 
 import pytest
 
+from sims.run.document import build, read
 from sims.schedules import load
 from tests.cli.test_commands import invoke
-from tests.support.releases import COMMITS, GROUP, PRESENT, Cluster, Release, cluster
+from tests.support.releases import COMMITS, GROUP, PRESENT, SINCE_0_3, Cluster, Release, cluster
 from tests.support.waiting import LIMIT
 
 linux_only = pytest.mark.skipif(sys.platform != "linux", reason="only Linux reports closed ports to nodes")
@@ -80,13 +81,13 @@ def change_groups(group: Cluster, one: str, other: str) -> None:
 
 
 def check_ask(group: Cluster, sender: str) -> None:
-    """Assert that `ask` immediately reports released members as unsupported, and that they drop nothing."""
+    """Assert that `ask` immediately reports members before 0.3.0 as unsupported, and that none drops data."""
     expected = {
-        member_id: "no handler" if process.release is PRESENT else "unsupported"
+        member_id: "no handler" if process.release.name in (*SINCE_0_3, PRESENT.name) else "unsupported"
         for member_id, process in group.running.items()
     }
     # A call that waited for its timeout would outlast the wait for this command.
-    assert group.running[sender].do("ask", GROUP, 10 * LIMIT) == expected
+    assert group.running[sender].do("ask", GROUP, "echo", None, 10 * LIMIT)["failed"] == expected
     group.update(sender, {"after": token_hex(4)})  # a barrier: it arrives after the call's datagrams
     for process in group.running.values():
         assert process.do("refused") == {}, f"{process} dropped datagrams"
@@ -103,6 +104,25 @@ def test_mixed_releases_jointly_detect_killed_process(released: Release, tmp_pat
             check_ask(group, "b")
             group.kill("c")
             group.check()
+
+
+@linux_only
+@pytest.mark.parametrize("released", SINCE_0_3, indirect=True)
+def test_releases_answer_each_other(released: Release, tmp_path: Path) -> None:
+    value = {"key": "é" * 300, "sizes": [1, 2.5, None]}
+    with cluster(tmp_path.name) as group:
+        for member_id, release in (("a", released), ("b", PRESENT)):
+            group.start(member_id, release)
+            group.running[member_id].do("answer", GROUP)
+        for sender, process in group.running.items():
+            echoes = {member_id: [member_id, sender, value] for member_id in "ab"}
+            assert process.do("ask", GROUP, "echo", value, LIMIT) == {"values": echoes, "failed": {}}
+            for topic, failure in (("fail", "error"), ("unknown", "no handler")):
+                expected = {"values": {}, "failed": dict.fromkeys("ab", failure)}
+                assert process.do("ask", GROUP, topic, value, LIMIT) == expected
+        for process in group.running.values():
+            assert process.do("refused") == {}, f"{process} dropped datagrams"
+        group.check()
 
 
 @linux_only
@@ -131,4 +151,23 @@ def test_check_diagnoses_a_released_cluster(released: Release, tmp_path: Path) -
 def test_schedules_saved_by_a_release_still_load(released: Release) -> None:
     program = "from sims.schedules import *; print(*(dump(draw(seed, 0)) for seed in range(100)), sep='---')"
     for schedule in released.run("-c", program).split("---"):
+        assert load(schedule).steps
+
+
+@pytest.mark.parametrize("released", SINCE_0_3, indirect=True)
+def test_scenarios_of_a_release_and_their_schedules_still_load(released: Release) -> None:
+    program = """
+import json, pathlib, sys
+from sims.run.document import build, read
+from sims.run.simulate import schedule_of
+from sims.schedules import dump
+for path in sys.argv[1:]:
+    scenario = build(read(pathlib.Path(path)))
+    print(json.dumps([len(scenario.phases), dump(schedule_of(scenario, 1))]))
+"""
+    paths = sorted(released.folder.glob("sims/scenarios/*.toml"))
+    assert paths
+    for path, line in zip(paths, released.run("-c", program, *paths).splitlines(), strict=True):
+        phase_count, schedule = json.loads(line)
+        assert len(build(read(path)).phases) == phase_count
         assert load(schedule).steps

@@ -16,6 +16,7 @@ import signal
 import sys
 import time
 import traceback
+from functools import partial
 from pathlib import Path
 
 import trio
@@ -26,6 +27,8 @@ GROUP = "workers"
 
 
 async def work(folder, name, shards, cleanup, config):
+    """`config` holds fields of `Config`, and may hold those of a `Majority` under "majority"."""
+    options = {"majority": gg.Majority(**config.pop("majority"))} if "majority" in config else {}
     log = os.open(folder / "log", os.O_WRONLY | os.O_APPEND)
 
     def record(event, **fields):
@@ -66,9 +69,9 @@ async def work(folder, name, shards, cleanup, config):
             await own.join_group(GROUP, create=True)
             own.watch_leave_group(GROUP, lambda event: record("leave", member=event.member_id))
             if shards is None:
-                nursery.start_soon(gg.run_in_one, own, GROUP, job)
+                nursery.start_soon(partial(gg.run_in_one, **options), own, GROUP, job)
             else:
-                nursery.start_soon(gg.run_shards, own, GROUP, shards, job)
+                nursery.start_soon(partial(gg.run_shards, **options), own, GROUP, shards, job)
             record("ready", code=str(Path(gg.__file__).parents[1]))
             await anext(signals)
             nursery.cancel_scope.cancel()

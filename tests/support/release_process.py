@@ -1,6 +1,6 @@
 """Fork server for coordinators of any release: `python -P tests/support/release_process.py`.
 
-PYTHONPATH selects the release, so this program may use only names that every tested release exports.
+PYTHONPATH selects the release, so this program may import only names that every tested release exports.
 
 Standard input is a Unix socket on which each byte carries a socket descriptor. The server forks a child with
 that socket as its standard streams and replies with the child's pid. Each release is thus imported only once,
@@ -102,9 +102,15 @@ async def wait(coordinator: Coordinator, getter: str, expected: object, seconds:
     return GETTERS[getter](coordinator)
 
 
-async def ask(coordinator: Coordinator, group: str, seconds: float) -> dict[str, str]:
-    """Return the failures of a request that has no handler. Only the present release has `ask`."""
-    return (await coordinator.ask(group, "load", {"key": "a"}, timeout=seconds)).failed
+async def answer(coordinator: Coordinator, group: str) -> None:
+    """Serve the topics "echo" and "fail". Needs 0.3.0, as does `ask`."""
+    coordinator.answer(group, "echo", lambda sender, value: [coordinator.member_id, sender, value])
+    coordinator.answer(group, "fail", lambda sender, value: 1 / 0)
+
+
+async def ask(coordinator: Coordinator, group: str, topic: str, value: object, seconds: float) -> object:
+    replies = await coordinator.ask(group, topic, value, timeout=seconds)
+    return {"values": replies.values, "failed": replies.failed}
 
 
 async def get_refused(coordinator: Coordinator) -> dict[str, int]:
@@ -119,6 +125,7 @@ COMMANDS: dict[str, Callable[..., Awaitable[object]]] = {
     "update": Coordinator.update_capabilities,
     "watch": watch,
     "wait": wait,
+    "answer": answer,
     "ask": ask,
     "refused": get_refused,
 }

@@ -27,8 +27,10 @@ import pytest
 import gossipgroups
 from tests.support.waiting import LIMIT, wait_until
 
-COMMITS = ("d0d57af", "1eb9aff")
-"""The released commits, oldest first."""
+COMMITS = ("d0d57af", "1eb9aff", "853ebcc")
+"""The released commits, oldest first: 0.1.0, 0.2.0 and 0.3.0."""
+SINCE_0_3 = COMMITS[2:]
+"""Those that have `ask`, `run_shards`, `Majority` and scenario files."""
 PROGRAM = Path(__file__).with_name("release_process.py")
 GROUP = "workers"
 """The group that all processes watch and join."""
