@@ -33,17 +33,28 @@ def current_scheduler() -> Callable[[Callable[[], object]], None]:
     return call
 
 
+def wakeup_after(future: Future[T], within: float | None = None) -> asyncio.Future[None]:
+    """Return an asyncio future that completes after another thread's future, or after `within` seconds."""
+    call, loop = current_scheduler(), asyncio.get_running_loop()
+    wakeup: asyncio.Future[None] = loop.create_future()
+
+    def complete() -> None:
+        if not wakeup.done():
+            wakeup.set_result(None)
+
+    wake = partial(call, complete)
+    wakeup.add_done_callback(lambda _: future.remove_callback(wake))
+    if within is not None:
+        timer = loop.call_later(within, complete)
+        wakeup.add_done_callback(lambda _: timer.cancel())
+    future.call_when_done(wake)
+    return wakeup
+
+
 async def result_of(future: Future[T], within: float | None = None) -> T:
     """Wait up to `within` seconds for another thread's future. Raises its error, or `TimeoutError`.
 
     Cancelling the wait does not cancel the future.
     """
-    call, arrived = current_scheduler(), asyncio.Event()
-    wake = partial(call, arrived.set)
-    future.call_when_done(wake)
-    try:
-        async with asyncio.timeout(within):
-            await arrived.wait()
-    finally:
-        future.remove_callback(wake)
-    return future.result()
+    await wakeup_after(future, within)
+    return future.result(0.0)

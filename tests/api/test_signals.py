@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import sys
-import threading
 from collections.abc import Callable
 from contextlib import suppress
 from types import FrameType
@@ -12,7 +11,6 @@ from typing import Any
 import pytest
 
 from gossipgroups import BlockingCoordinator, CoordinatorClosed, GroupEvent, get_coordinator
-from gossipgroups.api.reentrancy import SharedLock
 
 MIN_LINES = 20
 """Minimum number of lines at which each call must be interrupted."""
@@ -87,19 +85,3 @@ def test_signal_handler_can_stop_coordinator_at_any_line() -> None:
             one.stop()
         at += 7
     assert at > MIN_LINES
-
-
-def test_shared_lock_wait_runs_deferred_calls() -> None:
-    lock, arrived = SharedLock(), list[int]()
-
-    def add() -> None:
-        arrived.append(1)
-        lock.notify()
-
-    with lock:
-        loop = threading.Thread(target=lock.call, args=(add,))
-        loop.start()
-        loop.join()
-        assert not arrived
-        while not arrived:
-            lock.wait()

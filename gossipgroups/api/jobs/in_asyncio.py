@@ -9,6 +9,7 @@ from functools import partial
 from typing import Any
 
 from gossipgroups.api.asyncio_bridge import current_scheduler, result_of
+from gossipgroups.api.asyncio_tasks import ManagedTask, Shield, wait_for_tasks
 from gossipgroups.api.jobs.supervisor import Supervisor
 from gossipgroups.claims.job import Job
 from gossipgroups.runtime.handle import NodeHandle
@@ -18,26 +19,18 @@ from gossipgroups.runtime.jobs.calls import Grant
 async def run_in_asyncio(handle: NodeHandle, job: Job, function: Callable[..., Awaitable[Any]]) -> Any:
     """Run a job whenever it is granted.
 
-    Returns or raises only after all of its tasks have ended, unless it is cancelled again while it waits for
-    them. Their shards stay claimed until they end in either case.
+    Returns or raises only after all of its tasks have ended. If it is cancelled again while it waits for
+    them, it gives up after `Config.drain_timeout`. Their shards stay claimed until they end in either case.
     """
-    schedule = current_scheduler()
+    schedule, drain_timeout = current_scheduler(), handle.settings.config.drain_timeout
     supervisor = Supervisor(handle, job, threading.get_ident())
-    tasks: dict[asyncio.Task[Any], None] = {}
-    closed = asyncio.Event()
-    sentinel = asyncio.create_task(closed.wait())
+    tasks: dict[Grant, ManagedTask] = {}
 
     async def run(grant: Grant) -> Any:
         return await supervisor.call(function, grant)
 
-    def cancel(task: asyncio.Task[Any]) -> None:
-        # `asyncio.run` ends by cancelling every task, and a second cancellation would abort the cleanup.
-        # Only the sentinel reveals that case, because the job's own timeouts and task groups also cancel it.
-        if not (sentinel.cancelling() and task.cancelling()):
-            task.cancel()
-
     def report(grant: Grant, task: asyncio.Task[Any]) -> None:
-        del tasks[task]
+        del tasks[grant]
         try:
             result = task.result()
         except BaseException as error:
@@ -56,12 +49,13 @@ async def run_in_asyncio(handle: NodeHandle, job: Job, function: Callable[..., A
         while not supervisor.is_over:
             await result_of(supervisor.changed)
             for grant in supervisor.take_grants():
-                task = asyncio.create_task(run(grant))
-                tasks[task] = None
-                task.add_done_callback(partial(report, grant))
-                grant.revoked.call_when_done(partial(schedule, partial(cancel, task)))
+                managed = tasks[grant] = ManagedTask(partial(run, grant), drain_timeout)
+                managed.task.add_done_callback(partial(report, grant))
+                grant.revoked.call_when_done(partial(schedule, managed.cancel))
     finally:
         supervisor.close()
-        closed.set()
-        await asyncio.wait([sentinel, *tasks])
+        until = asyncio.get_running_loop().time() + drain_timeout
+        with Shield() as shield:
+            await shield.wait(partial(wait_for_tasks, tasks.values(), until))
+        await wait_for_tasks(tasks.values())
     return supervisor.result()

@@ -1,0 +1,139 @@
+"""Runs the application's coroutines as asyncio tasks that can be cancelled reliably.
+
+In trio, a cancellation stays in effect until it is handled. In asyncio it is a single exception: a task
+continues if that is discarded, and a second one interrupts the cleanup.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import sys
+from collections.abc import Awaitable, Callable, Collection, Coroutine, Generator
+from contextlib import ExitStack
+from typing import Any, TypeVar
+from weakref import WeakSet
+
+T = TypeVar("T")
+
+MIN_REPEAT_INTERVAL = 1.0
+"""Seconds between cancellations of one task, however short `Config.drain_timeout` is."""
+
+
+class ManagedTask:
+    """A task that runs `function`. A cancellation that it discards is repeated after `patience` seconds."""
+
+    def __init__(self, function: Callable[[], Coroutine[Any, Any, Any]], patience: float) -> None:
+        self._patience = max(patience, MIN_REPEAT_INTERVAL)
+        self._cancellations: WeakSet[BaseException] = WeakSet()
+        """The exceptions that the coroutine is handling. One that it discards is freed immediately."""
+        self._is_delivered = False
+        """Whether the cancellation has reached the coroutine. A task that it awaits handles it first."""
+        self._timer: asyncio.TimerHandle | None = None
+        self.task: asyncio.Task[Any] = asyncio.create_task(self._run(function))
+        self.sentinel = asyncio.create_task(asyncio.wait([self.task]), name="gossipgroups-sentinel")
+        """Ends after `task`, unless the program cancels all tasks, as `asyncio.run` does at its end."""
+
+    def cancel(self) -> None:
+        """Cancel the task, unless it has been cancelled already."""
+        if self._timer is not None or self.task.done():
+            return
+        self.task.add_done_callback(self._stop_repeating)
+        self._check_later()
+        # `task.cancelling()` would also count the task's own timeouts and task groups.
+        if not (self.sentinel.cancelling() and self.task.cancelling()):
+            self._deliver()
+
+    def _deliver(self) -> None:
+        self._cancellations.clear()
+        self._is_delivered = False
+        self.task.cancel()
+
+    def _record(self, cancellation: BaseException) -> None:
+        self._cancellations.add(cancellation)
+        self._is_delivered = True
+
+    def _check_later(self) -> None:
+        self._timer = self.task.get_loop().call_later(self._patience, self._repeat)
+
+    def _repeat(self) -> None:
+        self._check_later()
+        if self._is_delivered and not self._cancellations:
+            self._deliver()
+
+    def _stop_repeating(self, task: object) -> None:
+        if self._timer is not None:
+            self._timer.cancel()
+
+    async def _run(self, function: Callable[[], Coroutine[Any, Any, Any]]) -> Any:
+        return await _Observed(function(), self._record)
+
+
+class _Observed(Generator[Any, Any, Any]):
+    """Forwards a task's steps to a coroutine, and records the cancellations among them."""
+
+    def __init__(self, coroutine: Coroutine[Any, Any, Any], record: Callable[[BaseException], None]) -> None:
+        self.cr_await = coroutine  # debuggers follow this attribute
+        self._record = record
+
+    def __await__(self) -> Generator[Any, Any, Any]:
+        return self
+
+    def send(self, value: Any) -> Any:
+        return self.cr_await.send(value)
+
+    def throw(self, error: Any, *details: Any) -> Any:
+        awaited = self.cr_await.throw(error, *details)
+        if isinstance(error, asyncio.CancelledError):
+            self._record(error)
+            # Repeat it within this step. By the next, a busy queue would have completed another `wait_for`.
+            if _is_discarded_by_wait_for(error) and _cancel_at_once(awaited):
+                return self.throw(asyncio.CancelledError(*error.args))
+        return awaited
+
+    def close(self) -> None:
+        self.cr_await.close()
+
+
+def _is_discarded_by_wait_for(error: BaseException) -> bool:
+    """Before Python 3.12, `wait_for` prefers a result that is ready to a cancellation."""
+    if sys.version_info >= (3, 12) or error.__traceback__ is None:
+        return False
+    catcher = error.__traceback__.tb_frame
+    if catcher.f_code is not getattr(asyncio.tasks.wait_for, "__code__", None):
+        return False
+    awaited = catcher.f_locals["fut"]
+    return asyncio.isfuture(awaited) and awaited.done() and not awaited.cancelled()
+
+
+def _cancel_at_once(awaited: asyncio.Future[Any] | None) -> bool:
+    """Cancel what a coroutine waits for. Returns false if that is a task, which must end first."""
+    return awaited is None or (awaited.cancel() and awaited.cancelled())
+
+
+async def wait_for_tasks(tasks: Collection[ManagedTask], until: float | None = None) -> None:
+    """Wait until the tasks have ended, or until a time on the loop's clock."""
+    if parts := [part for managed in tasks for part in (managed.task, managed.sentinel)]:
+        await asyncio.wait(parts, timeout=None if until is None else until - parts[0].get_loop().time())
+
+
+class Shield(ExitStack):
+    """A `with` block in which `wait` is not interrupted. A cancellation is raised at the end of the block."""
+
+    _cancellation: asyncio.CancelledError | None = None
+
+    async def wait(self, function: Callable[[], Awaitable[T]]) -> T:
+        """Await `function()`, and call it again after each cancellation. It must end in bounded time."""
+        while True:
+            try:
+                return await function()
+            except asyncio.CancelledError as error:
+                if self._cancellation is None:
+                    self.callback(self._raise_cancellation)
+                    # anyio would otherwise cancel this task again in every iteration of the loop.
+                    if (anyio := sys.modules.get("anyio")) is not None:
+                        self.enter_context(anyio.CancelScope(shield=True))
+                self._cancellation = error
+
+    def _raise_cancellation(self) -> None:
+        if self._cancellation is not None:
+            raise self._cancellation
