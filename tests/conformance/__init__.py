@@ -1,0 +1,1 @@
+"""Behaviours that hold in every kind of host program. `hosts.py` explains how to write one."""

@@ -1,0 +1,203 @@
+"""Jobs and shards: results, errors and handovers. `tests/api/test_jobs.py` tests where they are placed."""
+
+import asyncio
+import threading
+import time
+import uuid
+from contextlib import suppress
+from functools import partial
+
+import pytest
+
+import gossipgroups as gg
+from tests.conformance.hosts import Asyncio, Cancelled, Host, Threads, on
+from tests.docs.test_pages import ROOT, blocks_of
+from tests.support.waiting import LIMIT
+
+
+class Shards:
+    """Records which member runs each shard, from its start to the end of its cleanup."""
+
+    def __init__(self, host):
+        self._host = host
+        self._locks = [threading.Lock() for _ in range(6)]
+        self._owners = {}
+
+    def owners(self):
+        return "".join(sorted(self._owners.copy().values()))
+
+    async def consume(self, member, shard=0):
+        assert self._locks[shard].acquire(blocking=False), f"shard {shard} runs twice"
+        self._owners[shard] = member.member_id
+        try:
+            await self._host.forever()
+        finally:
+            with self._host.shield():
+                await self._host.sleep(0.02)  # long enough for a successor to start too early
+            del self._owners[shard]
+            self._locks[shard].release()
+
+
+@on(Host)
+async def test_result_and_exception_reach_the_caller(host):
+    async def divide(divisor):
+        return 34 / divisor
+
+    (a,) = await host.start("a")
+    await a.join_group("g", create=True)
+    assert await host.run_in_one(a, "g", partial(divide, 2)) == 17
+    with pytest.raises(ZeroDivisionError) as caught:
+        await host.run_in_one(a, "g", partial(divide, 0), key=uuid.uuid4())
+    assert await host.failures(1) == [caught.value]
+
+
+@on(Host)
+async def test_shards_are_handed_over_without_overlap(host):
+    def run_shards(member):
+        return host.spawn(host.run_shards, member, "g", 6, partial(shards.consume, member))
+
+    shards = Shards(host)
+    (b,) = await host.start("b")
+    async with host.open("a") as a:
+        for member in (a, b):
+            await member.join_group("g", create=True)
+        first = run_shards(a)
+        await host.until(lambda: shards.owners() == "aaaaaa")
+        second = run_shards(b)
+        await host.until(lambda: shards.owners() == "aaabbb")
+    assert "a" not in shards.owners()
+    with pytest.raises(gg.CoordinatorClosed):
+        await first.result()
+    await host.until(lambda: shards.owners() == "bbbbbb")
+    second.cancel()
+    await second.result()
+    assert (second.cancelled, shards.owners()) == (True, "")
+
+
+@on(Host)
+async def test_job_moves_when_its_member_leaves_the_group(host):
+    shards, calls = Shards(host), {}
+    async with host.open("a") as a, host.open("b") as b, host.open("c") as c:
+        remaining = {member.member_id: member for member in (a, b, c)}
+        for name, member in remaining.items():
+            await member.join_group("g", create=True)
+            calls[name] = host.spawn(host.run_in_one, member, "g", partial(shards.consume, member))
+        while remaining:
+            await host.until(lambda: shards.owners() in remaining)
+            await remaining.pop(shards.owners()).leave_group("g")
+        await host.until(lambda: not shards.owners())
+        assert not any(call.done for call in calls.values()), "each call must wait to be chosen again"
+    for call in calls.values():
+        with pytest.raises(gg.CoordinatorClosed):
+            await call.result()
+
+
+@on(Host)
+async def test_shard_that_raises_hands_over_all_shards(host):
+    async def consume_or_fail(shard):
+        if shard == 0:
+            await host.until(lambda: shards.owners() == "aa")
+            raise KeyError(shard)
+        await shards.consume(a, shard)
+
+    shards = Shards(host)
+    a, b = await host.start("a", "b")
+    for member in (a, b):
+        await member.join_group("g", create=True)
+    with pytest.raises(KeyError) as caught:
+        await host.run_shards(a, "g", 3, consume_or_fail)
+    assert (shards.owners(), await host.failures(1)) == ("", [caught.value])
+    host.spawn(host.run_shards, b, "g", 3, partial(shards.consume, b))
+    await host.until(lambda: shards.owners() == "bbb")
+
+
+@on(Asyncio, Threads)
+async def test_result_of_a_job_that_had_to_move_is_discarded(host):
+    """trio is missing because a cancellation must not be caught there."""
+
+    async def job():
+        steps.append("started")
+        with suppress(asyncio.CancelledError, Cancelled):
+            await host.forever()
+        steps.append("returned")
+        return "half done"
+
+    steps = []
+    async with host.open("a") as a:
+        call = host.spawn(host.run_in_one, a, "g", job)
+        for count, operation in enumerate(
+            [partial(a.join_group, create=True), a.leave_group, a.join_group], 1
+        ):
+            await operation("g")
+            await host.until(lambda count=count: len(steps) == count)
+        assert not call.done
+    with pytest.raises(gg.CoordinatorClosed):
+        await call.result()
+
+
+@on(Host)
+async def test_cleanup_can_use_the_stopping_coordinator(host):
+    async def job():
+        try:
+            steps.append("started")
+            await host.forever()
+        finally:
+            with host.shield():
+                steps.append(await a.update_capabilities("g", "drained"))
+
+    steps = []
+    async with host.open("a") as a:
+        await a.join_group("g", create=True)
+        host.spawn(host.run_in_one, a, "g", job)
+        await host.until(lambda: steps)
+    assert steps == ["started", True]
+
+
+@on(Asyncio)
+async def test_job_that_leaks_a_cancellation_is_reported(host, caplog):
+    async def job():
+        helper = asyncio.create_task(host.forever())
+        helper.cancel()
+        await helper
+
+    (a,) = await host.start("a")
+    await a.join_group("g", create=True)
+    await asyncio.wait([asyncio.create_task(host.run_in_one(a, "g", job))])
+    assert [type(error) for error in await host.failures(1)] == [asyncio.CancelledError]
+    await host.until(lambda: "raised CancelledError" in caplog.text)
+
+
+def documented_function(name):
+    """Return a function that a code block of docs/jobs.md defines."""
+    (code,) = [block.code for block in blocks_of(ROOT / "docs" / "jobs.md") if f"def {name}(" in block.code]
+    exec(code, namespace := {})  # noqa: S102
+    return namespace[name]
+
+
+@on(Asyncio)
+async def test_documented_use_of_threads_does_not_overlap_the_successor(host):
+    def process_batch(name):
+        steps.append(f"{name} began")
+        if name == "a":
+            assert cancelled.wait(LIMIT)
+            time.sleep(0.2)  # long enough for a successor to start too early
+        steps.append(f"{name} ended")
+        return name
+
+    async def job(name):
+        tasks.append(asyncio.current_task())
+        return await to_thread_and_wait(process_batch, name)
+
+    to_thread_and_wait = documented_function("to_thread_and_wait")
+    steps, tasks, cancelled = [], [], threading.Event()
+    a, b = await host.start("a", "b")
+    for member in (a, b):
+        await member.join_group("g", create=True)
+    host.spawn(host.run_in_one, a, "g", partial(job, "a"))
+    await host.until(lambda: steps)
+    successor = host.spawn(host.run_in_one, b, "g", partial(job, "b"))
+    await a.leave_group("g")
+    await host.until(tasks[0].cancelling)
+    cancelled.set()
+    assert await successor.result() == "b"
+    assert steps == ["a began", "a ended", "b began", "b ended"]
