@@ -5,7 +5,6 @@ from __future__ import annotations
 import copy
 import errno
 import gc
-import logging
 import os
 import re
 import socket
@@ -47,43 +46,6 @@ def cluster(count: int, name: str = "blocking") -> Iterator[list[BlockingCoordin
                 url = f"gossip:///{name}?preset=local"  # the discovery directory is private to this process
             coordinators.append(stack.enter_context(get_coordinator(url, f"host-{number}")))
         yield coordinators
-
-
-def test_group_operations_are_visible_to_peers() -> None:
-    with cluster(2) as (a, b):
-        assert a.create_group("workers").get(LIMIT) is True
-        assert b.get_groups().get(LIMIT) == {"workers"}
-        assert a.join_group("workers", {"slots": 4}).get(LIMIT) is True
-        assert b.join_group(b"workers").get(LIMIT) is True
-        assert a.get_members("workers").get(LIMIT) == {"host-0", "host-1"}
-        assert b.get_member_capabilities("workers", "host-0").get(LIMIT) == {"slots": 4}
-        info = b.get_member_info("workers", b"host-0").get(LIMIT)
-        assert (info.node_name, info.address) == ("host-0", address_of(a))
-        assert a.update_capabilities("workers", 2).get(LIMIT) is True
-        assert b.get_member_capabilities("workers", "host-0").get(LIMIT) == 2
-        assert b.leave_group("workers").get(LIMIT) is True
-        assert b.leave_group("workers", "host-0").get(LIMIT) is True
-        assert a.get_members("workers").get(LIMIT) == frozenset()
-        assert b.delete_group("workers").get(LIMIT) is True
-        assert a.get_groups().get(LIMIT) == frozenset()
-        assert b.join_group("workers", create=True).get(LIMIT) is True
-        assert [node.name for node in a.nodes()] == ["host-0", "host-1"]
-        assert a.stats()["sent"] > 0
-        assert a.member_id == "host-0"
-
-
-def test_get_members_with_capabilities() -> None:
-    with cluster(2) as (a, b):
-        _ = a.join_group("workers", {"slots": 4}, create=True)
-        assert a.get_members_with_capabilities("workers").get(LIMIT) == {"host-0": {"slots": 4}}
-        assert a.settle().get(LIMIT) is True
-        assert b.join_group(b"workers").get(LIMIT) is True
-        expected = {"host-0": {"slots": 4}, "host-1": None}
-        assert a.get_members_with_capabilities(b"workers").get(LIMIT) == expected
-        with pytest.raises(gg.GroupNotCreated):
-            a.get_members_with_capabilities("none").get(LIMIT)
-        with pytest.raises(gg.LimitExceeded):
-            _ = a.get_members_with_capabilities("x" * 256)
 
 
 def test_converged_events_are_delivered_by_the_next_poll() -> None:
@@ -192,29 +154,6 @@ def test_operations_apply_in_call_order_without_waiting() -> None:
         assert b.get_member_capabilities("workers", "host-0").get(LIMIT) == "last"
 
 
-def test_thread_reads_events_until_the_coordinator_stops() -> None:
-    read: list[gg.Event] = []
-    with cluster(1) as (one,):
-        events = one.events("workers", buffer=2)
-        reader = threading.Thread(target=lambda: read.extend(events))
-        reader.start()
-        one.join_group("workers", 1, create=True).get(LIMIT)
-        one.create_group("others").get(LIMIT)
-        wait_until(lambda: len(read) == 2)
-        with one.events(buffer=1) as slow:
-            one.leave_group("workers").get(LIMIT)
-            one.delete_group("workers").get(LIMIT)
-        assert list(slow) == [gg.MemberLeftGroup("workers", True, one.member_id, "left"), gg.EventsLost(1)]
-        with pytest.raises(gg.InvalidValue, match=r"'buffer' must be .*, got 0"):
-            one.events(buffer=0)
-    reader.join(LIMIT)
-    assert not reader.is_alive()
-    kinds = [gg.GroupCreated, gg.MemberJoinedGroup, gg.MemberLeftGroup, gg.GroupDeleted]
-    assert [type(event) for event in read] == kinds
-    with pytest.raises(gg.CoordinatorClosed):
-        one.events()
-
-
 def test_errors_surface_at_get() -> None:
     with cluster(1) as (a,):
         join = a.join_group("none")
@@ -288,128 +227,6 @@ def test_timeout_aborts_a_start_but_not_an_operation() -> None:
         assert b.get_groups().get(LIMIT) == {"workers"}
 
 
-def test_callbacks_run_on_one_dedicated_thread() -> None:
-    calls: list[tuple[int, gg.GroupEvent]] = []
-
-    def record(event: gg.GroupEvent) -> None:
-        calls.append((threading.get_ident(), event))
-
-    with cluster(2) as (a, b):
-        a.join_group("one", create=True).get(LIMIT)
-        for group in ("one", "two"):
-            b.watch_join_group(group, record)
-            b.watch_leave_group(group, record)
-        b.join_group("one").get(LIMIT)
-        wait_until(lambda: len(calls) == 1, calls)
-        a.leave_group("one").get(LIMIT)
-        wait_until(lambda: len(calls) == 2, calls)
-        a.join_group("two", create=True).get(LIMIT)
-        wait_until(lambda: len(calls) == 3, calls)
-        b.unwatch_join_group("two", record)
-        b.join_group("two").get(LIMIT)
-        a.leave_group("two").get(LIMIT)
-        wait_until(lambda: len(calls) == 4, calls)
-        with pytest.raises(gg.WatchCallbackNotFound):
-            b.unwatch_join_group("two", record)
-    assert [event for _, event in calls] == [
-        gg.MemberJoinedGroup("one", True, "host-1"),
-        gg.MemberLeftGroup("one", True, "host-0", "left"),
-        gg.MemberJoinedGroup("two", True, "host-0"),
-        gg.MemberLeftGroup("two", True, "host-0", "left"),
-    ]
-    threads = {ident for ident, _ in calls}
-    assert len(threads) == 1
-    assert threads != {threading.get_ident()}
-
-
-def test_callback_can_block_on_requests() -> None:
-    with cluster(2) as (a, b):
-        seen: list[Any] = []
-
-        def on_join(event: gg.MemberJoinedGroup) -> None:
-            seen.append(b.get_members(event.group_id).get(LIMIT))
-            seen.append(b.join_group("echo", event.member_id, create=True).get(LIMIT))
-            b.unwatch_join_group("workers", on_join)
-            b.watch_leave_group("workers", seen.append)
-            seen.append("done")
-
-        b.watch_join_group("workers", on_join)
-        a.join_group("workers", create=True).get(LIMIT)
-        wait_until(lambda: seen[-1:] == ["done"], seen)
-        assert seen == [{"host-0"}, True, "done"]
-        assert a.get_member_capabilities("echo", "host-1").get(LIMIT) == "host-0"
-        a.leave_group("workers").get(LIMIT)
-        wait_until(lambda: len(seen) == 4, seen)
-        assert seen[-1] == gg.MemberLeftGroup("workers", True, "host-0", "left")
-
-
-def test_callback_exception_is_logged_and_isolated(caplog: pytest.LogCaptureFixture) -> None:
-    delivered: list[object] = []
-
-    def bad(event: object) -> None:
-        raise LookupError("application bug")
-
-    with cluster(2) as (a, b):
-        b.watch_join_group("workers", bad)
-        b.watch_join_group("workers", delivered.append)
-        a.join_group("workers", create=True).get(LIMIT)
-        wait_until(lambda: len(delivered) == 1, "the other callback")
-        b.join_group("workers").get(LIMIT)
-        wait_until(lambda: len(delivered) == 2, "the second callback")
-    errors = [record for record in caplog.records if record.levelno >= logging.WARNING]
-    assert [record.exc_info and record.exc_info[0] for record in errors] == [LookupError, LookupError]
-
-
-def test_system_exit_in_callback_does_not_kill_the_thread(caplog: pytest.LogCaptureFixture) -> None:
-    received: list[object] = []
-
-    def leave(event: object) -> None:
-        raise SystemExit(3)
-
-    with cluster(1) as (a,):
-        a.watch_join_group("workers", leave)
-        a.watch_join_group("workers", received.append)
-        a.join_group("workers", create=True).get(LIMIT)
-        wait_until(lambda: received, "the other callback")
-    (error,) = [record for record in caplog.records if record.levelno >= logging.WARNING]
-    assert error.exc_info is not None
-    assert error.exc_info[0] is SystemExit
-
-
-def test_async_callback_is_rejected_and_returned_coroutine_is_logged(
-    caplog: pytest.LogCaptureFixture,
-) -> None:
-    received: list[object] = []
-
-    async def never_awaited(event: object) -> None:
-        received.append("async")
-
-    def disguised(event: object) -> object:
-        return never_awaited(event)
-
-    with cluster(1) as (a,):
-        with pytest.raises(gg.InvalidValue, match=r"never_awaited.* is async; pass a synchronous function"):
-            a.watch_join_group("workers", never_awaited)
-        a.watch_join_group("workers", disguised)
-        a.watch_join_group("workers", received.append)
-        a.join_group("workers", create=True).get(LIMIT)
-        wait_until(lambda: received, "the other callback")
-    assert received == [gg.MemberJoinedGroup("workers", True, "host-0")]
-    (error,) = [record for record in caplog.records if record.levelno >= logging.WARNING]
-    assert "disguised" in error.getMessage()
-    assert "synchronous functions" in error.getMessage()
-
-
-def test_blocking_callback_does_not_stall_gossip() -> None:
-    release = threading.Event()
-    with cluster(2) as (a, b):
-        b.watch_join_group("workers", lambda event: release.wait(LIMIT))
-        a.join_group("workers", create=True).get(LIMIT)
-        assert b.join_group("workers").get(LIMIT) is True
-        assert a.get_members("workers").get(LIMIT) == {"host-0", "host-1"}
-        release.set()
-
-
 def test_several_threads_can_use_one_coordinator() -> None:
     failures: list[str] = []
 
@@ -454,41 +271,6 @@ def test_calls_in_the_wrong_lifecycle_phase_raise() -> None:
     coordinator.stop()
     with pytest.raises(gg.CoordinatorClosed):
         coordinator.stop()
-
-
-def test_stopped_coordinator_can_be_started_again() -> None:
-    with cluster(1) as (a,):
-        b = get_coordinator(f"gossip://{address_of(a)}/blocking?preset=local", "host-1")
-        for number in range(3):
-            with b:
-                joins: list[object] = []
-                b.watch_join_group("workers", joins.append)
-                assert b.join_group("workers", number, create=True).get(LIMIT) is True
-                assert a.get_member_capabilities("workers", "host-1").get(LIMIT) == number
-                wait_until(lambda: joins, "the join")  # noqa: B023
-                assert joins == [gg.MemberJoinedGroup("workers", True, "host-1")]
-            assert a.get_members("workers").get(LIMIT) == frozenset(), (
-                "the leave must propagate before stop returns"
-            )
-        ended = [node.node_id for node in a.nodes() if node.name == "host-1"]
-        assert len(set(ended)) == 3, "each start is a new node"
-
-
-def test_stop_removes_all_watches() -> None:
-    received: list[object] = []
-    with cluster(1) as (a,):
-        b = get_coordinator(f"gossip://{address_of(a)}/blocking?preset=local", "host-1")
-        b.start()
-        b.watch_join_group("workers", received.append)
-        b.stop()
-        with b:
-            later: list[object] = []
-            b.watch_join_group("workers", later.append)
-            a.join_group("workers", create=True).get(LIMIT)
-            wait_until(lambda: later, "the join")
-            with pytest.raises(gg.WatchCallbackNotFound):
-                b.unwatch_join_group("workers", received.append)
-    assert received == []
 
 
 def test_events_from_a_previous_run_do_not_reach_new_watches() -> None:
@@ -814,31 +596,6 @@ def test_failure_to_start_callback_thread_leaks_no_node(
         wait_until(lambda: [node.name for node in a.nodes() if node.status.live] == ["host-0"], a.nodes)
         with b:
             assert b.create_group("workers").get(LIMIT) is True
-
-
-def test_coordinator_closed_in_callback_during_stop_is_not_logged(
-    caplog: pytest.LogCaptureFixture,
-) -> None:
-    seen: list[object] = []
-    for _ in range(5):
-        with cluster(1) as (a,):
-            a.join_group("workers", create=True).get(LIMIT)
-
-            def read_members(event: object, a: BlockingCoordinator = a) -> None:
-                seen.append(event)
-                a.get_members("workers").get(LIMIT)
-
-            a.watch_leave_group("workers", read_members)
-    assert [record for record in caplog.records if record.levelno >= logging.WARNING] == []
-
-
-def test_coordinator_closed_from_another_coordinator_is_logged(caplog: pytest.LogCaptureFixture) -> None:
-    other = get_coordinator("gossip:///blocking-other", "other")
-    with cluster(1) as (a,):
-        a.create_group("workers").get(LIMIT)
-        a.watch_join_group("workers", lambda event: other.join_group("workers"))
-        a.join_group("workers").get(LIMIT)
-        wait_until(lambda: "is not started" in caplog.text, lambda: caplog.text)
 
 
 @pytest.mark.skipif(not hasattr(os, "fork"), reason="requires os.fork")

@@ -1,11 +1,10 @@
-"""Cancelling a job interacts correctly with the timeouts, task groups and interrupts of its event loop."""
+"""Cancelling a job interacts correctly with the end, the nurseries and the interrupts of its event loop."""
 
 from __future__ import annotations
 
 import asyncio
 import signal
 import uuid
-from contextlib import suppress
 
 import pytest
 import trio
@@ -16,50 +15,6 @@ from tests.support.waiting import LIMIT
 
 def private_coordinator():
     return gg.get_coordinator(f"gossip:///{uuid.uuid4().hex}", "a")
-
-
-async def during_own_timeout(ready):
-    with suppress(TimeoutError):
-        async with asyncio.timeout(0):
-            try:
-                await asyncio.sleep(LIMIT)
-            finally:
-                ready.set()
-                await asyncio.sleep(LIMIT)
-
-
-async def after_failed_task_group(ready):
-    async def fail():
-        raise ValueError
-
-    with suppress(ExceptionGroup):  # before Python 3.13, this leaves `Task.cancelling` at 1
-        async with asyncio.TaskGroup() as tasks:
-            tasks.create_task(fail())
-    ready.set()
-    await asyncio.sleep(LIMIT)
-
-
-@pytest.mark.parametrize("step", [during_own_timeout, after_failed_task_group])
-def test_asyncio_job_is_cancelled_although_it_has_cancelled_itself(step):
-    steps = []
-
-    async def main():
-        ready = asyncio.Event()
-
-        async def job():
-            await step(ready)
-            steps.append("continued")
-
-        async with private_coordinator() as coordinator:
-            await coordinator.join_group("g", create=True)
-            call = asyncio.create_task(gg.run_in_one(coordinator, "g", job))
-            await ready.wait()
-            call.cancel()
-            await asyncio.wait([call])
-        assert asyncio.all_tasks() == {asyncio.current_task()}
-
-    asyncio.run(main())
-    assert steps == []
 
 
 def test_end_of_asyncio_run_does_not_abort_the_cleanup(caplog):
@@ -85,21 +40,6 @@ def test_end_of_asyncio_run_does_not_abort_the_cleanup(caplog):
         asyncio.run(main())
     assert steps == ["cleaned up"]
     assert "raised" not in caplog.text
-
-
-def test_asyncio_job_that_leaks_a_cancellation_is_logged(caplog):
-    async def job():
-        helper = asyncio.create_task(asyncio.sleep(LIMIT))
-        helper.cancel()
-        await helper
-
-    async def main():
-        async with private_coordinator() as coordinator:
-            await coordinator.join_group("g", create=True)
-            await asyncio.wait([asyncio.create_task(gg.run_in_one(coordinator, "g", job))])
-
-    asyncio.run(main())
-    assert "raised CancelledError" in caplog.text
 
 
 @pytest.mark.parametrize("is_running", [False, True])

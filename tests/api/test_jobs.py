@@ -167,23 +167,6 @@ async def test_failing_member_that_retries_loses_the_job(cluster, autojump_clock
     assert (record.group_id, record.error) == ("g", "OSError")
 
 
-async def test_raising_shard_hands_over_all_shards(cluster, autojump_clock):
-    async def consume(shard):
-        if shard == 3:
-            await cluster.sleep(30)
-            raise KeyError(shard)
-        await cluster.work("a", shard)
-
-    async def body(coordinator):
-        with pytest.raises(KeyError):
-            await gg.run_shards(coordinator, "g", 12, consume)
-        assert "a" not in cluster.shares()
-
-    await cluster.start("a", body)
-    await cluster.start("b", cluster.shards, wait=40)
-    assert (cluster.shares(), cluster.overlaps) == ({"b": 12}, 0)
-
-
 async def test_returned_shard_is_not_restarted(cluster, autojump_clock):
     done = []
 

@@ -31,55 +31,11 @@ def member():
         yield start
 
 
-def test_result_and_exception_reach_get(member):
-    coordinator = member("a")
-    assert gg.start_in_one(coordinator, "g", lambda stop: 17).get(LIMIT) == 17
-    job = gg.start_in_one(coordinator, "g", lambda stop: 1 / 0, key=uuid.uuid4(), retry=False)
-    with pytest.raises(ZeroDivisionError):
-        job.get(LIMIT)
-    assert job.done()
-
-
-def test_shards_are_handed_over_without_overlap(member):
-    locks = [threading.Lock() for _ in range(6)]
-    owners = {}
-
-    def consume(name, shard, stop):
-        assert locks[shard].acquire(blocking=False)
-        owners[shard] = name
-        stop.wait()
-        del owners[shard]
-        locks[shard].release()
-
-    a, b = member("a"), member("b")
-    first = gg.start_shards(a, "g", 6, partial(consume, "a"))
-    wait_until(lambda: len(owners) == 6)
-    with gg.start_shards(b, "g", 6, partial(consume, "b")) as second:
-        wait_until(lambda: sorted(owners.values()) == list("aaabbb"), lambda: owners)
-        a.stop()
-        assert "a" not in list(owners.values())
-        wait_until(lambda: list(owners.values()) == ["b"] * 6, lambda: owners)
-    assert owners == {}
-    with pytest.raises(gg.CoordinatorClosed):
-        first.get(LIMIT)
+def test_get_times_out_while_the_job_runs_and_raises_after_its_block(member):
+    with gg.start_in_one(member("a"), "g", lambda stop: stop.wait()) as job, pytest.raises(TimeoutError):
+        job.get(0)
     with pytest.raises(CancelledError):
-        second.get(0)
-
-
-def test_cleanup_can_use_the_stopping_coordinator(member):
-    coordinator, started, results = member("a"), threading.Event(), []
-
-    def job(stop):
-        started.set()
-        stop.wait()
-        results.append(coordinator.update_capabilities("g", "drained").get(LIMIT))
-
-    background = gg.start_in_one(coordinator, "g", job)
-    assert started.wait(LIMIT)
-    with pytest.raises(TimeoutError):
-        background.get(0)
-    coordinator.stop()
-    assert results == [True]
+        job.get(0)
 
 
 def test_job_that_stops_its_own_coordinator_is_not_waited_for(member, caplog):

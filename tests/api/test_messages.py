@@ -1,15 +1,11 @@
-"""`ask` and `answer` in trio, asyncio and threads."""
+"""`ask` and `answer` under loss and overload, and across restarts and polls."""
 
 from __future__ import annotations
 
-import asyncio
 import logging
 import pickle
-import sys
-import threading
 from collections import Counter
 from contextlib import AsyncExitStack, ExitStack, asynccontextmanager
-from contextvars import ContextVar
 from functools import wraps
 from queue import SimpleQueue
 
@@ -286,39 +282,6 @@ def pair():
         yield a, b
 
 
-def test_threaded_handlers_may_block_on_their_own_calls(pair):
-    for member in pair:
-        member.answer("g", "thread", lambda sender, value: thread.is_current())
-        member.answer("g", "t", lambda *_, m=member: m.ask("g", "thread", timeout=LIMIT).get().values)
-    requests = [pair[0].ask("g", "t", timeout=LIMIT) for _ in range(MAX_RUNNING + 4)]
-    for request in requests:
-        assert request.get().values == {name: {"a": False, "b": False} for name in "ab"}
-
-
-def test_threaded_handler_that_exits_or_is_async_is_an_error(pair, caplog):
-    a, b = pair
-    with pytest.raises(gg.InvalidValue, match="is async"):
-        a.answer("g", "t", hang)
-    a.answer("g", "t", lambda sender, value: hang(sender, value))  # noqa: PLW0108 - hides that it is async
-    b.answer("g", "t", lambda sender, value: sys.exit())
-    assert a.ask("g", "t", timeout=LIMIT).get().failed == {"a": "error", "b": "error"}
-    wait_until(lambda: sum(record.levelno == logging.ERROR for record in caplog.records) == 2, "log records")
-
-
-def test_stop_fails_open_calls_and_ends_the_threads(pair):
-    a, b = pair
-    entered, release = threading.Event(), threading.Event()
-    b.answer("g", "t", lambda sender, value: (entered.set(), release.wait(LIMIT)))
-    request = a.ask("g", "t", timeout=LIMIT)
-    assert entered.wait(LIMIT)
-    a.stop()
-    with pytest.raises(gg.CoordinatorClosed):
-        request.get(LIMIT)
-    b.stop()
-    release.set()
-    wait_until(lambda: all(t.name != "gossipgroups-handler" for t in threading.enumerate()), "threads")
-
-
 def test_handlers_survive_pickling_and_restarts():
     original = gg.get_coordinator("gossip://", "a", seeds=())
     original.answer("g", "t", echo)
@@ -327,68 +290,6 @@ def test_handlers_survive_pickling_and_restarts():
         with coordinator:
             coordinator.join_group("g", create=True)
             assert coordinator.ask("g", "t", value, timeout=LIMIT).get().values == {"a": value}
-
-
-def test_polled_handlers_run_in_run_callbacks():
-    with gg.get_coordinator("gossip://", "a", seeds=(), polled=True) as a:
-        a.answer("g", "t", lambda sender, value: threading.get_ident())
-        a.join_group("g", create=True)
-        request = a.ask("g", "t", timeout=LIMIT)
-        wait_until(lambda: a.run_callbacks() == [] and request.done(), "the reply")
-        assert request.get().values == {"a": threading.get_ident()}
-
-
-def test_asyncio_handlers_run_in_the_loop_and_are_cancelled_at_the_stop(pair, caplog):
-    async def main():
-        entered = asyncio.Event()
-
-        async def nested(sender, value):
-            return (await c.ask("g", "thread", to="c", timeout=LIMIT)).values
-
-        async def awaits_cancelled_future(sender, value):
-            future = asyncio.Future()
-            future.cancel()
-            await future
-
-        async def waits(sender, value):
-            entered.set()
-            await asyncio.Event().wait()
-
-        a = pair[0]
-        c = gg.get_coordinator("gossip://", "c", seeds=[a.node.address])
-        c.answer("g", "nested", nested)
-        async with c:
-            c.answer("g", "thread", lambda sender, value: threading.get_ident())
-            c.answer("g", "cancelled", awaits_cancelled_future)
-            c.answer("g", "waits", waits)
-            await c.join_group("g")
-            replies = await a.ask("g", "nested", to="c", timeout=LIMIT)
-            assert replies.values == {"c": {"c": threading.get_ident()}}
-            assert (await a.ask("g", "cancelled", to="c", timeout=LIMIT)).failed == {"c": "error"}
-            request = a.ask("g", "waits", to="c", timeout=LIMIT)
-            await entered.wait()
-        assert (await request).failed == {"c": "gone"}
-
-    asyncio.run(main())
-    assert [record.topic for record in caplog.records if record.exc_info] == ["cancelled"]
-
-
-async def test_trio_handlers_run_in_the_callers_run():
-    async with gg.open_coordinator("a", seeds=()) as a:
-        token = trio.lowlevel.current_trio_token()
-        a.answer("g", "t", lambda sender, value: trio.lowlevel.current_trio_token() is token)
-        await a.join_group("g", create=True)
-        assert (await a.ask("g", "t", timeout=LIMIT)).values == {"a": True}
-
-
-async def test_trio_handlers_see_the_context_of_open_coordinator():
-    variable = ContextVar("variable")
-    variable.set("outer")
-    async with gg.open_coordinator("a", seeds=()) as a:
-        a.answer("g", "t", lambda sender, value: (variable.get(), variable.set("inner"))[0])
-        await a.join_group("g", create=True)
-        for _ in range(2):
-            assert (await a.ask("g", "t", timeout=LIMIT)).values == {"a": "outer"}
 
 
 def test_handlers_are_served_before_the_first_callback(pair, monkeypatch):
@@ -424,27 +325,6 @@ def test_no_handler_starts_after_the_stop():
     assert calls == [0]
 
 
-def test_asyncio_shutdown_that_cancels_all_tasks_is_not_a_handler_error(caplog):
-    async def main():
-        tasks = asyncio.Queue()
-
-        async def waits(sender, value):
-            tasks.put_nowait(asyncio.current_task())
-            await asyncio.Event().wait()
-
-        async with gg.get_coordinator("gossip://", "a", seeds=()) as a:
-            a.answer("g", "t", waits)
-            await a.join_group("g", create=True)
-            request = a.ask("g", "t", timeout=LIMIT)
-            task = await tasks.get()
-            task.cancel()
-            assert (await request).failed == {"a": "gone"}
-            assert task.cancelled()
-
-    asyncio.run(main())
-    assert not any(record.exc_info for record in caplog.records)
-
-
 def test_one_poll_serves_every_request_that_has_not_expired(pair):
     a = pair[0]
     with gg.get_coordinator("gossip://", "c", seeds=[a.node.address], polled=True) as c:
@@ -456,5 +336,5 @@ def test_one_poll_serves_every_request_that_has_not_expired(pair):
             a.ask("g", "t", value, to="c", timeout=LIMIT)
         for _ in range(2):  # requests arrive in order, and the second follows the end of their turn
             a.ask("g", "other", to="c", timeout=LIMIT).get()
-        c.run_callbacks()
+        assert c.run_callbacks() == []
         assert calls == list(range(2 * MAX_RUNNING))

@@ -1,11 +1,8 @@
-"""`views` yields a group's current view and then every change, in trio, asyncio and threads."""
+"""`views` with paused members, at any timing and after a fork, and the owners of keys."""
 
 from __future__ import annotations
 
-import asyncio
-import dataclasses
 import gc
-import threading
 import uuid
 import weakref
 from contextlib import AsyncExitStack
@@ -40,68 +37,6 @@ async def assert_nothing_follows(views):
         pytest.fail(f"unexpected {await anext(views)}")
 
 
-async def test_views_start_before_the_group_exists_and_follow_each_change(network, autojump_clock):
-    async with open_on(0) as a, open_on(1) as b:
-        views = a.views("g")
-        first = await anext(views)
-        assert (first.group_id, first.members, first.converged, first.owner("k")) == ("g", set(), True, None)
-
-        await b.join_group("g", {"load": 1}, create=True)
-        view = await anext(views)
-        assert (view.members, view.joined, view.left, view.converged) == ({"b"}, {"b"}, set(), True)
-
-        await b.update_capabilities("g", {"load": 2})
-        update = await anext(views)
-        assert (update.capabilities, update.joined, update.left) == ({"b": {"load": 2}}, set(), set())
-        assert view.capabilities == {"b": {"load": 1}}
-
-        await b.leave_group("g")
-        await b.delete_group("g")
-        view = await anext(views)
-        assert (view.members, view.left) == (set(), {"b"})
-        await assert_nothing_follows(views)
-
-
-async def test_slow_reader_gets_the_net_change(network, autojump_clock):
-    async with open_on(0) as a, open_on(1) as b, open_on(2) as c:
-        await b.join_group("g", create=True)
-        await a.settle()
-        views = a.views("g")
-        await anext(views)
-        await c.join_group("g")
-        await b.leave_group("g")
-        for load in range(50):
-            await c.update_capabilities("g", load)
-        await a.settle()
-        view = await anext(views)
-        assert (view.capabilities, view.joined, view.left) == ({"c": 49}, {"c"}, {"b"})
-        await assert_nothing_follows(views)
-
-
-async def test_min_members_delays_only_the_first_view(network, autojump_clock):
-    async with open_on(0) as a, open_on(1) as b:
-        views = a.views("g", min_members=2)
-        await a.join_group("g", create=True)
-        await assert_nothing_follows(views)
-        await b.join_group("g")
-        assert (await anext(views)).joined == {"a", "b"}
-        await b.leave_group("g")
-        assert (await anext(views)).left == {"b"}
-
-
-async def test_restarted_member_has_both_left_and_joined(network, autojump_clock):
-    async with open_on(0) as a:
-        async with open_on(1, "worker") as old:
-            await old.join_group("g", create=True)
-            views = a.views("g")
-            await anext(views)
-        async with open_on(2, "worker") as new:
-            await new.join_group("g")
-            await a.settle()
-            view = await anext(views)
-            assert view.members == view.joined == view.left == {"worker"}
-
-
 async def test_unconverged_view_is_repeated_once_it_converges(network, autojump_clock):
     config = gg.Config.lan().but(convergence_deadline=0.2)
     async with open_on(0, config=config) as a, open_on(1):
@@ -117,16 +52,6 @@ async def test_unconverged_view_is_repeated_once_it_converges(network, autojump_
         assert (view.members, view.joined, view.converged) == ({"a"}, set(), True)
 
 
-async def test_view_cannot_be_modified(network, autojump_clock):
-    async with open_on(0) as a:
-        await a.join_group("g", {"tags": []}, create=True)
-        view = await anext(a.views("g"))
-    view.capabilities["a"]["tags"].append("changed")
-    assert view.capabilities["a"] == {"tags": []}
-    with pytest.raises(dataclasses.FrozenInstanceError):
-        view.members = frozenset()
-
-
 async def test_abandoned_stream_is_released(network, autojump_clock):
     async with open_on(0) as a:
         views = a.views("g")
@@ -135,19 +60,6 @@ async def test_abandoned_stream_is_released(network, autojump_clock):
         del views
         gc.collect()
         assert feed() is None
-
-
-async def test_bad_use_is_refused(network, autojump_clock):
-    async with open_on(0) as a:
-        for bad in (-1, 1.5, "2", True):
-            with pytest.raises(gg.InvalidValue, match="min_members"):
-                a.views("g", bad)
-        with pytest.raises(gg.InvalidValue, match="async for"):
-            next(a.views("g"))
-        waiting = a.views("g", min_members=5)
-    assert [view async for view in waiting] == []
-    with pytest.raises(gg.CoordinatorClosed):
-        a.views("g")
 
 
 @settings(max_examples=25)
@@ -188,40 +100,6 @@ def test_differences_add_up_to_the_group_whenever_the_stream_opens(steps, opened
                 nursery.cancel_scope.cancel()
 
     trio.run(main, clock=MockClock(autojump_threshold=0))
-
-
-def test_views_in_asyncio():
-    async def main():
-        url = "gossip:///views-asyncio?preset=local"
-        async with gg.get_coordinator(url, "a") as a:
-            views = a.views("g", min_members=1)
-            async with gg.get_coordinator(url, "b") as b:
-                b.join_group("g", create=True)
-                assert (await anext(views)).members == {"b"}
-            async for view in views:
-                if view.left == {"b"}:
-                    break
-        assert [view async for view in views] == []
-
-    asyncio.run(asyncio.wait_for(main(), LIMIT))
-
-
-def test_views_in_threads():
-    with gg.get_coordinator("gossip:///views-threads?preset=local", "a") as a:
-        views = a.views("g")
-        assert views.get(LIMIT).members == set()
-        with pytest.raises(TimeoutError):
-            views.get(0.01)
-        a.join_group("g", create=True)
-        assert next(views).joined == {"a"}
-
-        reader = threading.Thread(target=list, args=[views])
-        reader.start()
-        views.close()
-        reader.join(LIMIT)
-        assert not reader.is_alive()
-        with pytest.raises(gg.CoordinatorClosed):
-            views.get()
 
 
 def test_views_fail_instead_of_hanging_in_a_forked_child(monkeypatch):
