@@ -1,20 +1,21 @@
 """Runs the application's seed function in the application's trio run or in a worker thread.
 
 The gossip loop awaits the result, usually from another thread. Cancelling that wait cancels the function,
-except in a worker thread, where it runs to completion and its result is discarded.
+except in a worker thread, where it runs to completion and its result is discarded. The result is checked
+where the function runs, because a generator or a lazy database query would block the gossip loop.
 """
 
 from __future__ import annotations
 
 import inspect
-from collections.abc import Awaitable, Callable, Iterator
+from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from contextvars import copy_context
 from functools import partial, wraps
 
 import trio
 
-from gossipgroups.discovery.seeds import FindSeeds
+from gossipgroups.discovery.seeds import FindSeeds, check_seeds
 from gossipgroups.discovery.threads import MAX_HUNG_CALLS_PER_KEY, TooManyHungCalls, run_in_thread
 from gossipgroups.discovery.url import SeedList
 from gossipgroups.errors import InvalidValue
@@ -76,23 +77,18 @@ def in_a_thread(find: Callable[[], SeedList]) -> FindSeeds:
 async def _find_in_thread(find: Callable[[], SeedList]) -> SeedList:
     def call() -> SeedList:
         try:
-            return _consume(find())
+            return check_seeds(find())
         except SystemExit as error:  # it would end the gossip loop
             raise InvalidValue(repr(error)) from error
 
     return await run_in_thread(call, key=find)
 
 
-def _consume(seeds: SeedList) -> SeedList:
-    """Run a generator here, because its body could otherwise block the gossip loop."""
-    return list(seeds) if isinstance(seeds, Iterator) else seeds
-
-
 async def _resolve_future(find: Find, future: Future[SeedList], scope: trio.CancelScope) -> None:
     with scope:
         try:
             found = find()
-            future.set_result(_consume(await found if inspect.isawaitable(found) else found))
+            future.set_result(check_seeds(await found if inspect.isawaitable(found) else found))
         except trio.Cancelled:
             raise
         except BaseException as error:  # a system task must never raise, not even SystemExit

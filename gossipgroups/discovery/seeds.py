@@ -264,7 +264,7 @@ class NamedSeeds:
         started = trio.current_time()
         try:
             with trio.move_on_after(seconds):
-                self._set_targets(self._root, check_seeds(await self._find()))
+                self._set_targets(self._root, parse_seeds(await self._find()))
                 self._root.failure = None
                 if trio.current_time() - started < LOOKUP_TIMEOUT:
                     self._function_timeouts = 0

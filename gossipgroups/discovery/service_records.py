@@ -6,24 +6,25 @@ Requires dnspython (the `dns` extra), because `getaddrinfo` cannot query SRV rec
 from __future__ import annotations
 
 from pathlib import Path
+from typing import TYPE_CHECKING
 
 from gossipgroups.discovery.names import LOOKUP_TIMEOUT
 from gossipgroups.discovery.threads import run_in_thread
+
+if TYPE_CHECKING:
+    from dns.asyncresolver import Resolver
 
 HOSTS_FILE = Path("/etc/hosts")
 
 
 async def look_up_service(service: str) -> list[tuple[str, int]]:
     """Return a service's hosts and ports in priority order. Raises `OSError` if there are none."""
-    # Imported lazily, because it is optional.
-    import dns.asyncresolver  # noqa: PLC0415
-    import dns.exception  # noqa: PLC0415
+    # Use a new resolver each time, because the system's name servers may have changed.
+    resolver = await run_in_thread(_new_resolver, key=_new_resolver)
+    import dns.exception  # noqa: PLC0415 - optional, and loaded by now
 
     try:
-        # Use a new resolver each time, because the system's name servers may have changed.
-        answer = await dns.asyncresolver.Resolver().resolve(
-            service, "SRV", search=True, lifetime=LOOKUP_TIMEOUT
-        )
+        answer = await resolver.resolve(service, "SRV", search=True, lifetime=LOOKUP_TIMEOUT)
     except dns.exception.DNSException as error:
         raise OSError(f"{service} has no SRV records: {error}") from error
     records = sorted(answer, key=lambda record: (record.priority, -record.weight))
@@ -31,6 +32,17 @@ async def look_up_service(service: str) -> list[tuple[str, int]]:
     # A final dot disables the resolver's search list, but glibc then misses the name in the hosts file.
     listed = await run_in_thread(_names_in_hosts_file, key=HOSTS_FILE)
     return [(host if host.lower() in listed else f"{host.rstrip('.')}.", port) for host, port in targets]
+
+
+def _new_resolver() -> Resolver:
+    """Import dnspython and read the system's configuration, either of which can block."""
+    import dns.asyncresolver  # noqa: PLC0415
+    import dns.exception  # noqa: PLC0415
+
+    try:
+        return dns.asyncresolver.Resolver()
+    except dns.exception.DNSException as error:
+        raise OSError(f"cannot find the name servers: {error}") from error
 
 
 def _names_in_hosts_file() -> set[str]:

@@ -195,7 +195,7 @@ async def test_hung_calls_are_bounded_and_recover(hang, monkeypatch, kind):
     with trio.fail_after(10), pytest.raises(threads.TooManyHungCalls):
         await call()
     assert trio.to_thread.current_default_thread_limiter().borrowed_tokens == 0
-    assert await in_a_thread(lambda: [PEER])() == [PEER]
+    assert await in_a_thread(lambda: [PEER])() == (PEER,)
 
     async def find():
         return [*await call(), PEER]
