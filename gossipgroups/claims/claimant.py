@@ -69,6 +69,10 @@ class Claimant:
     def rejoin(self, now: float) -> None:
         """Take part again after a time without a published claim."""
 
+    def lease_end(self, shard: int) -> float:
+        """Return when a running shard must be cancelled, unless a later `step` extends that."""
+        return inf
+
     def step(self, others: Iterable[Participant], local: Conditions, now: float) -> None:
         """Update `claim`, given the valid claims of all other live nodes."""
         old = self.claim

@@ -60,6 +60,9 @@ class MajorityClaimant(Claimant):
         """Wait like a new participant, because other processes may have voted in this one's place."""
         self._votes_from, self._renew_at = now + self._promise_time, now
 
+    def lease_end(self, shard: int) -> float:  # noqa: D102
+        return self._leases[shard]
+
     def _permission(self, peers: list[Participant], local: Conditions, now: float) -> tuple[int, int]:
         own = self.claim
         self._tickets = {name: ticket for name, ticket in self._tickets.items() if now < ticket.until}

@@ -8,7 +8,7 @@ from collections.abc import Awaitable, Callable
 from functools import partial
 from typing import Any
 
-from gossipgroups.api.asyncio_bridge import current_scheduler, result_of
+from gossipgroups.api.asyncio_bridge import current_scheduler, wakeup_after
 from gossipgroups.api.asyncio_tasks import ManagedTask, Shield, wait_for_tasks
 from gossipgroups.api.jobs.supervisor import Supervisor
 from gossipgroups.claims.job import Job
@@ -47,7 +47,7 @@ async def run_in_asyncio(handle: NodeHandle, job: Job, function: Callable[..., A
     try:
         supervisor.open()
         while not supervisor.is_over:
-            await result_of(supervisor.changed)
+            await wakeup_after(supervisor.changed, supervisor.enforce_leases())
             for grant in supervisor.take_grants():
                 managed = tasks[grant] = ManagedTask(partial(run, grant), drain_timeout)
                 managed.task.add_done_callback(partial(report, grant))

@@ -5,6 +5,7 @@ from __future__ import annotations
 import threading
 from collections.abc import Awaitable, Callable
 from functools import partial
+from math import inf
 from typing import Any
 
 import trio
@@ -43,7 +44,8 @@ async def run_in_trio(handle: NodeHandle, job: Job, function: Callable[..., Awai
             try:
                 supervisor.open()
                 while not supervisor.is_over:
-                    await wait_for(supervisor.changed)
+                    with trio.move_on_after(supervisor.enforce_leases() or inf):
+                        await wait_for(supervisor.changed)
                     for grant in supervisor.take_grants():
                         nursery.start_soon(run, grant)
             finally:

@@ -17,8 +17,9 @@ from gossipgroups.transport.reactor.futures import Future
 class Supervisor:
     """Tracks one call's running jobs and its outcome.
 
-    Until `is_over`, an adapter waits for `changed`, starts the jobs that `take_grants` yields, cancels each
-    when its grant is revoked, and reports each end. It always calls `close`, and then waits for its jobs.
+    Until `is_over`, an adapter waits for `changed` for up to `enforce_leases()` seconds, starts the jobs that
+    `take_grants` yields, cancels each when its grant is revoked, and reports each end. It always calls
+    `close`, and then waits for its jobs.
 
     `thread` is the thread of the event loop that runs the jobs, if any.
     """
@@ -49,11 +50,28 @@ class Supervisor:
         """Reset `changed`, and yield the grants whose job must be started."""
         self.changed = Future()
         for grant in self._offer.take_grants():
+            if self._offer.clock() >= grant.expires_at:
+                grant.revoked.set_result(None)
             if grant.revoked.done() or self.is_over:
                 self._release(grant, "cancelled")
             else:
                 self._running[grant] = None
                 yield grant
+
+    def enforce_leases(self) -> float | None:
+        """Revoke the grants whose majority lease has ended, and return the seconds until the next one ends.
+
+        The gossip loop does so too, but the guarantee must hold even if it is blocked, as by a finaliser.
+        """
+        if self._offer.job.majority is None:
+            return None
+        now, remaining = self._offer.clock(), []
+        for grant in list(self._running):
+            if (seconds := grant.expires_at - now) > 0:
+                remaining.append(seconds)
+            else:
+                grant.revoked.set_result(None)
+        return min(remaining, default=None)
 
     def call(self, function: Callable[..., Any], grant: Grant, *arguments: object) -> Any:
         """Call the application's function, with the shard as its first argument if the job has shards."""

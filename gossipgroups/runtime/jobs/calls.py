@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
+import time
 from collections import deque
 from collections.abc import Callable, Iterator
 from contextlib import suppress
 from dataclasses import dataclass, field
+from math import inf
 from typing import Literal
 
 from gossipgroups.claims.job import Job
@@ -30,6 +32,8 @@ class Grant:
     """The thread that runs the job, and so cannot wait for it to end."""
     revoked: Future[None] = field(default_factory=Future)
     """Completes when the job must be cancelled."""
+    expires_at: float = inf
+    """The end of its majority lease, on `Offer.clock`. The gossip loop extends it."""
 
 
 @dataclass(eq=False, slots=True)
@@ -43,6 +47,8 @@ class Offer(JobCall):
     grants: deque[Grant] = field(default_factory=deque)
     refused: Future[None] = field(default_factory=Future)
     """Fails if the call cannot continue, for example because the coordinator is stopping."""
+    clock: Callable[[], float] = time.monotonic
+    """The gossip loop replaces this with its own clock, which any thread may read."""
 
     def take_grants(self) -> Iterator[Grant]:
         """Remove and yield the new grants. The caller and the gossip loop may do this concurrently."""

@@ -161,13 +161,18 @@ class LocalJob:
             self._forget_at = now + RETENTION
 
     def _grant(self, offer: Offer, grants: dict[int, Grant], running: int) -> None:
-        for shard in [shard for shard in grants if not running >> shard & 1]:
-            grants.pop(shard).revoked.set_result(None)
+        for shard, grant in list(grants.items()):
+            # The caller revokes a grant itself if this loop is late to renew it.
+            if not running >> shard & 1 or (grant.revoked.done() and grant not in self.unreleased):
+                grants.pop(shard).revoked.set_result(None)
         # A call that replaces a cancelled one inherits its claim, but must still wait for its cleanup.
         ready = shards_in(running & ~self._ending)
         new = {shard: Grant(shard, offer.thread) for shard in ready if shard not in grants}
+        grants.update(new)
+        if self.job.majority is not None:
+            for shard, grant in grants.items():
+                grant.expires_at = self.claimant.lease_end(shard)
         if new:
-            grants.update(new)
             self.unreleased.update(new.values())
             offer.grants.extend(new.values())
             offer.wake()

@@ -7,6 +7,8 @@ from functools import partial
 from heapq import heappop, heappush
 from math import inf
 
+import trio
+
 from gossipgroups.claims.job import Job
 from gossipgroups.discovery.url import DEFAULT_PORT, parse_endpoint
 from gossipgroups.errors import CoordinatorClosed, InvalidValue
@@ -122,6 +124,7 @@ class JobTable:
 
     def _add(self, offer: Offer, now: float) -> None:
         job, job_id = offer.job, offer.job.id
+        offer.clock = trio.lowlevel.current_clock().current_time
         local = self._touch(job_id)
         if self._drain_by < inf:
             offer.fail(_stopping())
