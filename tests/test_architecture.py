@@ -65,7 +65,7 @@ LAYERS = [
     ],
     ["protocol", "protocol.ids", "protocol.keys", "protocol.status"],
     ["error_boundary"],
-    ["errors", "green_threads", "logs", "replies"],
+    ["errors", "green_threads", "logs", "replies", "trio_internals"],
 ]
 """Layers from top to bottom. A module may import from lower layers, or from its own package within its layer.
 Unlisted `protocol` modules belong to the layer of `protocol` itself.
