@@ -26,6 +26,7 @@ from gossipgroups.runtime.key_file_watch import follow_keys
 from gossipgroups.runtime.publisher import Publisher
 from gossipgroups.runtime.socket_node import SocketNode
 from gossipgroups.transport.network import Network
+from gossipgroups.transport.reactor import log_queue
 from gossipgroups.transport.reactor.loop import threadsafe_scheduler
 from gossipgroups.transport.tcp.interface import Connections, tcp_boundary
 from gossipgroups.transport.udp.advertise import first_address
@@ -44,6 +45,8 @@ class NodeRunner:
         self._settings = handle.settings
         # Read in the caller's thread, so that a hung disk cannot block the gossip loop.
         self._keys = None if handle.settings.keys is None else ring_of(handle.settings.keys)
+        if self._keys is not None:
+            import cryptography.hazmat.primitives.ciphers.aead  # noqa: F401, PLC0415 - likewise
         self._seeds: Seeds = (
             network.directory(self._settings.cluster)
             if self._settings.seeds is None
@@ -90,6 +93,7 @@ class NodeRunner:
                 report_error(error)
                 error = crash_error(settings.name, error)
         finally:
+            await log_queue.current().flush()
             self._publisher.fail_unfinished()
             handle.closed(error, has_left)
 

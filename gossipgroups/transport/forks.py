@@ -1,24 +1,35 @@
-"""Closes this library's sockets in forked children.
+"""Closes this library's sockets where their node no longer runs: in a forked child, or after a crash.
 
-Inherited sockets would hide the parent's death from its peers and keep its ports in use.
+They would otherwise hide the node's death from its peers, and keep its ports in use.
 """
 
 from __future__ import annotations
 
 import os
 import socket
-from weakref import WeakSet
+from contextvars import ContextVar
+from weakref import WeakKeyDictionary
 
-_kernel_sockets: WeakSet[socket.socket] = WeakSet()
+socket_owner: ContextVar[object] = ContextVar("gossipgroups.socket_owner", default=None)
+"""Identifies the gossip thread on whose behalf this context opens sockets."""
+
+_owners: WeakKeyDictionary[socket.socket, object] = WeakKeyDictionary()
 
 
 def close_in_child(sock: socket.socket) -> None:
-    """Register a socket to be closed in forked children."""
-    _kernel_sockets.add(sock)
+    """Register a socket to be closed in forked children, and by `close_owned`."""
+    _owners[sock] = socket_owner.get()
+
+
+def close_owned() -> None:
+    """Close the sockets of this context's owner."""
+    for reference in _owners.keyrefs():
+        if (sock := reference()) is not None and _owners.get(sock) is socket_owner.get():
+            sock.close()
 
 
 def _close_all() -> None:
-    for sock in list(_kernel_sockets):
+    for sock in list(_owners):
         sock.close()
 
 

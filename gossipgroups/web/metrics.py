@@ -43,6 +43,7 @@ COUNTERS = {
     "suspicions": ("suspicions", "Times this node marked a peer as suspect"),
     "refutations": ("refutations", "Times this node refuted a suspicion or death report"),
     "ask_retries": ("ask_retries", "Retransmissions of ask requests"),
+    "dropped_logs": ("dropped_logs", "Log records that this process dropped because a handler was blocked"),
 }
 """Name and description of each counter, by its key in `stats()`."""
 
