@@ -40,6 +40,7 @@ async def test_watch_reports_exactly_the_subsequent_changes(host):
     await a.join_group("g", create=True)
     logs = []
     for member in members:
+        await member.settle()
         logs += [plain := [], slow := []]
         watch(member, plain.append)
         watch(member, append_slowly(host, slow))
@@ -73,6 +74,7 @@ async def test_change_in_flight_during_watch_is_reported_once(host):
         b.watch_join_group("g", events.append)
         after = await b.get_members("g")
         await change.result()
+        await b.settle()
         await b.join_group("g")
         await host.until(lambda events=events: joined("b") in events)
         reported = [left("a") if turns % 2 else joined("a"), joined("b")]

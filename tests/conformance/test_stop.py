@@ -18,6 +18,7 @@ async def test_stop_leaves_all_groups_before_it_returns(host):
         for group in "gh":
             await c.join_group(group, create=True)
             a.watch_leave_group(group, leaves.append)
+        await a.settle()
     for group in "gh":
         assert await a.get_members(group) == await b.get_members(group) == frozenset()
     assert {node.name: node.status for node in b.nodes()}["c"] is gg.Status.LEFT

@@ -40,9 +40,9 @@ async def test_views_start_before_the_group_exists_and_follow_each_change(host):
 
     await b.leave_group("g")
     await b.delete_group("g")
+    await a.settle()
     view = await host.next(views)
     assert (view.members, view.left) == (set(), {"b"})
-    await a.settle()
     await assert_nothing_follows(host, views)
 
 
