@@ -9,7 +9,7 @@ from functools import partial
 import pytest
 
 import gossipgroups as gg
-from tests.conformance.hosts import CONFIG, Asyncio, Host, on
+from tests.conformance.hosts import CONFIG, Asyncio, EagerTasks, EventLoop, Host, on
 from tests.support.waiting import LIMIT, wait_until
 
 COPIES = 4
@@ -34,6 +34,10 @@ def _exit_on_sigterm():
     signal.signal(signal.SIGTERM, previous)
 
 
+async def receive_signal():
+    signal.raise_signal(signal.SIGTERM)
+
+
 async def start_work(host, member, work, function, copies=1, group="g"):
     """Join a group, and have the coordinator call `function()` as a callback, a handler or a job."""
     if work == "callback":
@@ -53,6 +57,7 @@ class Program:
 
     def __init__(self, host, work, peer):
         self._host, self._work, self._peer = host, work, peer
+        self.member = None
         self._steps = []
         self._members_at_exit = None
 
@@ -61,6 +66,7 @@ class Program:
         host = self._host
         try:
             async with host.open("a", seeds=[self._peer.node.address]) as a:
+                self.member = a
                 if then is None and self._work == "job":  # the usual shape of a program with one job
                     await a.join_group("g", create=True)
                     await host.run_shards(a, "g", COPIES, lambda shard: self._work_and_clean_up())
@@ -122,12 +128,22 @@ async def test_repeatedly_cancelled_block_waits_for_cleanup(host, work, peer):
 @pytest.mark.usefixtures("_exit_on_sigterm")
 @on(Host)
 def test_system_exit_in_the_block_waits_for_cleanup(host, work, peer):
-    async def receive_signal():
-        signal.raise_signal(signal.SIGTERM)
-
     program = Program(host, work, peer)
     with pytest.raises(SystemExit, match="3"):
         host.run(partial(program.run, then=receive_signal))
+    program.assert_orderly_end()
+
+
+@pytest.mark.usefixtures("_exit_on_sigterm")
+@on(EventLoop, but=EagerTasks)
+def test_system_exit_in_other_work_waits_for_cleanup(host, work, peer):
+    async def start_another():
+        await start_work(host, program.member, work, receive_signal, group="other")
+        await host.forever()
+
+    program = Program(host, work, peer)
+    with pytest.raises(SystemExit, match="3"):
+        host.run(partial(program.run, then=start_another))
     program.assert_orderly_end()
 
 
