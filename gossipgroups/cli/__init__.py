@@ -5,9 +5,10 @@ This package can be imported without click and rich, so that `main` can report t
 
 from __future__ import annotations
 
-import os
 import signal
 import sys
+
+from gossipgroups.cli.signals import reset_signals
 
 EXTRA = ("click", "rich")
 """Packages installed by the `cli` extra."""
@@ -15,9 +16,7 @@ EXTRA = ("click", "rich")
 
 def main() -> None:
     """Run the command line on `sys.argv`. Exit with status 2 if the `cli` extra is not installed."""
-    if os.getpid() == 1:
-        # The kernel discards signals that PID 1 of a container has no handler for, so emulate the default.
-        signal.signal(signal.SIGTERM, lambda number, _: os._exit(128 + number))
+    reset_signals()
     try:
         from gossipgroups.cli.commands import gossipgroups  # noqa: PLC0415  (optional dependency)
 

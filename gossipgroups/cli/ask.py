@@ -6,7 +6,6 @@ Members serve only live nodes, so this cannot use an observer or the read-only l
 from __future__ import annotations
 
 import json
-import signal
 import sys
 from collections.abc import Iterator
 from dataclasses import dataclass, replace
@@ -20,6 +19,7 @@ from gossipgroups.cli.query.local import find_nodes
 from gossipgroups.cli.query.remote import not_found_message
 from gossipgroups.cli.query.show import missing_group, print_rows
 from gossipgroups.cli.query.sources import with_local_cluster
+from gossipgroups.cli.signals import termination_signals
 from gossipgroups.discovery.environment import default_member_id
 from gossipgroups.errors import GossipError, GroupNotCreated, name_list
 from gossipgroups.formatting.rows import plain
@@ -41,13 +41,14 @@ async def run_ask(query: Query, connection: Connection, as_json: bool) -> int:
     # Listing the local nodes waits for hung processes, so skip it if the cluster is named.
     if connection.seeds is None and not connection.has_cluster:
         connection = with_local_cluster(connection, find_nodes()[0], None)
-    replies = None
-    # Leave gracefully on SIGTERM, or the cluster would report a failed node.
-    with trio.open_signal_receiver(signal.SIGTERM) as signals:
+    replies, number = None, 0
+    # Leave gracefully on a signal, or the cluster would report a failed node.
+    with trio.open_signal_receiver(*termination_signals()) as signals:
         async with trio.open_nursery() as nursery:
 
             async def cancel_on_signal() -> None:
-                await anext(signals)
+                nonlocal number
+                number = await anext(signals)
                 nursery.cancel_scope.cancel()
 
             nursery.start_soon(cancel_on_signal)
@@ -55,7 +56,7 @@ async def run_ask(query: Query, connection: Connection, as_json: bool) -> int:
                 replies, members = await _ask(node, query, connection.cluster)
             nursery.cancel_scope.cancel()
     if replies is None:
-        return 128 + signal.SIGTERM
+        return 128 + number
     print_replies(replies, as_json)
     sys.stdout.flush()
     if replies.failed:

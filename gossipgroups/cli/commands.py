@@ -28,7 +28,7 @@ from gossipgroups.cli.plan_command import plan
 from gossipgroups.cli.running import INTERRUPTED, run, run_async, usage_errors
 from gossipgroups.discovery.environment import default_member_id
 from gossipgroups.discovery.key_source import LITERAL_KEY_ERROR
-from gossipgroups.parsing import parse_timeout
+from gossipgroups.parsing import parse_duration, parse_timeout
 from gossipgroups.protocol.keys import looks_like_key
 
 _CONTEXT_SETTINGS = {"help_option_names": ["-h", "--help"], "max_content_width": 100}
@@ -159,6 +159,11 @@ def demo(nodes: int, preset: str, http: str | None, as_json: bool) -> None:
 @click.option(
     "--on-change-timeout", metavar="DURATION", help="Time limit for one run of the command.  [default: 60s]"
 )
+@click.option(
+    "--on-change-interval",
+    metavar="DURATION",
+    help="Minimum pause between runs of the command. The next run gets the latest view.  [default: 0s]",
+)
 @_http_option
 @click.option(
     "--min-nodes",
@@ -178,6 +183,7 @@ def node(  # noqa: PLR0913  (one argument per option)
     stdin: bool,
     on_change: str | None,
     on_change_timeout: str | None,
+    on_change_interval: str | None,
     http: str | None,
     min_nodes: int | None,
     connection: Connection,
@@ -187,7 +193,8 @@ def node(  # noqa: PLR0913  (one argument per option)
 
     URL is a gossip:// URL. It replaces the environment variables, and flags override both.
 
-    The first line shows the address and node id. Ctrl-C or SIGTERM leaves all groups, with exit status 0.
+    The first line shows the address and node id. Ctrl-C, SIGTERM or SIGHUP leaves all groups, with exit
+    status 0.
 
     \b
     Examples:
@@ -207,14 +214,20 @@ def node(  # noqa: PLR0913  (one argument per option)
         raise click.UsageError("--stdin: standard input is closed")
     if on_change is not None and not (groups or watched):
         raise click.UsageError("--on-change requires --group or --watch")
-    if on_change_timeout is not None and on_change is None:
-        raise click.UsageError("--on-change-timeout requires --on-change")
+    for name, value in (("timeout", on_change_timeout), ("interval", on_change_interval)):
+        if value is not None and on_change is None:
+            raise click.UsageError(f"--on-change-{name} requires --on-change")
     from gossipgroups.cli.node.on_change import Command, split_command  # noqa: PLC0415
     from gossipgroups.cli.node.run import NodeSettings, run_node  # noqa: PLC0415
 
     with usage_errors():
         limit = parse_timeout(60 if on_change_timeout is None else on_change_timeout, "--on-change-timeout")
-        command = None if on_change is None else Command(split_command(on_change), limit, connection.keys)
+        pause = parse_duration(
+            0 if on_change_interval is None else on_change_interval, "--on-change-interval"
+        )
+        command = (
+            None if on_change is None else Command(split_command(on_change), limit, connection.keys, pause)
+        )
     settings = NodeSettings(
         member_id=member_id if member_id is not None else default_member_id(),
         groups=tuple(dict.fromkeys(groups)),

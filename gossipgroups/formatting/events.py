@@ -23,7 +23,7 @@ TEXT_FORMATS: Mapping[str, str] = {
     "DeclaredDead": "this process was declared dead (reported by {told_by}); rejoining",
     "Isolated": "this process lost contact with all peers",
     "Reconnected": "this process regained contact with its peers",
-    "EventsLost": "{count} events were lost: the output is read too slowly",
+    "EventsLost": "{count} events were lost: the output was blocked or read too slowly",
     "OperationFailed": "{operation} failed: {message}",
     "CommandFailed": "{group_id}: the --on-change command failed: {message}; retrying within {seconds} s",
     "Stopping": "stopping ({cause}): leaving all groups",

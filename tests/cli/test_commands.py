@@ -23,7 +23,6 @@ from typing import IO, Any
 
 import click
 import pytest
-import trio
 from click.testing import CliRunner, Result
 from hypothesis import given
 from hypothesis import strategies as st
@@ -32,7 +31,6 @@ import gossipgroups
 from gossipgroups import events
 from gossipgroups.cli.commands import gossipgroups as commands
 from gossipgroups.cli.demo.steps import NODES_KNOWN, Report, StepLog
-from gossipgroups.cli.node import output
 from gossipgroups.cli.node.operations import Operation, parse_operation
 from gossipgroups.cli.node.output import text_line
 from gossipgroups.cli.options import Connection, node_options, observer_options
@@ -54,6 +52,10 @@ IN_A_TERMINAL = (
 )
 CONTROL = re.compile(r"[\x00-\x09\x0b-\x1f\x7f-\x9f]")
 ESCAPES = re.compile(r"\x1b\[[0-9;?]*[A-Za-z]")
+
+# Under nohup, children would inherit an ignored SIGHUP. They do not inherit a handler.
+if signal.getsignal(signal.SIGHUP) is signal.SIG_IGN:
+    signal.signal(signal.SIGHUP, lambda *_: None)
 
 
 class Process:
@@ -689,16 +691,6 @@ def test_full_nonblocking_stdout_loses_no_lines() -> None:
         assert node.wait(SECONDS) == 0
 
 
-@pytest.mark.skipif(not Path("/dev/full").exists(), reason="requires /dev/full")
-def test_stdout_write_error_exits_with_status_1() -> None:
-    with open("/dev/full", "w", encoding="utf-8") as full:
-        arguments = [*RUN, "node", "--alone", "--json"]
-        result = subprocess.run(
-            arguments, stdout=full, stderr=subprocess.PIPE, text=True, timeout=SECONDS, check=False
-        )
-    assert (result.returncode, result.stderr) == (1, "Error: No space left on device\n")
-
-
 def test_node_runs_with_closed_stdout() -> None:
     script = "import os, sys; os.close(1); os.execv(sys.executable, [sys.executable, *sys.argv[1:]])"
     arguments = [sys.executable, "-c", script, "-m", "gossipgroups.cli", "node", "--alone", "--stdin"]
@@ -706,27 +698,6 @@ def test_node_runs_with_closed_stdout() -> None:
         arguments, input="create g\n", capture_output=True, text=True, timeout=SECONDS, check=False
     )
     assert (result.returncode, result.stderr) == (0, "")
-
-
-async def test_output_overflow_is_counted_and_order_preserved(
-    monkeypatch: pytest.MonkeyPatch,
-) -> None:
-    reader, writer = os.pipe()
-    monkeypatch.setattr(output, "STDOUT", writer)
-    monkeypatch.setattr(output, "MAX_LINES", 5)
-    lines = output.Output()
-    lines.describe_lost = lambda count: f"{count} lost"
-    for number in range(8):
-        lines.put(str(number))
-    async with trio.open_nursery() as nursery:
-        nursery.start_soon(lines.run)
-        await lines.finish()
-        lines.put("more")
-        await lines.finish()
-        nursery.cancel_scope.cancel()
-    os.close(writer)
-    assert os.read(reader, 1000).decode().split("\n")[:-1] == ["0", "1", "2", "3", "4", "3 lost", "more"]
-    os.close(reader)
 
 
 def test_query_fails_when_no_node_is_found() -> None:

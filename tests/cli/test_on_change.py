@@ -15,11 +15,15 @@ from hypothesis import given
 from hypothesis import strategies as st
 from trio.testing import wait_all_tasks_blocked
 
-from gossipgroups import View
+from gossipgroups import Config, View, open_coordinator
 from gossipgroups.cli.node import on_change
 from gossipgroups.cli.node.on_change import ChangeHandler, Command, coalesce, encode_view, split_command
+from gossipgroups.cli.node.reaper import Reaper
+from gossipgroups.cli.options import Connection
 from gossipgroups.protocol.ids import decode_name
+from gossipgroups.testing import SimulatedNetwork
 from tests.cli.test_commands import SECONDS, invoke, running, runs, wait_until
+from tests.support.waiting import free_port
 
 LARGER_THAN_A_PIPE = b"x" * 2_000_000
 
@@ -62,6 +66,8 @@ def test_view_with_binary_data_is_one_line_of_ascii_json():
         (["--on-change", "cat"], "requires --group or --watch"),
         (["--group", "g", "--on-change-timeout", "1s"], "requires --on-change"),
         (["--group", "g", "--on-change", "cat", "--on-change-timeout", "0"], "above 0"),
+        (["--group", "g", "--on-change-interval", "1s"], "--on-change-interval requires --on-change"),
+        (["--group", "g", "--on-change", "cat", "--on-change-interval", "inf"], "interval must be a number"),
         (["--group", "g", "--on-change", "./no-such-program"], "not found or not executable"),
         (["--group", "g", "--on-change", ""], "not found or not executable"),
         (["--group", "g", "--on-change", "cat 'a"], "no closing quotation"),
@@ -81,8 +87,11 @@ def test_quoted_arguments_are_kept(words):
 
 
 @pytest.fixture
-async def rig(nursery, monkeypatch):
-    """A handler for groups "a" and "b", whose runs take 10 s and end with the next of `errors`."""
+async def rig(nursery, monkeypatch, request):
+    """A handler for groups "a" and "b", whose runs take 10 s and end with the next of `errors`.
+
+    An indirect parameter sets the interval between runs.
+    """
     channels = {group: trio.open_memory_channel(100) for group in "ab"}
     states = {group: {} for group in channels}
 
@@ -91,7 +100,7 @@ async def rig(nursery, monkeypatch):
         channels[group][0].send_nowait(view_of(group, before, states[group]))
         await wait_all_tasks_blocked()
 
-    async def run(command, data):
+    async def run(command, data, reaper):
         view = json.loads(data)
         rig.runs.append((trio.current_time(), view["group_id"], "".join(view["joined"])))
         await trio.sleep(10)
@@ -101,7 +110,8 @@ async def rig(nursery, monkeypatch):
     monkeypatch.setattr(on_change, "_run", run)
     printer = SimpleNamespace(print_line=lambda event, **values: rig.printed.append(values))
     coordinator = SimpleNamespace(views=lambda group: channels[group][1])
-    nursery.start_soon(ChangeHandler(Command([], 60), printer).follow, coordinator, "ab")
+    command = Command([], 60, interval=getattr(request, "param", 0))
+    nursery.start_soon(ChangeHandler(command, printer, Reaper(), "me").follow, coordinator, "ab", 0)
     return rig
 
 
@@ -134,6 +144,92 @@ async def test_changes_of_a_failed_run_are_repeated_with_the_next_view(rig, auto
     assert rig.runs == [(0, "a", "x"), (10, "a", "xy")]
 
 
+@pytest.mark.parametrize("rig", [30], indirect=True)
+async def test_interval_separates_all_runs_and_keeps_the_latest_view(rig, autojump_clock):
+    rig.errors += [None, None, "exit status 3"]
+    for group, members in [("a", "x"), ("a", "xy"), ("b", "p")]:
+        await rig.change(group, members)
+    await trio.sleep(20)
+    await rig.change("a", "xyz")
+    await rig.change("b", "q")
+    await trio.sleep_until(1000)
+    await rig.change("b", "r")
+    await trio.sleep(1000)
+    assert rig.runs == [(0, "a", "x"), (40, "b", "q"), (80, "a", "yz"), (120, "a", "yz"), (1000, "b", "r")]
+    assert [line["seconds"] for line in rig.printed] == [30]
+
+
+SEEDS = "seed-1:7946", "seed-2:7946"
+
+
+async def first_runs(monkeypatch, *, seeds, backends, bind="0.0.0.0:7946", is_member=False):
+    """Restart `seeds` while `backends` keep running. Return the delay and members of each first run."""
+    connection = Connection(
+        seeds=SEEDS, bind=bind, advertise=None, cluster="default", config=Config.lan(), join_timeout=0.5
+    ).starting_alone()
+    found = {}
+
+    async def run(command, data, reaper):
+        host, started_at = command.arguments
+        found.setdefault(host, (round(trio.current_time() - started_at), json.loads(data)["members"]))
+        return None, None
+
+    async def seed(host):
+        async with connection.open(host) as coordinator:
+            if is_member:
+                await coordinator.join_group("web", create=True)
+            handler = ChangeHandler(Command([host, trio.current_time()], 60), None, Reaper(), host)
+            await handler.follow(coordinator, ["web"], on_change.time_to_be_found(connection))
+
+    async def backend(host):
+        async with open_coordinator(host, bind="0.0.0.0:7946", seeds=SEEDS) as coordinator:
+            await coordinator.join_group("web", create=True)
+            await trio.sleep_forever()
+
+    async def run_seeds():
+        with trio.move_on_after(20):
+            async with trio.open_nursery() as running_seeds:
+                for host in seeds:
+                    running_seeds.start_soon(network.run, host, seed, host)
+
+    monkeypatch.setattr(on_change, "_run", run)
+    with SimulatedNetwork(hosts=["seed-1", "seed-2", *backends]) as network:
+        async with trio.open_nursery() as nursery:
+            for host in backends:
+                nursery.start_soon(network.run, host, backend, host)
+            await run_seeds()
+            await trio.sleep(120)
+            found.clear()
+            await run_seeds()
+            nursery.cancel_scope.cancel()
+    return found
+
+
+@pytest.mark.parametrize(
+    ("seeds", "is_member"), [(["seed-1"], False), (["seed-1"], True), (["seed-1", "seed-2"], False)]
+)
+async def test_restarted_seed_first_reports_the_running_members(
+    monkeypatch, autojump_clock, seeds, is_member
+):
+    found = await first_runs(monkeypatch, seeds=seeds, backends=["a", "b"], is_member=is_member)
+    expected = ["a", "b", *(seeds if is_member else ())]
+    assert {host: members for host, (_, members) in found.items()} == dict.fromkeys(seeds, expected)
+
+
+@pytest.mark.parametrize(("bind", "delay"), [("0.0.0.0:7946", 7), ("0.0.0.0:0", 0)])
+async def test_empty_group_is_reported_within_a_bound(monkeypatch, autojump_clock, bind, delay):
+    assert await first_runs(monkeypatch, seeds=["seed-1"], backends=[], bind=bind) == {"seed-1": (delay, [])}
+
+
+def test_node_applies_the_wait_for_peers_and_the_interval():
+    arguments = "--alone", "--json", "--watch", "g", "--bind", f"127.0.0.1:{free_port()}"
+    command = "--on-change", "false", "--on-change-interval", "1h"
+    with running("node", *arguments, *command, "--set", "seed_interval=0.5") as node:
+        started, failed = node.event("Started"), node.event("CommandFailed")
+    assert failed["monotonic"] - started["monotonic"] >= 0.7
+    assert failed["seconds"] == 3600
+
+
 @pytest.mark.parametrize(
     ("arguments", "expected"),
     [
@@ -145,7 +241,7 @@ async def test_changes_of_a_failed_run_are_repeated_with_the_next_view(rig, auto
     ],
 )
 async def test_outcome_of_a_run(arguments, expected):
-    _, error = await on_change._run(Command(arguments, SECONDS), LARGER_THAN_A_PIPE)
+    _, error = await on_change._run(Command(arguments, SECONDS), LARGER_THAN_A_PIPE, Reaper())
     assert error == expected
 
 
@@ -159,7 +255,7 @@ async def test_hung_command_and_its_children_are_killed_despite_ignoring_sigterm
 
     async with trio.open_nursery() as nursery:
         nursery.start_soon(let_time_pass)
-        process, error = await on_change._run(Command(["sh", "-c", script], 60), LARGER_THAN_A_PIPE)
+        process, error = await on_change._run(Command(["sh", "-c", script], 60), LARGER_THAN_A_PIPE, Reaper())
     assert error == "still running after 60 s (--on-change-timeout)"
     assert await process.wait() == -signal.SIGKILL
     wait_until(lambda: not any(map(runs, pids.read_text().split())), "the children to exit")
@@ -171,7 +267,7 @@ def test_key_variables_are_withheld(monkeypatch):
     assert os.environ.keys() - Command([], 1, "env:NEW").environment().keys() == {"OLD", "NEW"}
 
 
-@pytest.mark.parametrize("number", [signal.SIGINT, signal.SIGTERM])
+@pytest.mark.parametrize("number", [signal.SIGINT, signal.SIGTERM, signal.SIGHUP])
 def test_node_passes_views_and_stops_the_command_at_exit(tmp_path, number):
     pids = tmp_path / "pids"
     script = f"""

@@ -13,19 +13,24 @@ import sys
 from collections.abc import Iterable
 from contextlib import suppress
 from dataclasses import dataclass, fields, replace
+from functools import partial
+from math import inf
 from typing import cast
 
 import trio
 
 from gossipgroups.api.views import View
 from gossipgroups.cli.node.output import Printer
-from gossipgroups.cli.running import explain
+from gossipgroups.cli.node.reaper import POLL_INTERVAL, Reaper, wait_for_exit
+from gossipgroups.cli.options import Connection
 from gossipgroups.coordinator import Coordinator
 from gossipgroups.discovery.environment import VARIABLES
 from gossipgroups.discovery.key_source import ENVIRONMENT
+from gossipgroups.discovery.url import DEFAULT_PORT, parse_endpoint
 from gossipgroups.errors import InvalidValue
 from gossipgroups.formatting.rows import plain
 from gossipgroups.protocol.backoff import backoff
+from gossipgroups.runtime.jobs.table import SEED_INTERVALS_TO_BE_FOUND
 
 FIRST_RETRY, MAX_RETRY = 1.0, 60.0
 """Seconds before a failed run is repeated."""
@@ -43,6 +48,8 @@ class Command:
     timeout: float
     keys: str | None = None
     """The node's key source, which is withheld if it is an environment variable."""
+    interval: float = 0.0
+    """Minimum seconds from the end of one run to the start of the next."""
 
     def environment(self) -> dict[str, str]:
         """Return this process's environment without the variables that contain cluster keys."""
@@ -63,23 +70,38 @@ def split_command(text: str) -> list[str]:
     return words
 
 
+def time_to_be_found(connection: Connection) -> float:
+    """Return how long a running cluster may need to contact this node. Any fixed port may be a seed's."""
+    if connection.bind is None or not parse_endpoint(connection.bind, default_port=DEFAULT_PORT)[1]:
+        return 0.0
+    return SEED_INTERVALS_TO_BE_FOUND * connection.config.seed_interval
+
+
 class ChangeHandler:
     """Runs a command for the latest view of each group, one run at a time, until it succeeds."""
 
-    def __init__(self, command: Command, printer: Printer) -> None:
+    def __init__(self, command: Command, printer: Printer, reaper: Reaper, member_id: str) -> None:
         self._command = command
         self._printer = printer
+        self._reaper = reaper
+        self._member_id = member_id
+        self._next_run_at = -inf
         self._lock = trio.Lock()  # fair, so that a busy or failing group cannot starve the others
         self._pending: dict[str, View] = {}
         self._changed: dict[str, trio.Event] = {}
 
-    async def follow(self, coordinator: Coordinator, groups: Iterable[str]) -> None:
-        """Handle the views of `groups` until cancelled."""
+    async def follow(self, coordinator: Coordinator, groups: Iterable[str], patience: float) -> None:
+        """Handle the views of `groups` until cancelled.
+
+        A group that has no other member at first is reported only after `patience` seconds, because a
+        restarted seed is a cluster of its own until its peers contact it. The first contact does not end the
+        wait: it may come from another new seed, or precede the other members' records.
+        """
         async with trio.open_nursery() as nursery:
             for group in groups:
                 self._changed[group] = trio.Event()
                 nursery.start_soon(self._collect, coordinator, group)
-                nursery.start_soon(self._deliver, group)
+                nursery.start_soon(self._deliver, group, trio.current_time() + patience)
 
     async def _collect(self, coordinator: Coordinator, group: str) -> None:
         async for view in coordinator.views(group):
@@ -87,23 +109,27 @@ class ChangeHandler:
             self._pending[group] = view if older is None else coalesce(older, view)
             self._changed[group].set()
 
-    async def _deliver(self, group: str) -> None:
+    async def _deliver(self, group: str, found_at: float) -> None:
         failures = 0
         await self._changed[group].wait()
+        if self._pending[group].members <= {self._member_id}:
+            await trio.sleep_until(found_at)
         while True:
-            delay = backoff(failures, initial=FIRST_RETRY, maximum=MAX_RETRY)
+            delay = max(backoff(failures, initial=FIRST_RETRY, maximum=MAX_RETRY), self._command.interval)
             async with self._lock:
+                await trio.sleep_until(self._next_run_at)
                 self._changed[group] = trio.Event()
                 view = self._pending.pop(group)
-                process, error = await _run(self._command, encode_view(view))
+                process, error = await _run(self._command, encode_view(view), self._reaper)
                 if error is not None:
                     newer = self._pending.get(group)
                     self._pending[group] = view if newer is None else coalesce(view, newer)
                     self._printer.print_line("CommandFailed", group_id=group, message=error, seconds=delay)
                 if process is not None:
-                    await process.wait()  # a command that cannot be killed must not overlap with the next
+                    await wait_for_exit(process)  # an unkillable command must not overlap with the next
+                self._next_run_at = trio.current_time() + self._command.interval
             failures = 0 if error is None else failures + 1
-            with trio.move_on_after(delay if failures else float("inf")):
+            with trio.move_on_after(delay if failures else inf):
                 await self._changed[group].wait()
 
 
@@ -120,26 +146,30 @@ def encode_view(view: View) -> bytes:
     return json.dumps(plain(row)).encode() + b"\n"
 
 
-async def _run(command: Command, data: bytes) -> tuple[trio.Process | None, str | None]:
+async def _run(command: Command, data: bytes, reaper: Reaper) -> tuple[trio.Process | None, str | None]:
     """Run the command once. Return its process, if it started, and the reason if it failed."""
     output = subprocess.DEVNULL if sys.__stderr__ is None else 2  # standard output is reserved for events
+    open_process = partial(
+        trio.lowlevel.open_process,
+        command.arguments,
+        stdin=subprocess.PIPE,
+        stdout=output,
+        stderr=output,
+        env=command.environment(),
+        start_new_session=True,  # so that its children can be stopped with it
+    )
     try:
-        process = await trio.lowlevel.open_process(
-            command.arguments,
-            stdin=subprocess.PIPE,
-            stdout=output,
-            stderr=output,
-            env=command.environment(),
-            start_new_session=True,  # so that its children can be stopped with it
-        )
+        process = await reaper.start_child(open_process)
+    except RuntimeError as error:  # trio spawns from a thread, and the thread limit has been reached
+        return None, f"cannot start {command.arguments[0]}: {error}"
     except OSError as error:
-        return None, f"cannot start {explain(error)}"
+        return None, f"cannot start {command.arguments[0]}: {error.strerror}"
     stdin = cast(trio.abc.SendStream, process.stdin)
     try:
         async with stdin, trio.open_nursery() as nursery:
             nursery.cancel_scope.relative_deadline = command.timeout
             nursery.start_soon(_write, stdin, data)
-            await process.wait()
+            await wait_for_exit(process)
             nursery.cancel_scope.cancel()
     finally:
         if (status := process.poll()) is None:
@@ -163,10 +193,10 @@ async def _stop(process: trio.Process) -> None:
     with trio.CancelScope(shield=True), suppress(ProcessLookupError, PermissionError):
         os.killpg(process.pid, signal.SIGTERM)
         with trio.move_on_after(KILL_GRACE):
-            await process.wait()
+            await wait_for_exit(process)
             while True:
                 os.killpg(process.pid, 0)  # raises once the group is empty
-                await trio.sleep(0.02)
+                await trio.sleep(POLL_INTERVAL)
         os.killpg(process.pid, signal.SIGKILL)
         with trio.move_on_after(KILL_GRACE):
-            await process.wait()
+            await wait_for_exit(process)
