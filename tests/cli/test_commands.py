@@ -716,7 +716,7 @@ def test_demo_delivers_all_events_in_order() -> None:
     assert not CONTROL.search(output.replace("\n", ""))
     table = output.splitlines()[-14:]
     steps = ["all found each other", "group created", *(f"node-{number} joined " for number in range(1, 6))]
-    steps += ["node-1 killed (kill -9)", "node-1 joined again", "node-5 stopped (SIGTERM)"]
+    steps += ["node-1 killed (kill -9)", "node-1 joined again", "node-5 stopped (EOF)"]
     for step, row in zip(steps, table[2:], strict=False):
         assert row.startswith(step)
         reported, total = re.findall(r"(\d+) of (\d+)", row)[0]

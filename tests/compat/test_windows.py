@@ -44,3 +44,21 @@ def test_encrypted_cluster_forms_without_posix_only_apis(tmp_path: Path) -> None
     environment = os.environ | {"XDG_RUNTIME_DIR": str(tmp_path)}
     done = subprocess.run(program, env=environment, capture_output=True, text=True, timeout=120, check=False)
     assert done.stdout == "['a', 'b']\n", done.stderr
+
+
+DEMO = """
+import os, signal, subprocess, trio
+
+# On Windows, every signal that `Popen` sends to a child calls TerminateProcess.
+subprocess.Popen.send_signal = subprocess.Popen.kill = lambda self, *_: os.kill(self.pid, 9)
+del signal.SIGHUP, signal.SIGCHLD, signal.pthread_sigmask
+
+from gossipgroups.cli import main
+main()
+"""
+
+
+def test_demo_stops_its_children_without_signals() -> None:
+    program = [sys.executable, "-c", DEMO, "demo", "--nodes", "3", "--json"]
+    done = subprocess.run(program, capture_output=True, text=True, timeout=120, check=False)
+    assert done.returncode == 0, done.stdout + done.stderr

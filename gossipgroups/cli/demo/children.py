@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import json
 import os
-import signal
 import subprocess
 import sys
 from collections import deque
@@ -88,15 +87,16 @@ class Child:
         self.state = "killed"
         self.process.kill()
 
-    def stop(self) -> None:
-        """Send SIGTERM, which makes the node leave its groups and exit."""
+    async def stop(self) -> None:
+        """Close the node's input, so that it leaves and exits. SIGTERM would kill it on Windows."""
+        assert self.process.stdin is not None  # noqa: S101  (it was opened as a pipe)
         self.state = "stopped"
-        self.process.send_signal(signal.SIGTERM)
+        await self.process.stdin.aclose()
 
     async def finish(self, seconds: float) -> None:
         """Stop the process and wait for it to exit, killing it after `seconds`."""
         if self.status is None:
-            self.stop()
+            await self.stop()
             with trio.move_on_after(seconds):
                 await self.process.wait()
         if self.status is None:

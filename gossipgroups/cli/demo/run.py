@@ -17,6 +17,7 @@ import trio
 from gossipgroups.cli.demo.children import Child
 from gossipgroups.cli.demo.screen import Screen, open_screen
 from gossipgroups.cli.demo.steps import NODES_KNOWN, Report, Step, StepLog
+from gossipgroups.cli.signals import termination_signals
 
 GROUP = "demo"
 START_TIMEOUT = 20.0
@@ -42,7 +43,7 @@ async def run_demo(size: int, preset: str, http: str | None, as_json: bool) -> i
     screen = open_screen(as_json, log, children, size)
     interrupted: list[int] = []
     started_at = time.monotonic()
-    with trio.open_signal_receiver(signal.SIGINT, signal.SIGTERM) as signals:
+    with trio.open_signal_receiver(signal.SIGINT, *termination_signals()) as signals:
         async with trio.open_nursery() as nursery:
             demo = Demo(size, preset, http, log, children, screen, nursery)
             scope = trio.CancelScope()
@@ -160,10 +161,10 @@ class Demo:
     async def _stop(self, name: str) -> None:
         child = self._children[name]
         self._screen.show_action(
-            f"stop {name} (SIGTERM to process {child.process.pid}): it leaves gracefully"
+            f"stop {name} (close the input of process {child.process.pid}): it leaves gracefully"
         )
-        step = self._expect_leave(f"{name} stopped (SIGTERM)", name, "left")
-        child.stop()
+        step = self._expect_leave(f"{name} stopped (EOF)", name, "left")
+        await child.stop()
         await self._finish(step)
         await self._wait(lambda: child.status is not None, STEP_TIMEOUT, f"for {name} to exit")
         if child.status != 0:
