@@ -430,6 +430,8 @@ if sys.version_info >= (3, 12):
     HOSTS.append(EagerTasks)
 if sys.platform != "win32" and sys.implementation.name == "cpython":  # as in the `test` extra
     HOSTS.append(Uvloop)
+QUICK_HOSTS = (Trio, Asyncio, Threads)
+"""One for each API. The tests of the others are marked `long`."""
 
 
 def on(*kinds, but=()):
@@ -442,9 +444,9 @@ def on(*kinds, but=()):
 
     def decorate(behaviour):
         if "work" in inspect.signature(behaviour).parameters:
-            names, cases = "host, work", [(kind, work) for kind in chosen for work in kind.cancels]
+            names, cases = "host, work", [_case(kind, work) for kind in chosen for work in kind.cancels]
         else:
-            names, cases = "host", chosen
+            names, cases = "host", [_case(kind) for kind in chosen]
 
         @pytest.mark.timeout(3 * LIMIT)
         @pytest.mark.parametrize(names, cases)
@@ -458,3 +460,7 @@ def on(*kinds, but=()):
         return test
 
     return decorate
+
+
+def _case(kind, *arguments):
+    return pytest.param(kind, *arguments, marks=() if kind in QUICK_HOSTS else pytest.mark.long)
