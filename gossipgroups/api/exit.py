@@ -1,0 +1,262 @@
+"""Drains jobs and leaves the cluster when a process exits without stopping its coordinators.
+
+CPython exits in these steps:
+
+1. `threading._shutdown` closes the executors of `concurrent.futures` and joins their workers.
+2. It then joins the non-daemon threads.
+3. The `atexit` handlers run, and are then released. Daemon threads are frozen afterwards.
+
+Jobs are drained as early as possible, because step 1 would wait forever for a worker that waits for its job's
+`stop` event. Coordinators leave as late as possible, because the application's handlers may still use them.
+
+A worker process differs. Before Python 3.13, `multiprocessing` joins its children before step 1, and skips
+step 3 after a fork. billiard skips all three. Its pool, which Celery uses, only sends a Celery signal.
+
+The standard library has no public hook before or after the `atexit` handlers. All uses of its private names
+are in this module.
+"""
+
+from __future__ import annotations
+
+import atexit
+import logging
+import os
+import sys
+import threading
+import time
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager, suppress
+from dataclasses import dataclass, field
+from functools import cache, partial
+from math import inf
+from typing import Any
+
+from gossipgroups.api.callbacks.dispatcher import Dispatcher
+from gossipgroups.errors import CoordinatorClosed
+from gossipgroups.logs import logger
+from gossipgroups.runtime.handle import NodeHandle
+from gossipgroups.runtime.jobs.calls import Drain
+from gossipgroups.transport.reactor.futures import Future
+
+MARGIN = 3.0
+"""Seconds to wait beyond a timeout that the gossip loop enforces, while it removes files and flushes logs."""
+FINALISER_PRIORITY = 100
+"""Above that of the pools and queues of `multiprocessing`, which a job's cleanup may use."""
+
+
+@dataclass(slots=True)
+class _Run:
+    callbacks: Dispatcher
+    draining: Future[None] = field(default_factory=Future)
+    drain_by: float = inf
+
+
+_runs: dict[NodeHandle, _Run] = {}
+_is_interrupted = False
+
+
+def stop_at_exit(handle: NodeHandle, callbacks: Dispatcher) -> None:
+    """Stop a coordinator when the process exits, unless it has stopped by then."""
+    _hook_worker(os.getpid())
+    _runs[handle] = _Run(callbacks)
+    handle.stopped.call_when_done(partial(_runs.pop, handle, None))
+
+
+def draining(handle: NodeHandle) -> Future[None]:
+    """Return a future that completes just before the exit drains a coordinator's jobs."""
+    run = _runs.get(handle)
+    return Future() if run is None else run.draining
+
+
+def _own_runs() -> dict[NodeHandle, _Run]:
+    """Return the runs to stop: none of a parent process, and none after Ctrl-C."""
+    return {handle: run for handle, run in _runs.copy().items() if not (handle.is_forked or _is_interrupted)}
+
+
+# Draining and leaving. Both are idempotent and need no new thread, which Python 3.12 would refuse.
+
+
+def _drain() -> None:
+    """Cancel the jobs of all coordinators, and wait for them concurrently."""
+    runs = {handle: run for handle, run in _own_runs().items() if handle.has_jobs}
+    with _interruptible():
+        drains = []
+        for handle, run in runs.items():
+            run.drain_by = min(run.drain_by, time.monotonic() + handle.settings.config.drain_timeout)
+            run.draining.set_result(None)
+            with suppress(OSError):  # the program has closed the gossip thread's file descriptors
+                # A job in an event loop of the main thread will never run again.
+                drains.append((handle.send(Drain(threading.main_thread().ident)).result, run.drain_by))
+        for drained, deadline in drains:
+            _wait(drained, deadline)
+        # Python may wait forever for a hung executor, which must not block the successor.
+        if any(map(_is_of_executor, threading.enumerate())):
+            _leave({handle: run for handle, run in runs.items() if time.monotonic() >= run.drain_by})
+
+
+def _leave(runs: dict[NodeHandle, _Run]) -> None:
+    """Make coordinators leave concurrently.
+
+    Only their nodes stop, so that a later `stop()`, from a `__del__` method for example, does not raise.
+    """
+    began, stopping = time.monotonic(), []
+    for handle, run in runs.items():
+        _silence_exit()
+        run.callbacks.stopping = True
+        with suppress(OSError):  # as in `_drain`
+            handle.stop()
+            stopping.append(handle)
+    for handle in stopping:
+        _wait(handle.stopped, began + handle.settings.config.leave_timeout)
+
+
+def _finish(**_signal_arguments: object) -> None:
+    """Drain and leave, because the process is about to end."""
+    _drain()
+    with _interruptible():
+        _leave(_own_runs())
+
+
+def _wait(future: Future[Any], deadline: float) -> None:
+    with suppress(TimeoutError):
+        future.result(deadline + MARGIN - time.monotonic())
+
+
+@contextmanager
+def _interruptible() -> Iterator[None]:
+    """Let a signal handler's exception end all of our waits, but not the rest of the exit."""
+    global _is_interrupted  # noqa: PLW0603 - a process exits once
+    try:
+        yield
+    except (KeyboardInterrupt, SystemExit) as error:
+        _is_interrupted = True
+        logger.warning(
+            "exiting without waiting for jobs or peers, because of %(error)s", error=type(error).__name__
+        )
+
+
+@cache
+def _silence_exit() -> None:
+    """Hide the errors that a leave at exit causes, and that nobody can act on."""
+    report = threading.excepthook
+
+    def report_unless_closed(failure: threading.ExceptHookArgs) -> None:
+        # A daemon thread that still uses a coordinator is about to be frozen anyway.
+        if not (isinstance(failure.exc_value, CoordinatorClosed) and getattr(failure.thread, "daemon", True)):
+            report(failure)
+
+    threading.excepthook = report_unless_closed
+    # Without a thread, the entry in the per-user directory stays until another process finds it stale.
+    logging.getLogger("gossipgroups.discovery").addFilter(
+        lambda record: "new thread at interpreter shutdown" not in record.getMessage()
+    )
+
+
+# Deciding when the program has ended.
+
+
+def _on_main_thread_end() -> None:
+    """Drain now, or else after the last thread that keeps the program running."""
+    if not any(handle.has_jobs for handle in _own_runs()):
+        return
+    if not _program_threads():
+        _drain()
+        return
+    # This thread must not wait for them: they may be waiting for it, or for another library's exit hook.
+    try:
+        threading.Thread(target=_drain_after_program_threads, name="gossipgroups-exit", daemon=True).start()
+    except RuntimeError:  # Python 3.12.0 to 3.12.2 already refuse new threads
+        # An executor's thread inherits `daemon` from the job that starts it. Step 1 would wait for it.
+        if any(each.daemon and _is_of_executor(each) for each in threading.enumerate()):
+            _drain_after_program_threads()
+
+
+def _drain_after_program_threads() -> None:
+    with _interruptible():
+        while threads := _program_threads():
+            threads[0].join()
+    _drain()
+
+
+def _program_threads() -> list[threading.Thread]:
+    """Return the threads that keep the program running. Those of executors may be waiting for a job."""
+    threads = (each for each in threading.enumerate() if each.is_alive() and not each.daemon)
+    return [each for each in threads if each is not threading.main_thread() and not _is_of_executor(each)]
+
+
+def _is_of_executor(thread: threading.Thread) -> bool:
+    """Return whether step 1 joins a thread. The executors' own tables list it only after it has started."""
+    code = getattr(thread, "_target", None) or type(thread)
+    return getattr(code, "__module__", None) in ("concurrent.futures.thread", "concurrent.futures.process")
+
+
+# The hooks.
+
+
+class _AtExit:
+    """An `atexit` handler that drains when it is called, and leaves when it is released, after all others."""
+
+    was_called = False
+
+    def __call__(self) -> None:
+        self.was_called = True  # `multiprocessing` also releases handlers that a child has inherited
+        _drain()
+
+    def __del__(self) -> None:
+        if self.was_called:
+            _finish()
+
+
+def _shut_down_threads(shut_down: Callable[[], None]) -> None:
+    """Surround steps 1 and 2. A hook from `threading._register_atexit` could run only in between."""
+    try:
+        _on_main_thread_end()
+    finally:
+        shut_down()
+    multiprocessing = sys.modules.get("multiprocessing")
+    if (
+        sys.version_info < (3, 13)
+        and multiprocessing is not None
+        and multiprocessing.parent_process() is not None
+        and multiprocessing.get_start_method(allow_none=True) != "spawn"
+    ):
+        _finish()
+    else:
+        atexit.register(_AtExit())  # the last one runs first, and a forked child may have lost the other
+
+
+def _on_worker_end() -> None:
+    billiard, process = sys.modules.get("billiard.process"), sys.modules["multiprocessing"].current_process()
+    if billiard is not None and isinstance(process, billiard.BaseProcess):
+        _finish()
+    else:
+        _on_main_thread_end()
+
+
+@cache
+def _hook_worker(_pid: int) -> None:
+    """Install the hooks of worker processes, once per process. A worker has imported these modules."""
+    util, celery = sys.modules.get("multiprocessing.util"), sys.modules.get("celery.signals")
+    if util is not None and (finalise := _private(util, "Finalize")) is not None:
+        finalise(None, _on_worker_end, exitpriority=FINALISER_PRIORITY)
+    if celery is not None:
+        celery.worker_process_shutdown.connect(_finish)
+
+
+def _private(owner: object, name: str) -> Any:
+    """Return an undocumented attribute, or `None` with a warning if it is gone."""
+    try:
+        return getattr(owner, name)
+    except AttributeError as error:
+        logger.warning(
+            "cannot hook into the exit of this Python (%(error)s), so an exit may hang or skip the cleanup "
+            "of jobs; call stop() before the main thread ends, or upgrade gossipgroups",
+            error=error,
+        )
+        return None
+
+
+_private(threading.Thread(name="unstarted"), "_target")
+atexit.register(_AtExit())
+if (_shutdown := _private(threading, "_shutdown")) is not None:
+    vars(threading)["_shutdown"] = partial(_shut_down_threads, _shutdown)
