@@ -1,0 +1,34 @@
+"""The application that the recipes import. Its jobs record their starts and cleanups in the file `notes`."""
+
+import asyncio
+import os
+import time
+
+CLEANUP_SECONDS = 0.3
+"""Long enough for a successor that does not wait to overlap."""
+
+
+def note(word):
+    with open("notes", "a") as notes:
+        notes.write(f"{word} {os.getpid()}\n")
+
+
+def send_reminders(stop):
+    note("started")
+    stop.wait()
+    time.sleep(CLEANUP_SECONDS)
+    note("cleaned")
+
+
+async def send_reminders_async():
+    note("started")
+    try:
+        await asyncio.Event().wait()
+    finally:
+        await asyncio.sleep(CLEANUP_SECONDS)
+        note("cleaned")
+
+
+def application(environ, start_response):
+    start_response("204 No Content", [])
+    return []

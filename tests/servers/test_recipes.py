@@ -1,0 +1,226 @@
+"""Runs the code of docs/servers.md in the real servers, through a restart of their workers and a shutdown.
+
+A test is skipped if its packages are missing, unless GOSSIPGROUPS_SERVERS=required.
+"""
+
+import os
+import shutil
+import signal
+import subprocess
+import sys
+from contextlib import suppress
+from importlib.util import find_spec
+from pathlib import Path
+
+import pytest
+
+import gossipgroups as gg
+from tests.docs.test_pages import ROOT, blocks_of
+from tests.support.waiting import LIMIT, address_of, free_port, wait_until
+
+pytestmark = [pytest.mark.long, pytest.mark.skipif(sys.platform == "win32", reason="the servers need fork")]
+
+RECIPES = {
+    block.code.partition("\n")[0].removeprefix("# "): block.code
+    for block in blocks_of(ROOT / "docs" / "servers.md")
+    if block.language == "python"
+}
+"""The page's files, by the name in their first line."""
+
+DJANGO_SETTINGS = """
+SECRET_KEY, DEBUG, ROOT_URLCONF, WSGI_APPLICATION = "test", True, "settings", "wsgi.application"
+urlpatterns = []
+"""
+CELERY_SETTINGS = f"""
+worker_proc_alive_timeout, worker_max_tasks_per_child = {LIMIT}, 1
+broker_transport_options = dict(data_folder_in="queue", data_folder_out="queue", control_folder="control")
+worker_enable_remote_control = False
+"""
+
+
+def needs(*packages):
+    for package in packages:
+        if find_spec(package) is None:
+            report = pytest.fail if os.environ.get("GOSSIPGROUPS_SERVERS") == "required" else pytest.skip
+            report(f"needs the package {package}")
+
+
+class Site:
+    """A server in a project directory, and a peer that watches its workers."""
+
+    def __init__(self, peer, directory):
+        self.peer, self.directory, self.server = peer, directory, None
+        self.joined, self.reasons = set(), {}
+        peer.create_group("workers").get(LIMIT)
+        peer.watch_join_group("workers", lambda event: self.joined.add(pid_of(event)))
+        peer.watch_leave_group("workers", lambda event: self.reasons.update({pid_of(event): event.reason}))
+        shutil.copy(Path(__file__).with_name("reminders.py"), directory)
+        self.write("notes", "")
+        self.env = {
+            **{
+                name: value
+                for name, value in os.environ.items()
+                if not name.startswith(("GOSSIPGROUPS_", "CELERY_"))
+            },
+            "GOSSIPGROUPS_SEEDS": str(address_of(peer)),
+            "GOSSIPGROUPS_BIND": "127.0.0.1:0",
+            "PYTHONPATH": os.pathsep.join([str(directory), str(ROOT)]),
+            "DJANGO_SETTINGS_MODULE": "settings",
+        }
+
+    def write(self, name, text):
+        (self.directory / name).write_text(text)
+
+    def start(self, command, recipes, workers):
+        """Start a server, and wait until it has this many workers and one runs the job."""
+        for name in recipes:
+            self.write(name, RECIPES[name])
+        with (self.directory / "log").open("w") as log:
+            self.server = subprocess.Popen(
+                [sys.executable, "-m", *command.split()],
+                cwd=self.directory,
+                env=self.env,
+                stdin=subprocess.DEVNULL,
+                stdout=log,
+                stderr=log,
+                start_new_session=True,
+            )
+        self.wait(lambda: len(self.workers) == workers and self.owner in self.workers)
+
+    @property
+    def workers(self):
+        return self.joined.copy() - self.reasons.copy().keys()
+
+    @property
+    def notes(self):
+        lines = (self.directory / "notes").read_text().splitlines()
+        return [(word, int(pid)) for word, pid in map(str.split, lines)]
+
+    @property
+    def owner(self):
+        return next((pid for word, pid in self.notes[-1:] if word == "started"), None)
+
+    @property
+    def log(self):
+        return (self.directory / "log").read_text()
+
+    def wait(self, condition):
+        wait_until(condition, lambda: f"{self.workers=}, {self.reasons=}, {self.notes=}\n{self.log}")
+
+    def replace_workers(self, action):
+        """Call `action`, and wait until new workers have replaced the old ones and one runs the job."""
+        old = self.workers
+        action()
+        self.wait(
+            lambda: len(self.workers) == len(self.workers - old) == len(old) and self.owner in self.workers
+        )
+
+    def reload(self):
+        self.replace_workers(lambda: self.server.send_signal(signal.SIGHUP))
+
+    def shut_down_and_check(self, pid=None):
+        os.kill(pid or self.server.pid, signal.SIGTERM)
+        self.wait(lambda: self.server.poll() is not None and not self.workers)
+        owners = [pid for word, pid in self.notes if word == "started"]
+        assert self.notes == [(word, pid) for pid in owners for word in ("started", "cleaned")], self.log
+        assert set(self.reasons.values()) == {"left"}, self.log
+        assert "Traceback" not in self.log
+
+
+def pid_of(event):
+    return int(event.member_id.rpartition("-")[2])
+
+
+@pytest.fixture
+def site(tmp_path):
+    with gg.get_coordinator("gossip://", "peer", seeds=()) as peer:
+        site = Site(peer, tmp_path)
+        yield site
+        if site.server is not None:
+            with site.server, suppress(ProcessLookupError):
+                os.killpg(site.server.pid, signal.SIGKILL)
+
+
+def gunicorn(site, options):
+    site.env["HOME"] = str(site.directory)  # for its control socket
+    return f"gunicorn --bind 127.0.0.1:0 --workers 2 {options}"
+
+
+@pytest.mark.parametrize("worker_class", ["sync", "gthread --preload"])
+def test_gunicorn(site, worker_class):
+    needs("gunicorn", *(["gevent"] if "gevent" in worker_class else []))
+    command = gunicorn(site, f"--worker-class {worker_class} reminders:application")
+    site.start(command, ["background.py", "gunicorn.conf.py"], workers=2)
+    site.reload()
+    site.shut_down_and_check()
+
+
+def test_django_in_gunicorn(site):
+    needs("django", "gunicorn")
+    site.write("settings.py", DJANGO_SETTINGS)
+    site.start(gunicorn(site, "wsgi:application"), ["background.py", "wsgi.py"], workers=2)
+    site.reload()
+    site.shut_down_and_check()
+
+
+def test_django_runserver(site):
+    needs("django")
+    site.write("settings.py", DJANGO_SETTINGS)
+    site.start(f"django runserver 127.0.0.1:{free_port()}", ["background.py", "wsgi.py"], workers=1)
+
+    def edit():
+        # The reloader misses changes before its first scan. A new worker sees none, because its predecessor
+        # has announced the reload by then.
+        site.wait(lambda: "reloading" in site.log or (site.directory / "settings.py").touch())
+
+    site.replace_workers(edit)
+    site.shut_down_and_check(site.owner)
+
+
+def test_celery(site):
+    needs("celery")
+    (site.directory / "queue").mkdir()
+    site.write("celeryconfig.py", CELERY_SETTINGS)
+    del site.env["DJANGO_SETTINGS_MODULE"]
+    # In the environment, so that Celery cannot fall back to its default broker, a local AMQP server.
+    site.env.update(CELERY_BROKER_URL="filesystem://", CELERY_CONFIG_MODULE="celeryconfig")
+    site.start("celery --app tasks worker --concurrency 1", ["background.py", "tasks.py"], workers=1)
+
+    def run_task():  # after which Celery replaces the process
+        command = [sys.executable, "-m", "celery", "--app", "tasks", "call", "celery.accumulate"]
+        subprocess.run(command, cwd=site.directory, env=site.env, timeout=LIMIT, check=True)
+
+    site.replace_workers(run_task)
+    site.shut_down_and_check()
+
+
+BILLIARD_PROGRAM = """
+import billiard, signal, sys, time, background
+
+def work():
+    signal.signal(signal.SIGTERM, lambda *_: sys.exit(0))
+    background.start()
+    while True:
+        time.sleep(0.1)
+
+child = billiard.get_context("fork").Process(target=work)
+child.start()
+child.join()
+"""
+
+
+def test_billiard_process(site):
+    needs("billiard")
+    site.write("program.py", BILLIARD_PROGRAM)
+    site.start("program", ["background.py"], workers=1)
+    site.shut_down_and_check(site.owner)
+
+
+@pytest.mark.parametrize("workers", [1, 2])
+def test_uvicorn(site, workers):
+    needs("uvicorn", "fastapi")
+    command = f"uvicorn service:app --port 0 --workers {workers} --timeout-worker-healthcheck {LIMIT:g}"
+    site.start(command, ["service.py"], workers)
+    if workers > 1:  # a lone process has no supervisor to restart it
+        site.reload()
+    site.shut_down_and_check()
