@@ -2,10 +2,16 @@
 
 from __future__ import annotations
 
+import sys
 from collections.abc import Callable
+from functools import cache
 from typing import Any
 
 import outcome  # a dependency of trio
+import trio
+
+from gossipgroups.errors import InvalidValue
+from gossipgroups.green_threads import NativeLocal, NativeThread, native
 
 
 def rearm_guest(tick: Callable[[], object]) -> bool:
@@ -22,3 +28,62 @@ def rearm_guest(tick: Callable[[], object]) -> bool:
     except AttributeError:
         return False
     return True
+
+
+@cache
+def unpatch_trio(library: str, has_green_threads: bool) -> None:
+    """Make trio use native I/O, threads and locks although `library` has patched them.
+
+    This also applies to the application's own trio runs, which need the same. Raises `InvalidValue`, and
+    changes nothing, if this version of trio differs.
+    """
+    try:
+        changes = _io_changes() + (_thread_changes() if has_green_threads else [])
+        for owner, name, _value in changes:
+            getattr(owner, name)
+    except (AttributeError, KeyError, TypeError) as error:
+        raise InvalidValue(
+            f"cannot start a coordinator under {library} with trio {trio.__version__}, whose internals have "
+            f"changed ({error!r}); upgrade gossipgroups, install an older trio, or do not monkey-patch"
+        ) from error
+    for owner, name, value in changes:
+        setattr(owner, name, value)
+
+
+Change = tuple[Any, str, object]
+"""An object, the name of an attribute that it must already have, and the new value."""
+
+
+def _io_changes() -> list[Change]:
+    back_end = sys.modules[sys.modules["trio._core._run"].TheIOManager.__module__]
+    changes: list[Change] = [(sys.modules["trio._core._wakeup_socketpair"], "socket", native("socket"))]
+    return changes if sys.platform == "win32" else [*changes, (back_end, "select", native("select"))]
+
+
+def _thread_changes() -> list[Change]:
+    threads, workers = native("_thread"), sys.modules["trio._core._thread_cache"]
+    entry_queue = sys.modules["trio._core._entry_queue"].EntryQueue
+    initialise = entry_queue.__init__
+    entry_queue(lock=threads.RLock()).close()  # raises `TypeError` if that argument is gone
+    return [
+        (workers, "Thread", NativeThread),
+        (workers, "Lock", threads.allocate_lock),
+        (workers, "THREAD_CACHE", workers.ThreadCache()),  # the old one may hold green workers
+        (entry_queue, "__init__", lambda self: initialise(self, lock=threads.RLock())),
+        *_local_changes(),
+    ]
+
+
+def _local_changes() -> list[Change]:
+    """Replace the thread-local objects of eventlet's class, in every module that imports them."""
+    green = getattr(sys.modules.get("eventlet.corolocal"), "local", ())
+    changes: list[Change] = []
+    replacements: dict[int, object] = {}
+    for module_name, module in sys.modules.copy().items():
+        if module_name.partition(".")[0] in ("trio", "sniffio"):
+            for name, value in vars(module).copy().items():
+                if issubclass(type(value), green):
+                    defaults = {key: each for key, each in vars(type(value)).items() if key[0] != "_"}
+                    local = type(type(value).__name__, (NativeLocal,), defaults)()
+                    changes.append((module, name, replacements.setdefault(id(value), local)))
+    return changes

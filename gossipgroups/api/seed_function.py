@@ -19,6 +19,7 @@ from gossipgroups.discovery.seeds import FindSeeds, check_seeds
 from gossipgroups.discovery.threads import MAX_HUNG_CALLS_PER_KEY, TooManyHungCalls, run_in_thread
 from gossipgroups.discovery.url import SeedList
 from gossipgroups.errors import InvalidValue
+from gossipgroups.green_threads import call_in_application
 from gossipgroups.transport.reactor.futures import Future, wait_for
 from gossipgroups.transport.reactor.loop import call_in
 
@@ -81,7 +82,7 @@ async def _find_in_thread(find: Callable[[], SeedList]) -> SeedList:
         except SystemExit as error:  # it would end the gossip loop
             raise InvalidValue(repr(error)) from error
 
-    return await run_in_thread(call, key=find)
+    return await run_in_thread(partial(call_in_application, call), key=find)
 
 
 async def _resolve_future(find: Find, future: Future[SeedList], scope: trio.CancelScope) -> None:

@@ -11,6 +11,7 @@ import trio
 
 from gossipgroups.discovery.threads import run_in_thread
 from gossipgroups.discovery.url import DEFAULT_PORT, parse_endpoint
+from gossipgroups.green_threads import native
 from gossipgroups.protocol.ids import Address
 
 LOOKUP_TIMEOUT = 60.0
@@ -38,7 +39,8 @@ def _getaddrinfo(name: str) -> list[str]:
 
     # IDNA 2008, as in trio. The standard library's IDNA 2003 maps some names to a different host.
     encoded = name.encode() if name.isascii() else idna.encode(name, uts46=True)
-    return [str(sockaddr[0]) for *_, sockaddr in socket.getaddrinfo(encoded, None, type=socket.SOCK_DGRAM)]
+    answers = native("socket").getaddrinfo(encoded, None, type=socket.SOCK_DGRAM)
+    return [str(sockaddr[0]) for *_, sockaddr in answers]
 
 
 async def resolve(endpoint: str, look_up: LookUp = system_lookup) -> tuple[Address, ...]:

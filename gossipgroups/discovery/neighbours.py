@@ -17,6 +17,8 @@ import trio
 from gossipgroups.discovery.directory_entry import cluster_prefix
 from gossipgroups.discovery.names import numeric_host
 from gossipgroups.discovery.threads import run_in_thread
+from gossipgroups.errors import InvalidValue
+from gossipgroups.green_threads import thread_patcher
 from gossipgroups.protocol.backoff import backoff
 from gossipgroups.protocol.ids import Address
 
@@ -48,6 +50,11 @@ class Neighbours:
     is_directory = True
 
     def __init__(self, service: str, cluster: str) -> None:
+        if (library := thread_patcher()) is not None:  # zeroconf runs an asyncio loop in a thread of its own
+            raise InvalidValue(
+                f"cannot use mDNS for {service!r}, because {library} has patched Python's threads; "
+                "use addresses, DNS names or a seed function as seeds"
+            )
         self._service = f"{service.rstrip('.').lower()}."
         self._prefix = cluster_prefix(cluster)
         self._own: tuple[Address, bytes] | None = None

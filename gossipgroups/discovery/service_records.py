@@ -5,14 +5,17 @@ Requires dnspython (the `dns` extra), because `getaddrinfo` cannot query SRV rec
 
 from __future__ import annotations
 
+from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING
 
 from gossipgroups.discovery.names import LOOKUP_TIMEOUT
 from gossipgroups.discovery.threads import run_in_thread
+from gossipgroups.green_threads import call_in_application, patcher
 
 if TYPE_CHECKING:
     from dns.asyncresolver import Resolver
+    from dns.resolver import Answer
 
 HOSTS_FILE = Path("/etc/hosts")
 
@@ -24,7 +27,12 @@ async def look_up_service(service: str) -> list[tuple[str, int]]:
     import dns.exception  # noqa: PLC0415 - optional, and loaded by now
 
     try:
-        answer = await resolver.resolve(service, "SRV", search=True, lifetime=LOOKUP_TIMEOUT)
+        if patcher() is None:
+            answer = await resolver.resolve(service, "SRV", search=True, lifetime=LOOKUP_TIMEOUT)
+        else:  # trio cannot use green sockets, and the blocking resolver can
+            answer = await run_in_thread(
+                partial(call_in_application, partial(_resolve, service)), key=service
+            )
     except dns.exception.DNSException as error:
         raise OSError(f"{service} has no SRV records: {error}") from error
     records = sorted(answer, key=lambda record: (record.priority, -record.weight))
@@ -43,6 +51,12 @@ def _new_resolver() -> Resolver:
         return dns.asyncresolver.Resolver()
     except dns.exception.DNSException as error:
         raise OSError(f"cannot find the name servers: {error}") from error
+
+
+def _resolve(service: str) -> Answer:
+    import dns.resolver  # noqa: PLC0415
+
+    return dns.resolver.Resolver().resolve(service, "SRV", search=True, lifetime=LOOKUP_TIMEOUT)
 
 
 def _names_in_hosts_file() -> set[str]:

@@ -13,6 +13,8 @@ from starlette.applications import Starlette
 from gossipgroups.api.base import CoordinatorBase
 from gossipgroups.discovery.url import format_endpoint, parse_endpoint
 from gossipgroups.error_boundary import ErrorBoundary
+from gossipgroups.errors import InvalidValue
+from gossipgroups.green_threads import thread_patcher
 from gossipgroups.logs import logger
 from gossipgroups.web.app import app_of
 from gossipgroups.web.middleware import LocalHostsOnly
@@ -30,6 +32,11 @@ class Server:
     """
 
     def __init__(self, address: str, min_nodes: int = 1) -> None:
+        if (library := thread_patcher()) is not None:  # the node's trio run would starve a green server
+            raise InvalidValue(
+                f"cannot serve --http {address}, because {library} has patched Python's threads; "
+                "run this command without monkey-patching"
+            )
         self._source = Source()
         name, port = _parse(address)
         try:

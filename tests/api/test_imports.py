@@ -2,15 +2,12 @@
 
 from __future__ import annotations
 
-import sys
 from modulefinder import ModuleFinder
 from pathlib import Path
-from types import SimpleNamespace
 
 import pytest
 
 import gossipgroups
-from gossipgroups.green_threads import EVENTLET
 from tests.cli.test_commands import run_code
 
 
@@ -41,10 +38,3 @@ def test_submodules_are_accessible_without_explicit_import(used: str) -> None:
 def test_unknown_name_raises_attribute_error() -> None:
     with pytest.raises(AttributeError, match="module 'gossipgroups' has no attribute 'get_cordinator'"):
         _ = gossipgroups.get_cordinator  # type: ignore[attr-defined]
-
-
-def test_lazy_import_after_eventlet_patch_raises_with_advice(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setitem(sys.modules, EVENTLET, SimpleNamespace(is_monkey_patched=lambda name: True))
-    monkeypatch.delitem(vars(gossipgroups), "get_coordinator", raising=False)
-    with pytest.raises(ImportError, match="in a process without eventlet"):
-        _ = gossipgroups.get_coordinator

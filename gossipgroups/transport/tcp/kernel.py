@@ -18,6 +18,7 @@ from selectors import EVENT_READ, EVENT_WRITE
 import trio
 
 from gossipgroups.config import Config
+from gossipgroups.green_threads import native_socket
 from gossipgroups.logs import logger
 from gossipgroups.protocol.ids import Address
 from gossipgroups.protocol.swim.connections import Attempt, Change
@@ -139,7 +140,7 @@ class KernelConnections:
 
     def _connect(self, attempt: Attempt) -> None:
         try:
-            sock = socket.socket(family(attempt.listener), socket.SOCK_STREAM)
+            sock = native_socket(family(attempt.listener), socket.SOCK_STREAM)
         except OSError:  # out of file descriptors
             self._after_turn(partial(self._report, attempt, Change.FAILED))
             return
@@ -234,7 +235,7 @@ _listeners: trio.lowlevel.RunVar[dict[str, Listener] | None] = trio.lowlevel.Run
 
 
 def _listen(address: Address) -> socket.socket:
-    sock = socket.socket(family(address), socket.SOCK_STREAM)
+    sock = native_socket(family(address), socket.SOCK_STREAM)
     try:
         close_in_child(sock)
         sock.setblocking(False)

@@ -9,6 +9,7 @@ from __future__ import annotations
 import socket
 from ipaddress import ip_address
 
+from gossipgroups.green_threads import native_socket
 from gossipgroups.protocol.ids import Address
 from gossipgroups.transport.udp.interface import family, numeric
 
@@ -53,7 +54,7 @@ def _is_connected(sock: socket.socket) -> bool:
 def _accepts_unused_port(listener: Address) -> bool:
     """Return whether a connection to a closed port on the listener's host succeeds immediately."""
     try:
-        with socket.socket(family(listener), socket.SOCK_STREAM) as control:
+        with native_socket(family(listener), socket.SOCK_STREAM) as control:
             control.setblocking(False)
             control.connect_ex((listener.host, UNUSED_PORT))
             return _is_connected(control)

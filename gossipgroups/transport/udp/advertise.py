@@ -16,6 +16,7 @@ from typing import Protocol
 from gossipgroups.discovery.names import LookUp, addresses_of
 from gossipgroups.discovery.url import DEFAULT_PORT, parse_endpoint
 from gossipgroups.errors import InvalidValue
+from gossipgroups.green_threads import native_socket
 from gossipgroups.logs import logger
 from gossipgroups.protocol.ids import Address
 from gossipgroups.transport.udp.binding import prefer_stable_address
@@ -152,7 +153,7 @@ def is_routable(host: str) -> bool:
 def local_host(target: str) -> str | None:
     """Return the kernel's source address for a destination, or `None` if there is no route."""
     try:
-        with socket.socket(family(Address(target, 0)), socket.SOCK_DGRAM) as sock:
+        with native_socket(family(Address(target, 0)), socket.SOCK_DGRAM) as sock:
             prefer_stable_address(sock)
             sock.connect((target, DEFAULT_PORT))
             return str(sock.getsockname()[0]).partition("%")[0]

@@ -8,6 +8,7 @@ from collections.abc import Iterable
 from contextlib import suppress
 from ipaddress import ip_address
 
+from gossipgroups.green_threads import native_socket
 from gossipgroups.protocol.ids import Address, pack_address
 from gossipgroups.transport.udp.interface import RECEIVE_BUFFER, Datagrams, family
 from gossipgroups.transport.udp.kernel import KernelDatagrams
@@ -48,7 +49,7 @@ def prefer_stable_address(sock: socket.socket) -> None:
 
 
 def _bind(bind: Address, receive_buffer: int) -> Datagrams:
-    sock = socket.socket(family(bind), socket.SOCK_DGRAM)
+    sock = native_socket(family(bind), socket.SOCK_DGRAM)
     try:
         prefer_stable_address(sock)
         if sock.family == socket.AF_INET6:
