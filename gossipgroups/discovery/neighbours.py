@@ -44,17 +44,22 @@ MAX_PEERS = 64
 """Limit on peers per lookup. One live peer is enough to find the rest."""
 
 
+def check_mdns(service: str) -> None:
+    """Raise `InvalidValue` if threads are green. zeroconf's asyncio loop needs a native thread to itself."""
+    if (library := thread_patcher()) is not None:
+        raise InvalidValue(
+            f"cannot use mDNS for {service!r}, because {library} has patched Python's threads; "
+            "use addresses, DNS names or a seed function as seeds"
+        )
+
+
 class Neighbours:
     """Finds the coordinators of one cluster that announce themselves under a service."""
 
     is_directory = True
 
     def __init__(self, service: str, cluster: str) -> None:
-        if (library := thread_patcher()) is not None:  # zeroconf runs an asyncio loop in a thread of its own
-            raise InvalidValue(
-                f"cannot use mDNS for {service!r}, because {library} has patched Python's threads; "
-                "use addresses, DNS names or a seed function as seeds"
-            )
+        check_mdns(service)
         self._service = f"{service.rstrip('.').lower()}."
         self._prefix = cluster_prefix(cluster)
         self._own: tuple[Address, bytes] | None = None

@@ -22,7 +22,7 @@ from gossipgroups.discovery.names import (
     system_lookup,
     to_addresses,
 )
-from gossipgroups.discovery.neighbours import Neighbours
+from gossipgroups.discovery.neighbours import Neighbours, check_mdns
 from gossipgroups.discovery.service_records import look_up_service
 from gossipgroups.discovery.url import (
     SeedList,
@@ -129,7 +129,7 @@ class NamedSeeds:
         cluster: str = "default",
         resolver: Resolver = SYSTEM,
     ) -> None:
-        """Raise `InvalidValue` if a seed is malformed."""
+        """Raise `InvalidValue` if a seed is malformed or cannot work in this process."""
         self._find = seeds if callable(seeds) else None
         self._function_timeouts = 0
         self._cluster = cluster
@@ -142,6 +142,8 @@ class NamedSeeds:
         self._dns_errors = ErrorBoundary("DNS discovery", "a seed keeps its previous addresses")
         self._mdns_errors = ErrorBoundary("mDNS", "nodes on the local network may not be found")
         self._set_targets(self._root, () if callable(seeds) else check_seeds(seeds))
+        for service in filter(is_local, self._root.targets):
+            check_mdns(service)
 
     @property
     def is_directory(self) -> bool:
