@@ -121,8 +121,13 @@ class Site:
     def shut_down_and_check(self, pid=None):
         os.kill(pid or self.server.pid, signal.SIGTERM)
         self.wait(lambda: self.server.poll() is not None and not self.workers)
+        self.check()
+
+    def check(self):
+        """Check that each owner cleaned up before the next started, and that workers ended by leaving."""
         owners = [pid for word, pid in self.notes if word == "started"]
-        assert self.notes == [(word, pid) for pid in owners for word in ("started", "cleaned")], self.log
+        expected = [(word, pid) for pid in owners for word in ("started", "cleaned")]
+        assert self.notes == (expected[:-1] if self.workers else expected), self.log
         assert set(self.reasons.values()) == {"left"}, self.log
         assert "Traceback" not in self.log
 
@@ -146,7 +151,7 @@ def gunicorn(site, options):
     return f"gunicorn --bind 127.0.0.1:0 --workers 2 {options}"
 
 
-@pytest.mark.parametrize("worker_class", ["sync", "gthread --preload"])
+@pytest.mark.parametrize("worker_class", ["sync", "gthread --preload", "gevent"])
 def test_gunicorn(site, worker_class):
     needs("gunicorn", *(["gevent"] if "gevent" in worker_class else []))
     command = gunicorn(site, f"--worker-class {worker_class} reminders:application")
@@ -177,7 +182,8 @@ def test_django_runserver(site):
     site.shut_down_and_check(site.owner)
 
 
-def test_celery(site):
+@pytest.fixture
+def celery(site):
     needs("celery")
     (site.directory / "queue").mkdir()
     site.write("celeryconfig.py", CELERY_SETTINGS)
@@ -186,12 +192,20 @@ def test_celery(site):
     site.env.update(CELERY_BROKER_URL="filesystem://", CELERY_CONFIG_MODULE="celeryconfig")
     site.start("celery --app tasks worker --concurrency 1", ["background.py", "tasks.py"], workers=1)
 
+
+def test_celery_shutdown(site, celery):
+    site.shut_down_and_check()
+
+
+def test_celery_restart(site, celery):
+    """No shutdown follows, because it would kill the new process by ending the thread that forked it."""
+
     def run_task():  # after which Celery replaces the process
         command = [sys.executable, "-m", "celery", "--app", "tasks", "call", "celery.accumulate"]
         subprocess.run(command, cwd=site.directory, env=site.env, timeout=LIMIT, check=True)
 
     site.replace_workers(run_task)
-    site.shut_down_and_check()
+    site.check()
 
 
 BILLIARD_PROGRAM = """
