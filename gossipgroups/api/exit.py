@@ -181,7 +181,12 @@ def _drain_after_program_threads() -> None:
 def _program_threads() -> list[threading.Thread]:
     """Return the threads that keep the program running. Those of executors may be waiting for a job."""
     threads = (each for each in threading.enumerate() if each.is_alive() and not each.daemon)
-    return [each for each in threads if each is not threading.main_thread() and not _is_of_executor(each)]
+    return [each for each in threads if not (_is_main(each) or _is_of_executor(each))]
+
+
+def _is_main(thread: threading.Thread) -> bool:
+    # From Python 3.13, eventlet lists a second object for the main thread.
+    return thread is threading.main_thread() or type(thread).__name__ == "_MainThread"
 
 
 def _is_of_executor(thread: threading.Thread) -> bool:
