@@ -65,6 +65,8 @@ class ManagedTask:
             self._timer.cancel()
 
     async def _run(self, function: Callable[[], Coroutine[Any, Any, Any]]) -> Any:
+        if not hasattr(self, "sentinel"):
+            await asyncio.sleep(0)  # an eager task must not raise `SystemExit` before its owner can track it
         return await _Observed(function(), self._record)
 
 

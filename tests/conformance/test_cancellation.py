@@ -9,7 +9,7 @@ from functools import partial
 import pytest
 
 import gossipgroups as gg
-from tests.conformance.hosts import CONFIG, Asyncio, EagerTasks, EventLoop, Host, on
+from tests.conformance.hosts import CONFIG, Asyncio, EventLoop, Host, on
 from tests.support.waiting import LIMIT, wait_until
 
 COPIES = 4
@@ -135,7 +135,7 @@ def test_system_exit_in_the_block_waits_for_cleanup(host, work, peer):
 
 
 @pytest.mark.usefixtures("_exit_on_sigterm")
-@on(EventLoop, but=EagerTasks)
+@on(EventLoop)
 def test_system_exit_in_other_work_waits_for_cleanup(host, work, peer):
     async def start_another():
         await start_work(host, program.member, work, receive_signal, group="other")
