@@ -6,6 +6,7 @@ import logging
 import os
 import signal
 import sys
+import threading
 from collections.abc import Iterator
 from contextlib import contextmanager
 from typing import TYPE_CHECKING
@@ -56,6 +57,25 @@ def runtime_directory(tmp_path_factory: pytest.TempPathFactory) -> Iterator[str]
     with pytest.MonkeyPatch.context() as patch:
         patch.setenv("XDG_RUNTIME_DIR", str(directory))
         yield str(directory)
+
+
+class FlushedLog(pytest.LogCaptureFixture):
+    """Includes the records that the gossip thread has queued by the time of each access."""
+
+    @property
+    def handler(self):
+        from gossipgroups.transport.reactor import log_queue
+
+        if (queue := log_queue.current())._calls:
+            queue.put((written := threading.Event()).set)
+            written.wait(10)
+        return super().handler
+
+
+@pytest.fixture
+def caplog(caplog):
+    caplog.__class__ = FlushedLog
+    return caplog
 
 
 @pytest.fixture
