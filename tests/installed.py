@@ -18,6 +18,7 @@ import gossipgroups
 from gossipgroups import protocol
 
 QUICK = [f"tests/api/test_{name}.py" for name in ("blocking", "asyncio", "coordinator", "errors")]
+QUICK += [f"tests/conformance/test_{name}.py" for name in ("operations", "callbacks", "streams", "stop")]
 
 
 def check(kind: str) -> None:
