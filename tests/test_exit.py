@@ -143,6 +143,11 @@ def test_exit_is_silent_when_no_thread_can_remove_the_directory_entry(peer):
         member()
         trio_threads = sys.modules["trio._core._thread_cache"].THREAD_CACHE
         atexit.register(trio_threads._idle_workers.clear)  # as after ten idle seconds
+
+        def refuse(thread):
+            raise RuntimeError("can't start new thread")
+
+        atexit.register(setattr, threading.Thread, "start", refuse)  # as Python does from 3.12
     """
     assert peer.run(program, url="gossip:///exit-alone") == []
 

@@ -19,7 +19,6 @@ are in this module.
 from __future__ import annotations
 
 import atexit
-import logging
 import os
 import sys
 import threading
@@ -146,10 +145,6 @@ def _silence_exit() -> None:
             report(failure)
 
     threading.excepthook = report_unless_closed
-    # Without a thread, the entry in the per-user directory stays until another process finds it stale.
-    logging.getLogger("gossipgroups.discovery").addFilter(
-        lambda record: "new thread at interpreter shutdown" not in record.getMessage()
-    )
 
 
 # Deciding when the program has ended.
