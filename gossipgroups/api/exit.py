@@ -56,6 +56,7 @@ _is_interrupted = False
 
 def stop_at_exit(handle: NodeHandle, callbacks: Dispatcher) -> None:
     """Stop a coordinator when the process exits, unless it has stopped by then."""
+    _hook_shutdown()
     _hook_worker(os.getpid())
     _runs[handle] = _Run(callbacks)
     handle.stopped.call_when_done(partial(_runs.pop, handle, None))
@@ -225,6 +226,13 @@ def _shut_down_threads(shut_down: Callable[[], None]) -> None:
         atexit.register(_AtExit())  # the last one runs first, and a forked child may have lost the other
 
 
+def _hook_shutdown() -> None:
+    """Install `_shut_down_threads` unless it is in place. eventlet's patch discards it."""
+    shut_down = _private(threading, "_shutdown")
+    if shut_down is not None and getattr(shut_down, "func", None) is not _shut_down_threads:
+        vars(threading)["_shutdown"] = partial(_shut_down_threads, shut_down)
+
+
 def _on_worker_end() -> None:
     billiard, process = sys.modules.get("billiard.process"), sys.modules["multiprocessing"].current_process()
     if billiard is not None and isinstance(process, billiard.BaseProcess):
@@ -258,5 +266,4 @@ def _private(owner: object, name: str) -> Any:
 
 _private(threading.Thread(name="unstarted"), "_target")
 atexit.register(_AtExit())
-if (_shutdown := _private(threading, "_shutdown")) is not None:
-    vars(threading)["_shutdown"] = partial(_shut_down_threads, _shutdown)
+_hook_shutdown()  # already now, because a thread may start the first coordinator after the main one has ended

@@ -187,6 +187,18 @@ def test_exit_without_stop_drains_jobs_and_leaves(run, patch):
 
 
 @green_threads
+def test_forked_worker_leaves_although_the_patch_followed_the_import(run, patch):
+    program = """
+        import multiprocessing
+        logging.basicConfig(level=logging.INFO, stream=sys.stdout)
+        worker = multiprocessing.get_context("fork").Process(target=member, args=["a"])
+        worker.start()
+        worker.join()
+    """
+    assert "'a' has stopped" in run(patch, program, before="from gossipgroups import *").stdout
+
+
+@green_threads
 def test_patch_after_the_start_fails_the_coordinator_with_advice(run, patch):
     before = """
         import gossipgroups
