@@ -6,10 +6,6 @@ election.
 
 from __future__ import annotations
 
-from gossipgroups.green_threads import import_trio as _import_trio
-
-_import_trio()  # the patch may have come after the import of the parent package
-
-from gossipgroups.tooz.driver import GossipDriver  # noqa: E402
+from gossipgroups.tooz.driver import GossipDriver
 
 __all__ = ["GossipDriver"]
