@@ -1,5 +1,6 @@
 """The gossip thread neither runs the application's logging code nor waits for it."""
 
+import itertools
 import logging
 import threading
 import time
@@ -66,6 +67,18 @@ def test_overflow_is_counted_and_reported(collector, monkeypatch):
     wait_until(lambda: collector.find("were dropped"))
     assert len(collector.records) == 3
     assert collector.records[-1].count == log_queue.current().dropped - before
+
+
+def test_queue_that_never_empties_retains_nothing_for_written_records():
+    def emit():
+        if next(numbers) < 100:
+            records.put(emit)
+        retained.append(len(records._changed._outcomes))
+
+    records, numbers, retained = log_queue.LogQueue(), itertools.count(), []
+    records.put(emit)
+    records.write()
+    assert retained == [1] * 101
 
 
 def test_stop_waits_for_a_slow_handler(collector, monkeypatch):
