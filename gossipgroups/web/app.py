@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import json
 from base64 import b64encode
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Callable
 from contextlib import aclosing
 from functools import partial
 from hashlib import sha256
@@ -15,6 +15,7 @@ from prometheus_client import CollectorRegistry
 from prometheus_client.exposition import choose_encoder
 from sse_starlette import EventSourceResponse, ServerSentEvent
 from starlette.applications import Starlette
+from starlette.concurrency import run_in_threadpool
 from starlette.middleware import Middleware
 from starlette.requests import Request
 from starlette.responses import HTMLResponse, PlainTextResponse, Response
@@ -56,14 +57,13 @@ def make_app(coordinator: CoordinatorBase, *, groups: Groups = None, min_nodes: 
 def app_of(source: Source, groups: Groups = None, min_nodes: int = 1) -> Starlette:
     """Build the application for a source whose coordinator may be attached later."""
     handlers = _Handlers(source, groups, min_nodes)
-    # Synchronous handlers run in threads, so that large responses do not block the host's event loop.
     return Starlette(
         routes=[
             Route("/", handlers.page),
             Route("/live", handlers.live),
             Route("/ready", handlers.ready),
-            Route("/members", handlers.members),
-            Route("/metrics", handlers.metrics),
+            Route("/members", partial(_in_thread, handlers.members)),
+            Route("/metrics", partial(_in_thread, handlers.metrics)),
             Route("/events", handlers.events),
         ],
         middleware=[Middleware(ContainErrors)],
@@ -133,6 +133,14 @@ class _Handlers:
 
     async def page(self, request: Request) -> Response:
         return HTMLResponse(PAGE, headers=NO_STORE | {"Content-Security-Policy": POLICY})
+
+
+async def _in_thread(handler: Callable[[Request], Response], request: Request) -> Response:
+    """Call a handler in a thread, so that a large response does not block the host's event loop."""
+    try:
+        return await run_in_threadpool(handler, request)
+    except RuntimeError:  # the thread limit, at which the metrics are needed most
+        return handler(request)
 
 
 def _reply(phase: str, *, is_good: bool) -> Response:

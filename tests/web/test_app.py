@@ -8,6 +8,7 @@ from __future__ import annotations
 import asyncio
 import json
 import math
+import threading
 import time
 from collections.abc import Awaitable, Callable
 from contextlib import aclosing
@@ -86,6 +87,20 @@ def test_running_coordinator_is_live_and_ready(run: Callable[[Test], None]) -> N
                 assert (response.status_code, response.text) == (200, "running\n")
 
     run(test)
+
+
+def test_endpoints_respond_at_the_thread_limit(monkeypatch: pytest.MonkeyPatch) -> None:
+    def refuse(thread: threading.Thread) -> None:
+        raise RuntimeError("can't start new thread")
+
+    async def main() -> None:
+        async with gg.get_coordinator("gossip:///limit", "a") as node, client_of(make_app(node)) as client:
+            with monkeypatch.context() as patch:
+                patch.setattr(threading.Thread, "start", refuse)
+                for path in ("/live", "/ready", "/members", "/metrics"):
+                    assert (await client.get(path)).status_code == 200, path
+
+    asyncio.run(main())
 
 
 def test_endpoints_return_503_unless_coordinator_is_running() -> None:
