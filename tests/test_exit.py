@@ -6,6 +6,7 @@ import signal
 import subprocess
 import sys
 from contextlib import suppress
+from select import select
 from textwrap import dedent
 
 import pytest
@@ -188,6 +189,19 @@ def test_job_and_its_cleanup_may_use_a_pool_of_the_main_thread(peer):
         start(job)
     """)
     assert output == ["cleaned up"]
+
+
+@pytest.mark.skipif((3, 12) <= sys.version_info < (3, 12, 3), reason="no thread can start at exit")
+def test_warning_if_an_executor_keeps_the_process_running_without_its_jobs(peer):
+    process = peer.start("""
+        from concurrent.futures import ThreadPoolExecutor
+        start(plain_job)
+        sys.modules["gossipgroups.api.exit"].EXECUTOR_PATIENCE = 0.1
+        ThreadPoolExecutor(thread_name_prefix="server").submit(sys.stdin.read)
+    """)
+    wait_until(lambda: select([process.stderr], [], [], 0)[0], "nothing is logged")
+    assert "but executor thread 'server_0' keeps the process running" in process.stderr.readline()
+    assert process.communicate(timeout=LIMIT) == ("cleaned up\n", "")
 
 
 def test_coordinators_drain_concurrently(peer):

@@ -39,6 +39,8 @@ from gossipgroups.transport.reactor.futures import Future
 
 MARGIN = 3.0
 """Seconds to wait beyond a timeout that the gossip loop enforces, while it removes files and flushes logs."""
+EXECUTOR_PATIENCE = 5.0
+"""Seconds for which an executor may outlast the drain before a warning."""
 FINALISER_PRIORITY = 100
 """Above that of the pools and queues of `multiprocessing`, which a job's cleanup may use."""
 
@@ -90,8 +92,27 @@ def _drain() -> None:
         for drained, deadline in drains:
             _wait(drained, deadline)
         # Python may wait forever for a hung executor, which must not block the successor.
-        if any(map(_is_of_executor, threading.enumerate())):
+        if runs and any(map(_is_of_executor, threading.enumerate())):
             _leave({handle: run for handle, run in runs.items() if time.monotonic() >= run.drain_by})
+            _watch_executors()
+
+
+@cache
+def _watch_executors() -> None:
+    """Warn if the program goes on in an executor, which cannot be told from one that serves a job."""
+
+    def warn() -> None:
+        if (worker := next(filter(_is_of_executor, threading.enumerate()), None)) is not None:
+            logger.warning(
+                "jobs were cancelled because the main thread has ended, but executor thread %(worker)r keeps "
+                "the process running; wait for the executor in the main thread",
+                worker=worker.name,
+            )
+
+    timer = threading.Timer(EXECUTOR_PATIENCE, warn)
+    timer.daemon = True
+    with suppress(RuntimeError):  # Python 3.12.0 to 3.12.2 refuse new threads
+        timer.start()
 
 
 def _leave(runs: dict[NodeHandle, _Run]) -> None:
