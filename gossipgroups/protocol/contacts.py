@@ -37,6 +37,8 @@ MAX_PENDING_PINGS = 2 * MAX_SEED_PINGS
 """Maximum number of outstanding pings. The oldest is evicted first."""
 COOKIE_ECHO_RATE = 200.0
 """Rate limit, per second, on echoing unsolicited cookies to live nodes."""
+SEED_SEEKERS = 5
+"""While no seed is live, a cluster of any size retries them about as often as this many nodes would."""
 MAX_JOIN_BACKOFF = 4
 """Maximum backoff between join attempts, as a multiple of the initial delay."""
 SEED_TRIES = 8
@@ -56,6 +58,14 @@ class Contact(NamedTuple):
     peer: Peer
     number: int
     cookie: bytes
+
+
+def lost_seed_interval(config: Config) -> float:
+    """Return the interval between attempts to contact the seeds while none is live.
+
+    It is short, because seeds that restart together are a cluster of their own until they are found.
+    """
+    return min(MAX_JOIN_BACKOFF * config.join_retry, config.seed_interval)
 
 
 class Contacts:
@@ -155,7 +165,8 @@ class Contacts:
                     self._replica.nodes[node_id].peer: None for node_id in self._sample_peers()
                 }
             self._all_found_at = None if seeds else self._replica.digest
-            self._seeds_at = now + self._seed_delay() * (0.75 + self._random.random() / 2)
+            are_all_missing = len(seeds) >= len(self.seeds) > 0
+            self._seeds_at = now + self._seed_delay(are_all_missing) * (0.75 + self._random.random() / 2)
             self._seed_rounds += 1
         if self._reach_at <= now:
             self._reach_at = now + self._config.reach_interval * (0.75 + self._random.random() / 2)
@@ -184,6 +195,8 @@ class Contacts:
 
     def status_changed(self, node_id: NodeId, status: Status, now: float) -> None:
         """Start or stop contacting a node after its status changed."""
+        if status in (Status.DEAD, Status.LEFT) and self.joined and self._is_at_seed(node_id):
+            self._seeds_at = min(self._seeds_at, now + lost_seed_interval(self._config))  # it may be the last
         self.forget(node_id)
         if status is not Status.DEAD:
             return
@@ -282,9 +295,12 @@ class Contacts:
         for peer in self.startup.update(seeds, self._answered_seeds, now, is_seed=self.own_seed):
             self._catch_up[peer] = None
 
-    def _seed_delay(self) -> float:
+    def _seed_delay(self, are_all_missing: bool) -> float:
         """Return the time until the next round of seed contacts, before jitter."""
         config = self._config
+        if self.joined and are_all_missing:
+            scale = max(1, len(self._live) / SEED_SEEKERS)
+            return min(scale * lost_seed_interval(config), config.seed_interval)
         if self.joined:
             return config.seed_interval
         return backoff(
@@ -339,6 +355,10 @@ class Contacts:
             del self._pending[next(iter(self._pending))]
         self._pending[number] = address
         return number
+
+    def _is_at_seed(self, node_id: NodeId) -> bool:
+        register = self._replica.nodes.get(node_id)
+        return register is not None and register.address in self.seeds
 
     def _due_seeds(self) -> list[Address]:
         # A joining node also retries live seeds, because their reply may have been lost.

@@ -170,14 +170,18 @@ def test_ack_from_any_node_counts_until_a_seed_replies() -> None:
     assert rig.contacts.joined
 
 
-def test_joined_node_pings_seeds_at_seed_interval() -> None:
-    rig = Rig()
+@pytest.mark.parametrize(
+    ("nodes", "seeds", "interval"),
+    [(2, (SEED, an_address(1)), 5.0), (2, (SEED,), 1.0), (15, (SEED,), 3.0), (50, (SEED,), 5.0)],
+)
+def test_joined_node_pings_seeds_more_often_while_none_is_live(nodes, seeds, interval) -> None:
+    rig = Rig(nodes)
     rig.contacts.seek((SEED,), 0.0)
     rig.answer(0.0, rig.state.replica.digest)
     rig.contacts.turn_ended()
-    times = rig.times(100.0)
-    gaps = [second - first for first, second in pairwise(times)]
-    assert all(0.75 * CONFIG.seed_interval <= gap <= 1.25 * CONFIG.seed_interval for gap in gaps)
+    rig.contacts.seek(seeds, 0.0)
+    gaps = [second - first for first, second in pairwise(rig.times(100.0))]
+    assert all(0.75 * interval <= gap <= 1.25 * interval for gap in gaps)
     assert len(gaps) > 10
 
 
