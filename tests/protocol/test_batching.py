@@ -225,6 +225,16 @@ def test_unconverged_group_briefly_delays_only_its_own_updates() -> None:
     assert delayed.deadline == float("inf")
 
 
+def test_urgent_update_is_deferred_only_as_long_as_it_allows() -> None:
+    schedule = BatchSchedule(ProbeOrder(an_id(1), 1.0), a_live_set(1, 2), Config.lan())
+    delayed = DelayedUpdates(schedule, lambda group: False)
+    delayed.add("open", "a", 1, 0.0)
+    delayed.add("open", "b", 2, 0.0, max_deferral=schedule.interval)
+    while not delayed.take(now := delayed.deadline):
+        pass
+    assert schedule.interval <= now <= 2 * schedule.interval
+
+
 def test_settle_ignores_later_updates() -> None:
     wire = a_group(3)
     node = wire.nodes[0]

@@ -25,8 +25,8 @@ class DelayedUpdates:
         self._schedule = schedule
         self._has_converged = has_converged
         self._numbers: dict[Member, list[int]] = {}
-        self._since: dict[str, float] = {}
-        """The time of each group's oldest queued update."""
+        self._defer_until: dict[str, float] = {}
+        """When each group's queued updates stop waiting for it to converge."""
         self.deadline: float = inf
         """The time of the next batch, or infinity if no update is queued."""
         self.made: int = 0
@@ -36,11 +36,16 @@ class DelayedUpdates:
         """Return whether a new update must wait for a batch."""
         return self._schedule.is_on(now)
 
-    def add(self, group: str, member: str, number: int, now: float) -> None:
+    def add(
+        self, group: str, member: str, number: int, now: float, max_deferral: float | None = None
+    ) -> None:
         """Queue an update for the next batch."""
         if not self._numbers:
             self.deadline = self._schedule.next(now)
-        self._since.setdefault(group, now)
+        seconds = min(
+            MAX_DEFERRED_BATCHES * self._schedule.interval, inf if max_deferral is None else max_deferral
+        )
+        self._defer_until[group] = min(self._defer_until.get(group, inf), now + seconds)
         self._numbers.setdefault((group, member), []).append(number)
 
     def has(self, group: str | None, before: int) -> bool:
@@ -57,11 +62,12 @@ class DelayedUpdates:
         """
         if self.deadline > now:
             return {}
-        latest = now - MAX_DEFERRED_BATCHES * self._schedule.interval
-        due = {group for group, since in self._since.items() if since <= latest or self._has_converged(group)}
+        due = {
+            group for group, until in self._defer_until.items() if until <= now or self._has_converged(group)
+        }
         taken = {member: numbers for member, numbers in self._numbers.items() if member[0] in due}
         self._numbers = {member: numbers for member, numbers in self._numbers.items() if member not in taken}
-        self._since = {group: since for group, since in self._since.items() if group not in due}
+        self._defer_until = {group: until for group, until in self._defer_until.items() if group not in due}
         self.deadline = self._schedule.next(now) if self._numbers else inf
         self.made += bool(taken)
         return taken
@@ -70,11 +76,11 @@ class DelayedUpdates:
         """Remove one member's updates, and return their operation numbers."""
         numbers = self._numbers.pop((group, member), [])
         if not self._numbers:
-            self._since, self.deadline = {}, inf
+            self._defer_until, self.deadline = {}, inf
         return numbers
 
     def clear(self) -> list[int]:
         """Remove all updates, and return their operation numbers."""
         numbers = [number for queued in self._numbers.values() for number in queued]
-        self._numbers, self._since, self.deadline = {}, {}, inf
+        self._numbers, self._defer_until, self.deadline = {}, {}, inf
         return numbers

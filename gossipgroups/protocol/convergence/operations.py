@@ -188,9 +188,9 @@ class Operations:
             case Create(group):
                 operation.created = group
                 self.keeper.being_created[group] = None
-            case Update(group, member, capabilities) if self._delayed.delays(now):
+            case Update(group, member, capabilities, max_deferral) if self._delayed.delays(now):
                 if self._memberships.update(group, member, capabilities):
-                    self._delayed.add(group, member, number, now)
+                    self._delayed.add(group, member, number, now, max_deferral)
                     self._state.changed_groups.add(group)
                     self.outcomes.append(Applied(number))
                     return

@@ -75,6 +75,8 @@ class Update:
     group: str
     member: str
     capabilities: bytes
+    max_deferral: float | None = None
+    """Seconds for which batching may wait for the group to converge first, if less than usual."""
 
 
 @dataclass(frozen=True, slots=True)
