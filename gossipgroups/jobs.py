@@ -10,6 +10,7 @@ from typing import Any, TypeVar
 from gossipgroups.api.base import Name, check_group, handle_of
 from gossipgroups.api.jobs.in_threads import BackgroundJob
 from gossipgroups.api.jobs.in_trio import run_in_trio
+from gossipgroups.api.jobs.supervisor import current_token
 from gossipgroups.blocking import BlockingCoordinator
 from gossipgroups.claims.job import Job, Majority
 from gossipgroups.coordinator import Coordinator
@@ -27,6 +28,8 @@ async def run_in_one(
     *,
     key: OwnedKey = "",
     majority: Majority | None = None,
+    retry: bool = False,
+    min_members: int = 1,
 ) -> T:
     """Run `job()` on one of the group members that call this, in trio or asyncio.
 
@@ -34,16 +37,19 @@ async def run_in_one(
     again. A successor starts once the job has ended or its process was declared dead. During a partition,
     each side runs the job, unless `majority` is set.
 
-    `key` names the job. Jobs with different keys are distributed across the members.
+    `key` names the job. Jobs with different keys are distributed across the members. This member runs nothing
+    while it sees fewer than `min_members` callers.
 
     Returns the job's result, after which the job stays with this member. If the job raises, another member
-    takes over and the exception propagates. Raises `CoordinatorClosed` if the coordinator stops.
+    takes over, and the exception propagates. With `retry`, it is only logged, and this member is eligible
+    again after a backoff. Raises `CoordinatorClosed` if the coordinator stops.
     """
-    result: T = await _run(coordinator, _describe(group_id, key, None, majority), job)
+    described = Job(check_group(group_id), encode_key(key), None, majority, min_members)
+    result: T = await _run(coordinator, described, job, retry)
     return result
 
 
-async def run_shards(
+async def run_shards(  # noqa: PLR0913  (only four are positional)
     coordinator: Coordinator | BlockingCoordinator,
     group_id: Name,
     count: int,
@@ -51,15 +57,24 @@ async def run_shards(
     *,
     key: OwnedKey = "",
     majority: Majority | None = None,
+    retry: bool = False,
+    min_members: int = 1,
+    weight: int = 1,
+    limit: int | None = None,
 ) -> None:
     """Run `job(shard)` for each shard in `range(count)`, divided evenly among the members that call this.
 
     Shards are handed over like the job of `run_in_one`. A shard that returns runs again only if it moves.
+    This member's share is proportional to its `weight`, and at most `limit`.
 
     Runs until it is cancelled. If a shard raises, this member hands over all of its shards and the exception
-    propagates. Raises `CoordinatorClosed` if the coordinator stops.
+    propagates. With `retry`, only that shard is handed over, and the call continues. Raises
+    `CoordinatorClosed` if the coordinator stops.
     """
-    await _run(coordinator, _describe(group_id, key, _check_count(count), majority), job)
+    options = majority, min_members, weight, limit
+    await _run(
+        coordinator, Job(check_group(group_id), encode_key(key), _check_count(count), *options), job, retry
+    )
 
 
 def start_in_one(
@@ -70,18 +85,20 @@ def start_in_one(
     key: OwnedKey = "",
     majority: Majority | None = None,
     retry: bool = True,
+    min_members: int = 1,
 ) -> BackgroundJob[T]:
     """Like `run_in_one`, but return immediately and call `job(stop)` in a thread.
 
     The job must return soon after the event `stop` is set. Its result is then discarded.
 
-    If it raises, another member takes over. With `retry`, this one offers the job again after a backoff;
-    otherwise the call ends, and `get` raises the exception.
+    If it raises, another member takes over. Without `retry`, the call then ends, and `get` raises the
+    exception.
     """
-    return _start(coordinator, _describe(group_id, key, None, majority), job, retry)
+    described = Job(check_group(group_id), encode_key(key), None, majority, min_members)
+    return _start(coordinator, described, job, retry)
 
 
-def start_shards(
+def start_shards(  # noqa: PLR0913  (only four are positional)
     coordinator: BlockingCoordinator,
     group_id: Name,
     count: int,
@@ -90,13 +107,25 @@ def start_shards(
     key: OwnedKey = "",
     majority: Majority | None = None,
     retry: bool = True,
+    min_members: int = 1,
+    weight: int = 1,
+    limit: int | None = None,
 ) -> BackgroundJob[None]:
     """Like `run_shards`, but return immediately and call `job(shard, stop)` in one thread per shard."""
-    return _start(coordinator, _describe(group_id, key, _check_count(count), majority), job, retry)
+    options = majority, min_members, weight, limit
+    return _start(
+        coordinator, Job(check_group(group_id), encode_key(key), _check_count(count), *options), job, retry
+    )
 
 
-def _describe(group_id: Name, key: OwnedKey, shards: int | None, majority: Majority | None) -> Job:
-    return Job(check_group(group_id), encode_key(key), shards, majority)
+def fencing_token() -> int:
+    """Return the fencing token of the job or shard that calls this, for a store to reject outdated runs.
+
+    Child tasks inherit it; other threads must be passed the value. Raises `InvalidValue` outside a job.
+    """
+    if (token := current_token.get(None)) is None:
+        raise InvalidValue("there is no fencing token outside a job; call this in the job's function")
+    return token
 
 
 def _check_count(count: int | None) -> int:
@@ -106,14 +135,17 @@ def _check_count(count: int | None) -> int:
 
 
 async def _run(
-    coordinator: Coordinator | BlockingCoordinator, job: Job, function: Callable[..., Awaitable[Any]]
+    coordinator: Coordinator | BlockingCoordinator,
+    job: Job,
+    function: Callable[..., Awaitable[Any]],
+    retry: bool,
 ) -> Any:
     _check_callable(function)
     if isinstance(coordinator, Coordinator):
-        return await run_in_trio(handle_of(coordinator), job, function)
+        return await run_in_trio(handle_of(coordinator), job, function, retry)
     from gossipgroups.api.jobs.in_asyncio import run_in_asyncio  # noqa: PLC0415 - only with asyncio
 
-    return await run_in_asyncio(handle_of(coordinator), job, function)
+    return await run_in_asyncio(handle_of(coordinator), job, function, retry)
 
 
 def _start(

@@ -2,47 +2,91 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
+from enum import IntEnum
+from functools import lru_cache
+from heapq import merge
+from itertools import islice
+from typing import NamedTuple
 
-from gossipgroups.claims.record import Claim
+
+class Tier(IntEnum):
+    """How eligible a candidate is. Only the best tier that has room gains shards."""
+
+    STEADY = 0
+    NEW = 1
+    """On probation."""
+    FAILED = 2
+    """Its job has recently raised."""
+    SUSPECT = 3
+    """Suspected, busy, or with an application that does not respond."""
 
 
-def assign(count: int, candidates: Sequence[Claim]) -> list[int]:
+class Candidate(NamedTuple):
+    """What the assignment depends on. Sets of shards are bitmaps."""
+
+    running: int = 0
+    waiting: int = 0
+    epoch: int = 0
+    tier: Tier = Tier.STEADY
+    weight: int = 1
+    limit: int = 0
+    """The most shards that it accepts, or 0 for all."""
+
+
+def resolve(candidates: Sequence[Candidate]) -> list[int]:
+    """Return the shards that each candidate holds. The candidates are in order of preference.
+
+    A shard that several run goes to the highest epoch. Ties and waiting claims go to the first.
+    """
+    held, taken = [0] * len(candidates), 0
+    for index in sorted(range(len(candidates)), key=lambda index: -candidates[index].epoch):
+        held[index] = candidates[index].running & ~taken
+        taken |= held[index]
+    for index, candidate in enumerate(candidates):
+        held[index] |= candidate.waiting & ~taken
+        taken |= candidate.waiting
+    return held
+
+
+@lru_cache(maxsize=64)  # most steps, such as lease renewals, change none of the arguments
+def assign(count: int, candidates: tuple[Candidate, ...], yielding: int | None = None) -> tuple[int, ...]:
     """Return a bitmap of shards for each candidate. The candidates are in order of preference.
 
-    Their shares differ by at most one, and each keeps as many of its shards as its share allows, which
-    minimises the moves. A shard with several claims goes to the first candidate that runs it, or else to the
-    first that waits for it.
+    Each candidate offers one slot per shard up to its limit. Slot k costs k / weight, and the cheapest slots
+    are filled. Ties go to a shard's holder, unless that is the candidate at index `yielding`, so equal
+    candidates get shares that differ by at most one, with the fewest moves.
+
+    A candidate outside the best tier keeps up to a fair share, but gains a shard only if no better one has
+    room. A suspect keeps exactly what it holds, because it cannot be expected to act.
     """
-    if not candidates:
-        return []
-    free = (1 << count) - 1
-    running, waiting = [], []
-    for claim in candidates:
-        running.append(claim.running & free)
-        free &= ~claim.running
-    for claim in candidates:
-        waiting.append(claim.waiting & free)
-        free &= ~claim.waiting
+    held = resolve(candidates)
+    best = min((candidate.tier for candidate in candidates), default=Tier.STEADY)
+    assignment = [bits * (one.tier is Tier.SUSPECT) for one, bits in zip(candidates, held, strict=True)]
+    free = (1 << count) - 1 & ~sum(assignment)
 
-    minimum, remainder = divmod(count, len(candidates))
-    shares = [minimum] * len(candidates)
-    # The larger shares go to candidates that would otherwise have to give up one more shard.
-    order = sorted(range(len(candidates)), key=lambda i: (running[i] | waiting[i]).bit_count() <= minimum)
-    for index in order[:remainder]:
+    def slots(index: int, candidate: Candidate) -> Iterator[tuple[int, float, bool, int]]:
+        holds = held[index].bit_count()
+        for number in range(1, (candidate.limit or count) + 1):
+            is_gain = number > holds
+            demotion = candidate.tier - best if is_gain else 0
+            yield demotion, number / candidate.weight, is_gain or index == yielding, index
+
+    shares = [0] * len(candidates)
+    offered = (slots(index, one) for index, one in enumerate(candidates) if one.tier is not Tier.SUSPECT)
+    for *_, index in islice(merge(*offered), free.bit_count()):
         shares[index] += 1
-
-    assignment = []
-    for runs, waits, share in zip(running, waiting, shares, strict=True):
-        kept = _lowest(runs, share)
-        kept |= _lowest(waits, share - kept.bit_count())
-        free |= (runs | waits) & ~kept
-        assignment.append(kept)
+    for index, candidate in enumerate(candidates):
+        kept = _lowest(held[index] & candidate.running, shares[index])
+        kept |= _lowest(held[index] & ~candidate.running, shares[index] - kept.bit_count())
+        assignment[index] |= kept
+        shares[index] -= kept.bit_count()
+        free &= ~kept
     for index, share in enumerate(shares):
-        added = _lowest(free, share - assignment[index].bit_count())
+        added = _lowest(free, share)
         assignment[index] |= added
         free &= ~added
-    return assignment
+    return tuple(assignment)
 
 
 def _lowest(bits: int, count: int) -> int:

@@ -2,33 +2,50 @@
 
 Each shard cycles through free, waiting, running and stopping:
 
-1. A candidate claims a shard that `assign` gives it and that no live node claims.
+1. A candidate claims a shard that `assign` gives it and that no live node claims, and draws a fencing token.
 2. It starts the shard once that claim has converged, if it still sees no other claim.
-3. It cancels the shard if it stops being a candidate, if another node wins a conflict after a partition, or
-   to restore the balance.
+3. It cancels the shard if it stops being a candidate, if another node wins a conflict after a partition or a
+   pause, or to restore the balance.
 4. It drops the claim only when the job has ended.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections import Counter
+from collections.abc import Collection
 from math import inf
 from operator import attrgetter
 from typing import NamedTuple
 
-from gossipgroups.claims.balance import assign
-from gossipgroups.claims.job import Job
+from gossipgroups.claims.balance import Candidate, Tier, assign, resolve
+from gossipgroups.claims.fencing import Tokens
+from gossipgroups.claims.job import Arguments, Job
+from gossipgroups.claims.probation import Probation
 from gossipgroups.claims.record import Claim, Participant, shards_in
 from gossipgroups.protocol.ids import NodeId
 
 STABLE_TIME = 1.0
-"""Seconds for which the candidates must be unchanged before shards move, and for which a new call waits for
-other members' calls. Members that start together then cause no moves.
+"""Seconds for which the best candidates must be unchanged before shards move, and for which a new call waits
+for other members' calls. Members that start together then cause no moves.
 """
 
 
+class NodeConditions(NamedTuple):
+    """What the rules need to know about the local node, for all of a group's jobs."""
+
+    wall_time: float = 0.0
+    claim_from: float = -inf
+    """Before this time, it may have met only other restarted seeds."""
+    is_minority: bool = False
+    """Whether it has lost contact with most of the group."""
+    was_paused: bool = False
+    """Whether its process has recently been paused, so that its runs may have been replaced."""
+    incarnation: int = 0
+    """Increases when it refutes a suspicion."""
+
+
 class Conditions(NamedTuple):
-    """What the rules need to know about the local process."""
+    """What the rules need to know about the local process and its calls for one job."""
 
     is_candidate: bool
     """Whether it has a call, is a member of the job's group and is not stopping."""
@@ -39,9 +56,23 @@ class Conditions(NamedTuple):
     is_preferred: bool = False
     """Whether it is the rendezvous owner of a single job, which need not wait for other members' calls."""
     may_yield: bool = False
-    """Whether it runs several single jobs, and should hand this one to a better ranked candidate."""
+    """Whether it runs several jobs of this kind, and should leave ties to better ranked candidates."""
     has_returned: bool = False
+    """Whether its single job has returned, and it has not called again."""
     penalty: int = 0
+    failed: int = 0
+    """Shards that have just raised or could not be started, and are given up."""
+    resting: int = 0
+    """Shards that must not start until their backoff ends."""
+    is_unresponsive: bool = False
+    """Whether its application has failed to take a grant, and has not responded since."""
+    node: NodeConditions = NodeConditions()
+
+
+class _Plan(NamedTuple):
+    assigned: int = 0
+    unwanted: int = 0
+    """Shards to give up now."""
 
 
 class Claimant:
@@ -51,96 +82,157 @@ class Claimant:
     """
 
     def __init__(self, job: Job, node_id: NodeId, distance: float, version: int, now: float) -> None:
-        self.claim: Claim = Claim(job.arguments, version=version)
+        self.claim: Claim = Claim(job.arguments, version=version, weight=job.weight, limit=job.limit or 0)
+        self.tokens = Tokens()
         self.deadline: float = now
         """When `step` must be called even if nothing changes."""
         self.obstacle: str | None = None
-        """Why the node cannot start the shards that it waits for, if it is a candidate."""
+        """What an operator must know about the shards that do not start, if the node is a candidate."""
+        self.overlap = 0
+        """Shards that this node and another both ran before the last step."""
+        self._job = job
         self._count = job.shards or 1
-        self._is_single = job.shards is None
         self._node_id = node_id
         self._distance = distance
+        self._probation = Probation()
+        self._incarnation = 0
         self._claim_at = now + STABLE_TIME
         self._rebalance_at = now
-        self._candidates: set[NodeId] = set()
-        self._claimed_in: dict[int, int] = {}
-        """For each claimed shard, the version since which it has been claimed without interruption."""
+        self._best: set[NodeId] = set()
+        """The candidates in the best tier."""
 
     def rejoin(self, now: float) -> None:
-        """Take part again after a time without a published claim."""
+        """Take part again after a time without a call."""
 
     def lease_end(self, shard: int) -> float:
         """Return when a running shard must be cancelled, unless a later `step` extends that."""
         return inf
 
-    def step(self, others: Iterable[Participant], local: Conditions, now: float) -> None:
+    def step(self, others: Collection[Participant], local: Conditions, now: float) -> None:
         """Update `claim`, given the valid claims of all other live nodes."""
         old = self.claim
-        own = old._replace(is_candidate=local.is_candidate, penalty=local.penalty)
+        own = self._describe(others, local, now)
         everyone = sorted([*others, Participant(self._node_id, self._distance, own)], key=attrgetter("rank"))
         cohort = [other for other in everyone if other.claim.arguments == own.arguments]
         peers = [other for other in cohort if other.node_id != self._node_id]
-        self.deadline, self.obstacle = inf, None
+        is_mixed = any(other.claim.is_legacy for other in others)
+        self.deadline, self.obstacle = self._probation.deadline, None
+        self.tokens.observe(others)
 
         claimed_elsewhere = running_elsewhere = 0
         for other in peers:
             claimed_elsewhere |= other.claim.claimed
             running_elsewhere |= other.claim.running
-        assigned, surplus = self._plan(cohort, local, now)
-        may_start, must_stop = self._permission(peers, local, now)
+        self.overlap = old.running & running_elsewhere
+        assigned, unwanted = self._plan(cohort, local, is_mixed, now)
+        permitted, must_stop = self._permission(peers, local, now)
         if not local.is_candidate:
             must_stop = -1
         elif len(cohort) < len(everyone):
             # Shards mean something else under other arguments, so only one cohort may run at a time.
             if any(other.claim.claimed for other in everyone if other.claim.arguments != own.arguments):
                 claimed_elsewhere = -1
-            if _leading_arguments(everyone) != own.arguments:
+            if _leading_arguments(everyone, is_mixed) != own.arguments:
                 assigned, must_stop = 0, -1
                 self.obstacle = "other members pass a different shard count or majority; make them equal"
 
-        cancelled = old.running & (must_stop | surplus | running_elsewhere & ~assigned)
-        waiting = old.waiting & assigned
-        started = waiting & may_start & ~claimed_elsewhere
+        cancelled = old.running & (must_stop | unwanted | local.failed)
+        waiting = old.waiting & assigned & ~unwanted
+        claim_at = max(local.node.claim_from, -inf if local.is_preferred else self._claim_at)
+        added = assigned & ~(claimed_elsewhere | old.claimed) if self._is_due(claim_at, now) else 0
+        if local.is_unresponsive:  # older releases still assign it shards
+            waiting = added = 0
+        exclusive = (waiting | added) & permitted & ~claimed_elsewhere
+        self.tokens.keep(exclusive & waiting | old.running & ~cancelled)
+        started = self._recorded(waiting & self.tokens.shards, peers, local) & ~local.resting
         new = own._replace(
-            has_returned=local.has_returned,
-            waiting=waiting & ~started,
+            waiting=waiting & ~started | added,
             running=old.running & ~cancelled | started,
             stopping=(old.stopping | cancelled) & local.busy,
         )
-        added = 0
-        if local.is_preferred or self._is_due(self._claim_at, now):
-            added = assigned & ~(claimed_elsewhere | old.claimed)
-        self._claimed_in.update(dict.fromkeys(shards_in(added), old.version + 1))
-        new = self._complete(new._replace(waiting=new.waiting | added), added, peers, now)
+        if drawn := exclusive & ~self.tokens.shards:
+            self.tokens.draw(drawn, old.version + 1, local.node.wall_time)
+            # An isolated node must lose the conflicts that its takeovers will cause.
+            new = new._replace(epoch=0 if local.node.is_minority else self.tokens.highest)
+        if drawn or new.claimed != old.claimed:  # a write for this alone would delay others' convergence
+            new = new._replace(fence=self.tokens.highest)
+        new = self._complete(new, added, peers, local, now)
         if new != old:
             self.claim = new._replace(version=old.version + 1)
             if new.running != old.running or old.claimed & ~new.claimed:
                 self.deadline = now  # the assignment depends on this node's claim too
 
-    def _plan(self, cohort: list[Participant], local: Conditions, now: float) -> tuple[int, int]:
-        """Return the shards that are assigned to this node, and those that it should hand over now."""
-        candidates = [other for other in cohort if other.claim.is_candidate]
-        node_ids = [other.node_id for other in candidates]
-        if set(node_ids) != self._candidates:
-            self._candidates, self._rebalance_at = set(node_ids), now + STABLE_TIME
+    def _describe(self, others: Collection[Participant], local: Conditions, now: float) -> Claim:
+        """Return the current claim with this node's new eligibility."""
+        probation, running = self._probation, self.claim.running
+        # A flapping peer also accuses nodes that work well, so a suspicion counts only if little is lost.
+        if local.node.incarnation != self._incarnation and (probation.is_new or not running):
+            probation.restart()
+        self._incarnation = local.node.incarnation
+        probation.step(others, local.is_candidate, local.node.is_minority, now)
+        return self.claim._replace(
+            is_candidate=local.is_candidate,
+            has_returned=local.has_returned,
+            penalty=local.penalty,
+            is_new=probation.is_new,
+            is_unresponsive=local.is_unresponsive,
+            hold=probation.hold if running else 0,
+        )
+
+    def _plan(self, cohort: list[Participant], local: Conditions, is_mixed: bool, now: float) -> _Plan:
+        """Divide the shards.
+
+        While 0.3.0 takes part, everything that it cannot see is ignored, so that all nodes agree on the plan.
+        """
+        callers = [other for other in cohort if other.claim.is_candidate]
+        candidates = tuple(_as_candidate(other, is_mixed) for other in callers)
+        best_tier = min((candidate.tier for candidate in candidates), default=Tier.STEADY)
+        best = {
+            other.node_id for other, one in zip(callers, candidates, strict=True) if one.tier is best_tier
+        }
+        if best != self._best:
+            self._best, self._rebalance_at = best, now + STABLE_TIME
         if not local.is_candidate:
-            return 0, 0
-        index = node_ids.index(self._node_id)
-        assigned = assign(self._count, [other.claim for other in candidates])[index]
-        surplus = self.claim.running & ~assigned
-        if self._is_single and local.may_yield and index > 0:
-            surplus = self.claim.running
-        return assigned, surplus if surplus and self._is_due(self._rebalance_at, now) else 0
+            return _Plan()
+        index = [other.node_id for other in callers].index(self._node_id)
+        assignment = assign(self._count, candidates)
+        self._check_limits(candidates, assignment, is_mixed)
+        kept = assigned = assignment[index]
+        if local.may_yield and not (is_mixed and self._job.shards):
+            kept &= assign(self._count, candidates, index)[index]
+        surplus = self.claim.running & ~kept
+        unwanted = surplus if surplus and self._is_due(self._rebalance_at, now) else 0
+        if lost := self.overlap & (-1 if local.node.was_paused else ~resolve(candidates)[index]):
+            self._probation.restart()
+        if resting := self.claim.waiting & local.resting:  # another candidate may be able to start them now
+            released = candidates[index]._replace(waiting=self.claim.waiting & ~resting)
+            without = (*candidates[:index], released, *candidates[index + 1 :])
+            unwanted |= resting & ~assign(self._count, without)[index]
+        return _Plan(assigned, unwanted | lost)
+
+    def _check_limits(
+        self, candidates: tuple[Candidate, ...], assignment: tuple[int, ...], is_mixed: bool
+    ) -> None:
+        idle = self._count - sum(assignment).bit_count()
+        if is_mixed and (self._job.limit or self._job.weight != 1):
+            self.obstacle = "weight and limit are ignored while a member runs 0.3.0; finish the upgrade"
+        elif idle and any(candidate.tier is not Tier.SUSPECT for candidate in candidates):
+            self.obstacle = f"the members' limits leave {idle} shard(s) idle; raise limit, or add members"
 
     def _permission(self, peers: list[Participant], local: Conditions, now: float) -> tuple[int, int]:
-        """Return the waiting shards that may start unless another node claims them, and those to cancel."""
-        waiting = self.claim.waiting
-        confirmed = sum(1 << s for s in shards_in(waiting) if self._claimed_in[s] <= local.converged)
-        if waiting & ~confirmed:
-            self.obstacle = "its claim does not converge; run `gossipgroups check`"
-        return confirmed, 0
+        """Return the shards that are this node's unless another node claims them, and those to cancel."""
+        return -1, 0
 
-    def _complete(self, claim: Claim, added: int, peers: list[Participant], now: float) -> Claim:
+    def _recorded(self, shards: int, peers: list[Participant], local: Conditions) -> int:
+        """Return those of these waiting shards whose claim and token every successor will know."""
+        recorded = sum(1 << s for s in shards_in(shards) if self.tokens[s].version <= local.converged)
+        if shards & ~recorded:
+            self.obstacle = "its claim does not converge; run `gossipgroups check`"
+        return recorded
+
+    def _complete(
+        self, claim: Claim, added: int, peers: list[Participant], local: Conditions, now: float
+    ) -> Claim:
         """Let a subclass add to the next claim. `added` are the newly claimed shards."""
         return claim
 
@@ -151,7 +243,23 @@ class Claimant:
         return now >= when
 
 
-def _leading_arguments(everyone: list[Participant]) -> tuple[int, ...]:
-    """Return the arguments of the cohort that may run: preferably one that already does."""
-    claims = [other.claim for other in everyone if other.claim.is_candidate]
-    return min((not claim.running, claim.arguments) for claim in claims)[1]
+def _as_candidate(participant: Participant, is_mixed: bool) -> Candidate:
+    claim = participant.claim
+    if is_mixed:
+        return Candidate(claim.running, claim.waiting)
+    if participant.is_suspect or claim.is_unresponsive:
+        tier = Tier.SUSPECT
+    else:
+        tier = Tier.FAILED if claim.penalty else Tier.NEW if claim.is_new else Tier.STEADY
+    return Candidate(claim.running, claim.waiting, claim.epoch, tier, claim.weight, claim.limit)
+
+
+def _leading_arguments(everyone: list[Participant], is_mixed: bool) -> Arguments:
+    """Return the arguments of the cohort that may run: one that already does, or else one that can."""
+    voters = Counter(other.claim.arguments for other in everyone)
+
+    def order(claim: Claim) -> tuple[bool, bool, Arguments]:
+        lacks_quorum = not is_mixed and voters[claim.arguments] <= claim.arguments[1] // 2
+        return not claim.running, lacks_quorum, claim.arguments
+
+    return min((other.claim for other in everyone if other.claim.is_candidate), key=order).arguments

@@ -14,6 +14,8 @@ MAX_SHARDS = 1024
 MAX_MAJORITY_SHARDS = 256
 MAX_VOTERS = 31
 """These three limits keep a claim within the 512 bytes of a member's capabilities."""
+MAX_WEIGHT = 1000
+MAX_MIN_MEMBERS = 8192
 MIN_LEASE = 0.5
 MAX_LABEL = 100
 """Characters of the quoted group id, and of the quoted key, that a record carries for display."""
@@ -28,8 +30,8 @@ class Majority:
 
     Two processes never run the job concurrently, even in a partition, provided that:
 
-    - `of`: at most this many processes take part at any moment, including during a deployment.
-    - `cleanup`: a cancelled job ends within this many seconds, including any pause of its process or loop.
+    - `of`: at most this many processes call at any moment, counting unreachable ones that were replaced.
+    - `cleanup`: no pause of a job's process or loop, plus the job's cleanup, takes longer than these seconds.
     - All processes pass the same values, and their clock rates differ by at most 1 %.
 
     A job is cancelled when its lease has not been renewed for `lease` seconds. Raises `InvalidValue`.
@@ -63,8 +65,16 @@ class Job:
     key: bytes
     shards: int | None = None
     majority: Majority | None = None
+    min_members: int = 1
+    weight: int = 1
+    limit: int | None = None
+    """Unlike `arguments`, the last three may differ between the callers."""
 
     def __post_init__(self) -> None:
+        for name, most in (("min_members", MAX_MIN_MEMBERS), ("weight", MAX_WEIGHT), ("limit", MAX_SHARDS)):
+            value = getattr(self, name)
+            if (type(value) is not int or not 1 <= value <= most) and (name, value) != ("limit", None):
+                raise InvalidValue(f"{name!r} must be an integer from 1 to {most}, got {shortened(value)}")
         if not isinstance(self.majority, Majority | None):
             raise InvalidValue(
                 f"'majority' must be a Majority, such as Majority(of=5), got {shortened(self.majority)}"

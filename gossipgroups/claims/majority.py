@@ -5,6 +5,9 @@ promises not to vote for another node's claim on those shards until the lease an
 or the shards are released. The claimant counts a lease from when it drew the ticket, and voters from when
 they saw it, so a promise always outlasts the job. A new participant refuses all shards for as long as a
 promise lasts, because the process that it replaces may have promised anything.
+
+A claimant draws a fencing token once it has the lease, and starts when a majority of its voters have repeated
+that too. Any later majority then includes a voter that knows the token.
 """
 
 from __future__ import annotations
@@ -19,8 +22,16 @@ from gossipgroups.claims.record import TICKET_BYTES, Claim, Participant, shards_
 from gossipgroups.protocol.ids import NodeId
 
 RENEWALS_PER_LEASE = 6
+ROUNDING = 0.01
+"""Seconds by which a renewal may precede its time on the wall clock."""
 MAX_CLOCK_RATIO = 1.01
 """The highest tolerated ratio between the rates of two clocks."""
+
+
+def max_deferral(claim: Claim) -> float | None:
+    """Return for how many seconds a write may be deferred without endangering a lease."""
+    lease = claim.arguments[2] / 1000
+    return lease / RENEWALS_PER_LEASE if lease else None
 
 
 class _Promise(NamedTuple):
@@ -54,6 +65,8 @@ class MajorityClaimant(Claimant):
         """This node's unexpired tickets."""
         self._leases: dict[int, float] = {}
         """The end of the lease on each shard."""
+        self._claimed_in: dict[int, int] = {}
+        """For each claimed shard, the version since which it has been claimed without interruption."""
         self._renew_at = now
 
     def rejoin(self, now: float) -> None:
@@ -66,28 +79,28 @@ class MajorityClaimant(Claimant):
     def _permission(self, peers: list[Participant], local: Conditions, now: float) -> tuple[int, int]:
         own = self.claim
         self._tickets = {name: ticket for name, ticket in self._tickets.items() if now < ticket.until}
-        votes = [
-            (ticket, claim.refused)
-            for claim in (own, *(peer.claim for peer in peers))
-            if (ticket := self._voted_for(claim.votes)) is not None
-        ]
-        votes.sort(reverse=True)
+        if local.has_returned:  # it no longer counts towards `of`, so another process may vote in its place
+            self._votes_from = inf
+        votes = sorted(((ticket, claim.refused) for ticket, claim in self._votes(peers)), reverse=True)
         previous, self._leases = self._leases, {}
         may_start = must_stop = 0
         for shard in shards_in(own.waiting | own.running):
-            bit, version = 1 << shard, self._claimed_in[shard]
+            bit, version, before = 1 << shard, self._claimed_in[shard], previous.get(shard, -inf)
             ends = [
                 ticket.until for ticket, refused in votes if ticket.version >= version and not refused & bit
             ]
             until = ends[self._quorum - 1] if len(ends) >= self._quorum else -inf
+            # After a gap in the lease, another node may have run the shard with a higher token.
             if own.running & bit:
-                until = max(until, previous[shard])
+                until = before if before <= now else max(until, before)
+            elif before <= now:
+                self.tokens.keep(~bit)
             self._leases[shard] = until
             if self._is_due(until, now):
                 must_stop |= bit
             elif until > now + self._interval:  # a shorter lease would end before its renewal
                 may_start |= bit
-        count, limit = len(peers) + 1, self._majority.of
+        count, limit = 1 + sum(not peer.claim.has_returned for peer in peers), self._majority.of
         if count > limit:
             self.obstacle = f"{count} processes take part, so Majority(of={limit}) is unsafe; stop some"
         elif own.waiting & ~may_start and count < self._quorum:
@@ -97,18 +110,43 @@ class MajorityClaimant(Claimant):
         ):
             # Until then, a new participant is expected to refuse.
             self.obstacle = f"fewer than {self._quorum} processes vote for it; run `gossipgroups check`"
-        return may_start, must_stop
+        return may_start, 0 if local.has_returned else must_stop  # nothing runs that would need a lease
+
+    def _recorded(self, shards: int, peers: list[Participant], local: Conditions) -> int:
+        votes = self._votes(peers) if shards else []
+
+        def count_witnesses(shard: int) -> int:
+            # 0.3.0 has no tokens, and must not block the job during an upgrade.
+            return sum(
+                ticket.version >= self._claimed_in[shard]
+                and not claim.refused >> shard & 1
+                and (claim.is_legacy or claim.fence >= self.tokens[shard].value)
+                for ticket, claim in votes
+            )
+
+        return sum(1 << shard for shard in shards_in(shards) if count_witnesses(shard) >= self._quorum)
+
+    def _votes(self, peers: list[Participant]) -> list[tuple[_Ticket, Claim]]:
+        """Return the records that vote for an unexpired ticket of this node, each with its latest."""
+        claims = (self.claim, *(peer.claim for peer in peers))
+        return [(ticket, claim) for claim in claims if (ticket := self._voted_for(claim.votes)) is not None]
 
     def _voted_for(self, votes: bytes) -> _Ticket | None:
         """Return this node's latest ticket among a participant's votes."""
         names = (votes[start : start + TICKET_BYTES] for start in range(0, len(votes), TICKET_BYTES))
         return max((self._tickets[name] for name in names if name in self._tickets), default=None)
 
-    def _complete(self, claim: Claim, added: int, peers: list[Participant], now: float) -> Claim:
+    def _complete(
+        self, claim: Claim, added: int, peers: list[Participant], local: Conditions, now: float
+    ) -> Claim:
         version = self.claim.version + 1
+        self._claimed_in.update(dict.fromkeys(shards_in(added), version))
+        claim = claim._replace(fence=self.tokens.highest)
         is_renewal = now >= self._renew_at
         if is_renewal or added:
-            self._renew_at = now + self._interval
+            # Renewing in step with all other nodes and jobs leaves quiet periods, in which views converge.
+            delay = self._interval - local.node.wall_time % self._interval
+            self._renew_at = now + (delay if delay > ROUNDING else self._interval)
         self.deadline = min(self.deadline, self._renew_at)
         if not claim.claimed:
             claim = claim._replace(ticket=b"")
@@ -126,7 +164,7 @@ class MajorityClaimant(Claimant):
         # Votes for renewals wait for the next regular update, which keeps the traffic linear.
         if is_renewal or added or any(other.waiting & ~refused for _, other in requests):
             claim = claim._replace(votes=b"".join(other.ticket for _, other in requests), refused=refused)
-        if claim.waiting and claim.votes != self.claim.votes:
+        if claim.waiting and (claim.votes, claim.fence) != (self.claim.votes, self.claim.fence):
             self.deadline = now  # the own vote may complete the majority
         return claim
 

@@ -5,11 +5,16 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import NamedTuple
 
-from gossipgroups.claims.job import MAX_SHARDS, MAX_VOTERS, Arguments
+from gossipgroups.claims.job import MAX_SHARDS, MAX_VOTERS, MAX_WEIGHT, Arguments
 from gossipgroups.protocol.ids import NodeId
 from gossipgroups.protocol.registers import decode_capabilities, encode_capabilities
 
 TICKET_BYTES = 8
+MAX_PENALTY = 2**32 - 1
+MAX_TOKEN = 2**53 - 1
+"""Fencing tokens fit in a double, which is all that JSON and some stores can hold."""
+MAX_HOLD = 64
+"""The longest probation, in seconds."""
 
 
 class Claim(NamedTuple):
@@ -19,7 +24,7 @@ class Claim(NamedTuple):
     is_candidate: bool = False
     """Whether the node accepts shards."""
     has_returned: bool = False
-    """Whether its single job has returned. For display only: the claim stays."""
+    """Whether its single job has returned. The claim stays, but the node no longer votes."""
     penalty: int = 0
     """Ranks a node whose job raised behind the other candidates."""
     waiting: int = 0
@@ -35,6 +40,21 @@ class Claim(NamedTuple):
     """The concatenated tickets that the node votes for."""
     version: int = 0
     """Increases with each change, also across calls."""
+    fence: int = 0
+    """The highest fencing token that the node has drawn or seen."""
+    epoch: int = 0
+    """The token that the node drew last, or 0 if it was cut off then. The highest wins a conflict."""
+    is_new: bool = False
+    """Whether the node is on probation."""
+    is_unresponsive: bool = False
+    """Whether its application does not take grants."""
+    hold: int = 0
+    """Seconds of probation that the node requires of new candidates."""
+    weight: int = 1
+    limit: int = 0
+    """The most shards that the node accepts, or 0 for all."""
+    is_legacy: bool = False
+    """Whether the record comes from 0.3.0, and so ends at `version`. Not encoded."""
 
     @property
     def claimed(self) -> int:
@@ -45,7 +65,7 @@ class Claim(NamedTuple):
         """Encode the claim as a member's capabilities."""
         bitmaps = (self.waiting, self.running, self.stopping, self.refused)
         packed = (bits.to_bytes((bits.bit_length() + 7) // 8, "little") for bits in bitmaps)
-        return encode_capabilities([*self[:4], *packed, *self[8:]])
+        return encode_capabilities([*self[:4], *packed, *self[8 : _LEGACY_FIELDS if self.is_legacy else -1]])
 
 
 class Participant(NamedTuple):
@@ -55,6 +75,8 @@ class Participant(NamedTuple):
     distance: float
     """The rendezvous score of its member id for the job's key."""
     claim: Claim
+    is_suspect: bool = False
+    """Whether the local node suspects it. That includes busy nodes."""
 
     @property
     def rank(self) -> tuple[int, float, bytes]:
@@ -63,20 +85,22 @@ class Participant(NamedTuple):
 
 
 _FIELD_TYPES = [list, bool, bool, int, bytes, bytes, bytes, bytes, bytes, bytes, int]
+_LEGACY_FIELDS = len(_FIELD_TYPES)
+_ADDED_TYPES = [int, int, bool, bool, int, int, int]
 
 
 def decode_claim(packed_untrusted: bytes) -> Claim | None:
     """Decode a claim, or return `None` if it is invalid. Trailing fields of later releases are ignored."""
     fields = decode_capabilities(packed_untrusted)
-    if type(fields) is not list or [type(field) for field in fields[: len(_FIELD_TYPES)]] != _FIELD_TYPES:
+    if type(fields) is not list or [type(field) for field in fields[:_LEGACY_FIELDS]] != _FIELD_TYPES:
         return None
-    arguments, is_candidate, has_returned, penalty, *packed, ticket, votes, version = fields[:11]
+    arguments, is_candidate, has_returned, penalty, *packed, ticket, votes, version = fields[:_LEGACY_FIELDS]
     if len(arguments) != 4 or any(type(number) is not int or number < 0 for number in arguments):
         return None
     waiting, running, stopping, refused = (int.from_bytes(bits, "little") for bits in packed)
     is_valid = (
         arguments[0] <= MAX_SHARDS
-        and 0 <= penalty < 2**32
+        and 0 <= penalty <= MAX_PENALTY
         and not (waiting | running | stopping | refused) >> (arguments[0] or 1)
         and len(ticket) in (0, TICKET_BYTES)
         and len(votes) in range(0, MAX_VOTERS * TICKET_BYTES + 1, TICKET_BYTES)
@@ -84,7 +108,18 @@ def decode_claim(packed_untrusted: bytes) -> Claim | None:
     if not is_valid:
         return None
     bitmaps = waiting, running, stopping, refused
-    return Claim(tuple(arguments), is_candidate, has_returned, penalty, *bitmaps, ticket, votes, version)
+    claim = Claim(tuple(arguments), is_candidate, has_returned, penalty, *bitmaps, ticket, votes, version)
+    added = fields[_LEGACY_FIELDS:][: len(_ADDED_TYPES)]
+    if [type(field) for field in added] != _ADDED_TYPES:
+        return claim._replace(is_legacy=True)
+    claim = Claim._make([*claim[:_LEGACY_FIELDS], *added, False])
+    is_valid = (
+        0 <= claim.epoch <= claim.fence <= MAX_TOKEN
+        and 0 <= claim.hold <= MAX_HOLD
+        and 1 <= claim.weight <= MAX_WEIGHT
+        and 0 <= claim.limit <= MAX_SHARDS
+    )
+    return claim if is_valid else None
 
 
 def shards_in(bits: int) -> Iterator[int]:

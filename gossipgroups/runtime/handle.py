@@ -13,7 +13,7 @@ After shutdown, and in a forked child, every call fails with `CoordinatorClosed`
 from __future__ import annotations
 
 import os
-from collections import deque
+from collections import Counter, deque
 from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import dataclass
@@ -96,6 +96,8 @@ class NodeHandle:
         self._is_stopping = False
         self.has_jobs: bool = False
         """Whether the application has ever offered a job, which a stop must drain."""
+        self.job_counts: Counter[str] = Counter(starts=0, failures=0, overlaps=0)
+        """Counts jobs and shards on this node."""
         self.is_closed: bool = False
 
     # Called from the application's thread.

@@ -1,7 +1,7 @@
 """Restores the memberships that an expired lease ended, once the application renews the lease.
 
-tooz applications join once and then only send heartbeats, so a single long pause would otherwise remove a
-worker permanently. This runs in the gossip loop, where expiry, renewal and operations have a defined order.
+tooz applications and callers of jobs join only once, so a single long pause would otherwise remove a worker
+permanently. This runs in the gossip loop, where expiry, renewal and operations have a defined order.
 """
 
 from __future__ import annotations
@@ -26,7 +26,7 @@ class _Membership(NamedTuple):
 
 
 class Rejoiner:
-    """Tracks the groups to rejoin. Does nothing unless `Settings.should_rejoin` is set.
+    """Tracks the groups to rejoin: those with job calls, and those that `Settings.should_rejoin` selects.
 
     `flush` brings the handle's snapshot up to date and returns the operations that are not applied yet.
     """
@@ -41,17 +41,16 @@ class Rejoiner:
 
     def suspend(self) -> None:
         """Record the current memberships. Call this before the expired lease ends them."""
-        if (should_rejoin := self._handle.settings.should_rejoin) is not None:
-            self._suspended = {
-                group: membership for group, membership in self._memberships().items() if should_rejoin(group)
-            }
-            self._restored.clear()
+        self._suspended = self._memberships()
+        self._restored.clear()
 
-    def resume(self) -> list[Operation]:
-        """Return the joins to submit after a renewal."""
+    def resume(self, has_calls: Callable[[str], bool]) -> list[Operation]:
+        """Return the joins to submit after a renewal. `has_calls` selects the groups with job calls."""
         suspended, self._suspended = self._suspended, {}
-        operations = []
+        should_rejoin, operations = self._handle.settings.should_rejoin, []
         for group, (join, queued) in suspended.items():
+            if not (has_calls(group) or (should_rejoin is not None and should_rejoin(group))):
+                continue
             if queued is not None and queued.applied.error is not None:
                 continue
             operation = Operation(join)

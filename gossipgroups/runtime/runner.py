@@ -185,7 +185,8 @@ class NodeRunner:
         node.expect_seeds(isinstance(seeds, NamedSeeds) and bool(seeds.pending))
         node.seek(known, now)
         finder = network.address_finder(datagrams, address) if settings.advertise is None else None
-        return SocketNode(self._handle, node, datagrams, connections, finder, self._publisher)
+        wall_time = partial(network.wall_time, datagrams)
+        return SocketNode(self._handle, node, datagrams, connections, finder, self._publisher, wall_time)
 
     async def _look_up(self, name: str) -> Sequence[str]:
         """Resolve a host name, returning no addresses if the startup deadline passes."""

@@ -56,6 +56,7 @@ class SocketNode:
         connections: Connections | None,
         address_finder: AddressFinder | None,
         publisher: Publisher,
+        wall_time: Callable[[], float],
     ) -> None:
         settings = handle.settings
         self._node = node
@@ -69,6 +70,7 @@ class SocketNode:
         self._connections = connections
         self._address_finder = address_finder
         self._publisher = publisher
+        self._wall_time = wall_time
         self._turns = turns_of(datagrams, self._turn, SLACK * settings.config.probe_period)
         self._drop_log = DropLog(settings.name, node.state, node.stats)
         self._limit_log = LimitLog(settings.name)
@@ -189,7 +191,9 @@ class SocketNode:
             call.fail(CoordinatorClosed("cannot run the job: the coordinator has stopped"))
             return
         if self._jobs is None:
-            self._jobs = JobTable(self._handle, self._node.node_id, self._enqueue, self._started_at)
+            self._jobs = JobTable(
+                self._handle, self._node.node_id, self._enqueue, self._wall_time, self._started_at
+            )
         self._jobs.execute(call, trio.current_time())
         self._turns.ask(trio.current_time())
 
@@ -217,8 +221,11 @@ class SocketNode:
             self._turns.ask(trio.current_time())  # to restore the claims
         self.lease.renew()
         if not self._is_stopping:
-            for operation in self._rejoiner.resume():
+            for operation in self._rejoiner.resume(self._has_job_calls):
                 self._enqueue(operation)
+
+    def _has_job_calls(self, group: str) -> bool:
+        return self._jobs is not None and self._jobs.has_calls(group)
 
     def _leave_all_groups(self) -> None:
         name = self._settings.name

@@ -46,6 +46,8 @@ from gossipgroups.transport.udp.interface import Datagrams
 T = TypeVar("T")
 LOOPBACK = "127.0.0.1"
 """The host of code that is not started by `SimulatedNetwork.run`."""
+WALL_TIME_AT_ZERO = 1_700_000_000.0
+"""What a correct wall clock shows when trio's clock is at 0."""
 
 
 class SimulatedNetwork:
@@ -66,6 +68,7 @@ class SimulatedNetwork:
         self._processes: list[Process] = []
         self._services: dict[str, tuple[tuple[str, int], ...]] = {}
         self._announced: dict[tuple[str, str], set[Address]] = {}
+        self._clock_offsets: dict[str, float] = {}
         self._token: Token[Network] | None = None
         medium = self._udp.medium
         self.egress: MutableMapping[str, Line] = HostLines(self, medium.egress)
@@ -135,6 +138,7 @@ class SimulatedNetwork:
         if new in taken or any(existing.host == new for existing in self._udp.sockets):
             raise InvalidValue(f"address {new} is in use; choose another one for host {host!r}")
         self._udp.move(old, new)
+        self._clock_offsets[new] = self._clock_offsets.pop(old, 0.0)
         for name, addresses in self._names.items():
             self._names[name] = tuple(new if existing == old else existing for existing in addresses)
         for process in self._processes:
@@ -277,6 +281,12 @@ class SimulatedNetwork:
             if address.host in self._addresses(host):
                 self._udp.sockets[address].wake()
 
+    def set_clock_offset(self, host: str, seconds: float) -> None:
+        """Set a host's wall clock ahead of the correct time, or behind it. Only jobs read it."""
+        if isinstance(seconds, bool) or not isinstance(seconds, int | float) or not abs(seconds) <= 1e9:
+            raise InvalidValue(f"a clock offset must be from -1e9 to 1e9 seconds, got {seconds!r}")
+        self._clock_offsets.update(dict.fromkeys(self._addresses(host), seconds))
+
     def _freeze_kernel(self, host: str, *, is_frozen: bool) -> None:
         for address, connections in self._udp.tcp.processes.items():
             if address.host in self._addresses(host):
@@ -334,6 +344,10 @@ class SimulatedNetwork:
     def entropy(self, address: Address) -> Entropy:
         """Return a deterministic, insecure source of random bytes, derived from the seed and the address."""
         return self._udp.random_numbers("entropy", address).randbytes
+
+    def wall_time(self, datagrams: Datagrams) -> float:
+        """Return the virtual wall time on a socket's host."""
+        return WALL_TIME_AT_ZERO + trio.current_time() + self._clock_offsets.get(datagrams.address.host, 0.0)
 
     def spawn(self, run: Callable[[], Awaitable[None]], abandon: Callable[[Exception], None]) -> None:
         """Run a coordinator alongside the calling asyncio program."""

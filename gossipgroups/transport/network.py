@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import os
 import random
+import time
 from collections.abc import Awaitable, Callable
 from contextvars import ContextVar
 from ipaddress import ip_address
@@ -51,6 +52,9 @@ class Network(Resolver, Protocol):
     def entropy(self, address: Address) -> Entropy:
         """Return the source of random bytes for this node's encryption."""
 
+    def wall_time(self, datagrams: Datagrams) -> float:
+        """Return the seconds since 1970 on the clock of this socket's host."""
+
     def spawn(self, run: Callable[[], Awaitable[None]], abandon: Abandon) -> None:
         """Run a blocking-API coordinator. `abandon` receives the error if its event loop fails."""
 
@@ -79,6 +83,9 @@ class KernelNetwork(SystemResolver):
 
     def entropy(self, address: Address) -> Entropy:  # noqa: D102
         return os.urandom
+
+    def wall_time(self, datagrams: Datagrams) -> float:  # noqa: D102
+        return time.time()
 
     def spawn(self, run: Callable[[], Awaitable[None]], abandon: Abandon) -> None:  # noqa: D102
         thread.spawn(run, abandon)

@@ -18,7 +18,8 @@ from gossipgroups.claims.record import Claim
 from gossipgroups.protocol.groups.rules import Join, Leave
 from gossipgroups.protocol.ids import CLAIM_GROUPS
 from gossipgroups.runtime.calls import Operation
-from gossipgroups.runtime.jobs.local_job import RETENTION, WARN_INTERVAL
+from gossipgroups.runtime.jobs.job_log import WARN_INTERVAL
+from gossipgroups.runtime.jobs.local_job import RETENTION
 from gossipgroups.testing import SimulatedNetwork
 
 HOSTS = ["a", "b", "c"]
@@ -57,6 +58,14 @@ class Cluster:
                     await asyncio.sleep(cleanup)
             finally:
                 self.running[shard].remove(host)
+
+    async def gather(self, functions):
+        if self.backend == "trio":
+            async with trio.open_nursery() as nursery:
+                for function in functions:
+                    nursery.start_soon(function)
+        else:
+            await asyncio.gather(*(function() for function in functions))
 
     def shares(self):
         return Counter(host for hosts in self.running.values() for host in hosts)
@@ -368,6 +377,10 @@ async def test_removed_claim_is_restored(cluster, autojump_clock):
         ({"count": 257, "majority": gg.Majority(3)}, "256"),
         ({"majority": 3}, "Majority"),
         ({"key": 1.5}, "key"),
+        ({"weight": 0}, "weight"),
+        ({"weight": None}, "weight"),
+        ({"limit": 0}, "limit"),
+        ({"min_members": 1.5}, "min_members"),
         ({"job": None}, "not callable"),
         ({"group_id": ""}, "group id"),
     ],

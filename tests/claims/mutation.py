@@ -12,5 +12,5 @@ def mutate(monkeypatch, method, old, new):
     assert source.count(old) == 1, f"{method.__qualname__} must contain {old!r} once; update this mutation"
     defined = {}
     exec(source.replace(old, new), vars(module), defined)  # noqa: S102
-    owner, name = method.__qualname__.split(".")
-    monkeypatch.setattr(getattr(module, owner), name, defined[name])
+    *owner, name = method.__qualname__.split(".")
+    monkeypatch.setattr(getattr(module, owner[0]) if owner else module, name, defined[name])

@@ -2,14 +2,23 @@
 
 from itertools import combinations
 
+import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from gossipgroups.claims.balance import assign
+from gossipgroups.claims.balance import Candidate, Tier, assign
 from gossipgroups.claims.job import MAX_SHARDS
 from gossipgroups.claims.record import Claim, shards_in
 
 ARGUMENTS = (0, 0, 0, 0)
+
+
+def divide(count, claims):
+    return list(assign(count, tuple(Candidate(claim.running, claim.waiting) for claim in claims)))
+
+
+def shares(count, *candidates, yielding=None):
+    return [bits.bit_count() for bits in assign(count, candidates, yielding)]
 
 
 @st.composite
@@ -30,13 +39,13 @@ def disjoint_claims(draw):
 
 
 def test_no_candidates_get_no_shards():
-    assert assign(8, []) == []
+    assert divide(8, []) == []
 
 
 @given(conflicting_claims() | disjoint_claims())
 def test_assignment_is_a_balanced_partition(case):
     count, claims = case
-    assignment = assign(count, claims)
+    assignment = divide(count, claims)
     assert sorted(shard for bits in assignment for shard in shards_in(bits)) == list(range(count))
     shares = [bits.bit_count() for bits in assignment]
     assert len(shares) == len(claims)
@@ -46,7 +55,7 @@ def test_assignment_is_a_balanced_partition(case):
 @given(disjoint_claims())
 def test_assignment_makes_the_fewest_moves(case):
     count, claims = case
-    assignment = assign(count, claims)
+    assignment = divide(count, claims)
     moves = sum((claim.running & ~bits).bit_count() for claim, bits in zip(claims, assignment, strict=True))
     minimum, remainder = divmod(count, len(claims))
     assert moves == min(
@@ -59,10 +68,10 @@ def test_assignment_makes_the_fewest_moves(case):
 def test_assignment_is_stable_while_members_act_on_it(case, rng):
     """Members stop, release, claim and start single shards in any order, and the target never moves."""
     count, claims = case
-    target = assign(count, claims)
+    target = divide(count, claims)
     while actions := list(next_claims(claims, target)):
         index, claims[index] = rng.choice(actions)
-        assert assign(count, claims) == target
+        assert divide(count, claims) == target
     assert [claim.running for claim in claims] == target
 
 
@@ -82,4 +91,57 @@ def next_claims(claims, target):
 
 def test_conflict_goes_to_a_running_claim_before_a_better_ranked_waiting_one():
     claims = [Claim(ARGUMENTS, waiting=1), Claim(ARGUMENTS, running=1), Claim(ARGUMENTS, running=1)]
-    assert assign(1, claims) == [0, 1, 0]
+    assert divide(1, claims) == [0, 1, 0]
+
+
+def test_conflict_goes_to_the_highest_epoch():
+    assert assign(1, (Candidate(running=1, epoch=4), Candidate(running=1, epoch=5))) == (0, 1)
+
+
+def test_shares_follow_weights_and_limits():
+    assert shares(12, Candidate(limit=2), Candidate(weight=4), Candidate()) == [2, 8, 2]
+    assert shares(12, Candidate(limit=2), Candidate(limit=3)) == [2, 3]
+
+
+@pytest.mark.parametrize("tier", [Tier.NEW, Tier.FAILED])
+def test_lower_tier_keeps_a_fair_share_and_gains_only_what_nobody_else_can_take(tier):
+    assert shares(8, Candidate(running=0b1, tier=tier), Candidate()) == [1, 7]
+    assert shares(8, Candidate(running=0b111111, tier=tier), Candidate()) == [4, 4]
+    assert shares(8, Candidate(running=0b1, tier=tier), Candidate(limit=5)) == [3, 5]
+
+
+def test_suspect_keeps_exactly_what_it_holds():
+    assert shares(8, Candidate(running=0b111111, tier=Tier.SUSPECT), Candidate()) == [6, 2]
+    assert shares(8, Candidate(running=0b1, tier=Tier.SUSPECT), Candidate(limit=1)) == [1, 1]
+
+
+def test_yielding_holder_leaves_ties_to_a_better_rank():
+    assert shares(1, Candidate(), Candidate(running=1)) == [0, 1]
+    assert shares(1, Candidate(), Candidate(running=1), yielding=1) == [1, 0]
+
+
+@st.composite
+def unequal_candidates(draw):
+    count, claims = draw(disjoint_claims())
+    options = st.tuples(st.just(0), st.just(0), st.sampled_from(Tier), st.integers(1, 4), st.integers(0, 6))
+    return count, [Candidate(claim.running, *draw(options)) for claim in claims]
+
+
+@given(unequal_candidates(), st.randoms(use_true_random=True))
+def test_unequal_candidates_reach_their_assignment_without_taking_back_a_shard(case, rng):
+    count, candidates = case
+    released = [0] * len(candidates)
+    for _ in range(4 * count):
+        target, taken = assign(count, tuple(candidates)), sum(one.running for one in candidates)
+        moves = [
+            (index, 1 << shard)
+            for index, one in enumerate(candidates)
+            for shard in shards_in(one.running & ~target[index] | target[index] & ~taken)
+        ]
+        if not moves:
+            break
+        index, bit = rng.choice(moves)
+        assert not released[index] & bit
+        released[index] |= candidates[index].running & bit
+        candidates[index] = candidates[index]._replace(running=candidates[index].running ^ bit)
+    assert not moves

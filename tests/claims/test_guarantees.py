@@ -53,7 +53,7 @@ ISOLATE = [Wait(5), Partition(frozenset("a"))]
 # Each rule has a mutation that removes it, and the check, workload and steps that notice.
 RULES = {
     "wait for convergence": (
-        (Claimant._permission, "<= local.converged", "< inf"),
+        (Claimant._recorded, "<= local.converged", "< inf"),
         (check_handover, SHARDS, [BadLines(latency=0.1), *(Disturb(h, "raise") for h in "abc"), Wait(5)]),
     ),
     "keep the claim while stopping": (
@@ -73,7 +73,7 @@ RULES = {
         (check_no_overlap, Workload(shards=7, has_one_seed=True), [Stop("a"), Start("a"), Wait(8)]),
     ),
     "hand over the surplus": (
-        (Claimant.step, "must_stop | surplus", "must_stop"),
+        (Claimant.step, "must_stop | unwanted", "must_stop"),
         (check_no_overlap, SHARDS, [Crash("a"), Wait(1), Start("a")]),
     ),
     "lease ends": (

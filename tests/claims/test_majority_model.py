@@ -13,7 +13,8 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from gossipgroups import Majority
-from gossipgroups.claims.claimant import Claimant, Conditions
+from gossipgroups.claims.claimant import Claimant, Conditions, NodeConditions
+from gossipgroups.claims.fencing import Tokens
 from gossipgroups.claims.job import Job
 from gossipgroups.claims.majority import MajorityClaimant
 from gossipgroups.claims.record import Participant, shards_in
@@ -29,6 +30,7 @@ class Process:
     rate: float
     claimant: Claimant
     due: float
+    clock_offset: float = 0.0
     is_candidate: bool = True
     published: list = field(default_factory=list)
     read: dict = field(default_factory=dict)
@@ -46,12 +48,15 @@ class Model:
         self.ghosts = []
         """Crashed processes, whose claims may still be visible."""
         self.links = {}
+        self.tokens = {}
+        """The token of each shard's latest run."""
 
     def start(self):
         rng = self.rng
         node_id, distance, rate = rng.randbytes(16), rng.random(), rng.choice([1.0, 1.0099])
         claimant = MajorityClaimant(self.job, self.job.majority, node_id, distance, 1, self.now * rate)
-        return Process(node_id, distance, rate, claimant, self.now, published=[claimant.claim])
+        offset = 1000 + rng.choice([0, 0.99]) * (LEASE + CLEANUP)
+        return Process(node_id, distance, rate, claimant, self.now, offset, published=[claimant.claim])
 
     def run(self):
         fault_at = LEASE + CLEANUP
@@ -97,14 +102,16 @@ class Model:
     def step(self, process):
         now, claimant, ends = self.now, process.claimant, process.ends
         busy = sum(1 << shard for shard, end in ends.items() if end > now)
-        claimant.step(list(self.view(process)), Conditions(process.is_candidate, busy), now * process.rate)
+        local = Conditions(process.is_candidate, busy, node=NodeConditions(now + process.clock_offset))
+        claimant.step(list(self.view(process)), local, now * process.rate)
         claim = claimant.claim
         for shard in shards_in(busy & ~claim.running):
             if ends[shard] == inf:
                 ends[shard] = now + self.rng.choice([0, 0.999, 0.999]) * CLEANUP / process.rate
         for shard in shards_in(claim.running & ~busy):
             assert all(other.ends.get(shard, 0) <= now for other in self.processes), "runs overlap"
-            ends[shard] = inf
+            assert claimant.tokens[shard].value > self.tokens.get(shard, 0), "tokens do not increase"
+            self.tokens[shard], ends[shard] = claimant.tokens[shard].value, inf
             self.starts += 1
         if claim != process.published[-1]:
             process.published.append(claim)
@@ -113,7 +120,7 @@ class Model:
 
 @settings(max_examples=int(os.environ.get("GOSSIPGROUPS_JOB_MODELS", "20")))
 @given(st.integers(0, 2**32))
-def test_runs_never_overlap(seed):
+def test_runs_never_overlap_and_tokens_increase(seed):
     Model(seed).run()
 
 
@@ -133,6 +140,8 @@ MUTATIONS = {
     "new voter waits": (PROMISE, "now < self._votes_from", "False"),
     "promise covers the cleanup": (PROMISE, "+ self._promise_time", "+ self._majority.lease"),
     "missing claim releases nothing": (PROMISE, "holder is not None and", "holder is None or"),
+    "tokens follow the wall clock": (Tokens.draw, "int(wall_time * TOKENS_PER_SECOND)", "0"),
+    "tokens are merged": (Tokens.observe, "other.claim.fence", "0"),
     "only a later claim releases": (PROMISE, "holder.version > promise.version and ", ""),
 }
 
@@ -142,5 +151,5 @@ MUTATIONS = {
 @pytest.mark.parametrize("rule", MUTATIONS)
 def test_model_finds_an_overlap_without_a_rule(rule, monkeypatch):
     mutate(monkeypatch, *MUTATIONS[rule])
-    with pytest.raises(AssertionError, match="runs overlap"):
+    with pytest.raises(AssertionError, match=r"runs overlap|tokens do not increase"):
         sum(Model(seed).run().starts for seed in range(300))

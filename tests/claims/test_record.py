@@ -6,8 +6,16 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from gossipgroups import InvalidValue, Majority
-from gossipgroups.claims.job import MAX_MAJORITY_SHARDS, MAX_SHARDS, MAX_VOTERS, Job, job_id_of, labels_of
-from gossipgroups.claims.record import TICKET_BYTES, Claim, decode_claim, shards_in
+from gossipgroups.claims.job import (
+    MAX_MAJORITY_SHARDS,
+    MAX_SHARDS,
+    MAX_VOTERS,
+    MAX_WEIGHT,
+    Job,
+    job_id_of,
+    labels_of,
+)
+from gossipgroups.claims.record import MAX_HOLD, MAX_TOKEN, TICKET_BYTES, Claim, decode_claim, shards_in
 from gossipgroups.protocol.ids import CLAIM_GROUPS, check_name
 from gossipgroups.protocol.registers import MAX_CAPABILITIES
 
@@ -25,6 +33,13 @@ def claims(draw):
         ticket=draw(ticket | st.just(b"")),
         votes=b"".join(draw(st.lists(ticket, max_size=MAX_VOTERS))),
         version=draw(st.integers(0, 2**64 - 1)),
+        fence=(fence := draw(st.integers(0, MAX_TOKEN))),
+        epoch=draw(st.sampled_from([0, fence])),
+        is_new=draw(st.booleans()),
+        is_unresponsive=draw(st.booleans()),
+        hold=draw(st.integers(0, MAX_HOLD)),
+        weight=draw(st.integers(1, MAX_WEIGHT)),
+        limit=draw(st.integers(0, MAX_SHARDS)),
     )
 
 
@@ -38,12 +53,18 @@ def test_claim_survives_a_round_trip(claim):
     assert decode_claim(msgpack.packb([*fields_of(claim), "a field of a later release"])) == claim
 
 
+@given(claims())
+def test_record_of_release_0_3_0_is_recognised(claim):
+    assert decode_claim(msgpack.packb(fields_of(claim)[:11])) == Claim(*claim[:11], is_legacy=True)
+
+
 @pytest.mark.parametrize(
     "job", [Job("g", b"", MAX_SHARDS), Job("g", b"", MAX_MAJORITY_SHARDS, Majority(MAX_VOTERS, 1e6, 1e6))]
 )
 def test_largest_claim_fits_in_the_capabilities(job):
     everything = 2**job.shards - 1
     claim = Claim(job.arguments, True, True, 2**32 - 1, everything, everything, everything, version=2**64 - 1)
+    claim = claim._replace(fence=MAX_TOKEN, epoch=MAX_TOKEN, weight=MAX_WEIGHT, limit=MAX_SHARDS)
     if job.majority is not None:
         ticket = bytes(TICKET_BYTES)
         claim = claim._replace(refused=everything, ticket=ticket, votes=ticket * MAX_VOTERS)
@@ -81,6 +102,11 @@ def test_any_bytes_decode_to_a_usable_claim_or_none(packed):
         {"ticket": b"short"},
         {"votes": bytes(TICKET_BYTES * (MAX_VOTERS + 1))},
         {"version": None},
+        {"fence": MAX_TOKEN + 1},
+        {"epoch": 1},
+        {"hold": MAX_HOLD + 1},
+        {"weight": 0},
+        {"limit": -1},
     ],
 )
 def test_invalid_claim_is_rejected(changes):

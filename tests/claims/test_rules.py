@@ -3,7 +3,7 @@
 import pytest
 
 from gossipgroups import Majority
-from gossipgroups.claims.claimant import STABLE_TIME, Claimant, Conditions
+from gossipgroups.claims.claimant import STABLE_TIME, Claimant, Conditions, NodeConditions
 from gossipgroups.claims.job import Job
 from gossipgroups.claims.majority import MajorityClaimant
 from gossipgroups.claims.record import Claim, Participant
@@ -57,8 +57,9 @@ def test_shard_starts_only_after_its_claim_converged_and_without_another_claim()
     assert "does not converge" in claimant.obstacle
     converged = CANDIDATE._replace(converged=version)
     claimant.step([peer(SINGLE, is_candidate=False, stopping=1)], converged, 1.0)
-    assert claimant.claim.running == 0
     claimant.step([], converged, 1.0)
+    assert claimant.claim.running == 0, "the other node may have drawn a token meanwhile"
+    claimant.step([], CANDIDATE._replace(converged=claimant.claim.version), 1.0)
     assert claimant.claim.running == 1
 
 
@@ -80,10 +81,61 @@ def test_single_job_moves_to_a_better_candidate_only_if_the_node_runs_several(ma
     assert claimant.claim.stopping == may_yield
 
 
-def test_loser_of_a_conflict_stops_immediately():
+@pytest.mark.parametrize(
+    ("lead", "was_paused", "loses"), [(1, False, True), (-1, False, False), (-1, True, True)]
+)
+def test_earlier_or_paused_node_loses_a_conflict_immediately(lead, was_paused, loses):
     claimant, local = running(SINGLE)
-    claimant.step([peer(SINGLE, running=1)], local, 5.0)
-    assert claimant.claim.stopping == 1
+    rival = peer(SINGLE, running=1, epoch=claimant.claim.epoch + lead)
+    claimant.step([rival], local._replace(node=NodeConditions(was_paused=was_paused)), 5.0)
+    assert (claimant.overlap, claimant.claim.stopping) == (1, loses)
+
+
+@pytest.mark.parametrize(("wall_time", "token"), [(0.0, 5_000_001), (7.0, 7_000_000)])
+def test_token_exceeds_those_seen_and_the_wall_clock(wall_time, token):
+    claimant = Claimant(SINGLE, b"own", 1.0, 1, 0.0)
+    local = CANDIDATE._replace(node=NodeConditions(wall_time))
+    claimant.step([peer(SINGLE, running=1, fence=5_000_000)], local, 1.0)
+    claimant.step([], local, 2.0)
+    assert claimant.tokens[0].value == claimant.claim.fence == claimant.claim.epoch == token
+
+
+def test_old_assignment_is_used_while_an_old_release_takes_part():
+    claimant = Claimant(Job("g", b"", 4, limit=1), b"own", 1.0, 1, 0.0)
+    claimant.step([peer(SHARDS, is_legacy=True)._replace(is_suspect=True)], CANDIDATE, 1.0)
+    assert claimant.claim.waiting == 0b1100
+    claimant.step([peer(SHARDS, is_legacy=True)], CANDIDATE._replace(converged=claimant.claim.version), 1.0)
+    assert "ignored while a member runs 0.3.0" in claimant.obstacle
+
+
+@pytest.mark.parametrize(("limit", "waiting"), [(0, 0b0000), (3, 0b0001)])
+def test_shard_in_backoff_is_left_to_a_better_candidate_with_room(limit, waiting):
+    claimant, failed = Claimant(SHARDS, b"own", 1.0, 1, 0.0), CANDIDATE._replace(penalty=1, resting=1)
+    claimant.step([peer(SHARDS, is_candidate=False, running=0b1110)], failed, 1.0)
+    assert claimant.claim.waiting == 0b0001
+    for _ in range(3):
+        claimant.step([peer(SHARDS, running=0b1110, limit=limit)], failed, 2.0)
+        assert claimant.claim.waiting == waiting
+
+
+def test_member_whose_job_has_returned_keeps_its_claim_but_does_not_vote():
+    job = Job("g", b"", None, Majority(of=1))
+    claimant = MajorityClaimant(job, job.majority, b"own", 1.0, 1, 0.0)
+    for _ in range(4):
+        claimant.step([], CANDIDATE, 20.0)
+    assert claimant.claim.running == 1
+    for now in (22.0, 40.0):
+        claimant.step([], CANDIDATE._replace(has_returned=True), now)
+    assert (claimant.claim.running, claimant.claim.refused) == (1, 1)
+    claimant.rejoin(41.0)
+    claimant.step([], CANDIDATE, 41.0)
+    assert claimant.claim.running == 0, "the next run needs a new lease"
+
+
+def test_renewals_are_aligned_with_the_wall_clock():
+    claimant = voter()
+    claimant.step([], Conditions(False, node=NodeConditions(wall_time=1000.75)), 20.0)
+    assert claimant.deadline == 20.25
 
 
 def test_different_shard_counts_never_run_together():
@@ -119,7 +171,7 @@ def test_voter_that_takes_part_again_waits_like_a_new_one():
 def test_vote_for_a_ticket_does_not_cover_a_shard_that_was_claimed_later():
     claimant, other = voter(), peer(VOTED, running=0b10)
     claimant.step([other], CANDIDATE, 20.0)
-    vote = peer(VOTED, is_candidate=False, votes=claimant.claim.ticket)
+    vote = peer(VOTED, is_candidate=False, votes=claimant.claim.ticket, is_legacy=True)
     for _ in range(3):
         claimant.step([vote], CANDIDATE._replace(busy=claimant.claim.running), 20.1)
     assert (claimant.claim.running, claimant.claim.waiting) == (0b01, 0b10)

@@ -16,14 +16,16 @@ from gossipgroups.runtime.handle import NodeHandle
 from gossipgroups.runtime.jobs.calls import Grant
 
 
-async def run_in_asyncio(handle: NodeHandle, job: Job, function: Callable[..., Awaitable[Any]]) -> Any:
+async def run_in_asyncio(
+    handle: NodeHandle, job: Job, function: Callable[..., Awaitable[Any]], retry: bool
+) -> Any:
     """Run a job whenever it is granted.
 
     Returns or raises only after all of its tasks have ended. If it is cancelled again while it waits for
     them, it gives up after `Config.drain_timeout`. Their shards stay claimed until they end in either case.
     """
     schedule, drain_timeout = current_scheduler(), handle.settings.config.drain_timeout
-    supervisor = Supervisor(handle, job, threading.get_ident())
+    supervisor = Supervisor(handle, job, threading.get_ident(), retry)
     tasks: dict[Grant, ManagedTask] = {}
 
     async def run(grant: Grant) -> Any:

@@ -19,9 +19,11 @@ from gossipgroups.transport.reactor.futures import wait_for
 from gossipgroups.transport.reactor.loop import call_in
 
 
-async def run_in_trio(handle: NodeHandle, job: Job, function: Callable[..., Awaitable[Any]]) -> Any:
+async def run_in_trio(
+    handle: NodeHandle, job: Job, function: Callable[..., Awaitable[Any]], retry: bool
+) -> Any:
     """Run a job whenever it is granted. Returns or raises only after all of its tasks have ended."""
-    supervisor = Supervisor(handle, job, threading.get_ident())
+    supervisor = Supervisor(handle, job, threading.get_ident(), retry)
     token = trio.lowlevel.current_trio_token()
 
     async def run(grant: Grant) -> None:

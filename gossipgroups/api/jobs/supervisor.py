@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator
+from contextvars import ContextVar
 from typing import Any
 
 from gossipgroups.claims.job import Job
@@ -10,8 +11,10 @@ from gossipgroups.errors import CoordinatorClosed
 from gossipgroups.logs import logger, report_error
 from gossipgroups.protocol.ids import decode_name
 from gossipgroups.runtime.handle import NodeHandle
-from gossipgroups.runtime.jobs.calls import Grant, Offer, Outcome, Release, Withdraw
+from gossipgroups.runtime.jobs.calls import Grant, Offer, Outcome, Release, Respond, Withdraw
 from gossipgroups.transport.reactor.futures import Future
+
+current_token: ContextVar[int] = ContextVar("gossipgroups.fencing_token")
 
 
 class Supervisor:
@@ -24,10 +27,11 @@ class Supervisor:
     `thread` is the thread of the event loop that runs the jobs, if any.
     """
 
-    def __init__(self, handle: NodeHandle, job: Job, thread: int | None) -> None:
+    def __init__(self, handle: NodeHandle, job: Job, thread: int | None, retry: bool) -> None:
         handle.check_running()
         self.changed: Future[None] = Future()
         self._handle = handle
+        self._retry = retry
         self._offer = Offer(job, self._wake, thread)
         self._running: dict[Grant, None] = {}
         self._outcome: Future[Any] = Future()
@@ -49,6 +53,8 @@ class Supervisor:
     def take_grants(self) -> Iterator[Grant]:
         """Reset `changed`, and yield the grants whose job must be started."""
         self.changed = Future()
+        if self._offer.is_overdue:
+            self._handle.send(Respond(self._offer))
         for grant in self._offer.take_grants():
             if self._offer.clock() >= grant.expires_at:
                 grant.revoked.set_result(None)
@@ -75,6 +81,7 @@ class Supervisor:
 
     def call(self, function: Callable[..., Any], grant: Grant, *arguments: object) -> Any:
         """Call the application's function, with the shard as its first argument if the job has shards."""
+        current_token.set(grant.token)  # each run has its own task or thread
         return function(*(() if self._offer.job.shards is None else (grant.shard,)), *arguments)
 
     def returned(self, grant: Grant, result: object) -> None:
@@ -88,8 +95,10 @@ class Supervisor:
         self._release(grant, "cancelled")
 
     def raised(self, grant: Grant, error: BaseException) -> None:
-        """Report that a job raised. The first error ends the call, and another member takes over."""
+        """Report that a job raised. Another member takes over, and without `retry` the call ends."""
+        is_retried = self._retry and isinstance(error, Exception) and not self.is_over
         is_lost = self._outcome.done() or (self._is_closed and self.refusal is None)
+        self._release(grant, "retried" if is_retried else "raised")  # first, because logging may block
         if not isinstance(error, KeyboardInterrupt):
             job = self._offer.job
             logger.warning(
@@ -104,8 +113,8 @@ class Supervisor:
             )
             if is_lost and isinstance(error, Exception):
                 report_error(error)
-        self._release(grant, "raised")
-        self._outcome.set_exception(error)
+        if not is_retried:
+            self._outcome.set_exception(error)
 
     def abort(self, error: BaseException) -> None:
         """Make the call end with `error`, unless a job returns or raises first. Thread-safe."""

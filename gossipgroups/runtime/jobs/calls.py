@@ -14,7 +14,8 @@ from gossipgroups.claims.job import Job
 from gossipgroups.runtime.calls import Call
 from gossipgroups.transport.reactor.futures import Future
 
-Outcome = Literal["returned", "raised", "cancelled"]
+Outcome = Literal["returned", "raised", "retried", "cancelled"]
+"""How a job ended. "retried" means that it raised, and that its call continues."""
 
 
 class JobCall(Call):
@@ -30,6 +31,7 @@ class Grant:
     shard: int
     thread: int | None
     """The thread that runs the job, and so cannot wait for it to end."""
+    token: int
     revoked: Future[None] = field(default_factory=Future)
     """Completes when the job must be cancelled."""
     expires_at: float = inf
@@ -47,6 +49,8 @@ class Offer(JobCall):
     grants: deque[Grant] = field(default_factory=deque)
     refused: Future[None] = field(default_factory=Future)
     """Fails if the call cannot continue, for example because the coordinator is stopping."""
+    is_overdue: bool = False
+    """Whether the gossip loop has taken back grants. The caller answers with `Respond`."""
     clock: Callable[[], float] = time.monotonic
     """The gossip loop replaces this with its own clock, which any thread may read."""
 
@@ -67,6 +71,13 @@ class Release(JobCall):
     offer: Offer
     grant: Grant
     outcome: Outcome
+
+
+@dataclass(frozen=True, slots=True)
+class Respond(JobCall):
+    """Report that the caller of an overdue offer takes grants again."""
+
+    offer: Offer
 
 
 @dataclass(frozen=True, slots=True)

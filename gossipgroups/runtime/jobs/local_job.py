@@ -6,21 +6,28 @@ from collections.abc import Collection
 from math import inf
 from typing import NamedTuple
 
-from gossipgroups.claims.claimant import STABLE_TIME, Claimant, Conditions
+from gossipgroups.claims.claimant import Claimant, Conditions, NodeConditions
+from gossipgroups.claims.failures import Failures
+from gossipgroups.claims.fencing import TOKENS_PER_SECOND
 from gossipgroups.claims.job import Job
 from gossipgroups.claims.majority import MajorityClaimant
 from gossipgroups.claims.record import Participant, shards_in
-from gossipgroups.logs import logger
 from gossipgroups.ownership import distance
-from gossipgroups.protocol.ids import NodeId, decode_name
+from gossipgroups.protocol.backoff import backoff
+from gossipgroups.protocol.ids import NodeId
+from gossipgroups.runtime.handle import NodeHandle
 from gossipgroups.runtime.jobs.calls import Grant, Offer, Release
+from gossipgroups.runtime.jobs.job_log import JobLog
 from gossipgroups.runtime.jobs.writer import ClaimWriter
 
 RETENTION = 600.0
-"""Seconds for which a node remembers that its job returned or raised, once no other member waits for it."""
-WARN_AFTER = 10.0
-WARN_INTERVAL = 3600.0
-"""Seconds before a job's problem is first logged, and between reminders."""
+"""Seconds for which a node remembers that its job returned, once no other member waits for it."""
+TAKE_TIMEOUT, MAX_TAKE_TIMEOUT = 1.0, 3600.0
+"""Seconds in which the application must take a grant. This doubles after each miss, so that a job still
+starts if every member's event loop is slow.
+"""
+MAX_CLOCK_LAG = 60.0
+"""Seconds by which the job's fencing tokens may be ahead of this node's wall clock without a warning."""
 
 
 class Standing(NamedTuple):
@@ -33,13 +40,16 @@ class Standing(NamedTuple):
     """The rendezvous owner of a single job, if it runs a release that ignores claims."""
     is_paused: bool = False
     """Whether it may run no job, because its lease has expired or it may not have met the cluster yet."""
+    may_yield: bool = False
+    """Whether it runs this job and others of the same kind."""
+    node: NodeConditions = NodeConditions()
 
 
 class LocalJob:
     """The calls, grants and claim of one job."""
 
     def __init__(
-        self, job: Job, member: str, node_id: NodeId, writer: ClaimWriter, version: int, now: float
+        self, job: Job, handle: NodeHandle, node_id: NodeId, writer: ClaimWriter, version: int, now: float
     ) -> None:
         self.job = job
         self.writer = writer
@@ -47,22 +57,23 @@ class LocalJob:
         """The active calls, each with its unrevoked grants. A shard that has returned keeps its grant."""
         self.unreleased: set[Grant] = set()
         self.deadline = now
-        rank = node_id, distance(job.key, member), version, now
+        rank = node_id, distance(job.key, handle.settings.name), version, now
         self.claimant: Claimant = (
             Claimant(job, *rank) if job.majority is None else MajorityClaimant(job, job.majority, *rank)
         )
-        self._member = member
-        self._returned_at: float | None = None
-        """When a single job returned. It stays with this node, so that the other members do not repeat it."""
-        self._has_raised = False
-        self._penalty = 0
+        self._log = JobLog(job, handle.settings.name, handle.job_counts)
+        self._failures = Failures()
+        self._failed = 0
+        """Shards to give up in the next step."""
+        self._has_returned = False
+        """Whether a single job has returned. It stays here, so that the other members do not repeat it."""
         self._forget_at = -inf
-        self._was_member = False
         self._has_waiters = False
+        self._was_member = False
         self._ending = 0
         """Shards whose grant was revoked and has not been released."""
-        self._obstacle: str | None = None
-        self._warn_at = inf
+        self._take_by = inf
+        self._missed_takes = 0
 
     @property
     def is_finished(self) -> bool:
@@ -78,15 +89,15 @@ class LocalJob:
 
     @property
     def is_running(self) -> bool:
-        """Whether this is a single job that runs here now."""
-        return self.job.shards is None and bool(self.offers and self.claimant.claim.running)
+        """Whether the job, or one of its shards, runs here now."""
+        return bool(self.offers and self.claimant.claim.running)
 
     def add(self, offer: Offer, now: float) -> None:
         """Add a call. Concurrent calls share the claim, and each runs its own function."""
-        if not (self.is_active or self.writer.has_record):
+        if self._has_returned or not (self.is_active or self.writer.has_record):
             self.claimant.rejoin(now)
         self.offers[offer] = {}
-        self._returned_at = None
+        self._has_returned = False
 
     def withdraw(self, offer: Offer) -> None:
         """Remove a call and revoke its grants."""
@@ -99,100 +110,116 @@ class LocalJob:
         for offer in list(self.offers):
             offer.fail(error)
             self.withdraw(offer)
-        self._returned_at = None
+        self._has_returned = False
 
     def release(self, call: Release, now: float) -> None:
         """Record the end of a granted job."""
         self.unreleased.discard(call.grant)
-        if call.outcome == "raised":
-            self._has_raised, self._forget_at = True, now + RETENTION
+        if call.outcome in ("raised", "retried"):
+            self._log.report_failure()
+            self._failures.add()
+        if call.outcome == "retried":
+            self._failures.delay(call.grant.shard, now)
+            self._failed |= 1 << call.grant.shard
+        elif call.outcome == "raised":
             self.withdraw(call.offer)
+            if not any(self.offers.values()):
+                self._failed = -1  # even if the caller has already called again
         elif call.outcome == "returned" and self.job.shards is None:
             if call.offer in self.offers and not call.grant.revoked.done():
-                self._returned_at, self._forget_at = now, now + RETENTION
+                self._has_returned, self._forget_at = True, now + RETENTION
             self.withdraw(call.offer)
 
-    def step(self, others: Collection[Participant], standing: Standing, may_yield: bool, now: float) -> None:
+    def step(self, others: Collection[Participant], standing: Standing, now: float) -> None:
         """Apply the rules, and start and cancel jobs accordingly."""
-        self.deadline, has_raised = inf, self._has_raised
-        self._remember(others, now)
-        has_caller = bool(self.offers) or self._returned_at is not None
-        if has_raised and not any(self.offers.values()):
-            # Give up the claim, even if the caller has already retried.
-            has_caller, self.deadline = False, now
+        self.deadline, before = inf, self.claimant.claim
+        self._failures.step(others, now)
+        self._expire_result(others, now)
+        self._take_back_grants(now)
         busy = self._ending = 0
         for grant in self.unreleased:
             busy |= 1 << grant.shard
             self._ending |= grant.revoked.done() << grant.shard
         local = Conditions(
-            is_candidate=has_caller
+            is_candidate=bool(self.offers or self._has_returned)
             and standing.is_member
+            and len(others) + 1 >= self.job.min_members
             and not (standing.is_paused or standing.legacy_owner),
             busy=busy,
             converged=self.writer.converged,
             is_preferred=standing.is_preferred,
-            may_yield=may_yield,
-            # The delay saves two writes per call if the application calls again immediately.
-            has_returned=self._returned_at is not None and self._is_due(self._returned_at + STABLE_TIME, now),
-            penalty=self._penalty,
+            may_yield=standing.may_yield,
+            has_returned=self._has_returned and not self.offers,
+            penalty=self._failures.penalty,
+            failed=self._failed,
+            resting=self._failures.resting,
+            is_unresponsive=any(offer.is_overdue for offer in self.offers),
+            node=standing.node,
         )
+        self._failed = 0
         self.claimant.step(others, local, now)
-        running = self.claimant.claim.running
-        if self._returned_at is not None and not running:
-            self._returned_at, self.deadline = None, now
+        claim = self.claimant.claim
+        if self._has_returned and not claim.running:
+            self._has_returned, self.deadline = False, now
         for offer, grants in self.offers.items():
-            self._grant(offer, grants, running)
-        self._warn_if_blocked(standing, now)
+            self._grant(offer, grants, claim.running, now)
+
+        self._log.report_handover((before.running | before.stopping) & ~claim.claimed)
+        if self.job.majority is None:  # otherwise an outdated record may show a run that ended in time
+            self._log.report_overlap(self.claimant.overlap)
+        obstacle = self._find_obstacle(standing, len(others) + 1)
+        self._log.report_obstacle(obstacle, claim.stopping | self._ending or claim.waiting, now)
+        self.deadline = min(self.deadline, self._failures.deadline, self._log.deadline, self._take_by)
         if self.is_active:
             self.deadline = min(self.deadline, self.claimant.deadline)
 
-    def _remember(self, others: Collection[Participant], now: float) -> None:
-        """Rank a failed job behind the other candidates, and expire what is known of earlier calls."""
-        penalties = [other.claim.penalty for other in others if other.claim.is_candidate]
-        if self._has_raised:
-            self._has_raised, self._penalty = False, min(1 + max(penalties, default=0), 2**32 - 1)
-        had_waiters, self._has_waiters = self._has_waiters, bool(penalties)
-        if self._returned_at is not None and (had_waiters or self._has_waiters):
-            self._forget_at = inf if self._has_waiters else now + RETENTION
-        is_remembered = self._returned_at is not None or (self._penalty and not self.offers)
-        if is_remembered and self._is_due(self._forget_at, now):
-            self._returned_at, self._penalty = None, 0
-        if self._returned_at is None and self._forget_at == inf:
-            self._forget_at = now + RETENTION
+    def _expire_result(self, others: Collection[Participant], now: float) -> None:
+        """Forget that a single job has returned, once nobody has waited for it for a while."""
+        had_waiters, self._has_waiters = self._has_waiters, any(other.claim.is_candidate for other in others)
+        if self._has_returned:
+            if had_waiters or self._has_waiters:
+                self._forget_at = inf if self._has_waiters else now + RETENTION
+            self._has_returned = now < self._forget_at
+        if self._has_returned:
+            self.deadline = self._forget_at
 
-    def _grant(self, offer: Offer, grants: dict[int, Grant], running: int) -> None:
+    def _take_back_grants(self, now: float) -> None:
+        """Give up the shards that a blocked event loop has not started."""
+        if not any(offer.grants for offer in self.offers):
+            if self._take_by < inf:
+                self._take_by, self._missed_takes = inf, 0
+        elif now >= self._take_by:
+            self._take_by, self._missed_takes, shards = inf, self._missed_takes + 1, 0
+            for offer in self.offers:
+                for grant in offer.take_grants():
+                    self.unreleased.remove(grant)
+                    shards |= 1 << grant.shard
+                    offer.is_overdue = True
+                offer.wake()
+            self._failed |= shards
+            self._log.report_unresponsive(shards)
+
+    def _grant(self, offer: Offer, grants: dict[int, Grant], running: int, now: float) -> None:
         for shard, grant in list(grants.items()):
             # The caller revokes a grant itself if this loop is late to renew it.
             if not running >> shard & 1 or (grant.revoked.done() and grant not in self.unreleased):
                 grants.pop(shard).revoked.set_result(None)
         # A call that replaces a cancelled one inherits its claim, but must still wait for its cleanup.
-        ready = shards_in(running & ~self._ending)
-        new = {shard: Grant(shard, offer.thread) for shard in ready if shard not in grants}
+        ready, tokens = shards_in(running & ~self._ending), self.claimant.tokens
+        new = {s: Grant(s, offer.thread, tokens[s].value) for s in ready if s not in grants}
         grants.update(new)
         if self.job.majority is not None:
             for shard, grant in grants.items():
                 grant.expires_at = self.claimant.lease_end(shard)
         if new:
+            self._log.report_start(sum(1 << shard for shard in new))
+            patience = backoff(self._missed_takes, initial=TAKE_TIMEOUT, maximum=MAX_TAKE_TIMEOUT)
+            self._take_by = min(self._take_by, now + patience)
             self.unreleased.update(new.values())
             offer.grants.extend(new.values())
             offer.wake()
 
-    def _warn_if_blocked(self, standing: Standing, now: float) -> None:
-        obstacle = self._find_obstacle(standing)
-        if obstacle != self._obstacle:
-            self._obstacle, self._warn_at = obstacle, inf if obstacle is None else now + WARN_AFTER
-        if self._is_due(self._warn_at, now):
-            self._warn_at = now + WARN_INTERVAL
-            self.deadline = min(self.deadline, self._warn_at)
-            logger.warning(
-                "coordinator %(coordinator)r: job %(job)r of group %(group_id)r needs attention: %(why)s",
-                coordinator=self._member,
-                job=decode_name(self.job.key),
-                group_id=self.job.group,
-                why=obstacle,
-            )
-
-    def _find_obstacle(self, standing: Standing) -> str | None:
+    def _find_obstacle(self, standing: Standing, callers: int) -> str | None:
         self._was_member |= standing.is_member
         if self.claimant.claim.stopping or self._ending:
             return "it was cancelled but has not ended, so no other member can start it; check its cleanup"
@@ -200,15 +227,14 @@ class LocalJob:
             return None
         if not self._was_member:  # leaving the group later is a way to drain a member
             return "this member is not in the group; check the group id, and call join_group"
+        if callers < self.job.min_members:
+            return f"fewer than min_members={self.job.min_members} members call for it; start more"
         if standing.legacy_owner is not None:
             return (
                 f"its owner {standing.legacy_owner!r} runs an older release, and may not offer the job; "
                 "upgrade that member"
             )
+        if self.claimant.tokens.highest / TOKENS_PER_SECOND > standing.node.wall_time + MAX_CLOCK_LAG:
+            clock = "its fencing tokens are ahead of this machine's clock; check the clocks of all members"
+            return self.claimant.obstacle or clock
         return self.claimant.obstacle
-
-    def _is_due(self, when: float, now: float) -> bool:
-        """Return whether a time has come, and otherwise schedule a step for it."""
-        if now < when:
-            self.deadline = min(self.deadline, when)
-        return now >= when

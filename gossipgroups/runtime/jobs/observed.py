@@ -4,16 +4,19 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from itertools import compress, filterfalse
+from math import inf
 from operator import is_not
 
 from gossipgroups.claims.job import Job, job_id_of
 from gossipgroups.claims.listing import claim_in
+from gossipgroups.claims.probation import MEMORY
 from gossipgroups.claims.record import Participant
 from gossipgroups.logs import logger
 from gossipgroups.ownership import Owners, distance
 from gossipgroups.protocol.ids import NodeId, decode_name
 from gossipgroups.protocol.registers import PresenceRegister
 from gossipgroups.protocol.snapshot import Snapshot, View
+from gossipgroups.protocol.status import Status
 from gossipgroups.runtime.jobs.local_job import Standing
 
 _EMPTY: View = {}
@@ -50,7 +53,7 @@ class ClaimIndex:
                 self._records.setdefault(job_id_of(name), {})[name] = new[name]
                 yield job_id_of(name)
 
-    def others(self, job_id: str, job: Job, snapshot: Snapshot) -> list[Participant]:
+    def others(self, job_id: str, job: Job, snapshot: Snapshot, suspects: set[NodeId]) -> list[Participant]:
         """Return the valid claims of the other live nodes."""
         known = self._decoded.get(job_id, {})
         decoded = self._decoded[job_id] = {
@@ -59,7 +62,10 @@ class ClaimIndex:
             if record.node_id != self._node_id
         }
         # One claim per node, so that no node can vote twice.
-        return list({other.node_id: other for other in decoded.values() if other is not None}.values())
+        found = {other.node_id: other for other in decoded.values() if other is not None}
+        for node_id in suspects & found.keys():
+            found[node_id] = found[node_id]._replace(is_suspect=True)
+        return list(found.values())
 
     def forget(self, job_id: str) -> None:
         """Drop the decoded claims of a job that has no local calls."""
@@ -87,8 +93,11 @@ class Roster:
 
     def __init__(self, group: str, member: str, node_id: NodeId) -> None:
         self.jobs: dict[str, None] = {}
-        self.running: set[str] = set()
-        """The single jobs that run here."""
+        self.running: dict[bool, set[str]] = {False: set(), True: set()}
+        """The jobs that run here, by whether they are single jobs."""
+        self._expected = 0
+        """The number of members, plus those that recently failed and have not been replaced."""
+        self._expected_until = -inf
         self._group = group
         self._member = member
         self._node_id = node_id
@@ -98,7 +107,7 @@ class Roster:
         self._owners = Owners(())
         self._standings: dict[bytes, Standing] = {}
 
-    def update(self, snapshot: Snapshot) -> bool:
+    def update(self, snapshot: Snapshot, now: float) -> bool:
         """Read a snapshot, and return whether the members changed. Capabilities do not matter."""
         view = snapshot.views.get(self._group, _EMPTY)
         if view is self._view:
@@ -107,9 +116,19 @@ class Roster:
         self._view, previous, self._nodes = view, self._nodes, nodes
         if nodes == previous:
             return False
+        gone = (snapshot.registers.get(node_id) for name, node_id in previous.items() if name not in nodes)
+        left = sum(node is not None and node.status is not Status.DEAD for node in gone)
+        expected = self._expected if now < self._expected_until else len(previous)
+        self._expected, self._expected_until = max(expected - left, len(nodes)), now + MEMORY
         self._legacy = {name for name, node_id in nodes.items() if snapshot.registers[node_id].ignores_claims}
         self._owners, self._standings = Owners(nodes), {}
         return True
+
+    def is_minority(self, suspects: set[NodeId], now: float) -> bool:
+        """Return whether this node has lost contact with most members."""
+        silent = len(suspects.intersection(self._nodes.values())) if suspects else 0
+        expected = self._expected if now < self._expected_until else len(self._nodes)
+        return 2 * (len(self._nodes) - silent) < expected
 
     def standing(self, job: Job) -> Standing:
         """Return this node's position for a job."""

@@ -9,19 +9,24 @@ from math import inf
 
 import trio
 
+from gossipgroups.claims.claimant import NodeConditions
 from gossipgroups.claims.job import Job
 from gossipgroups.discovery.url import DEFAULT_PORT, parse_endpoint
 from gossipgroups.errors import CoordinatorClosed, InvalidValue
 from gossipgroups.logs import logger
+from gossipgroups.protocol.contacts import lost_seed_interval
 from gossipgroups.protocol.ids import NodeId, decode_name
 from gossipgroups.protocol.snapshot import Snapshot
+from gossipgroups.protocol.status import Status
 from gossipgroups.runtime.calls import Operation
 from gossipgroups.runtime.handle import NodeHandle, Settings
-from gossipgroups.runtime.jobs.calls import Drain, JobCall, Offer, Release, Withdraw
+from gossipgroups.runtime.jobs.calls import Drain, JobCall, Offer, Release, Respond, Withdraw
 from gossipgroups.runtime.jobs.local_job import LocalJob
 from gossipgroups.runtime.jobs.observed import ClaimIndex, Roster
 from gossipgroups.runtime.jobs.writer import ClaimWriter
 
+MIN_PAUSE, PAUSE_MEMORY = 1.0, 60.0
+"""After a stall of at least the first number of seconds, a node loses all conflicts for the second."""
 RELEASE_TIME = 0.5
 """Longest wait, in seconds, for voters to receive the release of a majority lease before the record goes."""
 SEED_INTERVALS_TO_BE_FOUND = 1.4
@@ -32,7 +37,12 @@ class JobTable:
     """Executes job calls, and writes claims through `submit`. `started_at` is when the node started."""
 
     def __init__(
-        self, handle: NodeHandle, node_id: NodeId, submit: Callable[[Operation], None], started_at: float
+        self,
+        handle: NodeHandle,
+        node_id: NodeId,
+        submit: Callable[[Operation], None],
+        wall_time: Callable[[], float],
+        started_at: float,
     ) -> None:
         self.deadline = inf
         """When `step` must be called even if nothing changes."""
@@ -41,8 +51,16 @@ class JobTable:
         self._node_id = node_id
         self._submit_to_node = submit
         self._has_submitted = False
-        self._alone_until = started_at + _time_to_be_found(handle.settings)
+        self._wall_time = wall_time
+        config, intervals = handle.settings.config, SEED_INTERVALS_TO_BE_FOUND * _may_be_seed(handle.settings)
+        self._alone_until = started_at + intervals * config.seed_interval
         """A node that has never had a peer claims nothing before this time."""
+        self._claim_from = started_at + intervals * lost_seed_interval(config)
+        """Any peers before this time may be other restarted seeds."""
+        self._suspects: set[NodeId] = set()
+        self._incarnation = 0
+        self._stalled_seconds = handle.stats.stalled_seconds
+        self._paused_at = -inf
         self._jobs: dict[str, LocalJob] = {}
         self._rosters: dict[str, Roster] = {}
         self._index = ClaimIndex(self._member, node_id)
@@ -52,8 +70,8 @@ class JobTable:
         """A heap of the jobs' deadlines, including outdated ones."""
         self._remove_at: dict[str, float] = {}
         """When to remove the record of each inactive majority job."""
-        self._version = 0
-        """The highest version of any finished job."""
+        self._version = self._token = 0
+        """The highest version and fencing token of any finished job."""
         self._is_suspended = False
         self._drains: list[Drain] = []
         self._drain_by = inf
@@ -65,6 +83,9 @@ class JobTable:
                 self._add(call, now)
             case Release(offer) if (local := self._touch(offer.job.id)) is not None:
                 local.release(call, now)
+            case Respond(offer):
+                offer.is_overdue = False
+                self._touch(offer.job.id)
             case Withdraw(offer) if (local := self._touch(offer.job.id)) is not None:
                 local.withdraw(offer)
             case Drain():
@@ -74,11 +95,18 @@ class JobTable:
                     local.refuse(_stopping())
                     self._dirty[job_id] = None
 
+    def has_calls(self, group: str) -> bool:
+        """Return whether the application has a call for a job of this group."""
+        return group in self._rosters and any(self._jobs[job].offers for job in self._rosters[group].jobs)
+
     def step(self, now: float, *, has_peers: bool, is_lease_expired: bool) -> None:
         """Step the jobs that need it. Call this after the node's snapshot and outcomes are published.
 
         An expired lease withdraws all claims immediately, because a hung application never ends its jobs.
         """
+        if self._handle.stats.stalled_seconds >= self._stalled_seconds + MIN_PAUSE:
+            self._paused_at = now
+        self._stalled_seconds = self._handle.stats.stalled_seconds
         if is_lease_expired != self._is_suspended:
             self._is_suspended = is_lease_expired
             self._dirty.update(dict.fromkeys(self._jobs))
@@ -86,7 +114,7 @@ class JobTable:
             self._alone_until = -inf
             self._dirty.update(dict.fromkeys(self._jobs))
         if self._handle.snapshot is not self._snapshot and self._jobs:
-            self._read(self._handle.snapshot)
+            self._read(self._handle.snapshot, now)
         while self._next_timer() <= now:
             self._dirty[heappop(self._timers)[1]] = None
         if now < self.deadline and not (self._dirty or self._drains):
@@ -136,7 +164,7 @@ class JobTable:
             offer.fail(
                 InvalidValue(
                     f"job {decode_name(job.key)!r} of group {job.group!r} is already offered here with a "
-                    "different shard count or majority; end that call first, or use another key"
+                    "different shard count or other options; end that call first, or use another key"
                 )
             )
 
@@ -146,8 +174,9 @@ class JobTable:
             writer = ClaimWriter(job.claim_group, name, self._submit, partial(self._touch, job_id))
         else:
             writer = previous.writer
-            self._version = max(self._version, previous.claimant.claim.version)
-        local = LocalJob(job, self._member, self._node_id, writer, self._version + 1, now)
+            self._remember_counters(previous)
+        local = LocalJob(job, self._handle, self._node_id, writer, self._version + 1, now)
+        local.claimant.tokens.highest = self._token
         self._jobs[job_id] = local
         if job.group not in self._rosters:
             self._rosters[job.group] = Roster(job.group, self._member, self._node_id)
@@ -155,12 +184,18 @@ class JobTable:
         self._rosters[job.group].jobs[job_id] = None
         return local
 
-    def _read(self, snapshot: Snapshot) -> None:
+    def _read(self, snapshot: Snapshot, now: float) -> None:
         if snapshot.claims is not self._snapshot.claims:
             self._dirty.update(dict.fromkeys(self._index.update(snapshot)))
+        if snapshot.registers is not self._snapshot.registers:
+            suspects = {node.node_id for node in snapshot.registers.values() if node.status is Status.SUSPECT}
+            incarnation = snapshot.registers[self._node_id].incarnation
+            if (suspects, incarnation) != (self._suspects, self._incarnation):
+                self._suspects, self._incarnation = suspects, incarnation
+                self._dirty.update(dict.fromkeys(self._jobs))
         if snapshot.views is not self._snapshot.views:
             for roster in self._rosters.values():
-                if roster.update(snapshot):
+                if roster.update(snapshot, now):
                     self._dirty.update(roster.jobs)
         self._snapshot = snapshot
 
@@ -169,18 +204,26 @@ class JobTable:
         if writer.limit_error is not None:
             local.refuse(writer.limit_error)
             writer.limit_error = None
-        standing = roster.standing(local.job)
-        if self._is_suspended or now < self._alone_until:
-            standing = standing._replace(is_paused=True)
-        others = self._index.others(job_id, local.job, self._snapshot)
-        local.step(others, standing, local.is_running and len(roster.running) > 1, now)
+        running = roster.running[local.job.shards is None]
+        standing = roster.standing(local.job)._replace(
+            is_paused=self._is_suspended or now < self._alone_until,
+            may_yield=local.is_running and len(running) > 1,
+            node=NodeConditions(
+                wall_time=self._wall_time(),
+                claim_from=self._claim_from,
+                is_minority=roster.is_minority(self._suspects, now),
+                was_paused=now < self._paused_at + PAUSE_MEMORY,
+                incarnation=self._incarnation,
+            ),
+        )
+        local.step(self._index.others(job_id, local.job, self._snapshot, self._suspects), standing, now)
 
         if not local.is_running:
-            roster.running.discard(job_id)
-        elif job_id not in roster.running:
-            roster.running.add(job_id)
-            if len(roster.running) == 2:  # the first job may now move too
-                self._dirty.update(dict.fromkeys(sorted(roster.running)))
+            running.discard(job_id)
+        elif job_id not in running:
+            running.add(job_id)
+            if len(running) == 2:  # the first job may now move too
+                self._dirty.update(dict.fromkeys(sorted(running)))
 
         is_published = not self._is_suspended and (local.is_active or self._is_releasing(job_id, local, now))
         if local.is_active:
@@ -203,8 +246,12 @@ class JobTable:
         local.deadline = min(local.deadline, remove_at)
         return True
 
-    def _forget(self, job_id: str, local: LocalJob) -> None:
+    def _remember_counters(self, local: LocalJob) -> None:
         self._version = max(self._version, local.claimant.claim.version)
+        self._token = max(self._token, local.claimant.tokens.highest)
+
+    def _forget(self, job_id: str, local: LocalJob) -> None:
+        self._remember_counters(local)
         del self._jobs[job_id]
         self._remove_at.pop(job_id, None)
         self._index.forget(job_id)
@@ -246,11 +293,10 @@ def _stopping() -> CoordinatorClosed:
     return CoordinatorClosed("cannot run the job: the coordinator has stopped")
 
 
-def _time_to_be_found(settings: Settings) -> float:
-    """Return how long a running cluster may need to contact this node, if it is the cluster's only seed.
+def _may_be_seed(settings: Settings) -> bool:
+    """Return whether this node may be a restarted seed, which is a cluster of its own until it is found.
 
-    A restarted seed is a cluster of its own until then, and would start jobs that already run elsewhere.
+    It would start jobs that already run elsewhere.
     """
     port = parse_endpoint(settings.bind, default_port=DEFAULT_PORT, what="bind")[1]
-    may_be_seed = settings.seeds is not None and port != 0
-    return SEED_INTERVALS_TO_BE_FOUND * settings.config.seed_interval if may_be_seed else 0.0
+    return settings.seeds is not None and port != 0

@@ -8,6 +8,7 @@ from math import inf
 
 import trio
 
+from gossipgroups.claims.majority import max_deferral
 from gossipgroups.claims.record import Claim
 from gossipgroups.errors import LimitExceeded, MemberAlreadyJoined
 from gossipgroups.protocol.groups.rules import Command, Join, Leave, Update
@@ -61,7 +62,7 @@ class ClaimWriter:
             if self._written is None:
                 command = Join(self.group, self.name, encoded, create=True)
             else:
-                command = Update(self.group, self.name, encoded)
+                command = Update(self.group, self.name, encoded, max_deferral(claim))
         elif self._written is not None:
             command = Leave(self.group, self.name, own=True)
         self._written, self.retry_at = claim, inf

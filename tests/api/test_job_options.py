@@ -1,0 +1,174 @@
+"""Retries, weights, limits, fencing tokens and logs of jobs, on a simulated network in trio and asyncio."""
+
+import logging
+from collections import Counter
+from functools import partial
+
+import pytest
+import trio
+
+import gossipgroups as gg
+from gossipgroups.api.base import snapshot_of
+from gossipgroups.claims.listing import list_jobs
+from gossipgroups.runtime.jobs.calls import Offer
+from tests.api.test_jobs import HOSTS, cluster, warnings_in  # noqa: F401 - a fixture
+
+# ruff: noqa: F811
+
+
+def count_containing(lines, text):
+    return sum(text in line for line in lines)
+
+
+async def test_shares_follow_weights_and_limits(cluster, autojump_clock, caplog):
+    for host, options in zip(HOSTS, ({"limit": 2}, {"weight": 4}, {}), strict=True):
+        await cluster.start(host, partial(cluster.shards, **options), wait=20)
+    assert (cluster.shares(), cluster.overlaps) == ({"a": 2, "b": 8, "c": 2}, 0)
+    (warning,) = warnings_in(caplog)
+    assert "limits leave 10 shard(s) idle" in warning
+
+
+async def test_isolated_member_runs_nothing_with_min_members(cluster, autojump_clock, caplog):
+    body = partial(cluster.shards, min_members=2)
+    await cluster.start("a", body, wait=15)
+    assert not cluster.starts
+    assert count_containing(warnings_in(caplog), "fewer than min_members=2") == 1
+    for host in "bc":
+        await cluster.start(host, body, wait=4)
+    cluster.network.partition({"a"})
+    await trio.sleep(40)
+    assert cluster.shares() == {"b": 6, "c": 6}
+
+
+async def test_retry_moves_only_the_shard_that_raised(cluster, autojump_clock, caplog):
+    async def consume(host, shard):
+        if shard == 5 and not failures:
+            await cluster.sleep(20)
+            failures.append(host)
+            raise KeyError(shard)
+        await cluster.work(host, shard)
+
+    failures = []
+    for host in HOSTS:
+        body = partial(gg.run_shards, group_id="g", count=12, job=partial(consume, host), retry=True)
+        await cluster.start(host, body, wait=0.1)
+    await trio.sleep(40)
+    assert (cluster.shares(), cluster.overlaps) == (dict.fromkeys(HOSTS, 4), 0)
+    assert len(cluster.starts) <= 12 + 1
+    assert cluster.coordinators[failures[0]]._handle.job_counts["failures"] == 1
+    assert count_containing(warnings_in(caplog), "raised KeyError in shard 5") == 1
+
+
+async def test_small_jobs_spread_across_the_members(cluster, autojump_clock):
+    async def consume(host, topic, shard):
+        await cluster.work(host, (topic, shard), cleanup=0)
+
+    def call(coordinator, topic):
+        return gg.run_shards(coordinator, "g", 1, partial(consume, coordinator.member_id, topic), key=topic)
+
+    for host in HOSTS:
+        await cluster.start(
+            host, lambda one: cluster.gather(partial(call, one, key) for key in range(9)), wait=4
+        )
+    assert cluster.shares() == Counter(gg.owner(HOSTS, key) for key in range(9))
+    assert len(cluster.shares()) > 1
+
+
+@pytest.mark.parametrize("rejoins_itself", [False, True])
+async def test_job_resumes_after_a_missed_lease(cluster, autojump_clock, rejoins_itself):
+    async def renew(coordinator):
+        await cluster.sleep(15)
+        assert not cluster.shares()
+        coordinator.renew_lease()
+        if rejoins_itself:
+            await coordinator.join_group("g")
+        await cluster.sleep(5)
+        resumed.append(cluster.shares())
+
+    resumed = []
+    await cluster.start(
+        "a", lambda one: cluster.gather([partial(cluster.one, one), partial(renew, one)]), lease=10, wait=22
+    )
+    assert resumed == [{"a": 1}]
+
+
+async def test_member_that_takes_no_grants_gives_its_shards_to_others(
+    cluster, autojump_clock, monkeypatch, caplog
+):
+    def create(self, job, wake, thread, create=Offer.__init__):
+        create(self, job, lambda: wakes.append(wake) if is_blocked else wake(), thread)
+
+    is_blocked, wakes = True, []
+    await cluster.start("a", cluster.shards, wait=3)
+    with monkeypatch.context() as patch:
+        patch.setattr(Offer, "__init__", create)
+        await cluster.start("b", cluster.shards, wait=30)
+    assert cluster.shares() == {"a": 12}
+    assert len(cluster.starts) == 12 + 6
+    (job,) = list_jobs(snapshot_of(cluster.coordinators["a"]).claims)
+    assert job.claims[cluster.coordinators["b"].node.node_id].claimed == 0
+    assert count_containing(warnings_in(caplog), "event loop is blocked") == 1
+    is_blocked = False
+    wakes[-1]()
+    await trio.sleep(10)
+    assert (cluster.shares(), cluster.overlaps) == ({"a": 6, "b": 6}, 0)
+
+
+async def test_job_starts_even_if_its_only_event_loop_is_always_slow(cluster, autojump_clock, monkeypatch):
+    async def wake_later(wake):
+        await trio.sleep(5)
+        wake()
+
+    def create(self, job, wake, thread, create=Offer.__init__):
+        create(self, job, partial(cluster.nursery.start_soon, wake_later, wake), thread)
+
+    monkeypatch.setattr(Offer, "__init__", create)
+    await cluster.start("a", cluster.one, wait=60)
+    assert cluster.starts == ["a"]
+
+
+async def test_run_from_before_a_pause_is_cancelled_and_logged(cluster, autojump_clock, caplog):
+    caplog.set_level(logging.INFO, "gossipgroups")
+    for host in HOSTS:
+        await cluster.start(host, partial(cluster.shards, count=3), wait=0.1)
+    await trio.sleep(5)
+    (shard,) = [shard for shard, hosts in cluster.running.items() if hosts == ["a"]]
+    cluster.network.pause("a")
+    await trio.sleep(20)
+    caplog.clear()
+    cluster.network.resume("a")
+    await trio.sleep(15)
+    assert cluster.shares() == dict.fromkeys(HOSTS, 1)
+    lines = [line for line in caplog.messages if line.startswith("coordinator 'a': job")]
+    assert [line.partition("'g' ")[2][:24] for line in lines[:2]] == [
+        f"(shards: {shard}) also ran on ",
+        f"(shards: {shard}) has ended he",
+    ]
+    assert lines[2].endswith("starts here")
+    assert cluster.coordinators["a"]._handle.job_counts == {"starts": 2, "failures": 0, "overlaps": 1}
+
+
+@pytest.mark.parametrize("majority", [None, gg.Majority(of=3)])
+async def test_tokens_increase_across_handovers_despite_a_fast_clock(
+    cluster, autojump_clock, caplog, majority
+):
+    async def job(host):
+        tokens.append(gg.fencing_token())
+        await cluster.work(host)
+
+    tokens = []
+    cluster.network.set_clock_offset(first := gg.owner(HOSTS, ""), 3600)
+    for host in sorted(HOSTS, key=first.__ne__):
+        body = partial(gg.run_in_one, group_id="g", job=partial(job, host), majority=majority)
+        await cluster.start(host, body, wait=0.1)
+    await trio.sleep(30)
+    cluster.network.crash(first)
+    await trio.sleep(15)
+    assert cluster.starts[0] == first
+    assert tokens == [tokens[0], tokens[0] + 1]
+    assert count_containing(warnings_in(caplog), "ahead of this machine's clock") >= 2
+
+
+def test_there_is_no_token_outside_a_job():
+    with pytest.raises(gg.InvalidValue, match="outside a job"):
+        gg.fencing_token()
