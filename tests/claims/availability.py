@@ -1,0 +1,90 @@
+"""Searches for fault schedules under which jobs are unsafe, idle, unbalanced or keep moving.
+
+    python -m tests.claims.availability FIRST_SEED COUNT [--majority] [--jobs 2]
+
+prints each violation with its case, which `check` replays, and then the worst use of each bound.
+"""
+
+from __future__ import annotations
+
+import argparse
+import faulthandler
+import logging
+import sys
+import time
+import traceback
+from collections import Counter, defaultdict
+from concurrent.futures import ProcessPoolExecutor
+from contextlib import ExitStack
+from functools import partial
+
+from tests.claims.availability_cases import Case, Fault, Work, draw, scenario_of
+from tests.claims.availability_fleet import Fleet
+from tests.claims.availability_measures import Reading, measure
+
+__all__ = ["Case", "Fault", "Work", "check", "draw"]
+
+MAX_SECONDS = 300
+"""Real time after which a case counts as a livelock, and ends the search."""
+
+
+def check(case):
+    """Play a case, and return its `Fleet`. Each broken measure starts a line of the `AssertionError`."""
+    fleet = Fleet(case).play()
+    broken = [str(reading) for reading in measure(fleet).values() if reading.ratio > 1]
+    if broken:
+        raise AssertionError("\n".join([*broken, f"check({case})"]))
+    return fleet
+
+
+def _try_seed(seed, has_majority):
+    logging.disable(logging.CRITICAL)
+    case, began = draw(seed, has_majority=has_majority), time.process_time()
+    faulthandler.dump_traceback_later(MAX_SECONDS, file=sys.__stderr__, exit=True)
+    try:
+        readings = [one._replace(detail=str(one.detail)) for one in measure(Fleet(case).play()).values()]
+    except Exception:  # one crash must not end a long search
+        readings = [Reading("errors", 1, 0, traceback.format_exc())]
+    faulthandler.cancel_dump_traceback_later()
+    return case, readings, time.process_time() - began
+
+
+def _summarise(worst, seconds):
+    measures = sorted({name for ratios in worst.values() for name in ratios})
+    print("worst value / bound".ljust(20), *(name.rjust(11) for name in [*measures, "CPU s"]))
+    for scenario, ratios in worst.items():
+        cells = [f"{ratios[name]:.2f}" if name in ratios else "-" for name in measures]
+        mean = sum(seconds[scenario]) / len(seconds[scenario])
+        print(scenario.ljust(20), *(cell.rjust(11) for cell in [*cells, f"{mean:.2f}"]))
+
+
+def main(arguments=None):
+    parser = argparse.ArgumentParser(description=__doc__.splitlines()[0])
+    parser.add_argument("first_seed", type=int)
+    parser.add_argument("count", type=int)
+    parser.add_argument("--majority", action="store_true", help="search jobs with a majority lease")
+    parser.add_argument("--jobs", type=int, default=1, help="the number of worker processes")
+    options = parser.parse_args(arguments)
+    if options.count < 1 or options.jobs < 1:
+        parser.error("COUNT and --jobs must be at least 1")
+    seeds = range(options.first_seed, options.first_seed + options.count)
+    worst, seconds, broken, failed = defaultdict(dict), defaultdict(list), Counter(), set()
+    with ExitStack() as stack:
+        apply = map if options.jobs == 1 else stack.enter_context(ProcessPoolExecutor(options.jobs)).map
+        for case, readings, cpu_time in apply(partial(_try_seed, has_majority=options.majority), seeds):
+            scenario = scenario_of(case.seed)
+            seconds[scenario].append(cpu_time)
+            for reading in readings:
+                worst[scenario][reading.measure] = max(worst[scenario].get(reading.measure, 0), reading.ratio)
+            if violations := [reading for reading in readings if reading.ratio > 1]:
+                failed.add(case.seed)
+                broken.update(reading.measure for reading in violations)
+                print(f"seed {case.seed} ({scenario})", *violations, f"check({case})", sep="\n  ", flush=True)
+    _summarise(worst, seconds)
+    mean = sum(map(sum, seconds.values())) / options.count
+    print(f"{len(failed)} of {options.count} schedules failed {dict(broken)}; {mean:.2f} s of CPU each")
+    return 1 if failed else 0
+
+
+if __name__ == "__main__":
+    raise SystemExit(main())

@@ -1,0 +1,58 @@
+"""Jobs stay safe, available, balanced and stable under each kind of fault.
+
+`python -m tests.claims.availability` searches further schedules.
+"""
+
+import pytest
+
+from gossipgroups import Majority
+from tests.claims.availability import Case, Fault, Work, check, draw, main
+from tests.claims.availability_cases import LONG_FAULT, SCENARIOS
+
+pytestmark = [pytest.mark.long, pytest.mark.usefixtures("untraced")]
+
+
+@pytest.mark.parametrize("preset", ["lan", "wan"])
+@pytest.mark.parametrize("scenario", SCENARIOS)
+def test_bounds_hold_in_a_drawn_case(scenario, preset):
+    seed = SCENARIOS.index(scenario)
+    has_majority = (seed % 2 == 0) == (preset == "wan")  # each scenario has one of each
+    check(draw(seed, has_majority=has_majority, preset=preset, is_long=False))
+
+
+CASES = {
+    "crash loop": Case(faults=(Fault("crash", "a", down=35, up=5, times=30),), preset="wan"),
+    "broken member": Case(faults=(Fault("raise", "a", down=LONG_FAULT),), preset="wan"),
+    "busy standby": Case("abcd", faults=(Fault("busy", "a", down=45), Fault("stop", "b", down=40, at=3))),
+    "missed lease": Case(faults=(Fault("lease", "a", down=5),)),
+    "long pause": Case(jobs=(Work(shards=12),), faults=(Fault("pause", "a", down=15),)),
+    "poisoned shard that only a failed member has room for": Case(
+        jobs=(Work("0", 5),), faults=(Fault("poison", down=4.84, up=7.16, times=3),), limits={"b": 2}, seed=68
+    ),
+    "caller with another lease": Case(
+        jobs=(Work(shards=2, majority=Majority(3, cleanup=0)),),
+        faults=(Fault("arguments", "a", down=45), Fault("crash", "b", down=1, at=3)),
+    ),
+}
+
+
+@pytest.mark.parametrize("name", CASES)
+def test_bounds_hold(name):
+    check(CASES[name])
+
+
+def test_case_is_replayed_exactly_from_its_repr():
+    case = draw(SCENARIOS.index("crash"), is_long=False)
+    first, second = check(case), check(eval(repr(case)))  # noqa: S307
+    assert [(repr(run), run.token) for run in first.runs] == [(repr(run), run.token) for run in second.runs]
+
+
+def test_check_names_the_broken_measure():
+    with pytest.raises(AssertionError, match=r"(?m)^formation: inf exceeds"):
+        check(Case(jobs=(Work(min_members=4),)))
+
+
+def test_command_summarises_a_search(capsys, monkeypatch):
+    monkeypatch.setattr("logging.disable", lambda level: None)
+    assert main(["0", "1"]) == 0
+    assert "0 of 1 schedules failed" in capsys.readouterr().out
