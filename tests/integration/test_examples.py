@@ -45,6 +45,7 @@ def test_every_example_has_a_test() -> None:
     assert SCRIPTS == [
         "asyncio_watch.py",
         "blocking.py",
+        "fenced_store.py",
         "first_group.py",
         "property_test.py",
         "remote_calls.py",
@@ -108,6 +109,21 @@ def test_blocking_in_existing_cluster() -> None:
         assert lines[0] == "the group already exists"
         assert lines[-1] == "neighbour offers advice"
         assert neighbour.get_members("workers").get(LIMIT) == {"neighbour"}, "the example must leave on exit"
+
+
+@pytest.mark.skipif(sys.platform == "win32", reason="needs SIGSTOP")
+def test_fenced_store_rejects_the_paused_writer() -> None:
+    lines = run("fenced_store.py")
+    stale, current = (int(lines[index].split()[-1]) for index in (0, 2))
+    assert stale < current
+    assert lines == [
+        f"first reads offset 0 with token {stale}",
+        "first is paused",
+        f"second reads offset 0 with token {current}",
+        "second saves offset 36",
+        f"first cannot save offset 9: token {stale} is stale",
+        "the stored offset is 36",
+    ]
 
 
 def test_sharded_search_survives_a_killed_worker() -> None:
