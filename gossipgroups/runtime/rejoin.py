@@ -41,16 +41,16 @@ class Rejoiner:
 
     def suspend(self) -> None:
         """Record the current memberships. Call this before the expired lease ends them."""
-        self._suspended = self._memberships()
+        self._suspended |= self._memberships()
         self._restored.clear()
 
     def resume(self, has_calls: Callable[[str], bool]) -> list[Operation]:
         """Return the joins to submit after a renewal. `has_calls` selects the groups with job calls."""
-        suspended, self._suspended = self._suspended, {}
         should_rejoin, operations = self._handle.settings.should_rejoin, []
-        for group, (join, queued) in suspended.items():
+        for group, (join, queued) in list(self._suspended.items()):
             if not (has_calls(group) or (should_rejoin is not None and should_rejoin(group))):
-                continue
+                continue  # the application may be between two calls
+            del self._suspended[group]
             if queued is not None and queued.applied.error is not None:
                 continue
             operation = Operation(join)
@@ -65,6 +65,8 @@ class Rejoiner:
             case Leave(group, self._member):
                 self._suspended.pop(group, None)
                 self._restored.discard(group)
+            case Join(group) if group in self._suspended:
+                del self._suspended[group]
             case Join(group, member, capabilities) if group in self._restored:
                 self._restored.remove(group)
                 if group in self._memberships():

@@ -141,5 +141,5 @@ def test_rejoin_accounts_for_operations_queued_at_expiry(is_refused_first):
     if is_refused_first:
         queued[-1].fail(GroupNotCreated("missing"))
     expected = [Join("kept", "a", b"new"), *([] if is_refused_first else commands[-1:])]
-    assert [operation.command for operation in rejoiner.resume()] == expected
-    assert rejoiner.resume() == []
+    assert [operation.command for operation in rejoiner.resume(lambda group: False)] == expected
+    assert rejoiner.resume(lambda group: False) == []
