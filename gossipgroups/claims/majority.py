@@ -81,7 +81,10 @@ class MajorityClaimant(Claimant):
         self._tickets = {name: ticket for name, ticket in self._tickets.items() if now < ticket.until}
         if local.has_returned:  # it no longer counts towards `of`, so another process may vote in its place
             self._votes_from = inf
-        votes = sorted(((ticket, claim.refused) for ticket, claim in self._votes(peers)), reverse=True)
+        elif self._votes_from == inf:
+            self.rejoin(now)
+        voters = [vote for vote in self._votes(peers) if not (local.has_returned and vote[1] is own)]
+        votes = sorted(((ticket, claim.refused) for ticket, claim in voters), reverse=True)
         previous, self._leases = self._leases, {}
         may_start = must_stop = 0
         for shard in shards_in(own.waiting | own.running):
@@ -91,10 +94,12 @@ class MajorityClaimant(Claimant):
             ]
             until = ends[self._quorum - 1] if len(ends) >= self._quorum else -inf
             # After a gap in the lease, another node may have run the shard with a higher token.
-            if own.running & bit:
-                until = before if before <= now else max(until, before)
+            if before <= now and own.running & bit:
+                until = before
             elif before <= now:
                 self.tokens.keep(~bit)
+            elif own.running & bit and not local.has_returned:  # the next call must be able to renew it
+                until = max(until, before)
             self._leases[shard] = until
             if self._is_due(until, now):
                 must_stop |= bit
