@@ -38,8 +38,6 @@ class NodeConditions(NamedTuple):
     """Before this time, it may have met only other restarted seeds."""
     is_minority: bool = False
     """Whether it has lost contact with most of the group."""
-    was_paused: bool = False
-    """Whether its process has recently been paused, so that its runs may have been replaced."""
     incarnation: int = 0
     """Increases when it refutes a suspicion."""
 
@@ -165,10 +163,11 @@ class Claimant:
     def _describe(self, others: Collection[Participant], local: Conditions, now: float) -> Claim:
         """Return the current claim with this node's new eligibility."""
         probation, running = self._probation, self.claim.running
-        # A flapping peer also accuses nodes that work well, so a suspicion counts only if little is lost.
-        if local.node.incarnation != self._incarnation and (probation.is_new or not running):
-            probation.restart()
-        self._incarnation = local.node.incarnation
+        if local.node.incarnation != self._incarnation:
+            self._incarnation = local.node.incarnation
+            self.tokens.keep(running)  # others may have run the waiting shards meanwhile
+            if probation.is_new or not running:  # a flapping peer also accuses nodes that work well
+                probation.restart()
         probation.step(others, local.is_candidate, local.node.is_minority, now)
         return self.claim._replace(
             is_candidate=local.is_candidate,
@@ -202,7 +201,7 @@ class Claimant:
             kept &= assign(self._count, candidates, index)[index]
         surplus = self.claim.running & ~kept
         unwanted = surplus if surplus and self._is_due(self._rebalance_at, now) else 0
-        if lost := self.overlap & (-1 if local.node.was_paused else ~resolve(candidates)[index]):
+        if lost := self.overlap & ~resolve(candidates)[index]:
             self._probation.restart()
         if resting := self.claim.waiting & local.resting:  # another candidate may be able to start them now
             released = candidates[index]._replace(waiting=self.claim.waiting & ~resting)

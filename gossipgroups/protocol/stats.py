@@ -72,6 +72,8 @@ class Stats:
     """The total lateness of those wake-ups."""
     refutations: int = 0
     """Number of times that this node refuted a suspicion or death report."""
+    deaths: int = 0
+    """Number of times that this node learnt that it had been declared dead."""
     suspicions: int = 0
     """Number of times that this node marked a peer as suspect."""
     asks: Counter[str] = field(default_factory=Counter)

@@ -10,6 +10,7 @@ import trio
 import gossipgroups as gg
 from gossipgroups.api.base import snapshot_of
 from gossipgroups.claims.listing import list_jobs
+from gossipgroups.claims.record import Claim
 from gossipgroups.runtime.jobs.calls import Offer
 from tests.api.test_jobs import HOSTS, cluster, warnings_in  # noqa: F401 - a fixture
 
@@ -92,6 +93,54 @@ async def test_job_resumes_after_a_missed_lease(cluster, autojump_clock, rejoins
     assert resumed == [{"a": 1}]
 
 
+async def test_call_that_follows_a_missed_lease_rejoins(cluster, autojump_clock):
+    async def renew(coordinator):
+        await cluster.sleep(11)
+        while True:
+            coordinator.renew_lease()
+            await cluster.sleep(1)
+
+    async def call(coordinator):
+        await cluster.sleep(15)
+        await cluster.one(coordinator)
+
+    await cluster.start(
+        "a", lambda one: cluster.gather([partial(renew, one), partial(call, one)]), lease=10, wait=20
+    )
+    assert cluster.starts == ["a"]
+
+
+async def test_failing_call_does_not_cancel_another_for_the_same_key(cluster, autojump_clock):
+    async def fail():
+        failures.append(None)
+        await cluster.sleep(1)
+        raise OSError
+
+    def calls(one):
+        return cluster.gather([partial(cluster.one, one), partial(gg.run_in_one, one, "g", fail, retry=True)])
+
+    failures = []
+    await cluster.start("a", calls, wait=30)
+    assert (cluster.starts, len(failures)) == (["a"], 5)
+
+
+async def test_failing_member_withdraws_beside_release_0_3_0(cluster, autojump_clock, monkeypatch):
+    async def fail(shard):
+        raise OSError
+
+    def encode(claim, encode=Claim.encode):
+        return encode(claim._replace(is_legacy=True))
+
+    monkeypatch.setattr(Claim, "encode", encode)
+    await cluster.start("a", partial(cluster.shards, count=2))
+    await cluster.start("b", partial(gg.run_shards, group_id="g", count=2, job=fail, retry=True), wait=40)
+    samples = []
+    for _ in range(20):
+        await trio.sleep(2)
+        samples.append(cluster.shares()["a"])
+    assert samples.count(2) >= 15
+
+
 async def test_member_that_takes_no_grants_gives_its_shards_to_others(
     cluster, autojump_clock, monkeypatch, caplog
 ):
@@ -141,7 +190,7 @@ async def test_run_from_before_a_pause_is_cancelled_and_logged(cluster, autojump
     assert cluster.shares() == dict.fromkeys(HOSTS, 1)
     lines = [line for line in caplog.messages if line.startswith("coordinator 'a': job")]
     assert [line.partition("'g' ")[2][:24] for line in lines[:2]] == [
-        f"(shards: {shard}) also ran on ",
+        f"(shards: {shard}) may have run",
         f"(shards: {shard}) has ended he",
     ]
     assert lines[2].endswith("starts here")

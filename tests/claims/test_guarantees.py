@@ -13,6 +13,7 @@ from hypothesis import strategies as st
 from gossipgroups import Majority
 from gossipgroups.claims.claimant import Claimant
 from gossipgroups.claims.majority import MajorityClaimant
+from gossipgroups.runtime.jobs import table
 from gossipgroups.runtime.jobs.table import JobTable
 from gossipgroups.testing import BadLines, Crash, Partition, Schedule, Start, Stop, Wait
 from gossipgroups.testing.strategies import PATIENT
@@ -69,7 +70,7 @@ RULES = {
         (check_no_overlap, Workload(shards=7, stops_under_jobs=True), [Stop("a")]),
     ),
     "sole seed waits to be found": (
-        (JobTable.step, "has_peers or now >= self._alone_until", "True"),
+        (table._may_be_seed, "port != 0", "False"),
         (check_no_overlap, Workload(shards=7, has_one_seed=True), [Stop("a"), Start("a"), Wait(8)]),
     ),
     "hand over the surplus": (
@@ -77,7 +78,7 @@ RULES = {
         (check_no_overlap, SHARDS, [Crash("a"), Wait(1), Start("a")]),
     ),
     "lease ends": (
-        (MajorityClaimant._permission, "must_stop |= bit", "pass"),
+        (MajorityClaimant._complete, "now + self._majority.lease", "now + 1000"),
         (check_majority, VOTED, [*ISOLATE, Wait(13)]),
     ),
     "new voter waits": (

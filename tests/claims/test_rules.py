@@ -81,14 +81,19 @@ def test_single_job_moves_to_a_better_candidate_only_if_the_node_runs_several(ma
     assert claimant.claim.stopping == may_yield
 
 
-@pytest.mark.parametrize(
-    ("lead", "was_paused", "loses"), [(1, False, True), (-1, False, False), (-1, True, True)]
-)
-def test_earlier_or_paused_node_loses_a_conflict_immediately(lead, was_paused, loses):
+@pytest.mark.parametrize(("lead", "loses"), [(1, True), (-1, False)])
+def test_earlier_claim_loses_a_conflict_immediately(lead, loses):
     claimant, local = running(SINGLE)
-    rival = peer(SINGLE, running=1, epoch=claimant.claim.epoch + lead)
-    claimant.step([rival], local._replace(node=NodeConditions(was_paused=was_paused)), 5.0)
+    claimant.step([peer(SINGLE, running=1, epoch=claimant.claim.epoch + lead)], local, 5.0)
     assert (claimant.overlap, claimant.claim.stopping) == (1, loses)
+
+
+def test_token_is_drawn_again_if_the_node_was_suspected_before_its_start():
+    claimant = Claimant(SINGLE, b"own", 1.0, 1, 0.0)
+    claimant.step([], CANDIDATE, 1.0)
+    resumed = CANDIDATE._replace(converged=claimant.claim.version, node=NodeConditions(incarnation=1))
+    claimant.step([peer(SINGLE, is_candidate=False, fence=77)], resumed, 30.0)
+    assert (claimant.claim.running, claimant.tokens[0].value) == (0, 78)
 
 
 @pytest.mark.parametrize(("wall_time", "token"), [(0.0, 5_000_001), (7.0, 7_000_000)])
@@ -124,12 +129,13 @@ def test_member_whose_job_has_returned_keeps_its_claim_but_does_not_vote():
     for _ in range(4):
         claimant.step([], CANDIDATE, 20.0)
     assert claimant.claim.running == 1
-    for now in (22.0, 40.0):
-        claimant.step([], CANDIDATE._replace(has_returned=True), now)
+    claimant.step([], CANDIDATE._replace(has_returned=True), 21.0)
     assert (claimant.claim.running, claimant.claim.refused) == (1, 1)
-    claimant.rejoin(41.0)
-    claimant.step([], CANDIDATE, 41.0)
-    assert claimant.claim.running == 0, "the next run needs a new lease"
+    claimant.step([], CANDIDATE, 22.0)
+    assert claimant.claim.running == 0, "the next run could not renew the old lease"
+    for now in (22.0, *[22.1 + PROMISE_TIME] * 4):
+        claimant.step([], CANDIDATE, now)
+    assert claimant.claim.running == 1
 
 
 def test_renewals_are_aligned_with_the_wall_clock():

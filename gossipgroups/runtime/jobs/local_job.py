@@ -94,7 +94,7 @@ class LocalJob:
 
     def add(self, offer: Offer, now: float) -> None:
         """Add a call. Concurrent calls share the claim, and each runs its own function."""
-        if self._has_returned or not (self.is_active or self.writer.has_record):
+        if not (self.is_active or self.writer.has_record):
             self.claimant.rejoin(now)
         self.offers[offer] = {}
         self._has_returned = False
@@ -120,7 +120,7 @@ class LocalJob:
             self._failures.add()
         if call.outcome == "retried":
             self._failures.delay(call.grant.shard, now)
-            self._failed |= 1 << call.grant.shard
+            self._give_up(call.grant)
         elif call.outcome == "raised":
             self.withdraw(call.offer)
             if not any(self.offers.values()):
@@ -129,6 +129,19 @@ class LocalJob:
             if call.offer in self.offers and not call.grant.revoked.done():
                 self._has_returned, self._forget_at = True, now + RETENTION
             self.withdraw(call.offer)
+
+    def _give_up(self, grant: Grant) -> None:
+        """End a grant, and hand its shard over unless another call runs it."""
+        grant.revoked.set_result(None)
+        others = (grants.get(grant.shard) for grants in self.offers.values())
+        if all(other is None or other.revoked.done() for other in others):
+            self._failed |= 1 << grant.shard
+
+    def end_outdated_runs(self) -> None:
+        """Cancel the runs that other members may have replaced. A majority lease ends by itself."""
+        if self.job.majority is None and self.offers and self._has_waiters:
+            self._failed |= self.claimant.claim.running
+            self._log.report_overlap(self.claimant.claim.running)
 
     def step(self, others: Collection[Participant], standing: Standing, now: float) -> None:
         """Apply the rules, and start and cancel jobs accordingly."""
@@ -140,11 +153,13 @@ class LocalJob:
         for grant in self.unreleased:
             busy |= 1 << grant.shard
             self._ending |= grant.revoked.done() << grant.shard
+        # 0.3.0 knows no tiers, and would keep assigning shards to a member that only waits out its backoff.
+        must_withdraw = self._failures.resting and any(other.claim.is_legacy for other in others)
         local = Conditions(
             is_candidate=bool(self.offers or self._has_returned)
             and standing.is_member
             and len(others) + 1 >= self.job.min_members
-            and not (standing.is_paused or standing.legacy_owner),
+            and not (standing.is_paused or standing.legacy_owner or must_withdraw),
             busy=busy,
             converged=self.writer.converged,
             is_preferred=standing.is_preferred,
@@ -153,7 +168,7 @@ class LocalJob:
             penalty=self._failures.penalty,
             failed=self._failed,
             resting=self._failures.resting,
-            is_unresponsive=any(offer.is_overdue for offer in self.offers),
+            is_unresponsive=bool(self.offers) and all(offer.is_overdue for offer in self.offers),
             node=standing.node,
         )
         self._failed = 0
@@ -193,10 +208,10 @@ class LocalJob:
             for offer in self.offers:
                 for grant in offer.take_grants():
                     self.unreleased.remove(grant)
+                    self._give_up(grant)
                     shards |= 1 << grant.shard
                     offer.is_overdue = True
                 offer.wake()
-            self._failed |= shards
             self._log.report_unresponsive(shards)
 
     def _grant(self, offer: Offer, grants: dict[int, Grant], running: int, now: float) -> None:
@@ -205,8 +220,9 @@ class LocalJob:
             if not running >> shard & 1 or (grant.revoked.done() and grant not in self.unreleased):
                 grants.pop(shard).revoked.set_result(None)
         # A call that replaces a cancelled one inherits its claim, but must still wait for its cleanup.
-        ready, tokens = shards_in(running & ~self._ending), self.claimant.tokens
-        new = {s: Grant(s, offer.thread, tokens[s].value) for s in ready if s not in grants}
+        ready = 0 if offer.is_overdue else running & ~(self._ending | self._failures.resting)
+        tokens = self.claimant.tokens
+        new = {s: Grant(s, offer.thread, tokens[s].value) for s in shards_in(ready) if s not in grants}
         grants.update(new)
         if self.job.majority is not None:
             for shard, grant in grants.items():

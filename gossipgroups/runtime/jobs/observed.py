@@ -118,17 +118,23 @@ class Roster:
             return False
         gone = (snapshot.registers.get(node_id) for name, node_id in previous.items() if name not in nodes)
         left = sum(node is not None and node.status is not Status.DEAD for node in gone)
-        expected = self._expected if now < self._expected_until else len(previous)
+        expected = self._expected_size(len(previous), now)
         self._expected, self._expected_until = max(expected - left, len(nodes)), now + MEMORY
         self._legacy = {name for name, node_id in nodes.items() if snapshot.registers[node_id].ignores_claims}
         self._owners, self._standings = Owners(nodes), {}
         return True
 
+    def count_of(self, nodes: set[NodeId]) -> int:
+        """Return how many of these nodes have a member in the group."""
+        return len(nodes.intersection(self._nodes.values())) if nodes else 0
+
     def is_minority(self, suspects: set[NodeId], now: float) -> bool:
         """Return whether this node has lost contact with most members."""
-        silent = len(suspects.intersection(self._nodes.values())) if suspects else 0
-        expected = self._expected if now < self._expected_until else len(self._nodes)
-        return 2 * (len(self._nodes) - silent) < expected
+        return 2 * (len(self._nodes) - self.count_of(suspects)) < self._expected_size(len(self._nodes), now)
+
+    def _expected_size(self, size: int, now: float) -> int:
+        """A group that has shrunk for good forgets its size. A node that is alone may still be cut off."""
+        return self._expected if now < self._expected_until or size <= 1 else size
 
     def standing(self, job: Job) -> Standing:
         """Return this node's position for a job."""

@@ -25,8 +25,8 @@ from gossipgroups.runtime.jobs.local_job import LocalJob
 from gossipgroups.runtime.jobs.observed import ClaimIndex, Roster
 from gossipgroups.runtime.jobs.writer import ClaimWriter
 
-MIN_PAUSE, PAUSE_MEMORY = 1.0, 60.0
-"""After a stall of at least the first number of seconds, a node loses all conflicts for the second."""
+PAUSE_MEMORY = 3
+"""Probe periods after a pause within which a report of this node's death is attributed to it."""
 RELEASE_TIME = 0.5
 """Longest wait, in seconds, for voters to receive the release of a majority lease before the record goes."""
 SEED_INTERVALS_TO_BE_FOUND = 1.4
@@ -59,7 +59,7 @@ class JobTable:
         """Any peers before this time may be other restarted seeds."""
         self._suspects: set[NodeId] = set()
         self._incarnation = 0
-        self._stalled_seconds = handle.stats.stalled_seconds
+        self._stalled_seconds, self._deaths = handle.stats.stalled_seconds, handle.stats.deaths
         self._paused_at = -inf
         self._jobs: dict[str, LocalJob] = {}
         self._rosters: dict[str, Roster] = {}
@@ -70,8 +70,8 @@ class JobTable:
         """A heap of the jobs' deadlines, including outdated ones."""
         self._remove_at: dict[str, float] = {}
         """When to remove the record of each inactive majority job."""
-        self._version = self._token = 0
-        """The highest version and fencing token of any finished job."""
+        self._version = 0
+        """The highest version of any finished job."""
         self._is_suspended = False
         self._drains: list[Drain] = []
         self._drain_by = inf
@@ -104,9 +104,7 @@ class JobTable:
 
         An expired lease withdraws all claims immediately, because a hung application never ends its jobs.
         """
-        if self._handle.stats.stalled_seconds >= self._stalled_seconds + MIN_PAUSE:
-            self._paused_at = now
-        self._stalled_seconds = self._handle.stats.stalled_seconds
+        self._check_for_pause(now)
         if is_lease_expired != self._is_suspended:
             self._is_suspended = is_lease_expired
             self._dirty.update(dict.fromkeys(self._jobs))
@@ -130,6 +128,20 @@ class JobTable:
             self._alone_until if self._alone_until > now else inf,
             self._next_timer(),
         )
+
+    def _check_for_pause(self, now: float) -> None:
+        """End all runs if this node was declared dead while it was paused.
+
+        Successors have started by then, and one that yields to this node would never be seen.
+        """
+        stats, period = self._handle.stats, self._handle.settings.config.probe_period
+        if stats.stalled_seconds >= self._stalled_seconds + period:
+            self._paused_at = now
+        if stats.deaths > self._deaths and now < self._paused_at + PAUSE_MEMORY * period:
+            for job_id, local in self._jobs.items():
+                local.end_outdated_runs()
+                self._dirty[job_id] = None
+        self._stalled_seconds, self._deaths = stats.stalled_seconds, stats.deaths
 
     def _next_timer(self) -> float:
         """Return the earliest deadline of any job, and discard outdated timers."""
@@ -174,9 +186,8 @@ class JobTable:
             writer = ClaimWriter(job.claim_group, name, self._submit, partial(self._touch, job_id))
         else:
             writer = previous.writer
-            self._remember_counters(previous)
+            self._version = max(self._version, previous.claimant.claim.version)
         local = LocalJob(job, self._handle, self._node_id, writer, self._version + 1, now)
-        local.claimant.tokens.highest = self._token
         self._jobs[job_id] = local
         if job.group not in self._rosters:
             self._rosters[job.group] = Roster(job.group, self._member, self._node_id)
@@ -190,9 +201,10 @@ class JobTable:
         if snapshot.registers is not self._snapshot.registers:
             suspects = {node.node_id for node in snapshot.registers.values() if node.status is Status.SUSPECT}
             incarnation = snapshot.registers[self._node_id].incarnation
-            if (suspects, incarnation) != (self._suspects, self._incarnation):
-                self._suspects, self._incarnation = suspects, incarnation
-                self._dirty.update(dict.fromkeys(self._jobs))
+            for roster in self._rosters.values():
+                if incarnation != self._incarnation or roster.count_of(suspects ^ self._suspects):
+                    self._dirty.update(roster.jobs)
+            self._suspects, self._incarnation = suspects, incarnation
         if snapshot.views is not self._snapshot.views:
             for roster in self._rosters.values():
                 if roster.update(snapshot, now):
@@ -212,7 +224,6 @@ class JobTable:
                 wall_time=self._wall_time(),
                 claim_from=self._claim_from,
                 is_minority=roster.is_minority(self._suspects, now),
-                was_paused=now < self._paused_at + PAUSE_MEMORY,
                 incarnation=self._incarnation,
             ),
         )
@@ -246,12 +257,8 @@ class JobTable:
         local.deadline = min(local.deadline, remove_at)
         return True
 
-    def _remember_counters(self, local: LocalJob) -> None:
-        self._version = max(self._version, local.claimant.claim.version)
-        self._token = max(self._token, local.claimant.tokens.highest)
-
     def _forget(self, job_id: str, local: LocalJob) -> None:
-        self._remember_counters(local)
+        self._version = max(self._version, local.claimant.claim.version)
         del self._jobs[job_id]
         self._remove_at.pop(job_id, None)
         self._index.forget(job_id)
