@@ -1,0 +1,121 @@
+"""Each placement rule is needed: without it, a measure of the availability search exceeds its bound."""
+
+from dataclasses import replace
+
+import pytest
+
+from gossipgroups import Majority
+from gossipgroups.claims import claimant
+from gossipgroups.claims.claimant import Claimant
+from gossipgroups.claims.failures import Failures
+from gossipgroups.claims.probation import Probation
+from gossipgroups.protocol.contacts import Contacts
+from gossipgroups.runtime.jobs.local_job import LocalJob
+from gossipgroups.runtime.jobs.table import JobTable
+from gossipgroups.runtime.rejoin import Rejoiner
+from tests.claims.availability import Case, Fault, Work, check
+from tests.claims.mutation import mutate
+
+pytestmark = [pytest.mark.long, pytest.mark.usefixtures("untraced")]
+
+
+def standby(kind):
+    return Case("abcd", (Work(shards=12),), (Fault(kind, "a", down=30), Fault("stop", "b", down=25, at=3)))
+
+
+SEEDS_RESTART = Case("abcd", faults=(Fault("stop", "a", down=7), Fault("stop", "b", down=7)), seeds="ab")
+ISOLATION = Case("abcd", (Work(shards=12),), (Fault("isolate", "a", down=40),))
+POISON = Case(jobs=(Work(shards=12),), faults=(Fault("poison", down=30),))
+RULES = {
+    "suspects gain nothing": (
+        (claimant._as_candidate, "participant.is_suspect or ", ""),
+        ("idle", standby("busy")),
+    ),
+    "a blocked loop gives back its grants": (
+        (LocalJob._take_back_grants, "now >= self._take_by", "self.__dict__.update(_take_by=inf)"),
+        ("idle", standby("block")),
+    ),
+    "only the best tier delays rebalancing": (
+        (Claimant._plan, "if one.tier is best_tier", ""),
+        (
+            "balance",
+            Case(
+                "abcd", (Work(shards=12),), (Fault("crash", "a", 0.2, 0.6, 110), Fault("stop", "b", 5, at=5))
+            ),
+        ),
+    ),
+    "probation": (
+        (Probation.step, "max(self._required, self.hold)", "0"),
+        ("starts", Case(faults=(Fault("crash", "a", down=1, up=3, times=15),))),
+    ),
+    "failed members gain nothing": (
+        (claimant._as_candidate, "Tier.FAILED if claim.penalty else ", ""),
+        ("idle", Case(faults=(Fault("raise", "a", down=30),))),
+    ),
+    "penalties expire": (
+        (Failures.step, "self.penalty = 0", "pass"),
+        ("balance", Case(faults=(Fault("raise", "a", down=2),), preset="wan")),
+    ),
+    "only the shard that raised moves": (
+        (LocalJob._give_up, "|= 1 << grant.shard", "= -1"),
+        ("collateral", POISON),
+    ),
+    "a shard that raised rests": ((Claimant.step, " & ~local.resting", ""), ("retries", POISON)),
+    "the latest claim wins": (
+        (claimant._as_candidate, "claim.epoch", "0"),
+        ("stale", ISOLATION),
+    ),
+    "an isolated node loses": (
+        (Claimant.step, "0 if local.node.is_minority else ", ""),
+        ("stale", ISOLATION),
+    ),
+    "a paused node loses": (
+        (JobTable._check_for_pause, "self._paused_at = now", "pass"),
+        ("stale", Case(faults=(Fault("pause", "a", down=45, at=1), Fault("crash", "b", down=70)))),
+    ),
+    "callers without a quorum block nobody": (
+        (claimant._leading_arguments, "not is_mixed and", "False and"),
+        (
+            "idle",
+            Case(
+                jobs=(Work(shards=2, majority=Majority(3, cleanup=0)),),
+                faults=(Fault("arguments", "a", down=45), Fault("crash", "b", down=1, at=3)),
+            ),
+        ),
+    ),
+    "a renewed lease rejoins": (
+        (Rejoiner.resume, "has_calls(group) or ", ""),
+        ("balance", Case(faults=(Fault("lease", "a", down=5),))),
+    ),
+    "seeds wait to be found": (
+        (JobTable._step_job, "claim_from=self._claim_from,", ""),
+        ("overlap", replace(SEEDS_RESTART, jobs=tuple(Work(key) for key in "012"))),
+    ),
+    "lost seeds are sought often": (
+        (Contacts._seed_delay, "self.joined and are_all_missing", "False"),
+        ("overlap", SEEDS_RESTART),
+    ),
+}
+
+
+@pytest.mark.parametrize("rule", RULES)
+def test_bound_is_exceeded_without_a_rule(rule, monkeypatch):
+    mutation, (measure, case) = RULES[rule]
+    with monkeypatch.context() as patch:
+        mutate(patch, *mutation)
+        seed = next((seed for seed in range(8) if breaks(replace(case, seed=seed), measure)), None)
+    assert seed is not None, f"{measure} stays within its bound without the rule"
+    check(replace(case, seed=seed))
+
+
+def breaks(case, measure):
+    try:
+        check(case)
+    except AssertionError as error:
+        return any(line.startswith(f"{measure}:") for line in str(error).splitlines())
+    return False
+
+
+def test_several_majority_jobs_keep_their_leases_on_a_wan():
+    jobs = tuple(Work(key, majority=Majority(5, lease=3, cleanup=1)) for key in ("k0", "k1", "k2"))
+    assert len(check(Case("abcde", jobs, preset="wan", watch=15)).runs) == len(jobs)
