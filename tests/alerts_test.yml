@@ -89,3 +89,87 @@ tests:
             exp_annotations:
               summary: prod has reached its limit on groups
               description: See any node's log for the top writer.
+
+  - name: a handover is brief, and a finite job has returned
+    interval: 1m
+    input_series:
+      - {series: 'gossipgroups_shards{job="prod", instance="a", state="running"}', values: "8x4 4 8x10"}
+      - {series: 'gossipgroups_shards{job="prod", instance="a", state="waiting"}', values: "0x4 4 0x10"}
+      - {series: 'gossipgroups_shards{job="prod", instance="a", state="returned"}', values: "1x15"}
+    alert_rule_test:
+      - {alertname: GossipgroupsJobRunsNowhere, eval_time: 5m, exp_alerts: []}
+      - {alertname: GossipgroupsJobRunsNowhere, eval_time: 8m, exp_alerts: []}
+      - {alertname: GossipgroupsJobRunsNowhere, eval_time: 15m, exp_alerts: []}
+
+  - name: a shard stays idle in changing states, and only one node knows
+    interval: 1m
+    input_series:
+      - {series: 'gossipgroups_shards{job="prod", instance="a", state="stopping"}', values: "0 1 1 0x10"}
+      - {series: 'gossipgroups_shards{job="prod", instance="a", state="unowned"}', values: "0x2 1 0x10"}
+      - {series: 'gossipgroups_shards{job="prod", instance="a", state="waiting"}', values: "0x3 1 1 0x10"}
+      - {series: 'gossipgroups_shards{job="prod", instance="b", state="unowned"}', values: "0x15"}
+    alert_rule_test:
+      - {alertname: GossipgroupsJobRunsNowhere, eval_time: 3m, exp_alerts: []}
+      - alertname: GossipgroupsJobRunsNowhere
+        eval_time: 4m
+        exp_alerts:
+          - exp_labels: {job: prod, severity: critical}
+            exp_annotations:
+              summary: 1 shard(s) in prod run nowhere, or only on a busy member
+              description: Run 'gossipgroups jobs' on any cluster host to see which, and why.
+      - {alertname: GossipgroupsJobRunsNowhere, eval_time: 6m, exp_alerts: []}
+
+  - name: an owner stays busy
+    interval: 1m
+    input_series:
+      - {series: 'gossipgroups_shards{job="prod", instance="a", state="busy"}', values: "4x10"}
+      - {series: 'gossipgroups_shards{job="prod", instance="b", state="busy"}', values: "4x10"}
+    alert_rule_test:
+      - {alertname: GossipgroupsJobRunsNowhere, eval_time: 2m, exp_alerts: []}
+      - alertname: GossipgroupsJobRunsNowhere
+        eval_time: 3m
+        exp_alerts:
+          - exp_labels: {job: prod, severity: critical}
+            exp_annotations:
+              summary: 4 shard(s) in prod run nowhere, or only on a busy member
+              description: Run 'gossipgroups jobs' on any cluster host to see which, and why.
+
+  - name: a job fails once and overlaps once
+    interval: 1m
+    input_series:
+      - {series: 'gossipgroups_job_failures_total{job="prod", instance="a"}', values: "0 1x30"}
+      - {series: 'gossipgroups_job_overlaps_total{job="prod", instance="a"}', values: "0x4 1x30"}
+    alert_rule_test:
+      - {alertname: GossipgroupsJobFailing, eval_time: 5m, exp_alerts: []}
+      - {alertname: GossipgroupsJobFailing, eval_time: 17m, exp_alerts: []}
+      - {alertname: GossipgroupsJobOverlapped, eval_time: 4m, exp_alerts: []}
+      - alertname: GossipgroupsJobOverlapped
+        eval_time: 6m
+        exp_alerts:
+          - exp_labels: {job: prod, severity: warning}
+            exp_annotations:
+              summary: A job in prod ran on two members at once
+              description: A partition or a pause caused it. The log names the job; check that its store uses fencing tokens.
+      - {alertname: GossipgroupsJobOverlapped, eval_time: 20m, exp_alerts: []}
+
+  - name: a job keeps failing, and a log handler is blocked
+    interval: 1m
+    input_series:
+      - {series: 'gossipgroups_job_failures_total{job="prod", instance="a"}', values: "0+1x30"}
+      - {series: 'gossipgroups_dropped_logs_total{job="prod", instance="a"}', values: "0x4 50x30"}
+    alert_rule_test:
+      - alertname: GossipgroupsJobFailing
+        eval_time: 17m
+        exp_alerts:
+          - exp_labels: {job: prod, severity: warning}
+            exp_annotations:
+              summary: Jobs in prod keep raising exceptions
+              description: Run 'gossipgroups jobs' to see the failed members, and see their logs for the tracebacks.
+      - {alertname: GossipgroupsLogsDropped, eval_time: 4m, exp_alerts: []}
+      - alertname: GossipgroupsLogsDropped
+        eval_time: 6m
+        exp_alerts:
+          - exp_labels: {job: prod, instance: a, severity: warning}
+            exp_annotations:
+              summary: a is dropping log records
+              description: A log handler is blocked. Check the process's stderr pipe and any network handlers.

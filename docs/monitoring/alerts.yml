@@ -59,3 +59,35 @@ groups:
         annotations:
           summary: "{{ $labels.job }} has reached its limit on {{ $labels.limit }}"
           description: See any node's log for the top writer.
+
+      # A job that has returned is not idle. A job whose callers have all gone is unknown: see docs/deployment.md.
+      - alert: GossipgroupsJobRunsNowhere
+        expr: |
+          max by (job) (sum by (job, instance) (gossipgroups_shards{state=~"unowned|waiting|stopping|busy"})) > 0
+        for: 3m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $value }} shard(s) in {{ $labels.job }} run nowhere, or only on a busy member"
+          description: Run 'gossipgroups jobs' on any cluster host to see which, and why.
+
+      - alert: GossipgroupsJobFailing
+        expr: sum by (job) (increase(gossipgroups_job_failures_total[10m])) > 0
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: Jobs in {{ $labels.job }} keep raising exceptions
+          description: Run 'gossipgroups jobs' to see the failed members, and see their logs for the tracebacks.
+
+      - alert: GossipgroupsJobOverlapped
+        expr: sum by (job) (increase(gossipgroups_job_overlaps_total[10m])) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: A job in {{ $labels.job }} ran on two members at once
+          description: A partition or a pause caused it. The log names the job; check that its store uses fencing tokens.
+
+      - alert: GossipgroupsLogsDropped
+        expr: increase(gossipgroups_dropped_logs_total[10m]) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} is dropping log records"
+          description: A log handler is blocked. Check the process's stderr pipe and any network handlers.

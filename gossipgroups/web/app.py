@@ -42,7 +42,7 @@ NO_STORE = {"Cache-Control": "no-store", "X-Content-Type-Options": "nosniff"}
 def make_app(coordinator: CoordinatorBase, *, groups: Groups = None, min_nodes: int = 1) -> Starlette:
     """Return an ASGI application that exposes a coordinator's state. It may be mounted under any path.
 
-    `groups`: the groups that get a member count in `/metrics`. `None` selects the first 100 by name.
+    `groups`: the groups that get member and shard counts in `/metrics`. `None` selects the first 100 by name.
     `min_nodes`: `/ready` fails while fewer nodes are live (alive or suspect), this one included.
 
     There is no authentication: any client can read all members' names, addresses and capabilities.

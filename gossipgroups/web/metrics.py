@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import re
 from collections.abc import Collection, Iterable, Iterator, Mapping
+from contextlib import suppress
+from heapq import nsmallest
 from typing import Any
 from weakref import WeakSet
 
@@ -16,6 +18,7 @@ from prometheus_client.core import (
 from prometheus_client.registry import Collector
 
 from gossipgroups.api.base import CoordinatorBase
+from gossipgroups.claims.listing import SHARD_STATES, short_group_id
 from gossipgroups.error_boundary import ErrorBoundary
 from gossipgroups.errors import InvalidValue
 from gossipgroups.protocol.ids import decode_name
@@ -44,6 +47,12 @@ COUNTERS = {
     "refutations": ("refutations", "Times this node refuted a suspicion or death report"),
     "ask_retries": ("ask_retries", "Retransmissions of ask requests"),
     "dropped_logs": ("dropped_logs", "Log records that this process dropped because a handler was blocked"),
+    "job_starts": ("job_starts", "Single jobs and shards that this node started"),
+    "job_failures": ("job_failures", "Single jobs and shards that raised an exception on this node"),
+    "job_overlaps": (
+        "job_overlaps",
+        "Single jobs and shards that this node found running here and elsewhere",
+    ),
 }
 """Name and description of each counter, by its key in `stats()`."""
 
@@ -72,7 +81,7 @@ undecodable bytes, and a backslash that looks like such an escape, so that disti
 
 EMPTY_STATS: Mapping[str, Any] = {
     **dict.fromkeys((*COUNTERS, "reachable", "busy_nodes"), 0),
-    **{key: {} for key in (*LABELLED, "nodes", "members")},
+    **{key: {} for key in (*LABELLED, "nodes", "members", "shards", "local_shards")},
     "convergence": {"within": {}, "count": 0, "seconds": 0, "late": 0},
 }
 
@@ -80,7 +89,7 @@ EMPTY_STATS: Mapping[str, Any] = {
 class CoordinatorCollector(Collector):
     """A prometheus-client collector for a coordinator. Pass it to `CollectorRegistry.register`.
 
-    `groups`: the groups that get their own member count. `None` selects the first 100 by name.
+    `groups`: the groups that get their own member and shard counts. `None` selects the first 100 by name.
 
     Yields nothing while the coordinator is not running. A registry accepts one such collector at a time.
     """
@@ -151,6 +160,7 @@ def _families(stats: Mapping[str, Any], groups: Groups) -> Iterator[Metric]:
         "gossipgroups_busy_nodes", "Suspects whose processes are still running.", value=stats["busy_nodes"]
     )
     yield from _members(stats["members"], groups)
+    yield from _shards(stats["shards"], stats["local_shards"], groups)
     yield GaugeMetricFamily(
         "gossipgroups_reachable",
         "Whether peers can reach this node at its advertised address.",
@@ -166,14 +176,46 @@ def _members(members: Mapping[str, int], groups: Groups) -> Iterator[Metric]:
         "Total members of all groups, counted once per group.",
         value=sum(members.values()),
     )
-    if groups is None:
-        named = sorted(members)[:MAX_GROUPS]
-    else:
-        named = [decode_name(group) if isinstance(group, bytes) else group for group in groups]
     yield _labelled(
         GaugeMetricFamily("gossipgroups_group_members", "Members of a group.", labels=["group"]),
-        {group: members.get(group, 0) for group in named},
+        {group: members.get(group, 0) for group in _select(members, groups)},
     )
+
+
+def _shards(
+    shards: Mapping[str, Mapping[str, int]], local: Mapping[str, int], groups: Groups
+) -> Iterator[Metric]:
+    yield _labelled(
+        GaugeMetricFamily("gossipgroups_local_shards", "Shards that this node claims.", labels=["state"]),
+        local,
+    )
+    yield _labelled(
+        GaugeMetricFamily(
+            "gossipgroups_shards",
+            "Shards of all jobs in the cluster, as this node sees them.",
+            labels=["state"],
+        ),
+        {state: sum(counts[state] for counts in shards.values()) for state in SHARD_STATES},
+    )
+    family = GaugeMetricFamily(
+        "gossipgroups_group_shards",
+        "Shards of a group's jobs in the cluster, as this node sees them.",
+        labels=["group", "state"],
+    )
+    for group in _select(shards, groups):
+        counts = shards.get(group, {})
+        with suppress(UnicodeError):  # a selected id that no group can have
+            counts = counts or shards.get(short_group_id(group), {})
+        for state in SHARD_STATES:
+            family.add_metric([_escape(group), state], counts.get(state, 0))
+    yield family
+
+
+def _select(existing: Iterable[str], groups: Groups) -> Iterable[str]:
+    """Return the distinct groups that get their own time series."""
+    if groups is None:
+        return nsmallest(MAX_GROUPS, existing)
+    return dict.fromkeys(decode_name(group) if isinstance(group, bytes) else group for group in groups)
 
 
 def _convergence(times: Mapping[str, Any]) -> Iterator[Metric]:
@@ -193,5 +235,9 @@ def _convergence(times: Mapping[str, Any]) -> Iterator[Metric]:
 
 def _labelled(family: CounterMetricFamily | GaugeMetricFamily, values: Mapping[str, float]) -> Metric:
     for label, value in values.items():
-        family.add_metric([ESCAPED.sub(lambda match: f"\\u{ord(match[0]):04x}", label)], value)
+        family.add_metric([_escape(label)], value)
     return family
+
+
+def _escape(label: str) -> str:
+    return ESCAPED.sub(lambda match: f"\\u{ord(match[0]):04x}", label)

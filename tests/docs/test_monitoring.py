@@ -37,7 +37,7 @@ def promtool(*arguments: str) -> None:
 def expressions() -> list[str]:
     """Return the dashboard's PromQL queries with Grafana variables substituted."""
     panels = json.loads(DASHBOARD.read_text("utf-8"))["panels"]
-    queries = [target["expr"] for panel in panels for target in panel["targets"]]
+    queries = [target["expr"] for panel in panels for target in panel.get("targets", ())]
     return [re.sub(r"\$__\w+", "5m", query).replace("$job", "prod") for query in queries]
 
 
