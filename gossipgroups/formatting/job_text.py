@@ -1,6 +1,7 @@
 """Summarises the rows of `formatting.jobs` for the command line and the live page, in bounded space.
 
-Imports nothing at run time, so that local queries start quickly. Names are not escaped.
+Imports nothing at run time, so that local queries start quickly. Names are not escaped. Rows from earlier
+releases lack `busy`, `unresponsive`, `failed` and `new`.
 """
 
 from __future__ import annotations
@@ -19,13 +20,15 @@ MAX_NAMES = 3
 """Maximum number of members without claims that are named per job."""
 MAX_RANGES = 12
 """Maximum number of ranges in a set of shards."""
+WARNINGS = {"not_running": "nobody runs", "duplicated": "several members run", "busy": "busy members hold"}
+"""The text that precedes each of a row's sets of shards."""
 
 Ranges = Sequence[Sequence[int]]
 
 
 def needs_attention(row: Fields) -> bool:
-    """Return whether a job has a problem, or any part of it does not run exactly once."""
-    return bool(row["not_running"] or row["duplicated"] or row["problem"])
+    """Return whether a job has a problem, or any part of it does not run exactly once or has a busy owner."""
+    return bool(row["not_running"] or row["duplicated"] or row.get("busy") or row["problem"])
 
 
 def summarise(row: Fields, *, is_complete: bool = False) -> Fields:
@@ -36,12 +39,12 @@ def summarise(row: Fields, *, is_complete: bool = False) -> Fields:
     is_single, majority = row["shards"] is None, row["majority"]
 
     def shards(ranges: Ranges) -> str:
-        return "" if is_single else f" {_format_ranges(ranges, is_complete)}"
+        return "" if is_single else f" {format_ranges(ranges, is_complete)}"
 
     owners: list[tuple[str, str]] = []
     others: dict[str, list[str]] = {"standby": [], "not a candidate": []}
     for member in row["members"]:
-        name = member["member_id"] + ("" if member["status"] == "alive" else f" ({member['status']})")
+        name = name_of(member)
         parts = [part + shards(member[part]) for part in ("running", "waiting", "stopping") if member[part]]
         if parts:
             owners.append((name, "returned" if _has_returned(member) else "; ".join(parts)))
@@ -53,9 +56,7 @@ def summarise(row: Fields, *, is_complete: bool = False) -> Fields:
         lines.append((f"and {len(owners) - len(lines)} more", ""))
     lines += [(_abridge(names, MAX_NAMES, is_complete), role) for role, names in others.items() if names]
     warnings = [
-        label + shards(row[field])
-        for field, label in (("not_running", "nobody runs"), ("duplicated", "several members run"))
-        if row[field] and not is_single
+        label + shards(row[field]) for field, label in WARNINGS.items() if row.get(field) and not is_single
     ]
     return {
         "group_id": row["group_id"],
@@ -68,27 +69,50 @@ def summarise(row: Fields, *, is_complete: bool = False) -> Fields:
     }
 
 
+def name_of(member: Fields) -> str:
+    """Return a member's id, with the main reason why other members are preferred to it."""
+    status = "busy" if member.get("busy") else member["status"]
+    if status == "alive":
+        status = next((flag for flag in ("unresponsive", "failed", "new") if member.get(flag)), None)
+    return f"{member['member_id']} ({status})" if status else str(member["member_id"])
+
+
+def summarise_owners(row: Fields) -> str:
+    """Return the members that run a job, with their numbers of shards, as one short line."""
+    names = [
+        name_of(member) + ("" if row["shards"] is None else f": {_count(member['running'])}")
+        for member in row["members"]
+        if member["running"]
+    ]
+    return _abridge(names, MAX_NAMES, is_complete=False)
+
+
+def _count(ranges: Ranges) -> int:
+    return sum(last - first + 1 for first, last in ranges)
+
+
 def _has_returned(member: Fields) -> bool:
     return bool(member["returned"] and member["running"])
 
 
 def _state(row: Fields) -> str:
     if (count := row["shards"]) is not None:
-        missing = sum(last - first + 1 for first, last in row["not_running"])
-        return f"{count - missing} of {count} shards"
+        return f"{count - _count(row['not_running'])} of {count} shards"
     if row["not_running"]:
         return "not running"
     if row["duplicated"]:
         return "duplicated"
+    if row.get("busy"):
+        return "busy"
     return "returned" if any(map(_has_returned, row["members"])) else "running"
 
 
-def _format_ranges(ranges: Ranges, is_complete: bool) -> str:
+def format_ranges(ranges: Ranges, is_complete: bool = False) -> str:
+    """Return ranges as text such as "0-3, 6", abridged unless `is_complete`."""
     texts = [str(first) if first == last else f"{first}-{last}" for first, last in ranges]
     if is_complete or len(texts) <= MAX_RANGES:
         return ", ".join(texts)
-    hidden = sum(last - first + 1 for first, last in ranges[MAX_RANGES:])
-    return f"{', '.join(texts[:MAX_RANGES])} and {hidden} more"
+    return f"{', '.join(texts[:MAX_RANGES])} and {_count(ranges[MAX_RANGES:])} more"
 
 
 def _abridge(names: list[str], limit: int, is_complete: bool) -> str:

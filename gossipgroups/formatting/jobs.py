@@ -6,6 +6,7 @@ from collections.abc import Iterator
 
 from gossipgroups.claims.listing import ListedJob, list_jobs
 from gossipgroups.claims.record import Claim
+from gossipgroups.formatting.job_text import format_ranges
 from gossipgroups.formatting.rows import Fields
 from gossipgroups.protocol.registers import NodeRegister
 from gossipgroups.protocol.snapshot import Snapshot
@@ -30,16 +31,21 @@ def job_row(snapshot: Snapshot, job: ListedJob) -> Fields:
         "majority": {"of": of, "lease": lease / 1000, "cleanup": cleanup / 1000} if of else None,
         "not_running": _ranges(job.not_running),
         "duplicated": _ranges(job.duplicated),
+        "busy": _ranges(job.shards_by_state(snapshot.busy)["busy"]),
         "problem": problem_of(snapshot, job),
-        "members": [_member_row(node, job.claims[node.node_id]) for node in nodes],
+        "members": [_member_row(snapshot, node, job.claims[node.node_id]) for node in nodes],
     }
 
 
-def _member_row(node: NodeRegister, claim: Claim) -> Fields:
+def _member_row(snapshot: Snapshot, node: NodeRegister, claim: Claim) -> Fields:
     return {
         "member_id": node.name,
         "node_id": node.node_id.hex(),
         "status": str(node.status),
+        "busy": node.node_id in snapshot.busy,
+        "unresponsive": claim.is_unresponsive,
+        "failed": claim.penalty > 0,
+        "new": claim.is_new,
         "candidate": claim.is_candidate,
         "returned": claim.has_returned,
         "running": _ranges(claim.running),
@@ -51,7 +57,7 @@ def _member_row(node: NodeRegister, claim: Claim) -> Fields:
 def problem_of(snapshot: Snapshot, job: ListedJob) -> str | None:
     """Return a cause that an operator may have to remove, as far as the claims reveal one."""
     shards, of, _, _ = job.arguments
-    count, quorum = len(job.claims), of // 2 + 1
+    count, quorum = sum(not claim.has_returned for claim in job.claims.values()), of // 2 + 1
     if job.has_conflict:
         return "members pass different shard counts or majorities"
     if of and count > of:
@@ -61,11 +67,27 @@ def problem_of(snapshot: Snapshot, job: ListedJob) -> str | None:
         if not shards and any(snapshot.registers[member.node_id].ignores_claims for member in members):
             return "a member of an older release may run it without a claim"
         if any(member.node_id in job.claims for member in members):
-            return "its callers are not ready; a seed without peers waits a few seconds after its start"
-        return "it has no candidate; check that its callers are in the group"
-    if count < quorum:
+            return (
+                "its callers are not ready: they are fewer than min_members, "
+                "or a seed without peers waits a few seconds after its start"
+            )
+        return "it has no candidate; check that its callers are in the group, and no fewer than min_members"
+    if count < quorum and count == len(job.claims):  # a job that has returned needs no lease
         return f"its lease needs {quorum} votes, but only {count} can vote"
+    return _limit_problem(job)
+
+
+def _limit_problem(job: ListedJob) -> str | None:
+    limits = [claim.limit for claim in job.claims.values() if claim.is_candidate]
+    is_short = limits and all(limits) and sum(limits) < job.arguments[0]
+    if is_short and (idle := job.shards_by_state(())["unowned"]):
+        return f"the members' limits leave {describe_shards(idle)} idle; raise limit, or add members"
     return None
+
+
+def describe_shards(shards: int) -> str:
+    """Return a bitmap as text of bounded length, such as "shards 0-3, 6"."""
+    return f"shard{'s' if shards.bit_count() > 1 else ''} {format_ranges(_ranges(shards))}"
 
 
 def _ranges(shards: int) -> list[list[int]]:

@@ -11,9 +11,10 @@ import threading
 import time
 from collections.abc import AsyncGenerator
 from dataclasses import fields
+from heapq import merge
 from itertools import chain, islice
 from math import inf
-from operator import is_not
+from operator import is_not, itemgetter
 from sys import intern
 
 import anyio
@@ -23,17 +24,20 @@ from gossipgroups.api.base import CoordinatorBase
 from gossipgroups.claims.listing import ListedJob, list_jobs
 from gossipgroups.events import Event
 from gossipgroups.formatting.events import describe
-from gossipgroups.formatting.job_text import MAX_JOBS, summarise
+from gossipgroups.formatting.job_text import MAX_JOBS, summarise, summarise_owners
 from gossipgroups.formatting.jobs import job_row, problem_of
 from gossipgroups.formatting.rows import Fields, member_row, node_row
 from gossipgroups.protocol.snapshot import Snapshot
 from gossipgroups.protocol.status import Status
+from gossipgroups.web.moves import Moves
 from gossipgroups.web.source import Source, handle_of
 
 INTERVAL = 0.25
 """Seconds between polls for changes, and the minimum time between updates."""
 MAX_CPU_FRACTION = 0.1
 """Limit on the time spent on updates, each of which reads the claims of all jobs."""
+MAX_POLL_GAP = 5.0
+"""Seconds without a client after which the time of a job's move counts as unknown."""
 MAX_NODES = 500
 """Maximum number of nodes shown, applied separately to current and departed nodes."""
 MAX_GROUPS = 100
@@ -52,13 +56,22 @@ class LiveState:
         self._rendered_from: tuple[object, ...] = ()
         self._render_after = -inf
         self._text = ""
+        self._moves = Moves()
+        self._polled_at = -inf
+        self._has_gap = False
+        """Whether the document may be outdated because no client was connected."""
 
     async def texts(self, seconds: float = inf) -> AsyncGenerator[str, None]:
         """Yield the JSON now and after each change, until `seconds` have passed or the server stops."""
         text = ""
         deadline = anyio.current_time() + seconds
         while not self._source.is_closing and anyio.current_time() < deadline:
-            if self._has_changed() and time.monotonic() >= self._render_after:
+            now = time.monotonic()
+            self._has_gap |= now - self._polled_at > MAX_POLL_GAP
+            self._polled_at = now
+            if not self._has_changed():
+                self._has_gap = False
+            elif now >= self._render_after:
                 await self._refresh()
             if text != self._text:
                 text = self._text
@@ -68,8 +81,12 @@ class LiveState:
     async def _refresh(self) -> None:
         if self._render_lock.acquire(blocking=False):
             try:
-                # Use a thread, because serialising thousands of members is slow.
-                self._rendered_from, self._text, cost = await anyio.to_thread.run_sync(self._render)
+                try:  # use a thread, because serialising thousands of members is slow
+                    rendered = await anyio.to_thread.run_sync(self._render)
+                except RuntimeError:  # the thread limit
+                    rendered = self._render()
+                self._rendered_from, self._text, cost = rendered
+                self._polled_at, self._has_gap = time.monotonic(), False
                 self._render_after = time.monotonic() + max(INTERVAL, cost / MAX_CPU_FRACTION)
             finally:
                 self._render_lock.release()
@@ -82,7 +99,7 @@ class LiveState:
         state: Fields = {}
         # A coordinator inherited through fork is not running and cannot be queried.
         if coordinator is not None and not handle_of(coordinator).is_forked:
-            state = _state(coordinator)
+            state = _state(coordinator, self._moves, self._has_gap)
         return inputs, json.dumps({"phase": phase, **state}), time.thread_time() - started
 
     def _has_changed(self) -> bool:
@@ -98,16 +115,19 @@ class LiveState:
         return phase, handle.snapshot, handle.history, handle.stats.is_reachable
 
 
-def _state(coordinator: CoordinatorBase) -> Fields:
+def _state(coordinator: CoordinatorBase, moves: Moves, has_gap: bool) -> Fields:
     handle = handle_of(coordinator)
     snapshot, history, stats = handle.snapshot, handle.history, coordinator.stats()
+    jobs = list_jobs(snapshot.claims)
+    moves.update(snapshot, jobs, is_late=has_gap)
+    events = [_history_row(at, event) for at, event in zip(*history, strict=True)]
     return {
         "member_id": coordinator.member_id,
         "cluster": handle.settings.cluster,
         "reachable": stats["reachable"],
         "convergence": stats["convergence"] | {"within": list(stats["convergence"]["within"].items())},
         **_nodes(snapshot),
-        **_jobs(snapshot),
+        **_jobs(snapshot, jobs),
         "group_count": len(snapshot.views),
         "groups": [
             {
@@ -120,7 +140,7 @@ def _state(coordinator: CoordinatorBase) -> Fields:
             }
             for group in sorted(snapshot.views)[:MAX_GROUPS]
         ],
-        "history": [_history_row(at, event) for at, event in zip(*history, strict=True)],
+        "history": list(merge(events, moves.rows, key=itemgetter("time"))),
     }
 
 
@@ -146,16 +166,21 @@ def _nodes(snapshot: Snapshot) -> Fields:
     }
 
 
-def _jobs(snapshot: Snapshot) -> Fields:
+def _jobs(snapshot: Snapshot, jobs: list[ListedJob]) -> Fields:
     """Return a truncated job list, with those that need attention first, and its totals."""
     troubled: list[ListedJob] = []
     healthy: list[ListedJob] = []
-    for job in list_jobs(snapshot.claims):
-        (troubled if job.not_running or job.duplicated or problem_of(snapshot, job) else healthy).append(job)
+    for job in jobs:
+        affected = job.not_running or job.duplicated or job.shards_by_state(snapshot.busy)["busy"]
+        (troubled if affected or problem_of(snapshot, job) else healthy).append(job)
+    shown = ((job, job_row(snapshot, job)) for job in islice(chain(troubled, healthy), MAX_JOBS))
     return {
-        "job_count": len(troubled) + len(healthy),
+        "job_count": len(jobs),
         "attention_count": len(troubled),
-        "jobs": [summarise(job_row(snapshot, job)) for job in islice(chain(troubled, healthy), MAX_JOBS)],
+        "jobs": [
+            summarise(row) | {"id": f"{job.job_id}{job.arguments}", "owners": summarise_owners(row)}
+            for job, row in shown
+        ],
     }
 
 

@@ -59,21 +59,36 @@
     return within(make("div", "", { class: "group" }), title, list, ...more(size - members.length, "member"));
   };
 
-  const job = ({ group_id, key, state, majority, needs_attention, lines, warnings }) => {
-    const title = within(
-      make("h3"),
-      make("bdi", group_id),
-      ...(key ? [" / ", make("bdi", key)] : []),
+  const job = ({ id, group_id, key, state, majority, needs_attention, owners, lines, warnings }) => {
+    const row = within(
+      make("summary"),
+      within(make("strong"), make("bdi", group_id), ...(key ? [" / ", make("bdi", key)] : [])),
       " ",
-      make("span", state, { class: needs_attention ? "is-bad" : "" }),
-      ...(majority ? [make("span", `, majority ${majority}`)] : []),
+      make("span", majority ? `${state}, majority ${majority}` : state, { class: needs_attention ? "is-bad" : "" }),
+      " ",
+      make("span", warnings.at(-1) ?? owners, { class: warnings.length ? "is-bad" : "faint" }),
     );
+    for (const cell of row.children) cell.title = cell.textContent; // a narrow cell cuts its text
     const list = within(
       make("ul"),
       ...warnings.map((warning) => make("li", warning, { class: "is-bad" })),
       ...lines.map(([names, activity]) => within(make("li"), make("span", names), make("span", activity))),
     );
-    return within(make("div", "", { class: "group job" }), title, list);
+    return within(make("details", "", { class: "job", "data-id": id }), row, list);
+  };
+
+  // A redraw replaces the rows, so it must restore those that are open, and the focus.
+  const drawJobs = (jobs, total) => {
+    const rows = () => [...find("jobs").querySelectorAll("details")];
+    const opened = new Set(rows().filter((row) => row.open).map((row) => row.dataset.id));
+    const focused = document.activeElement?.closest(".job")?.dataset.id;
+    const { scrollTop } = find("jobs");
+    draw("jobs", [jobs, total], () => [...jobs.map(job), ...more(total - jobs.length, "job")]);
+    for (const row of rows()) {
+      row.open = opened.has(row.dataset.id);
+      if (row.dataset.id === focused) row.firstChild.focus({ preventScroll: true });
+    }
+    find("jobs").scrollTop = scrollTop;
   };
 
   const historyItem = ({ time, event, text }) => {
@@ -153,7 +168,7 @@
     const { jobs, job_count, attention_count } = state;
     find("jobs-section").hidden = !job_count;
     find("jobs-summary").textContent = attention_count ? `${count(attention_count, "needs", "need")} attention` : "";
-    draw("jobs", [jobs, job_count], () => [...jobs.map(job), ...more(job_count - jobs.length, "job")]);
+    drawJobs(jobs, job_count);
     draw("history", history, () => [...history].reverse().map(historyItem));
     newestShown = history.length ? history[history.length - 1].time : 0;
     find("convergence").textContent = summary(convergence);

@@ -14,6 +14,7 @@ from hypothesis import strategies as st
 
 import gossipgroups as gg
 from gossipgroups.claims.job import MAX_SHARDS, Job
+from gossipgroups.claims.listing import list_jobs
 from gossipgroups.claims.record import Claim, shards_in
 from gossipgroups.cli.query.local import find_nodes
 from gossipgroups.formatting.job_text import MAX_JOBS, MAX_OWNERS, summarise
@@ -46,6 +47,10 @@ def snapshot_of(*records):
 
 def summaries(snapshot):
     return [summarise(row) for row in job_rows(snapshot)[1]]
+
+
+def page_of(snapshot):
+    return _jobs(snapshot, list_jobs(snapshot.claims))
 
 
 def table_lines(result):
@@ -99,7 +104,7 @@ def test_ranges_cover_exactly_the_shards(bits):
 def test_single_job_that_needs_attention_says_why(records, state, warning):
     snapshot = snapshot_of(*records)
     (job,) = summaries(snapshot)
-    assert (job["state"], job["needs_attention"], _jobs(snapshot)["attention_count"]) == (state, True, 1)
+    assert (job["state"], job["needs_attention"], page_of(snapshot)["attention_count"]) == (state, True, 1)
     assert warning in "".join(job["warnings"])
 
 
@@ -107,6 +112,51 @@ def test_caller_that_is_in_the_group_is_not_blamed_for_being_outside():
     views = Snapshot().views.but({"workers": {"n1": a_presence("workers", "n1", 1)}})
     (job,) = summaries(replace(snapshot_of(claim(SINGLE, 1, is_candidate=False)), views=views))
     assert "a seed without peers waits" in job["warnings"][0]
+    assert "min_members" in job["warnings"][0]
+
+
+def test_busy_owner_needs_attention():
+    records = claim(SINGLE, 1, running=1), claim(SHARDS, 1, running=0xFF), claim(SHARDS, 2, running=0xFF00)
+    snapshot = replace(snapshot_of(*records), busy=frozenset({an_id(1)}))
+    snapshot.registers[an_id(1)] = a_node(1, status=Status.SUSPECT)
+    single, shards = page_of(snapshot)["jobs"]
+    assert (single["state"], single["lines"]) == ("busy", [("n1 (busy)", "running")])
+    assert (shards["warnings"], shards["owners"]) == (["busy members hold 0-7"], "n1 (busy): 8, n2: 8")
+    assert (page_of(snapshot)["attention_count"], single["needs_attention"]) == (2, True)
+    _, row = job_rows(snapshot)[1]
+    assert [(one["status"], one["busy"]) for one in row["members"]] == [("suspect", True), ("alive", False)]
+
+
+def test_members_that_are_passed_over_say_why():
+    flags = {"is_unresponsive": True, "penalty": 1}, {"penalty": 1, "is_new": True}, {"is_new": True}
+    (job,) = summaries(snapshot_of(*(claim(SINGLE, node, **fields) for node, fields in enumerate(flags))))
+    assert job["lines"] == [("n0 (unresponsive), n1 (failed), n2 (new)", "standby")]
+
+
+def test_row_of_an_earlier_release_is_summarised():
+    (row,) = job_rows(snapshot_of(claim(SINGLE, 1, running=1)))[1]
+    expected = summarise(row)
+    del row["busy"]
+    for field in ("busy", "unresponsive", "failed", "new"):
+        del row["members"][0][field]
+    assert summarise(row) == expected
+
+
+@pytest.mark.parametrize("standbys", [0, 3])
+def test_member_whose_job_has_returned_is_not_a_voter(standbys):
+    others = [claim(LEASED, node) for node in range(standbys)]
+    (job,) = summaries(snapshot_of(claim(LEASED, 9, running=1, has_returned=True), *others))
+    assert (job["state"], job["warnings"]) == ("returned", [])
+
+
+@pytest.mark.parametrize(
+    ("limit", "problem"),
+    [(4, "the members' limits leave shards 12-15 idle; raise limit, or add members"), (8, None), (0, None)],
+)
+def test_shards_left_idle_by_limits_are_named(limit, problem):
+    owners = claim(SHARDS, 1, running=0xFF, limit=8), claim(SHARDS, 2, running=0xF00, limit=limit)
+    (row,) = job_rows(snapshot_of(*owners, claim(SHARDS, 3, is_candidate=False)))[1]
+    assert row["problem"] == problem
 
 
 def test_different_shard_counts_are_listed_separately():
@@ -148,7 +198,7 @@ def test_thousands_of_jobs_are_abridged_without_hiding_problems(monkeypatch):
     assert last == "and 1901 more (0 needing attention); use --group, --all or --json"
     assert table_lines(invoke("jobs", "--group", "zoo")) == [first]
     assert len(rows("jobs")) == 2001
-    page = _jobs(snapshot)
+    page = page_of(snapshot)
     assert (page["job_count"], len(page["jobs"]), page["jobs"][0]["key"]) == (2001, MAX_JOBS, "stuck")
 
     snapshot = snapshot_of(*records[: MAX_JOBS + 1])
@@ -183,7 +233,10 @@ def test_jobs_follow_a_handover_locally_and_over_the_network():
         may_end.wait(LIMIT)
 
     def shows(*lines):
-        wait_until(lambda: table_lines(invoke("jobs")) == list(lines), lines)
+        def shown():  # whether a member is on probation depends on the timing
+            return [line.replace(" (new)", "") for line in table_lines(invoke("jobs"))]
+
+        wait_until(lambda: shown() == list(lines), lines)
 
     with worker("one") as one, worker("two", address_of(one)) as two:
         assert invoke("jobs").stdout == "none\n"
@@ -199,9 +252,9 @@ def test_jobs_follow_a_handover_locally_and_over_the_network():
         complete = ("one running 0-3", "two running 4-7")
         shows(*(f"workers queue 8 of 8 shards {line}" for line in complete), returned)
 
-        queue, _ = local = rows("jobs")
+        queue, _ = rows("jobs")
         assert (queue["shards"], queue["not_running"], queue["members"][1]["running"]) == (8, [], [[4, 7]])
-        assert rows("jobs", "--seeds", str(address_of(two))) == local
+        wait_until(lambda: rows("jobs", "--seeds", str(address_of(two))) == rows("jobs"), "equal rows")
 
 
 def test_claim_groups_are_hidden_from_other_commands():

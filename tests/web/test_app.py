@@ -99,6 +99,8 @@ def test_endpoints_respond_at_the_thread_limit(monkeypatch: pytest.MonkeyPatch) 
                 patch.setattr(threading.Thread, "start", refuse)
                 for path in ("/live", "/ready", "/members", "/metrics"):
                     assert (await client.get(path)).status_code == 200, path
+                async with aclosing(LiveState(Source(node)).texts()) as texts:
+                    assert json.loads(await anext(texts))["member_id"] == "a"
 
     asyncio.run(main())
 

@@ -53,9 +53,17 @@ def get(url: str, **headers: str) -> httpx.Response:
 
 
 @pytest.fixture(scope="module")
-def browser(tmp_path_factory: pytest.TempPathFactory) -> Iterator[webdriver.Chrome]:
+def shared_browser(tmp_path_factory: pytest.TempPathFactory) -> Iterator[webdriver.Chrome]:
     with chromium(tmp_path_factory.mktemp("browser")) as found:
         yield found
+
+
+@pytest.fixture
+def browser(shared_browser: webdriver.Chrome) -> Iterator[webdriver.Chrome]:
+    yield shared_browser
+    # A page that stays open keeps reconnecting, and its errors would appear in the next test's console.
+    shared_browser.get("about:blank")
+    console_messages(shared_browser)
 
 
 def wait_for_text(browser: webdriver.Chrome, where: str, *texts: str) -> None:
@@ -115,17 +123,21 @@ def test_page_shows_which_member_runs_each_job(browser):
         gg.start_shards(one, "workers", 8, lambda shard, stop: stop.wait(), key="queue")
         wait_for_text(browser, "jobs", "workers / queue 8 of 8 shards", "host-1running 0-7")
         assert browser.find_element("id", "jobs-title").text == "Jobs"
+        assert "running 0-7" not in browser.find_element("id", "jobs").text, "a job takes one row"
+        browser.execute_script("const row = document.querySelector('.job summary'); row.focus(); row.click()")
         gg.start_shards(two, "workers", 8, lambda shard, stop: stop.wait(), key="queue")
         gg.start_in_one(two, "workers", lambda stop: None, key="lease", majority=gg.Majority(of=3))
-        wait_for_text(browser, "jobs", "host-1running 0-3", "host-2running 4-7")
+        wait_for_text(browser, "jobs", "host-1running 0-3", "host-2running 4-7", "host-1: 4, host-2: 4")
+        wait_for_text(browser, "history", "workers / queue: shard", "moved from host-1 to host-2")
         wait_for_text(browser, "jobs", "lease not running, majority 2 of 3", "needs 2 votes")
         wait_for_text(browser, "jobs-summary", "1 needs attention")
+        assert "running 4-7" in browser.find_element("id", "jobs").text, "an open row survives a redraw"
+        assert "queue" in browser.execute_script("return document.activeElement.closest('.job').textContent")
         for path in ("members", "metrics"):
             assert "gossipgroups.claims" not in get(url + path).text
         assert "gossipgroups_groups 1.0" in get(f"{url}metrics").text
         assert "gossipgroups.claims" not in browser.find_element("tag name", "main").text
         assert console_messages(browser) == []
-        browser.get("about:blank")
 
 
 def test_html_in_names_is_rendered_as_text(browser: webdriver.Chrome) -> None:
@@ -165,7 +177,6 @@ def test_page_renews_its_stream_without_showing_an_outage(browser, monkeypatch):
         """)
         wait_until(lambda: browser.execute_script("return states.length") >= 3, "three renewals")
         assert set(browser.execute_script("return states")) == {"live"}
-        browser.get("about:blank")
 
 
 def test_page_reports_stopped_coordinator(browser: webdriver.Chrome) -> None:
