@@ -37,8 +37,9 @@ INTERNAL = {
     "BlockingCoordinator": {"polled_callbacks"},
     "CoordinatorCollector": {"collect", "describe"},
     "NodeInfo": {"of"},
+    "Request": {"close", "send", "throw"},
     "SimulatedNetwork": {"open_to_strangers", "bind", "look_up", "look_up_service", "directory", "neighbours"}
-    | {"address_finder", "connections", "chance", "entropy", "spawn"},
+    | {"address_finder", "connections", "chance", "entropy", "spawn", "wall_time"},
     # Documented once, under `Step`.
     **{step.__name__: {"take"} for step in Step.__subclasses__()},
     # Documented once, under `Latency`.
@@ -60,7 +61,7 @@ OTHER_WORDS = {
     *("asyncio", "gossipgroups", "inf", "os", "random", "Random", "testing", "trio", "urandom", "web"),
     *("default", "env", "host", "lan", "local", "NAME", "no", "port", "wan", "yes"),  # in values
     *("get_", "unwatch_"),  # name prefixes
-    *("__cause__", "CancelledError"),
+    *("__cause__", "CancelledError", "create_task", "gather", "TaskGroup"),
     *("max_examples", "settings"),  # from hypothesis
     *("PATIENT", "schedules", "strategies"),
     *inspect.signature(schedules).parameters,

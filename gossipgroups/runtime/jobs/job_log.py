@@ -65,19 +65,17 @@ class JobLog:
         if shards and logger.is_enabled(level):
             self._write(level, text, shards)
 
-    def _write(self, level: int, text: str, shards: int, **fields: object) -> None:
-        if shards and self._job.shards is not None:
-            numbers = [str(shard) for shard in shards_in(shards)]
-            more = f" and {len(numbers) - MAX_NAMED_SHARDS} more" if len(numbers) > MAX_NAMED_SHARDS else ""
-            text, fields["shards"] = (
-                "(shards: %(shards)s) " + text,
-                ", ".join(numbers[:MAX_NAMED_SHARDS]) + more,
-            )
+    def _write(self, level: int, text: str, shards: int, why: str | None = None) -> None:
+        numbers = [] if self._job.shards is None else [str(shard) for shard in shards_in(shards)]
+        more = f" and {len(numbers) - MAX_NAMED_SHARDS} more" if len(numbers) > MAX_NAMED_SHARDS else ""
         logger.log(
             level,
-            "coordinator %(coordinator)r: job %(job)r of group %(group_id)r " + text,
+            "coordinator %(coordinator)r: job %(job)r of group %(group_id)r "
+            + ("(shards: %(shards)s) " if numbers else "")
+            + text,
             coordinator=self._member,
             job=decode_name(self._job.key),
             group_id=self._job.group,
-            **fields,
+            shards=", ".join(numbers[:MAX_NAMED_SHARDS]) + more or None,
+            why=why,
         )
