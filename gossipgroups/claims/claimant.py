@@ -197,7 +197,9 @@ class Claimant:
         assignment = assign(self._count, candidates)
         self._check_limits(candidates, assignment, is_mixed)
         kept = assigned = assignment[index]
-        if local.may_yield and not (is_mixed and self._job.shards):
+        # Penalties reorder the candidates, so ties would move back and forth with each exception.
+        has_failures = any(candidate.tier is Tier.FAILED for candidate in candidates)
+        if local.may_yield and not (has_failures or (is_mixed and self._job.shards)):
             kept &= assign(self._count, candidates, index)[index]
         surplus = self.claim.running & ~kept
         unwanted = surplus if surplus and self._is_due(self._rebalance_at, now) else 0

@@ -29,6 +29,9 @@ CASES = {
     "poisoned shard that only a failed member has room for": Case(
         jobs=(Work("0", 5),), faults=(Fault("poison", down=4.84, up=7.16, times=3),), limits={"b": 2}, seed=68
     ),
+    "poisoned shard beside another job": Case(
+        jobs=(Work("0", 5), Work("9", 3)), faults=(Fault("poison", down=20),)
+    ),
     "caller with another lease": Case(
         jobs=(Work(shards=2, majority=Majority(3, cleanup=0)),),
         faults=(Fault("arguments", "a", down=45), Fault("crash", "b", down=1, at=3)),
