@@ -94,3 +94,40 @@ def test_shards_are_divided_between_releases(commit, has_majority, tmp_path, tmp
         else:
             workers.wait_until_divided()
         assert not workers.overlaps()
+
+
+@pytest.mark.skipif(sys.platform != "linux", reason="only Linux reports closed ports to nodes")
+@pytest.mark.parametrize(
+    ("options", "shares"),
+    [({"weight": 3}, {"a": 9, "b": 3}), ({"limit": 2}, {"a": 2, "b": 10})],
+    ids=["weight", "limit"],
+)
+def test_weight_and_limit_apply_only_without_release_0_3(options, shares, tmp_path, tmp_path_factory):
+    released = Release.from_git("853ebcc", tmp_path_factory.mktemp("released"))
+    with Workers(tmp_path, 12, 0.1, CONFIG) as workers:
+
+        def warned():
+            records = workers.select("warning")
+            return {
+                record["name"] for record in records if "weight and limit are ignored" in record["message"]
+            }
+
+        workers.start("old", released)
+        workers.start("a", **options)
+        workers.start("b")
+        workers.wait_until_divided({"old": 4, "a": 4, "b": 4})
+        wait_until(warned, "the ignored option is logged")
+
+        workers.stop("old")
+        workers.wait_until_divided(shares)
+
+        # A rollback, first of an additional member and then of one that ran this release.
+        workers.start("old", released)
+        workers.wait_until_divided({"old": 4, "a": 4, "b": 4})
+        workers.stop("b")
+        workers.wait_until_divided({"old": 6, "a": 6})
+        workers.start("b", released)
+        workers.wait_until_divided({"old": 4, "a": 4, "b": 4})
+
+        assert warned() == {"a"}
+        assert not workers.overlaps()

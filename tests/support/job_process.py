@@ -5,13 +5,18 @@ the pid of a new worker. SIGTERM stops a worker gracefully. At end of input, all
 
 Workers append their records to FOLDER/log, as JSON lines. A job holds a lock on a file in FOLDER until its
 cleanup has ended, so the kernel detects an overlap without relying on the library or on timestamps.
+
+With `store`, a job instead advances an offset in the store of `examples/fenced_store.py`, and SIGUSR1 makes
+the worker stop itself with SIGSTOP just before its next write.
 """
 
 from __future__ import annotations
 
 import fcntl
 import json
+import logging
 import os
+import runpy
 import signal
 import sys
 import time
@@ -24,11 +29,58 @@ import trio
 import gossipgroups as gg
 
 GROUP = "workers"
+WRITE_INTERVAL = 0.5
 
 
-async def work(folder, name, shards, cleanup, config):
-    """`config` holds fields of `Config`, and may hold those of a `Majority` under "majority"."""
-    options = {"majority": gg.Majority(**config.pop("majority"))} if "majority" in config else {}
+class WarningRecorder(logging.Handler):
+    def __init__(self, record):
+        super().__init__(logging.WARNING)
+        self._record = record
+
+    def emit(self, record):
+        self._record("warning", message=record.getMessage())
+
+
+def make_fenced_job(path, record):
+    # Not imported at the top, because the releases have no `fencing_token`.
+    example = runpy.run_path(str(Path(__file__).parents[2] / "examples" / "fenced_store.py"))
+    store = example["Store"](path)
+    store.database.executescript("PRAGMA synchronous = OFF; PRAGMA busy_timeout = 60000")
+    pauses = []
+    signal.signal(signal.SIGUSR1, lambda *_: pauses.append(signal.SIGSTOP))
+
+    async def job(shard):
+        token = gg.fencing_token()
+        record("start", shard=shard)
+        try:
+            offset = store.acquire(shard, token)
+            while True:
+                await trio.sleep(WRITE_INTERVAL)
+                # A SIGSTOP from outside could arrive while this process holds SQLite's write lock, and block
+                # all workers. Here it holds none, and no cancellation can prevent the stale write.
+                if pauses:
+                    record("pause")
+                    signal.raise_signal(pauses.pop())
+                offset += 1
+                store.save(shard, token, offset)
+        except example["StaleTokenError"]:
+            record("rejected", shard=shard, token=token)
+            raise
+        finally:
+            record("end", shard=shard)
+
+    return job
+
+
+async def work(folder, name, shards, cleanup, config, **options):
+    """`config` holds fields of `Config`, and may hold those of a `Majority` under "majority".
+
+    `options` may hold `store`, `bind` and `seeds`. The others are passed to `run_shards` or `run_in_one`.
+    """
+    store = options.pop("store", None)
+    network = {key: options.pop(key) for key in ("bind", "seeds") if key in options}
+    if "majority" in config:
+        options["majority"] = gg.Majority(**config.pop("majority"))
     log = os.open(folder / "log", os.O_WRONLY | os.O_APPEND)
 
     def record(event, **fields):
@@ -43,7 +95,7 @@ async def work(folder, name, shards, cleanup, config):
         os.pwrite(file, b"%20d" % os.getpid(), 0)
         return True
 
-    async def job(shard=0):
+    async def locking_job(shard=0):
         file = os.open(folder / f"shard-{shard}", os.O_RDWR | os.O_CREAT)
         record("start", shard=shard)
         try:
@@ -59,10 +111,12 @@ async def work(folder, name, shards, cleanup, config):
             record("end", shard=shard)
             os.close(file)
 
+    job = make_fenced_job(store, record) if store else locking_job
+    logging.basicConfig(handlers=[logging.StreamHandler(), WarningRecorder(record)])
     with trio.open_signal_receiver(signal.SIGTERM) as signals:
         async with (
             gg.open_coordinator(
-                name, cluster=folder.name, config=gg.Config(**config), join_timeout=60
+                name, cluster=folder.name, config=gg.Config(**config), join_timeout=60, **network
             ) as own,
             trio.open_nursery() as nursery,
         ):
@@ -72,7 +126,7 @@ async def work(folder, name, shards, cleanup, config):
                 nursery.start_soon(partial(gg.run_in_one, **options), own, GROUP, job)
             else:
                 nursery.start_soon(partial(gg.run_shards, **options), own, GROUP, shards, job)
-            record("ready", code=str(Path(gg.__file__).parents[1]))
+            record("ready", code=str(Path(gg.__file__).parents[1]), address=str(own.node.address))
             await anext(signals)
             nursery.cancel_scope.cancel()
     record("stopped")

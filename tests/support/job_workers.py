@@ -13,7 +13,7 @@ from contextlib import ExitStack
 from pathlib import Path
 
 from tests.support.releases import PRESENT
-from tests.support.waiting import wait_until
+from tests.support.waiting import LIMIT, wait_until
 
 PROGRAM = Path(__file__).with_name("job_process.py")
 
@@ -34,13 +34,15 @@ class Workers(ExitStack):
         self._killed_at = {}
         self._log = self.enter_context((folder / "log").open("w+b", buffering=0))
 
-    def start(self, name, release=PRESENT):
-        if release.name not in self._servers:
-            command, pipe = [sys.executable, "-P", PROGRAM, self._folder], subprocess.PIPE
+    def start(self, name, release=PRESENT, host=None, **options):
+        """Start a worker, optionally on a host of a `Lab`. `job_process.work` describes the options."""
+        if (release, host) not in self._servers:
+            within = host.within if host else ()
+            command, pipe = [*within, sys.executable, "-P", PROGRAM, self._folder], subprocess.PIPE
             server = subprocess.Popen(command, env=release.environment, stdin=pipe, stdout=pipe, text=True)
-            self._servers[release.name] = self.enter_context(server)
-        server = self._servers[release.name]
-        print(json.dumps({"name": name} | self._arguments), file=server.stdin, flush=True)
+            self._servers[release, host] = self.enter_context(server)
+        server = self._servers[release, host]
+        print(json.dumps({"name": name} | self._arguments | options), file=server.stdin, flush=True)
         self.pids[name] = pid = int(server.stdout.readline())
         wait_until(lambda: self.select("ready", pid=pid), f"{name} starts")
         assert self.select("ready", pid=pid)[0]["code"] == str(release.folder)
@@ -75,17 +77,22 @@ class Workers(ExitStack):
             record for record in records if record["time"] < killed_at.get(record["holder"], float("inf"))
         ]
 
-    def wait_until_divided(self):
-        """Wait until each shard runs once, and the workers' shares differ by at most one."""
+    def wait_until_divided(self, expected=None, limit=LIMIT):
+        """Wait until each shard runs once, and the shares differ by at most one or are as `expected`."""
 
         def is_divided():
             runs = self.runs()
             counts = Counter(run["pid"] for run in runs if run["event"] == "start")
             shares = [counts[pid] for pid in self.pids.values()]
             is_complete = sorted(run["shard"] for run in runs) == list(range(sum(shares)))
-            return is_complete and len(runs) == self._count and max(shares) - min(shares) <= 1
+            is_fair = (
+                dict(zip(self.pids, shares, strict=True)) == expected
+                if expected
+                else max(shares) - min(shares) <= 1
+            )
+            return is_complete and len(runs) == self._count and is_fair
 
-        wait_until(is_divided, lambda: f"the shards are not divided among {self.pids}: {self.runs()}")
+        wait_until(is_divided, lambda: f"the shards are not divided among {self.pids}: {self.runs()}", limit)
 
     def _read(self):
         *lines, self._unread = (self._unread + self._log.read()).split(b"\n")
