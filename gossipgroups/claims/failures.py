@@ -53,7 +53,9 @@ class Failures:
             self._strikes = 0 if now > self._penalty_until + MEMORY else self._strikes + (not self.penalty)
             seconds = backoff(self._strikes, initial=FIRST_RETRY, maximum=MAX_PENALTY_TIME, factor=GROWTH)
             highest = max((other.claim.penalty for other in others if other.claim.is_candidate), default=0)
-            self.penalty, self._penalty_until = min(highest + 1, MAX_PENALTY), now + seconds
+            self.penalty = min(highest + 1, MAX_PENALTY)
+            # It must outlast every delay, or the node would be given shards that it cannot start yet.
+            self._penalty_until = max([now + seconds, *(retry.at for retry in self._retries.values())])
             self._is_pending = False
         if now >= self._penalty_until:
             self.penalty = 0

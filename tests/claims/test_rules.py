@@ -4,6 +4,7 @@ import pytest
 
 from gossipgroups import Majority
 from gossipgroups.claims.claimant import STABLE_TIME, Claimant, Conditions, NodeConditions
+from gossipgroups.claims.failures import Failures
 from gossipgroups.claims.job import Job
 from gossipgroups.claims.majority import MajorityClaimant
 from gossipgroups.claims.record import Claim, Participant
@@ -142,6 +143,18 @@ def test_renewals_are_aligned_with_the_wall_clock():
     claimant = voter()
     claimant.step([], Conditions(False, node=NodeConditions(wall_time=1000.75)), 20.0)
     assert claimant.deadline == 20.25
+
+
+def test_node_stays_failed_while_any_shard_is_in_backoff():
+    failures = Failures()
+    for now in (0.0, 0.1, 0.2, 0.3, 0.4):
+        failures.add()
+        failures.delay(3, now)
+        failures.step([], now)
+    failures.step([], 16.0)
+    assert (failures.penalty, failures.resting) == (1, 0b1000)
+    failures.step([], failures.deadline)
+    assert (failures.penalty, failures.resting) == (0, 0)
 
 
 def test_different_shard_counts_never_run_together():
