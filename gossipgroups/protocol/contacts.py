@@ -195,8 +195,9 @@ class Contacts:
 
     def status_changed(self, node_id: NodeId, status: Status, now: float) -> None:
         """Start or stop contacting a node after its status changed."""
-        if status in (Status.DEAD, Status.LEFT) and self.joined and self._is_at_seed(node_id):
-            self._seeds_at = min(self._seeds_at, now + lost_seed_interval(self._config))  # it may be the last
+        may_be_last_seed = status is not Status.ALIVE and self.joined and self._is_at_seed(node_id)
+        if may_be_last_seed and not any(map(self._is_live, self.seeds)):
+            self._seeds_at = min(self._seeds_at, now)
         self.forget(node_id)
         if status is not Status.DEAD:
             return
@@ -373,12 +374,13 @@ class Contacts:
         return [seed for seed in seeds if seed in exempt] + paced
 
     def _is_live(self, seed: Address) -> bool:
-        """Return whether a live node has the address `seed`, checking the previous match first."""
+        """Return whether an unsuspected node has the address `seed`. A suspect may have restarted there."""
         nodes = self._replica.nodes
         last = nodes.get(self._live_seeds.get(seed, ANYBODY))
-        if last is not None and last.status.live and last.address == seed:
+        if last is not None and last.status is Status.ALIVE and last.address == seed:
             return True
-        found = next((node_id for node_id in self._live.ids if nodes[node_id].address == seed), None)
+        there = (node_id for node_id in self._live.ids if nodes[node_id].address == seed)
+        found = next((node_id for node_id in there if nodes[node_id].status is Status.ALIVE), None)
         if found is None:
             self._live_seeds.pop(seed, None)
             return False

@@ -170,6 +170,19 @@ def test_ack_from_any_node_counts_until_a_seed_replies() -> None:
     assert rig.contacts.joined
 
 
+def test_seeds_are_contacted_as_soon_as_the_last_is_suspected() -> None:
+    rig, seeds = Rig(3), (an_address(1), an_address(2))
+    rig.contacts.seek((SEED,), 0.0)
+    rig.answer(0.0, rig.state.replica.digest)
+    rig.contacts.turn_ended()
+    rig.contacts.seek(seeds, 0.0)
+    assert rig.due(1.0) == []
+    for number, expected in ((1, []), (2, list(seeds))):
+        rig.state.merge(a_node(number, 0, Status.SUSPECT), 2.0)
+        rig.contacts.status_changed(an_id(number), Status.SUSPECT, 2.0)
+        assert rig.due(2.0) == expected
+
+
 @pytest.mark.parametrize(
     ("nodes", "seeds", "interval"),
     [(2, (SEED, an_address(1)), 5.0), (2, (SEED,), 1.0), (15, (SEED,), 3.0), (50, (SEED,), 5.0)],
