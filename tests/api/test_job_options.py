@@ -1,5 +1,6 @@
 """Retries, weights, limits, fencing tokens and logs of jobs, on a simulated network in trio and asyncio."""
 
+import asyncio
 import logging
 from collections import Counter
 from functools import partial
@@ -58,6 +59,21 @@ async def test_retry_moves_only_the_shard_that_raised(cluster, autojump_clock, c
     assert len(cluster.starts) <= 12 + 1
     assert cluster.coordinators[failures[0]]._handle.job_counts["failures"] == 1
     assert count_containing(warnings_in(caplog), "raised KeyError in shard 5") == 1
+
+
+@pytest.mark.parametrize("cluster", ["asyncio"], indirect=True)
+async def test_retry_covers_a_cancellation_that_nobody_requested(cluster, autojump_clock):
+    async def consume(shard):
+        attempts[shard] += 1
+        if shard == 1 and attempts[shard] == 1:
+            helper = asyncio.create_task(asyncio.sleep(1))
+            helper.cancel()
+            await helper
+        await cluster.work("a", shard)
+
+    attempts = Counter()
+    await cluster.start("a", partial(gg.run_shards, group_id="g", count=2, job=consume, retry=True))
+    assert (attempts, cluster.shares()) == ({0: 1, 1: 2}, {"a": 2})
 
 
 async def test_small_jobs_spread_across_the_members(cluster, autojump_clock):

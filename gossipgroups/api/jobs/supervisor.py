@@ -96,7 +96,8 @@ class Supervisor:
 
     def raised(self, grant: Grant, error: BaseException) -> None:
         """Report that a job raised. Another member takes over, and without `retry` the call ends."""
-        is_retried = self._retry and isinstance(error, Exception) and not self.is_over
+        # This includes an asyncio `CancelledError` that the job got from awaiting a task of its own.
+        is_retried = self._retry and not (isinstance(error, KeyboardInterrupt | SystemExit) or self.is_over)
         is_lost = self._outcome.done() or (self._is_closed and self.refusal is None)
         self._release(grant, "retried" if is_retried else "raised")  # first, because logging may block
         if not isinstance(error, KeyboardInterrupt):
