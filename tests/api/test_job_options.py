@@ -76,6 +76,15 @@ async def test_retry_covers_a_cancellation_that_nobody_requested(cluster, autoju
     assert (attempts, cluster.shares()) == ({0: 1, 1: 2}, {"a": 2})
 
 
+async def test_call_with_other_options_can_directly_follow_a_returned_one(cluster, autojump_clock):
+    async def calls(coordinator):
+        await gg.run_in_one(coordinator, "g", partial(cluster.sleep, 0))
+        await cluster.one(coordinator, majority=gg.Majority(of=1))
+
+    await cluster.start("a", calls, wait=25)
+    assert cluster.starts == ["a"]
+
+
 async def test_small_jobs_spread_across_the_members(cluster, autojump_clock):
     async def consume(host, topic, shard):
         await cluster.work(host, (topic, shard), cleanup=0)

@@ -168,7 +168,7 @@ class JobTable:
         local = self._touch(job_id)
         if self._drain_by < inf:
             offer.fail(_stopping())
-        elif local is None or (local.job != job and not local.is_active):
+        elif local is None or (local.job != job and not (local.offers or local.unreleased)):
             self._create(job, job_id, local, now).add(offer, now)
         elif local.job == job:
             local.add(offer, now)
