@@ -8,13 +8,14 @@ from collections.abc import Awaitable, Callable
 from typing import Any, TypeVar
 
 from gossipgroups.api.base import Name, check_group, handle_of
+from gossipgroups.api.handlers import check_signature
 from gossipgroups.api.jobs.in_threads import BackgroundJob
 from gossipgroups.api.jobs.in_trio import run_in_trio
 from gossipgroups.api.jobs.supervisor import current_token
 from gossipgroups.blocking import BlockingCoordinator
 from gossipgroups.claims.job import Job, Majority
 from gossipgroups.coordinator import Coordinator
-from gossipgroups.errors import InvalidValue, shortened
+from gossipgroups.errors import InvalidValue
 from gossipgroups.ownership import OwnedKey, encode_key
 from gossipgroups.transport.network import KERNEL, current_network
 
@@ -124,7 +125,10 @@ def fencing_token() -> int:
     Child tasks inherit it; other threads must be passed the value. Raises `InvalidValue` outside a job.
     """
     if (token := current_token.get(None)) is None:
-        raise InvalidValue("there is no fencing token outside a job; call this in the job's function")
+        raise InvalidValue(
+            "there is no fencing token outside a job; call this in the job's function, and pass the value to "
+            "any thread that it uses"
+        )
     return token
 
 
@@ -140,7 +144,7 @@ async def _run(
     function: Callable[..., Awaitable[Any]],
     retry: bool,
 ) -> Any:
-    _check_callable(function)
+    check_signature(function, "job", *_shard_argument(job))
     if isinstance(coordinator, Coordinator):
         return await run_in_trio(handle_of(coordinator), job, function, retry)
     from gossipgroups.api.jobs.in_asyncio import run_in_asyncio  # noqa: PLC0415 - only with asyncio
@@ -151,14 +155,13 @@ async def _run(
 def _start(
     coordinator: BlockingCoordinator, job: Job, function: Callable[..., Any], retry: bool
 ) -> BackgroundJob[Any]:
-    _check_callable(function)
     if inspect.iscoroutinefunction(function):
         raise InvalidValue(f"job {function!r} is async; use run_in_one or run_shards")
+    check_signature(function, "job", *_shard_argument(job), "the stop event")
     if current_network.get() is not KERNEL:
         raise InvalidValue("cannot run threads in virtual time; use run_in_one or run_shards")
     return BackgroundJob(handle_of(coordinator), job, function, retry=retry)
 
 
-def _check_callable(function: object) -> None:
-    if not callable(function):
-        raise InvalidValue(f"job {shortened(function)} is not callable; pass the function without calling it")
+def _shard_argument(job: Job) -> tuple[str, ...]:
+    return () if job.shards is None else ("the shard",)

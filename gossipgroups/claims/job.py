@@ -79,6 +79,10 @@ class Job:
             raise InvalidValue(
                 f"'majority' must be a Majority, such as Majority(of=5), got {shortened(self.majority)}"
             )
+        if self.majority is not None and self.min_members > self.majority.of:
+            raise InvalidValue(
+                f"'min_members' must be at most Majority.of ({self.majority.of}), got {self.min_members}"
+            )
         limit = MAX_SHARDS if self.majority is None else MAX_MAJORITY_SHARDS
         if self.shards is not None and (type(self.shards) is not int or not 1 <= self.shards <= limit):
             raise InvalidValue(

@@ -381,6 +381,8 @@ async def test_removed_claim_is_restored(cluster, autojump_clock):
         ({"weight": None}, "weight"),
         ({"limit": 0}, "limit"),
         ({"min_members": 1.5}, "min_members"),
+        ({"min_members": 4, "majority": gg.Majority(3)}, "at most Majority.of"),
+        ({"job": trio.sleep_forever}, "must take the shard"),
         ({"job": None}, "not callable"),
         ({"group_id": ""}, "group id"),
     ],

@@ -123,7 +123,7 @@ async def test_bad_arguments_are_refused_at_the_call(network, autojump_clock):
 async def test_handler_with_wrong_signature_is_refused_and_the_previous_one_stays(network, autojump_clock):
     async with cluster(1) as (a,):
         for handler in (lambda value: 0, lambda self, sender, value: 0, lambda sender, value, *, key: 0):
-            with pytest.raises(gg.InvalidValue, match="cannot take two arguments"):
+            with pytest.raises(gg.InvalidValue, match="must take the sender and the value"):
                 a.answer("g", "t", handler)
         assert (await a.ask("g", "t", 7)).values == {"n0": 7}
 
