@@ -216,7 +216,7 @@ async def test_run_from_before_a_pause_is_cancelled_and_logged(cluster, autojump
     lines = [line for line in caplog.messages if line.startswith("coordinator 'a': job")]
     assert [line.partition("'g' ")[2][:24] for line in lines[:2]] == [
         f"(shards: {shard}) may have run",
-        f"(shards: {shard}) has ended he",
+        f"(shards: {shard}) is released",
     ]
     assert lines[2].endswith("starts here")
     assert cluster.coordinators["a"]._handle.job_counts == {"starts": 2, "failures": 0, "overlaps": 1}

@@ -35,8 +35,8 @@ class JobLog:
         self._log(logging.INFO, "starts here", shards)
 
     def report_handover(self, shards: int) -> None:
-        """Report that shards have ended, and that other members may now start them."""
-        self._log(logging.INFO, "has ended here, and is handed over", shards)
+        """Report that other members may now start these shards."""
+        self._log(logging.INFO, "is released", shards)
 
     def report_failure(self) -> None:
         """Count an exception. The application's side logs it, with its traceback."""
