@@ -314,7 +314,9 @@ async def test_majority_lease_is_released_on_stop(cluster, autojump_clock):
 
 
 async def test_mistyped_group_is_logged(cluster, autojump_clock, caplog):
-    await cluster.start("a", lambda coordinator: gg.run_in_one(coordinator, "G", idle), wait=11)
+    await cluster.start(
+        "a", lambda coordinator: gg.run_in_one(coordinator, "G", partial(idle, None)), wait=11
+    )
     (line,) = warnings_in(caplog)
     assert "'G'" in line
     assert "join_group" in line
