@@ -49,6 +49,7 @@ def node(name: str, *options: str) -> Any:
 def ready(process: Process) -> dict[str, Any]:
     started = process.event("Started")
     process.event("MemberJoinedGroup", member_id=started["member_id"])
+    wait_until(lambda: started["pid"] in list_sockets().values(), "its admin socket")
     return started
 
 
@@ -103,7 +104,6 @@ def test_query_commands_avoid_heavy_imports() -> None:
     )
     with node("one") as one:
         ready(one)
-        wait_until(lambda: len(list_sockets()) == 1, "the admin socket")
         for command in (["nodes"], ["groups"], ["members", "workers"]):
             done = run_code(code.format(command))
             assert "one" in done.stdout, done.stderr
@@ -122,7 +122,6 @@ def test_query_reports_its_target_and_ask_selects_another() -> None:
         assert result.stderr == f"asked one ({first['address']}, process {first['pid']})\n"
         with node("two") as two:
             second = ready(two)
-            wait_until(lambda: len(list_sockets()) == 2, "both admin sockets")
             result = invoke("groups")
             assert "asked one (" in result.stderr
             assert "--ask NAME selects one of the 2" in result.stderr
@@ -166,7 +165,6 @@ def test_cluster_defaults_to_that_of_local_nodes() -> None:
         assert "of cluster 'default'" in invoke("groups", "--cluster", "default").stderr
         with node("two", "--cluster", "blue") as two:
             ready(two)
-            wait_until(lambda: len(list_sockets()) == 2, "both admin sockets")
             assert "nodes of 'blue', 'prod'" in invoke("check").stdout
             assert [row["name"] for row in rows("nodes", "--ask", "two")] == ["two"]
             assert invoke("check", "--ask", "two").exit_code == 0
@@ -210,7 +208,6 @@ def test_hung_process_is_reported_and_skipped() -> None:
         hanging = ready(one)["pid"]
         with node("two") as two:
             ready(two)
-            wait_until(lambda: len(list_sockets()) == 2, "both admin sockets")
             one.popen.send_signal(signal.SIGSTOP)
             try:
                 result = invoke("nodes", "--all")
@@ -402,7 +399,6 @@ async def test_socket_path_may_exceed_sun_path_limit(monkeypatch: pytest.MonkeyP
 def test_stale_socket_is_removed_at_next_startup() -> None:
     with node("one") as one:
         ready(one)
-        wait_until(list_sockets, "the admin socket")
         one.popen.kill()
         one.end()
         (left,) = list_sockets()
