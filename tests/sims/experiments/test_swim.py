@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from math import e
 
 import pytest
 from matplotlib.figure import Figure
@@ -49,7 +48,8 @@ def test_random_probing_delays_the_first_ping(monkeypatch: pytest.MonkeyPatch) -
         return sum(values) / len(values)
 
     assert whole("gossipgroups") <= 1.1
-    assert whole("SWIM, with suspicion") == pytest.approx(e / (e - 1), rel=0.2)
+    # Five survivors each pick one of five peers. The paper's e / (e - 1) is the limit for large clusters.
+    assert whole("SWIM, with suspicion") == pytest.approx(1 / (1 - (4 / 5) ** 5), rel=0.2)
 
 
 def test_suspicion_prevents_false_removals_under_loss(
