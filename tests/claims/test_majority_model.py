@@ -142,7 +142,6 @@ MUTATIONS = {
     "missing claim releases nothing": (PROMISE, "holder is not None and", "holder is None or"),
     "tokens follow the wall clock": (Tokens.draw, "int(wall_time * TOKENS_PER_SECOND)", "0"),
     "tokens are merged": (Tokens.observe, "other.claim.fence", "0"),
-    "only a later claim releases": (PROMISE, "holder.version > promise.version and ", ""),
 }
 
 

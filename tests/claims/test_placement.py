@@ -24,8 +24,8 @@ def standby(kind):
 
 
 SEEDS_RESTART = Case("abcd", faults=(Fault("stop", "a", down=7), Fault("stop", "b", down=7)), seeds="ab")
-ISOLATION = Case("abcd", (Work(shards=12),), (Fault("isolate", "a", down=40),))
-POISON = Case(jobs=(Work(shards=12),), faults=(Fault("poison", down=30),))
+ISOLATION = Case("abcd", (Work(shards=4),), (Fault("isolate", "d", down=40),))
+POISON = Case(jobs=(Work(shards=12),), faults=(Fault("poison", down=5),))
 RULES = {
     "suspects gain nothing": (
         (claimant._as_candidate, "participant.is_suspect or ", ""),
@@ -40,7 +40,7 @@ RULES = {
         (
             "balance",
             Case(
-                "abcd", (Work(shards=12),), (Fault("crash", "a", 0.2, 0.6, 110), Fault("stop", "b", 5, at=5))
+                "abcd", (Work(shards=12),), (Fault("crash", "a", 0.2, 0.6, 130), Fault("stop", "b", 5, at=5))
             ),
         ),
     ),
@@ -60,7 +60,10 @@ RULES = {
         (LocalJob._give_up, "|= 1 << grant.shard", "= -1"),
         ("collateral", POISON),
     ),
-    "a shard that raised rests": ((Claimant.step, " & ~local.resting", ""), ("retries", POISON)),
+    "a shard that raised rests": (
+        (Failures.step, "sum(1 << shard for shard in delays)", "0"),
+        ("retries", POISON),
+    ),
     "the latest claim wins": (
         (claimant._as_candidate, "claim.epoch", "0"),
         ("stale", ISOLATION),

@@ -179,6 +179,14 @@ def test_promise_outlasts_the_lease_and_cleanup_by_the_clock_drift():
     assert refusals(claimant, 20.0 + PROMISE_TIME + 0.01, request(b"second", b"2")) == 0
 
 
+@pytest.mark.parametrize(("version", "refused"), [(4, 1), (6, 0)])
+def test_only_a_later_claim_releases_a_promise(version, refused):
+    claimant, first = voter(), peer(VOTED, b"first", waiting=1, ticket=b"1" * 8, version=5)
+    assert refusals(claimant, 20.0, first) == 0
+    empty = peer(VOTED, b"first", version=version)
+    assert refusals(claimant, 21.0, empty, request(b"second", b"2")) == refused
+
+
 def test_voter_that_takes_part_again_waits_like_a_new_one():
     claimant = voter()
     assert refusals(claimant, 20.0, request(b"first", b"1")) == 0
