@@ -14,6 +14,7 @@ from gossipgroups.protocol.node import Node
 from gossipgroups.runtime.calls import Operation, Query
 from gossipgroups.runtime.handle import NodeHandle
 from gossipgroups.runtime.node_log import log_busy, log_events, log_findings
+from gossipgroups.runtime.tracing import current_tracer
 from gossipgroups.runtime.view_feed import FollowGroup, ViewFeeds
 
 HISTORY = 200
@@ -32,6 +33,7 @@ class Publisher:
         self._events: list[Event] = []
         """Events not yet delivered to the application."""
         self._feeds: ViewFeeds | None = None
+        self._tracer = current_tracer.get()
 
     def follow(self, node: Node, call: FollowGroup) -> None:
         """Add a reader of a group's views."""
@@ -73,6 +75,8 @@ class Publisher:
             events, self._events = self._events, []
             log_events(events, handle.settings.name)
             self._record_history(events)
+            if self._tracer is not None:
+                self._tracer.published(handle.settings.name, events)
             handle.on_events(events, handle.snapshot.sequence - len(events))
         if self._feeds is not None:
             self._feeds.publish(node.state.live.busy)
