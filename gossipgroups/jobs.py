@@ -17,7 +17,6 @@ from gossipgroups.claims.job import Job, Majority
 from gossipgroups.coordinator import Coordinator
 from gossipgroups.errors import InvalidValue
 from gossipgroups.ownership import OwnedKey, encode_key
-from gossipgroups.transport.network import KERNEL, current_network
 
 T = TypeVar("T")
 
@@ -158,8 +157,6 @@ def _start(
     if inspect.iscoroutinefunction(function):
         raise InvalidValue(f"job {function!r} is async; use run_in_one or run_shards")
     check_signature(function, "job", *_shard_argument(job), "the stop event")
-    if current_network.get() is not KERNEL:
-        raise InvalidValue("cannot run threads in virtual time; use run_in_one or run_shards")
     return BackgroundJob(handle_of(coordinator), job, function, retry=retry)
 
 
