@@ -11,6 +11,7 @@ from gossipgroups.api.base import Name, check_group, handle_of
 from gossipgroups.api.handlers import check_signature
 from gossipgroups.api.jobs.in_threads import BackgroundJob
 from gossipgroups.api.jobs.in_trio import run_in_trio
+from gossipgroups.api.jobs.lookup import placement_of
 from gossipgroups.api.jobs.supervisor import current_token
 from gossipgroups.blocking import BlockingCoordinator
 from gossipgroups.claims.job import Job, Majority
@@ -116,6 +117,24 @@ def start_shards(  # noqa: PLR0913  (only four are positional)
     return _start(
         coordinator, Job(check_group(group_id), encode_key(key), _check_count(count), *options), job, retry
     )
+
+
+def runners(
+    coordinator: Coordinator | BlockingCoordinator,
+    group_id: Name,
+    count: int | None = None,
+    *,
+    key: OwnedKey = "",
+) -> dict[int, str]:
+    """Return the member id that runs each shard of a job. Without `count`, a single job is shard 0.
+
+    The result comes from local state, also in a process that runs no job, and can lag a handover by about a
+    second. A shard that nobody runs is missing, and one that has returned stays with its member. Any thread
+    may call this for each request. Raises `CoordinatorClosed` unless the coordinator is running.
+    """
+    job, handle = Job(check_group(group_id), encode_key(key), count), handle_of(coordinator)
+    handle.check_running()
+    return dict(placement_of(handle, job).running)
 
 
 def fencing_token() -> int:

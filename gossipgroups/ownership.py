@@ -1,4 +1,4 @@
-"""Assigns keys to group members by weighted rendezvous hashing."""
+"""Hashes keys to shards, and to group members by weighted rendezvous hashing."""
 
 from __future__ import annotations
 
@@ -22,7 +22,8 @@ def owner(members: Iterable[str] | Mapping[str, float], key: OwnedKey) -> str | 
     """Return the member that owns `key`, or `None` if no member has a positive weight.
 
     Processes with the same member list agree on the owner; during a partition, each side picks its own. When
-    a member joins or leaves, only that member's keys move (rendezvous hashing).
+    a member joins or leaves, only that member's keys move (rendezvous hashing). This is not the member that
+    runs a job or shard; see `runners`.
 
     - `members`: the result of `get_members`, or a mapping from member to weight. Members own keys in
       proportion to their weights.
@@ -46,6 +47,17 @@ def owner(members: Iterable[str] | Mapping[str, float], key: OwnedKey) -> str | 
             score = (_exponential(hashed, member) / weight, member)
             best = score if best is None else min(best, score)
     return None if best is None else best[1]
+
+
+def shard_of(key: OwnedKey, count: int) -> int:
+    """Return the shard in `range(count)` that a key belongs to, the same in every process and release.
+
+    It is the key's BLAKE2b hash with a digest size of 8 bytes, read as a big-endian number, modulo `count`.
+    Text is encoded as UTF-8, and an `int` or `UUID` as its `str()`. Raises `InvalidValue`.
+    """
+    if type(count) is not int or count < 1:
+        raise InvalidValue(f"'count' must be a positive integer, got {shortened(count)}")
+    return int.from_bytes(_hash_key(key), "big") % count
 
 
 def distance(key: OwnedKey, member: str) -> float:

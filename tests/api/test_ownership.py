@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections import Counter
 from typing import Any
+from uuid import UUID
 
 import pytest
 from hypothesis import given
@@ -73,3 +74,28 @@ def test_owners_are_stable_across_releases() -> None:
         "host-0",
         "host-1",
     ]
+
+
+@pytest.mark.parametrize(
+    ("key", "digest"),
+    [
+        ("acme", 0x302657B33C4DA281),
+        (b"acme", 0x302657B33C4DA281),
+        (17, 0x20398D138E4D7BB4),
+        ("17", 0x20398D138E4D7BB4),
+        ("é", 0xCB1ABF8BEFF3192F),
+        ("", 0xE4A6A0577479B2B4),
+        (b"\xff", 0xA72EEED9830CBF91),
+        (UUID("12345678-1234-5678-1234-567812345678"), 0xB3662E28649E27DD),
+    ],
+)
+def test_shards_are_stable_across_releases(key: Any, digest: int) -> None:
+    """The digests are the output of `b2sum -l 64`."""
+    for count in (1, 7, 256, 1000, 2**64):
+        assert gg.shard_of(key, count) == digest % count
+
+
+@pytest.mark.parametrize("count", [0, -1, 2.0, True, "4", None])
+def test_invalid_shard_count_is_rejected(count: Any) -> None:
+    with pytest.raises(gg.InvalidValue, match="'count' must be a positive integer"):
+        gg.shard_of("key", count)

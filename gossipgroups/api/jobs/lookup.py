@@ -1,0 +1,64 @@
+"""Finds the members that run a job's shards, from the claims in a coordinator's snapshot."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import NamedTuple
+from weakref import WeakKeyDictionary
+
+from gossipgroups.claims.job import Job, job_id_of
+from gossipgroups.claims.listing import claim_in
+from gossipgroups.claims.record import shards_in
+from gossipgroups.ownership import distance
+from gossipgroups.protocol.registers import PresenceRegister
+from gossipgroups.protocol.snapshot import Snapshot, View
+from gossipgroups.runtime.handle import NodeHandle
+
+
+class Placement(NamedTuple):
+    """The member ids of a job's shards."""
+
+    running: Mapping[int, str]
+    starting: Mapping[int, str]
+    """Claimed shards. They may already run, because a start is published after a delay."""
+
+
+class _Index:
+    """One version of a claim group. Racing threads store equal placements."""
+
+    def __init__(self, view: View) -> None:
+        self.view = view
+        self.placements: dict[tuple[str, int | None], Placement] = {}
+        self.records: dict[str, list[PresenceRegister]] = {}
+        for name, record in view.items():
+            self.records.setdefault(job_id_of(name), []).append(record)
+
+
+_NO_CLAIMS: View = {}
+_indexes: WeakKeyDictionary[NodeHandle, dict[str, _Index]] = WeakKeyDictionary()
+
+
+def placement_of(handle: NodeHandle, job: Job) -> Placement:
+    """Return where a job's shards are, in constant time until the claims change. Thread-safe."""
+    snapshot, job_id, group = handle.snapshot, job.id, job.claim_group
+    indexes, view = _indexes.setdefault(handle, {}), snapshot.claims.get(group, _NO_CLAIMS)
+    if (index := indexes.get(group)) is None or index.view is not view:
+        index = indexes[group] = _Index(view)
+    if job_id not in index.records:  # not cached, because there is no limit to such keys
+        return Placement({}, {})
+    if (job_id, job.shards) not in index.placements:
+        index.placements[job_id, job.shards] = _place(job, index.records[job_id], snapshot)
+    return index.placements[job_id, job.shards]
+
+
+def _place(job: Job, records: list[PresenceRegister], snapshot: Snapshot) -> Placement:
+    claims = [
+        (snapshot.registers[record.node_id].name, claim)
+        for record in records
+        if (claim := claim_in(record)) is not None and claim.arguments[0] == job.arguments[0]
+    ]
+    # The winner of a conflict comes last. `balance.resolve` cancels the runs of the others.
+    claims.sort(key=lambda one: (-one[1].epoch, one[1].penalty, distance(job.key, one[0])), reverse=True)
+    running = {shard: member for member, claim in claims for shard in shards_in(claim.running)}
+    starting = {shard: member for member, claim in claims for shard in shards_in(claim.waiting)}
+    return Placement(dict(sorted(running.items())), starting)
