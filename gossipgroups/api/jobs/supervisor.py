@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator
 from contextvars import ContextVar
+from functools import partial
 from typing import Any
 
 from gossipgroups.claims.job import Job
@@ -12,6 +13,7 @@ from gossipgroups.logs import logger, report_error
 from gossipgroups.protocol.ids import decode_name
 from gossipgroups.runtime.handle import NodeHandle
 from gossipgroups.runtime.jobs.calls import Grant, Offer, Outcome, Release, Respond, Withdraw
+from gossipgroups.runtime.tracing import Revocation, current_tracer
 from gossipgroups.transport.reactor.futures import Future
 
 current_token: ContextVar[int] = ContextVar("gossipgroups.fencing_token")
@@ -36,6 +38,7 @@ class Supervisor:
         self._running: dict[Grant, None] = {}
         self._outcome: Future[Any] = Future()
         self._is_closed = False
+        self._tracer = current_tracer.get()
 
     def open(self) -> None:
         """Offer to run the job."""
@@ -81,6 +84,8 @@ class Supervisor:
 
     def call(self, function: Callable[..., Any], grant: Grant, *arguments: object) -> Any:
         """Call the application's function, with the shard as its first argument if the job has shards."""
+        if self._tracer is not None:
+            self._tracer.run_started(self._offer.job, grant, partial(self._why_revoked, grant))
         current_token.set(grant.token)  # each run has its own task or thread
         return function(*(() if self._offer.job.shards is None else (grant.shard,)), *arguments)
 
@@ -99,7 +104,7 @@ class Supervisor:
         # This includes an asyncio `CancelledError` that the job got from awaiting a task of its own.
         is_retried = self._retry and not (isinstance(error, KeyboardInterrupt | SystemExit) or self.is_over)
         is_lost = self._outcome.done() or (self._is_closed and self.refusal is None)
-        self._release(grant, "retried" if is_retried else "raised")  # first, because logging may block
+        self._release(grant, "retried" if is_retried else "raised", error)  # first, because logging may block
         if not isinstance(error, KeyboardInterrupt):
             job = self._offer.job
             logger.warning(
@@ -144,7 +149,14 @@ class Supervisor:
         """The error with which the gossip loop or `abort` ended the call, if any."""
         return self._offer.refused.error
 
-    def _release(self, grant: Grant, outcome: Outcome) -> None:
+    def _why_revoked(self, grant: Grant) -> Revocation:
+        if self._offer.clock() >= grant.expires_at:
+            return "lease expired"
+        return "call ended" if self.is_over else "revoked"
+
+    def _release(self, grant: Grant, outcome: Outcome, error: BaseException | None = None) -> None:
+        if self._tracer is not None:
+            self._tracer.run_ended(grant, outcome, error)
         self._running.pop(grant, None)
         if not self._handle.is_forked:
             self._handle.send(Release(self._offer, grant, outcome))
