@@ -35,6 +35,7 @@ from gossipgroups.protocol.ids import Address, Random, check_name
 from gossipgroups.protocol.keys import Entropy
 from gossipgroups.testing.connections import SimulatedConnections
 from gossipgroups.testing.directory import SharedDirectory
+from gossipgroups.testing.inheritance import pass_network_to_threads
 from gossipgroups.testing.medium import Line
 from gossipgroups.testing.process import Process, current_process
 from gossipgroups.testing.sockets import SimulatedDatagrams, SimulatedUdp
@@ -62,6 +63,7 @@ class SimulatedNetwork:
     def __init__(self, seed: int = 0, *, hosts: Iterable[str] = (), line: Line = Line()) -> None:
         if isinstance(hosts, str):
             raise InvalidValue(f"'hosts' must be an iterable of names, got {hosts!r}; put it in a list")
+        pass_network_to_threads()
         self.seed = seed
         self._udp = SimulatedUdp(seed, _validate_line(line))
         self._names: dict[str, tuple[str, ...]] = {"localhost": (LOOPBACK,)}

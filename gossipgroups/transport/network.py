@@ -97,5 +97,13 @@ KERNEL: Network = KernelNetwork()
 in_asyncio: ContextVar[bool] = ContextVar("gossipgroups.in_asyncio", default=False)
 """Whether this context is an asyncio program hosted in a trio task on a simulated network."""
 
+in_simulated_thread: ContextVar[bool] = ContextVar("gossipgroups.in_simulated_thread", default=False)
+"""Whether this context is a thread that waits in virtual time."""
+
 current_network: ContextVar[Network] = ContextVar("gossipgroups.network", default=KERNEL)
 """The network used by coordinators opened in this context or its child tasks."""
+
+
+def may_block() -> bool:
+    """Return whether the network of this context makes progress while the caller blocks."""
+    return current_network.get() is KERNEL or in_simulated_thread.get()
