@@ -33,7 +33,9 @@ class Publisher:
         self._events: list[Event] = []
         """Events not yet delivered to the application."""
         self._feeds: ViewFeeds | None = None
-        self._tracer = current_tracer.get()
+        self.tracer = current_tracer.get()
+        if self.tracer is not None:
+            self.tracer.opened(handle.settings.name)
 
     def follow(self, node: Node, call: FollowGroup) -> None:
         """Add a reader of a group's views."""
@@ -75,8 +77,8 @@ class Publisher:
             events, self._events = self._events, []
             log_events(events, handle.settings.name)
             self._record_history(events)
-            if self._tracer is not None:
-                self._tracer.published(handle.settings.name, events)
+            if self.tracer is not None:
+                self.tracer.published(handle.settings.name, events)
             handle.on_events(events, handle.snapshot.sequence - len(events))
         if self._feeds is not None:
             self._feeds.publish(node.state.live.busy)
@@ -104,5 +106,7 @@ class Publisher:
 
     def fail_unfinished(self) -> None:
         """Fail all pending calls after the node has stopped."""
+        if self.tracer is not None:
+            self.tracer.closed(self._handle.settings.name)
         for call in (*self.operations.values(), *self.queries):
             call.fail(CoordinatorClosed("the coordinator stopped before this operation converged"))

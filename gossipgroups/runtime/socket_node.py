@@ -22,7 +22,7 @@ from gossipgroups.protocol.node import Node
 from gossipgroups.runtime.calls import ChangeKeys, GetSightings, Operation, Query, RenewLease, Stop
 from gossipgroups.runtime.drop_log import DropLog
 from gossipgroups.runtime.handle import NodeHandle, crash_error
-from gossipgroups.runtime.jobs.calls import Drain, JobCall
+from gossipgroups.runtime.jobs.calls import Drain, JobCall, Offer
 from gossipgroups.runtime.jobs.table import JobTable
 from gossipgroups.runtime.lease import Lease
 from gossipgroups.runtime.messages import AskCall, MessageTable, Reply
@@ -194,6 +194,8 @@ class SocketNode:
             self._jobs = JobTable(
                 self._handle, self._node.node_id, self._enqueue, self._wall_time, self._started_at
             )
+        if self._publisher.tracer is not None and isinstance(call, Offer):
+            self._publisher.tracer.offered(call.job)
         self._jobs.execute(call, trio.current_time())
         self._turns.ask(trio.current_time())
 

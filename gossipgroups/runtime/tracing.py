@@ -17,8 +17,17 @@ Revocation = Literal["revoked", "lease expired", "call ended"]
 class Tracer(Protocol):
     """Observes one process. Its methods never wait, so that observing cannot change a run."""
 
+    def opened(self, member: str) -> None:
+        """Observe the start of the coordinator called `member`."""
+
+    def closed(self, member: str) -> None:
+        """Observe the end of that coordinator."""
+
     def published(self, member: str, events: Sequence[Event]) -> None:
-        """Observe the events of the coordinator called `member`."""
+        """Observe the events of that coordinator."""
+
+    def offered(self, job: Job) -> None:
+        """Observe a call for a job, which may never run."""
 
     def run_started(self, job: Job, grant: Grant, why_revoked: Callable[[], Revocation]) -> None:
         """Observe a call of a job's function. `why_revoked` is valid at the time of the revocation."""

@@ -7,14 +7,18 @@ from collections import Counter
 from collections.abc import Awaitable, Callable, Iterable, Iterator
 from contextlib import contextmanager
 from math import inf
-from typing import Protocol
+from typing import Literal, Protocol
 
 import trio
 
 from gossipgroups.errors import InvalidValue, SeedsUnreachable, first_exception
-from gossipgroups.logs import error_hook
+from gossipgroups.logs import error_hook, warning_hook
+from gossipgroups.runtime.tracing import current_tracer
+from gossipgroups.testing.history import Fault, Note
 from gossipgroups.testing.medium import Line
 from gossipgroups.testing.network import SimulatedNetwork
+from gossipgroups.testing.recorder import ProcessRecorder, Recorder
+from gossipgroups.testing.timeline import timeline
 
 Program = Callable[[str], Awaitable[object]]
 """The program under test, called with the host name on every start."""
@@ -31,6 +35,7 @@ CHECK_INTERVAL = 0.1
 """Seconds between calls to the `always` check."""
 STOP_TIMEOUT = 600.0
 """Seconds of cleanup after which a stopped program counts as hung. Without a limit, the run would not end."""
+MAX_KEPT_ERRORS = 100
 
 
 class Action(Protocol):
@@ -41,7 +46,10 @@ class Action(Protocol):
 
 
 class Cluster:
-    """The hosts of a running schedule. Custom steps control them through these methods."""
+    """The hosts of a running schedule. Custom steps control them through these methods.
+
+    With `keep_going`, an exception of a program or a callback is only recorded, and added to `errors`.
+    """
 
     def __init__(
         self,
@@ -49,25 +57,30 @@ class Cluster:
         hosts: Iterable[str],
         run: Callable[..., Awaitable[object]],
         program: Program,
+        *,
+        recorder: Recorder | None = None,
+        keep_going: bool = False,
     ) -> None:
         self.network: SimulatedNetwork = network
         self._run_on_host = run
         self._program = program
         self._hosts = tuple(hosts)
+        self.recorder: Recorder = recorder or Recorder(self._hosts)
+        self._keep_going = keep_going
+        self.errors: list[tuple[float, str, BaseException]] = []
+        """The first exceptions that `keep_going` tolerated, with their times and hosts."""
         self._scopes: dict[str, trio.CancelScope] = {}
         """The cancel scope of each running program, by host."""
         self._ended: dict[str, trio.Event] = {}
         """Set once a host's latest program has exited, which is shortly after it is stopped."""
         self._stopped: dict[str, trio.Event] = {}
         """The exit event of each host's last stopped program, unless a crash cut its cleanup short."""
-        self._paused: dict[str, None] = {}
+        self._paused: dict[str, Literal["paused", "busy"]] = {}
         self._resumed_at: dict[str, float] = {}
         self._nursery: trio.Nursery
         self._script = trio.CancelScope()
         """Cancelled at the first error."""
         self._errors: list[BaseException] = []
-        self._started_at = 0.0
-        self._history: list[str] = []
         self.happened: Counter[str] = Counter()
         """The number of actions applied, by type."""
 
@@ -78,12 +91,12 @@ class Cluster:
 
     def note(self, what: object) -> None:
         """Append a line to the history that is printed on failure."""
-        self._history.append(f"{trio.current_time() - self._started_at:9.3f} s  {what}")
+        self.recorder.add(Note(self.recorder.clock(), str(what)))
 
     @property
     def history(self) -> str:
-        """The timestamped history of the run."""
-        return "\n".join(("history:", *self._history))
+        """The timeline of the run, abridged to about a screen."""
+        return timeline(self.recorder.history())
 
     def start(self, host: str) -> bool:
         """Start the program on a host. Return `False` if it is already running."""
@@ -100,6 +113,8 @@ class Cluster:
         if not self._is_running(host):
             return False
         self._stopped[host] = self._ended[host]
+        self.resume(host)
+        self.recorder.change(host, "stopping")
         return self._end(host)
 
     def crash(self, host: str, *, silent: bool = False) -> bool:
@@ -108,6 +123,7 @@ class Cluster:
         This also interrupts the cleanup of a program that was stopped.
         """
         was_running = self._is_running(host)
+        self.recorder.change(host, "crashed")
         try:
             self.network.crash(host, silent=silent)
         except InvalidValue:  # no process exists, though one may be about to start
@@ -124,7 +140,8 @@ class Cluster:
         """
         if not self._is_alive(host) or host in self._paused:
             return False
-        self._paused[host] = None
+        self._paused[host] = "busy" if busy else "paused"
+        self.recorder.change(host, self._paused[host])
         self.network.pause(host, busy=busy)
         return True
 
@@ -135,11 +152,13 @@ class Cluster:
             return False
         del self._paused[host]
         self._resumed_at[host] = trio.current_time()
+        self.recorder.change(host, "resumed")
         self.network.resume(host)
         return True
 
     def calm(self) -> None:
         """Clear all faults, without restarting programs that have exited."""
+        self.recorder.add(Fault(self.recorder.clock(), "faults cleared"))
         self.network.heal()
         self.network.line = Line()
         for host in list(self._paused):
@@ -157,21 +176,30 @@ class Cluster:
 
         A number in `actions` is a delay in seconds.
         """
-        error_hook.set(self.fail)
-        async with trio.open_nursery() as self._nursery:
+
+        async def script() -> None:
             for host in self._hosts:
                 self.start(host)
+            await trio.sleep(FORMATION_TIME)
+            self.recorder.origin = trio.current_time()
+            for action in actions:
+                if isinstance(action, int | float):
+                    await self._wait(action, always)
+                else:
+                    self.apply(action)
+            self.calm()
+            await self._recover(after_calm, within, always)
+            self.note("end of the schedule")
+
+        await self.run(script)
+
+    async def run(self, script: Callable[[], Awaitable[object]]) -> None:
+        """Run `script`, which starts programs and applies faults, and then stop all programs."""
+        error_hook.set(self.fail)
+        self.recorder.clock = trio.lowlevel.current_clock().current_time
+        async with trio.open_nursery() as self._nursery:
             with self._script, self._failing():
-                await trio.sleep(FORMATION_TIME)
-                self._started_at = trio.current_time()
-                for action in actions:
-                    if isinstance(action, int | float):
-                        await self._wait(action, always)
-                    elif self._apply(action):
-                        self.happened[type(action).__name__] += 1
-                self.calm()
-                self.note("faults cleared")
-                await self._recover(after_calm, within, always)
+                await script()
             for host in self._hosts:
                 self.resume(host)  # after an error, a paused cleanup would never end
                 self.stop(host)
@@ -182,15 +210,16 @@ class Cluster:
                 first.add_note(f"also raised: {text}")
             raise first
 
-    def _apply(self, action: Action) -> bool:
-        index = len(self._history)
-        self.note(action)
+    def apply(self, action: Action) -> bool:
+        """Apply and record an action. Return `False` if it is not applicable."""
+        self.recorder.begin_step(action)
         result = action.take(self)
         if inspect.iscoroutine(result):
             result.close()
             raise InvalidValue(f"{type(action).__name__}.take is async; make it a synchronous function")
-        if result is False:
-            del self._history[index]
+        self.recorder.end_step(was_applied=result is not False)
+        if result is not False:
+            self.happened[type(action).__name__] += 1
         return result is not False
 
     def _check_host(self, host: str) -> None:
@@ -207,7 +236,18 @@ class Cluster:
 
     def fail(self, error: BaseException) -> None:
         """Abort the run with `error`."""
-        self._errors.append(first_exception(error))  # hypothesis distinguishes failures by their origin
+        process = current_tracer.get()
+        self._fail_on(process.host if isinstance(process, ProcessRecorder) else None, error)
+
+    def _fail_on(self, host: str | None, error: BaseException) -> None:
+        error = first_exception(error)  # hypothesis distinguishes failures by their origin
+        self.recorder.failure(host, error)
+        if self._keep_going and host is not None and isinstance(error, Exception | SystemExit):
+            if len(self.errors) < MAX_KEPT_ERRORS:
+                self.errors.append((self.recorder.clock(), host, error))
+            return
+        self.recorder.close()
+        self._errors.append(error)
         self._script.cancel()
 
     @contextmanager
@@ -223,24 +263,37 @@ class Cluster:
     async def _run(
         self, host: str, scope: trio.CancelScope, previous: trio.Event | None, ended: trio.Event
     ) -> None:
+        process: ProcessRecorder | None = None
         with self._failing(), scope:
             if previous is not None:
                 await previous.wait()  # the previous instance still has the port bound
             while True:
+                process = self._trace(host)
                 try:
                     await self._run_on_host(host, self._program, host)
                     break
                 except SeedsUnreachable:
                     self.note(f"{host} could not reach a seed; restarting it")
+                    process.change("exited")
                     await trio.sleep(RESTART_DELAY)
+        if process is not None:
+            process.change("exited")
         if previous is not None:
             await previous.wait()  # even if this instance was cancelled before it started
         ended.set()
         if not self._is_alive(host):
             self.resume(host)  # a pause can hit an instance that was stopped before it had a process
         if self._scopes.get(host) is scope and not self._errors:
-            self.note(f"the program on {host} exited")
             self._end(host)
+
+    def _trace(self, host: str) -> ProcessRecorder:
+        """Record the process that the current task is about to start."""
+        process = self.recorder.start(host)
+        if host in self._paused:
+            process.change(self._paused[host])
+        current_tracer.set(process)
+        warning_hook.set(process.warned)
+        return process
 
     def _end(self, host: str) -> bool:
         self.resume(host)
@@ -256,7 +309,7 @@ class Cluster:
             was_paused = host in self._paused or self._resumed_at.get(host, since) > since
             if not ended.is_set() and not was_paused:
                 message = f"the program on {host} did not exit within {STOP_TIMEOUT:g} s of being cancelled"
-                self.fail(AssertionError(message))
+                self._fail_on(host, AssertionError(message))
                 self.crash(host)
                 return
 

@@ -8,7 +8,7 @@ from __future__ import annotations
 import asyncio
 import threading
 from collections import Counter
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable
 from contextvars import copy_context
 from dataclasses import dataclass, field
 from functools import partial
@@ -58,24 +58,16 @@ class Schedule:
         Exceptions from a check, the program or a callback propagate, with the run's history as a note. So do
         unretrieved exceptions of asyncio tasks. In an async test, this call blocks the test's event loop.
         """
-        if backend not in ("trio", "asyncio"):
-            raise InvalidValue(f"'backend' must be 'trio' or 'asyncio', got {backend!r}")
-        # Imported lazily because it imports pytest, which simulations do not need.
-        from trio.testing import MockClock  # noqa: PLC0415
-
         if within is None:
             within = rest_seconds(Config.lan(), len(self.hosts))
-        played.count += 1
-        played.latest = self
         with SimulatedNetwork(self.seed, hosts=self.hosts) as network:
-            run = network.run if backend == "trio" else network.run_asyncio
-            cluster = Cluster(network, self.hosts, run, program)
+            cluster = Cluster(network, self.hosts, runner_of(network, backend), program)
+            played.count += 1
+            played.latest = self
             actions = [step.seconds if isinstance(step, Wait) else step for step in self.steps]
             play = partial(cluster.play, actions, always=always, after_calm=after_calm, within=within)
             try:
-                with seeded_scheduler(self.seed):
-                    # Created lazily, because in trio 0.29 a new clock reconfigures the caller's run.
-                    _outside_event_loop(lambda: trio.run(play, clock=MockClock(autojump_threshold=0)))
+                run_in_virtual_time(self.seed, play)
             except BaseException as group:
                 error = first_exception(group)  # hypothesis distinguishes failures by their origin
                 if isinstance(error, RuntimeError) and "no running event loop" in str(error):
@@ -113,6 +105,23 @@ class PlayStats:
 
 
 played = PlayStats()
+
+
+def runner_of(network: SimulatedNetwork, backend: str) -> Callable[..., Awaitable[object]]:
+    """Return the network's method that runs a program of this back end."""
+    if backend not in ("trio", "asyncio"):
+        raise InvalidValue(f"'backend' must be 'trio' or 'asyncio', got {backend!r}")
+    return network.run if backend == "trio" else network.run_asyncio
+
+
+def run_in_virtual_time(seed: int, main: Callable[[], Awaitable[None]]) -> None:
+    """Run `main` in a new trio run, whose clock starts at 0 and whose task order follows from `seed`."""
+    # Imported lazily because it imports pytest, which simulations do not need.
+    from trio.testing import MockClock  # noqa: PLC0415
+
+    with seeded_scheduler(seed):
+        # Created lazily, because in trio 0.29 a new clock reconfigures the caller's run.
+        _outside_event_loop(lambda: trio.run(main, clock=MockClock(autojump_threshold=0)))
 
 
 def _outside_event_loop(run: Callable[[], None]) -> None:

@@ -1,0 +1,212 @@
+"""Records the history of a simulated run, for failed schedules and for `gossipgroups simulate`.
+
+Recording never waits, draws a random number or starts a task, so it cannot change the run. It needs no lock,
+because only one simulated thread runs at a time.
+"""
+
+from __future__ import annotations
+
+from collections import deque
+from collections.abc import Callable, Iterable, Sequence
+from dataclasses import replace
+from functools import partial
+from typing import Literal
+
+from gossipgroups.claims.job import Job
+from gossipgroups.events import Event, MemberJoinedGroup, MemberLeftGroup
+from gossipgroups.protocol.ids import decode_name
+from gossipgroups.runtime.jobs.calls import Grant, Outcome
+from gossipgroups.runtime.tracing import Revocation
+from gossipgroups.testing.history import (
+    Entry,
+    Failure,
+    Fault,
+    History,
+    HostState,
+    JobChange,
+    JobName,
+    Note,
+    ProcessChange,
+    Status,
+    ViewChange,
+)
+
+MAX_ENTRIES = 100_000
+MAX_TEXT = 300
+"""Characters kept of an exception's message."""
+
+
+class Recorder:
+    """Keeps the latest `limit` entries and as many older faults, and passes every entry to `listener`."""
+
+    def __init__(
+        self,
+        hosts: Iterable[str],
+        listener: Callable[[Entry], object] | None = None,
+        limit: int = MAX_ENTRIES,
+    ) -> None:
+        self.hosts = tuple(hosts)
+        self.members: dict[str, str] = {}
+        """The host of each member id."""
+        self.jobs: dict[JobName, None] = {}
+        """The jobs that any host called for, as an ordered set."""
+        self.clock: Callable[[], float] = lambda: 0.0
+        """Returns the virtual time, in any thread."""
+        self.origin = 0.0
+        self._listener = listener
+        self._limit = limit
+        self._entries: deque[Entry] = deque()
+        self._old_faults: deque[Fault] = deque(maxlen=limit)
+        self._count = 0
+        self._attempt: Fault | None = None
+        """The step that is being applied, until it is known to have an effect."""
+        self._processes: dict[str, ProcessRecorder] = {}
+        """The latest process of each host."""
+        self._final: History | None = None
+
+    def add(self, entry: Entry) -> None:
+        """Record an entry, unless the recorder is closed."""
+        if self._final is not None:
+            return
+        self.end_step(was_applied=True)
+        self._count += 1
+        self._entries.append(entry)
+        if len(self._entries) > self._limit and isinstance(oldest := self._entries.popleft(), Fault):
+            self._old_faults.append(oldest)
+        if self._listener is not None:
+            self._listener(entry)
+
+    def begin_step(self, action: object) -> None:
+        """Announce a step, so that it precedes its effects."""
+        self._attempt = Fault(self.clock(), str(action), action)
+
+    def end_step(self, *, was_applied: bool) -> None:
+        """Record the announced step, or forget it."""
+        attempt, self._attempt = self._attempt, None
+        if attempt is not None and was_applied:
+            self.add(attempt)
+
+    def failure(self, host: str | None, error: BaseException) -> None:
+        """Record an exception."""
+        self.add(Failure(self.clock(), host, _describe(error)))
+
+    def start(self, host: str) -> ProcessRecorder:
+        """Record the start of a program, and return the tracer for its process."""
+        self._processes[host] = process = ProcessRecorder(self, host)
+        process.change("started")
+        return process
+
+    def change(self, host: str, status: Status) -> None:
+        """Record a change of a host's process, if it has one."""
+        if host in self._processes:
+            self._processes[host].change(status)
+
+    def close(self) -> None:
+        """End the history here."""
+        self._final = self.history()
+
+    def history(self) -> History:
+        """Return what has been recorded."""
+        if self._final is not None:
+            return self._final
+        entries = [*self._old_faults, *self._entries]
+        states = {
+            host: self._processes[host].state() if host in self._processes else HostState()
+            for host in self.hosts
+        }
+        dropped, members, jobs = self._count - len(entries), dict(self.members), tuple(self.jobs)
+        return History(self.hosts, entries, self.origin, self.clock(), dropped, members, jobs, states)
+
+
+class ProcessRecorder:
+    """The `Tracer` of one process. It ignores the code that Python still runs after a crash."""
+
+    def __init__(self, recorder: Recorder, host: str) -> None:
+        self.host = host
+        self._recorder = recorder
+        self._status: Status = "started"
+        self._is_stopping = False
+        self._views: dict[tuple[str, str], set[str]] = {}
+        self._runs: dict[Grant, JobChange] = {}
+
+    @property
+    def _is_alive(self) -> bool:
+        return self._status not in ("exited", "crashed")
+
+    def state(self) -> HostState:
+        """Return the current state."""
+        status = "stopping" if self._is_stopping and self._status == "resumed" else self._status
+        views = {key: frozenset(members) for key, members in self._views.items()}
+        return HostState(status, views, tuple(self._runs.values()))
+
+    def change(self, status: Status) -> None:
+        """Record a change of status."""
+        if not self._is_alive:
+            return
+        self._status = status
+        self._is_stopping |= status == "stopping"
+        self._recorder.add(ProcessChange(self._recorder.clock(), self.host, status))
+        if not self._is_alive:
+            self._views.clear()
+            for grant in list(self._runs):
+                self._change_run(grant, "ended", status)
+
+    def warned(self, text: str) -> None:
+        """Record a warning of the library."""
+        if self._is_alive:
+            self._recorder.add(Note(self._recorder.clock(), text, self.host))
+
+    def opened(self, member: str) -> None:  # noqa: D102
+        self._recorder.members[member] = self.host
+
+    def closed(self, member: str) -> None:  # noqa: D102
+        self._views = {key: members for key, members in self._views.items() if key[0] != member}
+
+    def published(self, member: str, events: Sequence[Event]) -> None:  # noqa: D102
+        if not self._is_alive:
+            return
+        changed = partial(ViewChange, self._recorder.clock(), self.host, member)
+        for event in events:
+            if isinstance(event, MemberJoinedGroup):
+                self._views.setdefault((member, event.group_id), set()).add(event.member_id)
+                self._recorder.add(changed(event.group_id, event.member_id, "joined", event.converged))
+            elif isinstance(event, MemberLeftGroup):
+                view = self._views.get((member, event.group_id), set())
+                view.discard(event.member_id)
+                if not view:
+                    self._views.pop((member, event.group_id), None)
+                self._recorder.add(changed(event.group_id, event.member_id, event.reason, event.converged))
+
+    def offered(self, job: Job) -> None:  # noqa: D102
+        self._recorder.jobs[_name(job)] = None
+
+    def run_started(self, job: Job, grant: Grant, why_revoked: Callable[[], Revocation]) -> None:  # noqa: D102
+        if not self._is_alive:
+            return
+        self._runs[grant] = JobChange(self._recorder.clock(), self.host, _name(job), grant.shard, "started")
+        self._recorder.add(self._runs[grant])
+        grant.revoked.call_when_done(lambda: self._change_run(grant, "cancelling", why_revoked()))
+
+    def run_ended(self, grant: Grant, outcome: Outcome, error: BaseException | None) -> None:  # noqa: D102
+        self._change_run(grant, "ended", outcome if error is None else f"raised {_describe(error)}")
+
+    def _change_run(self, grant: Grant, change: Literal["cancelling", "ended"], reason: str) -> None:
+        if grant in self._runs:
+            entry = replace(self._runs[grant], time=self._recorder.clock(), change=change, reason=reason)
+            if change == "ended":
+                del self._runs[grant]
+            else:
+                self._runs[grant] = entry
+            self._recorder.add(entry)
+
+
+def _name(job: Job) -> JobName:
+    return JobName(job.group, decode_name(job.key), job.shards)
+
+
+def _describe(error: BaseException) -> str:
+    try:
+        message = str(error).strip().partition("\n")[0][:MAX_TEXT]
+    except Exception:  # a broken `__str__` must not replace the error
+        message = ""
+    return f"{type(error).__name__}: {message}" if message else type(error).__name__

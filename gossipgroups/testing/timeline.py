@@ -1,0 +1,228 @@
+"""Formats a history as text: one line for each event, or for similar events that happen together."""
+
+from __future__ import annotations
+
+from collections.abc import Hashable, Iterable, Iterator, Sequence
+from dataclasses import replace
+from itertools import groupby
+from typing import Any
+
+from gossipgroups.formatting.job_text import format_ranges
+from gossipgroups.formatting.text import printable
+from gossipgroups.testing.history import (
+    Entry,
+    Failure,
+    Fault,
+    History,
+    HostState,
+    JobChange,
+    Note,
+    ProcessChange,
+    ViewChange,
+)
+
+MERGE_WINDOW = 0.5
+"""Seconds within which similar events share a line."""
+RECENT_LINES = 20
+EARLIER_FAULTS = 10
+"""An abridged timeline has the latest lines, and the latest of the faults before them."""
+MAX_NAMES = 6
+MAX_PARTS = 4
+MAX_STATES = 6
+MAX_WIDTH = 240
+"""Its limits on the names in a list, the parts of a line, the lines of final states, and a line's length."""
+
+PROCESS_VERBS = {
+    "started": "program starts",
+    "stopping": "program is told to stop",
+    "exited": "program exits",
+    "crashed": "program crashes",
+}
+REVOCATIONS = {"revoked": "reassigned", "call ended": "its call ended"}
+
+
+def timeline(history: History, *, is_complete: bool = False) -> str:
+    """Return about a screen of the latest events and the final states, or everything if `is_complete`."""
+    text = _Text(history, is_complete)
+    rows = _merge(_essential(history.entries))
+    shown = range(len(rows)) if is_complete else _select(rows)
+    lines = ["history:"]
+    if history.dropped:
+        lines.append(f"{'':13}({history.dropped} early events were not kept)")
+    previous = -1
+    for index in shown:
+        if index > previous + 1:
+            lines.append(f"{'...':>11}  ({index - previous - 1} more)")
+        previous, row = index, rows[index]
+        lines.append(f"{row[0].time - history.origin:z9.3f} s  {text.row(row)}")
+    lines += ["state at the end:", *(f"  {line}" for line in text.states())]
+    if len(shown) < len(rows):
+        lines.append('for the whole history, pass html="failure.html" to play')
+    return "\n".join(printable(line if is_complete else _clip(line)) for line in lines)
+
+
+def _natural_order(name: str) -> tuple[str, int, str]:
+    """Sort "node-2" before "node-10"."""
+    return name.rstrip("0123456789"), len(name), name
+
+
+def _clip(line: str) -> str:
+    return line if len(line) <= MAX_WIDTH else f"{line[: MAX_WIDTH - 3]}..."
+
+
+def _essential(entries: Iterable[Entry]) -> Iterator[Entry]:
+    """Omit what a step implies, and fold a cancellation that took no time into the job's end."""
+    for _, simultaneous in groupby(entries, key=lambda entry: entry.time):
+        kept: dict[int, Entry] = {}
+        cancelling: dict[Hashable, tuple[int, str]] = {}
+        targets: set[str] = set()
+        for index, entry in enumerate(simultaneous):
+            kept[index] = entry
+            match entry:
+                case Fault(action=action) if isinstance(host := getattr(action, "host", None), str):
+                    if type(action).__module__.startswith(__package__):  # a custom step may do anything
+                        targets.add(host)
+                case ProcessChange(host=host, change=change) if host in targets and change != "exited":
+                    del kept[index]
+                case JobChange(change="cancelling"):
+                    cancelling[entry.host, entry.job, entry.shard] = index, entry.reason
+                case JobChange(change="ended", reason="cancelled"):
+                    if cause := cancelling.pop((entry.host, entry.job, entry.shard), None):
+                        del kept[cause[0]]
+                        kept[index] = replace(entry, reason=cause[1])
+        yield from kept.values()
+
+
+def _merge(entries: Iterable[Entry]) -> list[list[Entry]]:
+    """Group similar entries, without reordering those of one subject or moving any before a fault."""
+    rows: list[list[Entry]] = []
+    row_of_kind: dict[Hashable, int] = {}
+    row_of_subject: dict[Hashable, int] = {}
+    for entry in entries:
+        kind: Hashable
+        subject: Hashable
+        match entry:
+            case ViewChange():
+                kind, subject = (entry.group, entry.change), (entry.host, entry.group, entry.member)
+            case JobChange():
+                kind, subject = (entry.job, entry.change, entry.reason), (entry.job, entry.shard)
+            case ProcessChange():
+                kind, subject = entry.change, entry.host
+            case _:
+                if not isinstance(entry, Note):
+                    row_of_kind.clear()
+                rows.append([entry])
+                continue
+        index = row_of_kind.get(kind, -1)
+        earliest = max(row_of_subject.get(subject, 0), row_of_subject.get(entry.host, 0))
+        if index < earliest or entry.time > rows[index][0].time + MERGE_WINDOW:
+            index = row_of_kind[kind] = len(rows)
+            rows.append([])
+        rows[index].append(entry)
+        row_of_subject[subject] = index
+    return rows
+
+
+def _select(rows: Sequence[Sequence[Entry]]) -> list[int]:
+    first = max(0, len(rows) - RECENT_LINES)
+    faults = [index for index in range(first) if isinstance(rows[index][0], Fault)]
+    return [*faults[-EARLIER_FAULTS:], *range(first, len(rows))]
+
+
+class _Text:
+    """Words the rows and states of one history."""
+
+    def __init__(self, history: History, is_complete: bool) -> None:
+        self._history = history
+        self._is_complete = is_complete
+
+    def row(self, row: Sequence[Any]) -> str:
+        """Describe entries of one kind."""
+        first: Entry = row[0]
+        match first:
+            case Fault(text=text) | Note(text=text, host=None):
+                return text
+            case Note():
+                return f"{first.host} warns: {first.text}"
+            case Failure():
+                return f"FAILED{'' if first.host is None else f' on {first.host}'}: {first.text}"
+            case ProcessChange():
+                return f"{self._hosts(e.host for e in row)}: {PROCESS_VERBS.get(first.change, first.change)}"
+            case ViewChange():
+                return self._views(row)
+            case JobChange():
+                return self._jobs(row)
+
+    def _views(self, row: Sequence[ViewChange]) -> str:
+        members: dict[str, set[str]] = {}
+        for entry in row:
+            members.setdefault(entry.host, set()).add(entry.member)
+        observers: dict[frozenset[str], list[str]] = {}
+        for host, seen in sorted(members.items(), key=lambda item: _natural_order(item[0])):
+            observers.setdefault(frozenset(seen), []).append(host)
+        verb = "join" if row[0].change == "joined" else "leave"
+        parts = [
+            f"{self._hosts(hosts)} {'sees' if len(hosts) == 1 else 'see'} {self._hosts(seen)} {verb}"
+            for seen, hosts in observers.items()
+        ]
+        reason = "" if verb == "join" else f" ({row[0].change})"
+        return f"group {row[0].group!r}{reason}: {self._abridge(parts, MAX_PARTS, '; ')}"
+
+    def _jobs(self, row: Sequence[JobChange]) -> str:
+        first = row[0]
+        verb = {"started": "starts", "cancelling": "is told to stop", "ended": "ends"}[first.change]
+        reason = f" ({REVOCATIONS.get(first.reason, first.reason)})" if first.reason else ""
+        shards: dict[str, list[JobChange]] = {}
+        for entry in row:
+            shards.setdefault(entry.host, []).append(entry)
+        parts = [f"{self._shards(shards[host])}on {host}" for host in sorted(shards, key=_natural_order)]
+        return f"{first.job} {verb}{reason}: {self._abridge(parts, MAX_PARTS, '; ')}"
+
+    def states(self) -> list[str]:
+        """Describe each host at the end. Hosts in the same state share a line."""
+        hosts: dict[str, list[str]] = {}
+        for host, state in self._history.states.items():
+            hosts.setdefault(self._state(state), []).append(host)
+        lines = [f"{self._hosts(names)}: {state}" for state, names in hosts.items()]
+        if self._is_complete or len(lines) <= MAX_STATES + 1:
+            return lines
+        return [*lines[:MAX_STATES], f"and {sum(map(len, list(hosts.values())[MAX_STATES:]))} more hosts"]
+
+    def _state(self, state: HostState) -> str:
+        status = {None: "not started", "started": "running", "resumed": "running"}.get(state.status)
+        parts = [status or str(state.status)]
+        runs: dict[tuple[str, bool], list[JobChange]] = {}
+        for run in state.runs:
+            runs.setdefault((str(run.job), run.change == "cancelling"), []).append(run)
+        for (job, is_cancelling), shards in sorted(runs.items()):
+            suffix = ", although told to stop" if is_cancelling else ""
+            numbers = self._shards(shards)
+            parts.append(f"runs {numbers}{'of ' if numbers else ''}{job}{suffix}")
+        for (_, group), members in sorted(state.views.items()):
+            parts.append(f"sees {self._hosts(members)} in {group!r}")
+        return self._abridge(parts, 1 + MAX_PARTS, "; ")
+
+    def _shards(self, runs: Sequence[JobChange]) -> str:
+        """Return text such as "shards 0-3, 6 ", or nothing for a single job."""
+        if runs[0].job.shards is None:
+            return ""
+        numbers = sorted({run.shard for run in runs})
+        blocks = [list(block) for _, block in groupby(enumerate(numbers), lambda pair: pair[1] - pair[0])]
+        ranges = format_ranges([(block[0][1], block[-1][1]) for block in blocks], self._is_complete)
+        return f"shard{'s' * (len(numbers) > 1)} {ranges} "
+
+    def _hosts(self, hosts: Iterable[str]) -> str:
+        """List hosts, or members that may be named after them."""
+        named = set(hosts)
+        others = set(self._history.hosts) - named
+        if len(named) <= MAX_NAMES or len(others) > MAX_NAMES or not named.issubset(self._history.hosts):
+            return self._names(named)
+        return f"all hosts but {self._names(others)}" if others else "all hosts"
+
+    def _names(self, names: Iterable[str]) -> str:
+        return self._abridge(sorted(names, key=_natural_order))
+
+    def _abridge(self, items: Sequence[str], limit: int = MAX_NAMES, separator: str = ", ") -> str:
+        if self._is_complete or len(items) <= limit + 1:
+            return separator.join(items)
+        return f"{separator.join(items[:limit])} and {len(items) - limit} more"
