@@ -23,8 +23,8 @@ from gossipgroups import BlockingCoordinator, Coordinator, get_coordinator, open
 from gossipgroups.protocol.groups.rules import Join
 from gossipgroups.protocol.registers import encode_capabilities
 from gossipgroups.runtime.calls import Operation
+from gossipgroups.simulator.tables import Table
 from gossipgroups.testing import SimulatedNetwork
-from sims.tables import Table
 
 GROUPS = 4
 """Number of groups in the scenario with many members per group."""

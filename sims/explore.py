@@ -17,12 +17,12 @@ from pathlib import Path
 import click
 from rich.console import Console
 
+from gossipgroups.simulator.tables import Table
 from gossipgroups.testing.sweep import Where, options, sweep
 from sims.schedules import LARGE_SHARE, World, draw, dump, shrink
 from sims.schedules.occurred import DISTINCT_CUTS, MUST_OCCUR, SEEDS_FOR_CUTS, never_occurred
 from sims.schedules.schedule import begin, finish
 from sims.schedules.shrinking import ATTEMPTS
-from sims.tables import Table
 
 MAX_SHRUNK = 3
 """Maximum number of failing schedules to shrink and save. The rest are only listed."""

@@ -17,8 +17,8 @@ import click
 
 from gossipgroups.config import Config
 from gossipgroups.errors import InvalidValue
+from gossipgroups.simulator.reading import read_text
 from sims.engine import Trace
-from sims.reading import read_text
 from sims.schedules import LARGE_SHARE, BadDocument, Schedule, draw, load
 from sims.schedules.schedule import begin, finish
 

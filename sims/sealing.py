@@ -19,7 +19,7 @@ from rich.console import Console
 from gossipgroups import Coordinator, Key, KeyRing, open_coordinator
 from gossipgroups.protocol.wire.header import HEADER_BYTES
 from gossipgroups.protocol.wire.seal import Seal, make_seal
-from sims.tables import Table
+from gossipgroups.simulator.tables import Table
 
 PAYLOAD_BYTES = 1200
 REPEATS = 7

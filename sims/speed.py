@@ -12,9 +12,9 @@ import click
 from rich.console import Console
 
 from gossipgroups.protocol.node import Node
+from gossipgroups.simulator.tables import Table
 from sims.engine import Simulation
 from sims.measures.cluster import make_whole, start_nodes
-from sims.tables import Table
 
 ENGINE = (str(Path("sims", "engine")), str(Path("gossipgroups", "testing")))
 """Folders whose CPU time is attributed to the engine."""

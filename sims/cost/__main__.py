@@ -12,10 +12,10 @@ import click
 from rich.console import Console
 
 from gossipgroups.protocol.keys import Key, KeyRing
+from gossipgroups.simulator.tables import Table
 from sims.cost.cases import CASES, cost
 from sims.cost.scene import Scene
 from sims.cost.sockets import socket_costs
-from sims.tables import Table
 
 BURST_SIZES = (15, 8, 1)
 """Numbers of peers that ping concurrently in the socket benchmark."""

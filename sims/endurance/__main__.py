@@ -11,12 +11,12 @@ import sys
 import click
 from rich.console import Console
 
+from gossipgroups.simulator.tables import Cell, Table
 from gossipgroups.testing.sweep import Where, options, sweep
 from sims.endurance.conditions import CONDITIONS
 from sims.endurance.memory import BYTES
 from sims.endurance.run import Plan
 from sims.endurance.verdicts import Result, endure
-from sims.tables import Cell, Table
 
 COLUMNS = ("condition", "KiB", "datagrams", "log lines", "recovery, s", "CPU, s", "verdict")
 NOTE = (

@@ -15,13 +15,13 @@ from typing import TYPE_CHECKING
 
 from gossipgroups.config import Config
 from gossipgroups.protocol.groups.rules import Create, Join, Leave
+from gossipgroups.simulator.tables import Cell, Table
 from gossipgroups.testing.medium import HEADER_BYTES, Line
 from sims.engine import Process, Simulation, address_of
 from sims.experiments.experiment import Experiment, Row, Scale, main
 from sims.loopback.figures import quantile
 from sims.measures.changes import Changes
 from sims.measures.rows import number
-from sims.tables import Cell, Table
 
 if TYPE_CHECKING:
     from matplotlib.figure import Figure

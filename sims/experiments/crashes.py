@@ -12,6 +12,7 @@ from dataclasses import asdict, dataclass
 from typing import TYPE_CHECKING
 
 from gossipgroups.config import PRESETS
+from gossipgroups.simulator.tables import Cell, Table
 from gossipgroups.testing.medium import Line
 from sims.engine import Process, Simulation
 from sims.experiments.detection import LATENCIES
@@ -23,7 +24,6 @@ from sims.measures.crashes import follow_crash
 from sims.measures.first_ping import FirstPing
 from sims.measures.leaves import Leaves
 from sims.measures.rows import grouped, numbers
-from sims.tables import Cell, Table
 
 if TYPE_CHECKING:
     from matplotlib.figure import Figure

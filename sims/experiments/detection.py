@@ -12,6 +12,7 @@ from dataclasses import asdict, dataclass
 from typing import TYPE_CHECKING
 
 from gossipgroups.config import PRESETS
+from gossipgroups.simulator.tables import Cell, Table
 from gossipgroups.testing.latency import Latency, LogNormal, Uniform
 from gossipgroups.testing.medium import CALM, Line
 from sims.engine import Process, Simulation, address_of
@@ -22,7 +23,6 @@ from sims.measures.cluster import join_all, make_whole, start_nodes
 from sims.measures.crashes import follow_crash
 from sims.measures.leaves import Leaves
 from sims.measures.rows import grouped, number, numbers
-from sims.tables import Cell, Table
 
 if TYPE_CHECKING:
     from matplotlib.figure import Figure

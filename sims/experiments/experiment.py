@@ -28,9 +28,9 @@ from rich.console import Console
 
 import gossipgroups
 from gossipgroups.protocol import node
+from gossipgroups.simulator.tables import Cell, Table
 from gossipgroups.testing.sweep import Where, options, sweep
 from sims.experiments.journal import CASES, Journal, check_same, read_metadata
-from sims.tables import Cell, Table
 
 if TYPE_CHECKING:
     from matplotlib.figure import Figure

@@ -15,7 +15,7 @@ from typing import Any
 
 import click
 
-from sims.tables import Cell
+from gossipgroups.simulator.tables import Cell
 
 CASES = "cases.jsonl"
 """The journal's file name. The file is deleted when the run completes."""

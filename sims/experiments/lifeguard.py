@@ -15,11 +15,11 @@ from typing import TYPE_CHECKING
 from gossipgroups.config import Config
 from gossipgroups.protocol.ids import Address
 from gossipgroups.protocol.swim.parts import Part
+from gossipgroups.simulator.tables import Cell, Table
 from sims.engine import Simulation
 from sims.experiments.experiment import Experiment, Row, Scale, main
 from sims.measures.cluster import start_nodes
 from sims.measures.removals import Notice, Removals, between
-from sims.tables import Cell, Table
 
 if TYPE_CHECKING:
     from matplotlib.figure import Figure

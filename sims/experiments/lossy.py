@@ -10,6 +10,7 @@ from dataclasses import asdict, dataclass
 from typing import TYPE_CHECKING
 
 from gossipgroups.config import Config
+from gossipgroups.simulator.tables import Table
 from gossipgroups.testing.medium import Line
 from sims.engine import Simulation
 from sims.experiments.detection import LATENCIES
@@ -17,7 +18,6 @@ from sims.experiments.experiment import Experiment, Row, Scale, main
 from sims.measures.accused import Accused
 from sims.measures.cluster import make_whole, start_nodes
 from sims.measures.rows import grouped, numbers
-from sims.tables import Table
 
 if TYPE_CHECKING:
     from matplotlib.figure import Figure

@@ -16,12 +16,12 @@ from gossipgroups.config import Config
 from gossipgroups.events import Event, MemberLeftGroup, NodeFailed
 from gossipgroups.protocol.convergence.operations import Applied, Outcome
 from gossipgroups.protocol.groups.rules import Command, Create, Delete, Join, Leave
+from gossipgroups.simulator.tables import Table
 from sims.engine import Process, Simulation, Watcher
 from sims.experiments.experiment import Experiment, Row, Scale, main
 from sims.loopback.figures import quantile
 from sims.measures.cluster import NOTHING, is_whole, join_all, make_whole, start_nodes
 from sims.measures.rows import number, numbers
-from sims.tables import Table
 
 if TYPE_CHECKING:
     from matplotlib.figure import Figure

@@ -15,6 +15,7 @@ from gossipgroups.config import PRESETS
 from gossipgroups.plan import LATENCIES as MEDIANS
 from gossipgroups.plan import Network, Plan, Times, plan
 from gossipgroups.protocol.groups.rules import Leave
+from gossipgroups.simulator.tables import Cell, Table
 from gossipgroups.testing.medium import HEADER_BYTES, Line
 from sims.engine import Process, Simulation, address_of
 from sims.experiments.detection import LATENCIES
@@ -26,7 +27,6 @@ from sims.measures.leaves import Leaves
 from sims.measures.memory import held_bytes
 from sims.measures.rows import grouped, number
 from sims.measures.settling import Settlings
-from sims.tables import Cell, Table
 
 if TYPE_CHECKING:
     from matplotlib.figure import Figure

@@ -23,12 +23,12 @@ from trio.testing import MockClock
 
 from gossipgroups import Coordinator, GossipError, open_coordinator
 from gossipgroups.protocol.registers import decode_register
+from gossipgroups.simulator.tables import Cell, Table
 from gossipgroups.testing import Line, SimulatedNetwork
 from sims.experiments.detection import LATENCIES
 from sims.experiments.experiment import Experiment, Row, Scale, main
 from sims.measures.gone import KINDS, remember
 from sims.measures.rows import grouped, numbers
-from sims.tables import Cell, Table
 
 if TYPE_CHECKING:
     from matplotlib.figure import Figure

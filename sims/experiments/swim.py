@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING
 
 from gossipgroups.config import Config
 from gossipgroups.protocol.swim.parts import Part
+from gossipgroups.simulator.tables import Table
 from gossipgroups.testing.latency import Constant
 from gossipgroups.testing.medium import CLEAR
 from sims.engine import Simulation, Watcher, address_of
@@ -21,7 +22,6 @@ from sims.experiments.experiment import Experiment, Row, Scale, main
 from sims.measures.cluster import start_nodes
 from sims.measures.first_ping import FirstPing
 from sims.measures.removals import Removals
-from sims.tables import Table
 
 if TYPE_CHECKING:
     from matplotlib.figure import Figure

@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING
 
 from gossipgroups.config import Config
 from gossipgroups.protocol.groups.rules import Leave
+from gossipgroups.simulator.tables import Cell, Table
 from gossipgroups.testing.medium import HEADER_BYTES, Line
 from sims.engine import Process, Simulation, address_of
 from sims.experiments.experiment import Experiment, Row, Scale, main
@@ -22,7 +23,6 @@ from sims.measures.crashes import follow_crash
 from sims.measures.leaves import Leaves
 from sims.measures.rows import grouped, number, numbers
 from sims.measures.settling import Settlings
-from sims.tables import Cell, Table
 
 if TYPE_CHECKING:
     from matplotlib.axes import Axes

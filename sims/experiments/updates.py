@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING
 from gossipgroups.config import Config
 from gossipgroups.protocol.groups.rules import Join, Leave, Update
 from gossipgroups.protocol.registers import decode_capabilities, encode_capabilities
+from gossipgroups.simulator.tables import Cell, Table
 from gossipgroups.testing.latency import LogNormal
 from gossipgroups.testing.medium import HEADER_BYTES, Line
 from sims.engine import Process, Simulation, address_of
@@ -20,7 +21,6 @@ from sims.experiments.experiment import Experiment, Row, Scale, main
 from sims.loopback.figures import quantile
 from sims.measures.changes import Changes
 from sims.measures.rows import number
-from sims.tables import Cell, Table
 
 if TYPE_CHECKING:
     from matplotlib.figure import Figure

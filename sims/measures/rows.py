@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping
 from typing import TypeVar
 
-from sims.tables import Cell
+from gossipgroups.simulator.tables import Cell
 
 Row = TypeVar("Row", bound=Mapping[str, Cell])
 

@@ -7,10 +7,10 @@ from dataclasses import dataclass
 
 import trio
 
+from gossipgroups.simulator.tables import Table
 from sims.loopback.figures import quantile
 from sims.loopback.progress import Progress
 from sims.partitioner.crew import open_crew, problems
-from sims.tables import Table
 
 MEMBERS = 3
 MIN_MEMBERS, MAX_MEMBERS = 2, 8

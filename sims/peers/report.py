@@ -8,9 +8,9 @@ from math import inf, isfinite
 from statistics import fmean, median
 from typing import Any
 
+from gossipgroups.simulator.tables import Cell, Table, shown
 from sims.peers.phases import Options, Samples
 from sims.peers.systems import SUBJECT, System
-from sims.tables import Cell, Table, shown
 
 
 @dataclass(frozen=True, slots=True)

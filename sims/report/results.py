@@ -13,10 +13,10 @@ from typing import Any
 
 import click
 
+from gossipgroups.simulator.tables import Table
 from sims.experiments import load
 from sims.experiments.experiment import PLOT, ROWS, RUN, Experiment, read_rows
 from sims.experiments.journal import CASES
-from sims.tables import Table
 
 INTERRUPTED = "interrupted"
 

@@ -6,9 +6,9 @@ import json
 from collections.abc import Sequence
 from html import escape
 
-from sims.report.template import render
-from sims.run import output
-from sims.run.scenario import Scenario
+from gossipgroups.simulator import output
+from gossipgroups.simulator.scenario import Scenario
+from gossipgroups.testing.page.template import render
 from sims.run.simulate import Result
 
 
@@ -16,6 +16,7 @@ def run_page(scenario: Scenario, result: Result, seeds: Sequence[int]) -> str:
     """Return the HTML for a recorded run, whose summary may pool the runs of several seeds."""
     assert result.recording is not None
     return render(
+        "gossipgroups.testing.page",
         "run.html",
         "run.js",
         json.dumps(result.recording.json(), separators=(",", ":")),

@@ -12,13 +12,13 @@ import click
 from rich.console import Console
 from rich.progress import Progress
 
+from gossipgroups.simulator import output
+from gossipgroups.simulator.options import ScenarioCommand
+from gossipgroups.simulator.scenario import Scenario
+from gossipgroups.simulator.summary import pool
 from gossipgroups.testing.sweep import CaseFailed, Where, options, sweep
 from sims.report.run_page import run_page
-from sims.run import output
-from sims.run.options import ScenarioCommand
-from sims.run.scenario import Scenario
 from sims.run.simulate import Result, schedule_of, simulate
-from sims.run.summary import pool
 from sims.schedules import dump
 
 MAX_RUNS = 10_000

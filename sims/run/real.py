@@ -19,16 +19,16 @@ import trio
 
 from gossipgroups.config import PRESETS
 from gossipgroups.errors import first_exception
+from gossipgroups.simulator import output
+from gossipgroups.simulator.options import ScenarioCommand
+from gossipgroups.simulator.scenario import DOWN, GROUP, SUSPENDED, Change, Scenario, node_name
+from gossipgroups.simulator.summary import Summary, Traffic, summarise
+from gossipgroups.simulator.views import Views
 from gossipgroups.testing.medium import HEADER_BYTES
 from sims.loopback.cluster import WORKER_TIMEOUT, Cluster, WorkerFailed, WorkerProcess, open_cluster
 from sims.loopback.ledger import GROUP_KINDS, Record
 from sims.loopback.namespaces import Network, open_network, unavailable_reason
-from sims.run import output
-from sims.run.options import ScenarioCommand
-from sims.run.scenario import DOWN, GROUP, SUSPENDED, Change, Scenario, node_name
 from sims.run.simulate import simulate
-from sims.run.summary import Summary, Traffic, summarise
-from sims.run.views import Views
 
 MAX_PROCESSES = 64
 """Limit on process starts, because all interpreters are started in advance."""

@@ -8,12 +8,12 @@ from dataclasses import dataclass
 from gossipgroups.events import Event, MemberJoinedGroup, MemberLeftGroup
 from gossipgroups.protocol.convergence.operations import Outcome
 from gossipgroups.protocol.ids import Address
+from gossipgroups.simulator.recording import Recording
+from gossipgroups.simulator.scenario import GROUP, SUSPENDED, Change, Scenario
+from gossipgroups.simulator.summary import Summary, Traffic, summarise
+from gossipgroups.simulator.views import Views
 from gossipgroups.testing.medium import HEADER_BYTES, Line
 from sims.engine import Process, Simulation, Watcher, host_of
-from sims.run.recording import Recording
-from sims.run.scenario import GROUP, SUSPENDED, Change, Scenario
-from sims.run.summary import Summary, Traffic, summarise
-from sims.run.views import Views
 from sims.schedules.schedule import Schedule, begin
 from sims.schedules.steps import MAX_WAIT, Fault, Heal, Launch, Partition, Step, Wait, Weather, Within
 

@@ -13,11 +13,11 @@ import trio
 from rich.console import Console
 
 from gossipgroups.config import PRESETS
+from gossipgroups.simulator.tables import Table
 from sims.loopback.cluster import WorkerFailed
 from sims.loopback.progress import open_progress
 from sims.soak import real, virtual
 from sims.soak.growth import MIN_SAMPLES
-from sims.tables import Table
 
 REAL_SAMPLES = 240
 """Maximum number of samples in a real-time soak test. Short runs take fewer, about one per second."""

@@ -17,13 +17,13 @@ from typing import Any
 import trio
 
 from gossipgroups import Key, KeyFile, KeyRing
+from gossipgroups.simulator.tables import Cell, Table
 from sims.loopback.cluster import WORKER_TIMEOUT, Cluster
 from sims.loopback.group import GRACE, NAMES, group_of
 from sims.loopback.options import Options
 from sims.loopback.progress import Progress
 from sims.loopback.worker import GROUP
 from sims.soak.growth import Tolerance, Verdict, judge, table
-from sims.tables import Cell, Table
 
 GROUPS = [GROUP, *(f"soak-{number}" for number in range(3))]
 KINDS = {"rss": "RSS, KiB", "pss": "PSS, KiB", "uss": "USS, KiB", "blocks": "allocated blocks"}

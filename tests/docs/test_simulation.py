@@ -7,8 +7,8 @@ from math import inf
 
 import pytest
 
-from sims.run.document import KEYS, build
-from sims.run.faults import OUTAGES
+from gossipgroups.simulator.document import KEYS, build
+from gossipgroups.simulator.faults import OUTAGES
 from sims.run.simulate import simulate
 from sims.schedules import load, replay
 from tests.docs.test_pages import ROOT, Block, blocks_of

@@ -15,19 +15,19 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from gossipgroups import Config, InvalidValue
+from gossipgroups.simulator.document import build, read
+from gossipgroups.simulator.figures import Delays
+from gossipgroups.simulator.output import describe
+from gossipgroups.simulator.summary import Traffic, summarise
+from gossipgroups.simulator.views import Views
 from gossipgroups.testing.latency import Uniform
 from sims import replay as replay_command
 from sims.__main__ import SCRIPTS, main
 from sims.loopback.namespaces import unavailable_reason
 from sims.run import speedup
 from sims.run.command import run
-from sims.run.document import build, read
-from sims.run.figures import Delays
-from sims.run.output import describe
 from sims.run.real import unsupported
 from sims.run.simulate import schedule_of, simulate
-from sims.run.summary import Traffic, summarise
-from sims.run.views import Views
 from sims.schedules import BadDocument, dump, load
 from sims.schedules.schedule import begin
 from sims.schedules.steps import Launch

@@ -7,13 +7,13 @@ from click.testing import CliRunner
 from selenium.webdriver import ActionChains
 from selenium.webdriver.support.ui import WebDriverWait
 
+from gossipgroups.simulator.document import build
+from gossipgroups.simulator.recording import MAX_FRAMES, Recording
+from gossipgroups.simulator.summary import Traffic, summarise
+from gossipgroups.simulator.views import Views
 from sims.__main__ import main
 from sims.report.run_page import run_page
-from sims.run.document import build
-from sims.run.recording import MAX_FRAMES, Recording
 from sims.run.simulate import Result
-from sims.run.summary import Traffic, summarise
-from sims.run.views import Views
 from tests.support.browser import WAIT, chromium, console_messages, emulate
 
 MARKUP = "</script><img src=x>$seed"

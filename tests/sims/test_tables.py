@@ -8,7 +8,7 @@ import re
 import pytest
 from rich.console import Console
 
-from sims.tables import Cell, Table, shown
+from gossipgroups.simulator.tables import Cell, Table, shown
 
 TABLE = Table(
     "Loss & <time>",

@@ -6,11 +6,11 @@ from collections.abc import Sequence
 from typing import TYPE_CHECKING
 
 from gossipgroups.config import Config
+from gossipgroups.simulator.tables import Cell, Table
 from sims.experiments.experiment import Row
 from sims.experiments.overload.run import quiet_bound, trust_bound
 from sims.loopback.figures import quantile
 from sims.measures.rows import grouped, number, numbers
-from sims.tables import Cell, Table
 
 if TYPE_CHECKING:
     from matplotlib.axes import Axes

@@ -6,10 +6,10 @@ from collections.abc import Iterable, Sequence
 from statistics import median
 from typing import TYPE_CHECKING
 
+from gossipgroups.simulator.tables import Cell, Table
 from sims.experiments.experiment import Experiment, Row, Scale
 from sims.experiments.rapid.scenarios import FAULTS, SPREADS, Case, run
 from sims.measures.rows import number
-from sims.tables import Cell, Table
 
 if TYPE_CHECKING:
     from matplotlib.figure import Figure

@@ -6,10 +6,10 @@ from collections.abc import Sequence
 from statistics import fmean
 from typing import TYPE_CHECKING
 
+from gossipgroups.simulator.tables import Cell, Table
 from sims.experiments.experiment import Row
 from sims.loopback.figures import quantile
 from sims.measures.rows import grouped, number, numbers
-from sims.tables import Cell, Table
 
 if TYPE_CHECKING:
     from matplotlib.figure import Figure

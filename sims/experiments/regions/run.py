@@ -11,6 +11,7 @@ from dataclasses import dataclass
 
 from gossipgroups.config import PRESETS
 from gossipgroups.protocol.groups.rules import Join, Leave
+from gossipgroups.simulator.tables import Cell
 from sims.engine import Process, Simulation, address_of
 from sims.experiments.experiment import Row
 from sims.experiments.regions.world import REGIONS, World, soonest
@@ -20,7 +21,6 @@ from sims.measures.cluster import NOTHING, is_whole, join_all, make_whole, start
 from sims.measures.crashes import follow_crash
 from sims.measures.crossings import Crossings
 from sims.measures.leaves import Leaves
-from sims.tables import Cell
 
 GROUP = "all"
 CHANGE_LIMIT, CONVERGENCE_LIMIT = 60.0, 300.0

@@ -5,9 +5,9 @@ from __future__ import annotations
 from array import array
 from math import ceil, floor
 
-from sims.run.figures import Figures
-from sims.run.scenario import DOWN, Scenario
-from sims.run.views import Views
+from gossipgroups.simulator.figures import Figures
+from gossipgroups.simulator.scenario import DOWN, Scenario
+from gossipgroups.simulator.views import Views
 
 Summary = list[dict[str, Figures]]
 """For each phase, the figures by side: "all", or "affected" and "others"."""

@@ -9,8 +9,15 @@ import click
 
 from gossipgroups.errors import InvalidValue
 from gossipgroups.parsing import parse_assignments
-from sims.run.document import DEFAULT_LATENCY, DEFAULT_NODES, DEFAULT_SEED_NODES, KEYS, build, read
-from sims.run.faults import MAX_NODES, OUTAGES, RESTART_DOWNTIME, RESTART_GAP
+from gossipgroups.simulator.document import (
+    DEFAULT_LATENCY,
+    DEFAULT_NODES,
+    DEFAULT_SEED_NODES,
+    KEYS,
+    build,
+    read,
+)
+from gossipgroups.simulator.faults import MAX_NODES, OUTAGES, RESTART_DOWNTIME, RESTART_GAP
 
 SETTINGS = (
     ("--nodes", "N", f"Cluster size, at most {MAX_NODES:,}.  [default: {DEFAULT_NODES}]"),

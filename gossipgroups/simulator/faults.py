@@ -10,8 +10,8 @@ from math import inf
 
 from gossipgroups.errors import InvalidValue
 from gossipgroups.parsing import quoted, suggestion
-from sims.run import values
-from sims.run.scenario import DOWN, Kind, Outage, Phase, node_name
+from gossipgroups.simulator import values
+from gossipgroups.simulator.scenario import DOWN, Kind, Outage, Phase, node_name
 
 MAX_NODES = 1000
 OUTAGES: dict[str, Kind] = {

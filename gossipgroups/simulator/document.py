@@ -12,10 +12,10 @@ from typing import Any
 from gossipgroups.config import PRESETS
 from gossipgroups.errors import InvalidValue
 from gossipgroups.parsing import apply_overrides, parse_preset, quoted
-from sims.reading import read_text
-from sims.run import values
-from sims.run.faults import MAX_NODES, RESERVED, Fault, Resolver
-from sims.run.scenario import Outage, Phase, Scenario, settling_time
+from gossipgroups.simulator import values
+from gossipgroups.simulator.faults import MAX_NODES, RESERVED, Fault, Resolver
+from gossipgroups.simulator.reading import read_text
+from gossipgroups.simulator.scenario import Outage, Phase, Scenario, settling_time
 
 KEYS = ("nodes", "zones", "seed_nodes", "latency", "zone_latency", "loss", "preset", "duration")
 """The top-level keys that are also flags."""

@@ -10,11 +10,11 @@ from typing import Any
 
 from gossipgroups.config import PRESETS
 from gossipgroups.parsing import is_duration
+from gossipgroups.simulator.figures import Figures
+from gossipgroups.simulator.scenario import Phase, Scenario, node_name
+from gossipgroups.simulator.summary import Summary
+from gossipgroups.simulator.tables import Table, shown
 from gossipgroups.testing.latency import Uniform
-from sims.run.figures import Figures
-from sims.run.scenario import Phase, Scenario, node_name
-from sims.run.summary import Summary
-from sims.tables import Table, shown
 
 COLUMNS = (
     ("", "nodes"),

@@ -5,9 +5,9 @@ from __future__ import annotations
 from math import ceil
 from typing import Any, get_args
 
-from sims.run.scenario import Scenario, node_name
-from sims.run.summary import Traffic
-from sims.run.views import State
+from gossipgroups.simulator.scenario import Scenario, node_name
+from gossipgroups.simulator.summary import Traffic
+from gossipgroups.simulator.views import State
 
 STATES: tuple[State, ...] = get_args(State)
 MAX_FRAMES = 2000

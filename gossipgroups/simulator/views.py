@@ -14,8 +14,8 @@ from collections.abc import Callable, Iterable
 from math import inf
 from typing import Literal
 
-from sims.run.figures import Figures
-from sims.run.scenario import DOWN, SUSPENDED, Outage, Scenario
+from gossipgroups.simulator.figures import Figures
+from gossipgroups.simulator.scenario import DOWN, SUSPENDED, Outage, Scenario
 
 State = Literal["correct", "partitioned", "stale", "incomplete", "paused", "down"]
 """`partitioned` is correct for one side of a cut. `stale` holds unreachable members, and `incomplete` lacks
