@@ -81,6 +81,7 @@ class ScenarioCommand(click.Command):
         ]
 
     def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
+        """Parse the arguments, and replace the scenario's flags with a `Scenario`."""
         # Faults happen in the order of their flags, but click groups the values by flag.
         _, _, order = self.make_parser(ctx).parse_args(list(args))
         rest = super().parse_args(ctx, args)
