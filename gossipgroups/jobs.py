@@ -11,13 +11,13 @@ from gossipgroups.api.base import Name, check_group, handle_of
 from gossipgroups.api.handlers import check_signature
 from gossipgroups.api.jobs.in_threads import BackgroundJob
 from gossipgroups.api.jobs.in_trio import run_in_trio
-from gossipgroups.api.jobs.lookup import placement_of
 from gossipgroups.api.jobs.supervisor import current_token
 from gossipgroups.blocking import BlockingCoordinator
 from gossipgroups.claims.job import Job, Majority
 from gossipgroups.coordinator import Coordinator
 from gossipgroups.errors import InvalidValue
 from gossipgroups.ownership import OwnedKey, encode_key
+from gossipgroups.runtime.jobs.lookup import placement_of
 
 T = TypeVar("T")
 
@@ -134,7 +134,8 @@ def runners(
     """
     job, handle = Job(check_group(group_id), encode_key(key), count), handle_of(coordinator)
     handle.check_running()
-    return dict(placement_of(handle, job).running)
+    placement = placement_of(handle, job)
+    return dict(placement.running) if placement.shards == count else {}
 
 
 def fencing_token() -> int:

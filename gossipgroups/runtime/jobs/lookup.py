@@ -18,6 +18,8 @@ from gossipgroups.runtime.handle import NodeHandle
 class Placement(NamedTuple):
     """The member ids of a job's shards."""
 
+    shards: int | None
+    """The count, as in `Job`."""
     running: Mapping[int, str]
     starting: Mapping[int, str]
     """Claimed shards. They may already run, because a start is published after a delay."""
@@ -28,37 +30,45 @@ class _Index:
 
     def __init__(self, view: View) -> None:
         self.view = view
-        self.placements: dict[tuple[str, int | None], Placement] = {}
+        self.placements: dict[str, Placement] = {}
         self.records: dict[str, list[PresenceRegister]] = {}
         for name, record in view.items():
             self.records.setdefault(job_id_of(name), []).append(record)
 
 
 _NO_CLAIMS: View = {}
+_NOWHERE = Placement(None, {}, {})
 _indexes: WeakKeyDictionary[NodeHandle, dict[str, _Index]] = WeakKeyDictionary()
 
 
 def placement_of(handle: NodeHandle, job: Job) -> Placement:
-    """Return where a job's shards are, in constant time until the claims change. Thread-safe."""
+    """Return where a job's shards are, in constant time until the claims change. Thread-safe.
+
+    The job's count is ignored. The result has the count of the callers that run it, and is empty without any.
+    """
     snapshot, job_id, group = handle.snapshot, job.id, job.claim_group
     indexes, view = _indexes.setdefault(handle, {}), snapshot.claims.get(group, _NO_CLAIMS)
     if (index := indexes.get(group)) is None or index.view is not view:
         index = indexes[group] = _Index(view)
     if job_id not in index.records:  # not cached, because there is no limit to such keys
-        return Placement({}, {})
-    if (job_id, job.shards) not in index.placements:
-        index.placements[job_id, job.shards] = _place(job, index.records[job_id], snapshot)
-    return index.placements[job_id, job.shards]
+        return _NOWHERE
+    if job_id not in index.placements:
+        index.placements[job_id] = _place(job, index.records[job_id], snapshot)
+    return index.placements[job_id]
 
 
 def _place(job: Job, records: list[PresenceRegister], snapshot: Snapshot) -> Placement:
     claims = [
         (snapshot.registers[record.node_id].name, claim)
         for record in records
-        if (claim := claim_in(record)) is not None and claim.arguments[0] == job.arguments[0]
+        if (claim := claim_in(record)) is not None and claim.running | claim.waiting
     ]
-    # The winner of a conflict comes last. `balance.resolve` cancels the runs of the others.
-    claims.sort(key=lambda one: (-one[1].epoch, one[1].penalty, distance(job.key, one[0])), reverse=True)
-    running = {shard: member for member, claim in claims for shard in shards_in(claim.running)}
-    starting = {shard: member for member, claim in claims for shard in shards_in(claim.waiting)}
-    return Placement(dict(sorted(running.items())), starting)
+    if not claims:
+        return _NOWHERE
+    # The winners of conflicts are those of `claimant._leading_arguments` and `balance.resolve`.
+    _, arguments = min((not claim.running, claim.arguments) for _, claim in claims)
+    cohort = [(member, claim) for member, claim in claims if claim.arguments == arguments]
+    cohort.sort(key=lambda one: (-one[1].epoch, one[1].penalty, distance(job.key, one[0])), reverse=True)
+    running = {shard: member for member, claim in cohort for shard in shards_in(claim.running)}
+    starting = {shard: member for member, claim in cohort for shard in shards_in(claim.waiting)}
+    return Placement(arguments[0] or None, dict(sorted(running.items())), starting)
