@@ -157,6 +157,11 @@ class NodeHandle:
         return "running" if self.ready.done() else "starting"
 
     @property
+    def needs_drain(self) -> bool:
+        """Whether a stop may have to wait for jobs or handlers."""
+        return self.has_jobs or bool(self.handlers)
+
+    @property
     def is_forked(self) -> bool:
         """Whether this is a forked child process, in which the node does not run."""
         return os.getpid() != self._process
