@@ -272,7 +272,7 @@ def _is_searchable(item: pytest.Item) -> bool:
 def _given_function(item: pytest.Item) -> Any:
     """Return the function that `@given` created. Decorators such as `mock.patch` only copy its attributes."""
     function: Any = getattr(item, "function", None)
-    while hypothesis.is_hypothesis_test(getattr(function, "__wrapped__", None)):
+    while hasattr(getattr(function, "__wrapped__", None), "hypothesis"):
         function = function.__wrapped__
     return function
 
