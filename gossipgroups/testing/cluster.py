@@ -20,7 +20,7 @@ from gossipgroups.testing.network import SimulatedNetwork
 from gossipgroups.testing.recorder import ProcessRecorder, Recorder
 from gossipgroups.testing.timeline import timeline
 
-Program = Callable[[str], Awaitable[object]]
+Program = Callable[[str], object]
 """The program under test, called with the host name on every start."""
 Check = Callable[[frozenset[str]], object]
 """A property to check, called with the set of running hosts. It fails by raising `AssertionError` or by
@@ -272,7 +272,9 @@ class Cluster:
                 try:
                     await self._run_on_host(host, self._program, host)
                     break
-                except SeedsUnreachable:
+                except Exception as error:
+                    if not _reached_no_seed(error):
+                        raise
                     self.note(f"{host} could not reach a seed; restarting it")
                     process.change("exited")
                     await trio.sleep(RESTART_DELAY)
@@ -347,6 +349,11 @@ class Cluster:
         if result is not None and not result:
             up = ", ".join(sorted(self.up)) or "none"
             raise AssertionError(f"{_name(check)} does not hold; running: {up}")
+
+
+def _reached_no_seed(error: Exception) -> bool:
+    is_from_tooz = type(error).__module__.startswith("tooz")  # its drivers must wrap their errors
+    return isinstance(error.__cause__ if is_from_tooz else error, SeedsUnreachable)
 
 
 def _name(check: Check) -> str:

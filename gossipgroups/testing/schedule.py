@@ -40,17 +40,17 @@ class Schedule:
         always: Check | None = None,
         after_calm: Check | None = None,
         within: float | None = None,
-        backend: Literal["trio", "asyncio"] = "trio",
+        backend: Literal["trio", "asyncio", "threads"] = "trio",
     ) -> None:
         """Run a program on every host in virtual time, and apply the steps.
 
-        `program` is an async function, called with the host name on every start. After the last step all
-        faults are cleared, but programs that have exited are not restarted.
+        `program` is called with the host name on every start. After the last step all faults are cleared, but
+        programs that have exited are not restarted.
 
         - `always`: an invariant, checked every 0.1 s from the first step onwards.
         - `after_calm`: a check that must pass `within` seconds after the faults were cleared and all stopped
           programs exited. The run then ends. The default is the worst-case recovery time with `Config.lan()`.
-        - `backend`: the async library that the program uses.
+        - `backend`: the library that an async program uses, or "threads" for a blocking function.
 
         Both checks receive the set of running hosts. A check fails by raising `AssertionError` or by
         returning a falsy value other than `None`.
@@ -109,9 +109,10 @@ played = PlayStats()
 
 def runner_of(network: SimulatedNetwork, backend: str) -> Callable[..., Awaitable[object]]:
     """Return the network's method that runs a program of this back end."""
-    if backend not in ("trio", "asyncio"):
-        raise InvalidValue(f"'backend' must be 'trio' or 'asyncio', got {backend!r}")
-    return network.run if backend == "trio" else network.run_asyncio
+    if backend not in ("trio", "asyncio", "threads"):
+        raise InvalidValue(f"'backend' must be 'trio', 'asyncio' or 'threads', got {backend!r}")
+    run: Callable[..., Awaitable[object]] = getattr(network, "run" if backend == "trio" else f"run_{backend}")
+    return run
 
 
 def run_in_virtual_time(seed: int, main: Callable[[], Awaitable[None]]) -> None:
