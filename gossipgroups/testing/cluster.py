@@ -29,6 +29,8 @@ returning a falsy value other than `None`.
 
 FORMATION_TIME = 5.0
 """Seconds allowed for the cluster to form before the first step."""
+READY_TIMEOUT = 60.0
+"""Default number of further seconds allowed for the `ready` check to pass."""
 RESTART_DELAY = 1.0
 """Seconds before a program that reached no seed is restarted, as a supervisor would do."""
 CHECK_INTERVAL = 0.1
@@ -75,6 +77,10 @@ class Cluster:
         """Set once a host's latest program has exited, which is shortly after it is stopped."""
         self._stopped: dict[str, trio.Event] = {}
         """The exit event of each host's last stopped program, unless a crash cut its cleanup short."""
+        self._finished: set[str] = set()
+        """The hosts whose latest program has exited without being stopped."""
+        self.unchecked: tuple[str, ...] = ()
+        """The hosts that the checks did not cover, because their programs exited too early."""
         self._paused: dict[str, Literal["paused", "busy"]] = {}
         self._resumed_at: dict[str, float] = {}
         self._nursery: trio.Nursery
@@ -102,6 +108,7 @@ class Cluster:
         """Start the program on a host. Return `False` if it is already running."""
         if self._is_running(host):
             return False
+        self._finished.discard(host)
         self._scopes[host] = scope = trio.CancelScope()
         previous = self._ended.get(host)
         self._ended[host] = ended = trio.Event()
@@ -171,6 +178,8 @@ class Cluster:
         always: Check | None,
         after_calm: Check | None,
         within: float,
+        ready: Check | None = None,
+        ready_within: float = READY_TIMEOUT,
     ) -> None:
         """Start the program on every host, apply the actions and run the checks.
 
@@ -181,7 +190,11 @@ class Cluster:
             for host in self._hosts:
                 self.start(host)
             await trio.sleep(FORMATION_TIME)
+            if ready is not None:
+                await self._wait_until_ready(ready, ready_within)
             self.recorder.origin = trio.current_time()
+            if always is not None or after_calm is not None:
+                self.unchecked = tuple(host for host in self._hosts if host in self._finished)
             for action in actions:
                 if isinstance(action, int | float):
                     await self._wait(action, always)
@@ -189,6 +202,8 @@ class Cluster:
                     self.apply(action)
             self.calm()
             await self._recover(after_calm, within, always)
+            if after_calm is not None and self._finished.issuperset(self._hosts):
+                self.unchecked = self._hosts
             self.note("end of the schedule")
 
         await self.run(script)
@@ -286,6 +301,7 @@ class Cluster:
         if not self._is_alive(host):
             self.resume(host)  # a pause can hit an instance that was stopped before it had a process
         if self._scopes.get(host) is scope and not self._errors:
+            self._finished.add(host)
             self._end(host)
 
     def _trace(self, host: str) -> ProcessRecorder:
@@ -314,6 +330,21 @@ class Cluster:
                 self._fail_on(host, AssertionError(message))
                 self.crash(host)
                 return
+
+    async def _wait_until_ready(self, ready: Check, seconds: float) -> None:
+        deadline = trio.current_time() + seconds
+        while True:
+            try:
+                return self._check(ready)
+            except AssertionError as error:
+                if trio.current_time() >= deadline:
+                    error.add_note(
+                        f"no step was applied, because the 'ready' check still failed "
+                        f"{FORMATION_TIME + seconds:g} s after the start; fix the program or the check, or "
+                        "increase ready_within"
+                    )
+                    raise
+            await trio.sleep_until(min(trio.current_time() + CHECK_INTERVAL, deadline))
 
     async def _wait(self, seconds: float, always: Check | None) -> None:
         deadline = trio.current_time() + seconds

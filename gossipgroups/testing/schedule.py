@@ -7,11 +7,13 @@ from __future__ import annotations
 
 import asyncio
 import threading
+import warnings
 from collections import Counter
 from collections.abc import Awaitable, Callable
 from contextvars import copy_context
 from dataclasses import dataclass, field
 from functools import partial
+from math import inf
 from typing import Any, Literal
 
 import trio
@@ -19,10 +21,12 @@ import trio
 from gossipgroups.config import Config
 from gossipgroups.errors import InvalidValue, first_exception
 from gossipgroups.plan.bounds import rest_seconds
-from gossipgroups.testing.cluster import Check, Cluster, Program
+from gossipgroups.testing.cluster import READY_TIMEOUT, Check, Cluster, Program
+from gossipgroups.testing.history import History
 from gossipgroups.testing.network import SimulatedNetwork
 from gossipgroups.testing.scheduler import seeded_scheduler
 from gossipgroups.testing.steps import Step, Wait
+from gossipgroups.testing.timeline import timeline
 
 
 @dataclass(frozen=True)
@@ -41,6 +45,8 @@ class Schedule:
         after_calm: Check | None = None,
         within: float | None = None,
         backend: Literal["trio", "asyncio", "threads"] = "trio",
+        ready: Check | None = None,
+        ready_within: float = READY_TIMEOUT,
     ) -> None:
         """Run a program on every host in virtual time, and apply the steps.
 
@@ -51,13 +57,18 @@ class Schedule:
         - `after_calm`: a check that must pass `within` seconds after the faults were cleared and all stopped
           programs exited. The run then ends. The default is the worst-case recovery time with `Config.lan()`.
         - `backend`: the library that an async program uses, or "threads" for a blocking function.
+        - `ready`: a check that must pass before the first step. It is tried from 5 s after the start, for up
+          to `ready_within` seconds.
 
-        Both checks receive the set of running hosts. A check fails by raising `AssertionError` or by
-        returning a falsy value other than `None`.
+        All checks receive the set of running hosts. A check fails by raising `AssertionError` or by
+        returning a falsy value other than `None`. A `RuntimeWarning` reports programs that exited too early
+        to be checked.
 
         Exceptions from a check, the program or a callback propagate, with the run's history as a note. So do
         unretrieved exceptions of asyncio tasks. In an async test, this call blocks the test's event loop.
         """
+        if not isinstance(ready_within, int | float) or not 0 <= ready_within < inf:
+            raise InvalidValue(f"'ready_within' must be a finite number of seconds, got {ready_within!r}")
         if within is None:
             within = rest_seconds(Config.lan(), len(self.hosts))
         with SimulatedNetwork(self.seed, hosts=self.hosts) as network:
@@ -65,18 +76,25 @@ class Schedule:
             played.count += 1
             played.latest = self
             actions = [step.seconds if isinstance(step, Wait) else step for step in self.steps]
-            play = partial(cluster.play, actions, always=always, after_calm=after_calm, within=within)
+            checks = {"always": always, "after_calm": after_calm, "ready": ready}
+            play = partial(cluster.play, actions, **checks, within=within, ready_within=ready_within)
             try:
                 run_in_virtual_time(self.seed, play)
             except BaseException as group:
                 error = first_exception(group)  # hypothesis distinguishes failures by their origin
                 if isinstance(error, RuntimeError) and "no running event loop" in str(error):
                     error.add_note('for an asyncio program, pass backend="asyncio"')
-                error.add_note(cluster.history)
+                error.add_note(_Timeline.of(cluster.recorder.history()))
                 error.add_note(f"to keep this case, paste it above the test:\n@example({self!r})")
                 raise error from error.__cause__
             finally:
                 played.happened += cluster.happened
+        if cluster.unchecked:
+            played.warning = (
+                f"the checks did not cover {', '.join(cluster.unchecked)}, where the program exited by "
+                "itself; checks receive only the running hosts, so make it run until it is stopped"
+            )
+            warnings.warn(played.warning, RuntimeWarning, stacklevel=2)
 
     def __repr__(self) -> str:
         steps = "".join(f"\n    {step!r}," for step in self.steps)
@@ -92,6 +110,30 @@ class Schedule:
             printer.text(line)
 
 
+class _Timeline(str):
+    """An exception's note, which carries the history. An attribute could clash with the exception's own."""
+
+    __slots__ = ("history",)
+    history: History
+
+    @classmethod
+    def of(cls, history: History) -> _Timeline:
+        note = cls(timeline(history))
+        note.history = history
+        return note
+
+    def __reduce__(self) -> tuple[object, ...]:
+        return str, (str(self),)  # custom steps may not be picklable
+
+
+def history_of(error: BaseException) -> History:
+    """Return the whole history of the schedule that raised `error`. Raises `InvalidValue` if none did."""
+    for note in reversed(getattr(first_exception(error), "__notes__", ())):
+        if isinstance(note, _Timeline):
+            return note.history
+    raise InvalidValue(f"{error!r} has no history; pass an exception from Schedule.play")
+
+
 @dataclass(slots=True)
 class PlayStats:
     """Statistics on the schedules played in this process, for `gossipgroups.testing.search`."""
@@ -102,6 +144,8 @@ class PlayStats:
     """After a test failure, this is the schedule as shrunk by hypothesis."""
     happened: Counter[str] = field(default_factory=Counter)
     """The number of steps applied, by type."""
+    warning: str = ""
+    """The latest warning that a schedule tested less than it seems to."""
 
 
 played = PlayStats()

@@ -62,6 +62,8 @@ class SearchResults:
     cases_by_test: Counter[str] = field(default_factory=Counter)
     skipped: dict[str, str] = field(default_factory=dict)
     """The reason for each test that was skipped in any case."""
+    warnings: dict[str, str] = field(default_factory=dict)
+    """The latest warning of each test."""
     error: str = ""
     """The reason why the search could not continue."""
     interrupted: bool = False
@@ -75,6 +77,8 @@ class SearchResults:
             self.error = self.error or message.reason
             return False
         self.cases_by_test[message.test] += 1
+        if message.warning:
+            self.warnings[message.test] = message.warning
         if message.skipped:
             self.skipped[message.test] = message.skipped
         else:
@@ -206,6 +210,8 @@ def _print_results(found: SearchResults) -> None:
         click.echo(f"steps applied: {happened or 'none'}")
         if missing := [fault.__name__ for fault in FAULTS if not found.happened[fault.__name__]]:
             click.echo(f"faults never applied: {', '.join(missing)}")
+    for test, warning in found.warnings.items():
+        click.echo(f"warning: in {test}, {warning}")
     for location, result in found.shortest.items():
         click.echo(f"\n{location}\nin {result.test}, with seed {result.seed}\n\n{result.report}")
 

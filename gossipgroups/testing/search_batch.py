@@ -72,6 +72,7 @@ class CaseResult:
     """The number of steps in the failing schedule, excluding waits."""
     skipped: str = ""
     """The reason, if the test was skipped."""
+    warning: str = ""
 
 
 @dataclass(frozen=True, slots=True)

@@ -146,7 +146,7 @@ class Worker:
         self._case = CaseResult(_name(test), seed)
         self._examples = 0
         self._has_passed = self._was_ended = False
-        played.count, played.happened = 0, Counter()
+        played.count, played.happened, played.warning = 0, Counter(), ""
         self._send(Running(self._case))
         _remove_skip_markers(test)
         function = _given_function(test)
@@ -159,7 +159,7 @@ class Worker:
             function.hypothesis.inner_test = (
                 inner  # also removes the wrapper that pytest-trio adds in each run
             )
-        self._send(replace(self._case, played=played.count, happened=played.happened))
+        self._send(replace(self._case, played=played.count, happened=played.happened, warning=played.warning))
 
     def _observed(self, inner: Callable[..., Any]) -> Callable[..., Any]:
         """Wrap the body of a test, which hypothesis calls once for each example."""

@@ -20,7 +20,14 @@ from hypothesis import find, given, settings
 from hypothesis import strategies as st
 
 import gossipgroups.testing
-from gossipgroups import InvalidValue, SeedsUnreachable, get_coordinator, open_coordinator
+from gossipgroups import (
+    InvalidValue,
+    Majority,
+    SeedsUnreachable,
+    get_coordinator,
+    open_coordinator,
+    run_in_one,
+)
 from gossipgroups.testing import (
     BadLines,
     Crash,
@@ -348,3 +355,71 @@ def test_hypothesis_finds_and_shrinks_a_bug(backend: Backend) -> None:
     found = find(schedules(HOSTS), triggers_bug, settings=settings(PATIENT, max_examples=300))
     assert len(found.steps) <= 4
     assert all(isinstance(step, Crash | Stop) for step in found.steps)
+
+
+def sleep_for(backend: Backend, seconds: Callable[[str], float]):
+    return lambda host: (trio if backend == "trio" else asyncio).sleep(seconds(host))
+
+
+@pytest.mark.parametrize("backend", BACKENDS)
+@pytest.mark.parametrize(
+    ("check", "lifetimes", "unchecked"),
+    [
+        ("after_calm", (0, 0, 0), "one, two, three"),
+        ("always", (0, 0, 0), "one, two, three"),
+        ("after_calm", (99, 0, 99), "two"),
+        ("after_calm", (6, 6, 7), "one, two, three"),
+    ],
+)
+def test_program_that_exits_before_it_is_checked_causes_a_warning(backend, check, lifetimes, unchecked):
+    program = sleep_for(backend, dict(zip(HOSTS, lifetimes, strict=True)).__getitem__)
+    with pytest.warns(RuntimeWarning, match=f"did not cover {unchecked}, where") as caught:
+        Schedule(HOSTS).play(program, backend=backend, within=5, **{check: lambda up: True})
+    assert caught[0].filename == __file__
+
+
+def test_expected_exits_cause_no_warning() -> None:
+    Schedule(HOSTS).play(sleep_for("trio", lambda host: 0), within=5)
+    Schedule(HOSTS).play(sleep_for("trio", lambda host: 7), always=lambda up: True, within=5)
+    Schedule(HOSTS, (Crash("one"), Stop("two"))).play(
+        sleep_for("trio", lambda host: 7), after_calm=lambda up: not up, within=5
+    )
+
+
+def test_steps_wait_until_the_first_majority_lease() -> None:
+    running, at_first_step = set(), []
+
+    async def program(host: str) -> None:
+        async def job() -> None:
+            running.add(host)
+            await trio.sleep_forever()
+
+        async with open_coordinator(host, bind="0.0.0.0:7946", seeds=HOSTS) as coordinator:
+            await coordinator.join_group("g", create=True)
+            await run_in_one(coordinator, "g", job, majority=Majority(of=3))
+
+    class Look(Step):
+        def take(self, cluster: Cluster) -> None:
+            at_first_step.append(len(running))
+
+    Schedule(HOSTS, (Look(),)).play(program, within=0)
+    Schedule(HOSTS, (Look(),)).play(program, within=0, ready=lambda up: running, always=lambda up: running)
+    assert at_first_step == [0, 1]
+
+
+def test_ready_check_that_never_passes_fails_before_any_step() -> None:
+    def has_leader(up: frozenset[str]) -> None:
+        raise AssertionError("no leader")
+
+    with pytest.raises(AssertionError, match="no leader") as caught:
+        Schedule(HOSTS, (Crash("one"),)).play(Group("trio").program, ready=has_leader, ready_within=2)
+    advice, history, *_ = caught.value.__notes__
+    assert "the 'ready' check still failed 7 s after the start" in advice
+    assert "7.000 s  FAILED: AssertionError: no leader" in history
+    assert "Crash" not in history
+
+
+@pytest.mark.parametrize("seconds", [-1, float("inf"), float("nan"), None])
+def test_wait_for_readiness_must_be_bounded(seconds: float) -> None:
+    with pytest.raises(InvalidValue, match="'ready_within' must be a finite number"):
+        Schedule(HOSTS).play(Group("trio").program, ready=lambda up: False, ready_within=seconds)

@@ -86,6 +86,17 @@ def test_shortest_failing_schedule_is_printed_as_an_example():
     assert "fully shrunk" not in result.stdout
 
 
+@pytest.mark.long
+def test_search_warns_of_a_program_that_exits_immediately():
+    source = """
+@settings(PATIENT, max_examples=2)
+@given(CRASHES)
+def test_it(schedule):
+    schedule.play(lambda host: trio.sleep(0), after_calm=lambda up: True, within=1)
+"""
+    assert "warning: in test_it, the checks did not cover one, two, three" in run(source).stdout
+
+
 def test_fixtures_and_parameters_work_and_unused_faults_are_listed():
     source = """
 @pytest.fixture(scope="session")

@@ -1,0 +1,292 @@
+"""The recorder of simulated runs, and the timeline that a failed schedule prints."""
+
+from __future__ import annotations
+
+import asyncio
+import pickle
+from collections import Counter
+from functools import partial
+from itertools import pairwise
+
+import pytest
+import trio
+from hypothesis import given
+from hypothesis import strategies as st
+
+from gossipgroups import InvalidValue, Majority, get_coordinator, open_coordinator, run_shards
+from gossipgroups.claims.job import Job
+from gossipgroups.runtime.jobs.calls import Grant
+from gossipgroups.testing import (
+    Crash,
+    Partition,
+    Pause,
+    Resume,
+    Schedule,
+    SimulatedNetwork,
+    Start,
+    Step,
+    Stop,
+    Wait,
+)
+from gossipgroups.testing import timeline as timelines
+from gossipgroups.testing.cluster import Cluster
+from gossipgroups.testing.history import (
+    Failure,
+    Fault,
+    JobChange,
+    JobName,
+    Note,
+    ProcessChange,
+    ViewChange,
+)
+from gossipgroups.testing.recorder import Recorder
+from gossipgroups.testing.schedule import history_of, run_in_virtual_time, runner_of
+from gossipgroups.testing.timeline import timeline
+
+HOSTS = ("alpha", "beta", "gamma")
+BACKENDS = ("trio", "asyncio")
+JOB = JobName("g", "", 6)
+STEPS = (Crash("alpha"), Wait(1), Start("alpha"), Wait(4), Pause("beta"), Wait(8), Resume("beta"), Wait(2))
+
+
+class Workers:
+    """A sharded program that keeps its own log of what it sees and runs."""
+
+    def __init__(self, backend="trio", cleanup=0, **options):
+        self.program = getattr(self, f"_in_{backend}")
+        self.log = []
+        self._cleanup = cleanup
+        self._options = options
+
+    def _watch(self, host, coordinator):
+        coordinator.watch_join_group("g", lambda event: self.log.append((host, "joined", event.member_id)))
+        coordinator.watch_leave_group(
+            "g", lambda event: self.log.append((host, event.reason, event.member_id))
+        )
+
+    async def _in_trio(self, host):
+        async def work(shard):
+            self.log.append((host, "started", shard))
+            try:
+                await trio.sleep_forever()
+            finally:
+                with trio.CancelScope(shield=True):
+                    await trio.sleep(self._cleanup)
+
+        async with open_coordinator(host, bind="0.0.0.0:7946", seeds=HOSTS) as coordinator:
+            self._watch(host, coordinator)
+            await coordinator.join_group("g", create=True)
+            await run_shards(coordinator, "g", 6, work, **self._options)
+
+    async def _in_asyncio(self, host):
+        async def work(shard):
+            self.log.append((host, "started", shard))
+            await asyncio.Event().wait()
+
+        async with get_coordinator("gossip://alpha,beta,gamma?bind=0.0.0.0:7946", host) as coordinator:
+            self._watch(host, coordinator)
+            await coordinator.join_group("g", create=True)
+            await run_shards(coordinator, "g", 6, work)
+
+
+def failure_of(program, steps=(), hosts=HOSTS, within=1, **options):
+    with pytest.raises(AssertionError, match="does not hold") as caught:
+        Schedule(hosts, steps).play(program, after_calm=lambda up: False, within=within, **options)
+    return caught.value
+
+
+def printed(error):
+    return next(note for note in error.__notes__ if note.startswith("history:"))
+
+
+def entries_of(error, kind):
+    return [entry for entry in history_of(error).entries if isinstance(entry, kind)]
+
+
+@pytest.mark.parametrize("backend", BACKENDS)
+def test_history_matches_what_the_program_saw_and_ran(backend):
+    workers, logs = Workers(backend), []
+    with pytest.raises(AssertionError) as caught:
+        Schedule(HOSTS, STEPS).play(
+            workers.program,
+            backend=backend,
+            after_calm=lambda up: bool(logs.append([*workers.log])),
+            within=5,
+        )
+    history, runs = history_of(caught.value), entries_of(caught.value, JobChange)
+    recorded = [(view.host, view.change, view.member) for view in entries_of(caught.value, ViewChange)]
+    recorded += [(run.host, run.change, run.shard) for run in runs if run.change == "started"]
+    assert Counter(recorded) == Counter(logs[0])
+    assert all(one.time <= other.time for one, other in pairwise(history.entries))
+    assert [(entry.host, entry.change) for entry in entries_of(caught.value, ProcessChange)[3:]] == [
+        *(("alpha", "crashed"), ("alpha", "started"), ("beta", "paused"), ("beta", "resumed"))
+    ]
+    changes = Counter(run.change for run in runs)
+    assert changes["started"] - changes["ended"] == 6
+    assert sorted(run.shard for state in history.states.values() for run in state.runs) == [*range(6)]
+    assert [(run.host, run.time) for run in runs if run.reason == "crashed"] == [("alpha", 5)] * 2
+    assert (history.jobs, history.members) == ((JOB,), {host: host for host in HOSTS})
+
+
+@pytest.mark.parametrize("backend", BACKENDS)
+def test_recording_does_not_change_the_run(backend, monkeypatch):
+    def play():
+        workers, samples = Workers(backend), []
+
+        class Sample(Step):
+            def take(self, cluster):
+                samples.append((dict(cluster.network.tally), trio._core._run._r.getstate()))
+
+        Schedule(HOSTS, (*STEPS, Sample()), seed=7).play(workers.program, backend=backend, within=1)
+        return workers.log, samples
+
+    recorded = play()
+    monkeypatch.setattr(Cluster, "_trace", lambda self, host: self.recorder.start(host))
+    assert play() == recorded
+
+
+def test_timeline_shows_an_overlap_and_its_cause():
+    text = printed(failure_of(Workers().program, (Pause("beta"), Wait(20), Stop("alpha"))))
+    wanted = [
+        "0.000 s  Pause('beta')",
+        "group 'g' (failed): alpha, gamma see beta leave",
+        "job of 'g' starts: shard",
+        "20.000 s  Stop('alpha')",
+        "job of 'g' ends (its call ended): shards",
+        "alpha: program exits",
+        "FAILED: AssertionError: <lambda> does not hold; running: beta, gamma",
+        "state at the end:\n  alpha: exited\n  beta: running; runs shards",
+    ]
+    for fragment in wanted:
+        _, found, text = text.partition(fragment)
+        assert found, fragment
+
+
+def test_slow_cleanup_is_shown_with_the_library_warning(monkeypatch):
+    monkeypatch.setattr("logging.root.manager.disable", 100)
+    text = printed(
+        failure_of(Workers(cleanup=30).program, (Crash("alpha"), Wait(1), Start("alpha")), within=15)
+    )
+    assert "job of 'g' is told to stop (reassigned): shard" in text
+    assert "beta warns: " in text
+    assert "of job of 'g', although told to stop" in text
+
+
+def test_lost_majority_is_given_as_the_reason():
+    error = failure_of(Workers(majority=Majority(of=3)).program, (Wait(8), Partition({"beta"}), Wait(8)))
+    ends = {(run.host, run.reason) for run in entries_of(error, JobChange) if run.change == "cancelling"}
+    assert ends == {("beta", "lease expired")}
+    assert "job of 'g' ends (lease expired): shards" in printed(error)
+
+
+def test_long_history_is_abridged_to_a_screen_that_keeps_the_faults():
+    recorder = Recorder([f"host-{number}" for number in range(50)], limit=500)
+    recorder.add(Fault(0, "Partition(...)"))
+    for number, host in enumerate(recorder.hosts):
+        recorder.start(host).run_started(*run_of(number))
+    for second in range(1, 101):
+        for host in recorder.hosts[1:]:
+            recorder.add(
+                ViewChange(second, host, host, "g", "host-0", ("joined", "failed")[second % 2], True)
+            )
+        recorder.add(Note(second, "x" * 1000))
+    recorder.add(Note(101, "the last"))
+    history = recorder.history()
+    assert (len(history.entries), history.dropped) == (501, 4601)
+    lines = timeline(history).splitlines()
+    assert len(lines) <= 35
+    assert max(map(len, lines)) <= timelines.MAX_WIDTH
+    for fragment in ("Partition(...)", "4601 early", "all hosts but host-0 see host-0 join", "44 more hosts"):
+        assert any(fragment in line for line in lines), fragment
+    assert "host-49: running; runs shard 49" in timeline(history, is_complete=True)
+
+
+def run_of(shard):
+    return Job("g", b"", 64), Grant(shard, None, 0), lambda: "revoked"
+
+
+@given(
+    st.lists(
+        st.tuples(
+            st.sampled_from([0, 0.01, 0.4, 2]),
+            st.sampled_from(HOSTS),
+            st.integers(0, 2),
+            st.sampled_from(["started", "ended", "fault"]),
+        )
+    )
+)
+def test_merging_keeps_the_order_of_faults_and_of_each_shard(events):
+    now, entries = 0, []
+    for delay, host, shard, change in events:
+        now += delay
+        entries.append(Fault(now, host) if change == "fault" else JobChange(now, host, JOB, shard, change))
+    rows = timelines._merge(entries)
+    assert all(row[-1].time <= row[0].time + timelines.MERGE_WINDOW for row in rows)
+    merged = [entry for row in rows for entry in row]
+    for shard in range(3):
+        before, after = (
+            [e for e in some if getattr(e, "shard", shard) == shard] for some in (entries, merged)
+        )
+        assert before == after
+
+
+def test_control_characters_and_broken_messages_stay_text():
+    class Broken(Exception):
+        def __str__(self):
+            raise RuntimeError
+
+    async def program(host):
+        async with open_coordinator("a\x1b[2J\nb", seeds=()) as coordinator:
+            await coordinator.join_group("%(g)s{0}", create=True)
+            await trio.sleep(1)
+            raise Broken
+
+    with pytest.raises(Broken) as caught:
+        Schedule(("alpha",)).play(program)
+    assert r"group '%(g)s{0}': alpha sees a\x1b[2J\nb join" in printed(caught.value)
+    assert "FAILED on alpha: Broken\n" in printed(caught.value)
+
+
+def test_inapplicable_steps_and_the_stop_after_a_failure_are_not_recorded():
+    error = failure_of(Workers().program, (Start("alpha"), Crash("alpha"), Crash("alpha")))
+    assert [fault.text for fault in entries_of(error, Fault)] == ["Crash('alpha')", "faults cleared"]
+    assert isinstance(history_of(error).entries[-1], Failure)
+
+
+def test_failure_can_be_pickled_and_grouped():
+    class Local(Step):
+        def take(self, cluster):
+            pass
+
+    error = failure_of(lambda host: trio.sleep_forever(), (Local(),))
+    assert history_of(ExceptionGroup("", [error])) is history_of(error)
+    copy = pickle.loads(pickle.dumps(error))  # noqa: S301
+    assert copy.__notes__ == error.__notes__
+    with pytest.raises(InvalidValue, match="has no history"):
+        history_of(copy)
+
+
+def test_cluster_can_keep_going_after_exceptions():
+    async def program(host):
+        await trio.sleep({"alpha": 1, "beta": 2, "gamma": 99}[host])
+        raise KeyError(host) if host == "alpha" else SystemExit(3)
+
+    async def script():
+        for host in HOSTS:
+            cluster.start(host)
+        await trio.sleep(5)
+        assert cluster.up == {"gamma"}
+
+    heard = []
+    with SimulatedNetwork(hosts=HOSTS) as network:
+        recorder = Recorder(HOSTS, heard.append, limit=0)
+        cluster = Cluster(
+            network, HOSTS, runner_of(network, "trio"), program, recorder=recorder, keep_going=True
+        )
+        run_in_virtual_time(0, partial(cluster.run, script))
+    assert [entry for entry in heard if isinstance(entry, Failure)] == [
+        Failure(1, "alpha", "KeyError: 'alpha'"),
+        Failure(2, "beta", "SystemExit: 3"),
+    ]
+    assert [(time, host) for time, host, _ in cluster.errors] == [(1, "alpha"), (2, "beta")]
+    assert not recorder.history().entries
