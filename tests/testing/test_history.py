@@ -110,13 +110,18 @@ def test_history_matches_what_the_program_saw_and_ran(backend):
         Schedule(HOSTS, STEPS).play(
             workers.program,
             backend=backend,
+            ready=lambda up: workers.log.clear(),  # a watch misses the joins before it is added
             after_calm=lambda up: bool(logs.append([*workers.log])),
             within=5,
         )
     history, runs = history_of(caught.value), entries_of(caught.value, JobChange)
-    recorded = [(view.host, view.change, view.member) for view in entries_of(caught.value, ViewChange)]
-    recorded += [(run.host, run.change, run.shard) for run in runs if run.change == "started"]
-    assert Counter(recorded) == Counter(logs[0])
+    views = entries_of(caught.value, ViewChange)
+    recorded = [(view.host, view.change, view.member) for view in views if view.time >= 5]
+    recorded += [
+        (run.host, run.change, run.shard) for run in runs if run.change == "started" and run.time >= 5
+    ]
+    before_restarted_watch = [("alpha", "joined", "beta"), ("alpha", "joined", "gamma")]
+    assert Counter(recorded) == Counter(logs[0] + before_restarted_watch)
     assert all(one.time <= other.time for one, other in pairwise(history.entries))
     assert [(entry.host, entry.change) for entry in entries_of(caught.value, ProcessChange)[3:]] == [
         *(("alpha", "crashed"), ("alpha", "started"), ("beta", "paused"), ("beta", "resumed"))
@@ -258,7 +263,7 @@ def test_failure_can_be_pickled_and_grouped():
         def take(self, cluster):
             pass
 
-    error = failure_of(lambda host: trio.sleep_forever(), (Local(),))
+    error = failure_of(Workers().program, (Local(),))
     assert history_of(ExceptionGroup("", [error])) is history_of(error)
     copy = pickle.loads(pickle.dumps(error))  # noqa: S301
     assert copy.__notes__ == error.__notes__
