@@ -1,21 +1,24 @@
-"""Divides work among the members of a group: single jobs and shards, with handover."""
+"""Divides work among the members of a group: single jobs, shards and named keys, with handover."""
 
 from __future__ import annotations
 
 import inspect
 import threading
 from collections.abc import Awaitable, Callable
+from functools import partial
 from typing import Any, TypeVar
 
 from gossipgroups.api.base import Name, check_group, handle_of
 from gossipgroups.api.handlers import check_signature
 from gossipgroups.api.jobs.in_threads import BackgroundJob
 from gossipgroups.api.jobs.in_trio import run_in_trio
-from gossipgroups.api.jobs.supervisor import current_token
+from gossipgroups.api.jobs.key_set import K, KeySet
+from gossipgroups.api.jobs.key_supervisor import KeySupervisor
+from gossipgroups.api.jobs.supervisor import CreateSupervisor, Supervisor, current_token
 from gossipgroups.blocking import BlockingCoordinator
 from gossipgroups.claims.job import Job, Majority
 from gossipgroups.coordinator import Coordinator
-from gossipgroups.errors import InvalidValue
+from gossipgroups.errors import InvalidValue, shortened
 from gossipgroups.ownership import OwnedKey, encode_key
 from gossipgroups.runtime.jobs.lookup import placement_of
 
@@ -78,6 +81,33 @@ async def run_shards(  # noqa: PLR0913  (only four are positional)
     )
 
 
+async def run_keys(  # noqa: PLR0913  (only four are positional)
+    coordinator: Coordinator | BlockingCoordinator,
+    group_id: Name,
+    keys: KeySet[K],
+    job: Callable[[K], Awaitable[object]],
+    *,
+    key: OwnedKey = "",
+    majority: Majority | None = None,
+    retry: bool = True,
+    min_members: int = 1,
+    weight: int = 1,
+    limit: int | None = None,
+) -> None:
+    """Run `job(key)` for each of `keys`, on the member that has its shard, and follow `keys.replace`.
+
+    This is `run_shards` with `keys.count` shards, so `key` names the whole job, and `limit` counts shards. A
+    key that returns runs again only if it moves, or is removed and added again.
+
+    A key that raises restarts on the same member after 1 to 60 seconds, and the others continue. Without
+    `retry`, this member hands over all of its keys and the exception propagates.
+    """
+    options = majority, min_members, weight, limit
+    await _run(
+        coordinator, Job(check_group(group_id), encode_key(key), _count_of(keys), *options), job, retry, keys
+    )
+
+
 def start_in_one(
     coordinator: BlockingCoordinator,
     group_id: Name,
@@ -119,6 +149,26 @@ def start_shards(  # noqa: PLR0913  (only four are positional)
     )
 
 
+def start_keys(  # noqa: PLR0913  (only four are positional)
+    coordinator: BlockingCoordinator,
+    group_id: Name,
+    keys: KeySet[K],
+    job: Callable[[K, threading.Event], object],
+    *,
+    key: OwnedKey = "",
+    majority: Majority | None = None,
+    retry: bool = True,
+    min_members: int = 1,
+    weight: int = 1,
+    limit: int | None = None,
+) -> BackgroundJob[None]:
+    """Like `run_keys`, but return immediately and call `job(key, stop)` in one thread per key."""
+    options = majority, min_members, weight, limit
+    return _start(
+        coordinator, Job(check_group(group_id), encode_key(key), _count_of(keys), *options), job, retry, keys
+    )
+
+
 def runners(
     coordinator: Coordinator | BlockingCoordinator,
     group_id: Name,
@@ -139,7 +189,7 @@ def runners(
 
 
 def fencing_token() -> int:
-    """Return the fencing token of the job or shard that calls this, for a store to reject outdated runs.
+    """Return the fencing token of the calling job, shard or key, for a store to reject outdated runs.
 
     Child tasks inherit it; other threads must be passed the value. Raises `InvalidValue` outside a job.
     """
@@ -157,28 +207,43 @@ def _check_count(count: int | None) -> int:
     return count
 
 
+def _count_of(keys: KeySet[Any]) -> int:
+    if not isinstance(keys, KeySet):
+        raise InvalidValue(f"'keys' must be a KeySet, such as KeySet(['acme']), got {shortened(keys)}")
+    return keys.count
+
+
 async def _run(
     coordinator: Coordinator | BlockingCoordinator,
     job: Job,
     function: Callable[..., Awaitable[Any]],
     retry: bool,
+    keys: KeySet[Any] | None = None,
 ) -> Any:
-    check_signature(function, "job", *_shard_argument(job))
+    check_signature(function, "job", *_first_argument(job, keys))
     if isinstance(coordinator, Coordinator):
-        return await run_in_trio(handle_of(coordinator), job, function, retry)
+        return await run_in_trio(handle_of(coordinator), job, function, retry, _supervisor_for(keys))
     from gossipgroups.api.jobs.in_asyncio import run_in_asyncio  # noqa: PLC0415 - only with asyncio
 
-    return await run_in_asyncio(handle_of(coordinator), job, function, retry)
+    return await run_in_asyncio(handle_of(coordinator), job, function, retry, _supervisor_for(keys))
 
 
 def _start(
-    coordinator: BlockingCoordinator, job: Job, function: Callable[..., Any], retry: bool
+    coordinator: BlockingCoordinator,
+    job: Job,
+    function: Callable[..., Any],
+    retry: bool,
+    keys: KeySet[Any] | None = None,
 ) -> BackgroundJob[Any]:
     if inspect.iscoroutinefunction(function):
-        raise InvalidValue(f"job {function!r} is async; use run_in_one or run_shards")
-    check_signature(function, "job", *_shard_argument(job), "the stop event")
-    return BackgroundJob(handle_of(coordinator), job, function, retry=retry)
+        raise InvalidValue(f"job {function!r} is async; use run_in_one, run_shards or run_keys")
+    check_signature(function, "job", *_first_argument(job, keys), "the stop event")
+    return BackgroundJob(handle_of(coordinator), job, function, retry=retry, create=_supervisor_for(keys))
 
 
-def _shard_argument(job: Job) -> tuple[str, ...]:
-    return () if job.shards is None else ("the shard",)
+def _supervisor_for(keys: KeySet[Any] | None) -> CreateSupervisor:
+    return Supervisor if keys is None else partial(KeySupervisor, keys)
+
+
+def _first_argument(job: Job, keys: KeySet[Any] | None) -> tuple[str, ...]:
+    return () if job.shards is None else ("the shard" if keys is None else "the key",)

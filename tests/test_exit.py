@@ -220,6 +220,17 @@ def test_coordinators_drain_concurrently(peer):
     assert (peer.reason("a"), peer.reason("b")) == ("left", "left")
 
 
+def test_named_keys_are_drained(peer):
+    output = peer.run("""
+        import gossipgroups
+        keys = gossipgroups.KeySet(range(3), count=2)
+        gossipgroups.start_keys(member(), "g", keys, lambda key, stop: plain_job(stop))
+        for _ in keys:
+            running.acquire()
+    """)
+    assert (output, peer.reason()) == (["cleaned up"] * 3, "left")
+
+
 def test_hung_job_delays_the_exit_only_by_the_drain_timeout(peer):
     program = "start(hung_job, member(options='&drain_timeout=0.2'))"
     peer.run(program, warning="is stopping before 1 job(s) have ended")

@@ -89,7 +89,7 @@ class Host:
     - `result(call)`, which waits for the result of a call of the real coordinator;
     - `read(stream, count)`, which returns the next items of a stream, by default all of them;
     - `native(function)`, which turns an async callback or handler into the kind that this host accepts;
-    - `run_in_one` and `run_shards`, which take a `Member` and an async job.
+    - `run_in_one`, `run_shards` and `run_keys`, which take a `Member` and an async job.
     """
 
     cancels = ("job",)
@@ -198,6 +198,9 @@ class EventLoop(Host):
 
     async def run_shards(self, member, *arguments, **options):
         return await gg.run_shards(member.coordinator, *arguments, **options)
+
+    async def run_keys(self, member, *arguments, **options):
+        return await gg.run_keys(member.coordinator, *arguments, **options)
 
 
 class CancelScopes(EventLoop):
@@ -360,8 +363,13 @@ class Threads(Host):
     async def run_shards(self, member, group, count, job, **options):
         return await self._run_job(partial(gg.start_shards, member.coordinator, group, count, **options), job)
 
-    async def _run_job(self, start, job):
-        with start(partial(self._call_until_stopped, job), retry=False) as background:
+    async def run_keys(self, member, group, keys, job, retry=True, **options):
+        return await self._run_job(
+            partial(gg.start_keys, member.coordinator, group, keys, **options), job, retry
+        )
+
+    async def _run_job(self, start, job, retry=False):
+        with start(partial(self._call_until_stopped, job), retry=retry) as background:
             await self.until(background.done, math.inf)
         return background.get(0)
 

@@ -10,14 +10,18 @@ from typing import Any
 
 from gossipgroups.api.asyncio_bridge import current_scheduler, wakeup_after
 from gossipgroups.api.asyncio_tasks import ManagedTask, Shield, wait_for_tasks
-from gossipgroups.api.jobs.supervisor import Supervisor
+from gossipgroups.api.jobs.supervisor import CreateSupervisor
 from gossipgroups.claims.job import Job
 from gossipgroups.runtime.handle import NodeHandle
 from gossipgroups.runtime.jobs.calls import Grant
 
 
 async def run_in_asyncio(
-    handle: NodeHandle, job: Job, function: Callable[..., Awaitable[Any]], retry: bool
+    handle: NodeHandle,
+    job: Job,
+    function: Callable[..., Awaitable[Any]],
+    retry: bool,
+    create: CreateSupervisor,
 ) -> Any:
     """Run a job whenever it is granted.
 
@@ -25,7 +29,7 @@ async def run_in_asyncio(
     them, it gives up after `Config.drain_timeout`. Their shards stay claimed until they end in either case.
     """
     schedule, drain_timeout = current_scheduler(), handle.settings.config.drain_timeout
-    supervisor = Supervisor(handle, job, threading.get_ident(), retry)
+    supervisor = create(handle, job, threading.get_ident(), retry)
     tasks: dict[Grant, ManagedTask] = {}
 
     async def run(grant: Grant) -> Any:

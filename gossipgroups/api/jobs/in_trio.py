@@ -10,7 +10,7 @@ from typing import Any
 
 import trio
 
-from gossipgroups.api.jobs.supervisor import Supervisor
+from gossipgroups.api.jobs.supervisor import CreateSupervisor
 from gossipgroups.claims.job import Job
 from gossipgroups.errors import first_exception
 from gossipgroups.runtime.handle import NodeHandle
@@ -20,10 +20,14 @@ from gossipgroups.transport.reactor.loop import call_in
 
 
 async def run_in_trio(
-    handle: NodeHandle, job: Job, function: Callable[..., Awaitable[Any]], retry: bool
+    handle: NodeHandle,
+    job: Job,
+    function: Callable[..., Awaitable[Any]],
+    retry: bool,
+    create: CreateSupervisor,
 ) -> Any:
     """Run a job whenever it is granted. Returns or raises only after all of its tasks have ended."""
-    supervisor = Supervisor(handle, job, threading.get_ident(), retry)
+    supervisor = create(handle, job, threading.get_ident(), retry)
     token = trio.lowlevel.current_trio_token()
 
     async def run(grant: Grant) -> None:

@@ -84,8 +84,7 @@ class Supervisor:
 
     def call(self, function: Callable[..., Any], grant: Grant, *arguments: object) -> Any:
         """Call the application's function, with the shard as its first argument if the job has shards."""
-        if self._tracer is not None:
-            self._tracer.run_started(self._offer.job, grant, partial(self._why_revoked, grant))
+        self._trace_start(grant)
         current_token.set(grant.token)  # each run has its own task or thread
         return function(*(() if self._offer.job.shards is None else (grant.shard,)), *arguments)
 
@@ -101,24 +100,9 @@ class Supervisor:
 
     def raised(self, grant: Grant, error: BaseException) -> None:
         """Report that a job raised. Another member takes over, and without `retry` the call ends."""
-        # This includes an asyncio `CancelledError` that the job got from awaiting a task of its own.
-        is_retried = self._retry and not (isinstance(error, KeyboardInterrupt | SystemExit) or self.is_over)
-        is_lost = self._outcome.done() or (self._is_closed and self.refusal is None)
+        is_retried, is_lost = self._is_retried(error), self._is_lost
         self._release(grant, "retried" if is_retried else "raised", error)  # first, because logging may block
-        if not isinstance(error, KeyboardInterrupt):
-            job = self._offer.job
-            logger.warning(
-                "coordinator %(coordinator)r: job %(job)r of group %(group_id)r raised %(error)s"
-                + ("" if job.shards is None else " in shard %(shard)d"),
-                coordinator=self._handle.settings.name,
-                job=decode_name(job.key),
-                group_id=job.group,
-                shard=grant.shard,
-                error=type(error).__name__,
-                exc_info=error,
-            )
-            if is_lost and isinstance(error, Exception):
-                report_error(error)
+        self._log_error(error, is_lost, grant.shard)
         if not is_retried:
             self._outcome.set_exception(error)
 
@@ -149,6 +133,38 @@ class Supervisor:
         """The error with which the gossip loop or `abort` ended the call, if any."""
         return self._offer.refused.error
 
+    @property
+    def _is_lost(self) -> bool:
+        """Whether the caller can no longer receive a job's exception."""
+        return self._outcome.done() or (self._is_closed and self.refusal is None)
+
+    def _is_retried(self, error: BaseException) -> bool:
+        # This includes an asyncio `CancelledError` that the job got from awaiting a task of its own.
+        return self._retry and not (isinstance(error, KeyboardInterrupt | SystemExit) or self.is_over)
+
+    def _log_error(self, error: BaseException, is_lost: bool, shard: int, key: str | None = None) -> None:
+        if isinstance(error, KeyboardInterrupt):
+            return
+        job = self._offer.job
+        logger.warning(
+            "coordinator %(coordinator)r: job %(job)r of group %(group_id)r raised %(error)s"
+            + ("" if job.shards is None else " in shard %(shard)d")
+            + ("" if key is None else ", for key %(shard_key)r"),
+            coordinator=self._handle.settings.name,
+            job=decode_name(job.key),
+            group_id=job.group,
+            shard=shard,
+            shard_key=key,
+            error=type(error).__name__,
+            exc_info=error,
+        )
+        if is_lost and isinstance(error, Exception):
+            report_error(error)
+
+    def _trace_start(self, grant: Grant) -> None:
+        if self._tracer is not None:
+            self._tracer.run_started(self._offer.job, grant, partial(self._why_revoked, grant))
+
     def _why_revoked(self, grant: Grant) -> Revocation:
         if self._offer.clock() >= grant.expires_at:
             return "lease expired"
@@ -163,3 +179,6 @@ class Supervisor:
 
     def _wake(self) -> None:
         self.changed.set_result(None)
+
+
+CreateSupervisor = Callable[[NodeHandle, Job, int | None, bool], Supervisor]

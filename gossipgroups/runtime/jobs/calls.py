@@ -74,6 +74,15 @@ class Release(JobCall):
 
 
 @dataclass(frozen=True, slots=True)
+class KeyFailed(JobCall):
+    """Report that a key raised in a run with this token, and will be retried under the same grant."""
+
+    offer: Offer
+    grant: Grant
+    token: int
+
+
+@dataclass(frozen=True, slots=True)
 class Respond(JobCall):
     """Report that the caller of an overdue offer takes grants again."""
 

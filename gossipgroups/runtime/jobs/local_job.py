@@ -16,7 +16,7 @@ from gossipgroups.ownership import distance
 from gossipgroups.protocol.backoff import backoff
 from gossipgroups.protocol.ids import NodeId
 from gossipgroups.runtime.handle import NodeHandle
-from gossipgroups.runtime.jobs.calls import Grant, Offer, Release
+from gossipgroups.runtime.jobs.calls import Grant, KeyFailed, Offer, Release
 from gossipgroups.runtime.jobs.job_log import JobLog
 from gossipgroups.runtime.jobs.writer import ClaimWriter
 
@@ -129,6 +129,17 @@ class LocalJob:
             if call.offer in self.offers and not call.grant.revoked.done():
                 self._has_returned, self._forget_at = True, now + RETENTION
             self.withdraw(call.offer)
+
+    def renew_token(self, call: KeyFailed, wall_time: float) -> None:
+        """Count a key's failure, and give its retry a new token, because a store may have rejected it.
+
+        Under a majority lease, the token is the highest already, and only voters can vouch for a new one.
+        """
+        self._log.report_failure()
+        grant, tokens = call.grant, self.claimant.tokens
+        if self.job.majority is None and call.token == grant.token and not grant.revoked.done():
+            tokens.draw(0, self.claimant.claim.version, wall_time)
+            grant.token = tokens.highest
 
     def _give_up(self, grant: Grant) -> None:
         """End a grant, and hand its shard over unless another call runs it."""

@@ -20,7 +20,7 @@ from gossipgroups.protocol.snapshot import Snapshot
 from gossipgroups.protocol.status import Status
 from gossipgroups.runtime.calls import Operation
 from gossipgroups.runtime.handle import NodeHandle, Settings
-from gossipgroups.runtime.jobs.calls import Drain, JobCall, Offer, Release, Respond, Withdraw
+from gossipgroups.runtime.jobs.calls import Drain, JobCall, KeyFailed, Offer, Release, Respond, Withdraw
 from gossipgroups.runtime.jobs.local_job import LocalJob
 from gossipgroups.runtime.jobs.observed import ClaimIndex, Roster
 from gossipgroups.runtime.jobs.writer import ClaimWriter
@@ -83,6 +83,8 @@ class JobTable:
                 self._add(call, now)
             case Release(offer) if (local := self._touch(offer.job.id)) is not None:
                 local.release(call, now)
+            case KeyFailed(offer) if (local := self._jobs.get(offer.job.id)) is not None:
+                local.renew_token(call, self._wall_time())
             case Respond(offer):
                 offer.is_overdue = False
                 self._touch(offer.job.id)

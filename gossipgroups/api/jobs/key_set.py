@@ -1,0 +1,73 @@
+"""A changing set of named keys, grouped by shard."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Iterator, Mapping
+from dataclasses import dataclass
+from typing import Generic, TypeVar
+
+from gossipgroups.claims.job import MAX_SHARDS
+from gossipgroups.errors import InvalidValue, shortened
+from gossipgroups.ownership import OwnedKey, encode_key, shard_of
+
+K = TypeVar("K", bound=OwnedKey)
+
+
+@dataclass(frozen=True, eq=False, slots=True)
+class Entry(Generic[K]):
+    """One stay of a key in a set. A key that is removed and added again gets a new entry."""
+
+    key: K
+
+
+class KeySet(Generic[K]):
+    """The keys of `run_keys` or `start_keys`, such as tenants or queues. Any thread may use it.
+
+    A key is text, bytes, an `int` or a `UUID`, and `17` is the same key as `"17"`. Each belongs to one of
+    `count` shards, and all members must pass the same count. Raises `InvalidValue`.
+    """
+
+    def __init__(self, keys: Iterable[K] = (), count: int = 256) -> None:
+        if type(count) is not int or not 1 <= count <= MAX_SHARDS:
+            raise InvalidValue(f"'count' must be an integer from 1 to {MAX_SHARDS}, got {shortened(count)}")
+        self._shards: list[Mapping[bytes, Entry[K]]] = [{}] * count
+        """Replaced as a whole, so that readers and signal handlers need no lock."""
+        self._listeners: dict[Callable[[], object], None] = {}
+        self.replace(keys)
+
+    @property
+    def count(self) -> int:
+        """The number of shards."""
+        return len(self._shards)
+
+    def replace(self, keys: Iterable[K]) -> None:
+        """Start the keys that are new and cancel those that are missing, without waiting for either.
+
+        This affects only the calls in this process. After an exception, the set is unchanged.
+        """
+        if isinstance(keys, str | bytes | bytearray | memoryview) or not isinstance(keys, Iterable):
+            raise InvalidValue(f"'keys' must be a collection of keys, such as a list, got {shortened(keys)}")
+        named, old = {encode_key(key): key for key in keys}, self._shards
+        new: list[dict[bytes, Entry[K]]] = [{} for _ in old]
+        for name, key in named.items():
+            shard = shard_of(name, len(old))
+            new[shard][name] = old[shard].get(name) or Entry(key)
+        self._shards = list(new)
+        for listener in list(self._listeners):
+            listener()
+
+    def shard_of(self, key: OwnedKey) -> int:
+        """Return the shard of a key, which need not be in the set."""
+        return shard_of(key, self.count)
+
+    def __contains__(self, key: OwnedKey) -> bool:
+        return encode_key(key) in self._shards[self.shard_of(key)]
+
+    def __iter__(self) -> Iterator[K]:
+        return (entry.key for shard in self._shards for entry in shard.values())
+
+    def __len__(self) -> int:
+        return sum(map(len, self._shards))
+
+    def __repr__(self) -> str:
+        return f"<KeySet of {len(self)} key(s) in {self.count} shard(s)>"

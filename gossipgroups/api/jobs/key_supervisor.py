@@ -1,0 +1,207 @@
+"""Runs the keys of each granted shard, in any of the adapters for trio, asyncio and threads."""
+
+from __future__ import annotations
+
+from collections import deque
+from collections.abc import Callable, Iterator, Mapping
+from dataclasses import dataclass, field
+from functools import partial
+from heapq import heappop, heappush
+from itertools import count
+from typing import Any, cast
+
+from gossipgroups.api.jobs.key_set import Entry, KeySet
+from gossipgroups.api.jobs.supervisor import Supervisor, current_token
+from gossipgroups.claims.failures import FIRST_RETRY, MAX_RETRY
+from gossipgroups.claims.job import Job
+from gossipgroups.claims.probation import MEMORY
+from gossipgroups.logs import logger
+from gossipgroups.protocol.backoff import backoff
+from gossipgroups.protocol.ids import decode_name
+from gossipgroups.runtime.handle import NodeHandle
+from gossipgroups.runtime.jobs.calls import Grant, KeyFailed, Outcome
+from gossipgroups.runtime.jobs.job_log import WARN_AFTER, WARN_INTERVAL
+
+MIN_TIMEOUT = 0.001
+"""Seconds. The adapters' clocks round differently, and a shorter wait might not advance them."""
+
+
+@dataclass(eq=False, slots=True)
+class _Shard:
+    grant: Grant
+    entries: Mapping[bytes, Entry[Any]] = field(default_factory=dict)
+    """The keys that should run."""
+    runs: dict[bytes, _Run] = field(default_factory=dict)
+    """The latest run of each key, which may have ended."""
+    active: set[_Run] = field(default_factory=set)
+    outcome: tuple[Outcome, BaseException | None] = ("cancelled", None)
+
+
+@dataclass(eq=False, slots=True, kw_only=True)
+class _Run(Grant):
+    """Permission to run one key once."""
+
+    parent: _Shard
+    name: bytes
+    entry: Entry[Any]
+    failures: int
+    """The exceptions of the key's recent runs."""
+    started_at: float
+
+
+class KeySupervisor(Supervisor):
+    """Yields a grant per key instead of per shard, and releases a shard when all of its keys have ended.
+
+    Other threads change little but `_steps`, which `take_grants` executes in the supervising thread.
+    """
+
+    def __init__(
+        self, keys: KeySet[Any], handle: NodeHandle, job: Job, thread: int | None, retry: bool
+    ) -> None:
+        super().__init__(handle, job, thread, retry)
+        self._keys = keys
+        self._contents = keys._shards
+        self._shards: dict[_Shard, bool] = {}
+        self._steps: deque[Callable[[], _Run | None]] = deque()
+        self._timers: list[tuple[float, int, Callable[[], _Run | None]]] = []
+        self._timer_ids = count()
+
+    def open(self) -> None:  # noqa: D102
+        self._keys._listeners[self._wake] = None
+        super().open()
+
+    def take_grants(self) -> Iterator[Grant]:  # noqa: D102
+        shards = [_Shard(grant) for grant in super().take_grants()]
+        for shard in shards:
+            self._shards[shard] = True
+            self._trace_start(shard.grant)
+            shard.grant.revoked.call_when_done(partial(self._on_revoked, shard))
+        if (contents := self._keys._shards) is not self._contents:
+            self._contents, shards = contents, list(self._shards)
+        for shard in shards:
+            old, new = shard.entries, contents[shard.grant.shard]
+            shard.entries = new
+            changed = (name for name in {**old, **new} if old.get(name) is not new.get(name))
+            self._steps.extend(partial(self._update, shard, name) for name in changed)
+        while self._timers and self._timers[0][0] <= self._offer.clock():
+            self._steps.append(heappop(self._timers)[2])
+        while self._steps:
+            if (run := self._steps.popleft()()) is not None:
+                yield run
+
+    def enforce_leases(self) -> float | None:
+        """Also end the adapter's wait when a timer is due."""
+        timeouts = [max(due - self._offer.clock(), MIN_TIMEOUT) for due, _, _ in self._timers[:1]]
+        return min(filter(None, [super().enforce_leases(), *timeouts]), default=None)
+
+    def call(self, function: Callable[..., Any], grant: Grant, *arguments: object) -> Any:
+        """Call the application's function with the key."""
+        current_token.set(grant.token)
+        return function(cast(_Run, grant).entry.key, *arguments)
+
+    def returned(self, grant: Grant, result: object) -> None:  # noqa: D102
+        self._end(cast(_Run, grant))
+
+    def cancelled(self, grant: Grant) -> None:  # noqa: D102
+        self._end(cast(_Run, grant))
+
+    def raised(self, grant: Grant, error: BaseException) -> None:
+        """Report that a key raised. It restarts here after a backoff, and without `retry` the call ends."""
+        run, is_retried, is_lost = cast(_Run, grant), self._is_retried(error), self._is_lost
+        if not is_retried:
+            run.parent.outcome = "raised", error
+            self._outcome.set_exception(error)
+        elif not self._handle.is_forked:
+            self._handle.send(KeyFailed(self._offer, run.parent.grant, run.token))
+        self._end(run)
+        if is_retried:
+            self._steps.append(partial(self._back_off, run))
+            self._wake()
+        self._log_error(error, is_lost, run.shard, decode_name(run.name))
+
+    def close(self) -> None:  # noqa: D102
+        self._keys._listeners.pop(self._wake, None)
+        super().close()
+        for shard in list(self._shards):
+            self._stop(shard)
+
+    def _on_revoked(self, shard: _Shard) -> None:
+        """Runs in the gossip loop, which must not spend time on each key."""
+        self._steps.appendleft(partial(self._stop, shard))  # a lease cannot wait for thousands of starts
+        self._wake()
+
+    def _stop(self, shard: _Shard) -> None:
+        for run in list(shard.runs.values()):
+            self._revoke(run)
+        self._release_if_idle(shard)
+
+    def _update(self, shard: _Shard, name: bytes) -> _Run | None:
+        """Cancel the run of a removed key, and start a new key once its previous run has ended."""
+        run, entry = shard.runs.get(name), shard.entries.get(name)
+        if run is not None:
+            if run.entry is entry:
+                return None
+            self._revoke(run)
+            if run in shard.active:
+                return None
+            del shard.runs[name]
+        return None if entry is None else self._start(shard, name, entry, 0)
+
+    def _start(self, shard: _Shard, name: bytes, entry: Entry[Any], failures: int) -> _Run | None:
+        grant, now = shard.grant, self._offer.clock()
+        position = grant.shard, grant.thread, grant.token
+        run = _Run(*position, parent=shard, name=name, entry=entry, failures=failures, started_at=now)
+        shard.active.add(run)  # before the check, so that another thread cannot release the shard in between
+        if now >= grant.expires_at:
+            grant.revoked.set_result(None)
+        if grant.revoked.done() or self.is_over:
+            self._end(run)
+            return None
+        shard.runs[name] = run
+        return run
+
+    def _back_off(self, run: _Run) -> None:
+        failures = 0 if self._offer.clock() > run.started_at + MEMORY else run.failures
+
+        def retry() -> _Run | None:
+            if run.revoked.done() or run.parent.entries.get(run.name) is not run.entry:
+                return None
+            return self._start(run.parent, run.name, run.entry, failures + 1)
+
+        self._call_later(backoff(failures, initial=FIRST_RETRY, maximum=MAX_RETRY), retry)
+
+    def _revoke(self, run: _Run) -> None:
+        if not run.revoked.done():
+            run.revoked.set_result(None)
+            self._call_later(WARN_AFTER, partial(self._warn_if_active, run))
+
+    def _warn_if_active(self, run: _Run) -> None:
+        if run in run.parent.active:
+            logger.warning(
+                "coordinator %(coordinator)r: job %(job)r of group %(group_id)r needs attention: key "
+                "%(shard_key)r was cancelled but has not ended; check its cleanup",
+                coordinator=self._handle.settings.name,
+                job=decode_name(self._offer.job.key),
+                group_id=self._offer.job.group,
+                shard_key=decode_name(run.name),
+            )
+            self._call_later(WARN_INTERVAL, partial(self._warn_if_active, run))
+
+    def _call_later(self, delay: float, step: Callable[[], _Run | None]) -> None:
+        heappush(self._timers, (self._offer.clock() + delay, next(self._timer_ids), step))
+
+    def _end(self, run: _Run) -> None:
+        run.parent.active.discard(run)
+        self._release_if_idle(run.parent)
+        if run.revoked.done():  # its key may have been added again
+            self._steps.append(partial(self._update, run.parent, run.name))
+            self._wake()
+
+    def _release_if_idle(self, shard: _Shard) -> None:
+        if not shard.grant.revoked.done():
+            return
+        if not shard.active and self._shards.pop(shard, False):  # only one thread wins
+            self._release(shard.grant, *shard.outcome)
+        elif len(shard.active) == 1:
+            for run in list(shard.active):
+                shard.grant.thread = run.thread  # if this key has called `stop`, that must not wait for it

@@ -1,0 +1,204 @@
+"""Named keys: `KeySet`, and timing, faults and cost on a simulated network in trio and asyncio."""
+
+import sys
+from collections import Counter
+from functools import partial
+from itertools import pairwise
+from uuid import UUID
+
+import pytest
+import trio
+
+import gossipgroups as gg
+from gossipgroups.runtime.jobs.job_log import WARN_INTERVAL
+from tests.api.test_jobs import HOSTS, SLOW, cluster, warnings_in  # noqa: F401 - a fixture
+
+# ruff: noqa: F811
+
+
+def call(cluster, keys, job=None, **options):
+    def body(coordinator):
+        function = partial(job or cluster.work, coordinator.member_id)
+        return gg.run_keys(coordinator, "g", keys, function, **options)
+
+    return body
+
+
+def running(cluster):
+    return {key: hosts[0] for key, hosts in cluster.running.items() if hosts}
+
+
+def test_keys_with_the_same_text_are_one_key():
+    keys = gg.KeySet(iter([17, "17", b"17", UUID(int=1)]), count=8)
+    assert (len(keys), keys.count, keys.shard_of(17)) == (2, 8, gg.shard_of("17", 8))
+    assert [key in keys for key in (17, b"17", str(UUID(int=1)), 18)] == [True, True, True, False]
+
+
+def test_replacement_may_be_computed_from_the_set_itself():
+    keys = gg.KeySet(range(10))
+    keys.replace(key for key in keys if key % 2)
+    assert sorted(keys) == [1, 3, 5, 7, 9]
+
+
+@pytest.mark.parametrize(
+    ("new", "why"),
+    [
+        ("acme", "a collection of keys, such as a list, got 'acme'"),
+        (b"acme", "a collection of keys"),
+        (bytearray(b"acme"), "a collection of keys"),
+        (None, "a collection of keys"),
+        (["new", ("row",)], "must be text, bytes, an int or a UUID"),
+    ],
+)
+def test_invalid_keys_leave_the_set_unchanged(new, why):
+    keys = gg.KeySet(["old"])
+    for action in (gg.KeySet, keys.replace):
+        with pytest.raises(gg.InvalidValue, match=why):
+            action(new)
+    assert list(keys) == ["old"]
+
+
+@pytest.mark.parametrize("count", [0, 1025, 10**12, True, "8", None])
+def test_invalid_count_is_rejected(count):
+    with pytest.raises(gg.InvalidValue, match="'count' must be an integer from 1 to 1024"):
+        gg.KeySet(count=count)
+
+
+@pytest.mark.parametrize(
+    ("keys", "job", "options", "why"),
+    [
+        (["acme"], lambda key, stop: None, {}, "must be a KeySet"),
+        (gg.KeySet(), lambda key: None, {}, "must take the key and the stop event"),
+        (gg.KeySet(count=257), lambda key, stop: None, {"majority": gg.Majority(of=3)}, "from 1 to 256"),
+    ],
+)
+def test_invalid_call_is_rejected(keys, job, options, why):
+    with pytest.raises(gg.InvalidValue, match=why):
+        gg.start_keys(gg.get_coordinator("gossip://"), "g", keys, job, **options)
+
+
+async def test_members_with_different_lists_never_overlap(cluster, autojump_clock):
+    lists = {host: gg.KeySet(range(10 * index, 40), count=12) for index, host in enumerate(HOSTS)}
+    for host in HOSTS:
+        await cluster.start(host, call(cluster, lists[host]), wait=6)
+    runners = gg.runners(cluster.coordinators["a"], "g", 12)
+    owners = {key: runners[gg.shard_of(key, 12)] for key in range(40)}
+    assert running(cluster) == {key: host for key, host in owners.items() if key in lists[host]} != owners
+    for keys in lists.values():
+        keys.replace(range(40))
+    await trio.sleep(0.1)
+    assert (running(cluster), cluster.overlaps) == (owners, 0)
+
+
+async def test_weights_and_limits_count_shards(cluster, autojump_clock):
+    keys = gg.KeySet(range(60), count=12)
+    for host, options in zip(HOSTS, ({"limit": 2}, {"weight": 4}, {"min_members": 3}), strict=True):
+        await cluster.start(host, call(cluster, keys, key="tenants", **options), wait=0.1)
+    await trio.sleep(8)
+    runners = gg.runners(cluster.coordinators["a"], "g", 12, key="tenants")
+    assert Counter(runners.values()) == {"a": 2, "b": 8, "c": 2}
+    assert running(cluster) == {key: runners[keys.shard_of(key)] for key in keys}
+
+
+async def test_retries_back_off_and_end_with_the_removal_of_the_key(cluster, autojump_clock, caplog):
+    async def job(host, key):
+        if key == "healthy":
+            await cluster.work(host, key)
+        times.append(trio.current_time())
+        await cluster.sleep(700 if len(times) == 9 else 0)
+        raise OSError
+
+    times, keys = [], gg.KeySet(["healthy", "broken"], count=1)
+    await cluster.start("a", call(cluster, keys, job), wait=900, config=SLOW, seeds=None)
+    delays = [round(later - earlier) for earlier, later in pairwise(times)]
+    assert delays[:10] == [1, 2, 4, 8, 16, 32, 60, 60, 700 + 1, 2]
+    attempts = len(times)
+    keys.replace(["healthy"])
+    await trio.sleep(100)
+    assert (len(times), cluster.starts) == (attempts, ["a"])
+    assert cluster.coordinators["a"].stats()["job_failures"] == attempts
+    assert "raised OSError in shard 0, for key 'broken'" in warnings_in(caplog)[0]
+
+
+async def test_removed_key_that_does_not_end_is_named_every_hour(cluster, autojump_clock, caplog):
+    def job(host, key):
+        return cluster.work(host, key, cleanup=1.5 * WARN_INTERVAL if key == "stuck" else 1)
+
+    keys = gg.KeySet(["stuck", "prompt"], count=1)
+    await cluster.start("a", call(cluster, keys, job), wait=40, config=SLOW, seeds=None)
+    keys.replace([])
+    await trio.sleep(2.5 * WARN_INTERVAL)
+    assert ["key 'stuck' was cancelled but has not" in line for line in warnings_in(caplog)] == [True, True]
+
+
+async def test_keys_recover_from_the_higher_tokens_of_an_isolated_member(cluster, autojump_clock):
+    """The store fences whole shards, so that keys with new tokens of their own would reject each other."""
+
+    async def write(host, key):
+        while True:
+            shard, token = keys.shard_of(key), gg.fencing_token()
+            if token < highest.get(shard, 0):
+                rejected.append(key)
+                raise PermissionError
+            highest[shard], writers[key] = token, host
+            await cluster.sleep(0.7)
+
+    keys, highest, writers, rejected = gg.KeySet(range(12), count=3), {}, {}, []
+    for host in HOSTS:
+        await cluster.start(host, call(cluster, keys, write), wait=3)
+    cluster.network.partition({"a"})
+    await trio.sleep(15)
+    cluster.network.crash("a")  # so the others never see its tokens
+    await trio.sleep(10)
+    assert rejected
+    writers.clear()
+    rejected.clear()
+    await trio.sleep(10)
+    assert (writers.keys(), rejected) == (set(keys), [])
+
+
+async def test_majority_lease_covers_keys_and_their_retries(cluster, autojump_clock):
+    async def job(host, key):
+        tokens.setdefault(key, []).append(gg.fencing_token())
+        if len(tokens[key]) == 1:
+            raise OSError
+        await cluster.work(host, key)
+
+    keys, tokens = gg.KeySet(range(12), count=3), {}
+    for host in HOSTS:
+        await cluster.start(host, call(cluster, keys, job, majority=gg.Majority(of=3)), wait=0.1)
+    await trio.sleep(20)
+    moved = [key for key, host in running(cluster).items() if host == "a"]
+    cluster.network.partition({"a"})
+    await trio.sleep(25)
+    assert (running(cluster).keys(), cluster.shares().keys(), cluster.overlaps) == (set(keys), {"b", "c"}, 0)
+    assert moved
+    assert all(tokens[key][0] == tokens[key][1] < tokens[key][2] for key in moved)
+
+
+@pytest.mark.parametrize("shards", [1, 16])
+@pytest.mark.parametrize("cluster", ["trio"], indirect=True)
+async def test_cost_is_linear_in_the_number_of_keys(cluster, autojump_clock, shards):
+    """Counts calls, which unlike CPU time do not depend on the machine's load."""
+
+    async def job(host, key):
+        await cluster.sleep(key / 1000)  # each ends at a time of its own
+        if key % 2:
+            await cluster.work(host, key, cleanup=key / 1000)
+
+    def count(*_):
+        calls[-1] += 1
+
+    keys, calls = gg.KeySet(count=shards), []
+    await cluster.start("a", call(cluster, keys, job), config=SLOW, seeds=None, wait=40)
+    for size in (40, 400):
+        calls.append(0)
+        sys.setprofile(count)
+        try:
+            for new in (range(size), ()):
+                keys.replace(new)
+                await trio.sleep(1)
+        finally:
+            sys.setprofile(None)
+    assert len(cluster.starts) == 220
+    assert calls[1] < 11 * calls[0]
