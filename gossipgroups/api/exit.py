@@ -25,6 +25,7 @@ import threading
 import time
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
+from contextvars import ContextVar
 from dataclasses import dataclass, field
 from functools import cache, partial
 from math import inf
@@ -52,33 +53,47 @@ class _Run:
     drain_by: float = inf
 
 
-_runs: dict[NodeHandle, _Run] = {}
-_is_interrupted = False
+@dataclass(slots=True)
+class Exit:
+    """The coordinators that a process must stop, and how far its exit has got."""
+
+    runs: dict[NodeHandle, _Run] = field(default_factory=dict)
+    is_interrupted: bool = False
+    is_watching_executors: bool = False
+    is_leaving: bool = False
+
+
+_REAL_EXIT = Exit()
+current_exit: ContextVar[Exit] = ContextVar("gossipgroups.exit", default=_REAL_EXIT)
+"""A simulated process has its own, and calls `on_main_thread_end`, `drain` and `finish` itself."""
 
 
 def stop_at_exit(handle: NodeHandle, callbacks: Dispatcher) -> None:
     """Stop a coordinator when the process exits, unless it has stopped by then."""
     _hook_shutdown()
     _hook_worker(os.getpid())
-    _runs[handle] = _Run(callbacks)
-    handle.stopped.call_when_done(partial(_runs.pop, handle, None))
+    runs = current_exit.get().runs
+    runs[handle] = _Run(callbacks)
+    handle.stopped.call_when_done(partial(runs.pop, handle, None))
 
 
 def draining(handle: NodeHandle) -> Future[None]:
     """Return a future that completes just before the exit drains a coordinator's jobs."""
-    run = _runs.get(handle)
+    run = current_exit.get().runs.get(handle)
     return Future() if run is None else run.draining
 
 
 def _own_runs() -> dict[NodeHandle, _Run]:
     """Return the runs to stop: none of a parent process, and none after Ctrl-C."""
-    return {handle: run for handle, run in _runs.copy().items() if not (handle.is_forked or _is_interrupted)}
+    state = current_exit.get()
+    runs = {} if state.is_interrupted else state.runs.copy()
+    return {handle: run for handle, run in runs.items() if not handle.is_forked}
 
 
 # Draining and leaving. Both are idempotent and need no new thread, which Python 3.12 would refuse.
 
 
-def _drain() -> None:
+def drain() -> None:
     """Cancel the jobs of all coordinators, and wait for them concurrently."""
     runs = {handle: run for handle, run in _own_runs().items() if handle.has_jobs}
     with _interruptible():
@@ -97,9 +112,12 @@ def _drain() -> None:
             _watch_executors()
 
 
-@cache
 def _watch_executors() -> None:
     """Warn if the program goes on in an executor, which cannot be told from one that serves a job."""
+    state = current_exit.get()
+    if state.is_watching_executors:
+        return
+    state.is_watching_executors = True
 
     def warn() -> None:
         if (worker := next(filter(_is_of_executor, threading.enumerate()), None)) is not None:
@@ -124,16 +142,16 @@ def _leave(runs: dict[NodeHandle, _Run]) -> None:
     for handle, run in runs.items():
         _silence_exit()
         run.callbacks.stopping = True
-        with suppress(OSError):  # as in `_drain`
+        with suppress(OSError):  # as in `drain`
             handle.stop()
             stopping.append(handle)
     for handle in stopping:
         _wait(handle.stopped, began + handle.settings.config.leave_timeout)
 
 
-def _finish(**_signal_arguments: object) -> None:
+def finish(**_signal_arguments: object) -> None:
     """Drain and leave, because the process is about to end."""
-    _drain()
+    drain()
     with _interruptible():
         _leave(_own_runs())
 
@@ -146,19 +164,21 @@ def _wait(future: Future[Any], deadline: float) -> None:
 @contextmanager
 def _interruptible() -> Iterator[None]:
     """Let a signal handler's exception end all of our waits, but not the rest of the exit."""
-    global _is_interrupted  # noqa: PLW0603 - a process exits once
     try:
         yield
     except (KeyboardInterrupt, SystemExit) as error:
-        _is_interrupted = True
+        current_exit.get().is_interrupted = True
         logger.warning(
             "exiting without waiting for jobs or peers, because of %(error)s", error=type(error).__name__
         )
 
 
-@cache
 def _silence_exit() -> None:
     """Hide the errors that a leave at exit causes, and that nobody can act on."""
+    state = current_exit.get()
+    was_leaving, state.is_leaving = state.is_leaving, True
+    if was_leaving or state is not _REAL_EXIT:
+        return
     report = threading.excepthook
 
     def report_unless_closed(failure: threading.ExceptHookArgs) -> None:
@@ -172,12 +192,12 @@ def _silence_exit() -> None:
 # Deciding when the program has ended.
 
 
-def _on_main_thread_end() -> None:
+def on_main_thread_end() -> None:
     """Drain now, or else after the last thread that keeps the program running."""
     if not any(handle.has_jobs for handle in _own_runs()):
         return
     if not _program_threads():
-        _drain()
+        drain()
         return
     # This thread must not wait for them: they may be waiting for it, or for another library's exit hook.
     try:
@@ -192,7 +212,7 @@ def _drain_after_program_threads() -> None:
     with _interruptible():
         while threads := _program_threads():
             threads[0].join()
-    _drain()
+    drain()
 
 
 def _program_threads() -> list[threading.Thread]:
@@ -222,17 +242,17 @@ class _AtExit:
 
     def __call__(self) -> None:
         self.was_called = True  # `multiprocessing` also releases handlers that a child has inherited
-        _drain()
+        drain()
 
     def __del__(self) -> None:
         if self.was_called:
-            _finish()
+            finish()
 
 
 def _shut_down_threads(shut_down: Callable[[], None]) -> None:
     """Surround steps 1 and 2. A hook from `threading._register_atexit` could run only in between."""
     try:
-        _on_main_thread_end()
+        on_main_thread_end()
     finally:
         shut_down()
     multiprocessing = sys.modules.get("multiprocessing")
@@ -242,7 +262,7 @@ def _shut_down_threads(shut_down: Callable[[], None]) -> None:
         and multiprocessing.parent_process() is not None
         and multiprocessing.get_start_method(allow_none=True) != "spawn"
     ):
-        _finish()
+        finish()
     else:
         atexit.register(_AtExit())  # the last one runs first, and a forked child may have lost the other
 
@@ -257,9 +277,9 @@ def _hook_shutdown() -> None:
 def _on_worker_end() -> None:
     billiard, process = sys.modules.get("billiard.process"), sys.modules["multiprocessing"].current_process()
     if billiard is not None and isinstance(process, billiard.BaseProcess):
-        _finish()
+        finish()
     else:
-        _on_main_thread_end()
+        on_main_thread_end()
 
 
 @cache
@@ -269,7 +289,7 @@ def _hook_worker(_pid: int) -> None:
     if util is not None and (finalise := _private(util, "Finalize")) is not None:
         finalise(None, _on_worker_end, exitpriority=FINALISER_PRIORITY)
     if celery is not None:
-        celery.worker_process_shutdown.connect(_finish)
+        celery.worker_process_shutdown.connect(finish)
 
 
 def _private(owner: object, name: str) -> Any:

@@ -5,6 +5,7 @@ from __future__ import annotations
 import os
 import socket
 from collections.abc import Container
+from contextvars import ContextVar
 from dataclasses import fields
 
 from gossipgroups.config import Config
@@ -17,6 +18,9 @@ from gossipgroups.protocol.keys import looks_like_key
 VARIABLES = {name: f"GOSSIPGROUPS_{name.upper()}" for name in ("seeds", "bind", "cluster", "keys")}
 """The variable for each setting."""
 _QUOTES = "\"'\u2018\u2019\u201c\u201d"
+
+simulated_member_id: ContextVar[str | None] = ContextVar("gossipgroups.simulated_member_id", default=None)
+"""The default member id of a simulated process, which shares its host name and pid with all others."""
 
 
 def read_environment(*, skip: Container[str] = ()) -> dict[str, object]:
@@ -66,7 +70,7 @@ def _warn_about_unread_variables() -> None:
 
 def default_member_id() -> str:
     """Return the member id for this process: "hostname-pid"."""
-    return f"{socket.gethostname()}-{os.getpid()}"
+    return simulated_member_id.get() or f"{socket.gethostname()}-{os.getpid()}"
 
 
 def warn_about_cluster_name(cluster: str) -> None:

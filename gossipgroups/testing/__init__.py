@@ -14,7 +14,7 @@
 from gossipgroups.testing.latency import Constant, Exponential, Latency, LogNormal, Recorded, Uniform
 from gossipgroups.testing.medium import Line
 from gossipgroups.testing.network import SimulatedNetwork
-from gossipgroups.testing.schedule import Schedule
+from gossipgroups.testing.schedule import Schedule, history_of
 from gossipgroups.testing.steps import (
     BadLines,
     Busy,
@@ -29,6 +29,7 @@ from gossipgroups.testing.steps import (
     Stop,
     Wait,
 )
+from gossipgroups.testing.threads.turns import NotSimulated
 
 __all__ = [
     "BadLines",
@@ -41,6 +42,7 @@ __all__ = [
     "Latency",
     "Line",
     "LogNormal",
+    "NotSimulated",
     "Partition",
     "Pause",
     "Recorded",
@@ -52,4 +54,5 @@ __all__ = [
     "Stop",
     "Uniform",
     "Wait",
+    "history_of",
 ]

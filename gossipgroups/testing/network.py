@@ -22,6 +22,7 @@ from collections.abc import (
 )
 from contextlib import closing
 from contextvars import Token
+from functools import partial
 from types import TracebackType
 from typing import Any, Self, TypeVar
 
@@ -31,6 +32,7 @@ from gossipgroups.config import Config
 from gossipgroups.discovery.names import numeric_host
 from gossipgroups.discovery.url import is_service, parse_endpoint
 from gossipgroups.errors import InvalidValue
+from gossipgroups.logs import error_hook
 from gossipgroups.protocol.ids import Address, Random, check_name
 from gossipgroups.protocol.keys import Entropy
 from gossipgroups.testing.connections import SimulatedConnections
@@ -39,6 +41,9 @@ from gossipgroups.testing.inheritance import pass_network_to_threads
 from gossipgroups.testing.medium import Line
 from gossipgroups.testing.process import Process, current_process
 from gossipgroups.testing.sockets import SimulatedDatagrams, SimulatedUdp
+from gossipgroups.testing.threads.patching import current_simulation
+from gossipgroups.testing.threads.program import ThreadedProgram
+from gossipgroups.testing.threads.stand_ins import WALL_TIME_AT_ZERO
 from gossipgroups.testing.virtual_loop import VirtualLoop
 from gossipgroups.transport.network import Network, current_network
 from gossipgroups.transport.udp.advertise import AddressFinder
@@ -47,8 +52,6 @@ from gossipgroups.transport.udp.interface import Datagrams
 T = TypeVar("T")
 LOOPBACK = "127.0.0.1"
 """The host of code that is not started by `SimulatedNetwork.run`."""
-WALL_TIME_AT_ZERO = 1_700_000_000.0
-"""What a correct wall clock shows when trio's clock is at 0."""
 
 
 class SimulatedNetwork:
@@ -68,6 +71,7 @@ class SimulatedNetwork:
         self._udp = SimulatedUdp(seed, _validate_line(line))
         self._names: dict[str, tuple[str, ...]] = {"localhost": (LOOPBACK,)}
         self._processes: list[Process] = []
+        self._starts: Counter[str] = Counter()
         self._services: dict[str, tuple[tuple[str, int], ...]] = {}
         self._announced: dict[tuple[str, str], set[Address]] = {}
         self._clock_offsets: dict[str, float] = {}
@@ -175,12 +179,34 @@ class SimulatedNetwork:
         Cancelling this call runs the loop's SIGTERM handler. Without one, it acts like Ctrl-C in
         `asyncio.run`: it cancels the main task, and the other tasks once that has finished.
         """
-        address, loop = self.address(host), VirtualLoop()
-        with closing(loop):
-            return await self._run(address, loop, lambda: loop.run(program(*args, **kwargs)))
+        with closing(VirtualLoop()) as loop:
+            return await self._run(host, loop, lambda: loop.run(program(*args, **kwargs)))
 
-    async def _run(self, host: str, loop: VirtualLoop | None, main: Callable[[], Awaitable[T]]) -> T | None:
-        process = Process(self, self.address(host), loop)
+    async def run_threads(self, host: str, program: Callable[..., T], *args: Any, **kwargs: Any) -> T | None:
+        """Run a blocking function on a host, as the main thread of a process. Otherwise like `run`.
+
+        Its threads take turns in virtual time, which the `time` module also reports to the caller's thread
+        until the trio run ends. Cancelling this call runs the program's SIGTERM handler, or acts like Ctrl-C.
+
+        Raises `NotSimulated` if any blocking program of this trio run uses real I/O or stops virtual time,
+        and `InvalidValue` on an unsupported Python.
+        """
+
+        def clock_offset() -> float:
+            process = threads.group.context[current_process]
+            return self._clock_offsets.get(process.host, 0.0) if process else 0.0
+
+        threads = ThreadedProgram(
+            current_simulation(), self.seed, host, clock_offset, reports_errors=error_hook.get() is not None
+        )
+        return await self._run(host, threads, partial(threads.run, partial(program, *args, **kwargs)))
+
+    async def _run(
+        self, host: str, loop: VirtualLoop | ThreadedProgram | None, main: Callable[[], Awaitable[T]]
+    ) -> T | None:
+        address = self.address(host)
+        self._starts[host] += 1
+        process = Process(self, address, loop, member_id=f"{host}-{self._starts[host]}")
         self._processes.append(process)
         self._udp.silent.discard(process.host)
         if process.host in self._udp.paused:
@@ -284,7 +310,7 @@ class SimulatedNetwork:
                 self._udp.sockets[address].wake()
 
     def set_clock_offset(self, host: str, seconds: float) -> None:
-        """Set a host's wall clock ahead of the correct time, or behind it. Only jobs read it."""
+        """Set a host's wall clock ahead of the correct time, or behind it. Jobs and threads read it."""
         if isinstance(seconds, bool) or not isinstance(seconds, int | float) or not abs(seconds) <= 1e9:
             raise InvalidValue(f"a clock offset must be from -1e9 to 1e9 seconds, got {seconds!r}")
         self._clock_offsets.update(dict.fromkeys(self._addresses(host), seconds))
@@ -352,7 +378,7 @@ class SimulatedNetwork:
         return WALL_TIME_AT_ZERO + trio.current_time() + self._clock_offsets.get(datagrams.address.host, 0.0)
 
     def spawn(self, run: Callable[[], Awaitable[None]], abandon: Callable[[Exception], None]) -> None:
-        """Run a coordinator alongside the calling asyncio program."""
+        """Run a coordinator alongside the calling asyncio or blocking program."""
         process = self._calling_process()
         if process is None or process.loop is None:
             raise InvalidValue(

@@ -5,12 +5,16 @@ from __future__ import annotations
 from collections.abc import Awaitable, Callable, Coroutine
 from contextlib import suppress
 from contextvars import ContextVar, copy_context
+from functools import partial
 from typing import Any, TypeVar
 
 import trio
 
+from gossipgroups.discovery.environment import simulated_member_id
 from gossipgroups.logs import error_hook
 from gossipgroups.testing.scheduler import ForcedCancellation, Suspension
+from gossipgroups.testing.threads.program import ThreadedProgram
+from gossipgroups.testing.threads.turns import here
 from gossipgroups.testing.virtual_loop import VirtualLoop
 from gossipgroups.transport.network import Network, current_network, in_asyncio
 
@@ -18,9 +22,11 @@ T = TypeVar("T")
 
 
 class Process:
-    """The tasks of one call of `SimulatedNetwork.run`. `loop` is the event loop of an asyncio program."""
+    """The tasks of one call of `SimulatedNetwork.run`. `loop` runs an asyncio or blocking program."""
 
-    def __init__(self, network: Network, host: str, loop: VirtualLoop | None) -> None:
+    def __init__(
+        self, network: Network, host: str, loop: VirtualLoop | ThreadedProgram | None, member_id: str
+    ) -> None:
         self.network = network
         self.host = host
         self.loop = loop
@@ -29,6 +35,7 @@ class Process:
         """Whether its machine went down too, so that peers are not notified of the exit."""
         self.at_exit: dict[Callable[[], None], None] = {}
         """Functions to call when it has exited or crashed, as an ordered set."""
+        self._member_id = member_id
         self._has_exited = False
         self._nursery: trio.Nursery
         self._context = copy_context()
@@ -49,7 +56,8 @@ class Process:
             variables: dict[ContextVar[Any], object] = {
                 current_process: self,
                 current_network: self.network,
-                in_asyncio: self.loop is not None,
+                in_asyncio: isinstance(self.loop, VirtualLoop),
+                simulated_member_id: self._member_id,
                 error_hook: self._report_error,
             }
             tokens = [variable.set(value) for variable, value in variables.items()]
@@ -78,12 +86,16 @@ class Process:
 
     def start_daemon(self, function: Callable[[], Awaitable[None]]) -> None:
         """Start a trio task that outlives the program's cancellation, and ends when the process exits."""
-        if self.is_alive:
+        if (thread := here.thread) is not None:
+            thread.group.simulation.call_in_trio(
+                partial(thread.group.context.run, self.start_daemon, function)
+            )
+        elif self.is_alive:
             self._nursery.start_soon(self._run_daemon, function)
 
     def start_task(self, function: Callable[[], Coroutine[Any, Any, None]]) -> None:
         """From outside the process, start a task in the async library of its program."""
-        if self.loop is None:
+        if not isinstance(self.loop, VirtualLoop):
             self._context.run(self.start_daemon, function)
         else:
             _ = self.loop.create_task(function(), context=self._context.copy())
@@ -143,8 +155,12 @@ class Process:
                 self._daemons.remove(scope)
 
     def _report_error(self, error: BaseException) -> None:
-        if self._outer_hook is not None and not self.has_crashed:
+        if self._outer_hook is None or self.has_crashed:
+            return
+        if here.thread is None:
             self._outer_hook(error)
+        elif not here.thread.group.is_killed:
+            here.thread.group.simulation.call_in_trio(partial(self._outer_hook, error))
 
 
 current_process: ContextVar[Process | None] = ContextVar("gossipgroups.testing.process", default=None)

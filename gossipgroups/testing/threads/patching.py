@@ -1,0 +1,121 @@
+"""Installs the stand-ins, from the first blocking program of a trio run until that run ends.
+
+Each stand-in calls the original in threads outside the simulation, so it is harmless wherever it is kept.
+"""
+
+from __future__ import annotations
+
+import sys
+import threading
+from collections.abc import Callable
+from contextlib import ExitStack
+from functools import wraps
+from types import ModuleType
+from typing import Any
+
+import trio
+
+from gossipgroups.errors import InvalidValue
+from gossipgroups.green_threads import patcher
+from gossipgroups.testing.threads.guards import PACKAGE, guard
+from gossipgroups.testing.threads.python_internals import check_python
+from gossipgroups.testing.threads.stand_ins import ATTRIBUTES, FUNCTIONS, SIMULATED_TYPES
+from gossipgroups.testing.threads.turns import Simulation, here
+
+_UNPATCHED = ("_thread.", "_queue.", "trio.", PACKAGE)
+"""The packages that need the originals. The import system and `green_threads.native` use `_thread`."""
+
+
+class StandIn:
+    """Replaces a function or class. Like a built-in function, it does not become a method in a class."""
+
+    def __init__(self, real: Any, simulated: Callable[..., Any]) -> None:
+        self.__wrapped__, self._simulated = real, simulated
+
+    def __call__(self, /, *args: Any, **kwargs: Any) -> Any:  # noqa: D102
+        if here.simulation is None:
+            return self.__wrapped__(*args, **kwargs)
+        return self._simulated(self.__wrapped__, *args, **kwargs)
+
+    def __getattr__(self, name: str) -> Any:
+        return getattr(object.__getattribute__(self, "__wrapped__"), name)
+
+    def __instancecheck__(self, instance: object) -> bool:
+        simulated = SIMULATED_TYPES.get(self.__wrapped__, tuple)()
+        return isinstance(instance, (self.__wrapped__, simulated))
+
+    def __mro_entries__(self, bases: object) -> tuple[type]:
+        return (self.__wrapped__,)
+
+    def __getitem__(self, parameters: object) -> Any:
+        return self.__wrapped__[parameters]
+
+    def __or__(self, other: object) -> Any:
+        return self.__wrapped__ | other
+
+    def __ror__(self, other: object) -> Any:
+        return other | self.__wrapped__
+
+
+_stand_ins = {id(real): StandIn(real, simulated) for real, simulated in FUNCTIONS.items()}
+_lock = threading.Lock()
+_simulations: set[Simulation] = set()
+"""Those of all threads. The last one to end restores the originals."""
+_undo = ExitStack()
+
+
+def current_simulation() -> Simulation:
+    """Return the simulation of this trio run, and start it if necessary. Raises `InvalidValue`."""
+    if here.simulation is not None:
+        return here.simulation
+    check_python()
+    if (library := patcher()) is not None:
+        raise InvalidValue(f"cannot simulate threads under {library}; run this test without its monkey patch")
+    simulation = Simulation(guard)
+    trio.lowlevel.spawn_system_task(_close_after_run, simulation)
+    with _lock:
+        _replace_functions()
+        if not _simulations:
+            _replace_attributes()
+        _simulations.add(simulation)
+    return simulation
+
+
+async def _close_after_run(simulation: Simulation) -> None:
+    try:
+        await trio.sleep_forever()
+    finally:
+        simulation.close()
+        with _lock:
+            _simulations.discard(simulation)
+            if not _simulations:
+                _undo.close()
+
+
+def _replace_functions() -> None:
+    """Search every module, which also covers `from time import sleep` and the standard library's aliases."""
+    for module_name, module in sys.modules.copy().items():
+        if issubclass(type(module), ModuleType) and not f"{module_name}.".startswith(_UNPATCHED):
+            names = ModuleType.__getattribute__(module, "__dict__")  # without loading a lazy module
+            for name, value in names.copy().items():
+                if id(value) in _stand_ins:
+                    names[name] = _stand_ins[id(value)]
+                    _undo.callback(_restore_function, names, name, value)
+
+
+def _restore_function(names: dict[str, Any], name: str, real: object) -> None:
+    if names.get(name) is _stand_ins[id(real)]:
+        names[name] = real
+
+
+def _replace_attributes() -> None:
+    for (owner, name), simulated in ATTRIBUTES.items():
+        if name in vars(owner):
+            _undo.callback(setattr, owner, name, vars(owner)[name])
+        else:
+            _undo.callback(delattr, owner, name)
+        setattr(owner, name, _as_method(StandIn(getattr(owner, name), simulated)))
+
+
+def _as_method(stand_in: StandIn) -> Any:
+    return wraps(stand_in.__wrapped__)(lambda *args, **kwargs: stand_in(*args, **kwargs))  # noqa: PLW0108

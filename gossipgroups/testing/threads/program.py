@@ -1,0 +1,143 @@
+"""One run of a blocking program: its main thread, its signals and its exit."""
+
+from __future__ import annotations
+
+import inspect
+import signal
+import threading
+from collections.abc import Callable
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import suppress
+from contextvars import ContextVar
+from functools import partial
+from typing import Any
+from weakref import WeakKeyDictionary
+
+import trio
+
+from gossipgroups.api import exit as process_exit
+from gossipgroups.errors import CoordinatorClosed, InvalidValue
+from gossipgroups.logs import report_error
+from gossipgroups.testing.threads.python_internals import current_frame
+from gossipgroups.testing.threads.turns import Simulation, ThreadGroup, VirtualThread
+from gossipgroups.testing.virtual_loop import STOP_GRACE
+
+
+class ThreadedProgram:
+    """A blocking program on `host`. `clock_offset` returns its wall time less the virtual time.
+
+    With `reports_errors`, a thread's exception goes to `report_error`, and otherwise to `excepthook`.
+    """
+
+    def __init__(
+        self,
+        simulation: Simulation,
+        seed: int,
+        host: str,
+        clock_offset: Callable[[], float],
+        *,
+        reports_errors: bool,
+    ) -> None:
+        self.host, self.clock_offset = host, clock_offset
+        self.signal_handlers: dict[int, Any] = {signal.SIGINT: signal.default_int_handler}
+        self.exit_handlers: list[partial[object]] = []
+        self.executors: WeakKeyDictionary[ThreadPoolExecutor, None] = WeakKeyDictionary()
+        self.group: ThreadGroup
+        self.main: VirtualThread
+        self._simulation, self._seed, self._reports_errors = simulation, seed, reports_errors
+        self._exit = process_exit.Exit()
+        self._has_started = trio.Event()
+        self._result: Any = None
+        self._error: BaseException | None = None
+
+    async def run(self, function: Callable[[], Any]) -> Any:
+        """Run a function as the main thread. trio's cancellation acts like SIGTERM or Ctrl-C."""
+        await trio.lowlevel.checkpoint()
+        tokens = current_program.set(self), process_exit.current_exit.set(self._exit)
+        self.group = group = ThreadGroup(self._simulation, self._seed, self._on_error)
+        current_program.reset(tokens[0])
+        process_exit.current_exit.reset(tokens[1])
+        try:
+            main = threading.Thread(target=self._main, args=[function], name="MainThread", daemon=False)
+            self.main = VirtualThread(group, main)
+            self._has_started.set()
+            await group.run_until(self.main)
+        except trio.Cancelled:
+            self.main.signal(self._on_stop)
+            with trio.CancelScope(shield=True, deadline=trio.current_time() + STOP_GRACE):
+                await group.run_until(self.main)
+            if not (self.main.has_ended or group.is_killed):
+                message = f"the program on {self.host} did not exit within {STOP_GRACE:g} s of being stopped"
+                self._error = TimeoutError(message)
+            if self._error is None and self._simulation.error is None:
+                raise
+        finally:
+            group.unwind()
+        if (error := self._simulation.error or self._error) is not None:
+            raise error
+        return self._result
+
+    def kill(self) -> None:
+        """Make every further wait raise. `run` unwinds the threads when it is cancelled."""
+        if self._has_started.is_set():
+            self.group.kill()
+
+    async def start_thread(self, function: Callable[[], object], name: str) -> None:
+        """From the trio run, start a daemon thread, unless the program has ended."""
+        await self._has_started.wait()
+        if not self.group.is_killed:
+            VirtualThread(self.group, threading.Thread(target=function, name=name, daemon=True))
+
+    def _on_stop(self) -> None:
+        for number in (signal.SIGTERM, signal.SIGINT):
+            if callable(handler := self.signal_handlers.get(number)):
+                handler(number, current_frame())
+                return
+        self.kill()  # the default action of both signals
+
+    def _on_error(self, error: BaseException) -> None:
+        thread = threading.current_thread()
+        if isinstance(error, CoordinatorClosed) and thread.daemon and self._exit.is_leaving:
+            return  # a real exit hides it too
+        if self._reports_errors:
+            error.add_note(f"in thread {thread.name!r} on {self.host}")
+            report_error(error)
+        else:
+            threading.excepthook(threading.ExceptHookArgs((type(error), error, error.__traceback__, thread)))
+
+    def _main(self, function: Callable[[], Any]) -> None:
+        try:
+            try:
+                self._result = function()
+            except KeyboardInterrupt:
+                pass
+            except SystemExit as error:
+                if error.code:
+                    raise
+            if inspect.iscoroutine(self._result):
+                self._result.close()
+                raise InvalidValue('the program is async; run it with backend="trio" or "asyncio"')
+            if not self.group.is_killed:
+                self._run_exit()
+        except BaseException as error:
+            self._error = None if self.group.is_killed else error
+
+    def _run_exit(self) -> None:
+        """Follow the interpreter's steps, which `gossipgroups.api.exit` describes."""
+        self.main.release_joiners()
+        with suppress(KeyboardInterrupt):
+            process_exit.on_main_thread_end()
+            for executor in list(self.executors):
+                executor.shutdown()
+            threads = self.group.threads
+            while others := [each for each in threads if not (each.daemon or each is self.main.real)]:
+                others[0].join()
+        process_exit.drain()
+        while self.exit_handlers:
+            with suppress(KeyboardInterrupt, SystemExit):
+                self.exit_handlers.pop()()
+        process_exit.finish()
+
+
+current_program: ContextVar[ThreadedProgram | None] = ContextVar("gossipgroups.testing.program", default=None)
+"""The blocking program that this thread, or this coordinator's task, belongs to."""

@@ -1,0 +1,75 @@
+"""All of this package's uses of CPython's private names. Any release may change them, or how they are used.
+
+Nothing is looked up on import, so that the other back ends work on every Python.
+"""
+
+from __future__ import annotations
+
+import _thread
+import queue
+import sys
+import sysconfig
+import threading
+from concurrent.futures import thread as executors
+from types import FrameType
+from typing import Any
+
+from gossipgroups.errors import InvalidValue
+
+VERSIONS = ((3, 11), (3, 12), (3, 13))
+"""The releases that pass `tests/testing/test_threads.py`."""
+
+new_lock, RLock, start_new_thread = _thread.allocate_lock, _thread.RLock, _thread.start_new_thread
+LockType = _thread.LockType
+current_frame = sys._getframe
+
+
+def check_python() -> None:
+    """Raise `InvalidValue` unless threads can be simulated on this interpreter."""
+    is_free_threaded = bool(sysconfig.get_config_var("Py_GIL_DISABLED"))
+    if sys.implementation.name != "cpython" or sys.version_info[:2] not in VERSIONS or is_free_threaded:
+        found = "{} {}.{}".format(sys.implementation.name, *sys.version_info) + "t" * is_free_threaded
+        supported = "{}.{} to {}.{}".format(*VERSIONS[0], *VERSIONS[-1])
+        raise InvalidValue(
+            f"cannot simulate threads on {found}, because that depends on the interpreter's internals; run "
+            f"this test on CPython {supported} with the GIL, or upgrade gossipgroups"
+        )
+
+
+def python_rlock() -> Any:
+    """Return a reentrant lock that is built on `threading`'s plain lock."""
+    return vars(threading)["_PyRLock"]()
+
+
+def python_simple_queue() -> Any:
+    """Return the class of a `SimpleQueue` that is built on `threading`'s semaphore."""
+    return vars(queue)["_PySimpleQueue"]
+
+
+def start_detached(thread: threading.Thread) -> None:
+    """Start a thread that cannot keep the interpreter alive, whatever its `daemon` attribute says."""
+    is_daemon, thread.daemon = thread.daemon, True
+    thread.start()
+    vars(thread)["_daemonic"] = is_daemon
+
+
+def abandon(thread: threading.Thread) -> None:
+    """Keep the interpreter's exit from joining a thread, as it does with those of executors."""
+    vars(executors)["_threads_queues"].pop(thread, None)
+
+
+def frame_of(ident: int | None) -> FrameType | None:
+    """Return the innermost frame of a thread."""
+    return sys._current_frames().get(ident or 0)
+
+
+def is_import(frame: FrameType) -> bool:
+    """Return whether a frame belongs to the import system."""
+    return frame.f_globals.get("__name__") == "importlib._bootstrap"
+
+
+def interrupt(thread: threading.Thread, error: type[BaseException]) -> None:
+    """Raise an exception in a thread, at its next bytecode."""
+    import ctypes  # noqa: PLC0415 - some builds lack it, and it is rarely needed
+
+    ctypes.pythonapi.PyThreadState_SetAsyncExc(ctypes.c_ulong(thread.ident or 0), ctypes.py_object(error))

@@ -1,0 +1,367 @@
+"""Real threads that take turns in virtual time.
+
+A trio task gives one thread a turn, and blocks until that thread waits or ends. Threads therefore never run
+at the same time as each other or as the test. `stand_ins` redirects the standard library's waits here.
+"""
+
+from __future__ import annotations
+
+import sys
+import threading
+import time
+import traceback
+from collections import deque
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+from contextvars import copy_context
+from functools import partial
+from itertools import count
+from math import inf
+from queue import SimpleQueue
+from typing import Any
+
+import trio
+
+from gossipgroups.api.reentrancy import may_wait
+from gossipgroups.errors import InvalidValue
+from gossipgroups.logs import error_hook
+from gossipgroups.testing.threads import python_internals
+from gossipgroups.testing.virtual_loop import Killed
+from gossipgroups.transport.network import in_simulated_thread
+from gossipgroups.transport.reactor.thread import is_current as is_gossip_thread
+
+STALL_TIMEOUT = 10.0
+"""Real seconds without progress in virtual time, after which a run is aborted."""
+IDLE_LOAD = 0.005
+"""The share of a CPU below which the process counts as blocked."""
+MIN_WAIT = 1e-6
+"""The shortest timed wait in seconds. A shorter one could be rounded to nothing, and repeat forever."""
+MAX_KILLED_WAITS = 1000
+"""Limit on the waits of a killed thread, which might catch their exceptions in an endless loop."""
+
+
+class NotSimulated(BaseException):
+    """A blocking program did something that virtual time cannot represent.
+
+    It is not an `Exception`, because it is no verdict on the schedule: hypothesis must not shrink it.
+    """
+
+
+class _Here(threading.local):
+    simulation: Simulation | None = None
+    """Set in simulated threads and in the thread of the trio run."""
+    thread: VirtualThread | None = None
+
+
+here = _Here()
+
+
+@contextmanager
+def outside() -> Iterator[None]:
+    """Let this thread use the real clock, locks and threads."""
+    before, here.simulation = here.simulation, None
+    try:
+        yield
+    finally:
+        here.simulation = before
+
+
+class Simulation:
+    """The simulated threads of one trio run, and a watchdog. `guard` is their profile function."""
+
+    def __init__(self, guard: Any) -> None:
+        self.guard = guard
+        self.now = trio.lowlevel.current_clock().current_time
+        self.groups: dict[ThreadGroup, None] = {}
+        self.threads: dict[threading.Thread, VirtualThread] = {}
+        self.turn_ended: SimpleQueue[None] = SimpleQueue()
+        self.future_numbers = count()
+        self.is_aborted = False
+        self.error: NotSimulated | None = None
+        self._error_hook = error_hook.get()
+        self._token = trio.lowlevel.current_trio_token()
+        self._running: VirtualThread | None = None
+        self._turns = 0
+        self._deferred: deque[Callable[[], object]] = deque()
+        self._closed = threading.Event()
+        self._watchdog = threading.Thread(
+            target=self._watch, args=[threading.get_ident()], name="gossipgroups-watchdog", daemon=True
+        )
+        self._watchdog.start()
+        here.simulation = self
+
+    def close(self) -> None:
+        """End the simulation, after all of its programs."""
+        here.simulation = None
+        self._closed.set()
+        self._watchdog.join()
+
+    def give_turn(self, thread: VirtualThread) -> None:
+        """Let a thread run until it waits or ends."""
+        self._running = thread
+        self._turns += 1
+        try:
+            thread.turn.put(None)
+            self.turn_ended.get()
+        except BaseException:  # Ctrl-C, or the time limit of the test
+            self.abort(None)
+            raise
+        self._running = None
+        if thread.has_ended and not self.is_aborted:
+            with outside():
+                thread.real.join()  # its thread-local values are finalised now, not during a later turn
+        while self._deferred:
+            self._deferred.popleft()()
+
+    def call_in_trio(self, function: Callable[[], object]) -> None:
+        """Call a function in the trio run: immediately, or at the end of this thread's turn."""
+        if here.thread is None and here.simulation is self:
+            function()
+        elif here.thread is not None or not (may_wait() or is_gossip_thread()):  # a finaliser runs anywhere
+            self._deferred.append(function)
+        elif not self._closed.is_set():
+            self.abort(
+                f"thread {threading.current_thread().name!r}, which was started outside the simulation, woke "
+                "a simulated one; start it inside the program"
+            )
+
+    def abort(self, reason: str | None) -> None:
+        """Unwind all threads at once, without turns, and fail the run. Any thread may call this."""
+        if self.is_aborted:
+            return
+        self.error = None if reason is None else NotSimulated(reason)
+        self.is_aborted = True
+        self._token.run_sync_soon(self._on_abort)
+        for thread in list(self.threads.values()):
+            thread.turn.put(None)
+        self.turn_ended.put(None)
+
+    def _on_abort(self) -> None:
+        if self.error is not None and self._error_hook is not None:
+            self._error_hook(self.error)  # the programs may be paused, or crash before they can raise it
+        for group in self.groups:
+            group.wake()
+
+    def _watch(self, trio_thread: int) -> None:
+        now, turns, cpu, stalled = self.now(), self._turns, time.process_time(), 0.0
+        while not self._closed.wait(interval := STALL_TIMEOUT / 10):
+            running, used = self._running, time.process_time() - cpu
+            if self.groups and (self.now() == now or (running is not None and self._turns == turns)):
+                # Count CPU time unless the process is blocked, so that a loaded machine changes nothing.
+                stalled += used if used > IDLE_LOAD * interval else interval
+            else:
+                stalled = 0.0
+            now, turns, cpu = self.now(), self._turns, cpu + used
+            if stalled >= STALL_TIMEOUT:
+                frame = python_internals.frame_of(running.real.ident if running else trio_thread)
+                stack = "".join(traceback.format_stack(frame))
+                if "bdb.py" in stack or "pydevd_frame" in stack:  # a debugger's prompt
+                    stalled = 0.0
+                else:
+                    self.abort(
+                        f"virtual time stood still for {STALL_TIMEOUT:g} s: a loop never waits, or something "
+                        f"waits for I/O or for a lock that was created before the simulation:\n{stack}"
+                    )
+
+
+class ThreadGroup:
+    """The threads of one program, which run in copies of the context that created this.
+
+    `on_error` receives their uncaught exceptions.
+    """
+
+    def __init__(self, simulation: Simulation, seed: int, on_error: Callable[[BaseException], None]) -> None:
+        self.simulation, self.on_error = simulation, on_error
+        self.context = copy_context()
+        self.threads: dict[threading.Thread, VirtualThread] = {}
+        self.numbers = count()
+        self._seed = seed
+        self._is_killed = False
+        self._sleep = trio.CancelScope()
+        simulation.groups[self] = None
+
+    @property
+    def is_killed(self) -> bool:
+        """Whether every wait raises `Killed`."""
+        return self._is_killed or self.simulation.is_aborted
+
+    def kill(self) -> None:
+        """Make every further wait raise."""
+        self._is_killed = True
+
+    def wake(self) -> None:
+        """Make `run_until` look for threads that can continue."""
+        self._sleep.cancel()
+
+    async def run_until(self, last: VirtualThread) -> None:
+        """Give turns until a thread has ended or the group is killed."""
+        while not (last.has_ended or self.is_killed):
+            now, threads = self.simulation.now(), list(self.threads.values())
+            if ready := [thread for thread in threads if thread.deadline <= now]:
+                # A hash has no state, so a needless wake-up cannot change the order of later turns.
+                self.simulation.give_turn(min(ready, key=lambda each: hash((self._seed, now, each.number))))
+            else:
+                deadline = min((thread.deadline for thread in threads), default=now)
+                with trio.CancelScope(deadline=deadline) as self._sleep:
+                    await trio.sleep_forever()
+
+    def unwind(self) -> None:
+        """Kill the remaining threads, and wait for their end."""
+        self.kill()
+        try:
+            for thread in list(self.threads.values()):
+                if not self.simulation.is_aborted:
+                    self.simulation.give_turn(thread)
+        finally:
+            for thread in list(self.threads.values()):
+                if self.simulation.is_aborted:
+                    thread.force_end()
+                python_internals.abandon(thread.real)
+            del self.simulation.groups[self]
+
+
+class VirtualThread:
+    """A real thread that runs only during its turns. Creating this starts it."""
+
+    def __init__(self, group: ThreadGroup, real: threading.Thread) -> None:
+        self.group, self.real, self._simulation = group, real, group.simulation
+        self.number = next(group.numbers)
+        self.deadline = -inf
+        """The virtual time from which it can run."""
+        self.turn: SimpleQueue[None] = SimpleQueue()
+        self.has_ended = False
+        self.is_alive = True
+        """As `join` sees it. A main thread is not alive during the exit."""
+        self.joiners: list[VirtualThread] = []
+        self._on_signal: Callable[[], object] | None = None
+        self._killed_waits = 0
+        vars(real)["run"] = partial(group.context.copy().run, self._run, real.run)
+        with outside():
+            python_internals.start_detached(real)
+        self._simulation.threads[real] = group.threads[real] = self
+        self.wake()
+
+    def wake(self) -> None:
+        """Make the thread check what it is waiting for."""
+        self.deadline = -inf
+        self._simulation.call_in_trio(self.group.wake)
+
+    def signal(self, handler: Callable[[], object]) -> None:
+        """Make the thread call a function in its current or next wait."""
+        self._on_signal = handler
+        self.wake()
+
+    def wait(self, deadline: float) -> None:
+        """End the turn until `wake` is called or the deadline passes."""
+        if not self.group.is_killed and self._on_signal is None:
+            self.deadline = deadline
+            self._simulation.turn_ended.put(None)
+            self.turn.get()
+        if self.group.is_killed:
+            self.die()
+        handler, self._on_signal = self._on_signal, None
+        if handler is not None:
+            handler()
+
+    def die(self) -> None:
+        """Raise `Killed`, or block forever if the thread keeps catching it."""
+        self._killed_waits += 1
+        if self._killed_waits > MAX_KILLED_WAITS:
+            self._simulation.turn_ended.put(None)
+            while True:
+                self.turn.get()
+        raise Killed
+
+    def release_joiners(self) -> None:
+        """Let `join` return."""
+        self.is_alive = False
+        for joiner in self.joiners:
+            joiner.wake()
+
+    def force_end(self) -> None:
+        """After an abort, wait for the thread, and interrupt it if it is in a loop that never waits."""
+        self.turn.put(None)
+        with outside():
+            self.real.join(STALL_TIMEOUT / 10)
+            if not self.has_ended:  # a last resort, because the exception can skip the release of a lock
+                python_internals.interrupt(self.real, Killed)
+                self.real.join(STALL_TIMEOUT / 10)
+
+    def _run(self, run: Callable[[], None]) -> None:
+        try:
+            self.turn.get()
+            here.simulation, here.thread = self._simulation, self
+            in_simulated_thread.set(True)
+            sys.setprofile(self._simulation.guard)
+            if not self.group.is_killed:
+                run()
+        except BaseException as error:
+            if not (self.group.is_killed or isinstance(error, SystemExit)):
+                self.group.on_error(error)
+        finally:
+            sys.setprofile(None)
+            self.has_ended = True
+            vars(self.real).pop("run", None)
+            del self.group.threads[self.real], self._simulation.threads[self.real]
+            self.release_joiners()
+            here.simulation = None
+            self._simulation.turn_ended.put(None)
+
+
+def wait_until(condition: Callable[[], bool], timeout: float | None, waiters: list[VirtualThread]) -> bool:
+    """Wait for a condition, or return `False` after `timeout`. Whoever changes it wakes the `waiters`."""
+    thread = here.thread
+    if thread is None:
+        raise InvalidValue(
+            "cannot wait in a check, a step or an async task, because no simulated thread runs meanwhile; "
+            "read the program's state without locking"
+        )
+    now = thread.group.simulation.now
+    deadline = inf if timeout is None else now() + max(timeout, MIN_WAIT)
+    waiters.append(thread)
+    try:
+        while not condition():
+            if now() >= deadline:
+                return False
+            thread.wait(deadline)
+        return True
+    finally:
+        waiters.remove(thread)
+
+
+class Lock:
+    """A fair lock that waits in virtual time. Outside the simulation, it is an ordinary lock."""
+
+    def __init__(self) -> None:
+        self._real = python_internals.new_lock()
+        self._waiters: list[VirtualThread] = []
+
+    def acquire(self, blocking: bool = True, timeout: float = -1) -> bool:  # noqa: D102
+        if here.simulation is None or not blocking or timeout == 0:
+            return self._real.acquire(blocking, timeout)
+        if (not self._waiters or here.thread is None) and self._real.acquire(False):
+            return True
+        try:
+            return wait_until(self._take, None if timeout < 0 else timeout, self._waiters)
+        finally:
+            self._wake_next()
+
+    def release(self) -> None:  # noqa: D102
+        self._real.release()
+        self._wake_next()
+
+    def _take(self) -> bool:
+        return self._waiters[0] is here.thread and self._real.acquire(False)
+
+    def _wake_next(self) -> None:
+        if not self._real.locked():
+            for waiter in self._waiters[:1]:
+                waiter.wake()
+
+    def __getattr__(self, name: str) -> Any:
+        return getattr(object.__getattribute__(self, "_real"), name)
+
+    __enter__ = acquire
+
+    def __exit__(self, *exc_info: object) -> None:
+        self.release()
