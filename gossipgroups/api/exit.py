@@ -94,8 +94,8 @@ def _own_runs() -> dict[NodeHandle, _Run]:
 
 
 def drain() -> None:
-    """Cancel the jobs of all coordinators, and wait for them concurrently."""
-    runs = {handle: run for handle, run in _own_runs().items() if handle.has_jobs}
+    """Cancel the jobs of all coordinators, and wait for them and for accepted requests."""
+    runs = {handle: run for handle, run in _own_runs().items() if handle.needs_drain}
     with _interruptible():
         drains = []
         for handle, run in runs.items():
