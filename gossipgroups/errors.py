@@ -202,6 +202,24 @@ class KeyNotHeld(GossipError):
         self.nodes = nodes
 
 
+class AskFailed(GossipError):
+    """`ask_owner` got no value. `outcome` is one of those in `Replies.failed`, or "no owner"."""
+
+    def __init__(self, what: str, outcome: str, member_id: str | None, detail: str) -> None:
+        self.outcome = outcome
+        self.member_id = member_id
+        """The member that was asked last, if any."""
+        self.detail = detail
+        self.may_have_run = outcome in ("error", "gone", "timeout")
+        """Whether a retry needs an idempotent handler."""
+        super().__init__(
+            f"cannot ask {what}: {outcome}"
+            + ("" if member_id is None else f" (member {member_id!r})")
+            + (f": {detail}" if detail else "")
+            + ("; the handler may have run" if self.may_have_run else "; the handler has not run")
+        )
+
+
 class CoordinatorClosed(GossipError):
     """The coordinator is not running: it was not started, has stopped, or was started before a fork."""
 

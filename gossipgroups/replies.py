@@ -1,8 +1,8 @@
-"""The result of `ask`."""
+"""What `ask` returns, and what a handler of `ask_owner` is told."""
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import Any
 
 
@@ -16,3 +16,19 @@ class Replies:
     """Why there is no value. The handler has run ("error"), will not run ("no handler", "busy",
     "unsupported"), or may have run or still run ("gone", "timeout").
     """
+    details: dict[str, str] = field(default_factory=dict, compare=False)
+    """Text for people about some failures: an exception's type, or a reply's size and the limit."""
+
+
+@dataclass(frozen=True, slots=True)
+class Target:
+    """The shard or single job that a request of `ask_owner` is for. It runs on this member."""
+
+    key: str
+    """The job's key."""
+    shard: int
+    """0 for a single job."""
+    shard_key: str | bytes | int | None
+    """The key that selected the shard, if any. A UUID arrives as text."""
+    fencing_token: int
+    """The token of the shard's current run."""

@@ -27,9 +27,10 @@ from gossipgroups.discovery.seeds import FindSeeds
 from gossipgroups.errors import CoordinatorClosed
 from gossipgroups.events import Event
 from gossipgroups.protocol.ids import NodeId
-from gossipgroups.protocol.messaging.answerer import Incoming
 from gossipgroups.protocol.snapshot import Snapshot
 from gossipgroups.protocol.stats import Stats
+from gossipgroups.replies import Target
+from gossipgroups.runtime.accepted import Accepted, Registration, Topic
 from gossipgroups.runtime.calls import Call, Operation, Query, Stop
 from gossipgroups.transport.reactor.futures import Future
 
@@ -39,6 +40,8 @@ EventListener = Callable[[list[Event], int], None]
 """Receives events and the sequence number of the first. Runs in the gossip loop, so it must not block."""
 Handler = Callable[[str, Any], object]
 """Receives the sender's member id and its value, and returns the reply."""
+OwnerHandler = Callable[[str, Any, Target], object]
+"""Also receives the shard that the request is for."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -65,10 +68,11 @@ class NodeHandle:
     def __init__(self, settings: Settings) -> None:
         self.settings = settings
         self.on_events: EventListener = ignore_events
-        self.handlers: dict[tuple[str, str], Handler] = {}
-        """The application's handlers, by group and topic."""
-        self.run_handler: Callable[[Handler, Incoming], object] = lambda handler, request: None
+        self.handlers: dict[Topic, Registration] = {}
+        self.run_handler: Callable[[Callable[..., object], Accepted], object] = lambda *_: None
         """Starts a handler without blocking the gossip loop. Set before `handlers`."""
+        self.handler_thread: int | None = None
+        """The thread of the event loop that runs the handlers, if any."""
         self.is_polled: bool = False
         """Whether `run_handler` only queues a request for the application's next poll."""
         self.snapshot: Snapshot = Snapshot()
@@ -96,6 +100,8 @@ class NodeHandle:
         self._is_stopping = False
         self.has_jobs: bool = False
         """Whether the application has ever offered a job, which a stop must drain."""
+        self.has_served: bool = False
+        """Whether a handler has ever been started. It may have been removed since."""
         self.job_counts: Counter[str] = Counter(starts=0, failures=0, overlaps=0)
         """Counts jobs and shards on this node."""
         self.is_closed: bool = False
@@ -159,7 +165,7 @@ class NodeHandle:
     @property
     def needs_drain(self) -> bool:
         """Whether a stop may have to wait for jobs or handlers."""
-        return self.has_jobs or bool(self.handlers)
+        return self.has_jobs or self.has_served or bool(self.handlers)
 
     @property
     def is_forked(self) -> bool:

@@ -3,28 +3,46 @@
 from __future__ import annotations
 
 from collections import deque
+from collections.abc import Callable
 from dataclasses import dataclass, field
 from math import inf
 
+import trio
+
 from gossipgroups.errors import CoordinatorClosed, GroupNotCreated
 from gossipgroups.logs import logger
+from gossipgroups.protocol.ids import decode_name
 from gossipgroups.protocol.messaging import asker
 from gossipgroups.protocol.messaging.answerer import Incoming
 from gossipgroups.protocol.messaging.messenger import Messenger
 from gossipgroups.protocol.registers import decode_capabilities
-from gossipgroups.protocol.wire.messages import BUSY, NO_HANDLER
-from gossipgroups.replies import Replies
+from gossipgroups.protocol.wire.messages import BUSY, GONE, NO_HANDLER
+from gossipgroups.replies import Replies, Target
+from gossipgroups.runtime.accepted import Accepted, Topic
 from gossipgroups.runtime.calls import Call
 from gossipgroups.runtime.drop_log import REMINDER_INTERVAL
 from gossipgroups.runtime.handle import NodeHandle
+from gossipgroups.runtime.jobs.table import JobTable
+from gossipgroups.runtime.routing import (
+    NOT_OWNER,
+    ROUTED_TOPIC,
+    OwnerCall,
+    Router,
+    decode_detail,
+    open_envelope,
+)
 from gossipgroups.transport.reactor.futures import Future
 
 MAX_RUNNING = 16
-"""Concurrent calls of one handler. Each open `ask` allows one more, because it may be waiting for it."""
+"""The default concurrency of a handler. Each open `ask` allows one more, because it may be waiting for it."""
 MAX_RUNNING_WHILE_ASKING = 256
 """The limit including those additional calls, each of which may occupy a thread."""
 MAX_QUEUED = 1024
 """Requests that wait for one handler."""
+MAX_ABANDONED = 256
+"""Calls of one handler that have lost their slot but do not end. Each may occupy a thread."""
+LINGER, LINGER_IF_ASKED_WITHIN = 0.25, 5.0
+"""Probe periods for which a node that has left still answers, in case its last replies were lost."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -36,6 +54,7 @@ class AskCall(Call):
     value: bytes
     to: tuple[str, ...] | None
     timeout: float
+    first: int | None
     result: Future[Replies] = field(default_factory=Future)
 
     def fail(self, error: BaseException) -> None:  # noqa: D102
@@ -46,113 +65,247 @@ class AskCall(Call):
 class Reply(Call):
     """Report that a handler has ended."""
 
-    request: Incoming
+    accepted: Accepted
     status: int
     value: bytes = b""
 
 
 @dataclass(slots=True)
 class _Backlog:
-    """The requests for one handler. Queued ones come with the time at which they are refused."""
+    """The requests for one handler."""
 
-    running: int = 0
-    queued: deque[tuple[float, Incoming]] = field(default_factory=deque)
+    queued: deque[Accepted] = field(default_factory=deque)
     due: float = inf
-    """A lower bound of those times."""
+    """A lower bound of their `refuse_at`."""
+    running: dict[Accepted, None] = field(default_factory=dict)
+    abandoned: set[Accepted] = field(default_factory=set)
 
 
 class MessageTable:
-    """One node's open calls and unanswered requests."""
+    """One node's open calls and unanswered requests. `jobs` returns its job table, if it has one."""
 
-    def __init__(self, handle: NodeHandle, messenger: Messenger) -> None:
+    def __init__(self, handle: NodeHandle, messenger: Messenger, jobs: Callable[[], JobTable | None]) -> None:
+        self.drained: Future[None] = Future()
+        """Completes after `drain`, when every accepted request has been answered."""
         self._handle = handle
         self._messenger = messenger
+        self._jobs = jobs
+        self._router = Router(messenger)
+        self._clock = trio.lowlevel.current_clock().current_time
         self._calls: dict[asker.Call, AskCall] = {}
-        self._backlogs: dict[tuple[str, str], _Backlog] = {}
-        self._refusals: dict[tuple[str, str], tuple[int, float]] = {}
+        self._backlogs: dict[Topic, _Backlog] = {}
+        self._refusals: dict[Topic, tuple[int, float]] = {}
         """For each handler, the number of refused requests and the time of the last warning."""
+        self._drain_by = inf
+        self._blocked_threads: set[int] = set()
         handle.stopped.call_when_done(self._fail_unfinished)
 
-    def execute(self, call: AskCall | Reply, now: float) -> None:
+    def execute(self, call: AskCall | OwnerCall | Reply, now: float) -> None:
         """Execute a call from the application. The caller must then run a turn."""
         if isinstance(call, Reply):
-            self._backlogs[call.request.group, call.request.topic].running -= 1
-            if call.status == BUSY:
-                self._refuse(call.request, now)
-            else:
-                self._messenger.reply(call.request, call.status, call.value)
-            return
-        started = asker.Call(call.group, call.topic, call.value, now + call.timeout)
-        try:
-            self._messenger.ask(started, call.to, now)
-        except GroupNotCreated as error:
-            call.fail(error)
+            self._end_handler(call, now)
+        elif isinstance(call, OwnerCall):
+            self._router.start(call, now)
         else:
-            self._calls[started] = call
+            started = asker.Call(call.group, call.topic, call.value, now + call.timeout, call.first)
+            try:
+                self._messenger.ask(started, call.to, now)
+                self._calls[started] = call
+            except GroupNotCreated as error:
+                call.fail(error)
+
+    def drain(self, blocked_thread: int | None, now: float) -> None:
+        """Refuse new requests. Handlers cannot end in `blocked_thread`, which waits for `drained`."""
+        self._drain_by = min(self._drain_by, now + self._handle.settings.config.drain_timeout)
+        if blocked_thread is not None:
+            self._blocked_threads.add(blocked_thread)
+
+    def linger_until(self, left_at: float) -> float:
+        """Return when a node that has left the cluster may close its socket."""
+        asked_at, period = self._messenger.answerer.last_asked_at, self._handle.settings.config.probe_period
+        is_asked = asked_at > left_at - LINGER_IF_ASKED_WITHIN * period
+        return max(left_at, asked_at) + LINGER * period if is_asked else -inf
 
     def step(self, now: float) -> float:
         """Deliver the results and the requests of this turn, and return the next deadline."""
         for call in self._messenger.take_finished():
-            values = {member: decode_capabilities(value) for member, value in sorted(call.values.items())}
-            self._calls.pop(call).result.set_result(Replies(values, dict(sorted(call.failed.items()))))
-        for request in self._messenger.take_incoming():
-            backlog = self._backlogs.setdefault((request.group, request.topic), _Backlog())
-            if len(backlog.queued) < MAX_QUEUED:
-                # Leave half of the sender's timeout for the handler, or for the refusal to arrive.
-                refuse_at = (now + request.expires_at) / 2
-                backlog.queued.append((refuse_at, request))
-                backlog.due = min(backlog.due, refuse_at)
+            if call.topic == ROUTED_TOPIC:
+                self._router.on_finished(call, now)
             else:
-                self._refuse(request, now)
-        deadline = inf
-        for key, backlog in list(self._backlogs.items()):
-            self._start_handlers(key, backlog)
-            deadline = min(deadline, self._refuse_overdue(backlog, now))
-            if not backlog.running:
-                del self._backlogs[key]
+                self._calls.pop(call).result.set_result(_replies_of(call))
+        for request in self._messenger.take_incoming():
+            self._accept(request, now)
+        deadline = self._router.step(now)
+        for topic, backlog in list(self._backlogs.items()):
+            if self._drain_by < inf:
+                self._drain(backlog, now)
+            self._start_handlers(topic, backlog, now)
+            deadline = min(deadline, self._refuse_overdue(backlog, now), self._next_release(backlog, now))
+            if not (backlog.queued or backlog.running or backlog.abandoned):
+                del self._backlogs[topic]
+        if self._drain_by < inf and not any(each.queued or each.running for each in self._backlogs.values()):
+            self.drained.set_result(None)
         return deadline
 
-    def _start_handlers(self, key: tuple[str, str], backlog: _Backlog) -> None:
-        handler = self._handle.handlers.get(key)
-        concurrency = min(MAX_RUNNING + len(self._calls), MAX_RUNNING_WHILE_ASKING)
-        limit = MAX_QUEUED if self._handle.is_polled else concurrency
-        while backlog.queued and (handler is None or backlog.running < limit):
-            _, request = backlog.queued.popleft()
-            if handler is None:
-                self._messenger.reply(request, NO_HANDLER)
+    def _accept(self, request: Incoming, now: float) -> None:
+        envelope = open_envelope(request.value) if request.topic == ROUTED_TOPIC else None
+        name = request.topic if envelope is None else decode_name(envelope.topic)
+        topic = Topic(request.group, name, envelope is not None)
+        # Leave half of the sender's timeout for the handler, or for the refusal to arrive.
+        refuse_at = (now + request.expires_at) / 2
+        overdue_at = request.expires_at + self._handle.settings.config.drain_timeout
+        accepted = Accepted(request, topic, envelope, refuse_at, overdue_at, self._clock)
+        backlog = self._backlogs.setdefault(topic, _Backlog())
+        if self._drain_by < inf or self._handle.phase == "stopping":
+            self._messenger.reply(request, *accepted.refusal_at_stop)
+        elif len(backlog.queued) < MAX_QUEUED:
+            backlog.queued.append(accepted)
+            backlog.due = min(backlog.due, refuse_at)
+        else:
+            self._refuse(accepted, now)
+
+    def _start_handlers(self, topic: Topic, backlog: _Backlog, now: float) -> None:
+        handler = self._handle.handlers.get(topic)
+        limit = min(MAX_RUNNING + len(self._calls) + len(self._router.calls), MAX_RUNNING_WHILE_ASKING)
+        limit = (handler and handler.concurrency) or (MAX_QUEUED if self._handle.is_polled else limit)
+        while backlog.queued and (handler is None or self._free_slot(backlog, limit, now)):
+            accepted = backlog.queued.popleft()
+            if not self._find_target(accepted):
+                self._messenger.reply(accepted.request, BUSY, NOT_OWNER)
+            elif handler is None:
+                self._messenger.reply(accepted.request, NO_HANDLER, self._explain_no_handler(topic))
             else:
-                backlog.running += 1
-                self._handle.run_handler(handler, request)
+                backlog.running[accepted], self._handle.has_served = None, True
+                self._handle.run_handler(handler.function, accepted)
+
+    def _free_slot(self, backlog: _Backlog, limit: int, now: float) -> bool:
+        """Return whether there is a slot. An overdue call keeps its own until another request needs it."""
+        if len(backlog.running) >= limit and len(backlog.abandoned) < MAX_ABANDONED:
+            oldest = min(backlog.running, key=lambda accepted: accepted.overdue_at)
+            if now >= oldest.overdue_at:
+                self._abandon(backlog, oldest, "its sender gave up, and other requests are waiting")
+        return len(backlog.running) < limit
+
+    def _next_release(self, backlog: _Backlog, now: float) -> float:
+        """Return when the next running call may have to be abandoned."""
+        if self._drain_by < inf:
+            times = (min(self._drain_by, accepted.request.expires_at) for accepted in backlog.running)
+            return max(now, min(times, default=inf))
+        times = (accepted.overdue_at for accepted in backlog.running if accepted.overdue_at > now)
+        return min(times, default=inf) if backlog.queued else inf
+
+    def _find_target(self, accepted: Accepted) -> bool:
+        """Give a routed request the grant of its shard. Returns false if that does not run here."""
+        if (envelope := accepted.envelope) is None:
+            return True
+        jobs = self._jobs()
+        grant = accepted.grant = jobs and jobs.find_grant(accepted.topic.group, envelope)
+        if grant is not None:
+            accepted.target = Target(decode_name(envelope.key), grant.shard, envelope.shard_key, grant.token)
+        return grant is not None
+
+    def _explain_no_handler(self, topic: Topic) -> bytes:
+        if topic.is_routed:  # never empty, unlike the reply of 0.3.0
+            return b"it has not called answer_owner for the topic"
+        return (
+            b"the topic is for ask_owner" if topic._replace(is_routed=True) in self._handle.handlers else b""
+        )
+
+    def _end_handler(self, reply: Reply, now: float) -> None:
+        accepted = reply.accepted
+        backlog = self._backlogs[accepted.topic]
+        self._release_shard(accepted)
+        if accepted in backlog.abandoned:
+            backlog.abandoned.remove(accepted)
+            return
+        del backlog.running[accepted]
+        if reply.status == BUSY and not reply.value:
+            self._refuse(accepted, now)
+        else:
+            self._messenger.reply(accepted.request, reply.status, reply.value)
+
+    def _release_shard(self, accepted: Accepted) -> None:
+        if (grant := accepted.grant) is not None:
+            grant.revoked.remove_callback(accepted.cancel)
+            grant.end_request(accepted)
+
+    def _drain(self, backlog: _Backlog, now: float) -> None:
+        """Give up the requests that cannot be answered in time."""
+        handle, blocked = self._handle, self._blocked_threads
+        cannot_start = handle.is_polled or handle.handler_thread in blocked
+        while backlog.queued and (cannot_start or now >= self._drain_by):
+            accepted = backlog.queued.popleft()
+            self._messenger.reply(accepted.request, *accepted.refusal_at_stop)
+        for accepted in list(backlog.running):
+            if (
+                accepted.thread in blocked
+                or (cannot_start and accepted.thread is None)
+                or now >= accepted.request.expires_at
+            ):
+                self._abandon(backlog, accepted, None)
+            elif now >= self._drain_by:
+                self._abandon(backlog, accepted, "the coordinator is stopping; raise drain_timeout")
+
+    def _abandon(self, backlog: _Backlog, accepted: Accepted, why: str | None) -> None:
+        """Cancel a call and answer in its place. A handler in a thread runs on."""
+        del backlog.running[accepted]
+        backlog.abandoned.add(accepted)
+        accepted.cancel()
+        self._release_shard(accepted)
+        has_started = accepted.thread is not None
+        self._messenger.reply(accepted.request, *((GONE, b"") if has_started else accepted.refusal_at_stop))
+        if why is not None and has_started and len(backlog.abandoned).bit_count() == 1:
+            logger.warning(
+                "abandoning a call of the handler for %(topic)r in group %(group_id)r: %(why)s",
+                coordinator=self._handle.settings.name,
+                topic=accepted.topic.name,
+                group_id=accepted.topic.group,
+                why=why,
+            )
 
     def _refuse_overdue(self, backlog: _Backlog, now: float) -> float:
         if now >= backlog.due:
-            for refuse_at, request in backlog.queued:
-                if refuse_at <= now:
-                    self._refuse(request, now)
-            backlog.queued = deque(entry for entry in backlog.queued if entry[0] > now)
-            backlog.due = min((refuse_at for refuse_at, _ in backlog.queued), default=inf)
+            for accepted in backlog.queued:
+                if accepted.refuse_at <= now:
+                    self._refuse(accepted, now)
+            backlog.queued = deque(accepted for accepted in backlog.queued if accepted.refuse_at > now)
+            backlog.due = min((accepted.refuse_at for accepted in backlog.queued), default=inf)
         return backlog.due
 
-    def _refuse(self, request: Incoming, now: float) -> None:
-        self._messenger.reply(request, BUSY)
-        key = request.group, request.topic
-        if key not in self._handle.handlers:  # peers must not be able to grow the table
+    def _refuse(self, accepted: Accepted, now: float) -> None:
+        self._messenger.reply(accepted.request, BUSY)
+        topic = accepted.topic
+        if topic not in self._handle.handlers:  # peers must not be able to grow the table
             return
-        count, logged_at = self._refusals.get(key, (0, now))
+        count, logged_at = self._refusals.get(topic, (0, now))
         count += 1
         # Warn at 1, 2, 4, 8, … so that overload cannot fill the log, and again for a later incident.
         is_due = count.bit_count() == 1 or now - logged_at >= REMINDER_INTERVAL
-        self._refusals[key] = count, now if is_due else logged_at
+        self._refusals[topic] = count, now if is_due else logged_at
         if is_due:
             logger.warning(
                 "the handler for %(topic)r in group %(group_id)r is too slow or hangs: %(count)d request(s) "
                 "refused as busy so far",
                 coordinator=self._handle.settings.name,
-                topic=request.topic,
-                group_id=request.group,
+                topic=topic.name,
+                group_id=topic.group,
                 count=count,
             )
 
     def _fail_unfinished(self) -> None:
-        for call in self._calls.values():
+        for call in (*self._calls.values(), *self._router.calls):
             call.fail(CoordinatorClosed("the coordinator stopped before every member had answered"))
+        for backlog in self._backlogs.values():
+            for accepted in backlog.running:
+                accepted.cancel()
+                if accepted.grant is not None:  # its job may be waiting for the handler
+                    accepted.grant.revoked.set_result(None)
+        self.drained.set_result(None)
+
+
+def _replies_of(call: asker.Call) -> Replies:
+    return Replies(
+        {member: decode_capabilities(value) for member, value in sorted(call.values.items())},
+        dict(sorted(call.failed.items())),
+        {member: decode_detail(detail) for member, detail in sorted(call.details.items()) if detail},
+    )

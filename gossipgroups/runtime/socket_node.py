@@ -29,6 +29,7 @@ from gossipgroups.runtime.messages import AskCall, MessageTable, Reply
 from gossipgroups.runtime.node_log import LimitLog, StallLog, are_findings_wanted
 from gossipgroups.runtime.publisher import Publisher
 from gossipgroups.runtime.rejoin import Rejoiner
+from gossipgroups.runtime.routing import OwnerCall
 from gossipgroups.runtime.view_feed import FollowGroup
 from gossipgroups.transport.reactor.loop import threadsafe_scheduler, turns_of
 from gossipgroups.transport.reactor.turns import SLACK
@@ -83,7 +84,7 @@ class SocketNode:
         self._messages: MessageTable | None = None
         """Likewise created by the first message."""
         self._drain: Drain | None = None
-        """Set when a stop is requested while there may be jobs."""
+        """Set when a stop is requested while there may be jobs or requests."""
         self._started_at = trio.current_time()
         self._calls_taken = 0
         """Calls executed since the last turn."""
@@ -161,9 +162,11 @@ class SocketNode:
                         self._change_keys(call)
                     case RenewLease():
                         self._renew_lease()
+                    case Drain():
+                        self._start_drain(call)
                     case JobCall():
                         self._execute_job_call(call)
-                    case AskCall() | Reply():
+                    case AskCall() | OwnerCall() | Reply():
                         self._message_table().execute(call, trio.current_time())
                         self._turns.ask(trio.current_time())
                     case Stop():
@@ -199,8 +202,18 @@ class SocketNode:
         self._jobs.execute(call, trio.current_time())
         self._turns.ask(trio.current_time())
 
+    def _start_drain(self, drain: Drain) -> None:
+        """Complete `drain` when both the jobs and the accepted requests have ended."""
+        jobs, messages = Drain(drain.blocked_thread), self._message_table()
+        finish = partial(drain.result.set_result, None)
+        self._handle.stopped.call_when_done(finish)
+        jobs.result.call_when_done(partial(messages.drained.call_when_done, finish))
+        messages.drain(drain.blocked_thread, trio.current_time())
+        self._execute_job_call(jobs)
+
     def _message_table(self) -> MessageTable:
-        self._messages = self._messages or MessageTable(self._handle, self._node.messenger)
+        if self._messages is None:
+            self._messages = MessageTable(self._handle, self._node.messenger, lambda: self._jobs)
         return self._messages
 
     def _change_keys(self, call: ChangeKeys) -> None:
@@ -242,11 +255,11 @@ class SocketNode:
     def _stop(self) -> None:
         if self._is_stopping:
             return
-        if self._jobs is None:
+        if self._jobs is None and self._messages is None:
             self._leave_cluster()
         elif self._drain is None:
             self._drain = Drain()
-            self._jobs.execute(self._drain, trio.current_time())
+            self._start_drain(self._drain)
         self._turns.act()
 
     def _leave_cluster(self) -> None:
@@ -305,10 +318,18 @@ class SocketNode:
         messages_due = self._message_table().step(now) if has_messages else inf
         if self.turn_ended:  # has waiters only during startup, and even an empty wakeup has a cost
             self.turn_ended.unpark_all()
-        if self._is_stopping and (node.departed or datagrams.crashed or trio.current_time() >= self._stop_by):
+        end_at = self._end_time() if self._is_stopping else inf
+        if self._is_stopping and (datagrams.crashed or trio.current_time() >= end_at):
             self._turns.end()
         jobs_due = inf if self._jobs is None or self._is_stopping else self._step_jobs(self._jobs)
-        return min(node.next_deadline(self._turns.slack), self._stop_by, jobs_due, messages_due)
+        return min(node.next_deadline(self._turns.slack), end_at, jobs_due, messages_due)
+
+    def _end_time(self) -> float:
+        """Return when a node that is leaving may close its socket."""
+        if not self._node.departed:
+            return self._stop_by
+        left_at = self._stop_by - self._settings.config.leave_timeout
+        return -inf if self._messages is None else min(self._stop_by, self._messages.linger_until(left_at))
 
     def _step_jobs(self, jobs: JobTable) -> float:
         """Step the jobs, and leave the cluster once a stop has drained them. Returns their next deadline."""

@@ -6,15 +6,17 @@ import logging
 import pickle
 from collections import Counter
 from contextlib import AsyncExitStack, ExitStack, asynccontextmanager
-from functools import wraps
+from functools import partial, wraps
+from itertools import repeat
 from queue import SimpleQueue
 
+import msgpack
 import pytest
 import trio
 
 import gossipgroups as gg
 from gossipgroups.protocol.wire.messages import MAX_MESSAGE, SLOTS
-from gossipgroups.runtime import messages
+from gossipgroups.runtime import messages, routing
 from gossipgroups.runtime.messages import MAX_RUNNING
 from gossipgroups.testing import Line, SimulatedNetwork
 from gossipgroups.transport.reactor import thread
@@ -204,7 +206,7 @@ async def test_earlier_overload_does_not_hide_a_hung_handler(network, autojump_c
         await gather(*(a.ask("g", topic, to="n1", timeout=1) for _ in range(calls)))
         return [(record.topic, record.count) for record in caplog.records if "hangs" in record.getMessage()]
 
-    async with cluster(2, hang) as (a, b):
+    async with cluster(2, hang, config=gg.Config.lan().but(drain_timeout=60)) as (a, b):
         b.answer("g", "other", hang)
         assert await warnings_after("t", 5) == [("t", 1), ("t", 2), ("t", 4)]
         assert await warnings_after("other", 2) == [("other", 1)]
@@ -225,13 +227,148 @@ async def test_full_queue_is_reported_without_delay(network, autojump_clock, mon
         nursery.cancel_scope.cancel()
 
 
-async def test_call_ends_when_a_member_leaves_or_its_machine_is_lost(network, autojump_clock):
-    async with cluster(4, hang) as (a, b, _, _), trio.open_nursery() as nursery:
-        nursery.start_soon(b.leave_group, "g")
-        network.crash(host(2), silent=True)
+async def test_call_ends_when_a_machine_is_lost_even_after_its_member_left_the_group(network, autojump_clock):
+    async def leave_and_crash():
+        await trio.sleep(0.1)
+        await b.leave_group("g")
+        for index in (1, 2):
+            network.crash(host(index), silent=True)
+
+    async with cluster(5, hang) as (a, b, *_), trio.open_nursery() as nursery:
+        nursery.start_soon(leave_and_crash)
         replies, seconds = await timed(a.ask("g", "t", to=["n1", "n2"], timeout=60))
         assert replies.failed == {"n1": "gone", "n2": "gone"}
-        assert seconds < 5
+        assert seconds < 10
+
+
+async def test_full_topic_does_not_delay_a_cheap_one(network, autojump_clock):
+    async with cluster(2, hang) as (a, b), trio.open_nursery() as nursery:
+        b.answer("g", "health", echo)
+        for _ in range(3 * SLOTS):
+            nursery.start_soon(lambda: a.ask("g", "t", to="n1"))
+        await trio.sleep(1)
+        results, seconds = await timed(gather(*(a.ask("g", "health", 1, to="n1") for _ in range(10))))
+        assert results == [gg.Replies({"n1": 1}, {})] * 10
+        assert seconds < 0.1
+
+
+@pytest.mark.parametrize("concurrency", [1, 40])
+async def test_concurrency_is_exact_although_the_member_has_open_calls(network, autojump_clock, concurrency):
+    async def work(sender, value):
+        await trio.sleep(1)
+
+    async with cluster(1) as (a,):
+        a.answer("g", "t", work, concurrency=concurrency)
+        results, seconds = await timed(gather(*(a.ask("g", "t", timeout=20) for _ in range(2 * concurrency))))
+    assert not any(replies.failed for replies in results)
+    assert seconds == pytest.approx(2, abs=0.4)
+
+
+async def test_handler_outlasts_its_request_unless_its_slot_is_needed(network, autojump_clock, caplog):
+    async def work(sender, seconds):
+        await trio.sleep(seconds)
+        finished.append(seconds)
+
+    finished = []
+    async with cluster(1) as (a,):
+        a.answer("g", "t", work, concurrency=1)
+        await a.ask("g", "t", 20, timeout=1)
+        await trio.sleep(20)
+        await a.ask("g", "t", 21, timeout=1)
+        replies, seconds = await timed(a.ask("g", "t", 0, timeout=60))
+        assert (replies.values, seconds) == (
+            {"n0": None},
+            pytest.approx(gg.Config.lan().drain_timeout, abs=0.1),
+        )
+        await trio.sleep(20)
+    assert finished == [20, 0]
+    assert "abandoning a call of the handler for 't'" in caplog.text
+
+
+async def test_calls_that_ignore_their_cancellation_are_limited(network, autojump_clock, monkeypatch):
+    async def stuck(sender, value):
+        with trio.CancelScope(shield=True):
+            await released.wait()
+
+    monkeypatch.setattr(messages, "MAX_ABANDONED", 2)
+    released = trio.Event()
+    async with cluster(1, config=gg.Config.lan().but(drain_timeout=0)) as (a,):
+        a.answer("g", "t", stuck, concurrency=1)
+        outcomes = [(await a.ask("g", "t", timeout=1)).failed["n0"] for _ in range(5)]
+        released.set()
+        assert outcomes == ["timeout"] * 3 + ["busy"] * 2
+        assert (await a.ask("g", "t")).values == {"n0": None}
+
+
+@pytest.mark.parametrize("seed", range(5))
+async def test_reply_during_a_stop_survives_its_loss(autojump_clock, seed):
+    async def serve():
+        async def finish_unheard(sender, value):
+            started.set()
+            await trio.sleep(1)
+            network.ingress[host(0)] = Line(loss=1.0)
+            nursery.start_soon(heal)
+            return "result"
+
+        async with gg.open_coordinator("b", bind=f"{host(1)}:7946", seeds=host(0)) as b:
+            b.answer("g", "t", finish_unheard)
+            await b.join_group("g")
+            joined.set()
+            await started.wait()
+
+    async def heal():
+        await trio.sleep(0.01)
+        del network.ingress[host(0)]
+
+    joined, started = trio.Event(), trio.Event()
+    with SimulatedNetwork(seed) as network:
+        async with cluster(1) as (a,), trio.open_nursery() as nursery:
+            nursery.start_soon(serve)
+            await joined.wait()
+            assert (await a.ask("g", "t", to="b")).values == {"b": "result"}
+
+
+async def test_bad_options_are_refused_at_the_call(network, autojump_clock):
+    async with cluster(1) as (a,):
+        for to, size in ((["x"] * 10**6, 10**6), (repeat("x"), 8193)):
+            with pytest.raises(gg.LimitExceeded, match=f"'to' has {size} names, the limit is 8192"):
+                await a.ask("g", "t", to=to)
+        for number in (0, True, 1.5, "1"):
+            with pytest.raises(gg.InvalidValue, match="'first' must be an integer"):
+                await a.ask("g", "t", first=number)
+            with pytest.raises(gg.InvalidValue, match="'concurrency' must be an integer"):
+                a.answer("g", "t", echo, concurrency=number)
+        for target in ({"shard": -1}, {"shard": "1"}, {"shard_key": 1.5}, {"shard": 0, "shard_key": "a"}):
+            with pytest.raises(gg.InvalidValue):
+                await a.ask_owner("g", "t", **target)
+        with pytest.raises(gg.LimitExceeded, match="the request has 1030 bytes, the limit is 1023"):
+            await a.ask_owner("g", "t", bytes(1010), shard_key="tenant")
+        with pytest.raises(gg.InvalidValue, match="must take the sender and the value and the target"):
+            a.answer_owner("g", "t", echo)
+
+
+async def test_burst_of_routed_requests_queues_up_to_a_limit(network, autojump_clock, monkeypatch):
+    async def ask(number):
+        try:
+            return await a.ask_owner("g", "t", number, shard_key=number)
+        except gg.AskFailed as error:
+            return pickle.loads(pickle.dumps(error)).outcome  # noqa: S301
+
+    monkeypatch.setattr(routing, "MAX_OPEN_CALLS", 300)
+    async with cluster(2) as (a, b), trio.open_nursery() as nursery:
+        b.answer_owner("g", "t", lambda sender, value, target: "served")
+        nursery.start_soon(gg.run_shards, b, "g", 4, partial(hang, None))
+        assert Counter(await gather(*map(ask, range(310)))) == {"served": 300, "busy": 10}
+        nursery.cancel_scope.cancel()
+
+
+@pytest.mark.parametrize("value", [b"", b"\xc1", b"\x90", msgpack.packb([b"t", b"", 0, 1.5, b""]), bytes(9)])
+def test_invalid_envelope_is_rejected(value):
+    assert routing.open_envelope(value) is None
+
+
+def test_detail_from_a_peer_cannot_control_a_terminal():
+    assert routing.decode_detail(b"\x1b[2J\n\xff" + bytes(999)) == " [2J \ufffd".ljust(routing.MAX_DETAIL)
 
 
 @pytest.mark.parametrize("senders", [1, 7])

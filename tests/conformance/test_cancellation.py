@@ -40,14 +40,25 @@ async def receive_signal():
 
 async def start_work(host, member, work, function, copies=1, group="g"):
     """Join a group, and have the coordinator call `function()` as a callback, a handler or a job."""
+
+    def call_handler():
+        started.append(True)
+        return function() if len(started) <= copies else None
+
+    async def ask_until_started():
+        """A stop cancels a handler only after its request has expired."""
+        while (await member.ask(group, "t", timeout=0.1)).failed and len(started) < copies:
+            pass
+
+    started = []
     if work == "callback":
         for _ in range(copies):
             member.watch_join_group(group, lambda event: function())
     await member.join_group(group, create=True)
     if work == "handler":
-        member.answer(group, "t", lambda sender, value: function())
+        member.answer(group, "t", lambda sender, value: call_handler())
         for _ in range(copies):
-            host.spawn(partial(member.ask, group, "t", timeout=LIMIT))
+            host.spawn(ask_until_started)
     if work == "job":
         host.spawn(host.run_shards, member, group, copies, lambda shard: function())
 

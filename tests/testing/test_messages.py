@@ -108,11 +108,11 @@ def test_crashed_handler_cannot_reply_or_fail_the_test_while_it_is_unwound(backe
     assert ended_at > 2  # only the failure detector can end the call
 
 
-def test_stop_cancels_handlers_and_waits_for_their_cleanup(backend):
+def test_stop_lets_a_handler_finish(backend):
     records = []
-    replies, ended_at = ask_once(backend, slow_handler(backend, records), Wait(1.5), Stop("server"))
-    assert (replies, records) == (Replies({}, {"server": "gone"}), ["started", "cleaned up"])
-    assert ended_at < 1.7
+    replies, _ = ask_once(backend, slow_handler(backend, records), Wait(1.5), Stop("server"))
+    assert replies.values == {"server": pytest.approx(2.1, abs=0.01)}
+    assert records == ["started", "finished", "cleaned up"]
 
 
 @pytest.mark.parametrize("is_async", [False, True])

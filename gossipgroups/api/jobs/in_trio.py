@@ -33,7 +33,8 @@ async def run_in_trio(
     async def run(grant: Grant) -> None:
         try:
             # The scope is inside, so that it strips its `Cancelled` from a group that also has real errors.
-            with trio.CancelScope() as scope:
+            # The caller's cancellation arrives through `close`, after the shard's routed requests.
+            with trio.CancelScope(shield=True) as scope:
                 grant.revoked.call_when_done(partial(call_in, token, scope.cancel))
                 supervisor.returned(grant, await supervisor.call(function, grant))
         except Exception as error:  # re-raised outside the nursery to avoid an exception group

@@ -85,6 +85,7 @@ class Supervisor:
     def call(self, function: Callable[..., Any], grant: Grant, *arguments: object) -> Any:
         """Call the application's function, with the shard as its first argument if the job has shards."""
         self._trace_start(grant)
+        grant.is_open = True
         current_token.set(grant.token)  # each run has its own task or thread
         return function(*(() if self._offer.job.shards is None else (grant.shard,)), *arguments)
 
@@ -119,7 +120,7 @@ class Supervisor:
         if not self._handle.is_forked:
             self._handle.send(Withdraw(self._offer))
         for grant in list(self._running):
-            grant.revoked.set_result(None)  # a crashed coordinator revokes nothing
+            grant.retire()  # a crashed coordinator revokes nothing
         self._wake()
 
     def result(self) -> Any:
@@ -173,6 +174,7 @@ class Supervisor:
     def _release(self, grant: Grant, outcome: Outcome, error: BaseException | None = None) -> None:
         if self._tracer is not None:
             self._tracer.run_ended(grant, outcome, error)
+        grant.is_open &= outcome == "returned" and self._offer.job.shards is not None
         self._running.pop(grant, None)
         if not self._handle.is_forked:
             self._handle.send(Release(self._offer, grant, outcome))

@@ -42,6 +42,8 @@ class Answerer:
 
     def __init__(self, state: State, stats: Stats, transmit: Callable[[Peer, Answer], None]) -> None:
         self.incoming: list[Incoming] = []
+        self.last_asked_at: float = -inf
+        """When the latest request or poll of a live node arrived."""
         self._state = state
         self._stats = stats
         self._transmit = transmit
@@ -54,6 +56,8 @@ class Answerer:
         sender, key = peer.node_id, (peer.node_id, ask.slot)
         if sender not in self._state.live:
             return
+        if sender != self._state.me:
+            self.last_asked_at = now
         if ask.number <= self._highest.get(sender, 0):
             cached = self._cache.get(key)
             if cached is not None and cached.answer.number == ask.number:

@@ -3,6 +3,8 @@
 Flow control is stop-and-wait: one `Ask` is in flight to each node. Only its answer or a retransmission
 timeout permits the next, never the end of a call, or callers with short timeouts would flood a slow link.
 Requests therefore first reach a node in the order of their numbers, which `answerer.py` relies on.
+
+A request waits in the queue of its topic, and gets its number and slot when it is first sent.
 """
 
 from __future__ import annotations
@@ -10,6 +12,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass, field
 from heapq import heappop, heappush
+from itertools import count
 from math import inf
 
 from gossipgroups.errors import GroupNotCreated
@@ -17,24 +20,45 @@ from gossipgroups.protocol.groups.epochs import epoch_of, exists
 from gossipgroups.protocol.ids import NodeId, Peer, encode_name
 from gossipgroups.protocol.state import State
 from gossipgroups.protocol.stats import Stats
+from gossipgroups.protocol.status import Status
 from gossipgroups.protocol.token_bucket import TokenBucket
 from gossipgroups.protocol.wire.messages import ANSWERED, OUTCOMES, SLOTS, WORKING, Answer, Ask, Cookie, Proof
 
 ASK_RATE, ASK_BURST = 1000.0, 32.0
 """Rate limit on the `Ask` sections that a node sends, including retransmissions."""
+SHARED_SLOTS = SLOTS - 8
+"""The other slots are for topics that hold none, so that a slow handler does not block the rest."""
+MAX_UNSENT = 256
+"""Requests of one topic that wait to be sent to one node."""
+FINAL_POLLS = 20
+"""How often a node that is leaving the cluster is polled, within `max_timeout`, for its last replies."""
 
 
 @dataclass(slots=True, eq=False)
 class Call:
-    """One call of `ask`. It is finished when `pending` is empty. Values are encoded."""
+    """One call of `ask`. Values are encoded. The outcomes do not change once it `is_finished`."""
 
     group: str
     topic: str
     value: bytes
     expires_at: float
+    first: int | None = None
+    """Finish after this many values. The other requests continue."""
+    subtopic: str = ""
+    """Separates the queues of calls that share a topic on the wire."""
     values: dict[str, bytes] = field(default_factory=dict)
     failed: dict[str, str] = field(default_factory=dict)
+    details: dict[str, bytes] = field(default_factory=dict)
+    """The text that came with a failure."""
+    sent: set[str] = field(default_factory=set)
+    """The handlers of all other members have not run."""
     pending: dict[str, Request] = field(default_factory=dict)
+    is_finished: bool = False
+
+    @property
+    def queue(self) -> tuple[str, ...]:
+        """Identifies the calls that compete for one handler."""
+        return self.group, self.topic, self.subtopic
 
 
 @dataclass(slots=True, eq=False)
@@ -44,20 +68,29 @@ class Request:
     call: Call
     member: str
     link: Link
-    number: int
-    slot: int
     started_at: float
     due: float
-    is_sent: bool = False
+    number: int = 0
+    slot: int = 0
+
+    @property
+    def is_sent(self) -> bool:
+        """Whether it has a number and a slot."""
+        return self.number > 0
 
 
 @dataclass(slots=True, eq=False)
 class Link:
-    """The requests to one node, by slot. It exists while it has any, or an `Ask` in flight."""
+    """The requests to one node. It exists while it has any, or an `Ask` in flight."""
 
     node_id: NodeId
     timeout: float
     requests: dict[int, Request] = field(default_factory=dict)
+    """Those that have been sent, by slot."""
+    queues: dict[tuple[str, ...], dict[Request, int]] = field(default_factory=dict)
+    """The others by `Call.queue`, each with its position among all requests."""
+    closes_at: float = inf
+    """When to stop polling a node that has left the cluster."""
     due: float = inf
     in_flight: int = 0
     """The number of the unanswered `Ask`, or 0."""
@@ -65,6 +98,29 @@ class Link:
     retries: int = 0
     """Retransmission timeouts since the last answer."""
     round_trip: float = 0.0
+
+    def next_request(self) -> Request | None:
+        """Return the request to send next, which may not be due yet."""
+        poll = min(self.requests.values(), key=lambda request: request.due, default=None)
+        keys: Iterable[tuple[str, ...]] = self.queues
+        if len(self.requests) >= SHARED_SLOTS:
+            holders = {request.call.queue for request in self.requests.values()}
+            keys = [key for key in keys if key not in holders and len(self.requests) < SLOTS]
+        # First come, first served, except that a long queue must not delay the other topics.
+        queue = min(
+            map(self.queues.__getitem__, keys),
+            key=lambda queue: (len(queue) > SLOTS, next(iter(queue.values()))),
+            default=None,
+        )
+        new = None if queue is None else next(iter(queue))
+        return poll if new is None or (poll is not None and poll.due <= new.due) else new
+
+    def dequeue(self, request: Request) -> None:
+        """Remove an unsent request."""
+        queue = self.queues[request.call.queue]
+        del queue[request]
+        if not queue:
+            del self.queues[request.call.queue]
 
 
 class Asker:
@@ -85,10 +141,10 @@ class Asker:
         self._min_timeout = min_timeout
         self._max_timeout = max_timeout
         self._number = 0
-        self._calls: dict[str, dict[Call, None]] = {}
-        """Open calls by group."""
-        self._digests: dict[str, int | None] = {}
-        """The digest of each of those groups when its recipients were last checked."""
+        self._positions = count()
+        self._calls: dict[Call, None] = {}
+        """The calls with pending requests."""
+        self._live_version = 0
         self._expires_at = inf
         """A lower bound of the calls' expiry times."""
         self._links: dict[NodeId, Link] = {}
@@ -105,12 +161,10 @@ class Asker:
                 call.failed[member] = refusal
                 self._stats.asks[refusal] += 1
         if call.pending:
-            self._calls.setdefault(call.group, {})[call] = None
-            if self._digests.get(call.group) != self._state.views.digests[call.group]:
-                self._digests[call.group] = None
+            self._calls[call] = None
             self._expires_at = min(self._expires_at, call.expires_at)
         else:
-            self.finished.append(call)
+            self._finish(call)
 
     def _add_request(self, call: Call, member: str, now: float) -> str | None:
         """Queue the request to one member, or return the reason why it cannot be sent."""
@@ -122,13 +176,12 @@ class Asker:
         link = self._links.get(presence.node_id)
         if link is None:
             link = self._links[presence.node_id] = Link(presence.node_id, self._min_timeout())
-        if len(link.requests) == SLOTS:
+        queue = link.queues.setdefault(call.queue, {})
+        if len(queue) == MAX_UNSENT:
             return "busy"
-        slot = next(slot for slot in range(SLOTS) if slot not in link.requests)
-        self._number += 1
-        link.requests[slot] = call.pending[member] = Request(call, member, link, self._number, slot, now, now)
-        if not link.in_flight and link.due > now:  # a link that is already due keeps its turn
-            self._schedule(link, now)
+        call.pending[member] = Request(call, member, link, now, now)
+        queue[call.pending[member]] = next(self._positions)
+        self._wake(link, now)
         return None
 
     def on_answer(self, sender: NodeId, answer: Answer, now: float) -> None:
@@ -161,8 +214,8 @@ class Asker:
 
     def step(self, now: float) -> float:
         """End the requests that have failed, send those that are due, and return the next deadline."""
-        for group in list(self._calls):
-            self._end_departed(group)
+        if self._live_version != self._state.live.version:
+            self._end_departed(now)
         if now >= self._expires_at:
             self._end_expired(now)
         while self._timers:
@@ -177,17 +230,18 @@ class Asker:
                 self._send_next(link, now)
         return self._expires_at
 
-    def _end_departed(self, group: str) -> None:
-        digest, view = self._state.views.digests.get(group, 0), self._state.views[group]
-        if digest != self._digests[group]:
-            self._digests[group] = digest
-            for request in [request for call in self._calls[group] for request in call.pending.values()]:
-                presence = view.get(request.member)
-                if presence is None or presence.node_id != request.link.node_id:
+    def _end_departed(self, now: float) -> None:
+        """A member that has merely left its group still answers the requests that were sent to it."""
+        self._live_version = self._state.live.version
+        for link in self._links.values():
+            if link.node_id not in self._state.live and link.closes_at == inf:
+                for request in [request for queue in link.queues.values() for request in queue]:
                     self._end(request, "gone")
+                link.closes_at = now + self._max_timeout
+                self._schedule(link, now)
 
     def _end_expired(self, now: float) -> None:
-        calls = [call for calls in self._calls.values() for call in calls]
+        calls = list(self._calls)
         self._expires_at = min((call.expires_at for call in calls if call.expires_at > now), default=inf)
         for call in calls:
             if call.expires_at <= now:
@@ -198,41 +252,88 @@ class Asker:
         if link.in_flight:
             link.in_flight, link.retries = 0, link.retries + 1
             link.timeout = min(2 * link.timeout, self._max_timeout)
-        request = min(link.requests.values(), key=lambda request: request.due, default=None)
+        if link.closes_at < inf:
+            self._wind_down(link, now)
+        request = link.next_request()
         if request is None:
             del self._links[link.node_id]
-            return
-        call = request.call
-        if request.due > now:
+        elif request.due > now:
             self._schedule(link, request.due)
-        elif not request.is_sent and not link.retries and call.expires_at - now < link.round_trip:
-            # Under overload, every request would otherwise be sent just too late for its reply.
-            self._end(request, "busy")
+        elif not request.is_sent and (refusal := self._refusal_to_send(request, now)) is not None:
+            self._end(request, refusal)
             self._schedule(link, now)
         else:
-            self._rate_limit.spend(1, now)
-            self._stats.ask_retries += request.is_sent
-            request.is_sent, link.in_flight, link.sent_at = True, request.number, now
-            self._schedule(link, now + link.timeout)
-            names = encode_name(call.group), encode_name(call.topic)
-            remaining = min(int(1000 * (call.expires_at - now)), 2**32 - 1)
-            peer = self._state.replica.nodes[link.node_id].peer
-            self._transmit(peer, Ask(request.number, request.slot, remaining, *names, call.value))
+            self._send(request, now)
+
+    def _wind_down(self, link: Link, now: float) -> None:
+        """Give up on a dead node. One that has left still repeats its replies and refusals for a moment."""
+        node = self._state.replica.nodes.get(link.node_id)
+        if node is not None and node.status.live:  # it has refuted its death
+            link.closes_at = inf
+            return
+        link.timeout = self._max_timeout / FINAL_POLLS
+        for request in list(link.requests.values()):
+            request.due = min(request.due, max(now, link.sent_at + link.timeout))
+            if node is None or node.status is not Status.LEFT or now >= link.closes_at:
+                self._end(request, "gone")
+
+    def _refusal_to_send(self, request: Request, now: float) -> str | None:
+        call, link = request.call, request.link
+        presence = self._state.views[call.group].get(request.member)
+        if presence is None or presence.node_id != link.node_id:
+            return "gone"
+        # Under overload, every request would otherwise be sent just too late for its reply.
+        return "busy" if not link.retries and call.expires_at - now < link.round_trip else None
+
+    def _send(self, request: Request, now: float) -> None:
+        call, link = request.call, request.link
+        self._rate_limit.spend(1, now)
+        self._stats.ask_retries += request.is_sent
+        if not request.is_sent:
+            link.dequeue(request)
+            call.sent.add(request.member)
+            request.number = self._number = self._number + 1
+            request.slot = next(slot for slot in range(SLOTS) if slot not in link.requests)
+            link.requests[request.slot] = request
+        request.due = -inf  # no higher number may overtake it
+        link.in_flight, link.sent_at = request.number, now
+        self._schedule(link, now + link.timeout)
+        names = encode_name(call.group), encode_name(call.topic)
+        remaining = min(int(1000 * (call.expires_at - now)), 2**32 - 1)
+        peer = self._state.replica.nodes[link.node_id].peer
+        self._transmit(peer, Ask(request.number, request.slot, remaining, *names, call.value))
+
+    def _wake(self, link: Link, due: float) -> None:
+        if not link.in_flight and link.due > due:  # a link that is already due keeps its turn
+            self._schedule(link, due)
 
     def _schedule(self, link: Link, due: float) -> None:
         link.due = due
         heappush(self._timers, (due, link.node_id))
 
     def _end(self, request: Request, outcome: str, value: bytes = b"") -> None:
-        call = request.call
-        del call.pending[request.member], request.link.requests[request.slot]
-        if outcome == OUTCOMES[ANSWERED]:
-            call.values[request.member] = value
+        call, link, member = request.call, request.link, request.member
+        if request.is_sent:
+            if link.queues and len(link.requests) >= SHARED_SLOTS:
+                self._wake(link, link.sent_at)
+            del link.requests[request.slot]
         else:
-            call.failed[request.member] = outcome
-        self._stats.asks[outcome] += 1
+            link.dequeue(request)
+        del call.pending[member]
         if not call.pending:
-            self.finished.append(call)
-            del self._calls[call.group][call]
-            if not self._calls[call.group]:
-                del self._calls[call.group], self._digests[call.group]
+            del self._calls[call]
+        self._stats.asks[outcome] += 1
+        if call.is_finished:
+            return
+        if outcome == OUTCOMES[ANSWERED]:
+            call.values[member] = value
+        else:
+            call.failed[member], call.details[member] = outcome, value
+        if not call.pending or len(call.values) == call.first:
+            self._finish(call)
+
+    def _finish(self, call: Call) -> None:
+        for member in call.pending:
+            call.failed[member], call.details[member] = "timeout", b"other members answered first"
+        call.is_finished = True
+        self.finished.append(call)

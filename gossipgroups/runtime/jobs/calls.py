@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import time
 from collections import deque
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Container, Iterator
 from contextlib import suppress
 from dataclasses import dataclass, field
 from math import inf
@@ -36,6 +36,36 @@ class Grant:
     """Completes when the job must be cancelled."""
     expires_at: float = inf
     """The end of its majority lease, on `Offer.clock`. The gossip loop extends it."""
+    is_open: bool = False
+    """Whether the job has been called and has not failed, so that handlers can rely on it."""
+    keys: Container[bytes] | None = None
+    """The shard keys that it serves, if not all."""
+    is_retired: bool = False
+    requests: dict[object, float] = field(default_factory=dict)
+    """The routed requests in progress, each with the time until which it may hold up a handover."""
+    on_request_end: Callable[[], object] = lambda: None
+
+    @property
+    def is_ending(self) -> bool:
+        """Whether the job has been cancelled, or will be after its requests."""
+        return self.is_retired or self.revoked.done()
+
+    @property
+    def takes_requests(self) -> bool:
+        """Whether a handler of `ask_owner` may start."""
+        return self.is_open and not self.is_ending
+
+    def retire(self) -> None:
+        """Refuse new requests. The grant is revoked now, or by the gossip loop after those in progress."""
+        self.is_retired = True
+        if not self.requests:
+            self.revoked.set_result(None)
+
+    def end_request(self, request: object) -> None:
+        """Stop holding the shard for a request. Only the gossip loop may call this."""
+        self.requests.pop(request, None)
+        if self.is_ending:
+            self.on_request_end()
 
 
 @dataclass(eq=False, slots=True)

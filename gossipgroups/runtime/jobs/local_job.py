@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Collection
+from itertools import chain
 from math import inf
 from typing import NamedTuple
 
@@ -56,6 +57,8 @@ class LocalJob:
         self.offers: dict[Offer, dict[int, Grant]] = {}
         """The active calls, each with its unrevoked grants. A shard that has returned keeps its grant."""
         self.unreleased: set[Grant] = set()
+        self.serving: dict[Grant, float] = {}
+        """The grants that have had routed requests, each with the time at which it stops waiting for them."""
         self.deadline = now
         rank = node_id, distance(job.key, handle.settings.name), version, now
         self.claimant: Claimant = (
@@ -74,6 +77,8 @@ class LocalJob:
         """Shards whose grant was revoked and has not been released."""
         self._take_by = inf
         self._missed_takes = 0
+        self._handler_patience = handle.settings.config.drain_timeout / 2
+        """A stop leaves the other half for the job's cleanup."""
 
     @property
     def is_finished(self) -> bool:
@@ -102,7 +107,7 @@ class LocalJob:
     def withdraw(self, offer: Offer) -> None:
         """Remove a call and revoke its grants."""
         for grant in self.offers.pop(offer, {}).values():
-            grant.revoked.set_result(None)
+            grant.retire()
         self.unreleased.difference_update(offer.take_grants())  # these will never start
 
     def refuse(self, error: BaseException) -> None:
@@ -160,10 +165,11 @@ class LocalJob:
         self._failures.step(others, now)
         self._expire_result(others, now)
         self._take_back_grants(now)
+        self._wait_for_requests(now)
         busy = self._ending = 0
-        for grant in self.unreleased:
+        for grant in chain(self.unreleased, self.serving):
             busy |= 1 << grant.shard
-            self._ending |= grant.revoked.done() << grant.shard
+            self._ending |= grant.is_ending << grant.shard
         # 0.3.0 knows no tiers, and would keep assigning shards to a member that only waits out its backoff.
         must_withdraw = self._failures.resting and any(other.claim.is_legacy for other in others)
         local = Conditions(
@@ -187,6 +193,11 @@ class LocalJob:
         claim = self.claimant.claim
         if self._has_returned and not claim.running:
             self._has_returned, self.deadline = False, now
+        # Only an orderly handover waits for requests.
+        urgent = -1 if standing.is_paused else (self.claimant.overlap | local.failed) & ~claim.running
+        for grant in self.serving:
+            if urgent >> grant.shard & 1:
+                grant.revoked.set_result(None)
         for offer, grants in self.offers.items():
             self._grant(offer, grants, claim.running, now)
 
@@ -209,6 +220,19 @@ class LocalJob:
         if self._has_returned:
             self.deadline = self._forget_at
 
+    def _wait_for_requests(self, now: float) -> None:
+        """Cancel a retired job after its handlers, and keep its shard claimed until they have ended."""
+        for grant, revoke_at in list(self.serving.items()):
+            if grant.is_ending:
+                self.serving[grant] = due = min(revoke_at, now + self._handler_patience, grant.expires_at)
+                release_at = max(grant.requests.copy().values(), default=now)
+                if now >= min(due, release_at):
+                    grant.revoked.set_result(None)
+                if now >= release_at:
+                    del self.serving[grant]
+                else:
+                    self.deadline = min(self.deadline, release_at, inf if grant.revoked.done() else due)
+
     def _take_back_grants(self, now: float) -> None:
         """Give up the shards that a blocked event loop has not started."""
         if not any(offer.grants for offer in self.offers):
@@ -229,7 +253,7 @@ class LocalJob:
         for shard, grant in list(grants.items()):
             # The caller revokes a grant itself if this loop is late to renew it.
             if not running >> shard & 1 or (grant.revoked.done() and grant not in self.unreleased):
-                grants.pop(shard).revoked.set_result(None)
+                grants.pop(shard).retire()
         # A call that replaces a cancelled one inherits its claim, but must still wait for its cleanup.
         ready = 0 if offer.is_overdue else running & ~(self._ending | self._failures.resting)
         tokens = self.claimant.tokens

@@ -14,16 +14,27 @@ from gossipgroups.claims.job import Job
 from gossipgroups.discovery.url import DEFAULT_PORT, parse_endpoint
 from gossipgroups.errors import CoordinatorClosed, InvalidValue
 from gossipgroups.logs import logger
+from gossipgroups.ownership import encode_key
 from gossipgroups.protocol.contacts import lost_seed_interval
 from gossipgroups.protocol.ids import NodeId, decode_name
 from gossipgroups.protocol.snapshot import Snapshot
 from gossipgroups.protocol.status import Status
 from gossipgroups.runtime.calls import Operation
 from gossipgroups.runtime.handle import NodeHandle, Settings
-from gossipgroups.runtime.jobs.calls import Drain, JobCall, KeyFailed, Offer, Release, Respond, Withdraw
+from gossipgroups.runtime.jobs.calls import (
+    Drain,
+    Grant,
+    JobCall,
+    KeyFailed,
+    Offer,
+    Release,
+    Respond,
+    Withdraw,
+)
 from gossipgroups.runtime.jobs.local_job import LocalJob
 from gossipgroups.runtime.jobs.observed import ClaimIndex, Roster
 from gossipgroups.runtime.jobs.writer import ClaimWriter
+from gossipgroups.runtime.routing import Envelope
 
 PAUSE_MEMORY = 3
 """Probe periods after a pause within which a report of this node's death is attributed to it."""
@@ -100,6 +111,20 @@ class JobTable:
     def has_calls(self, group: str) -> bool:
         """Return whether the application has a call for a job of this group."""
         return group in self._rosters and any(self._jobs[job].offers for job in self._rosters[group].jobs)
+
+    def find_grant(self, group: str, envelope: Envelope) -> Grant | None:
+        """Return the grant under which this node serves a routed request, if any."""
+        job_id = envelope.job_in(group).id
+        if (local := self._jobs.get(job_id)) is None:
+            return None
+        key = None if envelope.shard_key is None else encode_key(envelope.shard_key)
+        for grants in local.offers.values():
+            grant = grants.get(envelope.shard_in(local.job.shards))
+            if grant and grant.takes_requests and (key is None or grant.keys is None or key in grant.keys):
+                local.serving.setdefault(grant, inf)
+                grant.on_request_end = partial(self._touch, job_id)
+                return grant
+        return None
 
     def step(self, now: float, *, has_peers: bool, is_lease_expired: bool) -> None:
         """Step the jobs that need it. Call this after the node's snapshot and outcomes are published.

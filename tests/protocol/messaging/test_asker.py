@@ -11,7 +11,8 @@ from math import inf
 import pytest
 
 from gossipgroups.errors import GroupNotCreated
-from gossipgroups.protocol.messaging.asker import ASK_BURST, ASK_RATE, Call
+from gossipgroups.protocol.messaging.asker import ASK_BURST, ASK_RATE, MAX_UNSENT, SHARED_SLOTS, Call
+from gossipgroups.protocol.status import Status
 from gossipgroups.protocol.wire.messages import (
     ANSWERED,
     BUSY,
@@ -80,15 +81,38 @@ def test_late_answer_does_not_end_the_next_request_in_its_slot():
     assert list(call.pending) == ["m1"]
 
 
-def test_recipient_is_gone_when_its_node_dies_or_is_replaced():
+def test_recipient_is_gone_when_its_node_dies_or_is_replaced_before_the_request_is_sent():
     rig = Rig(3)
-    call = rig.ask()
+    sent, unsent = rig.ask(), rig.ask()
     rig.step()
     rig.declare_dead(1)
     rig.state.merge(a_presence("g", "m2", 3, clock=2), 0.0)
-    rig.step()
-    assert call.failed == {"m1": "gone", "m2": "gone"}
-    assert list(call.pending) == ["m3"]
+    rig.run()
+    assert (sent.failed, list(sent.values), sent.sent) == ({"m1": "gone"}, ["m2", "m3"], {"m1", "m2", "m3"})
+    assert (unsent.failed, unsent.sent) == ({"m1": "gone", "m2": "gone"}, {"m3"})
+
+
+def test_node_that_left_the_cluster_is_polled_briefly_for_its_last_replies():
+    rig = Rig(2)
+    call = rig.ask()
+    for number, ask in rig.step():
+        rig.receive(number, Answer(ask.number, ask.slot, WORKING, b""))
+        rig.state.merge(a_node(number, 0, Status.LEFT), rig.now)
+    rig.run(MAX_TIMEOUT / 8, answering=nobody)
+    rig.run(MAX_TIMEOUT / 8, answering=lambda number: number == 1)
+    assert (call.values, list(call.pending)) == ({"m1": b"reply"}, ["m2"])
+    rig.run(MAX_TIMEOUT, answering=nobody)
+    assert call.failed == {"m2": "gone"}
+
+
+def test_call_with_first_finishes_early_and_its_other_requests_continue():
+    rig = Rig(3)
+    rig.messenger.ask(call := Call("g", "topic", b"value", 5.0, first=2), None, 0.0)
+    rig.run(0.01, answering=lambda number: number != 1)
+    assert rig.messenger.take_finished() == [call]
+    assert [number for _, number, _ in rig.run()] == [1]
+    assert (list(call.values), call.failed) == (["m2", "m3"], {"m1": "timeout"})
+    assert rig.messenger.take_finished() == []
 
 
 def test_retransmissions_back_off_until_the_timeout():
@@ -142,13 +166,35 @@ def test_stall_of_the_asker_is_not_taken_for_a_long_round_trip():
     assert not any(call.failed for call in calls)
 
 
-def test_calls_beyond_the_slot_limit_are_busy_for_that_node_only():
+def test_calls_beyond_the_queue_limit_are_busy_for_that_node_only():
     rig = Rig(2)
-    for _ in range(SLOTS):
+    for _ in range(MAX_UNSENT):
         rig.ask(["m1"])
     call = rig.ask()
-    assert Counter(number for _, number, _ in rig.run()) == {1: SLOTS, 2: 1}
+    assert Counter(number for _, number, _ in rig.run()) == {1: MAX_UNSENT, 2: 1}
     assert (call.values, call.failed) == ({"m2": b"reply"}, {"m1": "busy"})
+
+
+def test_slow_topics_leave_a_slot_to_each_other_topic_and_continue_when_one_is_freed():
+    def acknowledge_all(asks):
+        while asks:
+            sent.append(ask := asks.pop())
+            asks += rig.receive(1, Answer(ask.number, ask.slot, WORKING, b""))
+            rig.now += 1 / ASK_RATE
+            asks += [ask for _, ask in rig.step()]
+
+    rig, sent = Rig(), []
+    for topic in ["slow"] * 100 + ["other"] * 2 + [f"t{number}" for number in range(20)]:
+        rig.messenger.ask(Call("g", topic, b"", 5.0), None, 0.0)
+    acknowledge_all([ask for _, ask in rig.step()])
+    assert [ask.topic for ask in sent[:2]] == [b"other"] * 2  # ahead of the long queue
+    assert len(sent) == SHARED_SLOTS
+    for number in range(20):
+        rig.messenger.ask(Call("g", f"late{number}", b"", 5.0), None, rig.now)
+    acknowledge_all([ask for _, ask in rig.step()])
+    assert len(sent) == SLOTS
+    (freed,) = rig.receive(1, Answer(sent[0].number, sent[0].slot, ANSWERED, b""))
+    assert (freed.slot, freed.topic) == (sent[0].slot, b"late8")
 
 
 def test_cookie_triggers_only_one_early_retransmission():

@@ -1,0 +1,79 @@
+"""A request on its way through a handler, shared by the gossip loop and the application's thread.
+
+There is no lock. Each side first records its intention and then reads the other's, so at least one of them
+notices a race between the start of a handler and its cancellation, or the handover of its shard.
+"""
+
+from __future__ import annotations
+
+import threading
+from collections.abc import Callable
+from dataclasses import dataclass, field
+from typing import NamedTuple
+
+from gossipgroups.protocol.messaging.answerer import Incoming
+from gossipgroups.protocol.wire.messages import BUSY, GONE
+from gossipgroups.replies import Target
+from gossipgroups.runtime.jobs.calls import Grant
+from gossipgroups.runtime.routing import NOT_OWNER, STOPPING, Envelope
+from gossipgroups.transport.reactor.futures import Future
+
+Result = tuple[int, bytes]
+"""The status and the value of an `Answer`."""
+
+
+class Topic(NamedTuple):
+    """Identifies a handler."""
+
+    group: str
+    name: str
+    is_routed: bool
+
+
+class Registration(NamedTuple):
+    """The arguments of `answer` or `answer_owner`."""
+
+    function: Callable[..., object]
+    concurrency: int | None
+
+
+@dataclass(eq=False, slots=True)
+class Accepted:
+    """A request for a handler. A routed one has an envelope, and gets a grant and a target with its slot."""
+
+    request: Incoming
+    topic: Topic
+    envelope: Envelope | None
+    refuse_at: float
+    """When to give up waiting for a slot."""
+    overdue_at: float
+    """From then on, its handler keeps neither a slot nor a shard from others."""
+    clock: Callable[[], float]
+    grant: Grant | None = None
+    target: Target | None = None
+    thread: int | None = None
+    """The handler's thread, once it may have started."""
+    cancelled: Future[None] = field(default_factory=Future)
+
+    @property
+    def refusal_at_stop(self) -> Result:
+        """The reply of a stopping member that has not run the handler. An owner's asker then tries again."""
+        return BUSY if self.topic.is_routed else GONE, STOPPING
+
+    def start(self) -> Result | None:
+        """Return a refusal, or `None` if the handler must be called now. Its shard then waits for it."""
+        self.thread, now = threading.get_ident(), self.clock()
+        if self.cancelled.done():
+            return self.refusal_at_stop
+        if now >= self.request.expires_at:  # serving it would make a backlog permanent
+            return BUSY, b""
+        if (grant := self.grant) is not None:
+            grant.requests[self] = self.overdue_at
+            grant.revoked.call_when_done(self.cancel)
+            if not grant.takes_requests or now >= grant.expires_at:
+                return BUSY, NOT_OWNER
+        return None
+
+    def cancel(self) -> None:
+        """Cancel the handler if it is async or has not started."""
+        self.cancelled.set_result(None)

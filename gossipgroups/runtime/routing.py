@@ -1,0 +1,163 @@
+"""Executes `ask_owner` calls: finds the owner, and tries again for as long as no handler has run.
+
+A routed request is an `Ask` with the empty topic, for which no application can have a handler. Its value is
+an envelope. Release 0.3.0 therefore answers "no handler", and needs no new message.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from dataclasses import dataclass, field
+from heapq import heappop, heappush
+from itertools import count
+from math import inf
+from typing import Any, NamedTuple
+
+from gossipgroups.claims.job import Job
+from gossipgroups.errors import AskFailed, GroupNotCreated, shortened
+from gossipgroups.ownership import shard_of
+from gossipgroups.protocol.backoff import backoff
+from gossipgroups.protocol.ids import decode_name
+from gossipgroups.protocol.messaging import asker
+from gossipgroups.protocol.messaging.messenger import Messenger
+from gossipgroups.protocol.registers import decode_capabilities
+from gossipgroups.runtime.calls import Call
+from gossipgroups.transport.reactor.futures import Future
+
+ROUTED_TOPIC = ""
+NOT_OWNER = b"it does not run the job, shard or key"
+STOPPING = b"it is stopping, and has not run the handler"
+"""Details of refusals."""
+RETRY_DELAY, MAX_RETRY_DELAY = 0.005, 0.25
+MAX_OPEN_CALLS = 4096
+"""Bounds the time that one turn spends on retries."""
+MAX_DETAIL = 200
+
+
+class Envelope(NamedTuple):
+    """A routed request. Without a shard or a shard key, it is for a single job."""
+
+    topic: bytes
+    key: bytes
+    shard: int | None
+    shard_key: str | bytes | int | None
+    value: bytes
+
+    def job_in(self, group: str) -> Job:
+        """Return its job, with a placeholder for the count."""
+        return Job(group, self.key, None if self.shard is None and self.shard_key is None else 1)
+
+    def shard_in(self, count: int | None) -> int:
+        """Return its shard. Each side passes the count that it knows, so a stale one cannot misdirect it."""
+        return self.shard or 0 if self.shard_key is None else shard_of(self.shard_key, count or 1)
+
+
+def open_envelope(packed_untrusted: bytes) -> Envelope | None:
+    """Decode an envelope, or return `None` if it is invalid. Later releases may append fields."""
+    match decode_capabilities(packed_untrusted):
+        case [bytes(topic), bytes(key), int() | None as shard, shard_key, bytes(value), *_]:
+            is_valid = shard_key is None or type(shard_key) in (str, bytes, int)
+            return Envelope(topic, key, shard, shard_key, value) if is_valid else None
+    return None
+
+
+def decode_detail(detail_untrusted: bytes) -> str:
+    """Return the text of a failure, made safe for logs and terminals."""
+    text = detail_untrusted[:MAX_DETAIL].decode(errors="replace")
+    return "".join(character if character.isprintable() else " " for character in text)
+
+
+@dataclass(eq=False, slots=True)
+class OwnerCall(Call):
+    """Send an envelope to the member that `find` returns."""
+
+    group: str
+    envelope: Envelope
+    packed: bytes
+    find: Callable[[], str | None]
+    timeout: float
+    result: Future[Any] = field(default_factory=Future)
+    expires_at: float = inf
+    attempts: int = 0
+    failure: tuple[str, str | None, str] = "no owner", None, "no reachable member runs it"
+    """The outcome, member and detail to report if the time runs out."""
+
+    def fail(self, error: BaseException) -> None:  # noqa: D102
+        self.result.set_exception(error)
+
+    def give_up(self) -> None:
+        """Fail with `failure`."""
+        topic, key, shard, shard_key, _ = self.envelope
+        part = f"shard {shard} of " if shard_key is None else f"key {shortened(shard_key)} of "
+        part = "the single " if shard is None and shard_key is None else part
+        job = f"job {shortened(decode_name(key))} in group {self.group!r}"
+        self.fail(AskFailed(f"the owner of {part}{job} about {decode_name(topic)!r}", *self.failure))
+
+
+class Router:
+    """One node's open `ask_owner` calls. Each is either waiting for its next attempt, or being asked."""
+
+    def __init__(self, messenger: Messenger) -> None:
+        self.calls: dict[OwnerCall, None] = {}
+        self._messenger = messenger
+        self._asked: dict[asker.Call, OwnerCall] = {}
+        self._waiting: list[tuple[float, int, OwnerCall]] = []
+        self._serials = count()
+
+    def start(self, call: OwnerCall, now: float) -> None:
+        """Make the first attempt."""
+        if len(self.calls) == MAX_OPEN_CALLS:
+            call.failure = "busy", None, f"this coordinator has {MAX_OPEN_CALLS} open calls"
+            call.give_up()
+        else:
+            self.calls[call], call.expires_at = None, now + call.timeout
+            self._attempt(call, now)
+
+    def on_finished(self, attempt: asker.Call, now: float) -> None:
+        """Handle the outcome of an attempt."""
+        call = self._asked.pop(attempt)
+        (member,) = {*attempt.values, *attempt.failed}
+        if attempt.values:
+            del self.calls[call]
+            call.result.set_result(decode_capabilities(attempt.values[member]))
+            return
+        outcome, detail = attempt.failed[member], attempt.details.get(member, b"")
+        if outcome == "unsupported" or (outcome == "no handler" and not detail):
+            call.failure = "unsupported", member, "its release predates ask_owner; upgrade it"
+            self._fail(call)
+        elif outcome == "busy" or member not in attempt.sent:
+            has_moved = outcome == "gone" or detail in (NOT_OWNER, STOPPING)
+            call.failure = "no owner" if has_moved else "busy", member, decode_detail(detail)
+            self._wait(call, now)
+        else:
+            call.failure = outcome, member, decode_detail(detail)
+            self._fail(call)
+
+    def step(self, now: float) -> float:
+        """Make the attempts that are due, and return the next deadline."""
+        while self._waiting and self._waiting[0][0] <= now:
+            self._attempt(heappop(self._waiting)[2], now)
+        return self._waiting[0][0] if self._waiting else inf
+
+    def _attempt(self, call: OwnerCall, now: float) -> None:
+        if now >= call.expires_at:
+            self._fail(call)
+        elif (member := call.find()) is None:
+            self._wait(call, now)
+        else:
+            attempt = asker.Call(call.group, ROUTED_TOPIC, call.packed, call.expires_at)
+            attempt.subtopic = decode_name(call.envelope.topic)
+            try:
+                self._messenger.ask(attempt, [member], now)
+                self._asked[attempt] = call
+            except GroupNotCreated:
+                self._wait(call, now)
+
+    def _wait(self, call: OwnerCall, now: float) -> None:
+        due = now + backoff(call.attempts, initial=RETRY_DELAY, maximum=MAX_RETRY_DELAY)
+        call.attempts += 1
+        heappush(self._waiting, (min(due, call.expires_at), next(self._serials), call))
+
+    def _fail(self, call: OwnerCall) -> None:
+        del self.calls[call]
+        call.give_up()
