@@ -123,12 +123,15 @@ class KeySupervisor(Supervisor):
         self._keys._listeners.pop(self._wake, None)
         super().close()
         for shard in list(self._shards):
-            self._stop(shard)
+            if shard.grant.revoked.done():
+                self._stop(shard)
 
     def _on_revoked(self, shard: _Shard) -> None:
-        """Runs in the gossip loop, which must not spend time on each key."""
+        """Usually runs in the gossip loop, which leaves the work for each key to the supervising thread."""
         self._steps.appendleft(partial(self._stop, shard))  # a lease cannot wait for thousands of starts
         self._wake()
+        if self._is_closed:  # nothing executes steps any more
+            self._stop(shard)
 
     def _stop(self, shard: _Shard) -> None:
         for run in list(shard.runs.values()):
