@@ -21,23 +21,38 @@ from gossipgroups.cli.query.show import missing_group, print_rows
 from gossipgroups.cli.query.sources import with_local_cluster
 from gossipgroups.cli.signals import termination_signals
 from gossipgroups.discovery.environment import default_member_id
-from gossipgroups.errors import GossipError, GroupNotCreated, name_list
+from gossipgroups.errors import GossipError, GroupNotCreated, InvalidValue, name_list
 from gossipgroups.formatting.rows import plain
 
 
 @dataclass(frozen=True, slots=True)
 class Query:
-    """The arguments of `Coordinator.ask`."""
+    """The arguments of `Coordinator.ask` or `ask_owner`. Raises `InvalidValue` if they conflict."""
 
     group: str
     topic: str
     value: Any
     to: tuple[str, ...] | None
     timeout: float
+    first: int | None = None
+    shard: int | None = None
+    shard_key: str | None = None
+    job: str | None = None
+
+    def __post_init__(self) -> None:
+        if self.is_routed and (self.to or self.first):
+            raise InvalidValue("--to and --first do not apply to an owner; remove them")
+        if self.shard is not None and self.shard_key is not None:
+            raise InvalidValue("cannot ask for both --shard and --shard-key; remove one of them")
+
+    @property
+    def is_routed(self) -> bool:
+        """Whether it is for an owner."""
+        return (self.shard, self.shard_key, self.job) != (None, None, None)
 
 
 async def run_ask(query: Query, connection: Connection, as_json: bool) -> int:
-    """Print each member's outcome. Raises `GossipError` unless there are members and all of them replied."""
+    """Print each member's outcome. Raises `GossipError` unless there are members and enough replied."""
     # Listing the local nodes waits for hung processes, so skip it if the cluster is named.
     if connection.seeds is None and not connection.has_cluster:
         connection = with_local_cluster(connection, find_nodes()[0], None)
@@ -57,22 +72,39 @@ async def run_ask(query: Query, connection: Connection, as_json: bool) -> int:
             nursery.cancel_scope.cancel()
     if replies is None:
         return 128 + number
+    if query.is_routed:
+        print(json.dumps(plain(replies.values[""])))
+        return 0
     print_replies(replies, as_json)
     sys.stdout.flush()
+    if len(replies.values) == query.first:
+        return 0
     if replies.failed:
         count = len(replies.failed)
         causes = "; ".join(_explain_failures(replies, query, members))
         raise GossipError(f"{count} of {count + len(replies.values)} members failed: {causes}")
     if not replies.values:
         raise GossipError(f"group {query.group!r} has no members to ask")
+    if query.first is not None:
+        raise GossipError(f"group {query.group!r} gave {len(replies.values)} of {query.first} values")
     return 0
 
 
 async def _ask(node: Coordinator, query: Query, cluster: str) -> tuple[Replies, frozenset[str]]:
-    """Return the replies, and the group's members at the time of the call."""
+    """Return the replies, and the group's members at the time of the call. An owner's id is empty."""
     try:
         members = node.get_members(query.group)
-        replies = await node.ask(query.group, query.topic, query.value, to=query.to, timeout=query.timeout)
+        request = query.group, query.topic, query.value
+        if query.is_routed:
+            value = await node.ask_owner(
+                *request,
+                shard=query.shard,
+                shard_key=query.shard_key,
+                key=query.job or "",
+                timeout=query.timeout,
+            )
+            return Replies({"": value}, {}), members
+        replies = await node.ask(*request, to=query.to, first=query.first, timeout=query.timeout)
     except GroupNotCreated:
         if len(node.nodes()) == 1:
             raise GossipError(not_found_message(cluster)) from None
@@ -104,5 +136,8 @@ def print_replies(replies: Replies, as_json: bool) -> None:
     for member in sorted({*replies.values, *replies.failed}):
         outcome, value = replies.failed.get(member, "answered"), plain(replies.values.get(member))
         rows.append({"member_id": member, "outcome": outcome, "value": value})
-        lines.append((member, outcome, "" if value is None else json.dumps(value, ensure_ascii=False)))
+        text = "" if value is None else json.dumps(value, ensure_ascii=False)
+        if member in replies.details:
+            text = rows[-1]["detail"] = replies.details[member]
+        lines.append((member, outcome, text))
     print_rows(rows, as_json, ("member", "outcome", "value"), lines)
