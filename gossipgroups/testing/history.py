@@ -112,8 +112,8 @@ class History:
     """The number of old entries that were discarded to bound memory."""
     members: Mapping[str, str]
     """The host of each member id."""
-    jobs: tuple[JobName, ...]
-    """The jobs that any host called for, including those that never ran."""
+    jobs: Mapping[JobName, float]
+    """The time of the first call for each job, even if it never ran."""
     states: Mapping[str, HostState]
 
     def __repr__(self) -> str:

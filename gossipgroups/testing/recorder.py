@@ -48,8 +48,8 @@ class Recorder:
         self.hosts = tuple(hosts)
         self.members: dict[str, str] = {}
         """The host of each member id."""
-        self.jobs: dict[JobName, None] = {}
-        """The jobs that any host called for, as an ordered set."""
+        self.jobs: dict[JobName, float] = {}
+        """The time of the first call for each job."""
         self.clock: Callable[[], float] = lambda: 0.0
         """Returns the virtual time, in any thread."""
         self.origin = 0.0
@@ -114,7 +114,7 @@ class Recorder:
             host: self._processes[host].state() if host in self._processes else HostState()
             for host in self.hosts
         }
-        dropped, members, jobs = self._count - len(entries), dict(self.members), tuple(self.jobs)
+        dropped, members, jobs = self._count - len(entries), dict(self.members), dict(self.jobs)
         return History(self.hosts, entries, self.origin, self.clock(), dropped, members, jobs, states)
 
 
@@ -178,7 +178,7 @@ class ProcessRecorder:
                 self._recorder.add(changed(event.group_id, event.member_id, event.reason, event.converged))
 
     def offered(self, job: Job) -> None:  # noqa: D102
-        self._recorder.jobs[_name(job)] = None
+        self._recorder.jobs.setdefault(_name(job), self._recorder.clock())
 
     def run_started(self, job: Job, grant: Grant, why_revoked: Callable[[], Revocation]) -> None:  # noqa: D102
         if not self._is_alive:

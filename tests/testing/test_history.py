@@ -13,7 +13,7 @@ import trio
 from hypothesis import given
 from hypothesis import strategies as st
 
-from gossipgroups import InvalidValue, Majority, get_coordinator, open_coordinator, run_shards
+from gossipgroups import InvalidValue, Majority, get_coordinator, open_coordinator, run_shards, start_shards
 from gossipgroups.claims.job import Job
 from gossipgroups.runtime.jobs.calls import Grant
 from gossipgroups.testing import (
@@ -44,7 +44,7 @@ from gossipgroups.testing.schedule import history_of, run_in_virtual_time, runne
 from gossipgroups.testing.timeline import timeline
 
 HOSTS = ("alpha", "beta", "gamma")
-BACKENDS = ("trio", "asyncio")
+BACKENDS = ("trio", "asyncio", "threads")
 JOB = JobName("g", "", 6)
 STEPS = (Crash("alpha"), Wait(1), Start("alpha"), Wait(4), Pause("beta"), Wait(8), Resume("beta"), Wait(2))
 
@@ -88,6 +88,17 @@ class Workers:
             await coordinator.join_group("g", create=True)
             await run_shards(coordinator, "g", 6, work)
 
+    def _in_threads(self, host):
+        def work(shard, stop):
+            self.log.append((host, "started", shard))
+            stop.wait()
+
+        with get_coordinator("gossip://alpha,beta,gamma?bind=0.0.0.0:7946", host) as coordinator:
+            self._watch(host, coordinator)
+            coordinator.join_group("g", create=True).get()
+            with start_shards(coordinator, "g", 6, work) as job:
+                job.get()
+
 
 def failure_of(program, steps=(), hosts=HOSTS, within=1, **options):
     with pytest.raises(AssertionError, match="does not hold") as caught:
@@ -130,7 +141,7 @@ def test_history_matches_what_the_program_saw_and_ran(backend):
     assert changes["started"] - changes["ended"] == 6
     assert sorted(run.shard for state in history.states.values() for run in state.runs) == [*range(6)]
     assert [(run.host, run.time) for run in runs if run.reason == "crashed"] == [("alpha", 5)] * 2
-    assert (history.jobs, history.members) == ((JOB,), {host: host for host in HOSTS})
+    assert (tuple(history.jobs), history.members) == ((JOB,), {host: host for host in HOSTS})
 
 
 @pytest.mark.parametrize("backend", BACKENDS)
