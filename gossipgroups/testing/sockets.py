@@ -11,6 +11,7 @@ import errno
 import os
 import random
 from collections import Counter, deque
+from collections.abc import Callable
 from dataclasses import dataclass, replace
 from heapq import heappop, heappush
 
@@ -167,6 +168,8 @@ class SimulatedUdp:
         self.medium: Medium = Medium(self._make_rng("medium"), line)
         self.sockets: dict[Address, SimulatedDatagrams] = {}
         self.translation: Translation = Translation()
+        self.on_send: Callable[[Packet], None] | None = None
+        """Called with every datagram that a socket sends, even if it is then lost."""
         self.paused: set[str] = set()
         self.silent: set[str] = set()
         """Hosts that are down and therefore send no ICMP errors."""
@@ -262,6 +265,8 @@ class SimulatedUdp:
 
     def send(self, packet: Packet, size: int, rng: random.Random) -> None:
         """Send a packet now. The medium decides whether and when it arrives."""
+        if self.on_send is not None:
+            self.on_send(packet)
         self._schedule(packet, size, trio.current_time(), rng)
 
     def _schedule(self, packet: Packet, size: int, now: float, rng: random.Random) -> None:
