@@ -26,6 +26,7 @@ from gossipgroups.cli.options import (
 )
 from gossipgroups.cli.plan_command import plan
 from gossipgroups.cli.running import INTERRUPTED, run, run_async, usage_errors
+from gossipgroups.cli.simulate_command import simulate
 from gossipgroups.discovery.environment import default_member_id
 from gossipgroups.discovery.key_source import LITERAL_KEY_ERROR
 from gossipgroups.parsing import parse_duration, parse_timeout
@@ -66,6 +67,7 @@ def gossipgroups() -> None:
     Query the members:      gossipgroups ask workers load
     Diagnose problems:      gossipgroups check
     Predict performance:    gossipgroups plan --nodes 500 --loss 1%
+    Simulate an outage:     gossipgroups simulate --nodes 12 --shards 64 --cut 4:60s
     Enable encryption:      gossipgroups keygen --out cluster.keys
                             gossipgroups node --keys cluster.keys
     """  # noqa: D301  (click needs the literal \b)
@@ -371,7 +373,7 @@ def check(selector: str | None, connection: Connection, as_json: bool) -> None:
     sys.exit(run_async(lambda: check(connection, selector, as_json)))
 
 
-for _command in (plan, keygen, keys):
+for _command in (plan, simulate, keygen, keys):
     gossipgroups.add_command(_command)
 
 

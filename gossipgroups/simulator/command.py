@@ -1,10 +1,11 @@
-"""The command `python -m sims run`."""
+"""The command `gossipgroups simulate`."""
 
 from __future__ import annotations
 
 import json
 import sys
-from contextlib import closing
+from collections.abc import Callable
+from contextlib import closing, redirect_stdout
 from functools import partial
 from pathlib import Path
 
@@ -12,29 +13,37 @@ import click
 from rich.console import Console
 from rich.progress import Progress
 
-from gossipgroups.simulator import output
+from gossipgroups.errors import InvalidValue
+from gossipgroups.simulator import output, run
 from gossipgroups.simulator.options import ScenarioCommand
+from gossipgroups.simulator.programs import Program
+from gossipgroups.simulator.result import Result
+from gossipgroups.simulator.run_page import run_page
+from gossipgroups.simulator.saved_schedule import schedule_json
 from gossipgroups.simulator.scenario import Scenario
-from gossipgroups.simulator.summary import pool
+from gossipgroups.testing import NotSimulated
 from gossipgroups.testing.sweep import CaseFailed, Where, options, sweep
-from sims.report.run_page import run_page
-from sims.run.simulate import Result, schedule_of, simulate
-from sims.schedules import dump
 
+Simulate = Callable[..., Result]
+"""A function like `run.simulate`."""
 MAX_RUNS = 10_000
 HELP = """Simulate a cluster under faults, and summarise what its applications see.
 
-Every node runs the real protocol in virtual time, and is a member of one group. 200 nodes can take two
-minutes of CPU time. Describe the scenario with flags, a TOML FILE (see sims/scenarios/), or both: flags
-override the file's settings and add to its faults.
+Every node runs the real protocol in virtual time, and is a member of one group or runs your --program. 200
+nodes can take several minutes of CPU time. Describe the scenario with flags, a TOML FILE (see
+docs/simulation.md), or both: flags override the file's settings and add to its faults.
 
 \b
 How soon are 5 lost machines of 100 noticed, and what is the traffic?
-  python -m sims run --nodes 100 --power-off 5
+  {command} --nodes 100 --power-off 5
 What if one of three zones is cut off for a minute, with 2% loss?
-  python -m sims run --nodes 60 --zones 3 --loss 2% --cut zone3:60s
+  {command} --nodes 60 --zones 3 --loss 2% --cut zone3:60s
 Does a 3 s pause evict a node with this setting, in any of 20 runs?
-  python -m sims run --pause node7:3s --set silent_timeout=4s --runs 20
+  {command} --pause node7:3s --set silent_timeout=4s --runs 20
+For how long are shards idle, or run twice, during a partition?
+  {command} --nodes 12 --shards 64 --cut 4:60s --html run.html
+What does a rolling restart do to my own program?
+  {command} --restart all --program my_agent:main --backend asyncio
 
 \b
 A FAULT is TARGET[:DURATION][@TIME], such as zone3:60s or 10%@2m.
@@ -53,6 +62,12 @@ The line below them counts the leave callbacks of both sides:
   late          caused by the fault, but delivered after the member was back
   evicted       nodes dropped although their process had not exited; with
                 --runs, also the seeds in which that happened
+Each job has a row for each fault:
+  idle          no host ran the shard, or its host was paused
+  overlap       several hosts ran it; both give the shards affected, the
+                longest interval and the total in shard-seconds
+  moves         starts on another host than before
+The exit status is 1 if the program raised an exception.
 """
 
 
@@ -65,74 +80,122 @@ def _output_file(context: click.Context, parameter: click.Parameter, path: Path 
 _FILE = click.Path(dir_okay=False, writable=True, path_type=Path)
 
 
-@click.command(cls=ScenarioCommand, help=HELP, epilog=EPILOG)
-@click.option(
-    "--runs",
-    type=click.IntRange(1, MAX_RUNS),
-    metavar="N",
-    default=1,
-    help="Pool N runs with consecutive seeds.",
-)
-@click.option("--json", "as_json", is_flag=True, help="Print the summary as JSON.")
-@click.option(
-    "--html", type=_FILE, callback=_output_file, help="Write a timeline and animation of the first run."
-)
-@click.option(
-    "--schedule", type=_FILE, callback=_output_file, help="Save the first run for python -m sims.replay."
-)
-@options
-def run(
-    scenario: Scenario,
-    seed: int,
-    runs: int,
-    as_json: bool,
-    html: Path | None,
-    schedule: Path | None,
-    where: Where,
-) -> None:
-    """Run the scenario and print its summary."""
-    if schedule is not None:
-        _write(schedule, dump(schedule_of(scenario, seed)))
-    seeds = range(seed, seed + runs)
-    first, per_run = _run_all(scenario, seeds, where, record=html is not None)
-    if as_json:
-        click.echo(json.dumps(output.as_json(scenario, first.summary) | {"runs": per_run}, indent=2))
-    else:
-        click.echo(output.text(scenario, first.summary, output.describe_runs(seeds)))
-    if html is not None:
-        _write(html, run_page(scenario, first, seeds))
+def make_command(name: str, invocation: str, simulate: Simulate) -> click.Command:
+    """Return the command. `python -m sims run` has its own `invocation` in the help, and its own engine."""
+
+    @click.command(name, cls=ScenarioCommand, help=HELP.format(command=invocation), epilog=EPILOG)
+    @click.option(
+        "--program",
+        metavar="MODULE:FUNCTION",
+        help="Run this function on every host. It gets the host name if it requires an argument.",
+    )
+    @click.option(
+        "--backend",
+        type=click.Choice(["trio", "asyncio", "threads"], case_sensitive=False),
+        help="What --program uses.  [default: trio if it is async, otherwise threads]",
+    )
+    @click.option(
+        "--runs",
+        type=click.IntRange(1, MAX_RUNS),
+        metavar="N",
+        default=1,
+        help="Pool N runs with consecutive seeds.",
+    )
+    @click.option("--json", "as_json", is_flag=True, help="Print the summary as JSON.")
+    @click.option(
+        "--html", type=_FILE, callback=_output_file, help="Write a timeline and animation of the first run."
+    )
+    @click.option(
+        "--schedule",
+        type=_FILE,
+        callback=_output_file,
+        help="Save the cluster and its faults for python -m sims.replay, in a checkout.",
+    )
+    @options
+    def command(  # noqa: PLR0913  (one per flag)
+        *,
+        scenario: Scenario,
+        seed: int,
+        program: str | None,
+        backend: str | None,
+        runs: int,
+        as_json: bool,
+        html: Path | None,
+        schedule: Path | None,
+        where: Where,
+    ) -> None:
+        run_seed = partial(_run_seed, simulate, scenario, _check_program(program, backend))
+        if schedule is not None:
+            _write(schedule, schedule_json(scenario, seed))
+        seeds = range(seed, seed + runs)
+        result, per_run = _run_all(partial(run_seed, None if html is None else seed), scenario, seeds, where)
+        if as_json:
+            click.echo(json.dumps(output.result_json(scenario, result) | {"runs": per_run}, indent=2))
+        else:
+            click.echo(output.report(scenario, result, output.describe_runs(seeds)))
+        click.echo(result.traceback, nl=False, err=True)
+        for warning in result.warnings:
+            click.echo(f"Warning: {warning}.", err=True)
+        if html is not None:
+            _write(html, run_page(scenario, result, seeds))
+        if result.exception_count:
+            sys.exit(1)
+
+    return command
+
+
+simulate = make_command("simulate", "gossipgroups simulate", run.simulate)
+
+
+def _check_program(name: str | None, backend: str | None) -> Program | None:
+    if name is None:
+        if backend is not None:
+            raise click.UsageError("--backend applies only to --program; add that flag")
+        return None
+    program = Program(name, backend)
+    try:
+        with redirect_stdout(sys.stderr):
+            program.load()
+    except InvalidValue as error:
+        raise click.UsageError(f"--program: {error}") from None
+    return program
 
 
 def _run_all(
-    scenario: Scenario, seeds: range, where: Where, *, record: bool
+    run_seed: Callable[..., Result], scenario: Scenario, seeds: range, where: Where
 ) -> tuple[Result, list[dict[str, object]]]:
     """Return the first result with the figures of all runs pooled into it, and a JSON object for each run."""
     show_progress = sys.stderr.isatty()
     if len(seeds) == 1 and where.dask is None:
         with Progress(console=Console(stderr=True), transient=True, disable=not show_progress) as progress:
             task = progress.add_task("simulating", total=scenario.warm_up + scenario.duration)
-            first = simulate(scenario, seeds[0], record=record, on_second=partial(progress.advance, task))
-        return first, [_run_json(first)]
-    run_seed = partial(_run_seed, scenario, seeds[0] if record else None)
+            first = run_seed(seeds[0], partial(progress.advance, task))
+        return first, [output.run_json(first)]
     try:
         with closing(sweep(run_seed, seeds, where, label="runs" if show_progress else "")) as results:
             first = next(results)
-            per_run = [_run_json(first)]
+            per_run = [output.run_json(first)]
             for result in results:
-                pool(first.summary, result.summary)
-                per_run.append(_run_json(result))
+                per_run.append(output.run_json(result))
+                first.pool(result)
     except CaseFailed as error:
         raise click.ClickException(str(error)) from None
     return first, per_run
 
 
-def _run_json(result: Result) -> dict[str, object]:
-    phases = [output.leaves_json(sides) for sides in result.summary]
-    return {"seed": result.seed, "trace": result.trace, "phases": phases}
-
-
-def _run_seed(scenario: Scenario, recorded_seed: int | None, seed: int) -> Result:
-    return simulate(scenario, seed, record=seed == recorded_seed)
+def _run_seed(
+    simulate: Simulate,
+    scenario: Scenario,
+    program: Program | None,
+    recorded_seed: int | None,
+    seed: int,
+    on_second: Callable[[], None] | None = None,
+) -> Result:
+    try:
+        return simulate(scenario, seed, program, record=seed == recorded_seed, on_second=on_second)
+    except NotSimulated as error:
+        reason = "\n".join([str(error), *getattr(error, "__notes__", ())])
+        raise click.ClickException(f"cannot simulate the program: {reason}") from None
 
 
 def _write(path: Path, text: str) -> None:

@@ -9,16 +9,18 @@ from math import ceil, inf
 from pathlib import Path
 from typing import Any
 
+from gossipgroups.claims.job import MAX_MAJORITY_SHARDS, MAX_SHARDS, MAX_VOTERS, Job, Majority
 from gossipgroups.config import PRESETS
 from gossipgroups.errors import InvalidValue
 from gossipgroups.parsing import apply_overrides, parse_preset, quoted
 from gossipgroups.simulator import values
 from gossipgroups.simulator.faults import MAX_NODES, RESERVED, Fault, Resolver
 from gossipgroups.simulator.reading import read_text
-from gossipgroups.simulator.scenario import Outage, Phase, Scenario, settling_time
+from gossipgroups.simulator.scenario import GROUP, Outage, Phase, Scenario, settling_time
 
 KEYS = ("nodes", "zones", "seed_nodes", "latency", "zone_latency", "loss", "preset", "duration")
-"""The top-level keys that are also flags."""
+WORKLOAD_KEYS = ("shards", "majority", "min_members")
+"""These and `KEYS` are the top-level keys that are also flags."""
 DEFAULT_NODES, DEFAULT_SEED_NODES, DEFAULT_LATENCY = 16, 3, "0.2ms-2ms"
 MAX_ZONES, MAX_ZONE_NAME, MAX_FAULTS, MAX_FILE_BYTES = 32, 32, 100, 1_000_000
 MAX_NODE_SECONDS = 2_000_000
@@ -33,8 +35,11 @@ def read(path: Path) -> dict[str, Any]:
     except (ValueError, RecursionError) as error:
         raise InvalidValue(f"invalid TOML: {error}{_hint(text, str(error))}") from None
     if not document:
-        raise InvalidValue("the file has no settings; see sims/scenarios/ for examples")
-    values.check_keys(document, (*KEYS, "config", "fault"))
+        raise InvalidValue("the file has no settings; see docs/simulation.md for an example")
+    for key in ("program", "backend"):
+        if key in document:
+            raise InvalidValue(f"a scenario file never names code to run; remove {key!r}, and pass --{key}")
+    values.check_keys(document, (*KEYS, *WORKLOAD_KEYS, "config", "fault"))
     if not isinstance(document.get("config", {}), dict):
         raise InvalidValue("'config' must be a table; write [config], then one field per line")
     faults = document.get("fault", [])
@@ -69,7 +74,8 @@ def build(document: Mapping[str, Any]) -> Scenario:
     slots = nodes + sum(fault.added for fault in faults)
     if slots > MAX_NODES:
         raise InvalidValue(f"the limit is {MAX_NODES:,} nodes including added ones, got {slots:,}")
-    settle = settling_time(config)
+    job = _job(document, slots)
+    settle = settling_time(config, job)
     phases = Resolver(nodes, slots, zones).resolve(faults, ceil(max(10, 10 * config.probe_period)), settle)
     duration = _duration(document.get("duration"), phases, settle)
     longest = MAX_NODE_SECONDS * min(1.0, config.probe_period) / slots
@@ -95,6 +101,27 @@ def build(document: Mapping[str, Any]) -> Scenario:
         config=config,
         phases=(start_up, *phases),
         duration=duration,
+        job=job,
+    )
+
+
+def _job(document: Mapping[str, Any], slots: int) -> Job | None:
+    has_majority = document.get("majority", False)
+    if not isinstance(has_majority, bool):
+        raise InvalidValue(f"majority must be true or false, without quotes, got {quoted(has_majority)}")
+    if "shards" not in document:
+        if has_majority or "min_members" in document:
+            raise InvalidValue(f"{'majority' if has_majority else 'min_members'} needs shards; set that too")
+        return None
+    if has_majority and slots > MAX_VOTERS:
+        raise InvalidValue(f"a majority is limited to {MAX_VOTERS} nodes including added ones, got {slots:,}")
+    what, limit = ("with a majority, shards", MAX_MAJORITY_SHARDS) if has_majority else ("shards", MAX_SHARDS)
+    return Job(
+        GROUP,
+        b"",
+        values.count(document["shards"], what, limit),
+        Majority(of=slots) if has_majority else None,
+        values.count(document.get("min_members", 1), "min_members", slots),
     )
 
 
@@ -126,7 +153,7 @@ def _faults(tables: list[dict[str, object]]) -> list[Fault]:
             faults.append(Fault.parse(table))
         except InvalidValue as error:
             # TOML puts a key in the table above it, which surprises people who append a setting.
-            misplaced = [key for key in table if key in KEYS]
+            misplaced = [key for key in table if key in (*KEYS, *WORKLOAD_KEYS)]
             hint = (
                 f". To set the scenario's {misplaced[0]}, move it to the top of the file" if misplaced else ""
             )

@@ -1,4 +1,4 @@
-"""The flags that describe a scenario, shared by `run` and the comparisons."""
+"""The flags that describe a scenario, shared by the command and the comparisons in `sims`."""
 
 from __future__ import annotations
 
@@ -14,6 +14,7 @@ from gossipgroups.simulator.document import (
     DEFAULT_NODES,
     DEFAULT_SEED_NODES,
     KEYS,
+    WORKLOAD_KEYS,
     build,
     read,
 )
@@ -28,6 +29,8 @@ SETTINGS = (
     ("--preset", "NAME", "Timing of the nodes: local, lan or wan.  [default: lan]"),
     ("--seed-nodes", "N", f"Nodes join through the first N nodes.  [default: {DEFAULT_SEED_NODES}]"),
     ("--duration", "TIME", "Length of the run.  [default: until 25s after the last fault, with lan]"),
+    ("--shards", "N", "Divide N shards among the nodes, and report their idle time, overlap and moves."),
+    ("--min-members", "N", "A node runs no shard while it sees fewer than N members."),
 )
 FAULTS = (
     ("--kill", "FAULT", "Kill processes. They restart after DURATION."),
@@ -62,6 +65,7 @@ class ScenarioCommand(click.Command):
         self.params[:0] = [
             click.Argument(["file"], required=False, type=click.Path(dir_okay=False, path_type=Path)),
             *(click.Option([flag], metavar=metavar, help=text) for flag, metavar, text in SETTINGS),
+            click.Option(["--majority"], is_flag=True, help="Run shards only under a lease from most nodes."),
             click.Option(
                 ["--set", "overrides"],
                 metavar="FIELD=VALUE",
@@ -100,7 +104,14 @@ def _take_document(params: dict[str, Any], actions: list[str]) -> dict[str, Any]
         document = {} if file is None else read(file)
     except InvalidValue as error:
         raise InvalidValue(f"{file}: {error}") from None
-    document |= {key: value for key in KEYS if (value := params.pop(key)) is not None}
+    params["majority"] = params["majority"] or None
+    flags = {key: value for key in (*KEYS, *WORKLOAD_KEYS) if (value := params.pop(key)) is not None}
+    if params.get("program") is not None:
+        for key in WORKLOAD_KEYS:
+            if key in flags:
+                raise InvalidValue(f"--program runs its own jobs; remove --{key.replace('_', '-')}")
+            document.pop(key, None)
+    document |= flags
     document["config"] = document.get("config", {}) | parse_assignments(params.pop("overrides"))
     rolling = {key: value for key in ("every", "batch") if (value := params.pop(key)) is not None}
     if rolling and "restart" not in actions:

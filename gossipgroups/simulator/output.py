@@ -2,19 +2,23 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Sequence
-from dataclasses import asdict
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from dataclasses import asdict, replace
 from math import inf
 from textwrap import fill, wrap
 from typing import Any
 
 from gossipgroups.config import PRESETS
+from gossipgroups.formatting.text import printable
 from gossipgroups.parsing import is_duration
 from gossipgroups.simulator.figures import Figures
-from gossipgroups.simulator.scenario import Phase, Scenario, node_name
+from gossipgroups.simulator.jobs import JobFigures, JobSummary, Spans
+from gossipgroups.simulator.result import Result
+from gossipgroups.simulator.scenario import GROUP, Phase, Scenario, node_name
 from gossipgroups.simulator.summary import Summary
 from gossipgroups.simulator.tables import Table, shown
 from gossipgroups.testing.latency import Uniform
+from gossipgroups.testing.page.lanes import label
 
 COLUMNS = (
     ("", "nodes"),
@@ -30,6 +34,10 @@ COLUMNS = (
     ("peak", "kB/s"),
 )
 """Headings in two lines, so that the table fits in 80 columns."""
+JOB_COLUMNS = (
+    *((kind, figure) for kind in ("idle", "overlap") for figure in ("shards", "max", "total")),
+    ("", "moves"),
+)
 WIDTH = 80
 LEGEND = (
     "Times are seconds. Leave and join: from the cause to each callback. Unconverged: callbacks delivered at "
@@ -37,8 +45,13 @@ LEGEND = (
     "dropped although the process had not exited. Recovery: from the fault's last action until every view is "
     "correct. Traffic: UDP per node; peak is the busiest second of any node."
 )
+JOB_LEGEND = (
+    "Idle: no host ran the shard, or its host was paused. Overlap: several hosts ran it. Max is the longest "
+    "interval in seconds (> if one outlasted the run), and total is in shard-seconds. Moves: starts on "
+    "another host than before."
+)
 MAX_LISTED = 8
-"""The text lists this many nodes or seeds. The JSON has all of them."""
+"""The text lists this many nodes, seeds, groups, jobs or exceptions. The JSON has more."""
 
 
 def describe(scenario: Scenario) -> str:
@@ -55,6 +68,10 @@ def describe(scenario: Scenario) -> str:
         latency += f" ({_milliseconds(scenario.zone_latency)} between zones)"
     size = _counted(scenario.nodes, "node") + zones
     settings = [size, f"{scenario.preset} preset", *overrides, latency, f"{100 * scenario.loss:g}% loss"]
+    if (job := scenario.job) is not None:
+        settings.append(_counted(job.shards or 1, "shard"))
+        settings += [] if job.majority is None else [f"majority of {job.majority.of}"]
+        settings += [f"at least {job.min_members} members"] * (job.min_members > 1)
     return f"{', '.join(settings)}, {scenario.duration:g} s"
 
 
@@ -62,7 +79,7 @@ def describe_runs(seeds: Sequence[int]) -> str:
     """Say which runs the figures cover."""
     if len(seeds) == 1:
         return f"Seed {seeds[0]}."
-    return f"Seeds {seeds[0]} to {seeds[-1]}, pooled: leave counts are totals, and recovery is the slowest."
+    return f"Seeds {seeds[0]} to {seeds[-1]}, pooled: counts are totals, and recovery is the slowest."
 
 
 def _milliseconds(latency: Uniform) -> str:
@@ -125,8 +142,21 @@ def _counted(count: int, noun: str) -> str:
     return f"{count:,} {noun}{'s' * (count != 1)}"
 
 
-def _listed(items: Sequence[object]) -> str:
+def listed(items: Sequence[object]) -> str:
+    """List the first few items."""
     return ", ".join(map(str, items[:MAX_LISTED])) + ", ..." * (len(items) > MAX_LISTED)
+
+
+def _late(figures: Figures) -> str:
+    return f" ({figures.late_leaves:,} late)" if figures.late_leaves else ""
+
+
+def _evicted(figures: Figures, runs: int) -> str:
+    text = listed(_names(figures.evicted))
+    if runs == 1:
+        return f"({text})"
+    seeds = sorted(figures.evicted_in_seeds)
+    return f"({text}) in {len(seeds):,} of {runs:,} runs (seed{'s' * (len(seeds) > 1)} {listed(seeds)})"
 
 
 def _evictions(phase: Phase, sides: dict[str, Figures]) -> str:
@@ -134,21 +164,17 @@ def _evictions(phase: Phase, sides: dict[str, Figures]) -> str:
     total = _total(sides)
     if not sides or not (total.leave_callbacks or _is_fault(phase)):
         return ""
-    leaves = _counted(total.leave_callbacks, "leave callback")
-    if total.late_leaves:
-        leaves += f" ({total.late_leaves:,} late)"
+    leaves = _counted(total.leave_callbacks, "leave callback") + _late(total)
     if not total.evicted:
         return f"{leaves}; no node evicted"
-    text = f"{leaves}; {_counted(len(total.evicted), 'node')} evicted ({_listed(_names(total.evicted))})"
-    if (runs := max(figures.runs for figures in sides.values())) > 1:
-        seeds = sorted(total.evicted_in_seeds)
-        text += f" in {len(seeds):,} of {runs:,} runs (seed{'s' * (len(seeds) > 1)} {_listed(seeds)})"
-    return text
+    runs = max(figures.runs for figures in sides.values())
+    return f"{leaves}; {_counted(len(total.evicted), 'node')} evicted {_evicted(total, runs)}"
 
 
-def _legend(summary: Summary) -> str:
+def _legend(summaries: Iterable[Summary]) -> str:
     """Explain the columns."""
-    if any(figures.recoveries.longest == inf for sides in summary for figures in sides.values()):
+    rows = (figures for summary in summaries for sides in summary for figures in sides.values())
+    if any(figures.recoveries.longest == inf for figures in rows):
         return (
             f"{LEGEND} A > means that callbacks were still missing at the end; try a longer --duration, or "
             "more --seed-nodes if a node started while no seed was reachable."
@@ -156,49 +182,137 @@ def _legend(summary: Summary) -> str:
     return LEGEND
 
 
+def _span_cells(spans: Spans) -> list[str]:
+    if not spans.shards:
+        return ["0", "-", "-"]
+    return [shown(spans.shards), ">" * bool(spans.unfinished) + _number(spans.longest), _number(spans.total)]
+
+
+def _job_cells(figures: JobFigures) -> list[str]:
+    return [*_span_cells(figures.idle), *_span_cells(figures.overlap), shown(figures.moves)]
+
+
+def _job_rows(scenario: Scenario, jobs: JobSummary) -> dict[str, list[list[str]]]:
+    """Return each job's cells by phase. If there are many jobs, the last are added up."""
+    named = [
+        (label(job), jobs[job]) for job in sorted(jobs, key=lambda job: (-(job.shards or 0), label(job)))
+    ]
+    if len(named) > MAX_LISTED:
+        others, totals = named[MAX_LISTED - 1 :], [JobFigures() for _ in scenario.phases]
+        for _, phases in others:
+            for total, figures in zip(totals, phases, strict=True):
+                total.pool(figures)
+        named[MAX_LISTED - 1 :] = [(f"{len(others):,} other jobs", totals)]
+    return {name: [_job_cells(figures) for figures in phases] for name, phases in named}
+
+
+def _group_titles(result: Result) -> dict[str, str]:
+    """Return the title of each group that is shown. Only a program's own groups need one."""
+    if list(result.groups) in ([GROUP], [""]):
+        return dict.fromkeys(result.groups, "")
+    titles = {group: f"group {group!r}" for group in list(result.groups)[:MAX_LISTED]}
+    if len(result.groups) > MAX_LISTED:
+        titles[list(titles)[-1]] += f" (--json has {len(result.groups) - MAX_LISTED:,} more groups)"
+    return titles
+
+
 def text(scenario: Scenario, summary: Summary, source: str) -> str:
-    """Return the summary for a terminal. `source` says where the figures come from."""
-    return "\n".join(_lines(scenario, summary, source))
+    """Return one group's summary for a terminal. `source` says where the figures come from."""
+    return report(scenario, Result(0, "", {GROUP: summary}), source)
 
 
-def _lines(scenario: Scenario, summary: Summary, source: str) -> Iterator[str]:
+def report(scenario: Scenario, result: Result, source: str) -> str:
+    """Return the summary of all groups, jobs and exceptions for a terminal."""
+    parts = [fill(f"{describe(scenario)}. {source}", WIDTH, break_on_hyphens=False)]
+    for group, title in _group_titles(result).items():
+        parts.append("\n".join([*[title] * bool(title), *_group_lines(scenario, result.groups[group])]))
+    parts.append(fill(_legend(result.groups.values()), WIDTH))
+    for name, rows in _job_rows(scenario, result.jobs).items():
+        parts.append("\n".join([name, *_job_lines(scenario, rows)]))
+    if result.jobs:
+        parts.append(fill(JOB_LEGEND, WIDTH))
+    if result.exceptions:
+        lines = [
+            printable(f"  at {raised.time:z.3f} s on {raised.host}, seed {raised.seed}: {raised.text}")
+            for raised in result.exceptions[:MAX_LISTED]
+        ]
+        parts.append("\n".join([_exceptions_title(result, len(lines)), *lines]))
+    return "\n\n".join(parts)
+
+
+def _exceptions_title(result: Result, count: int) -> str:
+    return _counted(result.exception_count, "exception") + f", the first {count}" * (
+        count < result.exception_count
+    )
+
+
+def _aligner(rows: Iterable[Sequence[str]]) -> Callable[[Sequence[str]], str]:
+    """Return a function that aligns the cells of one of these rows with those of the others."""
+    widths = [max(map(len, column)) + 1 for column in zip(*rows, strict=True)]
+    return lambda cells: "".join(map(str.rjust, cells, widths))
+
+
+def _group_lines(scenario: Scenario, summary: Summary) -> Iterator[str]:
     headings = list(zip(*COLUMNS, strict=True))
     rows = _rows(scenario, summary)
-    every_row = [*headings, *(cells for sides in rows for cells in sides.values())]
-    widths = [max(map(len, column)) for column in zip(*every_row, strict=True)]
-
-    def line(label: str, cells: Sequence[str]) -> str:
-        return f"  {label:8}" + "".join(
-            cell.rjust(width + 1) for cell, width in zip(cells, widths, strict=True)
-        )
-
-    yield fill(f"{describe(scenario)}. {source}", WIDTH, break_on_hyphens=False)
-    yield ""
-    yield from (line("", heading) for heading in headings)
+    line = _aligner([*headings, *(cells for sides in rows for cells in sides.values())])
+    yield from (" " * 10 + line(heading) for heading in headings)
     for phase, sides, cells in zip(scenario.phases, summary, rows, strict=True):
         yield _title(phase)
-        yield from (line(side, cells[side]) for side in sides)
+        yield from (f"  {side:8}{line(cells[side])}" for side in sides)
         yield from wrap(_evictions(phase, sides), WIDTH, initial_indent="  ", subsequent_indent="    ")
         if not sides:
             yield "  no node is running"
-    yield ""
-    yield fill(_legend(summary), WIDTH)
+
+
+def _job_lines(scenario: Scenario, rows: list[list[str]]) -> Iterator[str]:
+    headings = list(zip(*JOB_COLUMNS, strict=True))
+    line = _aligner([*headings, *rows])
+    titles = [_title(phase) for phase in scenario.phases]
+    width = min(WIDTH - len(line(headings[0])), max(map(len, titles)))
+    for title, cells in zip(["", "", *titles], [*headings, *rows], strict=True):
+        *above, last = wrap(title, max(width, 16), subsequent_indent="  ") or [""]
+        yield from above
+        yield (last.ljust(width) + line(cells)).rstrip()
+
+
+def _headings(columns: Iterable[tuple[str, str]]) -> Iterator[str]:
+    return (
+        " ".join(column).replace("uncon- ", "uncon\N{SOFT HYPHEN}").replace("- ", "").strip()
+        for column in columns
+    )
 
 
 def table(scenario: Scenario, summary: Summary, source: str) -> Table:
-    """Return the summary for the page."""
-    columns = ("phase", "side", *(" ".join(column).replace("- ", "").strip() for column in COLUMNS))
-    rows = tuple(
-        ("" if index else _title(phase), side, *cells)
-        for phase, sides in zip(scenario.phases, _rows(scenario, summary), strict=True)
-        for index, (side, cells) in enumerate(sides.items())
-    )
-    notes = [
-        f"{_title(phase)[0].upper()}{_title(phase)[1:]}: {evictions}."
-        for phase, sides in zip(scenario.phases, summary, strict=True)
-        if (evictions := _evictions(phase, sides))
-    ]
-    return Table(source, columns, rows, " ".join([*notes, _legend(summary)]))
+    """Return one group's summary for the page."""
+    rows = []
+    for phase, sides, cells in zip(scenario.phases, summary, _rows(scenario, summary), strict=True):
+        for index, (side, figures) in enumerate(sides.items()):
+            leaves = f"{figures.leave_callbacks:,}{_late(figures)}"
+            evicted = (
+                f"{len(figures.evicted):,} {_evicted(figures, figures.runs)}" if figures.evicted else "0"
+            )
+            rows.append(("" if index else _title(phase), side, *cells[side], leaves, evicted))
+    return Table(source, ("phase", "side", *_headings(COLUMNS), "leaves", "evicted"), tuple(rows))
+
+
+def tables(scenario: Scenario, result: Result, source: str) -> list[Table]:
+    """Return the summary of all exceptions, groups and jobs for the page."""
+    found = []
+    if result.exceptions:
+        raised = tuple((f"{one.time:z.3f} s", one.host, str(one.seed), one.text) for one in result.exceptions)
+        found.append(
+            Table(_exceptions_title(result, len(raised)), ("time", "host", "seed", "exception"), raised)
+        )
+    for group, title in _group_titles(result).items():
+        found.append(table(scenario, result.groups[group], f"{title}. {source}" if title else source))
+    found[-1] = replace(found[-1], note=_legend(result.groups.values()))
+    for name, rows in _job_rows(scenario, result.jobs).items():
+        cells = tuple((_title(phase), *row) for phase, row in zip(scenario.phases, rows, strict=True))
+        found.append(Table(name, ("phase", *_headings(JOB_COLUMNS)), cells))
+    if result.jobs:
+        found[-1] = replace(found[-1], note=JOB_LEGEND)
+    return found
 
 
 def leaves_json(sides: dict[str, Figures]) -> dict[str, Any]:
@@ -236,5 +350,52 @@ def as_json(scenario: Scenario, summary: Summary) -> dict[str, Any]:
                 "sides": {side: figures.json() for side, figures in sides.items()},
             }
             for phase, end, sides in zip(scenario.phases, scenario.window_ends(), summary, strict=True)
+        ],
+    }
+
+
+def _jobs_json(scenario: Scenario, jobs: JobSummary) -> list[dict[str, Any]]:
+    return [
+        job._asdict()
+        | {
+            "phases": [
+                {"title": phase.title} | figures.json()
+                for phase, figures in zip(scenario.phases, jobs[job], strict=True)
+            ]
+        }
+        for job in sorted(jobs, key=label)
+    ]
+
+
+def result_json(scenario: Scenario, result: Result) -> dict[str, Any]:
+    """Return the scenario and all figures. Those of the first group are at the top level."""
+    first, *others = result.groups
+    job = scenario.job
+    return as_json(scenario, result.summary) | {
+        "shards": job and job.shards,
+        "majority": job and job.majority and asdict(job.majority),
+        "min_members": job and job.min_members,
+        "group": first or None,
+        "other_groups": {group: as_json(scenario, result.groups[group])["phases"] for group in others},
+        "jobs": _jobs_json(scenario, result.jobs),
+        "exception_count": result.exception_count,
+        "exceptions": [asdict(raised) for raised in result.exceptions],
+        "warnings": result.warnings,
+    }
+
+
+def run_json(result: Result) -> dict[str, Any]:
+    """Return the counts of one run, by which to find the seeds that deserve a closer look."""
+    totals = [JobFigures() for _ in result.summary]
+    for phases in result.jobs.values():
+        for total, figures in zip(totals, phases, strict=True):
+            total.pool(figures)
+    return {
+        "seed": result.seed,
+        "trace": result.trace,
+        "exception_count": result.exception_count,
+        "phases": [
+            leaves_json(sides) | (total.json() if result.jobs else {})
+            for sides, total in zip(result.summary, totals, strict=True)
         ],
     }

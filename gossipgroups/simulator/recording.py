@@ -5,9 +5,10 @@ from __future__ import annotations
 from math import ceil
 from typing import Any, get_args
 
-from gossipgroups.simulator.scenario import Scenario, node_name
+from gossipgroups.simulator.scenario import GROUP, Scenario, node_name
 from gossipgroups.simulator.summary import Traffic
 from gossipgroups.simulator.views import State
+from gossipgroups.testing.page.lanes import Lanes
 
 STATES: tuple[State, ...] = get_args(State)
 MAX_FRAMES = 2000
@@ -18,7 +19,11 @@ MIN_FRAME_MS = 10
 class Recording:
     """A run's tracks. Times are milliseconds since the cluster started."""
 
-    def __init__(self, scenario: Scenario, traffic: Traffic) -> None:
+    def __init__(
+        self, scenario: Scenario, traffic: Traffic, group: str = GROUP, lanes: Lanes | None = None
+    ) -> None:
+        self.group = group
+        self._lanes = lanes or Lanes()
         self._scenario = scenario
         self._traffic = traffic
         self._end = self._ms(scenario.duration)
@@ -43,14 +48,16 @@ class Recording:
             for phase in scenario.phases
             if phase.end > phase.start
         ]
+        names = [node_name(slot) for slot in range(scenario.slots)]
         return {
             "origin": self._ms(0),
             "end": self._end,
             "states": STATES,
-            "names": [node_name(slot) for slot in range(scenario.slots)],
+            "names": names,
             "zones": [(name, list(scenario.zone_slots(zone))) for zone, name in enumerate(scenario.zones)],
             "chapters": sorted(chapters, key=lambda chapter: chapter[0]),
             "tracks": self._tracks,
+            "jobs": self._lanes.json(names, lambda time: round(1000 * time)),
             "peaks": [max(second) for second in zip(*self._traffic.sent_bytes, strict=True)],
             "totals": [sum(second) for second in zip(*self._traffic.sent_bytes, strict=True)],
         }

@@ -1,27 +1,22 @@
-"""Builds the page of `python -m sims run --html`."""
+"""Builds the page of `gossipgroups simulate --html`."""
 
 from __future__ import annotations
 
-import json
 from collections.abc import Sequence
 from html import escape
 
 from gossipgroups.simulator import output
+from gossipgroups.simulator.result import Result
 from gossipgroups.simulator.scenario import Scenario
-from gossipgroups.testing.page.template import render
-from sims.run.simulate import Result
+from gossipgroups.testing.page.template import render_run
 
 
 def run_page(scenario: Scenario, result: Result, seeds: Sequence[int]) -> str:
-    """Return the HTML for a recorded run, whose summary may pool the runs of several seeds."""
-    assert result.recording is not None
-    return render(
-        "gossipgroups.testing.page",
-        "run.html",
-        "run.js",
-        json.dumps(result.recording.json(), separators=(",", ":")),
-        scenario=escape(output.describe(scenario)),
-        seed=result.seed,
-        trace=result.trace,
-        summary=output.table(scenario, result.summary, output.describe_runs(seeds)).html(),
-    )
+    """Return the HTML for a recorded run, whose figures may pool the runs of several seeds."""
+    assert result.recording is not None  # noqa: S101  (the caller asked for one)
+    description, record = output.describe(scenario), result.recording.json()
+    introduction = f"{description}. The charts show seed {result.seed} (trace {result.trace})"
+    introduction += f", and group {result.recording.group!r}." if len(result.groups) > 1 else "."
+    parts = [f'<p class="warning">Warning: {escape(warning)}.</p>' for warning in result.warnings]
+    parts += [table.html() for table in output.tables(scenario, result, output.describe_runs(seeds))]
+    return render_run(description, "Simulated run", introduction, "".join(parts), record)

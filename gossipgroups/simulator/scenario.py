@@ -7,10 +7,12 @@ slots, assigned to zones round-robin.
 from __future__ import annotations
 
 from collections import defaultdict
+from collections.abc import Sequence
 from dataclasses import dataclass, replace
 from math import ceil, inf
 from typing import Literal
 
+from gossipgroups.claims.job import Job
 from gossipgroups.config import Config
 from gossipgroups.testing.latency import Uniform
 
@@ -87,11 +89,13 @@ class Scenario:
     phases: tuple[Phase, ...]
     """In order of their start."""
     duration: float
+    job: Job | None = None
+    """The shards that the built-in workload runs."""
 
     @property
     def warm_up(self) -> int:
         """Whole seconds between the start of the cluster and time 0."""
-        return settling_time(self.config)
+        return settling_time(self.config, self.job)
 
     def zone_slots(self, zone: int) -> range:
         """Return the slots of a zone."""
@@ -126,9 +130,18 @@ class Scenario:
         return [0.0, *(next((time for time in times if time > last), self.duration) for last in last_actions)]
 
 
-def settling_time(config: Config) -> int:
-    """Return the whole seconds that normally suffice to detect a change and deliver its callbacks."""
-    return ceil(14 * config.probe_period + config.silent_timeout + config.convergence_deadline)
+def settling_time(config: Config, job: Job | None = None) -> int:
+    """Return the whole seconds that normally suffice to detect a change, report it and move the shards."""
+    lease = 0.0 if job is None or job.majority is None else job.majority.lease + job.majority.cleanup
+    return ceil(14 * config.probe_period + config.silent_timeout + config.convergence_deadline + lease)
+
+
+def sides_of(cuts: Sequence[frozenset[int]]) -> list[list[int]]:
+    """Combine overlapping cuts into a partition. The nodes behind no cut form a side that is not listed."""
+    sides: dict[tuple[bool, ...], list[int]] = {}
+    for slot in sorted(frozenset().union(*cuts)):
+        sides.setdefault(tuple(slot in cut for cut in cuts), []).append(slot)
+    return list(sides.values())
 
 
 def node_name(slot: int) -> str:

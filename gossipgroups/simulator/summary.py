@@ -30,7 +30,7 @@ class Traffic:
             self.sent_bytes[slot][second] += size
 
 
-def summarise(scenario: Scenario, views: Views, traffic: Traffic) -> Summary:
+def summarise(scenario: Scenario, views: Views, traffic: Traffic, seed: int | None = None) -> Summary:
     """Return the figures of a finished run. Sides without a running node are omitted."""
     views.advance(scenario.duration)
     downtimes: list[list[tuple[float, float]]] = [[] for _ in range(scenario.slots)]
@@ -57,6 +57,8 @@ def summarise(scenario: Scenario, views: Views, traffic: Traffic) -> Summary:
                 continue
             figures = sides["affected" if is_affected else "others"] = views.figures[index, is_affected]
             figures.nodes = len(slots)
+            if figures.evicted and seed is not None:
+                figures.evicted_in_seeds.add(seed)
             stop = until
             if phase.outages:
                 recovered = max(views.correct_at(slot, end, until) for slot in slots)

@@ -40,9 +40,14 @@ def _bitmap(slots: Iterable[int]) -> int:
 
 
 class Views:
-    """Consumes the callbacks of a simulated or real run, in time order."""
+    """Consumes the callbacks of a simulated or real run, in time order.
 
-    def __init__(self, scenario: Scenario, listener: Listener | None = None) -> None:
+    Unless `everyone_joins`, a node belongs in the views only from the first report of its join.
+    """
+
+    def __init__(
+        self, scenario: Scenario, listener: Listener | None = None, *, everyone_joins: bool = True
+    ) -> None:
         self.figures: defaultdict[tuple[int, bool], Figures] = defaultdict(Figures)
         """By phase index, and by whether the phase affects the observer."""
         slots = range(scenario.slots)
@@ -58,6 +63,10 @@ class Views:
                 for slot in slots if outage.kind == "cut" else outage.slots:
                     self._outages[slot].append((index, outage))
         self._everyone = self._down = _bitmap(slots)
+        self._exited = 0
+        """Nodes without a running program, which need not be due to an outage."""
+        self._outsiders = 0 if everyone_joins else self._everyone
+        """Nodes that have not joined the group, or have chosen to leave it."""
         self._paused = 0
         self._never_resuming = 0
         self._cuts: list[int] = []
@@ -65,8 +74,9 @@ class Views:
         self._reachable = [0 for _ in slots]
         self._flips = [array("d") for _ in slots]
         """The times at which each view became wrong and correct, alternately."""
-        self._left_at = [array("d", [-inf]) * scenario.slots for _ in slots]
-        self._explained_at = [array("d", [-inf]) * scenario.slots for _ in slots]
+        never = array("d", [-inf]) * scenario.slots
+        self._left_at: defaultdict[int, array[float]] = defaultdict(lambda: never[:])
+        self._explained_at: defaultdict[int, array[float]] = defaultdict(lambda: never[:])
         """By observer and subject, the last join or false leave. Earlier outages explain no further join."""
 
     def advance(self, now: float) -> None:
@@ -96,20 +106,42 @@ class Views:
             for slot in outage.slots:
                 self._views[slot] = 0
 
-    def callback(self, now: float, observer: int, subject: int, *, joined: bool, converged: bool) -> None:
-        """Record a join or leave callback."""
+    def set_running(self, now: float, slot: int, *, is_running: bool) -> None:
+        """Record that a node's program started or ended, which it may do at other times than its outages."""
+        self.advance(now)
+        bit, previous = 1 << slot, self._exited
+        self._exited = previous & ~bit if is_running else previous | bit
+        self._views[slot] = 0
+        if self._exited != previous and not self._down & bit:
+            self._check_all(now)
+
+    def callback(
+        self,
+        now: float,
+        observer: int,
+        subject: int,
+        *,
+        joined: bool,
+        converged: bool,
+        is_voluntary: bool = False,
+    ) -> None:
+        """Record a join or leave callback. `is_voluntary` means that a program asked for the leave."""
         self.advance(now)
         if self._down >> observer & 1 or joined == bool(self._views[observer] >> subject & 1):
             return
         self._views[observer] ^= 1 << subject
-        self._check(now, observer)
         cause = (self._join_cause if joined else self._leave_cause)(now, observer, subject)
+        is_intended = not joined and cause is None and bool(is_voluntary or self._exited >> subject & 1)
+        if (joined or is_intended) and is_intended != bool(self._outsiders >> subject & 1):
+            self._outsiders ^= 1 << subject
+            self._check_all(now)
+        self._check(now, observer)
         phase, outage = cause or (bisect_right(self._starts, now) - 1, None)
         figures = self.figures[phase, observer in self._affected[phase]]
         figures.callbacks += 1
         figures.unconverged += not converged
         if outage is None:
-            figures.false_leaves += not joined
+            figures.false_leaves += not (joined or is_intended)
         elif joined:
             figures.joins.add(now - outage.end)
         else:
@@ -120,7 +152,7 @@ class Views:
         if not joined:
             self._left_at[observer][subject] = now
             has_exited = self._down >> subject & 1 or (outage is not None and outage.kind in DOWN)
-            if not has_exited:
+            if not (has_exited or is_intended):
                 figures.evicted.add(subject)
 
     def _leave_cause(self, now: float, observer: int, subject: int) -> Cause | None:
@@ -143,6 +175,10 @@ class Views:
         causes += [entry for entry in self._outages[observer] if entry[1].kind in DOWN]
         return max((cause for cause in causes if since < cause[1].end <= now), key=_by_end, default=None)
 
+    def _check_all(self, now: float) -> None:
+        for slot in range(len(self._views)):
+            self._check(now, slot)
+
     def _check(self, now: float, slot: int) -> None:
         state = self._state(slot)
         if (state in ("stale", "incomplete")) != len(self._flips[slot]) % 2:
@@ -151,16 +187,17 @@ class Views:
             self._listener(now, slot, state, self._views[slot].bit_count())
 
     def _state(self, slot: int) -> State:
-        if self._down >> slot & 1:
+        if (self._down | self._exited) >> slot & 1:
             return "down"
         if self._paused >> slot & 1:
             return "paused"
-        view, reachable = self._views[slot], self._reachable[slot]
-        if reachable & ~view & ~self._paused:
+        view, reachable = self._views[slot], self._reachable[slot] & ~self._exited
+        if reachable & ~view & ~self._paused & ~self._outsiders:
             return "incomplete"
         if view & ~reachable:
             return "stale"
-        return "correct" if reachable | self._down | self._never_resuming == self._everyone else "partitioned"
+        gone = self._down | self._exited | self._never_resuming
+        return "correct" if reachable | gone == self._everyone else "partitioned"
 
     def correct_at(self, slot: int, since: float, until: float) -> float:
         """Return when the view's last error between two times ended: `since` if none, infinity if never."""

@@ -19,7 +19,7 @@ def page(found: Sequence[Found], missing: Sequence[Missing], film: Film) -> str:
     return render(
         __package__,
         "page.html",
-        "film.js",
+        ["film.js"],
         film.json(),
         nodes=len(film.nodes),
         seed=film.seed,

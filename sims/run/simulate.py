@@ -1,89 +1,32 @@
-"""Translates a scenario to a schedule, and runs that with an observer in place of the invariant checks."""
+"""Runs a scenario of bare membership on the engine, with an observer in place of the invariant checks.
+
+This is faster than the network of `gossipgroups.testing`, and a saved schedule replays the very same run.
+"""
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, Sequence
-from dataclasses import dataclass
+from collections.abc import Callable, Sequence
 
 from gossipgroups.events import Event, MemberJoinedGroup, MemberLeftGroup
 from gossipgroups.protocol.convergence.operations import Outcome
 from gossipgroups.protocol.ids import Address
+from gossipgroups.simulator import run
+from gossipgroups.simulator.programs import Program
 from gossipgroups.simulator.recording import Recording
-from gossipgroups.simulator.scenario import GROUP, SUSPENDED, Change, Scenario
-from gossipgroups.simulator.summary import Summary, Traffic, summarise
+from gossipgroups.simulator.result import Result
+from gossipgroups.simulator.saved_schedule import schedule_json
+from gossipgroups.simulator.scenario import GROUP, Scenario
+from gossipgroups.simulator.summary import Traffic, summarise
 from gossipgroups.simulator.views import Views
-from gossipgroups.testing.medium import HEADER_BYTES, Line
+from gossipgroups.testing.medium import HEADER_BYTES
 from sims.engine import Process, Simulation, Watcher, host_of
+from sims.schedules import load
 from sims.schedules.schedule import Schedule, begin
-from sims.schedules.steps import MAX_WAIT, Fault, Heal, Launch, Partition, Step, Wait, Weather, Within
-
-FAULTS = {"kill": "crash", "power_off": "crash silent", "stop": "stop", "pause": "pause", "busy": "busy"}
-"""The schedule fault that starts each kind of outage."""
-
-
-@dataclass(frozen=True, slots=True)
-class Result:
-    """The outcome of one run."""
-
-    seed: int
-    trace: str
-    summary: Summary
-    recording: Recording | None
 
 
 def schedule_of(scenario: Scenario, seed: int) -> Schedule:
     """Return the schedule that `simulate` runs."""
-    steps = tuple(_steps(scenario))
-    return Schedule(
-        seed,
-        scenario.slots,
-        0,
-        groups=(GROUP,),
-        steps=steps,
-        connections=True,
-        config=scenario.config,
-        grace=True,
-    )
-
-
-def _steps(scenario: Scenario) -> Iterator[Step]:
-    yield Weather(Line(latency=scenario.zone_latency, loss=scenario.loss))
-    if scenario.latency != scenario.zone_latency:
-        for zone in range(len(scenario.zones)):
-            yield Within(tuple(scenario.zone_slots(zone)), Line(latency=scenario.latency, loss=scenario.loss))
-    now: float = -scenario.warm_up
-    cuts: list[frozenset[int]] = []
-    for change in scenario.changes():
-        yield from _wait(change.time - now)
-        now = change.time
-        if change.outage.kind == "cut":
-            (cuts.append if change.is_start else cuts.remove)(change.outage.slots)
-            yield _partition(cuts)
-        else:
-            yield from (_process_step(scenario, change, slot) for slot in sorted(change.outage.slots))
-    yield from _wait(scenario.duration - now)
-
-
-def _wait(seconds: float) -> Iterator[Step]:
-    while seconds > 0:
-        yield Wait(min(seconds, MAX_WAIT))
-        seconds -= MAX_WAIT
-
-
-def _partition(cuts: Sequence[frozenset[int]]) -> Step:
-    """Combine overlapping cuts: two nodes are connected if no cut separates them."""
-    sides: dict[tuple[bool, ...], list[int]] = {}
-    for slot in sorted(frozenset().union(*cuts)):
-        sides.setdefault(tuple(slot in cut for cut in cuts), []).append(slot)
-    return Partition(tuple(map(tuple, sides.values()))) if sides else Heal()
-
-
-def _process_step(scenario: Scenario, change: Change, slot: int) -> Step:
-    if change.is_start:
-        return Fault(FAULTS[change.outage.kind], slot)
-    if change.outage.kind in SUSPENDED:
-        return Fault("resume", slot)
-    return Launch(slot, GROUP, tuple(range(scenario.seed_nodes)))
+    return load(schedule_json(scenario, seed))
 
 
 class _Observer(Watcher):
@@ -115,9 +58,16 @@ class _Observer(Watcher):
 
 
 def simulate(
-    scenario: Scenario, seed: int, *, record: bool = False, on_second: Callable[[], None] | None = None
+    scenario: Scenario,
+    seed: int,
+    program: Program | None = None,
+    *,
+    record: bool = False,
+    on_second: Callable[[], None] | None = None,
 ) -> Result:
-    """Run a scenario. `on_second` is called after every simulated second."""
+    """Like `gossipgroups.simulator.run.simulate`, which it calls for shards and programs."""
+    if program is not None or scenario.job is not None:
+        return run.simulate(scenario, seed, program, record=record, on_second=on_second)
     traffic = Traffic(scenario)
     recording = Recording(scenario, traffic) if record else None
     views = Views(scenario, None if recording is None else recording.note)
@@ -132,7 +82,5 @@ def simulate(
     world.simulation.after(1.0, tick)
     for step in schedule.steps:
         step.take(world)
-    summary = summarise(scenario, views, traffic)
-    for figures in (figures for sides in summary for figures in sides.values() if figures.evicted):
-        figures.evicted_in_seeds.add(seed)
-    return Result(seed, world.simulation.trace_hash, summary, recording)
+    summary = summarise(scenario, views, traffic, seed)
+    return Result(seed, world.simulation.trace_hash, {GROUP: summary}, recording)

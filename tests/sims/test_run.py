@@ -454,7 +454,7 @@ def test_help_has_every_option_and_valid_examples() -> None:
     assert all(option in text for parameter in run.params[1:] for option in parameter.opts)
     assert "suspicion_multiplier" in text
     examples = re.findall(r"python -m sims run (--.*)", text)
-    assert len([scenario_of(flags) for flags in examples]) == 3
+    assert len([scenario_of(flags) for flags in examples]) == 5
 
 
 @pytest.mark.parametrize("encoding", ["utf-8-sig", "utf-16"])

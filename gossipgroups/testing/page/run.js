@@ -1,8 +1,8 @@
-// Draws a scenario's nodes by zone, and a timeline of the whole run. Follows player.js in the page.
+// Draws a run's nodes by zone, and a timeline of the whole run. Follows lanes.js in the page.
 // A track holds [time, state index, members seen] for one node. Names are only ever inserted as text.
 
 (() => {
-  const LABELS = {
+  const LABELS = film.labels ?? {
     correct: "correct view", partitioned: "correct for its side of a cut", stale: "sees unreachable members",
     incomplete: "misses reachable members", paused: "paused", down: "not running",
   };
@@ -58,7 +58,7 @@
   const rowHeight = Math.max(1, Math.min(12, Math.floor(ROWS / film.names.length)));
   const zoneHeight = (nodes) => Math.max(14, nodes.length * rowHeight) + ZONE_GAP;
 
-  function label(text, x, y, align, width) {
+  function label(context, text, x, y, align, width) {
     context.fillStyle = colour("text");
     context.textAlign = align;
     const letters = [...text];
@@ -69,10 +69,10 @@
   }
 
   function drawStates(top) {
-    label("State of each node", LEFT + 4, top + TITLE - 10, "left");
+    label(context, "State of each node", LEFT + 4, top + TITLE - 10, "left");
     let y = top + TITLE;
     for (const [name, nodes] of film.zones) {
-      label(name, LEFT - 6, y + (nodes.length * rowHeight) / 2, "right", LEFT - 8);
+      label(context, name, LEFT - 6, y + (nodes.length * rowHeight) / 2, "right", LEFT - 8);
       nodes.forEach((node, row) => {
         const track = film.tracks[node];
         // Errors are drawn last and at least a pixel wide, so that short ones stay visible.
@@ -97,12 +97,12 @@
     const columns = Array.from({ length: plotWidth() }, (_, x) => range(timeAt(LEFT + x), timeAt(LEFT + x + 1)));
     const highest = Math.max(...columns.map(([, faint]) => faint)) || 1;
     const bottom = top + TITLE + PLOT;
-    label(title, LEFT + 4, top + TITLE - 10, "left", plotWidth());
-    label(highest.toLocaleString("en", { maximumSignificantDigits: 3 }), LEFT - 6, bottom - PLOT + 5, "right");
-    label("0", LEFT - 6, bottom - 5, "right");
+    label(context, title, LEFT + 4, top + TITLE - 10, "left", plotWidth());
+    label(context, highest.toLocaleString("en", { maximumSignificantDigits: 3 }), LEFT - 6, bottom - PLOT + 5, "right");
+    label(context, "0", LEFT - 6, bottom - 5, "right");
     for (let tick = 1; tick < highest; tick *= 10) {
       const height = (scale(tick) / scale(highest)) * PLOT;
-      if (height > 18 && height < PLOT - 18) label(tick.toLocaleString("en"), LEFT - 6, bottom - height, "right");
+      if (height > 18 && height < PLOT - 18) label(context, tick.toLocaleString("en"), LEFT - 6, bottom - height, "right");
     }
     context.fillStyle = colour("accent");
     columns.forEach((values, x) => values.forEach((value, isFaint) => {
@@ -129,12 +129,12 @@
     return [Math.min(mean, peak) / 1000, peak / 1000];
   }
 
-  function drawAxis(y) {
+  function drawAxis(context, y) {
     const rough = (film.end * 70) / plotWidth();
     const power = 10 ** Math.floor(Math.log10(rough));
     const step = [1, 2, 5, 10].map((factor) => factor * power).find((candidate) => candidate >= rough);
     for (let time = film.origin % step; time <= film.end; time += step) {
-      label(`${seconds(time, step < 1000 ? 1 : 0)} s`, Math.min(xOf(time), canvas.clientWidth - 22), y + 16, "center");
+      label(context, `${seconds(time, step < 1000 ? 1 : 0)} s`, Math.min(xOf(time), canvas.clientWidth - 22), y + 16, "center");
       context.fillRect(Math.round(xOf(time)), y, 1, 5);
     }
     let free = 0; // the first position without a number
@@ -142,36 +142,46 @@
       const x = Math.round(xOf(time));
       context.fillStyle = colour("faint");
       for (let dash = 14; dash < y; dash += 6) context.fillRect(x, dash, 1, 2);
-      if (x >= free) { label(String(at + 1), x, 7, "center"); free = x + 16; }
+      if (x >= free) { label(context, String(at + 1), x, 7, "center"); free = x + 16; }
     });
   }
 
-  let drawnFor = null;
-  function drawTimeline() {
+  // Clears and sizes a canvas, and returns its context. Returns null if its picture is still up to date.
+  const drawnFor = new Map();
+  function prepare(target, height) {
     const scale = window.devicePixelRatio || 1;
     const key = [canvas.clientWidth, scale, colour("text")].join();
-    if (key === drawnFor || plotWidth() <= 0) return;
-    drawnFor = key;
-    const rows = film.zones.reduce((sum, [, nodes]) => sum + zoneHeight(nodes), 0);
-    const height = 6 + 3 * TITLE + rows + 2 * PLOT + AXIS;
-    canvas.style.height = `${height}px`;
-    canvas.width = Math.round(canvas.clientWidth * scale);
-    canvas.height = Math.round(height * scale);
+    if (key === drawnFor.get(target) || plotWidth() <= 0) return null;
+    drawnFor.set(target, key);
+    target.style.height = `${height}px`;
+    target.width = Math.round(canvas.clientWidth * scale);
+    target.height = Math.round(height * scale);
+    const context = target.getContext("2d");
     context.setTransform(scale, 0, 0, scale, 0, 0);
-    context.font = "13px system-ui, sans-serif";
-    context.textBaseline = "middle";
-    let y = drawStates(6);
-    y = drawPlot(y, "Members seen: smallest view (solid) and largest (faint)", viewRange);
-    // Bursts are thousands of times the idle traffic, which a linear scale would hide.
-    y = drawPlot(y, "kB/s sent, log scale: mean (solid) and busiest node (faint)", trafficRange,
-      (rate) => Math.log1p(10 * rate));
-    drawAxis(y);
+    return Object.assign(context, { font: "13px system-ui, sans-serif", textBaseline: "middle" });
   }
 
+  function drawTimeline() {
+    const rows = film.zones.reduce((sum, [, nodes]) => sum + zoneHeight(nodes), 0);
+    if (!prepare(canvas, 6 + TITLE + rows + (film.totals ? 2 : 1) * (TITLE + PLOT) + AXIS)) return;
+    let y = drawStates(6);
+    y = drawPlot(y, "Members seen: smallest view (solid) and largest (faint)", viewRange);
+    if (film.totals) {
+      // Bursts are thousands of times the idle traffic, which a linear scale would hide.
+      y = drawPlot(y, "kB/s sent, log scale: mean (solid) and busiest node (faint)", trafficRange,
+        (rate) => Math.log1p(10 * rate));
+    }
+    drawAxis(context, y);
+  }
+
+  const drawLanes = startLanes({
+    add, label, prepare, drawAxis, xOf, timeAt, plotWidth, LEFT, AXIS, seek: (time) => seek(time),
+  });
   const seek = startPlayer(() => {
     zones.forEach(drawZone);
     drawTimeline();
-    find("cursor").style.left = `${xOf(now) - 1}px`;
+    drawLanes();
+    for (const cursor of document.querySelectorAll(".cursor")) cursor.style.left = `${xOf(now) - 1}px`;
   });
   canvas.addEventListener("click", (event) => seek(timeAt(event.offsetX)));
 })();

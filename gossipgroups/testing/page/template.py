@@ -2,18 +2,37 @@
 
 from __future__ import annotations
 
+import json
+from collections.abc import Mapping, Sequence
+from html import escape
 from importlib.resources import files
 from string import Template
 
 
-def render(package: str, template: str, script: str, record: str, **values: object) -> str:
-    """Fill a package's template with its script and their JSON record. `values` must be escaped."""
+def render(package: str, template: str, scripts: Sequence[str], record: str, **values: object) -> str:
+    """Fill a package's template with its scripts and their JSON record. `values` must be escaped."""
     return Template(_part(package, template)).substitute(
         values,
         style=_part(__package__, "page.css"),
-        script=_part(__package__, "player.js") + _part(package, script),
+        script=_part(__package__, "player.js") + "".join(_part(package, name) for name in scripts),
         # Inside a script element, escape only the character that could close it.
         record=record.replace("<", "\\u003c"),
+    )
+
+
+def render_run(
+    title: str, heading: str, introduction: str, summary: str, record: Mapping[str, object]
+) -> str:
+    """Return the page of a run. `summary` is HTML, and `record` is the data that the scripts draw."""
+    return render(
+        __package__,
+        "run.html",
+        ("lanes.js", "run.js"),
+        json.dumps(record, separators=(",", ":")),
+        title=escape(title),
+        heading=escape(heading),
+        introduction=escape(introduction),
+        summary=summary,
     )
 
 

@@ -1,0 +1,139 @@
+"""Runs a scenario on the network of `gossipgroups.testing`, with a program on every host."""
+
+from __future__ import annotations
+
+import logging
+import random
+import sys
+import traceback
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager, redirect_stdout
+from dataclasses import asdict
+from functools import partial
+
+import trio
+
+from gossipgroups.simulator.network import ScenarioNetwork
+from gossipgroups.simulator.observer import Observer
+from gossipgroups.simulator.output import listed
+from gossipgroups.simulator.programs import Program, workload
+from gossipgroups.simulator.result import Result
+from gossipgroups.simulator.scenario import SUSPENDED, Change, Scenario, node_name, sides_of
+from gossipgroups.testing.cluster import Cluster
+from gossipgroups.testing.schedule import run_in_virtual_time, runner_of
+
+WRONG_BACKEND = ("no running event loop", "requires trio", "awaited in asyncio")
+"""Parts of the errors that a program raises in the wrong async library."""
+
+
+def simulate(
+    scenario: Scenario,
+    seed: int,
+    program: Program | None = None,
+    *,
+    record: bool = False,
+    on_second: Callable[[], None] | None = None,
+) -> Result:
+    """Run a scenario with `program`, or the built-in workload. `on_second` is called every virtual second."""
+    with _isolated(seed), ScenarioNetwork(scenario, seed) as network:
+        function, backend = (partial(workload, scenario), "trio") if program is None else program.load()
+        observer = Observer(scenario, seed, network.traffic, is_custom=program is not None, record=record)
+        run = runner_of(network, backend)
+        cluster = Cluster(network, network.hosts, run, function, recorder=observer.recorder, keep_going=True)
+        run_in_virtual_time(seed, partial(cluster.run, partial(_play, scenario, cluster, on_second)))
+    result = observer.finish(network.trace.hexdigest())
+    if result.exceptions and cluster.errors:
+        result.traceback = _format_traceback(cluster.errors[0][2])
+    if program is not None:
+        result.warnings = list(_warnings(scenario, network, observer, result))
+    return result
+
+
+def _format_traceback(error: BaseException) -> str:
+    """Format an exception from the program's first frame onwards."""
+    frames = error.__traceback__
+    while (
+        frames
+        and frames.tb_next
+        and frames.tb_frame.f_globals.get("__name__", "").startswith("gossipgroups.")
+    ):
+        frames = frames.tb_next
+    return "".join(traceback.format_exception(type(error), error, frames))
+
+
+@contextmanager
+def _isolated(seed: int) -> Iterator[None]:
+    """Seed the global RNG, and keep a program's output and the expected warnings out of the summary."""
+    logger, handler, state = logging.getLogger("gossipgroups"), logging.NullHandler(), random.getstate()
+    propagated, logger.propagate = logger.propagate, False
+    logger.addHandler(handler)
+    random.seed(seed)
+    try:
+        with redirect_stdout(sys.stderr):
+            yield
+    finally:
+        random.setstate(state)
+        logger.removeHandler(handler)
+        logger.propagate = propagated
+
+
+async def _play(scenario: Scenario, cluster: Cluster, on_second: Callable[[], None] | None) -> None:
+    next_second = 1
+
+    async def sleep_until(time: float) -> None:
+        nonlocal next_second
+        while next_second < scenario.warm_up + time:  # also without a callback, to keep the task order
+            await trio.sleep_until(next_second)
+            next_second += 1
+            if on_second is not None:
+                on_second()
+        if trio.current_time() < scenario.warm_up + time:
+            await trio.sleep_until(scenario.warm_up + time)
+
+    cuts: list[frozenset[int]] = []
+    for change in scenario.changes():
+        await sleep_until(change.time)
+        if change.outage.kind == "cut":
+            (cuts.append if change.is_start else cuts.remove)(change.outage.slots)
+            cluster.network.partition(*(map(node_name, side) for side in sides_of(cuts)))
+        else:
+            for slot in sorted(change.outage.slots):
+                _apply(cluster, change, node_name(slot))
+    await sleep_until(scenario.duration)
+    cluster.recorder.close()
+
+
+def _apply(cluster: Cluster, change: Change, host: str) -> None:
+    kind = change.outage.kind
+    if not change.is_start:
+        (cluster.resume if kind in SUSPENDED else cluster.start)(host)
+    elif kind in SUSPENDED:
+        cluster.pause(host, busy=kind == "busy")
+    elif kind == "stop":
+        cluster.stop(host)
+    else:
+        cluster.crash(host, silent=kind == "power_off")
+
+
+def _warnings(
+    scenario: Scenario, network: ScenarioNetwork, observer: Observer, result: Result
+) -> Iterator[str]:
+    if observer.exits:
+        hosts = listed(sorted(observer.exits, key=network.hosts.index))
+        yield (
+            f"the program ended by itself on {hosts}, first at {min(observer.exits.values()):.3f} s. It is "
+            "restarted only if it reached no seed, or when a fault ends"
+        )
+    if any(symptom in result.traceback for symptom in WRONG_BACKEND):
+        yield "the program seems to use another async library; choose it with --backend"
+    if "" in result.groups:
+        yield "the program joined no group"
+    wanted = asdict(scenario.config)
+    fields = {
+        name for config in network.configs for name, value in asdict(config).items() if value != wanted[name]
+    }
+    if fields:
+        yield (
+            f"the program's Config differs from the scenario's in {listed(sorted(fields))}. The program's "
+            "applies; --preset and --set only time the warm-up and the faults"
+        )

@@ -1,0 +1,93 @@
+// Draws a lane per shard, coloured by owner. Follows player.js, and shares the time axis of run.js.
+// A lane holds [time, workers]: the indices of the hosts that work on it, or null if the job has returned.
+
+// Builds the sections, and returns the function that updates them.
+function startLanes({ add, label, prepare, drawAxis, xOf, timeAt, plotWidth, LEFT, AXIS, seek }) {
+  const HEIGHT = 384, MAX_ROW = 16, TOP = 16, MIN_LABELLED_ROW = 12, MAX_KEY = 48, OPEN_LANES = 1024;
+  // Owners are pale, and never red, so that gaps and overlaps stand out. Neighbouring numbers differ most.
+  const ownerColour = (host) =>
+    `hsl(${Math.round(50 + ((host * 0.618034) % 1) * 250)} 60% ${[76, 62, 86][host % 3]}%)`;
+  const isProblem = (workers) => workers !== null && workers.length !== 1;
+  const workersAt = (lane, time) => last(lane, time)?.[1] ?? null;
+
+  function fill(workers) {
+    if (workers === null) return colour("unknown");
+    return workers.length === 1 ? ownerColour(workers[0]) : colour(workers.length ? "overlap" : "gap");
+  }
+
+  function key(background, text) {
+    const item = add(find("owners"), "li");
+    add(item, "span").style.background = background;
+    item.append(text);
+  }
+
+  function draw({ job, canvas, row, name }) {
+    const bottom = TOP + row * job.lanes.length;
+    const context = prepare(canvas, bottom + AXIS);
+    if (!context) return;
+    job.lanes.forEach((lane, shard) => {
+      const y = TOP + shard * row;
+      if (row >= MIN_LABELLED_ROW || shard % (2 ** Math.ceil(Math.log2(24 / row))) === 0) {
+        label(context, name(shard), LEFT - 6, y + row / 2, "right", LEFT - 8);
+      }
+      // Gaps and overlaps are drawn last and at least a pixel wide, so that short ones stay visible.
+      for (const problems of [false, true]) {
+        lane.forEach(([time, workers], index) => {
+          if (problems !== isProblem(workers)) return;
+          const x = Math.round(xOf(time));
+          context.fillStyle = fill(workers);
+          context.fillRect(x, y, Math.max(1, Math.round(xOf(lane[index + 1]?.[0] ?? film.end)) - x),
+            row - (row >= MIN_LABELLED_ROW));
+        });
+      }
+    });
+    drawAxis(context, bottom);
+  }
+
+  function describe({ job, row, name }, { offsetX, offsetY }) {
+    const shard = Math.floor((offsetY - TOP) / row);
+    if (!job.lanes[shard] || offsetX < LEFT || offsetX > LEFT + plotWidth()) return "";
+    const workers = workersAt(job.lanes[shard], timeAt(offsetX));
+    const state = workers === null ? "needs no owner" : workers.map((host) => film.names[host]).join(" and ");
+    return `${name(shard)} at ${seconds(timeAt(offsetX))} s: ${state || "idle"}`;
+  }
+
+  if (!film.jobs.length) return () => {};
+  find("shards").hidden = false;
+  key("var(--gap)", "idle");
+  key("var(--overlap)", "overlap");
+  if (film.jobs.some(({ lanes }) => lanes.some((lane) => lane.some(([, workers]) => workers === null)))) {
+    key("var(--unknown)", "returned");
+  }
+  if (film.names.length <= MAX_KEY) film.names.forEach((name, host) => key(ownerColour(host), name));
+
+  let laneCount = 0;
+  const sections = film.jobs.map((job) => {
+    const details = add(find("shards"), "details", "job");
+    details.open = laneCount < OPEN_LANES;
+    laneCount += job.lanes.length;
+    const facts = add(add(details, "summary", "", job.title), "span", "facts");
+    const chart = add(details, "div", "chart");
+    const canvas = add(chart, "canvas");
+    add(chart, "div", "cursor");
+    canvas.setAttribute("role", "img");
+    canvas.setAttribute("aria-label", `The owners of ${job.title} over time`);
+    const section = {
+      job, details, facts, canvas,
+      row: job.labels ? MAX_ROW : Math.max(1, Math.min(MAX_ROW, Math.floor(HEIGHT / job.lanes.length))),
+      name: (shard) => job.labels?.[shard] ?? `shard ${shard}`,
+    };
+    canvas.addEventListener("click", (event) => seek(timeAt(event.offsetX)));
+    canvas.addEventListener("mousemove", (event) => { canvas.title = describe(section, event); });
+    details.addEventListener("toggle", () => seek(now));
+    return section;
+  });
+
+  return () => sections.forEach((section) => {
+    const counts = section.job.lanes.map((lane) => workersAt(lane, now)?.length);
+    const idle = counts.filter((count) => count === 0).length;
+    const overlapping = counts.filter((count) => count > 1).length;
+    setText(section.facts, ` at ${seconds(now, 1)} s: ${idle} idle, ${overlapping} overlapping`);
+    if (section.details.open) draw(section);
+  });
+}

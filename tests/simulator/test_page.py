@@ -1,0 +1,206 @@
+"""Tests for the page of a simulated run or a failed schedule, in a real browser."""
+
+from __future__ import annotations
+
+import re
+
+import pytest
+from click.testing import CliRunner
+from selenium.webdriver import ActionChains
+from selenium.webdriver.support.ui import WebDriverWait
+
+from gossipgroups.cli.commands import gossipgroups
+from gossipgroups.simulator.document import build
+from gossipgroups.simulator.recording import MAX_FRAMES, Recording
+from gossipgroups.simulator.result import Result
+from gossipgroups.simulator.run_page import run_page
+from gossipgroups.simulator.summary import Traffic, summarise
+from gossipgroups.simulator.views import Views
+from gossipgroups.testing.history import (
+    Failure,
+    Fault,
+    History,
+    JobChange,
+    JobName,
+    ProcessChange,
+    ViewChange,
+)
+from gossipgroups.testing.page.history import history_page
+from sims.__main__ import main
+from tests.support.browser import WAIT, chromium, console_messages, emulate
+
+pytestmark = pytest.mark.long
+MARKUP = "</script><img src=x>$seed"
+
+
+@pytest.fixture(scope="module")
+def browser(tmp_path_factory):
+    with chromium(tmp_path_factory.mktemp("profile")) as browser:
+        yield browser
+
+
+@pytest.fixture(scope="module")
+def page(tmp_path_factory):
+    file = tmp_path_factory.mktemp("page") / "run.html"
+    flags = ["--nodes", "6", "--zones", f"a,b,{MARKUP}", "--cut", f"{MARKUP}:30s", "--kill", "node1"]
+    assert CliRunner().invoke(main, ["run", *flags, "--html", str(file)]).exit_code == 0
+    return file.as_uri()
+
+
+def visit(browser, url, width=1100, motion="reduce"):
+    emulate(browser, width, 900, prefers_reduced_motion=motion)
+    browser.get(url)
+
+
+def cells(browser):
+    script = (
+        "return [...document.querySelectorAll('.zone span')].map(cell => [cell.className, cell.textContent])"
+    )
+    return [tuple(cell) for cell in browser.execute_script(script)]
+
+
+def seek(browser, seconds):
+    browser.execute_script(
+        "find('scrubber').value = film.origin + arguments[0];"
+        "find('scrubber').dispatchEvent(new Event('input'))",
+        1000 * seconds,
+    )
+
+
+def test_nodes_show_their_views_at_the_selected_time(browser, page) -> None:
+    visit(browser, page)
+    seek(browser, 5)
+    assert cells(browser) == [("correct", "6")] * 6
+    seek(browser, 10)
+    assert cells(browser) == [("stale", "6")] * 6
+    seek(browser, 39)
+    assert cells(browser) == [("partitioned", "4")] * 4 + [("partitioned", "2")] * 2
+    seek(browser, 80)
+    assert cells(browser) == [("down", "×")] + [("correct", "5")] * 5
+    assert console_messages(browser) == []
+
+
+def test_names_stay_text(browser, page) -> None:
+    visit(browser, page)
+    assert browser.find_elements("css selector", "img") == []
+    assert browser.find_elements("css selector", ".zone h3")[2].text == MARKUP
+    assert MARKUP in browser.find_element("id", "summary").text
+    assert MARKUP in browser.find_element("id", "chapters").text
+
+
+def test_timeline_is_drawn_and_seeks(browser, page) -> None:
+    visit(browser, page)
+    timeline = browser.find_element("id", "timeline")
+    browser.execute_script("arguments[0].scrollIntoView()", timeline)
+    ActionChains(browser).move_to_element(timeline).click().perform()
+    assert cells(browser)[0] == ("partitioned", "4")
+    pixel = browser.execute_script(
+        "const canvas = arguments[0];"
+        "return [...canvas.getContext('2d').getImageData(canvas.width / 2, 40, 1, 1).data];",
+        timeline,
+    )
+    assert "#{:02x}{:02x}{:02x}".format(*pixel) == browser.execute_script("return colour('partitioned')")
+
+
+def test_animation_plays(browser, page) -> None:
+    visit(browser, page, motion="no-preference")
+    WebDriverWait(browser, WAIT, 0.02).until(lambda _: cells(browser) == [("correct", "6")] * 6)
+
+
+@pytest.mark.parametrize("width", [360, 1100])
+def test_200_nodes_are_legible(browser, tmp_path, width: int) -> None:
+    # The layout needs no protocol, so script a recording instead of simulating 200 nodes.
+    scenario = build({"nodes": 200, "zones": 3})
+    traffic = Traffic(scenario)
+    recording = Recording(scenario, traffic)
+    for slot in range(200):
+        recording.note(-scenario.warm_up, slot, "correct", 200)
+    result = Result(1, "", {"workers": summarise(scenario, Views(scenario), traffic)}, recording)
+    (tmp_path / "run.html").write_text(run_page(scenario, result, [1]), "utf-8")
+    visit(browser, (tmp_path / "run.html").as_uri(), width)
+    assert cells(browser) == [("correct", "200")] * 200
+    assert browser.execute_script("return document.documentElement.scrollWidth") <= width
+    assert browser.execute_script(
+        "return [...document.querySelectorAll('.zone span')]"
+        ".every(cell => cell.scrollWidth <= cell.clientWidth)"
+    )
+    assert console_messages(browser) == []
+
+
+def test_recording_is_bounded() -> None:
+    scenario = build({"nodes": 1})
+    recording = Recording(scenario, Traffic(scenario))
+    for step in range(10 * MAX_FRAMES):
+        recording.note(step * scenario.duration / (10 * MAX_FRAMES), 0, "stale", step)
+    [track] = recording.json()["tracks"]
+    assert len(track) <= MAX_FRAMES
+    assert track[-1][2] == 10 * MAX_FRAMES - 1
+
+
+def test_evictions_are_in_the_table(browser, page) -> None:
+    visit(browser, page)
+    rows = browser.find_elements("css selector", "#summary tr")
+    last_cells = [row.find_elements("css selector", "*")[-1].text for row in rows]
+    assert last_cells[0] == "evicted"
+    assert last_cells[3:] == ["4 (node1, node2, node4, node5)", "2 (node3, node6)", "0"]
+    assert browser.execute_script("return find('summary').scrollWidth <= find('summary').clientWidth")
+    assert not browser.find_element("id", "shards").is_displayed()
+
+
+def lane_colours(browser, section: int, seconds: float) -> list[str]:
+    """Return the colour of each pixel row of a section's lanes at a time."""
+    script = """
+        const [section, seconds] = arguments, canvas = document.querySelectorAll('.job canvas')[section];
+        const x = 84 + (film.origin + 1000 * seconds) / film.end * (canvas.width - 98);
+        const copy = new OffscreenCanvas(1, canvas.height - 42).getContext('2d');
+        copy.drawImage(canvas, -Math.floor(x), -16);
+        return [...copy.getImageData(0, 0, 1, copy.canvas.height).data];"""
+    data = browser.execute_script(script, section, seconds)
+    return [f"#{bytes(data[at : at + 3]).hex()}" for at in range(0, len(data), 4) if data[at + 3] == 255]
+
+
+def test_lanes_show_owners_and_overlap(browser, tmp_path) -> None:
+    flags = f"simulate --nodes 3 --shards 48 --cut 1:20s@1s --duration 25s --html {tmp_path}/run.html"
+    assert CliRunner().invoke(gossipgroups, flags.split()).exit_code == 0
+    visit(browser, (tmp_path / "run.html").as_uri())
+    assert len(set(lane_colours(browser, 0, -5))) == 3
+    assert set(lane_colours(browser, 0, 18)) == {browser.execute_script("return colour('overlap')")}
+    seek(browser, 18)
+    assert browser.find_element("css selector", ".job summary").text.endswith("0 idle, 48 overlapping")
+    canvas = browser.find_element("css selector", ".job canvas")
+    browser.execute_script("arguments[0].scrollIntoView()", canvas)
+    ActionChains(browser).move_to_element(canvas).perform()
+    assert re.fullmatch(r"shard 2\d at \S+ s: node\d", canvas.get_attribute("title"))
+    assert console_messages(browser) == []
+
+
+@pytest.mark.parametrize("width", [360, 1100])
+def test_history_with_thousands_of_shards_shows_a_short_gap(browser, tmp_path, width: int) -> None:
+    hosts = ("a", MARKUP)
+    jobs = (JobName("g", "first", 1024), JobName("g", "second", 1024), JobName("g", MARKUP, None))
+    entries = [
+        *(ProcessChange(0, host, "started") for host in hosts),
+        *(ViewChange(0, host, host, "g", member, "joined", True) for host in hosts for member in hosts),
+        *(JobChange(0, "a", job, shard, "started") for job in jobs for shard in range(job.shards or 1)),
+        JobChange(50, "a", jobs[0], 700, "ended"),
+        JobChange(50.001, MARKUP, jobs[0], 700, "started"),
+        Fault(60, MARKUP),
+        ProcessChange(60, MARKUP, "crashed"),
+        JobChange(60, MARKUP, jobs[0], 700, "ended", "crashed"),
+        Failure(99, None, MARKUP),
+    ]
+    history = History(hosts, entries, 5, 99, 0, {host: host for host in hosts}, dict.fromkeys(jobs, 0), {})
+    (tmp_path / "run.html").write_text(history_page(history, MARKUP), "utf-8")
+    visit(browser, (tmp_path / "run.html").as_uri(), width)
+    assert browser.execute_script("return document.documentElement.scrollWidth") <= width
+    assert browser.find_elements("css selector", "img") == []
+    gap = browser.execute_script("return colour('gap')")
+    around = [lane_colours(browser, 0, 45 + step / 10).count(gap) for step in range(-4, 5)]
+    assert (max(around), lane_colours(browser, 0, 30).count(gap)) == (1, 0)
+    seek(browser, 70)
+    assert cells(browser) == [("stale", "2"), ("down", "×")]
+    first, second, _ = browser.find_elements("css selector", ".job summary")
+    assert first.text.endswith("1 idle, 0 overlapping")
+    second.click()
+    WebDriverWait(browser, WAIT, 0.02).until(lambda _: len(lane_colours(browser, 1, 30)) == 1024)
+    assert console_messages(browser) == []
