@@ -71,6 +71,7 @@ class Worker:
             "join": partial(self._operate, Coordinator.join_group),
             "leave": partial(self._operate, Coordinator.leave_group),
             "enter": self._enter,
+            "shards": self._shards,
             "close": self._close,
             "members": self._members,
             "counters": self._counters,
@@ -217,6 +218,24 @@ class Worker:
         reply["members"] = sorted(coordinator.get_members(group)) if group in coordinator.get_groups() else []
         await coordinator.join_group(group, create=True, wait=False)
         return reply
+
+    async def _shards(
+        self, name: str, group: str, count: int, majority: dict[str, Any] | None, min_members: int
+    ) -> dict[str, Any]:
+        """Start to hold shards, and record each start and end."""
+
+        async def hold(shard: int) -> None:
+            self._record(name, "started", str(shard), stamp(), True)
+            try:
+                await trio.sleep_forever()
+            finally:
+                self._record(name, "ended", str(shard), stamp(), True)
+
+        instance = self._instances[name]
+        lease = None if majority is None else gossipgroups.Majority(**majority)
+        run = partial(gossipgroups.run_shards, majority=lease, min_members=min_members)
+        instance.nursery.start_soon(run, instance.coordinator, group, count, hold)
+        return {}
 
     async def _close(self, name: str) -> dict[str, Any]:
         """Stop a coordinator gracefully, as leaving its block does."""

@@ -5,6 +5,7 @@ iproute2 and nftables. It adds no latency, takes no Config overrides, and can cu
 
     \b
     python -m sims.run.real sims/scenarios/mixed-faults.toml
+    python -m sims.run.real --nodes 6 --shards 24 --kill 1:10s --power-off 1:10s --cut 2:30s
 """
 
 from __future__ import annotations
@@ -12,6 +13,7 @@ from __future__ import annotations
 import shutil
 import signal
 import time
+from dataclasses import asdict
 from math import ceil
 
 import click
@@ -20,11 +22,15 @@ import trio
 from gossipgroups.config import PRESETS
 from gossipgroups.errors import first_exception
 from gossipgroups.simulator import output
+from gossipgroups.simulator.jobs import summarise_jobs
 from gossipgroups.simulator.options import ScenarioCommand
+from gossipgroups.simulator.result import Result
 from gossipgroups.simulator.scenario import DOWN, GROUP, SUSPENDED, Change, Scenario, node_name
-from gossipgroups.simulator.summary import Summary, Traffic, summarise
+from gossipgroups.simulator.summary import Traffic, summarise
 from gossipgroups.simulator.views import Views
+from gossipgroups.testing.history import JobChange, JobName, ProcessChange
 from gossipgroups.testing.medium import HEADER_BYTES
+from gossipgroups.testing.page.lanes import Lanes
 from sims.loopback.cluster import WORKER_TIMEOUT, Cluster, WorkerFailed, WorkerProcess, open_cluster
 from sims.loopback.ledger import GROUP_KINDS, Record
 from sims.loopback.namespaces import Network, open_network, unavailable_reason
@@ -79,7 +85,7 @@ class _Run:
         self._origin = 0.0
         """The monotonic clock's reading at the scenario's time 0."""
 
-    async def play(self) -> Summary:
+    async def play(self) -> Result:
         scenario = self._scenario
         starts = _starts(scenario)
         prefixes = [self._network.prefixes[self._host_of[slot]] for slot in starts]
@@ -96,7 +102,8 @@ class _Run:
                         nursery.start_soon(self._apply, change, slot)
             await self._sleep_until(scenario.duration + GRACE)
             nursery.cancel_scope.cancel()
-        return summarise(scenario, self._views(), self._traffic)
+        summary = summarise(scenario, self._views(), self._traffic)
+        return Result(0, "", {GROUP: summary}, jobs=summarise_jobs(scenario, self._lanes()))
 
     async def _sleep_until(self, when: float) -> None:
         await trio.sleep(max(0.0, self._origin + when - time.monotonic()))
@@ -132,6 +139,11 @@ class _Run:
         # Members that were reported before the application watched the group cause no callback.
         for member in reply["members"]:
             cluster.ledger.take(Record(name, "joined", member, reply["at"], converged=True))
+        if (job := self._scenario.job) is not None:
+            options = {"majority": job.majority and asdict(job.majority), "min_members": job.min_members}
+            await worker.request(
+                "shards", within=WORKER_TIMEOUT, name=name, group=GROUP, count=job.shards, **options
+            )
         await self._count_traffic(slot, worker)
 
     async def _count_traffic(self, slot: int, worker: WorkerProcess) -> None:
@@ -157,8 +169,37 @@ class _Run:
                 )
         return views
 
+    def _lanes(self) -> Lanes:
+        """Merge the workers' records with the faults, because a killed or paused process reports neither."""
+        scenario, lanes = self._scenario, Lanes()
+        if scenario.job is None or scenario.job.shards is None:
+            return lanes
+        job, shards = JobName(GROUP, "", scenario.job.shards), range(scenario.job.shards)
+        entries: list[JobChange | ProcessChange] = []
+        for change in scenario.changes():
+            for slot in change.outage.slots:
+                # A process that is down counts as paused, because it can start a shard before the signal.
+                at, host = change.time + scenario.warm_up, node_name(slot)
+                if change.outage.kind != "cut":
+                    entries.append(ProcessChange(at, host, "paused" if change.is_start else "resumed"))
+                if change.outage.kind in DOWN and not change.is_start:
+                    entries[-1:-1] = [JobChange(at, host, job, shard, "ended") for shard in shards]
+        for record in self._cluster.ledger.records:
+            at = record.at - self._origin + scenario.warm_up
+            if record.kind in ("started", "ended") and at <= scenario.warm_up + scenario.duration:
+                has_started = record.kind == "started"
+                entries.append(
+                    JobChange(
+                        at, record.observer, job, int(record.subject), "started" if has_started else "ended"
+                    )
+                )
+        lanes.open(0.0, job)
+        for entry in sorted(entries, key=lambda entry: entry.time):
+            lanes.add(entry)
+        return lanes
 
-async def run_real(scenario: Scenario) -> Summary:
+
+async def run_real(scenario: Scenario) -> Result:
     """Run a scenario with one process and network namespace per node. Raises `WorkerFailed`."""
     behind_cut = next((change.outage.slots for change in _cuts(scenario)), frozenset())
     hosts = sorted(range(scenario.slots), key=behind_cut.__contains__)
@@ -177,13 +218,13 @@ def main(scenario: Scenario, seed: int) -> None:
         reason = "packet loss requires the nft command (nftables)"
     if reason is not None:
         raise click.ClickException(f"cannot run this scenario with real processes: {reason}")
-    click.echo(output.text(scenario, simulate(scenario, seed).summary, f"Simulated, seed {seed}."))
+    click.echo(output.report(scenario, simulate(scenario, seed), f"Simulated, seed {seed}."))
     click.echo(f"\nRunning real processes for {scenario.warm_up + scenario.duration:.0f} s\n", err=True)
     try:
-        summary = trio.run(run_real, scenario)
+        result = trio.run(run_real, scenario)
     except* WorkerFailed as failures:
         raise click.ClickException(f"the real run failed: {first_exception(failures)}") from None
-    click.echo(output.text(scenario, summary, "Real processes."))
+    click.echo(output.report(scenario, result, "Real processes."))
 
 
 if __name__ == "__main__":
