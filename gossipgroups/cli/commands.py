@@ -316,9 +316,13 @@ def jobs(
 @click.option(
     "--timeout", default="5s", metavar="DURATION", help="How long to wait for replies. Default: 5s."
 )
+@click.option("--first", type=click.IntRange(1), metavar="N", help="Return after N values.")
+@click.option("--shard", type=click.IntRange(0), metavar="N", help="Ask the member that runs this shard.")
+@click.option("--shard-key", metavar="KEY", help="Ask the member that runs the shard of this key.")
+@click.option("--job", metavar="KEY", help="The job's key. Alone, ask the member that runs this single job.")
 @shared_flags(observes=True, joins=True)
 @as_json_option
-def ask(
+def ask(  # noqa: PLR0913  (one per flag)
     *,
     group: str,
     topic: str,
@@ -326,6 +330,10 @@ def ask(
     url: str | None,
     to: tuple[str, ...],
     timeout: str,
+    first: int | None,
+    shard: int | None,
+    shard_key: str | None,
+    job: str | None,
     as_json: bool,
     **flags: Any,
 ) -> None:
@@ -339,6 +347,7 @@ def ask(
       gossipgroups ask workers load
       gossipgroups ask workers evict '{"key": "a"}' --to host-2
       gossipgroups ask workers has-model '"llama"'
+      gossipgroups ask workers lookup '"query"' --shard-key acme
       gossipgroups ask workers scale -- -1
       gossipgroups ask workers load gossip://192.0.2.7/blue --json
     """  # noqa: D301  (click needs the literal \b)
@@ -349,7 +358,9 @@ def ask(
 
     with usage_errors():
         seconds = parse_timeout(timeout, "--timeout")
-    query = Query(group, topic, _parse_json(value, "VALUE"), to or None, seconds)
+        query = Query(
+            group, topic, _parse_json(value, "VALUE"), to or None, seconds, first, shard, shard_key, job
+        )
     sys.exit(run_async(lambda: run_ask(query, connection, as_json)))
 
 
