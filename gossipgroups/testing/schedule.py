@@ -6,6 +6,7 @@
 from __future__ import annotations
 
 import asyncio
+import os
 import threading
 import warnings
 from collections import Counter
@@ -14,6 +15,7 @@ from contextvars import copy_context
 from dataclasses import dataclass, field
 from functools import partial
 from math import inf
+from pathlib import Path
 from typing import Any, Literal
 
 import trio
@@ -47,6 +49,7 @@ class Schedule:
         backend: Literal["trio", "asyncio", "threads"] = "trio",
         ready: Check | None = None,
         ready_within: float = READY_TIMEOUT,
+        html: str | os.PathLike[str] | None = None,
     ) -> None:
         """Run a program on every host in virtual time, and apply the steps.
 
@@ -59,6 +62,7 @@ class Schedule:
         - `backend`: the library that an async program uses, or "threads" for a blocking function.
         - `ready`: a check that must pass before the first step. It is tried from 5 s after the start, for up
           to `ready_within` seconds.
+        - `html`: a file to which a failure writes its whole history as a page.
 
         All checks receive the set of running hosts. A check fails by raising `AssertionError` or by
         returning a falsy value other than `None`. A `RuntimeWarning` reports programs that exited too early
@@ -69,6 +73,7 @@ class Schedule:
         """
         if not isinstance(ready_within, int | float) or not 0 <= ready_within < inf:
             raise InvalidValue(f"'ready_within' must be a finite number of seconds, got {ready_within!r}")
+        page = None if html is None else Path(html)
         if within is None:
             within = rest_seconds(Config.lan(), len(self.hosts))
         with SimulatedNetwork(self.seed, hosts=self.hosts) as network:
@@ -84,7 +89,7 @@ class Schedule:
                 error = first_exception(group)  # hypothesis distinguishes failures by their origin
                 if isinstance(error, RuntimeError) and "no running event loop" in str(error):
                     error.add_note('for an asyncio program, pass backend="asyncio"')
-                error.add_note(_Timeline.of(cluster.recorder.history()))
+                _explain(error, cluster.recorder.history(), page)
                 error.add_note(f"to keep this case, paste it above the test:\n@example({self!r})")
                 raise error from error.__cause__
             finally:
@@ -116,14 +121,25 @@ class _Timeline(str):
     __slots__ = ("history",)
     history: History
 
-    @classmethod
-    def of(cls, history: History) -> _Timeline:
-        note = cls(timeline(history))
-        note.history = history
-        return note
-
     def __reduce__(self) -> tuple[object, ...]:
         return str, (str(self),)  # custom steps may not be picklable
+
+
+def _explain(error: BaseException, history: History, page: Path | None) -> None:
+    """Add the timeline to a failure, and write the page."""
+    hint = 'for the whole history, pass html="failure.html" to play' if page is None else ""
+    note = _Timeline(timeline(history, hint=hint))
+    note.history = history
+    error.add_note(note)
+    if page is not None:
+        from gossipgroups.testing.page.history import history_page  # noqa: PLC0415 - rarely needed
+
+        try:
+            page.write_text(history_page(history, "Failed schedule"), "utf-8", "backslashreplace")
+        except OSError as problem:  # must not replace the failure
+            error.add_note(f"cannot write the whole history to {page}: {problem.strerror}")
+        else:
+            error.add_note(f"the whole history is in {page.absolute()}")
 
 
 def history_of(error: BaseException) -> History:

@@ -41,8 +41,11 @@ PROCESS_VERBS = {
 REVOCATIONS = {"revoked": "reassigned", "call ended": "its call ended"}
 
 
-def timeline(history: History, *, is_complete: bool = False) -> str:
-    """Return about a screen of the latest events and the final states, or everything if `is_complete`."""
+def timeline(history: History, *, is_complete: bool = False, hint: str = "") -> str:
+    """Return about a screen of the latest events and the final states, or everything if `is_complete`.
+
+    `hint` is appended if any events were omitted.
+    """
     text = _Text(history, is_complete)
     rows = _merge(_essential(history.entries))
     shown = range(len(rows)) if is_complete else _select(rows)
@@ -56,8 +59,8 @@ def timeline(history: History, *, is_complete: bool = False) -> str:
         previous, row = index, rows[index]
         lines.append(f"{row[0].time - history.origin:z9.3f} s  {text.row(row)}")
     lines += ["state at the end:", *(f"  {line}" for line in text.states())]
-    if len(shown) < len(rows):
-        lines.append('for the whole history, pass html="failure.html" to play')
+    if hint and len(shown) < len(rows):
+        lines.append(hint)
     return "\n".join(printable(line if is_complete else _clip(line)) for line in lines)
 
 

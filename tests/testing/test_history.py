@@ -282,6 +282,22 @@ def test_failure_can_be_pickled_and_grouped():
         history_of(copy)
 
 
+def test_failure_writes_its_whole_history_as_a_page(tmp_path):
+    page = tmp_path / "failure.html"
+    Schedule(HOSTS).play(Workers().program, within=0, html=page)
+    assert not page.exists()
+    steps = (Crash("alpha"), Wait(1), Start("alpha"), Wait(1)) * 4
+    error = failure_of(Workers().program, steps, html=page)
+    assert f"the whole history is in {page}" in error.__notes__
+    assert "program starts" not in printed(error)
+    assert "program starts" in page.read_text("utf-8")
+
+
+def test_unwritable_page_does_not_hide_the_failure(tmp_path):
+    error = failure_of(Workers().program, html=tmp_path / "missing" / "failure.html")
+    assert any(note.startswith("cannot write the whole history") for note in error.__notes__)
+
+
 def test_cluster_can_keep_going_after_exceptions():
     async def program(host):
         await trio.sleep({"alpha": 1, "beta": 2, "gamma": 99}[host])
