@@ -39,7 +39,7 @@ class Registration(NamedTuple):
 
 @dataclass(eq=False, slots=True)
 class Accepted:
-    """A request for a handler. A routed one has an envelope, and gets a grant and a target with its slot."""
+    """A request for a handler. A routed one has an envelope, and gets grants and a target with its slot."""
 
     request: Incoming
     topic: Topic
@@ -49,7 +49,7 @@ class Accepted:
     overdue_at: float
     """From then on, its handler keeps neither a slot nor a shard from others."""
     clock: Callable[[], float]
-    grant: Grant | None = None
+    grants: tuple[Grant, ...] = ()
     target: Target | None = None
     thread: int | None = None
     """The handler's thread, once it may have started."""
@@ -67,7 +67,7 @@ class Accepted:
             return self.refusal_at_stop
         if now >= self.request.expires_at:  # serving it would make a backlog permanent
             return BUSY, b""
-        if (grant := self.grant) is not None:
+        for grant in self.grants:
             grant.requests[self] = self.overdue_at
             grant.revoked.call_when_done(self.cancel)
             if not grant.takes_requests or now >= grant.expires_at:

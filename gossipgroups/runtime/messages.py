@@ -195,14 +195,14 @@ class MessageTable:
         return min(times, default=inf) if backlog.queued else inf
 
     def _find_target(self, accepted: Accepted) -> bool:
-        """Give a routed request the grant of its shard. Returns false if that does not run here."""
+        """Give a routed request the grants of its shard and key. Returns false if they do not run here."""
         if (envelope := accepted.envelope) is None:
             return True
         jobs = self._jobs()
-        grant = accepted.grant = jobs and jobs.find_grant(accepted.topic.group, envelope)
-        if grant is not None:
+        accepted.grants = jobs.find_grants(accepted.topic.group, envelope) if jobs else ()
+        for grant in accepted.grants[-1:]:
             accepted.target = Target(decode_name(envelope.key), grant.shard, envelope.shard_key, grant.token)
-        return grant is not None
+        return bool(accepted.grants)
 
     def _explain_no_handler(self, topic: Topic) -> bytes:
         if topic.is_routed:  # never empty, unlike the reply of 0.3.0
@@ -225,7 +225,7 @@ class MessageTable:
             self._messenger.reply(accepted.request, reply.status, reply.value)
 
     def _release_shard(self, accepted: Accepted) -> None:
-        if (grant := accepted.grant) is not None:
+        for grant in accepted.grants:
             grant.revoked.remove_callback(accepted.cancel)
             grant.end_request(accepted)
 
@@ -298,8 +298,8 @@ class MessageTable:
         for backlog in self._backlogs.values():
             for accepted in backlog.running:
                 accepted.cancel()
-                if accepted.grant is not None:  # its job may be waiting for the handler
-                    accepted.grant.revoked.set_result(None)
+                for grant in accepted.grants[:1]:  # its job may be waiting for the handler
+                    grant.revoked.set_result(None)
         self.drained.set_result(None)
 
 

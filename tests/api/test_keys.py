@@ -8,9 +8,12 @@ from uuid import UUID
 
 import pytest
 import trio
+import trio.testing
 
 import gossipgroups as gg
+from gossipgroups.api.base import snapshot_of
 from gossipgroups.runtime.jobs.job_log import WARN_INTERVAL
+from gossipgroups.testing import SimulatedNetwork
 from tests.api.test_jobs import HOSTS, SLOW, cluster, warnings_in  # noqa: F401 - a fixture
 
 # ruff: noqa: F811
@@ -157,6 +160,49 @@ async def test_keys_recover_from_the_higher_tokens_of_an_isolated_member(cluster
     assert (writers.keys(), rejected) == (set(keys), [])
 
 
+async def test_request_waits_out_a_backoff_and_gets_the_token_of_its_key(cluster, autojump_clock):
+    async def job(host, key):
+        tokens.setdefault(key, []).append(gg.fencing_token())
+        if key == "broken" and len(tokens[key]) < 4:
+            raise OSError
+        await cluster.work(host, key)
+
+    async def ask(coordinator):
+        coordinator.answer_owner("g", "t", lambda sender, value, target: target.fencing_token)
+        while "broken" not in tokens:
+            await cluster.sleep(0.1)
+        ask_about = partial(coordinator.ask_owner, "g", "t", timeout=10)
+        replies.extend([await ask_about(shard_key="broken"), await ask_about(shard_key="healthy")])
+
+    def body(coordinator):
+        return cluster.gather([partial(call(cluster, keys, job), coordinator), partial(ask, coordinator)])
+
+    keys, tokens, replies = gg.KeySet(["healthy", "broken"], count=1), {}, []
+    await cluster.start("a", body, wait=25)
+    assert replies == [tokens["broken"][3], *tokens["healthy"]]
+    assert tokens["broken"] == sorted(set(tokens["broken"]))
+
+
+async def test_hung_handler_delays_a_removal_by_half_the_drain_timeout(cluster, autojump_clock):
+    async def ask(coordinator):
+        coordinator.answer_owner("g", "t", lambda sender, value, target: cluster.sleep(1e6))
+        with pytest.raises(gg.AskFailed):
+            await coordinator.ask_owner("g", "t", shard_key="acme", timeout=1000)
+        failures.append(None)
+
+    def body(coordinator):
+        return cluster.gather([partial(call(cluster, keys), coordinator), partial(ask, coordinator)])
+
+    keys, failures = gg.KeySet(["acme"], count=1), []
+    await cluster.start("a", body, config=gg.Config.lan().but(drain_timeout=10), wait=15)
+    keys.replace([])
+    keys.replace(["acme"])
+    await trio.sleep(4.9)
+    assert (cluster.starts, failures) == (["a"], [])
+    await trio.sleep(2.2)
+    assert (cluster.starts, failures, cluster.overlaps) == (["a", "a"], [None], 0)
+
+
 async def test_majority_lease_covers_keys_and_their_retries(cluster, autojump_clock):
     async def job(host, key):
         tokens.setdefault(key, []).append(gg.fencing_token())
@@ -202,3 +248,40 @@ async def test_cost_is_linear_in_the_number_of_keys(cluster, autojump_clock, sha
             sys.setprofile(None)
     assert len(cluster.starts) == 220
     assert calls[1] < 11 * calls[0]
+
+
+@pytest.mark.long
+async def test_ten_thousand_keys_start_and_a_replacement_sends_nothing(autojump_clock):
+    async def job(key):
+        starts.append(key)
+        running.add(key)
+        try:
+            await trio.sleep_forever()
+        finally:
+            running.remove(key)
+
+    async def program(host):
+        async with gg.open_coordinator(host, bind=":7946", seeds=hosts[:1]) as coordinator:
+            coordinators.append(coordinator)
+            await coordinator.join_group("g", create=True)
+            await gg.run_keys(coordinator, "g", keys, job)
+
+    def sent():
+        return sum(coordinator.stats()["sent"] for coordinator in coordinators)
+
+    hosts, keys = [f"host-{number}" for number in range(10)], gg.KeySet(range(10_000))
+    coordinators, starts, running = [], [], set()
+    with SimulatedNetwork(1, hosts=hosts) as network:
+        async with trio.open_nursery() as nursery:
+            for host in hosts:
+                nursery.start_soon(network.run, host, partial(program, host))
+            await trio.sleep(12)
+            assert (running, len(set(gg.runners(coordinators[0], "g", 256).values()))) == (set(keys), 10)
+            before, claims = sent(), snapshot_of(coordinators[0]).claims
+            starts.clear()
+            keys.replace(range(10, 10_010))
+            await trio.testing.wait_all_tasks_blocked()
+            assert (running, len(starts), sent()) == (set(keys), 10, before)
+            await trio.sleep(3)
+            assert snapshot_of(coordinators[0]).claims is claims
+            nursery.cancel_scope.cancel()

@@ -7,7 +7,8 @@ from functools import partial
 import pytest
 
 import gossipgroups as gg
-from tests.conformance.hosts import Asyncio, Host, Threads, on
+from tests.conformance.hosts import Asyncio, Host, Polled, Threads, on
+from tests.support.waiting import LIMIT
 
 
 class Tenants:
@@ -160,6 +161,46 @@ async def test_without_retry_an_exception_ends_the_call_after_the_other_keys(hos
     assert not keys._listeners
     tenants.spawn(b, keys)
     await tenants.until_running(keys)
+
+
+@on(Host)
+async def test_request_is_served_only_while_its_key_runs(host):
+    tenants, keys = Tenants(host), gg.KeySet(["acme"], count=1)
+    (a,) = await members(host, "a")
+    a.answer_owner("g", "t", lambda sender, value, target: target.shard_key)
+    tenants.spawn(a, keys)
+    assert await a.ask_owner("g", "t", shard_key="acme", timeout=LIMIT) == "acme"
+    early = host.spawn(partial(a.ask_owner, "g", "t", shard_key=17, timeout=LIMIT))
+    keys.replace([17])
+    assert await early.result() == 17
+    await tenants.until_running(keys)
+    with pytest.raises(gg.AskFailed) as caught:
+        await a.ask_owner("g", "t", shard_key="acme", timeout=0.1)
+    assert caught.value.outcome in ("no owner", "timeout")  # a busy machine may not refuse in time
+
+
+@pytest.mark.parametrize("ending", ["remove", "cancel", "leave"])
+@on(Host, but=Polled)
+async def test_key_is_cancelled_after_its_requests(host, ending):
+    async def handle(sender, value, target):
+        steps.append("started")
+        await host.until(lambda: "released" in steps)
+        return tenants.members(), list(tenants.ending)
+
+    tenants, keys, steps = Tenants(host), gg.KeySet(["acme"], count=1), []
+    (a,) = await members(host, "a")
+    a.answer_owner("g", "t", host.native(handle))
+    call = tenants.spawn(a, keys)
+    request = host.spawn(partial(a.ask_owner, "g", "t", shard_key="acme", timeout=LIMIT))
+    await host.until(lambda: steps)
+    if ending == "leave":
+        await a.leave_group("g")
+    else:
+        {"remove": partial(keys.replace, []), "cancel": call.cancel}[ending]()
+    await host.sleep(0.1)  # long enough for the key to be cancelled too early
+    steps.append("released")
+    assert list(await request.result()) == [{"acme": "a"}, []]
+    await tenants.until_running([])
 
 
 @on(Asyncio)

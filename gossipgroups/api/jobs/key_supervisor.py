@@ -49,6 +49,10 @@ class _Run(Grant):
     started_at: float
 
 
+_Step = Callable[[], _Run | None]
+"""An action of the supervising thread, which may return a run to start."""
+
+
 class KeySupervisor(Supervisor):
     """Yields a grant per key instead of per shard, and releases a shard when all of its keys have ended.
 
@@ -62,8 +66,8 @@ class KeySupervisor(Supervisor):
         self._keys = keys
         self._contents = keys._shards
         self._shards: dict[_Shard, bool] = {}
-        self._steps: deque[Callable[[], _Run | None]] = deque()
-        self._timers: list[tuple[float, int, Callable[[], _Run | None]]] = []
+        self._steps: deque[_Step] = deque()
+        self._timers: list[tuple[float, int, _Step]] = []
         self._timer_ids = count()
 
     def open(self) -> None:  # noqa: D102
@@ -75,6 +79,7 @@ class KeySupervisor(Supervisor):
         for shard in shards:
             self._shards[shard] = True
             self._trace_start(shard.grant)
+            shard.grant.keys, shard.grant.is_open = shard.runs, True
             shard.grant.revoked.call_when_done(partial(self._on_revoked, shard))
         if (contents := self._keys._shards) is not self._contents:
             self._contents, shards = contents, list(self._shards)
@@ -96,6 +101,7 @@ class KeySupervisor(Supervisor):
 
     def call(self, function: Callable[..., Any], grant: Grant, *arguments: object) -> Any:
         """Call the application's function with the key."""
+        grant.is_open = True
         current_token.set(grant.token)
         return function(cast(_Run, grant).entry.key, *arguments)
 
@@ -108,6 +114,7 @@ class KeySupervisor(Supervisor):
     def raised(self, grant: Grant, error: BaseException) -> None:
         """Report that a key raised. It restarts here after a backoff, and without `retry` the call ends."""
         run, is_retried, is_lost = cast(_Run, grant), self._is_retried(error), self._is_lost
+        run.is_open = False
         if not is_retried:
             run.parent.outcome = "raised", error
             self._outcome.set_exception(error)
@@ -115,8 +122,7 @@ class KeySupervisor(Supervisor):
             self._handle.send(KeyFailed(self._offer, run.parent.grant, run.token))
         self._end(run)
         if is_retried:
-            self._steps.append(partial(self._back_off, run))
-            self._wake()
+            self._call_soon(partial(self._back_off, run))
         self._log_error(error, is_lost, run.shard, decode_name(run.name))
 
     def close(self) -> None:  # noqa: D102
@@ -142,9 +148,9 @@ class KeySupervisor(Supervisor):
         """Cancel the run of a removed key, and start a new key once its previous run has ended."""
         run, entry = shard.runs.get(name), shard.entries.get(name)
         if run is not None:
-            if run.entry is entry:
+            if run.entry is entry and not run.is_ending:  # concurrent replacements can restore an entry
                 return None
-            self._revoke(run)
+            self._retire(run)
             if run in shard.active:
                 return None
             del shard.runs[name]
@@ -157,7 +163,7 @@ class KeySupervisor(Supervisor):
         shard.active.add(run)  # before the check, so that another thread cannot release the shard in between
         if now >= grant.expires_at:
             grant.revoked.set_result(None)
-        if grant.revoked.done() or self.is_over:
+        if grant.is_ending or self.is_over:
             self._end(run)
             return None
         shard.runs[name] = run
@@ -167,11 +173,20 @@ class KeySupervisor(Supervisor):
         failures = 0 if self._offer.clock() > run.started_at + MEMORY else run.failures
 
         def retry() -> _Run | None:
-            if run.revoked.done() or run.parent.entries.get(run.name) is not run.entry:
+            if run.is_ending or run.parent.entries.get(run.name) is not run.entry:
                 return None
             return self._start(run.parent, run.name, run.entry, failures + 1)
 
         self._call_later(backoff(failures, initial=FIRST_RETRY, maximum=MAX_RETRY), retry)
+
+    def _retire(self, run: _Run) -> None:
+        """Cancel a removed key after its routed requests, which get as long as in a handover."""
+        run.on_request_end = partial(self._call_soon, partial(self._update, run.parent, run.name))
+        run.is_retired = True
+        if run.requests and run in run.parent.active:
+            self._call_later(self._handle.settings.config.drain_timeout / 2, partial(self._revoke, run))
+        else:
+            self._revoke(run)
 
     def _revoke(self, run: _Run) -> None:
         if not run.revoked.done():
@@ -190,15 +205,18 @@ class KeySupervisor(Supervisor):
             )
             self._call_later(WARN_INTERVAL, partial(self._warn_if_active, run))
 
-    def _call_later(self, delay: float, step: Callable[[], _Run | None]) -> None:
+    def _call_soon(self, step: _Step) -> None:
+        self._steps.append(step)
+        self._wake()
+
+    def _call_later(self, delay: float, step: _Step) -> None:
         heappush(self._timers, (self._offer.clock() + delay, next(self._timer_ids), step))
 
     def _end(self, run: _Run) -> None:
         run.parent.active.discard(run)
         self._release_if_idle(run.parent)
         if run.revoked.done():  # its key may have been added again
-            self._steps.append(partial(self._update, run.parent, run.name))
-            self._wake()
+            self._call_soon(partial(self._update, run.parent, run.name))
 
     def _release_if_idle(self, shard: _Shard) -> None:
         if not shard.grant.revoked.done():

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import time
 from collections import deque
-from collections.abc import Callable, Container, Iterator
+from collections.abc import Callable, Iterator, Mapping
 from contextlib import suppress
 from dataclasses import dataclass, field
 from math import inf
@@ -38,8 +38,8 @@ class Grant:
     """The end of its majority lease, on `Offer.clock`. The gossip loop extends it."""
     is_open: bool = False
     """Whether the job has been called and has not failed, so that handlers can rely on it."""
-    keys: Container[bytes] | None = None
-    """The shard keys that it serves, if not all."""
+    keys: Mapping[bytes, Grant] | None = None
+    """With named keys, the grant of each one's latest run."""
     is_retired: bool = False
     requests: dict[object, float] = field(default_factory=dict)
     """The routed requests in progress, each with the time until which it may hold up a handover."""

@@ -112,19 +112,20 @@ class JobTable:
         """Return whether the application has a call for a job of this group."""
         return group in self._rosters and any(self._jobs[job].offers for job in self._rosters[group].jobs)
 
-    def find_grant(self, group: str, envelope: Envelope) -> Grant | None:
-        """Return the grant under which this node serves a routed request, if any."""
+    def find_grants(self, group: str, envelope: Envelope) -> tuple[Grant, ...]:
+        """Return the grant of a routed request's shard and that of its named key, if this node serves it."""
         job_id = envelope.job_in(group).id
         if (local := self._jobs.get(job_id)) is None:
-            return None
-        key = None if envelope.shard_key is None else encode_key(envelope.shard_key)
+            return ()
         for grants in local.offers.values():
-            grant = grants.get(envelope.shard_in(local.job.shards))
-            if grant and grant.takes_requests and (key is None or grant.keys is None or key in grant.keys):
+            grant = run = grants.get(envelope.shard_in(local.job.shards))
+            if grant and grant.keys is not None and envelope.shard_key is not None:
+                run = grant.keys.get(encode_key(envelope.shard_key))
+            if grant and run and grant.takes_requests and run.takes_requests:
                 local.serving.setdefault(grant, inf)
                 grant.on_request_end = partial(self._touch, job_id)
-                return grant
-        return None
+                return (grant,) if run is grant else (grant, run)
+        return ()
 
     def step(self, now: float, *, has_peers: bool, is_lease_expired: bool) -> None:
         """Step the jobs that need it. Call this after the node's snapshot and outcomes are published.
