@@ -1,8 +1,9 @@
 """A simulated network for testing programs that use coordinators.
 
 Coordinators opened inside the `with` block of a `SimulatedNetwork` use it instead of the real network. They
-run in the test's trio loop and use no sockets, threads, resolvers or files. RNGs are seeded from the
-network's seed and the node's address, so results do not depend on trio's scheduling order.
+run in the test's trio loop and use no sockets, threads, resolvers or files. The network's seed determines
+their random numbers. It also fixes trio's task order inside the block, because a timer and a datagram that
+are due at the same instant, as is common with a constant latency, have different effects in either order.
 """
 
 from __future__ import annotations
@@ -20,8 +21,7 @@ from collections.abc import (
     MutableMapping,
     Sequence,
 )
-from contextlib import closing
-from contextvars import Token
+from contextlib import ExitStack, closing
 from functools import partial
 from types import TracebackType
 from typing import Any, Self, TypeVar
@@ -40,12 +40,13 @@ from gossipgroups.testing.directory import SharedDirectory
 from gossipgroups.testing.inheritance import pass_network_to_threads
 from gossipgroups.testing.medium import Line
 from gossipgroups.testing.process import Process, current_process
+from gossipgroups.testing.scheduler import seeded_scheduler
 from gossipgroups.testing.sockets import SimulatedDatagrams, SimulatedUdp
 from gossipgroups.testing.threads.patching import current_simulation
 from gossipgroups.testing.threads.program import ThreadedProgram
 from gossipgroups.testing.threads.stand_ins import WALL_TIME_AT_ZERO
 from gossipgroups.testing.virtual_loop import VirtualLoop
-from gossipgroups.transport.network import Network, current_network
+from gossipgroups.transport.network import current_network
 from gossipgroups.transport.udp.advertise import AddressFinder
 from gossipgroups.transport.udp.interface import Datagrams
 
@@ -75,7 +76,7 @@ class SimulatedNetwork:
         self._services: dict[str, tuple[tuple[str, int], ...]] = {}
         self._announced: dict[tuple[str, str], set[Address]] = {}
         self._clock_offsets: dict[str, float] = {}
-        self._token: Token[Network] | None = None
+        self._on_exit: ExitStack | None = None
         medium = self._udp.medium
         self.egress: MutableMapping[str, Line] = HostLines(self, medium.egress)
         """Per-host outgoing conditions, on top of `line`: `network.egress["alpha"] = Line(loss=0.8)`."""
@@ -88,17 +89,19 @@ class SimulatedNetwork:
         return f"SimulatedNetwork(seed={self.seed!r})"
 
     def __enter__(self) -> Self:
-        if self._token is not None:
+        if self._on_exit is not None:
             raise InvalidValue(f"{self!r} is already active; use a separate network for each `with` block")
-        self._token = current_network.set(self)
+        self._on_exit = ExitStack()
+        self._on_exit.enter_context(seeded_scheduler(self.seed))
+        self._on_exit.callback(current_network.reset, current_network.set(self))
         return self
 
     def __exit__(
         self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
     ) -> None:
-        assert self._token is not None  # noqa: S101  (Python calls this after `__enter__` only)
-        current_network.reset(self._token)
-        self._token = None
+        assert self._on_exit is not None  # noqa: S101  (Python calls this after `__enter__` only)
+        self._on_exit.close()
+        self._on_exit = None
         if isinstance(error, Exception):
             error.add_note(f"on {self!r}")
 

@@ -6,34 +6,62 @@ down all tasks, so they are installed only while a process is paused or being ki
 
 from __future__ import annotations
 
-import threading
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
+from contextvars import ContextVar
+from functools import cache
+from random import Random
 from typing import Any
 
 import trio
-from trio.lowlevel import Task
+from trio.lowlevel import RunVar, Task
 
-_seeding = threading.RLock()
-"""Serialises seeded runs, because all threads share the scheduler's RNG."""
+_order_of_new_runs: ContextVar[Random | None] = ContextVar("gossipgroups.testing.order", default=None)
+_orders_of_run: RunVar[tuple[Random, ...]] = RunVar("gossipgroups.testing.orders", default=())
 
 
 @contextmanager
 def seeded_scheduler(seed: int) -> Iterator[None]:
     """Make `seed` determine the order of tasks that become runnable simultaneously.
 
-    By default the order also depends on memory addresses, because trio cancels tasks in set order.
+    This applies to the trio runs that the block starts, and to the current one unless it was started that
+    way. By default the order is random, and depends on memory addresses.
     """
+    _install_order()
+    order, in_run = Random(seed), trio.lowlevel.in_trio_run()
+    token = _order_of_new_runs.set(order)
+    if in_run:
+        _orders_of_run.set((*_orders_of_run.get(), order))
+    try:
+        yield
+    finally:
+        _order_of_new_runs.reset(token)
+        if in_run:  # the blocks of concurrent tasks can end in any order
+            _orders_of_run.set(tuple(other for other in _orders_of_run.get() if other is not order))
+
+
+class _Order:
+    """Replaces both trio's RNG and its flag for a repeatable order, which all runs of a process share."""
+
+    def __init__(self, rng: Random, is_repeatable: bool) -> None:
+        self._rng, self._is_repeatable = rng, is_repeatable
+
+    def __bool__(self) -> bool:
+        return self._is_repeatable or self._seeded() is not None
+
+    def __getattr__(self, name: str) -> Any:
+        return getattr(self._seeded() or self._rng, name)
+
+    def _seeded(self) -> Random | None:
+        if not trio.lowlevel.in_trio_run():
+            return None
+        return _order_of_new_runs.get() or next(iter(_orders_of_run.get()), None)
+
+
+@cache
+def _install_order() -> None:
     run: Any = trio._core._run
-    with _seeding:
-        was_deterministic, state = run._ALLOW_DETERMINISTIC_SCHEDULING, run._r.getstate()
-        run._ALLOW_DETERMINISTIC_SCHEDULING = True
-        run._r.seed(seed)
-        try:
-            yield
-        finally:
-            run._ALLOW_DETERMINISTIC_SCHEDULING = was_deterministic
-            run._r.setstate(state)
+    run._r = run._ALLOW_DETERMINISTIC_SCHEDULING = _Order(run._r, run._ALLOW_DETERMINISTIC_SCHEDULING)
 
 
 class Suspension(trio.abc.Instrument):
