@@ -18,6 +18,7 @@ from contextvars import Context, copy_context
 from heapq import heappop, heappush
 from itertools import count
 from math import inf
+from operator import is_
 from typing import Any, TypeVar, TypeVarTuple
 from weakref import WeakKeyDictionary
 
@@ -43,6 +44,10 @@ NEED_REAL_TIME = (
 """Event loop methods that wait on the operating system or on other threads."""
 MAX_KILL_ATTEMPTS = 100
 """Limit on the exceptions thrown into a killed task, which might catch them in an endless loop."""
+FREE_REPEATS, REPEAT_DELAY, MAX_REPEAT_DELAY = 100, 1e-5, 0.1
+"""A callback that reschedules itself more often than this is polling, as anyio does until a cancelled task
+has ended. Each further repeat is delayed by some seconds more, because virtual time would stand still.
+"""
 
 
 class Killed(BaseException):
@@ -63,6 +68,13 @@ class Task(asyncio.Task[Any]):
         return self._number
 
 
+class Repeat(asyncio.Handle):
+    """A callback that has scheduled itself `count` times in a row."""
+
+    __slots__ = ("count",)
+    count: int
+
+
 class VirtualLoop(asyncio.BaseEventLoop):
     """The event loop of one program. It makes progress only during a call to `run`."""
 
@@ -72,7 +84,9 @@ class VirtualLoop(asyncio.BaseEventLoop):
         self._clock = trio.lowlevel.current_clock()
         self._thread = threading.get_ident()
         self._ready: list[asyncio.Handle] = []
-        self._timers: list[tuple[float, int, asyncio.TimerHandle]] = []
+        self._timers: list[tuple[float, int, asyncio.Handle]] = []
+        self._current: Any = None
+        """The handle whose callback is running."""
         self._sequence = count()
         self._sleep = trio.CancelScope()
         self._error_hook = error_hook.get()  # the garbage collector reports errors from any context
@@ -86,6 +100,8 @@ class VirtualLoop(asyncio.BaseEventLoop):
         """
         self._generators: WeakKeyDictionary[AsyncGenerator[Any, Any], None] = WeakKeyDictionary()
         """Started async generators, in order."""
+        self._dropped: deque[AsyncGenerator[Any, Any]] = deque()
+        """Unfinished generators that the program no longer references."""
 
     async def run(self, main: Coroutine[Any, Any, T]) -> T:
         """Run a program as `asyncio.run` does.
@@ -136,8 +152,8 @@ class VirtualLoop(asyncio.BaseEventLoop):
         for task in remaining:
             task.cancel()
         await self._drive(remaining)
-        if self._generators:
-            await self._drive([self.create_task(_close(generator)) for generator in list(self._generators)])
+        if generators := [*self._generators, *self._take_dropped()]:
+            await self._drive([self.create_task(_close(generator)) for generator in generators])
         for task in self._failed:
             if task._log_traceback:
                 message = "Task exception was never retrieved"
@@ -157,6 +173,8 @@ class VirtualLoop(asyncio.BaseEventLoop):
                     finally:
                         asyncio._leave_task(self, task)
             for generator in list(self._generators):
+                _throw_until_finished(_close(generator), start=True)
+            for generator in self._take_dropped():
                 _throw_until_finished(_close(generator), start=True)
         self._ready.clear()
         self._timers.clear()
@@ -186,15 +204,17 @@ class VirtualLoop(asyncio.BaseEventLoop):
             try:
                 while ready and not self._is_killed:
                     if not (handle := ready.popleft()).cancelled():
+                        self._current = handle
                         handle._run()
             finally:
+                self._current = None
                 self._ready[:0] = ready  # after `SystemExit`, other tasks still need their wake-ups
 
     @contextmanager
     def _running(self) -> Iterator[None]:
         hooks = sys.get_asyncgen_hooks()
         # As in `BaseEventLoop.run_forever`. Without these hooks, async generators are never finalised.
-        sys.set_asyncgen_hooks(self._generators.setdefault, self._asyncgen_finalizer_hook)  # type: ignore[attr-defined]
+        sys.set_asyncgen_hooks(self._generators.setdefault, self._on_generator_dropped)
         asyncio._set_running_loop(self)
         library, sniffio.thread_local.name = sniffio.thread_local.name, "asyncio"  # for anyio and others
         try:
@@ -203,6 +223,20 @@ class VirtualLoop(asyncio.BaseEventLoop):
             sniffio.thread_local.name = library
             asyncio._set_running_loop(None)
             sys.set_asyncgen_hooks(*hooks)
+
+    def _on_generator_dropped(self, generator: AsyncGenerator[Any, Any]) -> None:
+        # asyncio's own hook calls `aclose` at once, whose result a killed loop would never await.
+        self._dropped.append(generator)
+        if not self.is_closed():
+            self.call_soon_threadsafe(self._close_dropped)
+
+    def _close_dropped(self) -> None:
+        for generator in self._take_dropped():
+            _ = self.create_task(generator.aclose())  # which passes on even an early cancellation
+
+    def _take_dropped(self) -> Iterator[AsyncGenerator[Any, Any]]:
+        while self._dropped:
+            yield self._dropped.popleft()
 
     def _on_task_done(self, task: asyncio.Task[Any]) -> None:
         del self._tasks[task]
@@ -246,9 +280,17 @@ class VirtualLoop(asyncio.BaseEventLoop):
         self, callback: Callable[[*Ts], object], *args: *Ts, context: Context | None = None
     ) -> asyncio.Handle:
         # Unlike a real loop, this accepts calls when closed: another host may complete a shared future.
-        handle = asyncio.Handle(callback, args, self, context)
-        self._add(handle)
-        return handle
+        if not _is_call_of(self._current, callback, args):
+            handle = asyncio.Handle(callback, args, self, context)
+            self._add(handle)
+            return handle
+        repeat = Repeat(callback, args, self, context)
+        repeat.count = getattr(self._current, "count", 0) + 1
+        if (delay := min((repeat.count - FREE_REPEATS) * REPEAT_DELAY, MAX_REPEAT_DELAY)) > 0:
+            heappush(self._timers, (self.time() + delay, next(self._sequence), repeat))
+        else:
+            self._add(repeat)
+        return repeat
 
     def call_soon_threadsafe(  # noqa: D102
         self, callback: Callable[[*Ts], object], *args: *Ts, context: Context | None = None
@@ -293,6 +335,16 @@ class VirtualLoop(asyncio.BaseEventLoop):
 
     def _timer_handle_cancelled(self, handle: asyncio.TimerHandle) -> None:
         """Do nothing: a cancelled timer is discarded when it expires."""
+
+
+def _is_call_of(handle: Any, callback: object, args: tuple[object, ...]) -> bool:
+    if (
+        handle is None
+        or handle._callback != callback
+        or isinstance(getattr(callback, "__self__", None), asyncio.Task)
+    ):
+        return False
+    return len(args) == len(handle._args) and all(map(is_, args, handle._args))
 
 
 async def _close(generator: AsyncGenerator[Any, Any]) -> None:

@@ -7,6 +7,7 @@ import gc
 import sys
 from contextlib import suppress
 
+import anyio
 import pytest
 import trio
 
@@ -171,12 +172,66 @@ def test_sys_exit_fails_the_run_only_with_an_error_status(backend):
     async def exit_with(status):
         sys.exit(status)
 
-    play(lambda host: exit_with(0), backend=backend, after_calm=lambda up: not up)
+    with pytest.warns(RuntimeWarning, match="exited by itself"):
+        play(lambda host: exit_with(0), backend=backend, after_calm=lambda up: not up)
     with pytest.raises(SystemExit, match="3"):
         play(lambda host: exit_with(3), backend=backend)
 
 
+@pytest.mark.parametrize("cleanup", [0.01, 5])
+def test_anyio_timeout_around_a_task_group_lets_time_pass(cleanup):
+    ended_at = []
+
+    async def work():
+        try:
+            await asyncio.sleep(60)
+        finally:
+            await asyncio.sleep(cleanup)
+
+    async def program(host):
+        with anyio.move_on_after(1):
+            async with asyncio.TaskGroup() as tasks:
+                tasks.create_task(work())
+        ended_at.append(asyncio.get_running_loop().time())
+
+    play(program, within=10)
+    assert ended_at == [pytest.approx(1 + cleanup)]
+
+
+def test_task_that_yields_often_takes_no_time():
+    ended_at = []
+
+    async def program(host):
+        for _ in range(500):
+            await asyncio.sleep(0)
+        ended_at.append(asyncio.get_running_loop().time())
+
+    play(program)
+    assert ended_at == [0]
+
+
 # Crash.
+
+
+@pytest.mark.parametrize("step", [Crash("alpha"), Stop("alpha")], ids=repr)
+def test_async_generators_are_closed_when_their_program_ends(step):
+    closed = []
+
+    async def orders(name):
+        try:
+            while True:
+                yield
+        finally:
+            closed.append(name)
+
+    async def program(host):
+        async for _ in orders("dropped"):
+            break
+        async for _ in orders("in use"):
+            await asyncio.sleep(1)
+
+    play(program, step)
+    assert closed == ["dropped", "in use"]
 
 
 @both_backends
