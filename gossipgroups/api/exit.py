@@ -107,7 +107,7 @@ def drain() -> None:
         for drained, deadline in drains:
             _wait(drained, deadline)
         # Python may wait forever for a hung executor, which must not block the successor.
-        if runs and any(map(_is_of_executor, threading.enumerate())):
+        if runs and any(map(is_of_executor, threading.enumerate())):
             _leave({handle: run for handle, run in runs.items() if time.monotonic() >= run.drain_by})
             _watch_executors()
 
@@ -120,7 +120,7 @@ def _watch_executors() -> None:
     state.is_watching_executors = True
 
     def warn() -> None:
-        if (worker := next(filter(_is_of_executor, threading.enumerate()), None)) is not None:
+        if (worker := next(filter(is_of_executor, threading.enumerate()), None)) is not None:
             logger.warning(
                 "jobs were cancelled because the main thread has ended, but executor thread %(worker)r keeps "
                 "the process running; wait for the executor in the main thread",
@@ -204,7 +204,7 @@ def on_main_thread_end() -> None:
         threading.Thread(target=_drain_after_program_threads, name="gossipgroups-exit", daemon=True).start()
     except RuntimeError:  # Python 3.12.0 to 3.12.2 already refuse new threads
         # An executor's thread inherits `daemon` from the job that starts it. Step 1 would wait for it.
-        if any(each.daemon and _is_of_executor(each) for each in threading.enumerate()):
+        if any(each.daemon and is_of_executor(each) for each in threading.enumerate()):
             _drain_after_program_threads()
 
 
@@ -218,7 +218,7 @@ def _drain_after_program_threads() -> None:
 def _program_threads() -> list[threading.Thread]:
     """Return the threads that keep the program running. Those of executors may be waiting for a job."""
     threads = (each for each in threading.enumerate() if each.is_alive() and not each.daemon)
-    return [each for each in threads if not (_is_main(each) or _is_of_executor(each))]
+    return [each for each in threads if not (_is_main(each) or is_of_executor(each))]
 
 
 def _is_main(thread: threading.Thread) -> bool:
@@ -226,7 +226,7 @@ def _is_main(thread: threading.Thread) -> bool:
     return thread is threading.main_thread() or type(thread).__name__ == "_MainThread"
 
 
-def _is_of_executor(thread: threading.Thread) -> bool:
+def is_of_executor(thread: threading.Thread) -> bool:
     """Return whether step 1 joins a thread. The executors' own tables list it only after it has started."""
     code = getattr(thread, "_target", None) or type(thread)
     return getattr(code, "__module__", None) in ("concurrent.futures.thread", "concurrent.futures.process")

@@ -19,7 +19,10 @@ from gossipgroups.logs import error_hook
 from gossipgroups.protocol.ids import Address
 from gossipgroups.testing.network import LOOPBACK, SimulatedNetwork
 from gossipgroups.testing.process import Process
+from gossipgroups.testing.threads.program import ThreadedProgram
+from gossipgroups.testing.threads.turns import here
 from gossipgroups.transport.network import current_network, in_asyncio
+from gossipgroups.transport.reactor.futures import Future
 
 T = TypeVar("T")
 
@@ -40,6 +43,32 @@ async def call(host: str, function: Callable[..., Any], /, *args: Any, **kwargs:
     after 100 s of retransmissions. The call waits indefinitely for a paused host, and for a machine that went
     down after it received the request.
     """
+    network = _check_call(host, function)
+    done: asyncio.Event | trio.Event = asyncio.Event() if in_asyncio.get() else trio.Event()
+    exchange = Exchange(network, host, partial(function, *args, **kwargs), done.set)
+    if isinstance(done, trio.Event):
+        await trio.lowlevel.checkpoint_if_cancelled()
+    exchange.send_request()
+    await done.wait()
+    if isinstance(done, trio.Event):
+        await trio.lowlevel.checkpoint_if_cancelled()  # the caller may have been killed while it was paused
+    return exchange.outcome()
+
+
+def call_blocking(host: str, function: Callable[..., T], /, *args: Any, **kwargs: Any) -> T:
+    """Like `call`, but for a blocking program. In such a program, the function runs in a new thread."""
+    network, thread = _check_call(host, function), here.thread
+    if thread is None:
+        raise InvalidValue(f"cannot block on a call to host {host!r} outside a blocking program; use `call`")
+    done: Future[None] = Future()
+    exchange = Exchange(network, host, partial(function, *args, **kwargs), partial(done.set_result, None))
+    thread.group.simulation.call_in_trio(exchange.send_request)
+    done.result()
+    result: T = exchange.outcome()
+    return result
+
+
+def _check_call(host: str, function: object) -> SimulatedNetwork:
     network = current_network.get()
     if not isinstance(network, SimulatedNetwork):
         raise InvalidValue(
@@ -49,17 +78,7 @@ async def call(host: str, function: Callable[..., Any], /, *args: Any, **kwargs:
         if inspect.iscoroutine(function):
             function.close()
         raise InvalidValue(f"cannot call {function!r} on host {host!r}; pass a function and its arguments")
-    done: asyncio.Event | trio.Event = asyncio.Event() if in_asyncio.get() else trio.Event()
-    exchange = Exchange(network, host, partial(function, *args, **kwargs), done.set)
-    if isinstance(done, trio.Event):
-        await trio.lowlevel.checkpoint_if_cancelled()
-    exchange.send_request()
-    await done.wait()
-    if isinstance(done, trio.Event):
-        await trio.lowlevel.checkpoint_if_cancelled()  # the caller may have been killed while it was paused
-    if exchange.error is not None:
-        raise exchange.error
-    return exchange.result
+    return network
 
 
 class Exchange:
@@ -68,8 +87,8 @@ class Exchange:
     def __init__(
         self, network: SimulatedNetwork, host: str, function: Callable[[], Any], on_done: Callable[[], None]
     ) -> None:
-        self.result: Any = None
-        self.error: Exception | None = None
+        self._result: Any = None
+        self._error: Exception | None = None
         self._network = network
         self._udp = network._udp
         self._function = function
@@ -84,6 +103,12 @@ class Exchange:
         """Send the request, unless the caller is being killed."""
         if self._caller is None or self._caller.is_alive:
             self._send(self._source, self._target, self._on_request)
+
+    def outcome(self) -> Any:
+        """After `on_done`, return the result or raise the error."""
+        if self._error is not None:
+            raise self._error
+        return self._result
 
     def _on_request(self) -> None:
         if self._caller is not None and self._caller.is_silent:
@@ -100,8 +125,9 @@ class Exchange:
     async def _serve(self) -> None:
         result, error = None, None
         try:
-            result = self._function()
-            if inspect.isawaitable(result):
+            if isinstance(program := self._server.loop, ThreadedProgram):
+                result = await program.run_in_thread(self._function, "gossipgroups-rpc")
+            elif inspect.isawaitable(result := self._function()):
                 result = await result
         except Exception as raised:
             error = raised
@@ -126,5 +152,5 @@ class Exchange:
         self._udp.tcp.send(source, target, self._udp.host_rng(source.host), arrived, lost)
 
     def _finish(self, result: Any, error: Exception | None) -> None:
-        self.result, self.error = result, error
+        self._result, self._error = result, error
         self._on_done()

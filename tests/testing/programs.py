@@ -6,14 +6,18 @@ As a script, this runs one program as a child process of the differential test.
 from __future__ import annotations
 
 import asyncio
+import atexit
 import os
 import signal
 import sys
+import threading
+import time
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import asynccontextmanager, suppress
 
 import trio
 
-from gossipgroups import Config, get_coordinator, open_coordinator
+from gossipgroups import Config, get_coordinator, open_coordinator, start_in_one
 
 GROUP = "workers"
 CONFIG = Config(busy_timeout=5)
@@ -131,6 +135,77 @@ async def member(backend, name, bind, seed, record):
         await PROGRAMS[name](library, coordinator, record)
 
 
+def idle_thread(coordinator, record):
+    """Has no cleanup of its own."""
+    with coordinator:
+        coordinator.join_group(GROUP, create=True).get()
+        record("ready")
+        threading.Event().wait()
+
+
+def busy_threads(coordinator, record):
+    """Works in a second thread. On the way out, both threads save their state, and it leaves its group."""
+    stopping = threading.Event()
+
+    def work():
+        while not stopping.wait(TICK):
+            record("tick")
+        time.sleep(CLEANUP)
+        record("worker saved")
+
+    with coordinator:
+        coordinator.join_group(GROUP, create=True).get()
+        threading.Thread(target=work).start()
+        try:
+            record("ready")
+            threading.Event().wait()
+        finally:
+            time.sleep(CLEANUP)
+            coordinator.leave_group(GROUP).get()
+            record("main thread saved")
+            stopping.set()
+
+
+def handler_thread(coordinator, record):
+    """Handles SIGTERM, and leaves its job, its pool and its coordinator to the interpreter's exit."""
+    running, stopping, pool = threading.Event(), threading.Event(), ThreadPoolExecutor()
+
+    def job(stop):
+        running.set()
+        pool.submit(stop.wait).result()
+        time.sleep(CLEANUP)
+        record("job saved")
+
+    def outlive_main_thread():
+        stopping.wait()
+        time.sleep(CLEANUP)
+        record("last thread saved")
+
+    def never():
+        record("unregistered handler ran")
+
+    signal.signal(signal.SIGTERM, lambda number, frame: stopping.set())
+    coordinator.start()
+    coordinator.join_group(GROUP, create=True).get()
+    start_in_one(coordinator, GROUP, job)
+    threading.Thread(target=outlive_main_thread).start()
+    atexit.register(lambda: record(f"exit handler saw {sorted(coordinator.get_members(GROUP).get())}"))
+    atexit.unregister(atexit.register(never))
+    running.wait()
+    time.sleep(CLEANUP)
+    record("ready")
+    stopping.wait()
+    sys.exit(0)
+
+
+BLOCKING_PROGRAMS = {"idle": idle_thread, "busy": busy_threads, "handler": handler_thread}
+
+
+def blocking_member(name, bind, seed, record):
+    """Like `member`, for a blocking program."""
+    BLOCKING_PROGRAMS[name](Asyncio.coordinator(name, bind, seed), record)
+
+
 def main(backend, name, seed, path):
     log = os.open(path, os.O_WRONLY | os.O_APPEND)
     arguments = (backend, name, "127.0.0.1:0", seed, lambda text: os.write(log, f"{text}\n".encode()))
@@ -147,7 +222,10 @@ def main(backend, name, seed, path):
     else:
         signal.signal(signal.SIGINT, signal.default_int_handler)  # a background job inherits SIG_IGN
         with suppress(KeyboardInterrupt):
-            asyncio.run(member(*arguments))
+            if backend == "threads":
+                blocking_member(*arguments[1:])
+            else:
+                asyncio.run(member(*arguments))
 
 
 if __name__ == "__main__":

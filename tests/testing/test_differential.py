@@ -10,6 +10,7 @@ import os
 import signal
 import subprocess
 import sys
+import time
 from dataclasses import dataclass, field
 from pathlib import Path
 
@@ -18,7 +19,7 @@ import pytest
 from gossipgroups import get_coordinator
 from gossipgroups.testing import Busy, Crash, Resume, Schedule, Step, Stop, Wait
 from tests.support.waiting import LIMIT, address_of, free_port, wait_until
-from tests.testing.programs import GROUP, LIBRARIES, member
+from tests.testing.programs import GROUP, LIBRARIES, Asyncio, blocking_member, member
 
 pytestmark = [pytest.mark.long, pytest.mark.skipif(sys.platform == "win32", reason="needs POSIX signals")]
 
@@ -51,9 +52,9 @@ def without_ticks(records):
 
 def simulate(backend, name, fault):
     outcome, records, sizes = Outcome(), [], []
-    library = LIBRARIES[backend]
 
-    async def program(host):
+    async def async_program(host):
+        library = LIBRARIES[backend]
         if host == "peer":
             async with library.coordinator(host, "0.0.0.0:7946", "peer:7946") as coordinator:
                 await coordinator.create_group(GROUP)
@@ -62,11 +63,23 @@ def simulate(backend, name, fault):
         await library.sleep(1)
         await member(backend, name, "0.0.0.0:7946", "peer:7946", records.append)
 
+    def blocking_program(host):
+        if host == "peer":
+            with Asyncio.coordinator(host, "0.0.0.0:7946", "peer:7946") as coordinator:
+                coordinator.create_group(GROUP).get()
+                outcome.watch(coordinator)
+                signal.pause()
+        time.sleep(1)
+        blocking_member(name, "0.0.0.0:7946", "peer:7946", records.append)
+
+    program = blocking_program if backend == "threads" else async_program
     steps = [fault("subject")]
     if fault is Busy:
         measure = Do(lambda: sizes.append(len(records)))
         steps += [measure, Wait(10), measure, Resume("subject"), Wait(10), measure, Stop("subject")]
-    Schedule(("peer", "subject"), tuple(steps)).play(program, backend=backend, within=10)
+    Schedule(("peer", "subject"), tuple(steps)).play(
+        program, backend=backend, within=10, ready=lambda up: "ready" in records
+    )
     if fault is Busy:
         outcome.worked_while_paused, outcome.worked_after_resume = sizes[1] > sizes[0], sizes[2] > sizes[1]
     outcome.effects = without_ticks(records)
@@ -125,8 +138,10 @@ CASES = [
 @pytest.mark.parametrize(
     ("backend", "name", "fault", "events"),
     [
-        *((backend, *case) for backend in LIBRARIES for case in CASES),
+        *((backend, *case) for backend in (*LIBRARIES, "threads") for case in CASES),
         ("asyncio", "handler", Stop, ["joined", "left"]),
+        ("threads", "handler", Stop, ["joined", "left"]),
+        ("threads", "handler", Crash, ["joined", "failed"]),
     ],
 )
 def test_simulated_fault_matches_real_signal(backend, name, fault, events, tmp_path):

@@ -41,8 +41,9 @@ REFUSED_METHODS = [
     *((socket.socket, name) for name in ("recv", "recv_into", "recvfrom", "recvfrom_into", "send")),
 ]
 
-_WAITS = {
-    *("poll.poll", "epoll.poll", "kqueue.control", "select.select", "time.sleep", "SimpleQueue.get"),
+_REFUSED = {
+    *(f"{function.__module__}.{function.__name__}" for function in REFUSED_FUNCTIONS),
+    *("poll.poll", "epoll.poll", "kqueue.control", "time.sleep", "SimpleQueue.get"),
     *("_SSLSocket.read", "_SSLSocket.write", "_signal.pause", "_signal.sigwait", "SemLock.acquire"),
 }
 _CLOCKS = {
@@ -50,7 +51,7 @@ _CLOCKS = {
     *(f"time.{name}{unit}" for name in ("monotonic", "perf_counter", "time") for unit in ("", "_ns")),
     *("time.clock_gettime", "time.clock_gettime_ns"),
 }
-_NAMES = {name.partition(".")[2] for name in _WAITS | _CLOCKS}
+_NAMES = {name.partition(".")[2] for name in _REFUSED | _CLOCKS} | {"acquire"}
 PACKAGE = "gossipgroups.testing.threads."
 _TRUSTED = (PACKAGE, "trio._core._mock_clock", "trio._core._wakeup_socketpair")
 """The modules that connect the threads to the trio run."""
@@ -82,8 +83,8 @@ def guard(frame: FrameType, event: str, function: Any) -> None:
     if event != "c_call" or function.__name__ not in _NAMES or here.simulation is None or _is_trusted(frame):
         return
     name = f"{function.__module__}.{function.__name__}" if function.__module__ else function.__qualname__
-    if name in _WAITS:
-        refuse(f"{name} would wait in real time here; mock it, or create its object inside the program")
+    if name in _REFUSED:
+        refuse(f"{name} cannot be simulated here; mock it, or create its object inside the program")
     elif name in _CLOCKS:
         _warn(f"{name} returns real time here; call time.time() or time.monotonic() for virtual time")
     elif isinstance(lock := function.__self__, LockType) and lock.locked() and not _is_standard(frame):

@@ -21,6 +21,7 @@ from gossipgroups.logs import report_error
 from gossipgroups.testing.threads.python_internals import current_frame
 from gossipgroups.testing.threads.turns import Simulation, ThreadGroup, VirtualThread
 from gossipgroups.testing.virtual_loop import STOP_GRACE
+from gossipgroups.transport.reactor.futures import Future, wait_for
 
 
 class ThreadedProgram:
@@ -82,18 +83,28 @@ class ThreadedProgram:
         if self._has_started.is_set():
             self.group.kill()
 
-    async def start_thread(self, function: Callable[[], object], name: str) -> None:
-        """From the trio run, start a daemon thread, unless the program has ended."""
+    async def run_in_thread(self, function: Callable[[], Any], name: str) -> Any:
+        """From a task of this process, call a function in a new daemon thread, and return its result."""
+        future: Future[Any] = Future()
+
+        def run() -> None:
+            try:
+                future.set_result(_require_sync(function(), "pass a synchronous function"))
+            except Exception as error:
+                future.set_exception(error)
+
         await self._has_started.wait()
         if not self.group.is_killed:
-            VirtualThread(self.group, threading.Thread(target=function, name=name, daemon=True))
+            VirtualThread(self.group, threading.Thread(target=run, name=name, daemon=True))
+        return await wait_for(future)
 
     def _on_stop(self) -> None:
         for number in (signal.SIGTERM, signal.SIGINT):
             if callable(handler := self.signal_handlers.get(number)):
                 handler(number, current_frame())
                 return
-        self.kill()  # the default action of both signals
+        if self.signal_handlers.get(signal.SIGTERM) != signal.SIG_IGN:
+            self.kill()  # the default action
 
     def _on_error(self, error: BaseException) -> None:
         thread = threading.current_thread()
@@ -108,35 +119,43 @@ class ThreadedProgram:
     def _main(self, function: Callable[[], Any]) -> None:
         try:
             try:
-                self._result = function()
+                self._result = _require_sync(function(), 'run it with backend="trio" or "asyncio"')
             except KeyboardInterrupt:
                 pass
             except SystemExit as error:
                 if error.code:
                     raise
-            if inspect.iscoroutine(self._result):
-                self._result.close()
-                raise InvalidValue('the program is async; run it with backend="trio" or "asyncio"')
             if not self.group.is_killed:
                 self._run_exit()
         except BaseException as error:
-            self._error = None if self.group.is_killed else error
+            if not self.group.is_killed:
+                self._error = error
 
     def _run_exit(self) -> None:
         """Follow the interpreter's steps, which `gossipgroups.api.exit` describes."""
-        self.main.release_joiners()
         with suppress(KeyboardInterrupt):
             process_exit.on_main_thread_end()
             for executor in list(self.executors):
-                executor.shutdown()
-            threads = self.group.threads
-            while others := [each for each in threads if not (each.daemon or each is self.main.real)]:
-                others[0].join()
+                executor.shutdown(wait=False)
+            self._join(process_exit.is_of_executor)
+            self.main.release_joiners()
+            self._join(lambda thread: not (thread.daemon or thread is self.main.real))
         process_exit.drain()
         while self.exit_handlers:
             with suppress(KeyboardInterrupt, SystemExit):
                 self.exit_handlers.pop()()
         process_exit.finish()
+
+    def _join(self, is_selected: Callable[[threading.Thread], bool]) -> None:
+        while (thread := next(filter(is_selected, self.group.threads), None)) is not None:
+            thread.join()
+
+
+def _require_sync(result: object, advice: str) -> object:
+    if inspect.iscoroutine(result):
+        result.close()
+        raise InvalidValue(f"cannot run the async function {result.__qualname__} in a thread; {advice}")
+    return result
 
 
 current_program: ContextVar[ThreadedProgram | None] = ContextVar("gossipgroups.testing.program", default=None)

@@ -28,7 +28,6 @@ from gossipgroups.testing.threads import python_internals
 from gossipgroups.testing.threads.guards import REFUSED_FUNCTIONS, REFUSED_METHODS, refuse, refuse_call
 from gossipgroups.testing.threads.program import ThreadedProgram, current_program
 from gossipgroups.testing.threads.turns import Lock, VirtualThread, here, outside, wait_until
-from gossipgroups.transport.reactor.futures import Future, wait_for
 
 WALL_TIME_AT_ZERO = 1_700_000_000.0
 """What a correct wall clock shows when trio's clock is at 0."""
@@ -124,16 +123,7 @@ async def _run_sync(real: Any, function: Callable[..., Any], *args: Any, **optio
     """Run a coordinator's seed function, or read its key file, in a simulated thread."""
     if (program := _program()) is None:
         return await real(function, *args, **options)
-    future: Future[Any] = Future()
-
-    def run() -> None:
-        try:
-            future.set_result(function(*args))
-        except Exception as error:
-            future.set_exception(error)
-
-    await program.start_thread(run, "gossipgroups-worker")
-    return await wait_for(future)
+    return await program.run_in_thread(partial(function, *args), "gossipgroups-worker")
 
 
 class _NumberedFuture(futures.Future[Any]):
