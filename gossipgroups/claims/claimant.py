@@ -150,8 +150,11 @@ class Claimant:
         )
         if drawn := exclusive & ~self.tokens.shards:
             self.tokens.draw(drawn, old.version + 1, local.node.wall_time)
-            # An isolated node must lose the conflicts that its takeovers will cause.
-            new = new._replace(epoch=0 if local.node.is_minority else self.tokens.highest)
+        if started:
+            # An isolated node must lose the conflicts that its takeovers will cause. A token alone does not
+            # count, because a returning node draws some before it has met its successors.
+            latest = max(old.epoch, *(self.tokens[shard].value for shard in shards_in(started)))
+            new = new._replace(epoch=0 if local.node.is_minority else latest)
         if drawn or new.claimed != old.claimed:  # a write for this alone would delay others' convergence
             new = new._replace(fence=self.tokens.highest)
         new = self._complete(new, added, peers, local, now)

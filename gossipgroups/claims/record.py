@@ -43,7 +43,7 @@ class Claim(NamedTuple):
     fence: int = 0
     """The highest fencing token that the node has drawn or seen."""
     epoch: int = 0
-    """The token that the node drew last, or 0 if it was cut off then. The highest wins a conflict."""
+    """The token of its latest run, or 0 if it was cut off when that started. The highest wins a conflict."""
     is_new: bool = False
     """Whether the node is on probation."""
     is_unresponsive: bool = False

@@ -26,6 +26,9 @@ CASES = {
     "busy standby": Case("abcd", faults=(Fault("busy", "a", down=45), Fault("stop", "b", down=40, at=3))),
     "missed lease": Case(faults=(Fault("lease", "a", down=5),)),
     "long pause": Case(jobs=(Work(shards=12),), faults=(Fault("pause", "a", down=15),)),
+    "returning member that claims a shard before it meets its successor": Case(
+        jobs=(Work("0"), Work("1", 3)), faults=(Fault("isolate", "b", 5.68, 0.73, at=0.42),), seed=600408
+    ),
     "poisoned shard that only a failed member has room for": Case(
         jobs=(Work("0", 5),), faults=(Fault("poison", down=4.84, up=7.16, times=3),), limits={"b": 2}, seed=68
     ),

@@ -103,7 +103,15 @@ def test_token_exceeds_those_seen_and_the_wall_clock(wall_time, token):
     local = CANDIDATE._replace(node=NodeConditions(wall_time))
     claimant.step([peer(SINGLE, running=1, fence=5_000_000)], local, 1.0)
     claimant.step([], local, 2.0)
-    assert claimant.tokens[0].value == claimant.claim.fence == claimant.claim.epoch == token
+    assert claimant.tokens[0].value == claimant.claim.fence == token
+
+
+def test_epoch_rises_only_when_a_shard_starts():
+    claimant = Claimant(SINGLE, b"own", 1.0, 1, 0.0)
+    claimant.step([], CANDIDATE, 1.0)
+    assert (claimant.claim.waiting, claimant.claim.epoch) == (1, 0)
+    claimant.step([], CANDIDATE._replace(converged=claimant.claim.version), 2.0)
+    assert claimant.claim.epoch == claimant.tokens[0].value > 0
 
 
 def test_old_assignment_is_used_while_an_old_release_takes_part():
