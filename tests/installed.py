@@ -11,7 +11,9 @@ import pkgutil
 import subprocess
 import sys
 import sysconfig
+import tempfile
 import tomllib
+from importlib.util import find_spec
 from pathlib import Path
 
 import gossipgroups
@@ -26,6 +28,8 @@ def check(kind: str) -> None:
     location = Path(gossipgroups.__file__).parent
     if location.parent not in {Path(sysconfig.get_path(key)) for key in ("purelib", "platlib")}:
         sys.exit(f"{location} is not the installed package")
+    if find_spec("sims") is not None:
+        sys.exit("the top-level package sims must not be installed")
     targets = tomllib.loads(Path("pyproject.toml").read_text())["tool"]["hatch"]["build"]["targets"]
     source_only = targets["wheel"]["hooks"]["mypyc"]["exclude"]
     count = 0
@@ -39,9 +43,13 @@ def check(kind: str) -> None:
 
 
 def main(kind: str) -> None:
-    """Check the installation, then run the demo and the quick API tests."""
+    """Check the installation, then run the demo, a simulation and the quick API tests."""
     check(kind)
-    subprocess.run([Path(sysconfig.get_path("scripts"), "gossipgroups"), "demo"], check=True)
+    command = Path(sysconfig.get_path("scripts"), "gossipgroups")
+    subprocess.run([command, "demo"], check=True)
+    with tempfile.TemporaryDirectory() as folder:  # the page needs the package's data files
+        flags = ["--nodes", "3", "--shards", "4", "--duration", "1s", "--html", "run.html"]
+        subprocess.run([command, "simulate", *flags], cwd=folder, check=True)
     subprocess.run([sys.executable, "-m", "pytest", "-q", "-n", "2", "-m", "not long", *QUICK], check=True)
 
 

@@ -7,6 +7,7 @@ also find a suitable wheel for every platform.
 from __future__ import annotations
 
 import os
+import re
 import shutil
 import subprocess
 import sys
@@ -54,6 +55,22 @@ def install(python: str, package: Path, environment: Path) -> Path:
     return commands
 
 
+def follow_readme(python: str, wheel: Path, folder: Path) -> None:
+    """Run the README's three uses as written, with only the wheel and the example script of the checkout."""
+    readme = (ROOT / "README.md").read_text("utf-8")
+    (folder / "examples").mkdir(parents=True)
+    shutil.copy(ROOT / "examples/property_test.py", folder / "examples")
+    (folder / "embedded.py").write_text(re.findall(r"```python\n(.*?)```", readme, re.DOTALL)[0], "utf-8")
+    uses = readme.partition("## Three ways to use it")[2].partition("\n## ")[0]
+    simulation, property_test = re.findall(r"```sh\n(.*?)```", uses, re.DOTALL)
+    run(python, "-m", "venv", folder / ".venv")
+    for script in (".venv/bin/pip install '.'\n.venv/bin/python embedded.py", simulation, property_test):
+        run(
+            "sh", "-exc", script.replace("install '.", f"install --quiet '{wheel}"), cwd=folder, PYTHONPATH=""
+        )
+    assert (folder / "run.html").is_file()
+
+
 def selected_file(python: str | Path, wheels: Path, target: Path, *platform: str) -> str:
     """Return the name of the file that pip selects for an interpreter or platform."""
     pip = (python, "-m", "pip", "download", "--quiet", "--no-index", "--no-deps", "--pre")
@@ -94,6 +111,7 @@ def main(versions: list[str]) -> None:
             "pure",
             cwd=test_root,
         )
+        follow_readme(sys.executable, pure, scratch / "readme")
         run(install(sys.executable, source, scratch / "source") / "gossipgroups", "demo", cwd=test_root)
         print(
             *sorted(f"{path.stat().st_size:>10,} bytes  {path.name}" for path in wheels.iterdir()), sep="\n"
