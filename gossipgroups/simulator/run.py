@@ -119,7 +119,7 @@ def _warnings(
     scenario: Scenario, network: ScenarioNetwork, observer: Observer, result: Result
 ) -> Iterator[str]:
     if observer.exits:
-        hosts = listed(sorted(observer.exits, key=network.hosts.index))
+        hosts = listed([host for host in network.hosts if host in observer.exits])
         yield (
             f"the program ended by itself on {hosts}, first at {min(observer.exits.values()):.3f} s. It is "
             "restarted only if it reached no seed, or when a fault ends"

@@ -78,7 +78,7 @@ class Lanes:
             ]
 
         jobs = sorted(self.lanes, key=label)
-        sections = [
+        sections: list[dict[str, Any]] = [
             {"title": label(job), "labels": None, "lanes": [encode(lane) for lane in self.lanes[job]]}
             for job in jobs
             if job.shards is not None
