@@ -9,46 +9,59 @@ from __future__ import annotations
 
 import asyncio
 import unicodedata
+from itertools import pairwise
 
 import pytest
 import trio
 from hypothesis import example, given, settings
 
-from examples import property_test, remote_calls, sharded_search, simulated_agent
-from examples.worker_pool import GROUP, share
-from gossipgroups import Coordinator, get_coordinator, open_coordinator
+from examples import fleet, property_test, remote_calls, sharded_search, simulated_agent
+from gossipgroups import get_coordinator
 from gossipgroups.testing import Crash, Cut, Heal, Partition, Schedule, Wait
 from gossipgroups.testing.strategies import PATIENT, schedules
 
 pytestmark = pytest.mark.usefixtures("untraced")
 
 EXAMPLES = 15
-JOBS = 100
 WORKERS = ("one", "two", "three")
 
 
-@settings(PATIENT, max_examples=EXAMPLES)
-@given(schedules(("pool", *WORKERS), spare=["pool"]))
-def test_all_jobs_are_assigned(schedule: Schedule) -> None:
-    observer: list[Coordinator] = []
+@pytest.mark.long
+@settings(PATIENT, max_examples=3)
+@given(schedules(WORKERS, most=4))
+@example(Schedule(WORKERS, (Partition({"one"}), Wait(10.0), Heal(), Wait(5.0), Crash("two"))))
+def test_fleet_serves_each_tenant_once_and_makes_progress(schedule: Schedule) -> None:
+    agents: dict[str, fleet.Agent] = {}
+    progress: dict[str, list[tuple[float, str, int]]] = {}
 
     async def program(host: str) -> None:
-        seeds = () if host == "pool" else ["pool:7946"]
-        async with open_coordinator(host, bind="0.0.0.0:7946", seeds=seeds) as coordinator:
-            if host == "pool":
-                observer.append(coordinator)
-                await coordinator.create_group(GROUP)
-            else:
-                await share(coordinator, host, JOBS)
-            await trio.sleep_forever()
+        """Each agent has one skill, and brings a tenant that stays and one that it drops."""
 
-    def all_jobs_are_assigned(up: frozenset[str]) -> None:
-        (pool,) = observer
-        shares = {member: pool.get_member_capabilities(GROUP, member) for member in pool.get_members(GROUP)}
-        assert shares.keys() == up - {"pool"}
-        assert sum(assigned["jobs"] for assigned in shares.values()) == (JOBS if shares else 0)
+        def report(tenant: str, done: int) -> None:
+            progress.setdefault(tenant, []).append((trio.current_time(), host, done))
 
-    schedule.play(program, after_calm=all_jobs_are_assigned, within=30)
+        url = f"gossip://{','.join(WORKERS)}?bind=0.0.0.0:7946"
+        async with get_coordinator(url, host) as coordinator, asyncio.TaskGroup() as tasks:
+            agents[host] = fleet.Agent(coordinator, [fleet.SKILLS[WORKERS.index(host)]])
+            tasks.create_task(agents[host].run(report))
+            for topic, tenant in [("add", host), ("add", f"{host}-trial"), ("drop", f"{host}-trial")]:
+                await asyncio.sleep(2)
+                assert (await coordinator.ask(fleet.AGENTS, f"{topic}-tenant", tenant, to=host)).values
+
+    def one_planner_sees_progress(tenant: str) -> bool:
+        recent = [entry[1:] for entry in progress.get(tenant, ()) if entry[0] > trio.current_time() - 8]
+        has_advanced = any(earlier < later for (_, earlier), (_, later) in pairwise(recent))
+        return has_advanced and len({planner for planner, _ in recent}) == 1
+
+    def each_tenant_is_served_once(up: frozenset[str]) -> None:
+        served = sorted(tenant for host in up for tenant in agents[host].done)
+        for host in up:
+            assert served == sorted(agents[host].tenants)
+            assert host in served
+            assert f"{host}-trial" not in served
+        assert all(map(one_planner_sees_progress, served))
+
+    schedule.play(program, backend="asyncio", after_calm=each_tenant_is_served_once, within=25)
 
 
 @settings(PATIENT, max_examples=EXAMPLES)

@@ -47,13 +47,13 @@ def test_every_example_has_a_test() -> None:
         "blocking.py",
         "fenced_store.py",
         "first_group.py",
+        "fleet.py",
         "property_test.py",
         "remote_calls.py",
         "sharded_search.py",
         "simulated_agent.py",
         "tooz_group.py",
         "tooz_watch.py",
-        "worker_pool.py",
     ]
 
 
@@ -126,6 +126,21 @@ def test_fenced_store_rejects_the_paused_writer() -> None:
     ]
 
 
+@pytest.mark.long
+def test_fleet_serves_a_tenant_that_the_command_line_adds() -> None:
+    url = f"gossip:///fleet-{os.getpid()}"
+    command = [sys.executable, str(EXAMPLES / "fleet.py"), "ada", "summarise", "--url", url]
+    add = [sys.executable, "-m", "gossipgroups.cli", "ask", "agents", "add-tenant", '"acme"', "--to", "ada"]
+    with subprocess.Popen(command, stdout=subprocess.PIPE, text=True) as agent:
+        try:
+            with gossipgroups.get_coordinator(url) as observer:
+                next(observer.views("agents", min_members=1))
+            subprocess.run([*add, url, "--timeout", str(LIMIT)], capture_output=True, check=True)
+            assert any(re.fullmatch(r"acme: [1-9]\d* done\n", line) for line in agent.stdout)
+        finally:
+            agent.kill()
+
+
 def test_sharded_search_survives_a_killed_worker() -> None:
     url = f"gossip:///sharded-search-{os.getpid()}"
 
@@ -184,20 +199,6 @@ def test_tooz_watch_sees_tooz_group_join_and_leave() -> None:
     assert found == "the group already exists"
     assert output.splitlines() == [f"joined: {name}", f"left: {name}"]
     assert (watch.returncode, errors) == (0, "")
-
-
-def test_worker_pool() -> None:
-    lines = run("worker_pool.py", "--workers", "3", "--jobs", "300")
-    assert lines[0] == "3 workers share 300 jobs:"
-    assert lines[4] == "worker-3 is killed:"
-    before = {name: int(share) for name, share in (line.split() for line in lines[1:4])}
-    after = {name: (int(share), int(more)) for name, share, more in (line.split() for line in lines[5:])}
-    assert set(before) == {"worker-1", "worker-2", "worker-3"}
-    assert set(after) == {"worker-1", "worker-2"}
-    assert sum(before.values()) == sum(share for share, _ in after.values()) == 300
-    assert all(share == before[name] + more for name, (share, more) in after.items())
-    assert sum(more for _, more in after.values()) == before["worker-3"]
-    assert all(more >= 0 for _, more in after.values()), "surviving workers must keep their jobs"
 
 
 @pytest.mark.long
