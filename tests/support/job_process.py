@@ -8,6 +8,8 @@ cleanup has ended, so the kernel detects an overlap without relying on the libra
 
 With `store`, a job instead advances an offset in the store of `examples/fenced_store.py`, and SIGUSR1 makes
 the worker stop itself with SIGSTOP just before its next write.
+
+With `serves`, a worker also answers routed requests, and records whether it ran their shard throughout.
 """
 
 from __future__ import annotations
@@ -30,6 +32,7 @@ import gossipgroups as gg
 
 GROUP = "workers"
 WRITE_INTERVAL = 0.5
+SERVICE_TIME = 0.2
 
 
 class WarningRecorder(logging.Handler):
@@ -72,12 +75,22 @@ def make_fenced_job(path, record):
     return job
 
 
+def make_handler(running, record):
+    async def handler(sender, number, target):
+        run = running.get(target.shard)
+        record("request", number=number)
+        await trio.sleep(SERVICE_TIME)
+        return run is not None and running.get(target.shard) is run
+
+    return handler
+
+
 async def work(folder, name, shards, cleanup, config, **options):
     """`config` holds fields of `Config`, and may hold those of a `Majority` under "majority".
 
-    `options` may hold `store`, `bind` and `seeds`. The others are passed to `run_shards` or `run_in_one`.
+    `options` may hold `store`, `serves`, `bind` and `seeds`. The others are options of the job.
     """
-    store = options.pop("store", None)
+    store, serves, running = options.pop("store", None), options.pop("serves", False), {}
     network = {key: options.pop(key) for key in ("bind", "seeds") if key in options}
     if "majority" in config:
         options["majority"] = gg.Majority(**config.pop("majority"))
@@ -98,6 +111,7 @@ async def work(folder, name, shards, cleanup, config, **options):
     async def locking_job(shard=0):
         file = os.open(folder / f"shard-{shard}", os.O_RDWR | os.O_CREAT)
         record("start", shard=shard)
+        running[shard] = object()
         try:
             if not try_lock(file):
                 record("overlap", shard=shard, holder=int(os.pread(file, 20, 0) or 0))
@@ -105,6 +119,7 @@ async def work(folder, name, shards, cleanup, config, **options):
                     await trio.sleep(0.01)
             await trio.sleep_forever()
         finally:
+            del running[shard]
             record("cancel", shard=shard)
             with trio.CancelScope(shield=True):
                 await trio.sleep(cleanup)
@@ -120,6 +135,8 @@ async def work(folder, name, shards, cleanup, config, **options):
             ) as own,
             trio.open_nursery() as nursery,
         ):
+            if serves:
+                own.answer_owner(GROUP, "work", make_handler(running, record))
             await own.join_group(GROUP, create=True)
             own.watch_leave_group(GROUP, lambda event: record("leave", member=event.member_id))
             if shards is None:
@@ -133,6 +150,7 @@ async def work(folder, name, shards, cleanup, config, **options):
 
 
 def serve(folder):
+    _ = gg.open_coordinator  # loads the lazy modules once, instead of in each worker
     pids = []  # never reaped, so that no other process can get one of these ids
     try:
         for line in sys.stdin:
