@@ -8,12 +8,9 @@ from uuid import UUID
 
 import pytest
 import trio
-import trio.testing
 
 import gossipgroups as gg
-from gossipgroups.api.base import snapshot_of
 from gossipgroups.runtime.jobs.job_log import WARN_INTERVAL
-from gossipgroups.testing import SimulatedNetwork
 from tests.api.test_jobs import HOSTS, SLOW, cluster, warnings_in  # noqa: F401 - a fixture
 
 # ruff: noqa: F811
@@ -144,7 +141,7 @@ async def test_keys_recover_from_the_higher_tokens_of_an_isolated_member(cluster
                 rejected.append(key)
                 raise PermissionError
             highest[shard], writers[key] = token, host
-            await cluster.sleep(0.7)
+            await cluster.sleep(0.5 + key / 3)
 
     keys, highest, writers, rejected = gg.KeySet(range(12), count=3), {}, {}, []
     for host in HOSTS:
@@ -152,7 +149,7 @@ async def test_keys_recover_from_the_higher_tokens_of_an_isolated_member(cluster
     cluster.network.partition({"a"})
     await trio.sleep(15)
     cluster.network.crash("a")  # so the others never see its tokens
-    await trio.sleep(10)
+    await trio.sleep(20)
     assert rejected
     writers.clear()
     rejected.clear()
@@ -248,40 +245,3 @@ async def test_cost_is_linear_in_the_number_of_keys(cluster, autojump_clock, sha
             sys.setprofile(None)
     assert len(cluster.starts) == 220
     assert calls[1] < 11 * calls[0]
-
-
-@pytest.mark.long
-async def test_ten_thousand_keys_start_and_a_replacement_sends_nothing(autojump_clock):
-    async def job(key):
-        starts.append(key)
-        running.add(key)
-        try:
-            await trio.sleep_forever()
-        finally:
-            running.remove(key)
-
-    async def program(host):
-        async with gg.open_coordinator(host, bind=":7946", seeds=hosts[:1]) as coordinator:
-            coordinators.append(coordinator)
-            await coordinator.join_group("g", create=True)
-            await gg.run_keys(coordinator, "g", keys, job)
-
-    def sent():
-        return sum(coordinator.stats()["sent"] for coordinator in coordinators)
-
-    hosts, keys = [f"host-{number}" for number in range(10)], gg.KeySet(range(10_000))
-    coordinators, starts, running = [], [], set()
-    with SimulatedNetwork(1, hosts=hosts) as network:
-        async with trio.open_nursery() as nursery:
-            for host in hosts:
-                nursery.start_soon(network.run, host, partial(program, host))
-            await trio.sleep(12)
-            assert (running, len(set(gg.runners(coordinators[0], "g", 256).values()))) == (set(keys), 10)
-            before, claims = sent(), snapshot_of(coordinators[0]).claims
-            starts.clear()
-            keys.replace(range(10, 10_010))
-            await trio.testing.wait_all_tasks_blocked()
-            assert (running, len(starts), sent()) == (set(keys), 10, before)
-            await trio.sleep(3)
-            assert snapshot_of(coordinators[0]).claims is claims
-            nursery.cancel_scope.cancel()

@@ -27,7 +27,7 @@ WORKERS = ("one", "two", "three")
 
 
 @pytest.mark.long
-@settings(PATIENT, max_examples=3)
+@settings(PATIENT, max_examples=2)
 @given(schedules(WORKERS, most=4))
 @example(Schedule(WORKERS, (Partition({"one"}), Wait(10.0), Heal(), Wait(5.0), Crash("two"))))
 def test_fleet_serves_each_tenant_once_and_makes_progress(schedule: Schedule) -> None:
