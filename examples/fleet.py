@@ -53,7 +53,7 @@ class Agent:
 
     def add_load(self, change: int) -> None:
         self.load += change
-        self.peers.update_capabilities(AGENTS, {"skills": self.skills, "load": self.load})
+        _ = self.peers.update_capabilities(AGENTS, {"skills": self.skills, "load": self.load})  # no wait
 
     async def serve_tenant(self, tenant: str) -> None:
         self.done[tenant] = 0
