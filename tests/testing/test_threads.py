@@ -22,7 +22,7 @@ from time import sleep
 import pytest
 import trio
 
-from gossipgroups import InvalidValue, get_coordinator, start_in_one, start_shards
+from gossipgroups import InvalidValue, Key, get_coordinator, start_in_one, start_shards
 from gossipgroups.testing import (
     BadLines,
     Busy,
@@ -378,6 +378,21 @@ def test_seed_function_runs_in_virtual_time():
             forever()
 
     play(program, hosts=HOSTS, after_calm=lambda up: seen == {"alpha": 2, "beta": 2})
+
+
+def test_key_file_is_reloaded_in_virtual_time(tmp_path, caplog):
+    path = tmp_path / "cluster.keys"
+    path.touch(0o600)
+    path.write_text(Key.generate(os.urandom).text)
+
+    def program(host):
+        with get_coordinator(f"{URL}&keys={path}", host):
+            path.write_text(f"{path.read_text()}\n{Key.generate(os.urandom).text}")
+            time.sleep(3)
+
+    with caplog.at_level(logging.INFO, "gossipgroups"):
+        play(program)
+    assert any("now uses keys" in message for message in caplog.messages)
 
 
 def test_tooz_program_with_a_heartbeat_tracks_the_members():

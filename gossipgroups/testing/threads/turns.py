@@ -15,6 +15,7 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from contextvars import copy_context
 from functools import partial
+from heapq import heappop, heappush
 from itertools import count
 from math import inf
 from queue import SimpleQueue
@@ -176,6 +177,10 @@ class ThreadGroup:
         self.threads: dict[threading.Thread, VirtualThread] = {}
         self.numbers = count()
         self._seed = seed
+        self._waiting: list[tuple[float, int, VirtualThread]] = []
+        """A heap by deadline. An entry is stale if its thread's deadline has changed since."""
+        self._ready: list[tuple[int, int, VirtualThread]] = []
+        """A heap by priority."""
         self._is_killed = False
         self._sleep = trio.CancelScope()
         simulation.groups[self] = None
@@ -193,17 +198,27 @@ class ThreadGroup:
         """Make `run_until` look for threads that can continue."""
         self._sleep.cancel()
 
+    def schedule(self, thread: VirtualThread, deadline: float) -> None:
+        """Set the virtual time from which a thread can run."""
+        thread.deadline = deadline
+        if deadline < inf:
+            heappush(self._waiting, (deadline, thread.number, thread))
+
     async def run_until(self, last: VirtualThread) -> None:
         """Give turns until a thread has ended or the group is killed."""
+        waiting, ready = self._waiting, self._ready
         while not (last.has_ended or self.is_killed):
-            now, threads = self.simulation.now(), list(self.threads.values())
-            if ready := [thread for thread in threads if thread.deadline <= now]:
-                # A hash has no state, so a needless wake-up cannot change the order of later turns.
-                self.simulation.give_turn(min(ready, key=lambda each: hash((self._seed, now, each.number))))
-            else:
-                deadline = min((thread.deadline for thread in threads), default=now)
-                with trio.CancelScope(deadline=deadline) as self._sleep:
+            now = self.simulation.now()
+            while waiting and (waiting[0][0] <= now or waiting[0][0] != waiting[0][2].deadline):
+                _, number, thread = heappop(waiting)
+                if thread.deadline <= now:
+                    # A hash has no state, so a needless wake-up cannot change the order of later turns.
+                    heappush(ready, (hash((self._seed, now, number)), number, thread))
+            if not ready:
+                with trio.CancelScope(deadline=waiting[0][0] if waiting else inf) as self._sleep:
                     await trio.sleep_forever()
+            elif (thread := heappop(ready)[2]).deadline <= now and not thread.has_ended:
+                self.simulation.give_turn(thread)
 
     def unwind(self) -> None:
         """Kill the remaining threads, and wait for their end."""
@@ -226,8 +241,7 @@ class VirtualThread:
     def __init__(self, group: ThreadGroup, real: threading.Thread) -> None:
         self.group, self.real, self._simulation = group, real, group.simulation
         self.number = next(group.numbers)
-        self.deadline = -inf
-        """The virtual time from which it can run."""
+        self.deadline = inf
         self.turn: SimpleQueue[None] = SimpleQueue()
         self.has_ended = False
         self.is_alive = True
@@ -243,7 +257,7 @@ class VirtualThread:
 
     def wake(self) -> None:
         """Make the thread check what it is waiting for."""
-        self.deadline = -inf
+        self.group.schedule(self, -inf)
         self._simulation.call_in_trio(self.group.wake)
 
     def signal(self, handler: Callable[[], object]) -> None:
@@ -254,7 +268,7 @@ class VirtualThread:
     def wait(self, deadline: float) -> None:
         """End the turn until `wake` is called or the deadline passes."""
         if not self.group.is_killed and self._on_signal is None:
-            self.deadline = deadline
+            self.group.schedule(self, deadline)
             self._simulation.turn_ended.put(None)
             self.turn.get()
         if self.group.is_killed:
