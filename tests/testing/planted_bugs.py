@@ -1,4 +1,4 @@
-"""Six small applications, each with an optional bug of a different kind, and the property that it breaks.
+"""Small applications, each with an optional bug of a different kind, and the property that it breaks.
 
 Each function takes a schedule, and plays the correct application unless `buggy` is set.
 """
@@ -6,6 +6,9 @@ Each function takes a schedule, and plays the correct application unless `buggy`
 from __future__ import annotations
 
 import asyncio
+import queue
+import threading
+import time
 from itertools import count
 
 import trio
@@ -18,6 +21,7 @@ from gossipgroups import (
     get_coordinator,
     open_coordinator,
     owner,
+    start_shards,
 )
 
 HOSTS = ("a", "b", "c")
@@ -192,3 +196,104 @@ def lost_write(schedule, buggy):
         return acknowledged <= database | buffered
 
     schedule.play(service, backend="asyncio", after_calm=acknowledged_orders_survive, within=RECOVERY_TIME)
+
+
+def unjoined_thread(schedule, buggy):
+    """A threaded consumer reads each shard in a helper thread. The bug does not wait for its end."""
+    readers = []
+
+    def consumer(host):
+        def read(shard, stop):
+            readers.append((shard, host))
+            try:
+                while not stop.is_set():
+                    time.sleep(3)  # a batch
+            finally:
+                readers.remove((shard, host))
+
+        def consume(shard, stop):
+            reader = threading.Thread(target=read, args=(shard, stop))
+            reader.start()
+            stop.wait()
+            if not buggy:
+                reader.join()
+
+        with get_coordinator(URL, host) as coordinator:
+            coordinator.join_group(GROUP, create=True).get()
+            with start_shards(coordinator, GROUP, 3, consume):
+                threading.Event().wait()
+
+    def each_shard_has_one_reader(up):
+        for shard in range(3):
+            hosts = [host for each, host in readers if each == shard]
+            assert len(hosts) <= 1, (
+                f"the reader threads of shard {shard} run on {' and '.join(hosts)} at once"
+            )
+
+    schedule.play(consumer, backend="threads", always=each_shard_has_one_reader, within=10)
+
+
+def daemon_writer(schedule, buggy):
+    """A threaded service queues orders for a writer thread. The bug exits without waiting for the queue."""
+    orders = count()
+    queued = {}
+
+    def service(host):
+        backlog, unwritten = queue.Queue(), queued.setdefault(host, [])
+
+        def write():
+            while True:
+                order = backlog.get()
+                time.sleep(0.9)  # the database's latency
+                unwritten.remove(order)
+                backlog.task_done()
+
+        threading.Thread(target=write, name="writer", daemon=True).start()
+        with get_coordinator(URL, host) as coordinator:
+            coordinator.join_group(GROUP, create=True).get()
+            try:
+                while True:
+                    time.sleep(1)  # until the next order arrives
+                    unwritten.append(order := f"order-{next(orders)}")
+                    backlog.put(order)
+            except KeyboardInterrupt:
+                if not buggy:
+                    backlog.join()
+
+    def no_order_is_lost(up):
+        for host in sorted(queued.keys() - up):
+            assert not queued[host], f"{host} has exited, but its writer thread had not stored {queued[host]}"
+
+    schedule.play(service, backend="threads", after_calm=no_order_is_lost, within=5)
+
+
+def callback_race(schedule, buggy):
+    """A threaded monitor polls its peers. The bug lets the leave callback remove one during its poll."""
+
+    def monitor(host):
+        polls, lock = {}, threading.Lock()
+
+        def on_join(event):
+            with lock:
+                polls[event.member_id] = 0
+
+        def on_leave(event):
+            with lock:
+                del polls[event.member_id]
+
+        coordinator = get_coordinator(URL, host)
+        coordinator.watch_join_group(GROUP, on_join)
+        coordinator.watch_leave_group(GROUP, on_leave)
+        with coordinator:
+            coordinator.join_group(GROUP, create=True).get()
+            while True:
+                time.sleep(0.1)
+                with lock:
+                    peers = sorted(polls)
+                for peer in peers:
+                    time.sleep(0.5)  # the request
+                    with lock:
+                        if buggy or peer in polls:
+                            polls[peer] += 1
+
+    schedule.play(monitor, backend="threads", within=10)

@@ -1,4 +1,4 @@
-"""The search finds six planted application bugs, and the correct applications survive it.
+"""The search finds nine planted application bugs, and the correct applications survive it.
 
 The test replays one short schedule for each bug. To run the searches themselves:
 
@@ -26,6 +26,10 @@ STRATEGIES = {
     "unhandled_failure": schedules(HOSTS, spare=["a"]),
     "expired_lease": schedules(HOSTS),
     "lost_write": schedules(HOSTS),
+    # Without a majority, both sides of a partition run a shard.
+    "unjoined_thread": schedules(HOSTS, faults=[Crash, Stop]),
+    "daemon_writer": schedules(HOSTS, faults=[Stop, Pause, Partition]),  # a crash may lose the queue
+    "callback_race": schedules(HOSTS),
 }
 
 
@@ -53,6 +57,9 @@ def search_correct(name, data):
         ("unhandled_failure", [Crash("b")], "every_job_has_a_live_worker"),
         ("expired_lease", [Pause("a"), Wait(5.0)], "all_workers_are_members"),
         ("lost_write", [Crash("a"), Crash("b"), Crash("c")], "acknowledged_orders_survive"),
+        ("unjoined_thread", [Stop("a"), Wait(3.0), Start("a")], "reader threads of shard"),
+        ("daemon_writer", [Wait(0.5), Stop("a")], "had not stored"),
+        ("callback_race", [Stop("c")], "'c'"),
     ],
 )
 def test_schedule_breaks_only_the_buggy_application(name, steps, message):
@@ -60,5 +67,5 @@ def test_schedule_breaks_only_the_buggy_application(name, steps, message):
     hosts = VOTERS if name == "split_brain" else HOSTS
     play(Schedule(hosts), buggy=True)  # the bug needs a fault
     play(Schedule(hosts, tuple(steps)), buggy=False)
-    with pytest.raises((AssertionError, MemberNotJoined), match=message):
+    with pytest.raises((AssertionError, KeyError, MemberNotJoined), match=message):
         play(Schedule(hosts, tuple(steps)), buggy=True)
