@@ -64,7 +64,7 @@ class Views:
                     self._outages[slot].append((index, outage))
         self._everyone = self._down = _bitmap(slots)
         self._exited = 0
-        """Nodes without a running program, which need not be due to an outage."""
+        """Nodes without a running program. Unless an outage is the cause, views may still hold them."""
         self._outsiders = 0 if everyone_joins else self._everyone
         """Nodes that have not joined the group, or have chosen to leave it."""
         self._paused = 0
@@ -191,13 +191,12 @@ class Views:
             return "down"
         if self._paused >> slot & 1:
             return "paused"
-        view, reachable = self._views[slot], self._reachable[slot] & ~self._exited
-        if reachable & ~view & ~self._paused & ~self._outsiders:
+        view, reachable = self._views[slot], self._reachable[slot]
+        if reachable & ~view & ~(self._paused | self._exited | self._outsiders):
             return "incomplete"
         if view & ~reachable:
             return "stale"
-        gone = self._down | self._exited | self._never_resuming
-        return "correct" if reachable | gone == self._everyone else "partitioned"
+        return "correct" if reachable | self._down | self._never_resuming == self._everyone else "partitioned"
 
     def correct_at(self, slot: int, since: float, until: float) -> float:
         """Return when the view's last error between two times ended: `since` if none, infinity if never."""

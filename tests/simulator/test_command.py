@@ -250,3 +250,10 @@ def test_program_file_that_starts_on_import_is_refused(tmp_path: Path) -> None:
     result = invoke(f"--program {file}:main")
     assert result.exit_code == 2
     assert "eager_agent.py, line 2" in result.stderr
+
+
+def test_exit_of_a_program_does_not_prolong_the_recovery_from_a_fault() -> None:
+    others = report(f"--nodes 4 --kill node4@1s --duration 3s --program {AGENTS}:failing")["phases"][2][
+        "sides"
+    ]["others"]
+    assert others["recovery_seconds"]["max"] < 0.5
