@@ -269,11 +269,10 @@ def _job_lines(scenario: Scenario, rows: list[list[str]]) -> Iterator[str]:
     headings = list(zip(*JOB_COLUMNS, strict=True))
     line = _aligner([*headings, *rows])
     titles = [_title(phase) for phase in scenario.phases]
-    width = min(WIDTH - len(line(headings[0])), max(map(len, titles)))
+    width = min(max(0, WIDTH - len(line(headings[0]))), max(map(len, titles)))
     for title, cells in zip(["", "", *titles], [*headings, *rows], strict=True):
-        *above, last = wrap(title, max(width, 16), subsequent_indent="  ") or [""]
-        yield from above
-        yield (last.ljust(width) + line(cells)).rstrip()
+        start = title.ljust(width) if len(title) <= width else f"{title}\n{'':{width}}"
+        yield (start + line(cells)).rstrip()
 
 
 def _headings(columns: Iterable[tuple[str, str]]) -> Iterator[str]:

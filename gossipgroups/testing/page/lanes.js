@@ -3,7 +3,8 @@
 
 // Builds the sections, and returns the function that updates them.
 function startLanes({ add, label, prepare, drawAxis, xOf, timeAt, plotWidth, LEFT, AXIS, seek }) {
-  const HEIGHT = 384, MAX_ROW = 16, TOP = 16, MIN_LABELLED_ROW = 12, MAX_KEY = 48, OPEN_LANES = 1024;
+  const HEIGHT = 384, MAX_ROW = 16, TOP = 16, MIN_LABELLED_ROW = 12, MAX_KEY = 48;
+  const OPEN_LANES = 1024, FEW_LANES = 64; // after the first, only sections of few lanes start open
   // Owners are pale, and never red, so that gaps and overlaps stand out. Neighbouring numbers differ most.
   const ownerColour = (host) =>
     `hsl(${Math.round(50 + ((host * 0.618034) % 1) * 250)} 60% ${[76, 62, 86][host % 3]}%)`;
@@ -64,7 +65,7 @@ function startLanes({ add, label, prepare, drawAxis, xOf, timeAt, plotWidth, LEF
   let laneCount = 0;
   const sections = film.jobs.map((job) => {
     const details = add(find("shards"), "details", "job");
-    details.open = laneCount < OPEN_LANES;
+    details.open = laneCount < OPEN_LANES || job.lanes.length <= FEW_LANES;
     laneCount += job.lanes.length;
     const facts = add(add(details, "summary", "", job.title), "span", "facts");
     const chart = add(details, "div", "chart");
