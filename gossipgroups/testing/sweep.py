@@ -92,7 +92,7 @@ def options(command: Command) -> Command:
         metavar="ADDRESS",
         default=None,
         help="Run on the Dask cluster with this scheduler, such as tcp://10.0.0.1:8786. Its workers need "
-        "this source tree on their PYTHONPATH.",
+        "the same code, installed or on their PYTHONPATH.",
     )
     @functools.wraps(command)
     def wrapped(*args: Any, jobs: int, dask: str | None, **kwargs: Any) -> Any:

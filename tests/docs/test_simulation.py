@@ -3,11 +3,12 @@
 from __future__ import annotations
 
 import tomllib
+from dataclasses import replace
 from math import inf
 
 import pytest
 
-from gossipgroups.simulator.document import KEYS, build
+from gossipgroups.simulator.document import KEYS, WORKLOAD_KEYS, build
 from gossipgroups.simulator.faults import OUTAGES
 from sims.run.simulate import simulate
 from sims.schedules import load, replay
@@ -35,8 +36,9 @@ def test_page_contains_a_schedule() -> None:
 def test_scenario_has_every_setting_and_recovers() -> None:
     [block] = [block for block in blocks_of(ROOT / "docs" / "simulation.md") if block.language == "toml"]
     document = tomllib.loads(block.code)
-    assert set(KEYS) <= set(document)
-    sides = simulate(build(document), 1).summary[-1]
+    assert {*KEYS, *WORKLOAD_KEYS} <= set(document)
+    # Shards would make this run several times slower.
+    sides = simulate(replace(build(document), job=None), 1).summary[-1]
     assert (sides["affected"].nodes, sides["others"].leaves.counts.total()) == (3, 9 * 3)
     assert sides["others"].recoveries.longest < inf
 
