@@ -175,13 +175,18 @@ def test_lanes_show_owners_and_overlap(browser, tmp_path) -> None:
 
 
 @pytest.mark.parametrize("width", [360, 1100])
-def test_history_with_thousands_of_shards_shows_a_short_gap(browser, tmp_path, width: int) -> None:
+def test_history_with_thousands_of_shards_shows_short_gaps_and_overlaps(
+    browser, tmp_path, width: int
+) -> None:
     hosts = ("a", MARKUP)
     jobs = (JobName("g", "first", 1024), JobName("g", "second", 1024), JobName("g", MARKUP, None))
     entries = [
         *(ProcessChange(0, host, "started") for host in hosts),
         *(ViewChange(0, host, host, "g", member, "joined", True) for host in hosts for member in hosts),
         *(JobChange(0, "a", job, shard, "started") for job in jobs for shard in range(job.shards or 1)),
+        JobChange(20, MARKUP, jobs[0], 3, "started"),
+        *(JobChange(20.001, host, jobs[0], 3, "ended") for host in hosts),
+        JobChange(20.002, "a", jobs[0], 3, "started"),
         JobChange(50, "a", jobs[0], 700, "ended"),
         JobChange(50.001, MARKUP, jobs[0], 700, "started"),
         Fault(60, MARKUP),
@@ -194,6 +199,8 @@ def test_history_with_thousands_of_shards_shows_a_short_gap(browser, tmp_path, w
     visit(browser, (tmp_path / "run.html").as_uri(), width)
     assert browser.execute_script("return document.documentElement.scrollWidth") <= width
     assert browser.find_elements("css selector", "img") == []
+    overlap = browser.execute_script("return colour('overlap')")
+    assert any(lane_colours(browser, 0, 15 + step / 20)[3] == overlap for step in range(-5, 6))
     gap = browser.execute_script("return colour('gap')")
     around = [lane_colours(browser, 0, 45 + step / 10).count(gap) for step in range(-4, 5)]
     assert (max(around), lane_colours(browser, 0, 30).count(gap)) == (1, 0)

@@ -8,7 +8,7 @@ function startLanes({ add, label, prepare, drawAxis, xOf, timeAt, plotWidth, LEF
   // Owners are pale, and never red, so that gaps and overlaps stand out. Neighbouring numbers differ most.
   const ownerColour = (host) =>
     `hsl(${Math.round(50 + ((host * 0.618034) % 1) * 250)} 60% ${[76, 62, 86][host % 3]}%)`;
-  const isProblem = (workers) => workers !== null && workers.length !== 1;
+  const layerOf = (workers) => (workers === null || workers.length === 1 ? 0 : workers.length ? 2 : 1);
   const workersAt = (lane, time) => last(lane, time)?.[1] ?? null;
 
   function fill(workers) {
@@ -31,10 +31,10 @@ function startLanes({ add, label, prepare, drawAxis, xOf, timeAt, plotWidth, LEF
       if (row >= MIN_LABELLED_ROW || shard % (2 ** Math.ceil(Math.log2(24 / row))) === 0) {
         label(context, name(shard), LEFT - 6, y + row / 2, "right", LEFT - 8);
       }
-      // Gaps and overlaps are drawn last and at least a pixel wide, so that short ones stay visible.
-      for (const problems of [false, true]) {
+      // Gaps and then overlaps are drawn last, and at least a pixel wide, so that short ones stay visible.
+      for (const layer of [0, 1, 2]) {
         lane.forEach(([time, workers], index) => {
-          if (problems !== isProblem(workers)) return;
+          if (layer !== layerOf(workers)) return;
           const x = Math.round(xOf(time));
           context.fillStyle = fill(workers);
           context.fillRect(x, y, Math.max(1, Math.round(xOf(lane[index + 1]?.[0] ?? film.end)) - x),
