@@ -57,9 +57,14 @@ def search_correct(name, data):
         ("unhandled_failure", [Crash("b")], "every_job_has_a_live_worker"),
         ("expired_lease", [Pause("a"), Wait(5.0)], "all_workers_are_members"),
         ("lost_write", [Crash("a"), Crash("b"), Crash("c")], "acknowledged_orders_survive"),
-        ("unjoined_thread", [Stop("a"), Wait(3.0), Start("a")], "reader threads of shard"),
-        ("daemon_writer", [Wait(0.5), Stop("a")], "had not stored"),
-        ("callback_race", [Stop("c")], "'c'"),
+        pytest.param(
+            "unjoined_thread",
+            [Stop("a"), Wait(3.0), Start("a")],
+            "reader threads of shard",
+            marks=pytest.mark.long,
+        ),
+        pytest.param("daemon_writer", [Wait(0.5), Stop("a")], "had not stored", marks=pytest.mark.long),
+        pytest.param("callback_race", [Stop("c")], "'c'", marks=pytest.mark.long),
     ],
 )
 def test_schedule_breaks_only_the_buggy_application(name, steps, message):

@@ -395,6 +395,7 @@ def test_key_file_is_reloaded_in_virtual_time(tmp_path, caplog):
     assert any("now uses keys" in message for message in caplog.messages)
 
 
+@pytest.mark.long
 def test_tooz_program_with_a_heartbeat_tracks_the_members():
     coordination = pytest.importorskip("tooz.coordination")
     pytest.importorskip("gossipgroups.tooz.driver")

@@ -47,6 +47,9 @@ class NotSimulated(BaseException):
     It is not an `Exception`, because it is no verdict on the schedule: hypothesis must not shrink it.
     """
 
+    def __init__(self, reason: str) -> None:
+        super().__init__(reason)
+
 
 class _Here(threading.local):
     simulation: Simulation | None = None
