@@ -127,7 +127,7 @@ class Config:
     leave_timeout: float = 2.0
     """Maximum time that a stopping coordinator waits for its leave to propagate."""
     drain_timeout: float = 10.0
-    """Maximum time that a stopping coordinator waits for its cancelled jobs to end, before it leaves."""
+    """Maximum time that a stopping coordinator waits for its jobs and accepted requests, before it leaves."""
     stall_tolerance: float = 0.05
     """A wake-up later than this counts as a local stall. The excess does not count towards peers' timeouts.
     """
