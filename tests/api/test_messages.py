@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import logging
 import pickle
+import subprocess
+import sys
 from collections import Counter
 from contextlib import AsyncExitStack, ExitStack, asynccontextmanager
 from functools import partial, wraps
@@ -475,3 +477,35 @@ def test_one_poll_serves_every_request_that_has_not_expired(pair):
             a.ask("g", "other", to="c", timeout=LIMIT).get()
         assert c.run_callbacks() == []
         assert calls == list(range(2 * MAX_RUNNING))
+
+
+EXITING = """
+import atexit, sys, threading, time
+import gossipgroups as gg
+
+def work(sender, value):
+    started.set()
+    while not me.ask("g", "echo", to="c").get().failed:  # until the exit refuses new requests
+        time.sleep(0.01)
+    return "ahead of atexit" if is_open else "too late"
+
+started, is_open = threading.Event(), [True]
+atexit.register(is_open.clear)
+me = gg.get_coordinator("gossip://", "c", seeds=sys.argv[1], config=gg.Config.lan().but(drain_timeout=600))
+me.answer("g", "t", work)
+me.answer("g", "echo", lambda sender, value: value)
+me.start()
+me.join_group("g")
+started.wait()
+"""
+
+
+def test_interpreter_exit_answers_accepted_requests(pair):
+    a = pair[0]
+    with subprocess.Popen([sys.executable, "-c", EXITING, str(a.node.address)]) as process:
+        try:
+            wait_until(lambda: "c" in a.get_members("g").get())
+            assert a.ask("g", "t", to="c", timeout=LIMIT).get().values == {"c": "ahead of atexit"}
+            assert process.wait(LIMIT) == 0
+        finally:
+            process.kill()

@@ -120,3 +120,32 @@ def test_interrupted_command_leaves_the_cluster(members, number):
         finally:
             release.set()
     assert [str(node.status) for node in members[0].nodes() if node.name.startswith("ask-")] == ["left"]
+
+
+def test_first_succeeds_with_enough_values(members):
+    assert ask("workers", "load", "--first", "1").exit_code == 0
+    result = ask("workers", "echo", "--first", "3")
+    assert (result.exit_code, result.stderr) == (1, "Error: group 'workers' gave 2 of 3 values\n")
+
+
+def test_detail_of_a_failure_is_shown(members):
+    members[1].answer("workers", "load", lambda sender, value: 1 / 0)
+    assert json.loads(ask("workers", "load", "--json").stdout)[1]["detail"].endswith("ZeroDivisionError")
+
+
+def test_owner_of_a_shard_key_or_job_is_asked(members):
+    b = members[1]
+    b.answer_owner("workers", "where", lambda sender, value, target: [target.key, target.shard, value])
+    with (
+        gg.start_shards(b, "workers", 4, lambda shard, stop: stop.wait()),
+        gg.start_in_one(b, "workers", lambda stop: stop.wait(), key="planner"),
+    ):
+        for options, expected in [
+            (("--shard", "0"), ["", 0, 7]),
+            (("--shard-key", "acme"), ["", gg.shard_of("acme", 4), 7]),
+            (("--job", "planner"), ["planner", 0, 7]),
+        ]:
+            assert json.loads(ask("workers", "where", "7", *options).stdout) == expected
+    result = ask("workers", "where", "--job", "typo", "--timeout", "0.1")
+    assert (result.exit_code, "single job 'typo'" in result.stderr) == (1, True)
+    assert ask("workers", "where", "--shard", "0", "--to", "a").exit_code == 2

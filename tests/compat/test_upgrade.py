@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import json
 import sys
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from secrets import token_hex
 from typing import Any
@@ -17,7 +18,7 @@ from sims.run.document import build, read
 from sims.schedules import load
 from tests.cli.test_commands import invoke
 from tests.support.releases import COMMITS, GROUP, PRESENT, SINCE_0_3, Cluster, Release, cluster
-from tests.support.waiting import LIMIT
+from tests.support.waiting import LIMIT, wait_until
 
 linux_only = pytest.mark.skipif(sys.platform != "linux", reason="only Linux reports closed ports to nodes")
 
@@ -123,6 +124,35 @@ def test_releases_answer_each_other(released: Release, tmp_path: Path) -> None:
         for process in group.running.values():
             assert process.do("refused") == {}, f"{process} dropped datagrams"
         group.check()
+
+
+@linux_only
+def test_stop_delivers_its_last_reply_to_a_released_asker(tmp_path: Path, tmp_path_factory) -> None:
+    released = Release.from_git("853ebcc", tmp_path_factory.mktemp("released"))
+    with ThreadPoolExecutor(1) as pool, cluster(tmp_path.name) as group:
+        group.start("a", released)
+        group.start("b", PRESENT)
+        group.running["b"].do("answer", GROUP)
+        call = pool.submit(group.running["a"].do, "ask", GROUP, "slow", None, LIMIT)
+        wait_until(lambda: group.running["b"].select("handling"))
+        group.stop("b")
+        assert call.result() == {"values": {"b": "drained"}, "failed": {"a": "no handler"}}
+
+
+@linux_only
+def test_released_owner_is_unsupported_until_it_hands_over(tmp_path: Path, tmp_path_factory) -> None:
+    released = Release.from_git("853ebcc", tmp_path_factory.mktemp("released"))
+    with cluster(tmp_path.name) as group:
+        group.start("a", released)
+        group.start("b", PRESENT)
+        old, new = group.running.values()
+        old.do("answer", GROUP)  # its plain handler of the same topic must not run
+        old.do("job", GROUP)
+        assert new.do("ask owner", GROUP, "echo", LIMIT) == ["unsupported", "a", False]
+        assert old.do("refused") == {}
+        new.do("job", GROUP)
+        group.stop("a")
+        assert new.do("ask owner", GROUP, "echo", LIMIT) == "b"
 
 
 @linux_only

@@ -103,9 +103,33 @@ async def wait(coordinator: Coordinator, getter: str, expected: object, seconds:
 
 
 async def answer(coordinator: Coordinator, group: str) -> None:
-    """Serve the topics "echo" and "fail". Needs 0.3.0, as does `ask`."""
+    """Serve the topics "echo", "fail" and "slow". Needs 0.3.0, as does `ask`."""
     coordinator.answer(group, "echo", lambda sender, value: [coordinator.member_id, sender, value])
     coordinator.answer(group, "fail", lambda sender, value: 1 / 0)
+
+    async def outlast_the_input(sender: str, value: object) -> str:
+        write(handling=value)
+        while coordinator.phase == "running":
+            await trio.sleep(0.01)
+        await trio.sleep(0.1)
+        return "drained"
+
+    coordinator.answer(group, "slow", outlast_the_input)
+
+
+async def run_job(coordinator: Coordinator, group: str) -> None:
+    """Run a single job in the background, and serve "echo" for it if the release can."""
+    if hasattr(coordinator, "answer_owner"):
+        coordinator.answer_owner(group, "echo", lambda sender, value, target: coordinator.member_id)
+    nursery = trio.lowlevel.current_task().child_nurseries[-1]
+    nursery.start_soon(gossipgroups.run_in_one, coordinator, group, trio.sleep_forever)
+
+
+async def ask_owner(coordinator: Coordinator, group: str, topic: str, seconds: float) -> object:
+    try:
+        return await coordinator.ask_owner(group, topic, timeout=seconds)
+    except gossipgroups.AskFailed as error:
+        return [error.outcome, error.member_id, error.may_have_run]
 
 
 async def ask(coordinator: Coordinator, group: str, topic: str, value: object, seconds: float) -> object:
@@ -127,6 +151,8 @@ COMMANDS: dict[str, Callable[..., Awaitable[object]]] = {
     "wait": wait,
     "answer": answer,
     "ask": ask,
+    "job": run_job,
+    "ask owner": ask_owner,
     "refused": get_refused,
 }
 
