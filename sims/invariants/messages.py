@@ -3,6 +3,8 @@
 - `delivery`: a request reaches the application at most once per call and recipient, and no other node.
 - `replies`: each recipient gets exactly one outcome, and that outcome is truthful. A value or "error" is the
   result of the recipient's handler for this call. With an outcome in `NOT_RUN`, the handler never runs.
+  Nor does it if the call reports that it never sent the request, on which `ask_owner` relies to try again.
+  Outcomes do not change afterwards, although the requests of a call with `first` continue.
 - `timeout`: a call ends in the asker's first turn after its timeout, and the asker wakes up for that turn.
 - `unanswered`: without faults, every member answers.
 
@@ -64,6 +66,7 @@ class MessageCheck:
         self._tally = tally
         self._records: dict[bytes, _Record] = {}
         self._open: dict[NodeId, dict[Call, _Record]] = {}
+        self._continuing: list[_Record] = []
 
     def has_open_calls(self, process: Process) -> bool:
         """Return whether a process is waiting for outcomes."""
@@ -97,6 +100,8 @@ class MessageCheck:
                 f"{process.name} received {record.label} {recipient.deliveries} time(s), "
                 f"for the recipients {recipient.members}",
             )
+        if not (record.is_cloned or record.call.sent.intersection(recipient.members)):
+            raise Broken("replies", f"{process.name} received {record.label}, which counts as unsent")
         self._check_not_run(record, recipient)
 
     def replied(self, process: Process, request: Incoming, result: Result) -> None:
@@ -114,6 +119,11 @@ class MessageCheck:
                 f"{record.label} to {sorted(record.members)} has values from {sorted(call.values)} "
                 f"and the failures {call.failed}",
             )
+        if call.first is not None and len(call.values) > call.first:
+            raise Broken("replies", f"{record.label} waited for more than {call.first} value(s)")
+        if call.pending:
+            self._continuing.append(record)
+            self._tally["ask finished early"] += 1
         outcomes = record.outcomes = {**call.values, **call.failed}
         for recipient in record.recipients.values():
             self._check_results(record, recipient, outcomes)
@@ -149,6 +159,10 @@ class MessageCheck:
 
     def check_timeouts(self, process: Process, now: float) -> None:
         """Check a process's open calls after a turn at simulation time `now`."""
+        for record in self._continuing:
+            if {**record.call.values, **record.call.failed} != record.outcomes:
+                raise Broken("replies", f"{record.label} changed its outcomes after it had finished")
+        self._continuing = [record for record in self._continuing if record.call.pending]
         calls = self._open.get(process.node.node_id)
         if not calls:
             return

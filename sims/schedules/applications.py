@@ -52,10 +52,12 @@ class Applications(Watcher):
         timeout: float,
         to: Iterable[str] | None = None,
         size: int = 0,
+        *,
+        first: int = 0,
     ) -> Call:
         """Start a call to an existing group. Its value and its replies are padded to `size` bytes."""
         expires_at = process.clock.read(self._simulation.now) + timeout
-        call = Call(group, handler, self._unique_value(size), expires_at)
+        call = Call(group, handler, self._unique_value(size), expires_at, first or None)
         self.askers[process] = None
         self._check.asked(process, call, to)
         self._simulation.ask(process, call, to)

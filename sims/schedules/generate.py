@@ -385,4 +385,7 @@ def _add_asks(schedule: Schedule, generator: StepGenerator) -> Schedule:
     if rng.random() < ASKING_FRACTION:
         for _ in range(rng.randint(4, 12) if schedule.nodes <= MAX_NODES else 3):
             steps.insert(rng.randrange(len(steps)), generator.ask())
+    steps = [
+        replace(step, first=rng.choice((0, 0, 1, 2))) if isinstance(step, Ask) else step for step in steps
+    ]
     return replace(schedule, steps=tuple(steps))

@@ -164,6 +164,8 @@ class Ask(Step):
     """Indices into the sorted members and one non-member, which wrap around. By default, all members."""
     size: int = 0
     """The minimum size of each request's value and of each reply, in bytes."""
+    first: int = 0
+    """Finish each call after this many values. By default, wait for all."""
 
     def __post_init__(self) -> None:
         if self.handler not in (*HANDLERS, MIXED):
@@ -173,6 +175,7 @@ class Ask(Step):
         limits = {
             "timeout": (0, MAX_WAIT),
             "count": (1, 10_000),
+            "first": (0, 10_000),
             "interval": (0, MAX_WAIT),
             "size": (0, MAX_MESSAGE - len(encode_name(self.group)) - len(self.handler)),
         }
@@ -198,7 +201,9 @@ class Ask(Step):
         if can_act and exists(epoch_of(process.node.state.replica, group)):
             members = [*sorted(process.node.state.views[group]), "non-member"]
             to = [members[index % len(members)] for index in self.to] or None
-            world.applications.ask(process, group, self.handler, self.timeout, to, self.size)
+            world.applications.ask(
+                process, group, self.handler, self.timeout, to, self.size, first=self.first
+            )
 
     def places(self) -> Iterator[int]:
         yield self.place

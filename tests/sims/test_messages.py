@@ -61,14 +61,36 @@ def never_expire(patch):
     patch.setattr(Asker, "_end_expired", lambda self, now: None)
 
 
+def forget_what_was_sent(patch):
+    original = Asker._send
+    patch.setattr(Asker, "_send", lambda *call: (original(*call), call[1].call.sent.clear()))
+
+
+def record_late_values(patch):
+    original = Asker._end
+
+    def mutant(self, request, outcome, value=b""):
+        if request.call.is_finished:
+            request.call.values[request.member] = request.call.failed[request.member] = value
+        original(self, request, outcome, value)
+
+    patch.setattr(Asker, "_end", mutant)
+
+
 @pytest.mark.parametrize(
     ("bug", "message"),
-    [(lose_an_outcome, "has values from"), (finish_twice, "finished twice"), (never_expire, "still open")],
+    [
+        (lose_an_outcome, "has values from"),
+        (finish_twice, "finished twice"),
+        (never_expire, "still open"),
+        (forget_what_was_sent, "counts as unsent"),
+        (record_late_values, "changed its outcomes"),
+    ],
 )
 def test_injected_bug_is_reported(monkeypatch, bug, message):
     bug(monkeypatch)
     with pytest.raises(Broken, match=message):
-        replay(schedule_of(Ask(0, "red"), Ask(0, "red", "hanging", timeout=0.5)))
+        replay(schedule_of(Ask(0, "red"), Ask(0, "red", "hanging", timeout=0.5), Ask(0, "red", first=1)))
 
 
 @pytest.mark.parametrize(
