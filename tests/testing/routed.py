@@ -51,7 +51,7 @@ from gossipgroups.testing.sweep import Where, sweep
 
 BACKENDS = ("trio", "asyncio", "threads")
 HOSTS = ("a", "b", "c")
-SHARDS, CALLERS, TIMEOUT = 3, 4, 8.0
+SHARDS, TIMEOUT = 3, 8.0
 WORK = (0.0, 0.0, 0.05, 0.6, 1.5)
 """Seconds that a handler may take."""
 
@@ -115,12 +115,12 @@ class Ledger:
             serving.remove(process)
 
     @contextmanager
-    def call(self):
+    def call(self, work):
         """Yield the value of a routed request, and a list for its reply."""
         number, replies, was_calm, began = next(self._numbers), [], self.is_calm, now()
         self.open_calls += 1
         try:
-            yield [number, self.random.choice(WORK)], replies
+            yield [number, self.random.choice(work)], replies
         except gg.AskFailed as error:
             self.tally[error.outcome] += 1
             self.require("lost", not self.is_graceful, f"request {number}: {error}")
@@ -149,6 +149,11 @@ class Ledger:
             self.require(rule, number not in self._handled, f"request {number} ran, but failed")
 
 
+def callers(ask_owners, ask_members):
+    """One caller's handlers never wait, so that it is not busy during the moment of a handover."""
+    return [ask_owners, ask_owners, partial(ask_owners, (0.0,)), ask_members]
+
+
 def now():
     return time.monotonic() if not trio.lowlevel.in_trio_run() else trio.current_time()
 
@@ -163,9 +168,9 @@ async def run_async(ledger, library, host):
             await library.sleep(value[1])
         return [value[0], process]
 
-    async def ask_owners():
+    async def ask_owners(work=WORK):
         while ledger.keeps_asking:
-            with ledger.call() as (value, replies):
+            with ledger.call(work) as (value, replies):
                 replies.append(await me.ask_owner("g", "t", value, shard_key=value[0], timeout=TIMEOUT))
             await library.sleep(0.1)
 
@@ -190,7 +195,7 @@ async def run_async(ledger, library, host):
         me.answer_owner("g", "t", handle)
         me.answer("g", "t", handle)
         await me.join_group("g", create=True)
-        functions = [*[ask_owners] * CALLERS, ask_members] if host == "a" else [follow_schedule]
+        functions = callers(ask_owners, ask_members) if host == "a" else [follow_schedule]
         async with trio.open_nursery() if library is trio else asyncio.TaskGroup() as tasks:
             for function in functions:
                 tasks.start_soon(function) if library is trio else tasks.create_task(function())
@@ -211,8 +216,8 @@ def run_threads(ledger, host):
             time.sleep(value[1])
         return [value[0], process]
 
-    def ask_owners():
-        with ledger.call() as (value, replies):
+    def ask_owners(work=WORK):
+        with ledger.call(work) as (value, replies):
             replies.append(me.ask_owner("g", "t", value, shard_key=value[0], timeout=TIMEOUT).get())
         time.sleep(0.1)
 
@@ -230,7 +235,7 @@ def run_threads(ledger, host):
         me.answer_owner("g", "t", handle)
         me.answer("g", "t", handle)
         me.join_group("g", create=True).get()
-        for function in [*[ask_owners] * CALLERS, ask_members] if host == "a" else []:
+        for function in callers(ask_owners, ask_members) if host == "a" else []:
             threading.Thread(target=repeat, args=[function], daemon=True).start()
         gg.start_shards(me, "g", SHARDS, job)
         while True:
@@ -260,17 +265,17 @@ class Tell(Step):
 def draw(ledger):
     """Return a schedule of three faults, which may overlap."""
     random, is_graceful = Random(ledger.seed), ledger.is_graceful
-    steps, recoveries = [], []
+    steps, recoveries = [BadLines(0, 0.02)], []  # latency keeps the asker's view behind the owner's
     for _ in range(3):
         host = random.choice(HOSTS[1:])
         faults = [(Stop(host), Start(host)), (Stop(host), Start(host)), (Tell(ledger, host), Wait(0))]
         if not is_graceful:
             faults += [
-                (Crash(host, random.random() < 0.5), Start(host)),
+                *[(Crash(host, silent), Start(host)) for silent in (False, True)],
                 (random.choice((Pause, Busy))(host), Resume(host)),
                 (Partition(frozenset({host})), Heal()),
                 (Cut(*random.sample(HOSTS, 2)), Heal()),
-                *[(BadLines(random.choice((0.1, 0.4)), 0.02), BadLines())] * 2,
+                *[(BadLines(loss, 0.02), BadLines(0, 0.02)) for loss in (0.1, 0.4)],
             ]
         fault, recovery = random.choice(faults)
         recoveries.append(recovery)
@@ -280,7 +285,7 @@ def draw(ledger):
     return Schedule(HOSTS, (*steps, Tell(ledger)), ledger.seed)
 
 
-def play(seed, backend=None):
+def play(seed, backend=None, draw=draw):
     """Play a seed's schedule, which is graceful if the seed is even. Returns the ledger."""
     ledger, backend = Ledger(seed, is_graceful=seed % 2 == 0), backend or BACKENDS[seed % 3]
     library = trio if backend == "trio" else asyncio

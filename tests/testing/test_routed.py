@@ -8,11 +8,10 @@ from gossipgroups.runtime.jobs.local_job import LocalJob
 from gossipgroups.runtime.jobs.table import JobTable
 from gossipgroups.runtime.messages import MessageTable
 from gossipgroups.runtime.routing import Router
+from gossipgroups.testing import BadLines, Crash, Schedule, Stop, Wait
 from tests.testing import routed
 
 pytestmark = pytest.mark.long
-
-CAUGHT_WITHIN = 60
 
 
 @pytest.mark.parametrize("seed", [0, 1], ids=["graceful", "faults"])
@@ -53,31 +52,40 @@ def cancel_the_job_before_its_handlers(patch):
 
 
 def never_release_a_shard_that_has_served(patch):
-    patch.setattr(LocalJob, "_wait_for_requests", lambda self, now: None)
+    original = LocalJob._wait_for_requests
+
+    def mutant(self, now):
+        before = dict(self.serving)
+        original(self, now)
+        self.serving = before | self.serving
+
+    patch.setattr(LocalJob, "_wait_for_requests", mutant)
 
 
 def stop_without_draining(patch):
     patch.setattr(MessageTable, "drain", lambda self, thread, now: setattr(self, "_drain_by", now))
 
 
-MUTATIONS = {
-    trust_the_askers_view: ("owner", 0),
-    retry_after_any_failure: ("once", 0),
-    report_lost_requests_as_refused: ("outcome", 0),
-    never_retry: ("lost", 0),
-    cancel_the_job_before_its_handlers: ("handover", 2),
-    never_release_a_shard_that_has_served: ("recovery", 0),
-    stop_without_draining: ("lost", 0),
-}
-"""The rule that each breaks, and a seed to try first. If that no longer catches it, the test searches."""
+@pytest.mark.parametrize(
+    ("mutation", "fault", "rule", "backend"),
+    [
+        (trust_the_askers_view, "leave", "owner", "trio"),
+        (trust_the_askers_view, "leave", "owner", "threads"),
+        (retry_after_any_failure, Crash, "once", "trio"),
+        (report_lost_requests_as_refused, Crash, "outcome", "asyncio"),
+        (never_retry, "leave", "lost", "trio"),
+        (cancel_the_job_before_its_handlers, "leave", "handover", "threads"),
+        (never_release_a_shard_that_has_served, "leave", "recovery", "trio"),
+        (stop_without_draining, Stop, "lost", "asyncio"),
+    ],
+)
+def test_mutation_is_caught(mutation, fault, rule, backend, monkeypatch):
+    def draw(ledger):
+        """Both members suffer the fault while slow links keep the asker's view outdated."""
+        faults = [routed.Tell(ledger, host) if fault == "leave" else fault(host) for host in "bc"]
+        return Schedule(routed.HOSTS, (BadLines(0, 0.15), *faults, Wait(3), routed.Tell(ledger)), ledger.seed)
 
-
-@pytest.mark.parametrize("mutation", MUTATIONS, ids=lambda mutation: mutation.__name__)
-def test_mutation_is_caught(mutation, monkeypatch):
     mutation(monkeypatch)
-    rule, first = MUTATIONS[mutation]
-    for seed in range(first, first + CAUGHT_WITHIN):
-        if any(text.startswith(rule) for text in routed.play(seed).broken):
-            print(f"{mutation.__name__}: seed {seed}")
-            return
-    pytest.fail(f"no seed broke {rule!r}")
+    # The fault must meet a request in progress, which it does for most seeds. Even ones are graceful.
+    seeds = range(fault is Crash, 16, 2)
+    assert any(text.startswith(rule) for seed in seeds for text in routed.play(seed, backend, draw).broken)
