@@ -13,6 +13,7 @@ from functools import partial
 
 import trio
 
+from gossipgroups.errors import first_exception
 from gossipgroups.simulator.network import ScenarioNetwork
 from gossipgroups.simulator.observer import Observer
 from gossipgroups.simulator.output import listed
@@ -40,7 +41,10 @@ def simulate(
         observer = Observer(scenario, seed, network.traffic, is_custom=program is not None, record=record)
         run = runner_of(network, backend)
         cluster = Cluster(network, network.hosts, run, function, recorder=observer.recorder, keep_going=True)
-        run_in_virtual_time(seed, partial(cluster.run, partial(_play, scenario, cluster, on_second)))
+        try:
+            run_in_virtual_time(seed, partial(cluster.run, partial(_play, scenario, cluster, on_second)))
+        except BaseExceptionGroup as group:  # trio wraps Ctrl-C
+            raise first_exception(group) from None
     result = observer.finish(network.trace.hexdigest())
     if result.exceptions and cluster.errors:
         result.traceback = _format_traceback(cluster.errors[0][2])

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import random
+import signal
 import socket
 import time
 
@@ -79,6 +80,10 @@ async def waiting_for_more(host):
 async def failing_at_random():
     await trio.sleep(random.random())
     raise ValueError("unlucky")
+
+
+async def interrupted():
+    signal.raise_signal(signal.SIGINT)
 
 
 async def returning():

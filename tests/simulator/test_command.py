@@ -257,3 +257,8 @@ def test_exit_of_a_program_does_not_prolong_the_recovery_from_a_fault() -> None:
         "sides"
     ]["others"]
     assert others["recovery_seconds"]["max"] < 0.5
+
+
+def test_ctrl_c_ends_the_command_quietly() -> None:
+    result = invoke(f"--nodes 1 --program {AGENTS}:interrupted")
+    assert (result.exit_code, result.stdout, result.stderr) == (130, "", "")
