@@ -38,6 +38,7 @@ FORBIDDEN = {
 
 LAYERS = [
     ["", "__main__", "cli", "tooz", "web"],
+    ["simulator"],
     ["single_jobs"],
     ["jobs"],
     ["blocking", "coordinator", "testing"],
