@@ -1,12 +1,13 @@
 """A short exploration campaign, and mutation tests which show that the invariants can fail.
 
-`tox -e long` runs seeds 0 to 199, and `tox -e explore` many more. A failure prints its seed and shrunk
-schedule. Each mutation's docstring names the invariant that typically catches it.
+`tox -e long` runs seeds 0 to 199 with small clusters, and `tox -e explore` many more. A failure prints its
+seed and shrunk schedule. Each mutation's docstring names the invariant that typically catches it.
 """
 
 from __future__ import annotations
 
 from collections.abc import Callable
+from dataclasses import replace
 from functools import partial
 from typing import Any
 
@@ -55,13 +56,20 @@ small = partial(draw, large_share=0.0)
 @pytest.mark.timeout(1800)
 def test_seeded_schedules_satisfy_all_invariants() -> None:
     campaign = Campaign()
-    for finding in sweep(examine, range(SEEDS)):
+    for finding in sweep(partial(examine, large_share=0.0), range(SEEDS)):
         if finding.broken:
-            print(dump(shrink(draw(finding.seed))))
+            print(dump(shrink(small(finding.seed))))
             pytest.fail(f"seed {finding.seed}: {finding.broken}")
         campaign.add(finding)
     assert campaign.complaints == []
     assert campaign.tally["settled reports"] > 10_000
+
+
+@pytest.mark.long
+def test_large_cluster_satisfies_all_invariants() -> None:
+    """Only the first steps, because a whole schedule of this size can take as long as all the small ones."""
+    schedule = draw(0, large_share=1.0)
+    replay(replace(schedule, steps=schedule.steps[:16]))
 
 
 @settings(max_examples=100, suppress_health_check=[HealthCheck.too_slow, HealthCheck.data_too_large])
