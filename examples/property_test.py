@@ -63,17 +63,17 @@ def test_every_shard_has_one_owner_after_faults_stop(schedule: Schedule) -> None
     play(schedule)
 
 
-@settings(PATIENT, max_examples=100)
-@given(schedules(HOSTS))
-def find_the_defect(schedule: Schedule) -> None:
-    play(schedule, has_defect=True)
-
-
 if __name__ == "__main__":
     parser = argparse.ArgumentParser(description="Search for faults that break an agent.")
     parser.add_argument("--defect", action="store_true", help="inject a lost-wakeup bug")
+    parser.add_argument("--schedules", type=int, default=100, help="how many to try (default: %(default)s)")
+    options = parser.parse_args()
     logging.getLogger("gossipgroups").setLevel(logging.ERROR)  # the injected faults cause warnings
-    if parser.parse_args().defect:
-        find_the_defect()
-    test_every_shard_has_one_owner_after_faults_stop()
-    print("passed 100 fault schedules: every shard had one owner after recovery")
+
+    @settings(PATIENT, max_examples=options.schedules)
+    @given(schedules(HOSTS))
+    def search(schedule: Schedule) -> None:
+        play(schedule, options.defect)
+
+    search()
+    print(f"passed {options.schedules} fault schedules: every shard had one owner after recovery")
