@@ -364,6 +364,34 @@ async def test_burst_of_routed_requests_queues_up_to_a_limit(network, autojump_c
         nursery.cancel_scope.cancel()
 
 
+async def test_handover_waits_for_a_handler_no_longer_than_the_majority_lease(network, autojump_clock):
+    async def work(name):
+        started.add(name)
+        try:
+            await trio.sleep_forever()
+        finally:
+            ended[name] = trio.current_time()
+
+    started, ended, majority = set(), {}, gg.Majority(of=1, lease=2, cleanup=1)
+    config = gg.Config.lan().but(drain_timeout=60)
+    async with cluster(1, config=config) as (a,), trio.open_nursery() as nursery:
+        a.answer_owner("g", "t", lambda sender, value, target: work("handler"))
+        nursery.start_soon(partial(gg.run_in_one, a, "g", partial(work, "job"), majority=majority))
+
+        async def leave():
+            await trio.sleep(10)
+            assert started == {"job", "handler"}
+            ended["membership"] = trio.current_time()
+            await a.leave_group("g")
+
+        nursery.start_soon(leave)
+        with pytest.raises(gg.AskFailed, match="gone"):
+            await a.ask_owner("g", "t", timeout=60)
+        nursery.cancel_scope.cancel()
+    assert 0.5 < ended["job"] - ended["membership"] <= majority.lease
+    assert ended["handler"] == ended["job"]
+
+
 @pytest.mark.parametrize("value", [b"", b"\xc1", b"\x90", msgpack.packb([b"t", b"", 0, 1.5, b""]), bytes(9)])
 def test_invalid_envelope_is_rejected(value):
     assert routing.open_envelope(value) is None
