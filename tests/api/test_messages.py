@@ -17,6 +17,7 @@ import pytest
 import trio
 
 import gossipgroups as gg
+from gossipgroups.protocol.messaging.asker import Asker
 from gossipgroups.protocol.wire.messages import MAX_MESSAGE, SLOTS
 from gossipgroups.runtime import messages, routing
 from gossipgroups.runtime.messages import MAX_RUNNING
@@ -302,32 +303,31 @@ async def test_calls_that_ignore_their_cancellation_are_limited(network, autojum
         assert (await a.ask("g", "t")).values == {"n0": None}
 
 
-@pytest.mark.parametrize("seed", range(5))
-async def test_reply_during_a_stop_survives_its_loss(autojump_clock, seed):
-    async def serve():
-        async def finish_unheard(sender, value):
-            started.set()
-            await trio.sleep(1)
-            network.ingress[host(0)] = Line(loss=1.0)
-            nursery.start_soon(heal)
-            return "result"
+async def test_reply_during_a_stop_survives_its_loss(network, autojump_clock, monkeypatch):
+    async def work(sender, value):
+        started.set()
+        await trio.sleep(1)
+        return "result"
 
+    async def serve():
         async with gg.open_coordinator("b", bind=f"{host(1)}:7946", seeds=host(0)) as b:
-            b.answer("g", "t", finish_unheard)
+            b.answer("g", "t", work)
             await b.join_group("g")
             joined.set()
             await started.wait()
 
-    async def heal():
-        await trio.sleep(0.01)
-        del network.ingress[host(0)]
+    def lose_three_replies(self, sender, answer, now):
+        if answer.value and len(lost) < 3:
+            lost.append(answer)
+        else:
+            on_answer(self, sender, answer, now)
 
-    joined, started = trio.Event(), trio.Event()
-    with SimulatedNetwork(seed) as network:
-        async with cluster(1) as (a,), trio.open_nursery() as nursery:
-            nursery.start_soon(serve)
-            await joined.wait()
-            assert (await a.ask("g", "t", to="b")).values == {"b": "result"}
+    joined, started, lost, on_answer = trio.Event(), trio.Event(), [], Asker.on_answer
+    monkeypatch.setattr(Asker, "on_answer", lose_three_replies)
+    async with cluster(1) as (a,), trio.open_nursery() as nursery:
+        nursery.start_soon(serve)
+        await joined.wait()
+        assert (await a.ask("g", "t", to="b")).values == {"b": "result"}
 
 
 async def test_bad_options_are_refused_at_the_call(network, autojump_clock):
