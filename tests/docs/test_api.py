@@ -104,6 +104,8 @@ def signature_of(function: Callable[..., Any]) -> inspect.Signature:
         )
         if isinstance(argument.default, str):
             default = Default(json.dumps(argument.default))
+        if repr(argument.default) == "<factory>":  # of a dataclass
+            default = Default("{}")
         if argument.name != "self":
             arguments.append(argument.replace(annotation=argument.empty, default=default))
     return found.replace(parameters=arguments)
