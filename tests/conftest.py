@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import gc
 import logging
 import os
 import signal
@@ -40,13 +39,6 @@ SMOKE_TESTS = ("README.md", "tests/integration/test_processes.py", "tests/sims/t
 def pytest_collection_modifyitems(items):
     # The exploration takes minutes. If it started late, the other workers would idle until it finished.
     items.sort(key=lambda item: not item.nodeid.startswith("tests/sims/test_explore.py"))
-
-
-def pytest_collection_finish():
-    # Otherwise the garbage collector keeps scanning thousands of test items and modules during simulations.
-    gc.collect()
-    gc.freeze()
-    gc.set_threshold(20_000)
 
 
 def pytest_itemcollected(item):
