@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import atexit
 import logging
+import multiprocessing
 import os
 import queue
 import select
@@ -493,6 +494,12 @@ def bind():
         sock.bind(("127.0.0.1", 0))
 
 
+def send_message():
+    one, other = socket.socketpair()
+    with one, other:
+        one.sendmsg([b"real"])
+
+
 def run_event_loop():
     loop = asyncio.new_event_loop()
     try:
@@ -503,6 +510,8 @@ def run_event_loop():
 
 REFUSED = {
     "socket.bind": bind,
+    "socket.sendmsg": send_message,
+    "BaseProcess.start": lambda: multiprocessing.get_context("spawn").Process().start(),
     "getaddrinfo": lambda: socket.getaddrinfo("127.0.0.1", 9),
     "select": lambda: select.select([], [], [], 0),
     "Popen": lambda: subprocess.run([sys.executable, "-c", ""], check=True),

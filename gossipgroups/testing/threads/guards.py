@@ -14,6 +14,7 @@ import subprocess
 import sys
 import traceback
 import warnings
+from multiprocessing.process import BaseProcess
 from types import FrameType
 from typing import Any
 
@@ -28,7 +29,7 @@ REFUSED_FUNCTIONS = [
             (os, "_exit execv execve fork forkpty kill killpg posix_spawn posix_spawnp system"),
             (select, "select"),
             (signal, "alarm pthread_kill raise_signal setitimer sigtimedwait sigwaitinfo"),
-            (socket, "getaddrinfo gethostbyaddr gethostbyname gethostbyname_ex"),
+            (socket, "getaddrinfo gethostbyaddr gethostbyname gethostbyname_ex getnameinfo"),
         )
         for name in names.split()
         if hasattr(module, name)
@@ -37,8 +38,12 @@ REFUSED_FUNCTIONS = [
 """Functions that wait in real time, or act outside the simulation."""
 REFUSED_METHODS = [
     (subprocess.Popen, "__init__"),
-    *((socket.socket, name) for name in ("accept", "bind", "connect", "connect_ex", "sendall", "sendto")),
-    *((socket.socket, name) for name in ("recv", "recv_into", "recvfrom", "recvfrom_into", "send")),
+    (BaseProcess, "start"),  # only the "fork" method would reach one of the functions
+    *(
+        (socket.socket, name)
+        for name in dir(socket.socket)
+        if name.startswith(("accept", "bind", "connect", "recv", "send"))
+    ),
 ]
 
 _REFUSED = {
