@@ -350,6 +350,20 @@ def test_each_host_sees_its_own_name_and_threads():
     assert seen == {host: ["MainThread", host] for host in HOSTS}
 
 
+def test_each_start_has_its_own_process_id():
+    ids = []
+
+    def program(host):
+        ids.append(os.getpid())
+        started(lambda: ids.append(os.getpid()))
+        assert logging.makeLogRecord({}).process == real
+        forever()
+
+    real = os.getpid()
+    play(program, Crash("beta"), Start("beta"), hosts=HOSTS, after_calm=lambda up: os.getpid() == real)
+    assert sorted(ids) == sorted([5_000_001, 5_000_002, 5_000_003] * 2)
+
+
 @pytest.mark.parametrize("backend", ["threads", "asyncio"])
 def test_each_start_has_its_own_default_member_id(backend):
     ids = []

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import atexit
 import logging
+import os
 import queue
 import signal
 import socket
@@ -19,6 +20,7 @@ from collections.abc import Callable
 from concurrent import futures
 from functools import partial
 from math import inf
+from types import FrameType
 from typing import Any
 
 import trio
@@ -164,6 +166,18 @@ def _log(real: Any, logger: logging.Logger, record: logging.LogRecord) -> None:
         real(logger, record)
 
 
+def _getpid(real: Any) -> Any:
+    # The standard library and this one detect forks by comparing ids, which the trio thread reads too.
+    package = _package_of(python_internals.current_frame(2))
+    if here.thread is None or package == "gossipgroups" or package in sys.stdlib_module_names:
+        return real()
+    return here.thread.group.pid
+
+
+def _package_of(frame: FrameType) -> str:
+    return str(frame.f_globals.get("__name__")).partition(".")[0]
+
+
 def _get_signal(program: ThreadedProgram, number: int) -> Any:
     return program.signal_handlers.get(number, signal.SIG_DFL)
 
@@ -182,7 +196,7 @@ def _pause(program: ThreadedProgram) -> None:
 def _register(real: Any, function: Callable[..., object], /, *args: Any, **kwargs: Any) -> Any:
     # The handlers of the standard library, and those registered on import, belong to the real process.
     callers = [frame for frame, _ in traceback.walk_stack(python_internals.current_frame(2))]
-    is_standard = callers[0].f_globals.get("__name__", "").partition(".")[0] in sys.stdlib_module_names
+    is_standard = _package_of(callers[0]) in sys.stdlib_module_names
     program = _program()
     if here.thread is None or program is None or is_standard or any(map(python_internals.is_import, callers)):
         return real(function, *args, **kwargs)
@@ -217,6 +231,7 @@ FUNCTIONS: dict[Any, Callable[..., Any]] = {
     threading.main_thread: _in_program(lambda program: program.main.real),
     threading.enumerate: _in_program(lambda program: list(program.group.threads)),
     threading.active_count: _in_program(lambda program: len(program.group.threads)),
+    os.getpid: _getpid,
     socket.gethostname: _in_program(lambda program: program.host),
     signal.signal: _in_program(_set_signal),
     signal.getsignal: _in_program(_get_signal),

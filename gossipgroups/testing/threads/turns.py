@@ -39,6 +39,8 @@ MIN_WAIT = 1e-6
 """The shortest timed wait in seconds. A shorter one could be rounded to nothing, and repeat forever."""
 MAX_KILLED_WAITS = 1000
 """Limit on the waits of a killed thread, which might catch their exceptions in an endless loop."""
+FIRST_PID = 5_000_001
+"""Above Linux's limit of 2**22, so that a simulated process id names no real process."""
 
 
 class NotSimulated(BaseException):
@@ -80,6 +82,7 @@ class Simulation:
         self.threads: dict[threading.Thread, VirtualThread] = {}
         self.turn_ended: SimpleQueue[None] = SimpleQueue()
         self.future_numbers = count()
+        self.pids = count(FIRST_PID)
         self.is_aborted = False
         self.error: NotSimulated | None = None
         self._error_hook = error_hook.get()
@@ -176,6 +179,7 @@ class ThreadGroup:
 
     def __init__(self, simulation: Simulation, seed: int, on_error: Callable[[BaseException], None]) -> None:
         self.simulation, self.on_error = simulation, on_error
+        self.pid = next(simulation.pids)
         self.context = copy_context()
         self.threads: dict[threading.Thread, VirtualThread] = {}
         self.numbers = count()
