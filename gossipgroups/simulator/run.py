@@ -122,6 +122,8 @@ def _apply(cluster: Cluster, change: Change, host: str) -> None:
 def _warnings(
     scenario: Scenario, network: ScenarioNetwork, observer: Observer, result: Result
 ) -> Iterator[str]:
+    if observer.recorder.warning:
+        yield observer.recorder.warning
     if observer.exits:
         hosts = listed([host for host in network.hosts if host in observer.exits])
         yield (

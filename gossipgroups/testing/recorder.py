@@ -6,6 +6,8 @@ because only one simulated thread runs at a time.
 
 from __future__ import annotations
 
+import os
+import re
 from collections import deque
 from collections.abc import Callable, Iterable, Sequence
 from dataclasses import replace
@@ -53,6 +55,8 @@ class Recorder:
         self.clock: Callable[[], float] = lambda: 0.0
         """Returns the virtual time, in any thread."""
         self.origin = 0.0
+        self.warning = ""
+        """A reason why the run differs from a real one."""
         self._listener = listener
         self._limit = limit
         self._entries: deque[Entry] = deque()
@@ -157,7 +161,13 @@ class ProcessRecorder:
             self._recorder.add(Note(self._recorder.clock(), text, self.host))
 
     def opened(self, member: str) -> None:  # noqa: D102
-        self._recorder.members[member] = self.host
+        recorder = self._recorder
+        if recorder.members.get(member, self.host) != self.host and _has_real_pid(member):
+            recorder.warning = (
+                f"several hosts have the member id {member!r}, because async programs share os.getpid(); "
+                "derive it from the host name, or use the default"
+            )
+        recorder.members[member] = self.host
 
     def closed(self, member: str) -> None:  # noqa: D102
         self._views = {key: members for key, members in self._views.items() if key[0] != member}
@@ -198,6 +208,10 @@ class ProcessRecorder:
             else:
                 self._runs[grant] = entry
             self._recorder.add(entry)
+
+
+def _has_real_pid(member: str) -> bool:
+    return str(os.getpid()) in re.findall(r"\d+", member)
 
 
 def _name(job: Job) -> JobName:

@@ -90,16 +90,21 @@ class Schedule:
                 if isinstance(error, RuntimeError) and "no running event loop" in str(error):
                     error.add_note('for an asyncio program, pass backend="asyncio"')
                 _explain(error, cluster.recorder.history(), page)
+                if cluster.recorder.warning:
+                    error.add_note(f"warning: {cluster.recorder.warning}")
                 error.add_note(f"to keep this case, paste it above the test:\n@example({self!r})")
                 raise error from error.__cause__
             finally:
                 played.happened += cluster.happened
-        if cluster.unchecked:
-            played.warning = (
+        warning = cluster.recorder.warning
+        if cluster.unchecked and not warning:
+            warning = (
                 f"the checks did not cover {', '.join(cluster.unchecked)}, where the program exited by "
                 "itself; checks receive only the running hosts, so make it run until it is stopped"
             )
-            warnings.warn(played.warning, RuntimeWarning, stacklevel=2)
+        if warning:
+            played.warning = warning
+            warnings.warn(warning, RuntimeWarning, stacklevel=2)
 
     def __repr__(self) -> str:
         steps = "".join(f"\n    {step!r}," for step in self.steps)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import os
 import random
 import signal
 import socket
@@ -84,6 +85,11 @@ async def failing_at_random():
 
 async def interrupted():
     signal.raise_signal(signal.SIGINT)
+
+
+async def named_by_process():
+    async with gossipgroups.open_coordinator(f"worker-{os.getpid()}"):
+        await trio.sleep_forever()
 
 
 async def returning():

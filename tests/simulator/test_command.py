@@ -237,6 +237,7 @@ def test_seed_determines_a_programs_random_numbers() -> None:
         ("in_asyncio", "choose it with --backend"),
         ("in_trio --backend asyncio", "choose it with --backend"),
         ("in_trio --set fanout=2", "differs from the scenario's in fanout"),
+        ("named_by_process", "share os.getpid()"),
         ("opening_a_socket", "cannot simulate the program"),
     ],
 )

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import os
 import pickle
 from collections import Counter
 from functools import partial
@@ -261,6 +262,18 @@ def test_control_characters_and_broken_messages_stay_text():
         Schedule(("alpha",)).play(program)
     assert r"group '%(g)s{0}': alpha sees a\x1b[2J\nb join" in printed(caught.value)
     assert "FAILED on alpha: Broken\n" in printed(caught.value)
+
+
+def test_member_id_from_the_shared_process_id_is_pointed_out():
+    async def program(member, host):
+        async with open_coordinator(member):
+            await trio.sleep_forever()
+
+    by_process = partial(program, f"worker-{os.getpid()}")
+    with pytest.warns(RuntimeWarning, match="share os.getpid"):
+        Schedule(HOSTS).play(by_process, within=0)
+    assert any("share os.getpid" in note for note in failure_of(by_process).__notes__)
+    Schedule(HOSTS).play(partial(program, "standby"), within=0)
 
 
 def test_inapplicable_steps_and_the_stop_after_a_failure_are_not_recorded():
