@@ -20,6 +20,9 @@ class Tracer(Protocol):
     def opened(self, member: str) -> None:
         """Observe the start of the coordinator called `member`."""
 
+    def unwinding(self, error: Exception) -> None:
+        """Observe an exception that makes the program stop a coordinator."""
+
     def closed(self, member: str) -> None:
         """Observe the end of that coordinator."""
 
@@ -38,3 +41,9 @@ class Tracer(Protocol):
 
 current_tracer: ContextVar[Tracer | None] = ContextVar("gossipgroups.tracer", default=None)
 """The tracer of the coordinators and job calls that are created in this context."""
+
+
+def trace_stop(error: BaseException | None) -> None:
+    """Report the exception, if any, during which the program stops a coordinator."""
+    if isinstance(error, Exception) and (tracer := current_tracer.get()) is not None:
+        tracer.unwinding(error)

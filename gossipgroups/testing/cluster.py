@@ -278,7 +278,6 @@ class Cluster:
     async def _run(
         self, host: str, scope: trio.CancelScope, previous: trio.Event | None, ended: trio.Event
     ) -> None:
-        process: ProcessRecorder | None = None
         with self._failing(), scope:
             if previous is not None:
                 await previous.wait()  # the previous instance still has the port bound
@@ -291,10 +290,9 @@ class Cluster:
                     if not _reached_no_seed(error):
                         raise
                     self.note(f"{host} could not reach a seed; restarting it")
+                finally:
                     process.change("exited")
-                    await trio.sleep(RESTART_DELAY)
-        if process is not None:
-            process.change("exited")
+                await trio.sleep(RESTART_DELAY)
         if previous is not None:
             await previous.wait()  # even if this instance was cancelled before it started
         ended.set()

@@ -15,6 +15,7 @@ from functools import partial
 from typing import Literal
 
 from gossipgroups.claims.job import Job
+from gossipgroups.errors import first_exception
 from gossipgroups.events import Event, MemberJoinedGroup, MemberLeftGroup
 from gossipgroups.protocol.ids import decode_name
 from gossipgroups.runtime.jobs.calls import Grant, Outcome
@@ -168,6 +169,11 @@ class ProcessRecorder:
                 "derive it from the host name, or use the default"
             )
         recorder.members[member] = self.host
+
+    def unwinding(self, error: Exception) -> None:  # noqa: D102
+        if self._is_alive:
+            text = f"{self.host} stops its coordinator after {_describe(first_exception(error))}"
+            self._recorder.add(Note(self._recorder.clock(), text))
 
     def closed(self, member: str) -> None:  # noqa: D102
         self._views = {key: members for key, members in self._views.items() if key[0] != member}

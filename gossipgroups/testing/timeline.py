@@ -97,7 +97,7 @@ def _essential(entries: Iterable[Entry]) -> Iterator[Entry]:
 
 
 def _merge(entries: Iterable[Entry]) -> list[list[Entry]]:
-    """Group similar entries, without reordering those of one subject or moving any before a fault."""
+    """Group similar entries, but never reorder those of one subject or move any before a fault or remark."""
     rows: list[list[Entry]] = []
     row_of_kind: dict[Hashable, int] = {}
     row_of_subject: dict[Hashable, int] = {}
@@ -112,7 +112,7 @@ def _merge(entries: Iterable[Entry]) -> list[list[Entry]]:
             case ProcessChange():
                 kind, subject = entry.change, entry.host
             case _:
-                if not isinstance(entry, Note):
+                if not isinstance(entry, Note) or entry.host is None:
                     row_of_kind.clear()
                 rows.append([entry])
                 continue

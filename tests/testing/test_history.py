@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import os
 import pickle
+import time
 from collections import Counter
 from functools import partial
 from itertools import pairwise
@@ -177,6 +178,32 @@ def test_timeline_shows_an_overlap_and_its_cause():
     for fragment in wanted:
         _, found, text = text.partition(fragment)
         assert found, fragment
+
+
+@pytest.mark.parametrize("backend", ["asyncio", "threads"])
+def test_exception_precedes_the_leave_that_it_causes(backend):
+    url = "gossip://alpha,beta,gamma?bind=0.0.0.0:7946"
+
+    async def in_asyncio(host):
+        async with get_coordinator(url, host) as coordinator:
+            await coordinator.join_group("g", create=True)
+            await asyncio.sleep(5.3 if host == "beta" else 99)
+            raise KeyError(host)
+
+    def in_threads(host):
+        with get_coordinator(url, host) as coordinator:
+            coordinator.join_group("g", create=True).get()
+            time.sleep(5.3 if host == "beta" else 99)
+            raise KeyError(host)
+
+    program = {"asyncio": in_asyncio, "threads": in_threads}[backend]
+    with pytest.raises(KeyError) as caught:
+        Schedule(HOSTS, (Stop("alpha"),)).play(program, backend=backend)
+    before, _, after = printed(caught.value).partition("beta stops its coordinator after KeyError: 'beta'")
+    assert "see alpha leave" in before
+    assert "beta leave" not in before
+    assert "beta leave" in after
+    assert "alpha, beta: exited" in after
 
 
 def test_slow_cleanup_is_shown_with_the_library_warning(monkeypatch):
