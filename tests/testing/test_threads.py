@@ -36,6 +36,7 @@ from gossipgroups.testing import (
     Start,
     Stop,
     Wait,
+    history_of,
 )
 from gossipgroups.testing.rpc import call, call_blocking
 from gossipgroups.testing.threads import python_internals, turns
@@ -323,6 +324,28 @@ def test_exit_drains_jobs_and_leaves():
         forever()
 
     play(program, Stop("alpha"), hosts=HOSTS, within=5, after_calm=lambda up: records == ["drained", "left"])
+
+
+def test_history_names_the_threads_that_a_job_or_an_exit_leaves_running():
+    def job(shard, stop):
+        started(int, name="joined").join()
+        started(time.sleep, 9, name="reader", daemon=False)
+        stop.wait()
+
+    def program(host):
+        started(forever, name="writer", daemon=True)
+        with get_coordinator("gossip://", host) as coordinator:
+            coordinator.join_group("workers", create=True).get()
+            start_shards(coordinator, "workers", 2, job).get()
+
+    with pytest.raises(AssertionError) as caught:
+        play(program, Stop("alpha"), after_calm=lambda up: False)
+    assert [
+        each.text for each in history_of(caught.value).entries if "thread" in getattr(each, "text", "")
+    ] == [
+        "thread 'reader' outlives the job that started it",
+        "the exit ends daemon thread 'writer'",
+    ]
 
 
 def test_exception_in_a_thread_fails_the_schedule():

@@ -17,7 +17,7 @@ import trio
 
 from gossipgroups.api import exit as process_exit
 from gossipgroups.errors import CoordinatorClosed, InvalidValue
-from gossipgroups.logs import report_error
+from gossipgroups.logs import report_error, warning_hook
 from gossipgroups.testing.threads.python_internals import current_frame
 from gossipgroups.testing.threads.turns import Simulation, ThreadGroup, VirtualThread
 from gossipgroups.testing.virtual_loop import STOP_GRACE
@@ -48,6 +48,7 @@ class ThreadedProgram:
         self._simulation, self._seed, self._reports_errors = simulation, seed, reports_errors
         self._exit = process_exit.Exit()
         self._has_started = trio.Event()
+        self._has_reported_job = False
         self._result: Any = None
         self._error: BaseException | None = None
 
@@ -56,6 +57,7 @@ class ThreadedProgram:
         await trio.lowlevel.checkpoint()
         tokens = current_program.set(self), process_exit.current_exit.set(self._exit)
         self.group = group = ThreadGroup(self._simulation, self._seed, self._on_error)
+        group.on_return = self._report_leftovers
         current_program.reset(tokens[0])
         process_exit.current_exit.reset(tokens[1])
         try:
@@ -115,6 +117,21 @@ class ThreadedProgram:
             report_error(error)
         else:
             threading.excepthook(threading.ExceptHookArgs((type(error), error, error.__traceback__, thread)))
+
+    def _report_leftovers(self, ended: VirtualThread) -> None:
+        """Note in the history that the process or a job has ended before a thread of the program."""
+        is_job = ended.real.name.startswith("gossipgroups-job-") and not self._has_reported_job
+        if (warn := warning_hook.get()) is None or self.group.is_killed or not (is_job or ended is self.main):
+            return
+        for real, thread in self.group.threads.items():
+            if thread is ended or real.name.startswith("gossipgroups-") or process_exit.is_of_executor(real):
+                continue
+            if is_job and thread.parent == ended.number:
+                self._has_reported_job = True  # one line for each shard would fill the timeline
+                warn(f"thread {real.name!r} outlives the job that started it")
+                return
+            if not is_job and self._error is None:
+                warn(f"the exit ends daemon thread {real.name!r}")
 
     def _main(self, function: Callable[[], Any]) -> None:
         try:

@@ -179,6 +179,7 @@ class ThreadGroup:
 
     def __init__(self, simulation: Simulation, seed: int, on_error: Callable[[BaseException], None]) -> None:
         self.simulation, self.on_error = simulation, on_error
+        self.on_return: Callable[[VirtualThread], None] = lambda thread: None
         self.pid = next(simulation.pids)
         self.context = copy_context()
         self.threads: dict[threading.Thread, VirtualThread] = {}
@@ -248,6 +249,7 @@ class VirtualThread:
     def __init__(self, group: ThreadGroup, real: threading.Thread) -> None:
         self.group, self.real, self._simulation = group, real, group.simulation
         self.number = next(group.numbers)
+        self.parent = None if here.thread is None else here.thread.number
         self.deadline = inf
         self.turn: SimpleQueue[None] = SimpleQueue()
         self.has_ended = False
@@ -316,6 +318,7 @@ class VirtualThread:
             sys.setprofile(self._simulation.guard)
             if not self.group.is_killed:
                 run()
+                self.group.on_return(self)
         except BaseException as error:
             if not (self.group.is_killed or isinstance(error, SystemExit)):
                 self.group.on_error(error)
