@@ -128,7 +128,7 @@ def search(
 
     def record(message: Message) -> None:
         if found.add(message) and isinstance(message, CaseResult):
-            console.print(f"{message.location}, with {message.length} steps")
+            console.print(f"{message.location}, with {_counted(message.length, 'step')}")
 
     columns = TextColumn("{task.description}"), BarColumn(), TimeRemainingColumn()
     try:

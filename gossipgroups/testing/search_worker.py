@@ -5,7 +5,6 @@ It controls hypothesis only through public interfaces: a settings profile, `seed
 
 from __future__ import annotations
 
-import asyncio
 import faulthandler
 import functools
 import inspect
@@ -23,7 +22,6 @@ from typing import Any, cast
 
 import hypothesis
 import pytest
-import trio
 from hypothesis.errors import HypothesisException, Unsatisfiable
 
 from gossipgroups.errors import first_exception
@@ -46,11 +44,9 @@ MAX_EXAMPLES = 100
 """Ends a passing case whatever its `max_examples`, so that other lengths and parameters get their turn."""
 MAX_LENGTHS = (2**16, 4, 2)
 """Limits on the number of faults per schedule. Successive cases of a test cycle through them."""
-LIBRARIES = [
-    Path(__file__).parents[1],
-    *(Path(inspect.getfile(code)).parent for code in (asyncio, hypothesis, pytest.Item, trio, unittest)),
-]
-"""Directories to skip when looking for user code in a traceback."""
+LIBRARIES = {*sys.stdlib_module_names, "_pytest", "gossipgroups", "hypothesis", "pluggy", "tooz", "trio"}
+"""Packages to skip when looking for user code in a traceback."""
+MAX_FRAMES = 4
 
 
 class EndOfCase(BaseException):
@@ -241,22 +237,31 @@ class Worker:
 
 def failure_location(error: BaseException) -> str:
     """Identify a failure by its exception type and the innermost line of user code in its traceback."""
-    frames = [
-        (Path(frame.f_code.co_filename), line) for frame, line in traceback.walk_tb(error.__traceback__)
-    ]
     location = type(error).__name__
-    for path, line in reversed(frames):
-        if not any(path.is_relative_to(library) for library in LIBRARIES) and "pluggy" not in path.parts:
-            location += f" at {path.name}:{line}"
-            break
-    if isinstance(error, AssertionError) and frames and frames[-1][0].parent == Path(__file__).parent:
+    if frames := _user_frames(error):
+        location += f" at {Path(frames[-1].filename).name}:{frames[-1].lineno}"
+    folders = [Path(frame.filename).parent for frame in traceback.extract_tb(error.__traceback__, -1)]
+    if isinstance(error, AssertionError) and folders == [Path(__file__).parent]:
         # Checks that return a falsy value all fail at the call of `play`, and differ only in the message.
         location += f": {str(error).partition(';')[0]}"
     return location
 
 
+def _user_frames(error: BaseException) -> traceback.StackSummary:
+    """Return the innermost frames of a traceback that do not belong to a library."""
+    frames = [
+        (frame, line)
+        for frame, line in traceback.walk_tb(error.__traceback__)
+        if str(frame.f_globals.get("__name__")).partition(".")[0] not in LIBRARIES
+        # The worker's own module is `__main__`.
+        and frame.f_code.co_filename != __file__
+    ]
+    return traceback.StackSummary.extract(frames[-MAX_FRAMES:])
+
+
 def _describe(error: BaseException) -> Iterator[str]:
-    """Yield the message and notes of an exception. pytest-trio and hypothesis put the cause in a group."""
+    """Yield an exception's frames, message and notes. pytest-trio and hypothesis put the cause in a group."""
+    yield from map(str.rstrip, _user_frames(error).format())
     yield f"{type(error).__name__}: {error}"
     for member in error.exceptions if isinstance(error, BaseExceptionGroup) else ():
         yield from _describe(member)

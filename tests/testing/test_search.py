@@ -87,6 +87,24 @@ def test_shortest_failing_schedule_is_printed_as_an_example():
 
 
 @pytest.mark.long
+def test_exception_is_shown_with_the_programs_own_lines():
+    source = """
+import queue
+
+def take(backlog):
+    backlog.get(timeout=1)
+
+@given(CRASHES)
+def test_it(schedule):
+    schedule.play(lambda host: take(queue.Queue()), backend="threads")
+"""
+    output = run(source, "--exitfirst").stdout
+    assert "\nEmpty at test_mine.py:" in output
+    assert "in take\n    backlog.get(timeout=1)\nEmpty: \n" in output
+    assert set(re.findall(r'File ".*?([^/]+)", line', output)) == {"test_mine.py"}
+
+
+@pytest.mark.long
 def test_search_warns_of_a_program_that_exits_immediately():
     source = """
 @settings(PATIENT, max_examples=2)
