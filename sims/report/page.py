@@ -9,17 +9,16 @@ from base64 import b64encode
 from collections.abc import Iterator, Sequence
 from html import escape
 
-from gossipgroups.testing.page.template import render
 from sims.report.film import Film
 from sims.report.results import Found, Missing
+from sims.report.template import render
 
 
 def page(found: Sequence[Found], missing: Sequence[Missing], film: Film) -> str:
     """Return the page's HTML."""
     return render(
-        __package__,
         "page.html",
-        ["film.js"],
+        "film.js",
         film.json(),
         nodes=len(film.nodes),
         seed=film.seed,
