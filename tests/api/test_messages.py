@@ -255,6 +255,20 @@ async def test_full_topic_does_not_delay_a_cheap_one(network, autojump_clock):
         assert seconds < 0.1
 
 
+async def test_steady_callers_of_one_topic_do_not_starve_a_burst_on_another(network, autojump_clock):
+    async def call_forever():
+        while True:
+            await a.ask("g", "steady", to="n1")
+
+    async with cluster(2) as (a, b), trio.open_nursery() as nursery:
+        b.answer("g", "steady", echo)
+        for _ in range(10):
+            nursery.start_soon(call_forever)
+        results = await gather(*(a.ask("g", "t", 1, to="n1", timeout=1) for _ in range(2 * SLOTS)))
+        nursery.cancel_scope.cancel()
+    assert Counter(str(replies.failed) for replies in results) == {"{}": 2 * SLOTS}
+
+
 @pytest.mark.parametrize("concurrency", [1, 40])
 async def test_concurrency_is_exact_although_the_member_has_open_calls(network, autojump_clock, concurrency):
     async def work(sender, value):

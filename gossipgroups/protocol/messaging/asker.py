@@ -88,7 +88,7 @@ class Link:
     requests: dict[int, Request] = field(default_factory=dict)
     """Those that have been sent, by slot."""
     queues: dict[tuple[str, ...], dict[Request, int]] = field(default_factory=dict)
-    """The others by `Call.queue`, each with its position among all requests."""
+    """The others by `Call.queue`, each with its position among all requests. The last to send is last."""
     closes_at: float = inf
     """When to stop polling a node that has left the cluster."""
     due: float = inf
@@ -106,13 +106,11 @@ class Link:
         if len(self.requests) >= SHARED_SLOTS:
             holders = {request.call.queue for request in self.requests.values()}
             keys = [key for key in keys if key not in holders and len(self.requests) < SLOTS]
-        # First come, first served, except that a long queue must not delay the other topics.
-        queue = min(
-            map(self.queues.__getitem__, keys),
-            key=lambda queue: (len(queue) > SLOTS, next(iter(queue.values()))),
-            default=None,
-        )
-        new = None if queue is None else next(iter(queue))
+        queues = [self.queues[key] for key in keys]
+        # First come, first served. Behind a long queue that would take too long, so the topics take turns.
+        if all(len(queue) <= SLOTS for queue in queues):
+            queues.sort(key=lambda queue: next(iter(queue.values())))
+        new = next(iter(queues[0])) if queues else None
         return poll if new is None or (poll is not None and poll.due <= new.due) else new
 
     def dequeue(self, request: Request) -> None:
@@ -290,6 +288,7 @@ class Asker:
         self._rate_limit.spend(1, now)
         self._stats.ask_retries += request.is_sent
         if not request.is_sent:
+            link.queues[call.queue] = link.queues.pop(call.queue)  # it has had its turn
             link.dequeue(request)
             call.sent.add(request.member)
             request.number = self._number = self._number + 1

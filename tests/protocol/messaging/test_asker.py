@@ -187,7 +187,7 @@ def test_slow_topics_leave_a_slot_to_each_other_topic_and_continue_when_one_is_f
     for topic in ["slow"] * 100 + ["other"] * 2 + [f"t{number}" for number in range(20)]:
         rig.messenger.ask(Call("g", topic, b"", 5.0), None, 0.0)
     acknowledge_all([ask for _, ask in rig.step()])
-    assert [ask.topic for ask in sent[:2]] == [b"other"] * 2  # ahead of the long queue
+    assert [ask.topic for ask in sent[:3] + sent[22:24]] == [b"slow", b"other", b"t0", b"slow", b"other"]
     assert len(sent) == SHARED_SLOTS
     for number in range(20):
         rig.messenger.ask(Call("g", f"late{number}", b"", 5.0), None, rig.now)
