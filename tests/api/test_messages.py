@@ -406,6 +406,30 @@ async def test_handover_waits_for_a_handler_no_longer_than_the_majority_lease(ne
     assert ended["handler"] == ended["job"]
 
 
+async def test_unreachable_member_does_not_prolong_the_wait_for_a_hung_handler(network, autojump_clock):
+    async def job(shard):
+        try:
+            await trio.sleep_forever()
+        finally:
+            ended.set()
+
+    async def ask():
+        with pytest.raises(gg.AskFailed, match="gone"):
+            await a.ask_owner("g", "t", shard=0, timeout=60)
+
+    ended, config = trio.Event(), gg.Config.lan().but(drain_timeout=0.2)
+    async with cluster(3, config=config) as (a, *_), trio.open_nursery() as nursery:
+        a.answer_owner("g", "t", lambda sender, value, target: trio.sleep_forever())
+        nursery.start_soon(gg.run_shards, a, "g", 1, job)
+        nursery.start_soon(ask)
+        await trio.sleep(20)
+        network.crash(host(2), silent=True)
+        await a.leave_group("g", wait=False)
+        assert (await timed(ended.wait()))[1] == pytest.approx(config.drain_timeout / 2, abs=0.05)
+        await trio.sleep(1)
+        nursery.cancel_scope.cancel()
+
+
 @pytest.mark.parametrize("value", [b"", b"\xc1", b"\x90", msgpack.packb([b"t", b"", 0, 1.5, b""]), bytes(9)])
 def test_invalid_envelope_is_rejected(value):
     assert routing.open_envelope(value) is None
