@@ -3,7 +3,10 @@
 from __future__ import annotations
 
 from dataclasses import dataclass, field
-from typing import Any
+from typing import TYPE_CHECKING, Any
+
+if TYPE_CHECKING:
+    from uuid import UUID
 
 
 @dataclass(frozen=True, slots=True)
@@ -28,7 +31,7 @@ class Target:
     """The job's key."""
     shard: int
     """0 for a single job."""
-    shard_key: str | bytes | int | None
-    """The key that selected the shard, if any. A UUID arrives as text."""
+    shard_key: str | bytes | int | UUID | None
+    """The key that selected the shard, if any, as it is in the `KeySet`. Without one, a UUID is text."""
     fencing_token: int
-    """The token of the shard's current run."""
+    """The token of the current run of the shard or named key."""

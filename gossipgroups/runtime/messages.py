@@ -201,7 +201,8 @@ class MessageTable:
         jobs = self._jobs()
         accepted.grants = jobs.find_grants(accepted.topic.group, envelope) if jobs else ()
         for grant in accepted.grants[-1:]:
-            accepted.target = Target(decode_name(envelope.key), grant.shard, envelope.shard_key, grant.token)
+            shard_key = envelope.shard_key if grant.key is None else grant.key
+            accepted.target = Target(decode_name(envelope.key), grant.shard, shard_key, grant.token)
         return bool(accepted.grants)
 
     def _explain_no_handler(self, topic: Topic) -> bytes:

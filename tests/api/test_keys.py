@@ -200,6 +200,40 @@ async def test_hung_handler_delays_a_removal_by_half_the_drain_timeout(cluster, 
     assert (cluster.starts, failures, cluster.overlaps) == (["a", "a"], [None], 0)
 
 
+async def test_removal_of_a_key_that_has_returned_waits_for_its_handler(cluster, autojump_clock):
+    async def handle(sender, value, target):
+        keys.replace([])
+        await cluster.sleep(1)
+        return "served"
+
+    async def ask(coordinator):
+        coordinator.answer_owner("g", "t", handle)
+        await cluster.sleep(15)
+        replies.append(await coordinator.ask_owner("g", "t", shard_key="acme"))
+
+    def body(coordinator):
+        run = call(cluster, keys, lambda host, key: cluster.sleep(0))
+        return cluster.gather([partial(run, coordinator), partial(ask, coordinator)])
+
+    keys, replies = gg.KeySet(["acme"], count=1), []
+    await cluster.start("a", body, wait=20)
+    assert replies == ["served"]
+
+
+async def test_handler_gets_the_key_as_it_is_in_the_set(cluster, autojump_clock):
+    async def ask(coordinator):
+        coordinator.answer_owner("g", "t", lambda sender, value, target: seen.append(target.shard_key))
+        for key in ("17", UUID(int=1), b"acme"):
+            await coordinator.ask_owner("g", "t", shard_key=key, timeout=15)
+
+    def body(coordinator):
+        return cluster.gather([partial(call(cluster, keys), coordinator), partial(ask, coordinator)])
+
+    keys, seen = gg.KeySet([17, UUID(int=1), "acme"], count=2), []
+    await cluster.start("a", body, wait=20)
+    assert seen == [17, UUID(int=1), "acme"]
+
+
 async def test_majority_lease_covers_keys_and_their_retries(cluster, autojump_clock):
     async def job(host, key):
         tokens.setdefault(key, []).append(gg.fencing_token())

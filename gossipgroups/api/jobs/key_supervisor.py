@@ -103,7 +103,7 @@ class KeySupervisor(Supervisor):
         """Call the application's function with the key."""
         grant.is_open = True
         current_token.set(grant.token)
-        return function(cast(_Run, grant).entry.key, *arguments)
+        return function(grant.key, *arguments)
 
     def returned(self, grant: Grant, result: object) -> None:  # noqa: D102
         self._end(cast(_Run, grant))
@@ -158,7 +158,7 @@ class KeySupervisor(Supervisor):
 
     def _start(self, shard: _Shard, name: bytes, entry: Entry[Any], failures: int) -> _Run | None:
         grant, now = shard.grant, self._offer.clock()
-        position = grant.shard, grant.thread, grant.token
+        position = grant.shard, grant.thread, grant.token, entry.key
         run = _Run(*position, parent=shard, name=name, entry=entry, failures=failures, started_at=now)
         shard.active.add(run)  # before the check, so that another thread cannot release the shard in between
         if now >= grant.expires_at:
@@ -183,7 +183,7 @@ class KeySupervisor(Supervisor):
         """Cancel a removed key after its routed requests, which get as long as in a handover."""
         run.on_request_end = partial(self._call_soon, partial(self._update, run.parent, run.name))
         run.is_retired = True
-        if run.requests and run in run.parent.active:
+        if run.requests:
             self._call_later(self._handle.settings.config.drain_timeout / 2, partial(self._revoke, run))
         else:
             self._revoke(run)

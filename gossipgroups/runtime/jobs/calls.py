@@ -11,6 +11,7 @@ from math import inf
 from typing import Literal
 
 from gossipgroups.claims.job import Job
+from gossipgroups.ownership import OwnedKey
 from gossipgroups.runtime.calls import Call
 from gossipgroups.transport.reactor.futures import Future
 
@@ -32,6 +33,8 @@ class Grant:
     thread: int | None
     """The thread that runs the job, and so cannot wait for it to end."""
     token: int
+    key: OwnedKey | None = None
+    """The named key that it is for, as in its `KeySet`."""
     revoked: Future[None] = field(default_factory=Future)
     """Completes when the job must be cancelled."""
     expires_at: float = inf
