@@ -212,11 +212,12 @@ class AskFailed(GossipError):
         self.detail = detail
         self.may_have_run = outcome in ("error", "gone", "timeout")
         """Whether a retry needs an idempotent handler."""
+        has_run = "has" if outcome == "error" else "may have" if self.may_have_run else "has not"
         super().__init__(
             f"cannot ask {what}: {outcome}"
             + ("" if member_id is None else f" (member {member_id!r})")
             + (f": {detail}" if detail else "")
-            + ("; the handler may have run" if self.may_have_run else "; the handler has not run")
+            + f"; the handler {has_run} run"
         )
 
 

@@ -25,9 +25,9 @@ from gossipgroups.runtime.calls import Call
 from gossipgroups.transport.reactor.futures import Future
 
 ROUTED_TOPIC = ""
-NOT_OWNER = b"it does not run the job, shard or key"
+NOT_OWNER = b"it does not run the job or shard, or the key is failing or not in its KeySet"
 STOPPING = b"it is stopping, and has not run the handler"
-"""Details of refusals."""
+"""Details of refusals. A "busy" without one means overload. Releases may word them differently."""
 RETRY_DELAY, MAX_RETRY_DELAY = 0.005, 0.25
 MAX_OPEN_CALLS = 4096
 """Bounds the time that one turn spends on retries."""
@@ -69,17 +69,17 @@ def decode_detail(detail_untrusted: bytes) -> str:
 
 @dataclass(eq=False, slots=True)
 class OwnerCall(Call):
-    """Send an envelope to the member that `find` returns."""
+    """Send an envelope to the member that `find` returns. Without one, `find` returns the reason."""
 
     group: str
     envelope: Envelope
     packed: bytes
-    find: Callable[[], str | None]
+    find: Callable[[], tuple[str | None, str]]
     timeout: float
     result: Future[Any] = field(default_factory=Future)
     expires_at: float = inf
     attempts: int = 0
-    failure: tuple[str, str | None, str] = "no owner", None, "no reachable member runs it"
+    failure: tuple[str, str | None, str] = "no owner", None, ""
     """The outcome, member and detail to report if the time runs out."""
 
     def fail(self, error: BaseException) -> None:  # noqa: D102
@@ -89,9 +89,10 @@ class OwnerCall(Call):
         """Fail with `failure`."""
         topic, key, shard, shard_key, _ = self.envelope
         part = f"shard {shard} of " if shard_key is None else f"key {shortened(shard_key)} of "
-        part = "the single " if shard is None and shard_key is None else part
-        job = f"job {shortened(decode_name(key))} in group {self.group!r}"
-        self.fail(AskFailed(f"the owner of {part}{job} about {decode_name(topic)!r}", *self.failure))
+        part = "the single " if shard is None and shard_key is None else part + "the "
+        job = f"job {shortened(decode_name(key))}" if key else "unnamed job"
+        what = f"the owner of {part}{job} in group {self.group!r} about {decode_name(topic)!r}"
+        self.fail(AskFailed(what, *self.failure))
 
 
 class Router:
@@ -126,8 +127,10 @@ class Router:
             call.failure = "unsupported", member, "its release predates ask_owner; upgrade it"
             self._fail(call)
         elif outcome == "busy" or member not in attempt.sent:
-            has_moved = outcome == "gone" or detail in (NOT_OWNER, STOPPING)
-            call.failure = "no owner" if has_moved else "busy", member, decode_detail(detail)
+            if outcome == "gone" or detail:
+                call.failure = "no owner", member, decode_detail(detail)
+            else:
+                call.failure = "busy", member, "its handler or the link to it is overloaded"
             self._wait(call, now)
         else:
             call.failure = outcome, member, decode_detail(detail)
@@ -142,7 +145,10 @@ class Router:
     def _attempt(self, call: OwnerCall, now: float) -> None:
         if now >= call.expires_at:
             self._fail(call)
-        elif (member := call.find()) is None:
+            return
+        member, obstacle = call.find()
+        if member is None:
+            call.failure = "no owner", call.failure[1], obstacle
             self._wait(call, now)
         else:
             attempt = asker.Call(call.group, ROUTED_TOPIC, call.packed, call.expires_at)

@@ -359,8 +359,31 @@ async def test_bad_options_are_refused_at_the_call(network, autojump_clock):
                 await a.ask_owner("g", "t", **target)
         with pytest.raises(gg.LimitExceeded, match="the request has 1030 bytes, the limit is 1023"):
             await a.ask_owner("g", "t", bytes(1010), shard_key="tenant")
-        with pytest.raises(gg.InvalidValue, match="must take the sender and the value and the target"):
+        with pytest.raises(gg.InvalidValue, match="must take the sender, the value and the target"):
             a.answer_owner("g", "t", echo)
+
+
+@pytest.mark.parametrize(
+    ("target", "why"),
+    [
+        ({}, "the single unnamed job .* no owner: .* a job with shards needs 'shard' .* has not run"),
+        ({"shard": 0, "key": "typo"}, "shard 0 of the job 'typo' .* no owner: .* check its 'key'"),
+        ({"shard": 4}, "no owner: the job has only 4 shard"),
+        ({"shard_key": "typo"}, r"no owner \(member 'n0'\): .* not in its KeySet"),
+        ({"shard_key": "acme", "topic": "full"}, "busy .* is overloaded; the handler has not run"),
+        ({"shard_key": "acme", "topic": "raises"}, "error .* ZeroDivisionError; the handler has run"),
+    ],
+)
+async def test_failure_of_a_routed_request_names_its_cause(network, autojump_clock, target, why):
+    async with cluster(1) as (a,), trio.open_nursery() as nursery:
+        a.answer_owner("g", "raises", lambda sender, value, target: 1 / 0)
+        a.answer_owner("g", "full", lambda sender, value, target: trio.sleep(30), concurrency=1)
+        nursery.start_soon(gg.run_keys, a, "g", gg.KeySet(["acme"], count=4), partial(hang, None))
+        nursery.start_soon(partial(a.ask_owner, "g", "full", shard_key="acme", timeout=60))
+        await trio.sleep(20)
+        with pytest.raises(gg.AskFailed, match=why):
+            await a.ask_owner("g", **{"topic": "t"} | target)
+        nursery.cancel_scope.cancel()
 
 
 async def test_burst_of_routed_requests_queues_up_to_a_limit(network, autojump_clock, monkeypatch):
