@@ -377,7 +377,7 @@ async def test_bad_options_are_refused_at_the_call(network, autojump_clock):
 async def test_failure_of_a_routed_request_names_its_cause(network, autojump_clock, target, why):
     async with cluster(1) as (a,), trio.open_nursery() as nursery:
         a.answer_owner("g", "raises", lambda sender, value, target: 1 / 0)
-        a.answer_owner("g", "full", lambda sender, value, target: trio.sleep(30), concurrency=1)
+        a.answer_owner("g", "full", lambda sender, value, target: hang(sender, value), concurrency=1)
         nursery.start_soon(gg.run_keys, a, "g", gg.KeySet(["acme"], count=4), partial(hang, None))
         nursery.start_soon(partial(a.ask_owner, "g", "full", shard_key="acme", timeout=60))
         await trio.sleep(20)
@@ -442,7 +442,7 @@ async def test_unreachable_member_does_not_prolong_the_wait_for_a_hung_handler(n
 
     ended, config = trio.Event(), gg.Config.lan().but(drain_timeout=0.2)
     async with cluster(3, config=config) as (a, *_), trio.open_nursery() as nursery:
-        a.answer_owner("g", "t", lambda sender, value, target: trio.sleep_forever())
+        a.answer_owner("g", "t", lambda sender, value, target: hang(sender, value))
         nursery.start_soon(gg.run_shards, a, "g", 1, job)
         nursery.start_soon(ask)
         await trio.sleep(20)
