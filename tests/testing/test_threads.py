@@ -624,6 +624,16 @@ def test_real_clock_warns(read):
         result_of(read)
 
 
+@pytest.mark.filterwarnings("error::RuntimeWarning")
+def test_warning_that_is_an_error_fails_the_run_even_if_it_is_caught():
+    def program(host):
+        with suppress(Exception):
+            datetime.now(UTC)
+
+    with pytest.raises(RuntimeWarning, match=r"(?s)returns real time.*in program"):
+        play(program)
+
+
 def test_timed_wait_for_an_earlier_lock_warns():
     with (lock := threading.Lock()), pytest.warns(RuntimeWarning, match="waits in real time"):
         result_of(lambda: lock.acquire(timeout=0.001))

@@ -97,7 +97,11 @@ def guard(frame: FrameType, event: str, function: Any) -> None:
 
 
 def _warn(message: str) -> None:
-    warnings.warn(message, RuntimeWarning, stacklevel=3)
+    try:
+        warnings.warn(message, RuntimeWarning, stacklevel=3)
+    except RuntimeWarning as error:  # the program could catch it, and Python would remove the guard
+        error.add_note("".join(traceback.format_stack(current_frame(2), 3)).rstrip())
+        here.thread.group.on_error(error)  # type: ignore[union-attr]
 
 
 def _is_trusted(frame: FrameType) -> bool:
