@@ -111,7 +111,9 @@ def _job(document: Mapping[str, Any], slots: int) -> Job | None:
         raise InvalidValue(f"majority must be true or false, without quotes, got {quoted(has_majority)}")
     if "shards" not in document:
         if has_majority or "min_members" in document:
-            raise InvalidValue(f"{'majority' if has_majority else 'min_members'} needs shards; set that too")
+            raise InvalidValue(
+                f"{'majority' if has_majority else 'min_members'} needs shards; add --shards N"
+            )
         return None
     if has_majority and slots > MAX_VOTERS:
         raise InvalidValue(f"a majority is limited to {MAX_VOTERS} nodes including added ones, got {slots:,}")

@@ -72,7 +72,10 @@ class Program:
     def _find(self) -> Callable[..., Any]:
         source, _, name = self.name.rpartition(":")
         if not source or not name:
-            raise InvalidValue(f"expected MODULE:FUNCTION, such as my_agent:main, got {quoted(self.name)}")
+            raise InvalidValue(
+                f"expected MODULE:FUNCTION or FILE.py:FUNCTION, got {quoted(self.name)}; put a script's "
+                "top-level code in a function"
+            )
         folder, module = (Path(source).parent, Path(source).stem) if source.endswith(".py") else (".", source)
         if os.path.abspath(folder) not in sys.path:
             sys.path.insert(0, os.path.abspath(folder))

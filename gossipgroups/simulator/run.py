@@ -20,6 +20,7 @@ from gossipgroups.simulator.output import listed
 from gossipgroups.simulator.programs import Program, workload
 from gossipgroups.simulator.result import Result
 from gossipgroups.simulator.scenario import SUSPENDED, Change, Scenario, node_name, sides_of
+from gossipgroups.testing import NotSimulated
 from gossipgroups.testing.cluster import Cluster
 from gossipgroups.testing.schedule import run_in_virtual_time, runner_of
 
@@ -48,6 +49,13 @@ def simulate(
     result = observer.finish(network.trace.hexdigest())
     if result.exceptions and cluster.errors:
         result.traceback = _format_traceback(cluster.errors[0][2])
+    if (
+        backend != "threads"
+        and "" in result.groups
+        and any(text in result.traceback for text in WRONG_BACKEND)
+    ):
+        other = "asyncio" if backend == "trio" else "trio"
+        raise NotSimulated(f"it seems to use {other}; pass --backend {other}\n{result.traceback.rstrip()}")
     if program is not None:
         result.warnings = list(_warnings(scenario, network, observer, result))
     return result
@@ -130,8 +138,6 @@ def _warnings(
             f"the program ended by itself on {hosts}, first at {min(observer.exits.values()):.3f} s. It is "
             "restarted only if it reached no seed, or when a fault ends"
         )
-    if any(symptom in result.traceback for symptom in WRONG_BACKEND):
-        yield "the program seems to use another async library; choose it with --backend"
     if "" in result.groups:
         yield "the program joined no group"
     wanted = asdict(scenario.config)

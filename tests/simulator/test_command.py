@@ -234,8 +234,6 @@ def test_seed_determines_a_programs_random_numbers() -> None:
     [
         ("returning", "ended by itself on node1, node2, first at -25.000 s"),
         ("returning", "joined no group"),
-        ("in_asyncio", "choose it with --backend"),
-        ("in_trio --backend asyncio", "choose it with --backend"),
         ("in_trio --set fanout=2", "differs from the scenario's in fanout"),
         ("named_by_process", "share os.getpid()"),
         ("opening_a_socket", "cannot simulate the program"),
@@ -243,6 +241,15 @@ def test_seed_determines_a_programs_random_numbers() -> None:
 )
 def test_misleading_runs_are_flagged(flags: str, warning: str) -> None:
     assert warning in invoke(f"--nodes 2 --duration 1s --program {AGENTS}:{flags}").stderr
+
+
+@pytest.mark.parametrize(
+    ("flags", "backend"), [("in_asyncio", "asyncio"), ("in_trio --backend asyncio", "trio")]
+)
+def test_wrong_back_end_gives_advice_instead_of_figures(flags: str, backend: str) -> None:
+    result = invoke(f"--nodes 2 --duration 1s --program {AGENTS}:{flags}")
+    assert (result.exit_code, result.stdout) == (1, "")
+    assert f"pass --backend {backend}\n" in result.stderr
 
 
 def test_program_file_that_starts_on_import_is_refused(tmp_path: Path) -> None:

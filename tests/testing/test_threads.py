@@ -553,7 +553,7 @@ REFUSED = {
     "select": lambda: select.select([], [], [], 0),
     "Popen": lambda: subprocess.run([sys.executable, "-c", ""], check=True),
     "kill": lambda: os.kill(os.getpid(), 0),
-    "poll|control|select|socket": run_event_loop,
+    "in the asyncio back end": run_event_loop,
     "system": lambda system=os.system: system(""),
     "time.sleep": lambda sleep=time.sleep: sleep(0),
     "SimpleQueue.get": lambda items=queue.SimpleQueue(): items.get(timeout=0),  # noqa: B008

@@ -68,7 +68,15 @@ def refuse(reason: str) -> None:
     assert thread is not None  # noqa: S101
     if not thread.group.is_killed:
         frames = [(frame, line) for frame, line in traceback.walk_stack(None) if not _is_trusted(frame)]
-        stack = "".join(traceback.StackSummary.extract(reversed(frames)).format())
+        frames.reverse()
+        for depth, (frame, _) in enumerate(frames):
+            if (library := package_of(frame)) in ("asyncio", "trio"):
+                reason = (
+                    f"an event loop cannot run in a thread; run its async function in the {library} back end"
+                )
+                del frames[depth:]
+                break
+        stack = "".join(traceback.StackSummary.extract(frames).format())
         thread.group.simulation.abort(f"{reason}:\n{stack}")
     thread.die()
 
@@ -109,4 +117,9 @@ def _is_trusted(frame: FrameType) -> bool:
 
 
 def _is_standard(frame: FrameType) -> bool:
-    return str(frame.f_globals.get("__name__")).partition(".")[0] in sys.stdlib_module_names
+    return package_of(frame) in sys.stdlib_module_names
+
+
+def package_of(frame: FrameType) -> str:
+    """Return the name of the top-level package that a frame belongs to."""
+    return str(frame.f_globals.get("__name__")).partition(".")[0]

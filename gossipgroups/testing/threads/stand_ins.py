@@ -20,14 +20,19 @@ from collections.abc import Callable
 from concurrent import futures
 from functools import partial
 from math import inf
-from types import FrameType
 from typing import Any
 
 import trio
 
 from gossipgroups.green_threads import Signal, new_signal
 from gossipgroups.testing.threads import python_internals
-from gossipgroups.testing.threads.guards import REFUSED_FUNCTIONS, REFUSED_METHODS, refuse, refuse_call
+from gossipgroups.testing.threads.guards import (
+    REFUSED_FUNCTIONS,
+    REFUSED_METHODS,
+    package_of,
+    refuse,
+    refuse_call,
+)
 from gossipgroups.testing.threads.program import ThreadedProgram, current_program
 from gossipgroups.testing.threads.turns import Lock, VirtualThread, here, outside, wait_until
 
@@ -168,14 +173,10 @@ def _log(real: Any, logger: logging.Logger, record: logging.LogRecord) -> None:
 
 def _getpid(real: Any) -> Any:
     # The standard library and this one detect forks by comparing ids, which the trio thread reads too.
-    package = _package_of(python_internals.current_frame(2))
+    package = package_of(python_internals.current_frame(2))
     if here.thread is None or package == "gossipgroups" or package in sys.stdlib_module_names:
         return real()
     return here.thread.group.pid
-
-
-def _package_of(frame: FrameType) -> str:
-    return str(frame.f_globals.get("__name__")).partition(".")[0]
 
 
 def _get_signal(program: ThreadedProgram, number: int) -> Any:
@@ -196,7 +197,7 @@ def _pause(program: ThreadedProgram) -> None:
 def _register(real: Any, function: Callable[..., object], /, *args: Any, **kwargs: Any) -> Any:
     # The handlers of the standard library, and those registered on import, belong to the real process.
     callers = [frame for frame, _ in traceback.walk_stack(python_internals.current_frame(2))]
-    is_standard = _package_of(callers[0]) in sys.stdlib_module_names
+    is_standard = package_of(callers[0]) in sys.stdlib_module_names
     program = _program()
     if here.thread is None or program is None or is_standard or any(map(python_internals.is_import, callers)):
         return real(function, *args, **kwargs)
