@@ -20,6 +20,8 @@ from gossipgroups.testing.network import SimulatedNetwork
 from gossipgroups.testing.recorder import ProcessRecorder, Recorder
 from gossipgroups.testing.timeline import timeline
 
+__tracebackhide__ = True  # pytest shows the program's and the check's frames
+
 Program = Callable[[str], object]
 """The program under test, called with the host name on every start."""
 Check = Callable[[frozenset[str]], object]

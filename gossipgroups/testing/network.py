@@ -50,6 +50,8 @@ from gossipgroups.transport.network import current_network
 from gossipgroups.transport.udp.advertise import AddressFinder
 from gossipgroups.transport.udp.interface import Datagrams
 
+__tracebackhide__ = True  # pytest shows the program's and the check's frames
+
 T = TypeVar("T")
 LOOPBACK = "127.0.0.1"
 """The host of code that is not started by `SimulatedNetwork.run`."""

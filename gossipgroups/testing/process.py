@@ -18,6 +18,8 @@ from gossipgroups.testing.threads.turns import here
 from gossipgroups.testing.virtual_loop import VirtualLoop
 from gossipgroups.transport.network import Network, current_network, in_asyncio
 
+__tracebackhide__ = True  # pytest shows the program's and the check's frames
+
 T = TypeVar("T")
 
 

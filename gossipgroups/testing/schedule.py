@@ -30,6 +30,8 @@ from gossipgroups.testing.scheduler import seeded_scheduler
 from gossipgroups.testing.steps import Step, Wait
 from gossipgroups.testing.timeline import timeline
 
+__tracebackhide__ = True  # pytest shows the program's and the check's frames
+
 
 @dataclass(frozen=True)
 class Schedule:

@@ -303,6 +303,14 @@ def test_member_id_from_the_shared_process_id_is_pointed_out():
     Schedule(HOSTS).play(partial(program, "standby"), within=0)
 
 
+@pytest.mark.parametrize("backend", ["trio", "threads"])
+def test_pytest_hides_the_frames_that_run_a_program(backend):
+    with pytest.raises(ZeroDivisionError) as caught:
+        Schedule(HOSTS).play(lambda host: 1 / 0, backend=backend)
+    files = [str(entry.path) for entry in caught.traceback.filter(caught)]
+    assert [file for file in files if "/gossipgroups/testing/" in file] == []
+
+
 def test_inapplicable_steps_and_the_stop_after_a_failure_are_not_recorded():
     error = failure_of(Workers().program, (Start("alpha"), Crash("alpha"), Crash("alpha")))
     assert [fault.text for fault in entries_of(error, Fault)] == ["Crash('alpha')", "faults cleared"]

@@ -23,6 +23,8 @@ from gossipgroups.testing.threads.turns import Simulation, ThreadGroup, VirtualT
 from gossipgroups.testing.virtual_loop import STOP_GRACE
 from gossipgroups.transport.reactor.futures import Future, wait_for
 
+__tracebackhide__ = True  # pytest shows the program's and the check's frames
+
 
 class ThreadedProgram:
     """A blocking program on `host`. `clock_offset` returns its wall time less the virtual time.
