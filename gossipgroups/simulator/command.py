@@ -137,7 +137,7 @@ def make_command(name: str, invocation: str, simulate: Simulate) -> click.Comman
         for warning in result.warnings:
             click.echo(f"Warning: {warning}.", err=True)
         if html is not None:
-            _write(html, run_page(scenario, result, seeds))
+            _write(html, run_page(scenario, result, seeds, program))
         if result.exception_count:
             sys.exit(1)
 

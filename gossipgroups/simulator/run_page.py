@@ -11,7 +11,7 @@ from gossipgroups.simulator.scenario import Scenario
 from gossipgroups.testing.page.template import render_run
 
 
-def run_page(scenario: Scenario, result: Result, seeds: Sequence[int]) -> str:
+def run_page(scenario: Scenario, result: Result, seeds: Sequence[int], program: str | None = None) -> str:
     """Return the HTML for a recorded run, whose figures may pool the runs of several seeds."""
     assert result.recording is not None  # noqa: S101  (the caller asked for one)
     description, record = output.describe(scenario), result.recording.json()
@@ -19,4 +19,5 @@ def run_page(scenario: Scenario, result: Result, seeds: Sequence[int]) -> str:
     introduction += f", and group {result.recording.group!r}." if len(result.groups) > 1 else "."
     parts = [f'<p class="warning">Warning: {escape(warning)}.</p>' for warning in result.warnings]
     parts += [table.html() for table in output.tables(scenario, result, output.describe_runs(seeds))]
-    return render_run(description, "Simulated run", introduction, "".join(parts), record)
+    heading = "Simulated run" if program is None else f"Simulated run of {program}"
+    return render_run(description, heading, introduction, "".join(parts), record)

@@ -196,7 +196,9 @@ def test_history_with_thousands_of_shards_shows_short_gaps_and_overlaps(
     ]
     history = History(hosts, entries, 5, 99, 0, {host: host for host in hosts}, dict.fromkeys(jobs, 0), {})
     (tmp_path / "run.html").write_text(history_page(history, MARKUP), "utf-8")
-    visit(browser, (tmp_path / "run.html").as_uri(), width)
+    visit(browser, (tmp_path / "run.html").as_uri(), width, motion="no-preference")
+    assert browser.execute_script("return [now, find('play').textContent]") == [99_000, "Play"]
+    assert browser.find_element("css selector", "h1 + p").text.startswith(MARKUP)
     assert browser.execute_script("return document.documentElement.scrollWidth") <= width
     assert browser.find_elements("css selector", "img") == []
     overlap = browser.execute_script("return colour('overlap')")

@@ -46,6 +46,9 @@ def history_page(history: History, title: str) -> str:
         "jobs": lanes.json(history.hosts, _ms),
     }
     introduction = "No group was joined." if group is None else f"The views are those of group {group!r}."
+    if failures := [entry for entry in history.entries if isinstance(entry, Failure)]:
+        record["start"] = _ms(failures[0].time)
+        introduction = f"{failures[0].text}. {introduction}"
     if history.dropped:
         introduction += f" {history.dropped:,} early events were not kept, so the charts are incomplete."
     summary = f'<pre tabindex="0">{escape(timeline(history, is_complete=True))}</pre>'

@@ -96,8 +96,8 @@ function startPlayer(draw) {
   });
   new ResizeObserver(show).observe(find("stage"));
   window.matchMedia("(prefers-color-scheme: dark)").addEventListener("change", () => { palette = {}; show(); });
-  show();
-  if (!window.matchMedia("(prefers-reduced-motion: reduce)").matches) play(true);
+  seek(film.start ?? 0); // a failure opens paused, at its time
+  if (film.start === undefined && !window.matchMedia("(prefers-reduced-motion: reduce)").matches) play(true);
   return seek;
 }
 

@@ -47,7 +47,7 @@
       }
     });
     setText(facts, film.states.filter((state) => counts[state])
-      .map((state) => `${LABELS[state]}: ${counts[state]}`).join("; "));
+      .map((state) => (nodes.length > 1 ? `${LABELS[state]}: ${counts[state]}` : LABELS[state])).join("; "));
   }
 
   // Timeline.
@@ -56,6 +56,7 @@
   const xOf = (time) => LEFT + (time / film.end) * plotWidth();
   const timeAt = (x) => ((x - LEFT) / plotWidth()) * film.end;
   const rowHeight = Math.max(1, Math.min(12, Math.floor(ROWS / film.names.length)));
+  const namesNodes = film.zones.length === 1 && rowHeight === 12;
   const zoneHeight = (nodes) => Math.max(14, nodes.length * rowHeight) + ZONE_GAP;
 
   function label(context, text, x, y, align, width) {
@@ -72,8 +73,9 @@
     label(context, "State of each node", LEFT + 4, top + TITLE - 10, "left");
     let y = top + TITLE;
     for (const [name, nodes] of film.zones) {
-      label(context, name, LEFT - 6, y + (nodes.length * rowHeight) / 2, "right", LEFT - 8);
+      if (!namesNodes) label(context, name, LEFT - 6, y + (nodes.length * rowHeight) / 2, "right", LEFT - 8);
       nodes.forEach((node, row) => {
+        if (namesNodes) label(context, film.names[node], LEFT - 6, y + (row + 0.5) * rowHeight, "right", LEFT - 8);
         const track = film.tracks[node];
         // Errors are drawn last and at least a pixel wide, so that short ones stay visible.
         for (const errors of [false, true]) {
