@@ -35,6 +35,9 @@ class Tracer(Protocol):
     def run_started(self, job: Job, grant: Grant, why_revoked: Callable[[], Revocation]) -> None:
         """Observe a call of a job's function. `why_revoked` is valid at the time of the revocation."""
 
+    def job_raised(self, job: Job, key: str | None, error: BaseException) -> None:
+        """Observe an exception of a job's function, which `key` identifies if it runs named keys."""
+
     def run_ended(self, grant: Grant, outcome: Outcome, error: BaseException | None) -> None:
         """Observe the release of a grant, which may never have started."""
 

@@ -97,6 +97,8 @@ class HostState:
     """The reported members, by observer and group."""
     runs: Sequence[JobChange] = ()
     """The latest change of each run that has not ended."""
+    keys: Mapping[JobName, Sequence[str]] = field(default_factory=dict)
+    """The named keys in those runs."""
 
 
 @dataclass(frozen=True, slots=True, repr=False)

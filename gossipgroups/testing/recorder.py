@@ -17,6 +17,7 @@ from typing import Literal
 from gossipgroups.claims.job import Job
 from gossipgroups.errors import first_exception
 from gossipgroups.events import Event, MemberJoinedGroup, MemberLeftGroup
+from gossipgroups.logs import report_error
 from gossipgroups.protocol.ids import decode_name
 from gossipgroups.runtime.jobs.calls import Grant, Outcome
 from gossipgroups.runtime.tracing import Revocation
@@ -142,7 +143,11 @@ class ProcessRecorder:
         """Return the current state."""
         status = "stopping" if self._is_stopping and self._status == "resumed" else self._status
         views = {key: frozenset(members) for key, members in self._views.items()}
-        return HostState(status, views, tuple(self._runs.values()))
+        keys: dict[JobName, list[str]] = {}
+        for grant, run in self._runs.items():
+            for name in grant.keys or ():
+                keys.setdefault(run.job, []).append(decode_name(name))
+        return HostState(status, views, tuple(self._runs.values()), keys)
 
     def change(self, status: Status) -> None:
         """Record a change of status."""
@@ -202,6 +207,12 @@ class ProcessRecorder:
         self._runs[grant] = JobChange(self._recorder.clock(), self.host, _name(job), grant.shard, "started")
         self._recorder.add(self._runs[grant])
         grant.revoked.call_when_done(lambda: self._change_run(grant, "cancelling", why_revoked()))
+
+    def job_raised(self, job: Job, key: str | None, error: BaseException) -> None:  # noqa: D102
+        if key is not None:  # the run of its shard continues
+            self.warned(f"key {key!r} of {_name(job)} raised {_describe(error)}")
+        if isinstance(error, AssertionError):  # a retry, or a thread that nobody joins, would hide it
+            report_error(error)
 
     def run_ended(self, grant: Grant, outcome: Outcome, error: BaseException | None) -> None:  # noqa: D102
         self._change_run(grant, "ended", outcome if error is None else f"raised {_describe(error)}")

@@ -201,6 +201,7 @@ class _Text:
             suffix = ", although told to stop" if is_cancelling else ""
             numbers = self._shards(shards)
             parts.append(f"runs {numbers}{'of ' if numbers else ''}{job}{suffix}")
+        parts += [f"has keys {self._names(keys)} of {job}" for job, keys in state.keys.items()]
         for (_, group), members in sorted(state.views.items()):
             parts.append(f"sees {self._hosts(members)} in {group!r}")
         return self._abridge(parts, 1 + MAX_PARTS, "; ")
