@@ -10,7 +10,7 @@ from gossipgroups.simulator.result import MAX_EXCEPTIONS, Raised, Result
 from gossipgroups.simulator.scenario import Scenario, node_name
 from gossipgroups.simulator.summary import Traffic, summarise
 from gossipgroups.simulator.views import Views
-from gossipgroups.testing.history import Entry, Failure, JobChange, ProcessChange, ViewChange
+from gossipgroups.testing.history import Entry, Failure, JobChange, KeyFailure, ProcessChange, ViewChange
 from gossipgroups.testing.page.lanes import Lanes
 from gossipgroups.testing.recorder import Recorder
 
@@ -90,7 +90,7 @@ class Observer:
                     self._process_changes.append((now, slot, is_running))
                     for group in self._groups.values():
                         group.set_running(now, slot, is_running=is_running)
-            case Failure(host=str(host)):
+            case Failure(host=str(host)) | KeyFailure(host=str(host)):
                 self._raised(now, host, entry.text)
             case JobChange(change="ended") if entry.reason.startswith("raised"):
                 shard = "" if entry.job.shards is None else f"shard {entry.shard} of "

@@ -39,6 +39,11 @@ class Note:
 
 
 @dataclass(frozen=True, slots=True)
+class KeyFailure(Note):
+    """The function of a named key raised. Its shard's run continues if the key is retried."""
+
+
+@dataclass(frozen=True, slots=True)
 class ProcessChange:
     """A host's program changed its status. An exit or a crash also empties the host's views."""
 

@@ -29,6 +29,7 @@ from gossipgroups.testing.history import (
     HostState,
     JobChange,
     JobName,
+    KeyFailure,
     Note,
     ProcessChange,
     Status,
@@ -209,10 +210,11 @@ class ProcessRecorder:
         grant.revoked.call_when_done(lambda: self._change_run(grant, "cancelling", why_revoked()))
 
     def job_raised(self, job: Job, key: str | None, error: BaseException) -> None:  # noqa: D102
-        if key is not None:  # the run of its shard continues
-            self.warned(f"key {key!r} of {_name(job)} raised {_describe(error)}")
         if isinstance(error, AssertionError):  # a retry, or a thread that nobody joins, would hide it
             report_error(error)
+        elif key is not None and self._is_alive:
+            text = f"key {key!r} of {_name(job)} raised {_describe(error)}"
+            self._recorder.add(KeyFailure(self._recorder.clock(), text, self.host))
 
     def run_ended(self, grant: Grant, outcome: Outcome, error: BaseException | None) -> None:  # noqa: D102
         self._change_run(grant, "ended", outcome if error is None else f"raised {_describe(error)}")
