@@ -78,7 +78,7 @@ def test_help_has_the_flags_of_sims_run() -> None:
         ("--nodes 3 --shards 4 --min-members 4", "between 1 and 3"),
         ("--backend trio", "only to --program"),
         (f"--shards 4 --program {AGENTS}:in_trio", "remove --shards"),
-        ("--program agent", "such as my_agent:main"),
+        ("--program agent", "expected MODULE:FUNCTION or FILE.py:FUNCTION"),
         ("--program no_such_agent:main", "No module named 'no_such_agent'"),
         (f"--program {AGENTS}:in_tiro", "did you mean 'in_trio'"),
         (f"--program {AGENTS}:URL", "has no function"),
