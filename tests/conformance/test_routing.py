@@ -1,11 +1,13 @@
 """`ask_owner` and `answer_owner`: who serves a request, and what a handover does with it."""
 
+from contextlib import suppress
 from functools import partial
 from uuid import UUID
 
 import pytest
 
 import gossipgroups as gg
+from gossipgroups.runtime.jobs.local_job import LocalJob
 from tests.conformance.hosts import CONFIG, Host, Polled, on
 from tests.support.waiting import LIMIT
 
@@ -138,3 +140,29 @@ async def test_hung_handler_delays_the_cancellation_of_its_job_only_for_a_while(
             steps.append("released")
             await call.result()
         await host.until(lambda: not any(a.stats()["local_shards"].values()))
+
+
+@on(Host, but=Polled)
+async def test_lease_ends_a_job_that_waits_for_a_handler_without_help_from_the_gossip_loop(host, monkeypatch):
+    async def job():
+        try:
+            await host.forever()
+        finally:
+            steps.append("job ends")
+
+    async def hang(sender, value, target):
+        steps.append("handler starts")
+        await host.until(lambda: "job ends" in steps)
+
+    (a,), steps = await host.start("a"), []
+    a.answer_owner("g", "t", host.native(hang))
+    await a.join_group("g", create=True)
+    call = host.spawn(partial(host.run_in_one, a, "g", job, majority=gg.Majority(of=1, lease=0.5, cleanup=0)))
+    with monkeypatch.context() as patch:
+        patch.setattr(LocalJob, "_wait_for_requests", lambda self, now: None)  # as if the loop were blocked
+        request = host.spawn(partial(ask, a))
+        await host.until(lambda: steps)
+        call.cancel()
+        await host.until(lambda: "job ends" in steps)
+        with suppress(gg.AskFailed):  # an async handler is cancelled with its job
+            await request.result()

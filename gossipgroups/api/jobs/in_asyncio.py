@@ -60,6 +60,8 @@ async def run_in_asyncio(
                 grant.revoked.call_when_done(partial(schedule, managed.cancel))
     finally:
         supervisor.close()
+        for revoked, seconds in supervisor.remaining_leases():
+            asyncio.get_running_loop().call_later(seconds, revoked.set_result, None)
         until = asyncio.get_running_loop().time() + drain_timeout
         with Shield() as shield:
             await shield.wait(partial(wait_for_tasks, tasks.values(), until))

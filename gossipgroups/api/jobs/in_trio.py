@@ -57,6 +57,10 @@ async def run_in_trio(
                         nursery.start_soon(run, grant)
             finally:
                 supervisor.close()
+                for revoked, seconds in supervisor.remaining_leases():
+                    with trio.CancelScope(deadline=trio.current_time() + seconds, shield=True):
+                        await wait_for(revoked)
+                    revoked.set_result(None)
     except BaseExceptionGroup as group:
         exits, others = group.split((KeyboardInterrupt, SystemExit))
         if exits is None or (others is not None and others.split(trio.Cancelled)[1] is not None):

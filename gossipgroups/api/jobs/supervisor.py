@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator
 from contextvars import ContextVar
 from functools import partial
+from math import inf
 from typing import Any
 
 from gossipgroups.claims.job import Job
@@ -24,7 +25,7 @@ class Supervisor:
 
     Until `is_over`, an adapter waits for `changed` for up to `enforce_leases()` seconds, starts the jobs that
     `take_grants` yields, cancels each when its grant is revoked, and reports each end. It always calls
-    `close`, and then waits for its jobs.
+    `close`, enforces `remaining_leases`, and then waits for its jobs.
 
     `thread` is the thread of the event loop that runs the jobs, if any.
     """
@@ -122,6 +123,12 @@ class Supervisor:
         for grant in list(self._running):
             grant.retire()  # a crashed coordinator revokes nothing
         self._wake()
+
+    def remaining_leases(self) -> Iterator[tuple[Future[None], float]]:
+        """Yield the revocations that wait for requests after `close`, and the seconds until each is due."""
+        for grant in sorted(self._running.copy(), key=lambda grant: grant.expires_at):
+            if grant.expires_at < inf and not grant.revoked.done():
+                yield grant.revoked, max(0.0, grant.expires_at - self._offer.clock())
 
     def result(self) -> Any:
         """Return the job's result, or raise its error or the reason why the call had to end."""
