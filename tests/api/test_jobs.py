@@ -413,3 +413,21 @@ async def test_waiting_for_new_voters_causes_no_warning(cluster, autojump_clock,
         await cluster.start(host, partial(cluster.one, majority=gg.Majority(of=3, lease=30)), wait=8)
     await trio.sleep(30)
     assert (len(cluster.starts), warnings_in(caplog)) == (1, [])
+
+
+@pytest.mark.parametrize("cluster", ["asyncio"], indirect=True)
+async def test_hung_job_and_hung_callback_share_one_drain_timeout(cluster, autojump_clock):
+    async def body(coordinator):
+        coordinator.watch_join_group("g", lambda event: cluster.work("a", "callback", cleanup=100))
+        call = asyncio.create_task(cluster.one(coordinator, cleanup=100))
+        while len(cluster.starts) < 2:
+            await asyncio.sleep(1)
+        began = trio.current_time()
+        await coordinator.__aexit__()
+        seconds.append(trio.current_time() - began)
+        await asyncio.gather(call, return_exceptions=True)
+
+    seconds = []
+    await cluster.start("a", body, config=gg.Config.lan().but(drain_timeout=10))
+    await cluster.start("b", lambda coordinator: cluster.sleep(0), wait=30)
+    assert seconds == [pytest.approx(10, abs=1)]
