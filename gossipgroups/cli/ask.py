@@ -75,17 +75,17 @@ async def run_ask(query: Query, connection: Connection, as_json: bool) -> int:
     if query.is_routed:
         print(json.dumps(plain(replies.values[""])))
         return 0
+    if len(replies.values) == query.first:  # the other members no longer matter
+        replies = Replies(replies.values, {})
     print_replies(replies, as_json)
     sys.stdout.flush()
-    if len(replies.values) == query.first:
-        return 0
     if replies.failed:
         count = len(replies.failed)
         causes = "; ".join(_explain_failures(replies, query, members))
         raise GossipError(f"{count} of {count + len(replies.values)} members failed: {causes}")
     if not replies.values:
         raise GossipError(f"group {query.group!r} has no members to ask")
-    if query.first is not None:
+    if len(replies.values) < (query.first or 0):
         raise GossipError(f"group {query.group!r} gave {len(replies.values)} of {query.first} values")
     return 0
 
@@ -138,6 +138,6 @@ def print_replies(replies: Replies, as_json: bool) -> None:
         rows.append({"member_id": member, "outcome": outcome, "value": value})
         text = "" if value is None else json.dumps(value, ensure_ascii=False)
         if member in replies.details:
-            text = rows[-1]["detail"] = replies.details[member]
+            rows[-1]["detail"], text = replies.details[member], f"({replies.details[member]})"
         lines.append((member, outcome, text))
     print_rows(rows, as_json, ("member", "outcome", "value"), lines)

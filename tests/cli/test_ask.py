@@ -123,7 +123,8 @@ def test_interrupted_command_leaves_the_cluster(members, number):
 
 
 def test_first_succeeds_with_enough_values(members):
-    assert ask("workers", "load", "--first", "1").exit_code == 0
+    result = ask("workers", "echo", "--first", "1", "--json")
+    assert (result.exit_code, [row["outcome"] for row in json.loads(result.stdout)]) == (0, ["answered"])
     result = ask("workers", "echo", "--first", "3")
     assert (result.exit_code, result.stderr) == (1, "Error: group 'workers' gave 2 of 3 values\n")
 
