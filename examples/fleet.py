@@ -1,30 +1,28 @@
 """Agents that share a changing set of tenants, delegate tasks by skill, and elect a planner. Start several:
 
-    python examples/fleet.py ada summarise code
-    gossipgroups ask agents add-tenant '"acme"' --to ada
-
-Each tenant is stored as an empty group. The planner asks each tenant's agent for its progress.
+python examples/fleet.py ada summarise code
+gossipgroups ask agents add-tenant '"acme"' --to ada
 """
 
 import argparse
 import asyncio
 import itertools
+import signal
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from functools import partial
 
 import gossipgroups as gg
 
-AGENTS, TENANT, SKILLS = "agents", "tenant/", ("summarise", "code", "search")
+AGENTS, TENANT, SKILLS = "agents", "tenant/", ("summarise", "code", "search")  # a tenant is an empty group
 
 
 class Agent:
     """One member of the fleet."""
 
     def __init__(self, coordinator: gg.BlockingCoordinator, skills: list[str]) -> None:
-        self.peers, self.skills, self.load = coordinator, skills, 0
-        self.tenants = gg.KeySet[str]()
-        self.done: dict[object, int] = {}  # the finished tasks of each tenant that is served here
+        self.peers, self.skills, self.load, self.tenants = coordinator, skills, 0, gg.KeySet[str]()
+        self.done: dict[object, int] = {}  # the tasks that each tenant has finished since it moved here
 
     async def run(self, report: Callable[[str, int], None]) -> None:
         self.peers.answer(AGENTS, "task", self.run_task)
@@ -81,14 +79,16 @@ class Agent:
 
 
 async def main(name: str, skills: list[str], url: str) -> None:
+    if task := asyncio.current_task():
+        asyncio.get_running_loop().add_signal_handler(signal.SIGTERM, task.cancel)
     async with gg.get_coordinator(url, name) as coordinator:
         await Agent(coordinator, skills).run(lambda tenant, done: print(f"{tenant}: {done} done", flush=True))
 
 
 if __name__ == "__main__":
-    parser = argparse.ArgumentParser(description="Run one agent. Ctrl-C hands its work over.")
+    parser = argparse.ArgumentParser(description="Run one agent. Ctrl-C or SIGTERM hands its work over.")
     parser.add_argument("name", help="this agent's member id")
     parser.add_argument("skills", nargs="+", choices=SKILLS, help="the tasks that it accepts")
     parser.add_argument("--url", default="gossip://", help="the cluster (default: %(default)s)")
-    with suppress(KeyboardInterrupt):
+    with suppress(KeyboardInterrupt, asyncio.CancelledError):
         asyncio.run(main(**vars(parser.parse_args())))

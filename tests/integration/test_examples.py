@@ -127,7 +127,7 @@ def test_fenced_store_rejects_the_paused_writer() -> None:
 
 
 @pytest.mark.long
-def test_fleet_serves_a_tenant_that_the_command_line_adds() -> None:
+def test_fleet_serves_a_tenant_that_the_command_line_adds_and_stops_on_sigterm() -> None:
     url = f"gossip:///fleet-{os.getpid()}"
     command = [sys.executable, str(EXAMPLES / "fleet.py"), "ada", "summarise", "--url", url]
     add = [sys.executable, "-m", "gossipgroups.cli", "ask", "agents", "add-tenant", '"acme"', "--to", "ada"]
@@ -137,6 +137,8 @@ def test_fleet_serves_a_tenant_that_the_command_line_adds() -> None:
                 next(observer.views("agents", min_members=1))
             subprocess.run([*add, url, "--timeout", str(LIMIT)], capture_output=True, check=True)
             assert any(re.fullmatch(r"acme: [1-9]\d* done\n", line) for line in agent.stdout)
+            agent.terminate()
+            assert agent.wait(LIMIT) == 0
         finally:
             agent.kill()
 
