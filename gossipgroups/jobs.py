@@ -179,8 +179,8 @@ def runners(
     """Return the member id that runs each shard of a job. Without `count`, a single job is shard 0.
 
     The result comes from local state, also in a process that runs no job, and can lag a handover by about a
-    second. A shard that nobody runs is missing, and one that has returned stays with its member. Any thread
-    may call this for each request. Raises `CoordinatorClosed` unless the coordinator is running.
+    second. It lacks the shards that nobody runs with this `count`. One that has returned stays with its
+    member. Any thread may call this for each request. Raises `CoordinatorClosed` unless the coordinator runs.
     """
     job, handle = Job(check_group(group_id), encode_key(key), count), handle_of(coordinator)
     handle.check_running()
