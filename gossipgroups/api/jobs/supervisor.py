@@ -154,6 +154,8 @@ class Supervisor:
         if isinstance(error, KeyboardInterrupt):
             return
         job = self._offer.job
+        if self._tracer is not None:
+            self._tracer.job_raised(job, key, error)
         logger.warning(
             "coordinator %(coordinator)r: job %(job)r of group %(group_id)r raised %(error)s"
             + ("" if job.shards is None else " in shard %(shard)d")
