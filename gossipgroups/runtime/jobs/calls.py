@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import time
 from collections import deque
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import suppress
@@ -84,8 +83,8 @@ class Offer(JobCall):
     """Fails if the call cannot continue, for example because the coordinator is stopping."""
     is_overdue: bool = False
     """Whether the gossip loop has taken back grants. The caller answers with `Respond`."""
-    clock: Callable[[], float] = time.monotonic
-    """The gossip loop replaces this with its own clock, which any thread may read."""
+    clock: Callable[[], float] = lambda: 0.0
+    """Before the first grant, the gossip loop replaces this with its own clock, which any thread may read."""
 
     def take_grants(self) -> Iterator[Grant]:
         """Remove and yield the new grants. The caller and the gossip loop may do this concurrently."""
