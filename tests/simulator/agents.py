@@ -71,6 +71,15 @@ async def failing(host):
         raise ValueError("disk full")
 
 
+async def failing_key(host):
+    async def serve(tenant):
+        raise ValueError("bad tenant")
+
+    async with gossipgroups.open_coordinator(host) as coordinator:
+        await coordinator.join_group("readers", create=True)
+        await gossipgroups.run_keys(coordinator, "readers", gossipgroups.KeySet(["acme"]), serve)
+
+
 async def waiting_for_more(host):
     async with gossipgroups.open_coordinator(host) as coordinator:
         await coordinator.join_group("readers", create=True)

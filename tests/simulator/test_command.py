@@ -223,6 +223,12 @@ def test_exceptions_have_their_host_and_time() -> None:
     assert "evicted (" not in result.stdout
 
 
+def test_exception_of_a_retried_key_is_reported() -> None:
+    result = invoke(f"--nodes 1 --duration 1s --program {AGENTS}:failing_key")
+    assert result.exit_code == 1
+    assert "key 'acme' of job of 'readers' raised ValueError: bad tenant" in result.stdout
+
+
 def test_seed_determines_a_programs_random_numbers() -> None:
     flags = f"--json --nodes 1 --duration 1s --program {AGENTS}:failing_at_random --seed"
     first, again, other = (json.loads(invoke(f"{flags} {n}").stdout)["exceptions"][0] for n in (1, 1, 2))

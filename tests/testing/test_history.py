@@ -15,7 +15,16 @@ import trio
 from hypothesis import given
 from hypothesis import strategies as st
 
-from gossipgroups import InvalidValue, Majority, get_coordinator, open_coordinator, run_shards, start_shards
+from gossipgroups import (
+    InvalidValue,
+    KeySet,
+    Majority,
+    get_coordinator,
+    open_coordinator,
+    run_shards,
+    start_keys,
+    start_shards,
+)
 from gossipgroups.claims.job import Job
 from gossipgroups.runtime.jobs.calls import Grant
 from gossipgroups.testing import (
@@ -180,9 +189,15 @@ def test_timeline_shows_an_overlap_and_its_cause():
         assert found, fragment
 
 
-@pytest.mark.parametrize("backend", ["asyncio", "threads"])
+@pytest.mark.parametrize("backend", BACKENDS)
 def test_exception_precedes_the_leave_that_it_causes(backend):
     url = "gossip://alpha,beta,gamma?bind=0.0.0.0:7946"
+
+    async def in_trio(host):
+        async with open_coordinator(host, bind="0.0.0.0:7946", seeds=HOSTS) as coordinator:
+            await coordinator.join_group("g", create=True)
+            await trio.sleep(5.3 if host == "beta" else 99)
+            raise KeyError(host)
 
     async def in_asyncio(host):
         async with get_coordinator(url, host) as coordinator:
@@ -196,7 +211,7 @@ def test_exception_precedes_the_leave_that_it_causes(backend):
             time.sleep(5.3 if host == "beta" else 99)
             raise KeyError(host)
 
-    program = {"asyncio": in_asyncio, "threads": in_threads}[backend]
+    program = {"trio": in_trio, "asyncio": in_asyncio, "threads": in_threads}[backend]
     with pytest.raises(KeyError) as caught:
         Schedule(HOSTS, (Stop("alpha"),)).play(program, backend=backend)
     before, _, after = printed(caught.value).partition("beta stops its coordinator after KeyError: 'beta'")
@@ -204,6 +219,38 @@ def test_exception_precedes_the_leave_that_it_causes(backend):
     assert "beta leave" not in before
     assert "beta leave" in after
     assert "alpha, beta: exited" in after
+
+
+def keyed_program(function, **options):
+    def program(host):
+        with get_coordinator("gossip://", host) as coordinator:
+            coordinator.join_group("g", create=True).get()
+            with start_keys(coordinator, "g", KeySet(["acme", "globex"]), function, **options):
+                time.sleep(1e6)
+
+    return program
+
+
+def test_named_keys_and_their_exceptions_are_shown():
+    program = keyed_program(lambda key, stop: stop.wait() if key == "acme" else 1 / 0)
+    text = printed(failure_of(program, hosts=("alpha",), backend="threads"))
+    assert "key 'globex' of job of 'g' raised ZeroDivisionError" in text
+    assert "has keys acme, globex of job of 'g'" in text
+
+
+@pytest.mark.parametrize("retry", [True, False])
+def test_failed_assertion_in_a_job_fails_the_schedule(retry):
+    def check(key, stop):
+        assert key == "acme", "wrong tenant"
+
+    with pytest.raises(AssertionError, match="wrong tenant"):
+        Schedule(("alpha",)).play(keyed_program(check, retry=retry), backend="threads", within=1)
+
+
+def test_threaded_job_with_a_majority_reads_no_real_clock():
+    keys = set()
+    program = keyed_program(lambda key, stop: keys.add(key) or stop.wait(), majority=Majority(of=1))
+    Schedule(("alpha",)).play(program, backend="threads", ready=lambda up: len(keys) == 2, within=0)
 
 
 def test_slow_cleanup_is_shown_with_the_library_warning(monkeypatch):
