@@ -155,7 +155,7 @@ class Claimant:
             # count, because a returning node draws some before it has met its successors.
             latest = max(old.epoch, *(self.tokens[shard].value for shard in shards_in(started)))
             new = new._replace(epoch=0 if local.node.is_minority else latest)
-        if drawn or new.claimed != old.claimed:  # a write for this alone would delay others' convergence
+        if drawn or new != old:  # a write for this alone would delay others' convergence
             new = new._replace(fence=self.tokens.highest)
         new = self._complete(new, added, peers, local, now)
         if new != old:

@@ -29,6 +29,14 @@ CASES = {
     "returning member that claims a shard before it meets its successor": Case(
         jobs=(Work("0"), Work("1", 3)), faults=(Fault("isolate", "b", 5.68, 0.73, at=0.42),), seed=600408
     ),
+    "successor that learns the last token only from standbys": Case(
+        "abcd",
+        (Work("0", min_members=3),),
+        (Fault("crash", "b", down=0.09), Fault("crash", "a", down=0.09)),
+        seeds="ba",
+        clock_offsets={"a": -60000.0},
+        seed=700722,
+    ),
     "poisoned shard that only a failed member has room for": Case(
         jobs=(Work("0", 5),), faults=(Fault("poison", down=4.84, up=7.16, times=3),), limits={"b": 2}, seed=68
     ),
