@@ -34,7 +34,7 @@ CASES = {
         (Work("0", min_members=3),),
         (Fault("crash", "b", down=0.09), Fault("crash", "a", down=0.09)),
         seeds="ba",
-        clock_offsets={"a": -60000.0},
+        clock_offsets={"a": -61944.5, "b": -17333.6, "c": 21128.4, "d": 57494.1},
         seed=700722,
     ),
     "poisoned shard that only a failed member has room for": Case(
