@@ -113,7 +113,7 @@ def drain() -> None:
 
 
 def _watch_executors() -> None:
-    """Warn if the program goes on in an executor, which cannot be told from one that serves a job."""
+    """Warn if the program goes on in an executor, which looks the same as one that serves a job."""
     state = current_exit.get()
     if state.is_watching_executors:
         return
@@ -204,7 +204,7 @@ def on_main_thread_end() -> None:
         threading.Thread(target=_drain_after_program_threads, name="gossipgroups-exit", daemon=True).start()
     except RuntimeError:  # Python 3.12.0 to 3.12.2 already refuse new threads
         # An executor's thread inherits `daemon` from the job that starts it. Step 1 would wait for it.
-        if any(each.daemon and is_of_executor(each) for each in threading.enumerate()):
+        if any(thread.daemon and is_of_executor(thread) for thread in threading.enumerate()):
             _drain_after_program_threads()
 
 
@@ -217,8 +217,8 @@ def _drain_after_program_threads() -> None:
 
 def _program_threads() -> list[threading.Thread]:
     """Return the threads that keep the program running. Those of executors may be waiting for a job."""
-    threads = (each for each in threading.enumerate() if each.is_alive() and not each.daemon)
-    return [each for each in threads if not (_is_main(each) or is_of_executor(each))]
+    threads = (thread for thread in threading.enumerate() if thread.is_alive() and not thread.daemon)
+    return [thread for thread in threads if not (_is_main(thread) or is_of_executor(thread))]
 
 
 def _is_main(thread: threading.Thread) -> bool:

@@ -143,7 +143,9 @@ class MessageTable:
             deadline = min(deadline, self._refuse_overdue(backlog, now), self._next_release(backlog, now))
             if not (backlog.queued or backlog.running or backlog.abandoned):
                 del self._backlogs[topic]
-        if self._drain_by < inf and not any(each.queued or each.running for each in self._backlogs.values()):
+        if self._drain_by < inf and not any(
+            backlog.queued or backlog.running for backlog in self._backlogs.values()
+        ):
             self.drained.set_result(None)
         return deadline
 

@@ -206,7 +206,7 @@ def _register(real: Any, function: Callable[..., object], /, *args: Any, **kwarg
 
 
 def _unregister(program: ThreadedProgram, function: Callable[..., object], /) -> None:
-    program.exit_handlers[:] = [each for each in program.exit_handlers if each.args[0] != function]
+    program.exit_handlers[:] = [call for call in program.exit_handlers if call.args[0] != function]
 
 
 SIMULATED_TYPES: dict[object, Callable[[], Any]] = {
