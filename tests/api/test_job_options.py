@@ -173,7 +173,8 @@ async def test_member_that_takes_no_grants_gives_its_shards_to_others(
         create(self, job, lambda: wakes.append(wake) if is_blocked else wake(), thread)
 
     is_blocked, wakes = True, []
-    await cluster.start("a", cluster.shards, wait=3)
+    await cluster.start("a", cluster.shards, wait=10)
+    assert cluster.shares() == {"a": 12}
     with monkeypatch.context() as patch:
         patch.setattr(Offer, "__init__", create)
         await cluster.start("b", cluster.shards, wait=30)
