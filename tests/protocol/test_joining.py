@@ -42,6 +42,7 @@ def have_joined(nodes: list[Node]) -> bool:
     return all(node.joined for node in nodes)
 
 
+@pytest.mark.usefixtures("untraced_test")
 @settings(max_examples=15, deadline=None)
 @given(
     random_seed=st.integers(0, 1000),

@@ -35,6 +35,7 @@ def all_join(wire, nodes, within):
     return wire.run_until(lambda: all(node.joined for node in nodes), within)
 
 
+@pytest.mark.usefixtures("untraced_test")
 @pytest.mark.parametrize(
     ("seed_lists", "outage", "loss"),
     [
@@ -58,6 +59,7 @@ def test_no_node_joins_without_the_running_nodes_groups(seed, seed_lists, outage
     assert wire.run_until(have_joined, 10)
 
 
+@pytest.mark.usefixtures("untraced_test")
 @pytest.mark.parametrize("topology", COLD_STARTS)
 def test_cold_start_takes_a_few_round_trips(seed, topology):
     wire = Wire(seed=seed)
