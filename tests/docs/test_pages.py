@@ -157,7 +157,7 @@ def check_command_line(words: list[str], where: str) -> None:
 def check_python(words: list[str], where: str) -> None:
     """Assert that the module or script exists, and check its options if it belongs to this project."""
     if words[:1] == ["-m"]:
-        assert find_spec(words[1]) is not None or words[1] == "tox", f"{where}: no module {words[1]}"
+        assert find_spec(words[1]) is not None or words[1] in ("pip", "tox"), f"{where}: no module {words[1]}"
         if words[1].partition(".")[0] in ("sims", "gossipgroups"):
             check_help(["-m", words[1]], words[2:], where)
     elif words and not words[0].startswith("-"):
