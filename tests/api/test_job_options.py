@@ -13,6 +13,7 @@ from gossipgroups.api.base import snapshot_of
 from gossipgroups.claims.listing import list_jobs
 from gossipgroups.claims.record import Claim
 from gossipgroups.runtime.jobs.calls import Offer
+from gossipgroups.runtime.jobs.writer import START_DELAY
 from tests.api.test_jobs import HOSTS, cluster, warnings_in  # noqa: F401 - a fixture
 
 # ruff: noqa: F811
@@ -247,3 +248,14 @@ async def test_tokens_increase_across_handovers_despite_a_fast_clock(
 def test_there_is_no_token_outside_a_job():
     with pytest.raises(gg.InvalidValue, match="outside a job"):
         gg.fencing_token()
+
+
+async def test_start_is_published_after_other_claims_could_converge(cluster, autojump_clock, monkeypatch):
+    def encode(claim, encode=Claim.encode):
+        published.setdefault((bool(claim.waiting), bool(claim.running)), trio.current_time())
+        return encode(claim)
+
+    published = {}
+    monkeypatch.setattr(Claim, "encode", encode)
+    await cluster.start("a", cluster.shards, wait=10)
+    assert published[False, True] - published[True, False] >= START_DELAY
