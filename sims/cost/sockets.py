@@ -23,8 +23,8 @@ from gossipgroups.transport.udp.kernel import KernelDatagrams
 from sims.cost.scene import Scene
 
 LOOPBACK = Address("127.0.0.1", 0)
-RECEIVE_TIMEOUT = 10.0
-"""Seconds to wait for a datagram before failing."""
+RECEIVE_TIMEOUT = 60.0
+"""Seconds to wait for a datagram before failing. The first wait includes the start of the peers' process."""
 
 
 def send_pings(socks: Sequence[socket.socket], target: Address, bursts: Sequence[Sequence[bytes]]) -> None:
