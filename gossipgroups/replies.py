@@ -1,4 +1,4 @@
-"""What `ask` returns, and what a handler of `ask_owner` is told."""
+"""The result of `ask`, and the target of `ask_owner`."""
 
 from __future__ import annotations
 

@@ -67,7 +67,7 @@ class ViewChange:
 
 @dataclass(frozen=True, slots=True)
 class JobChange:
-    """A job's function was called, was told to stop, or ended. `shard` is 0 for a single job.
+    """A job's function was called, was cancelled, or ended. `shard` is 0 for a single job.
 
     The `reason` for cancelling is "revoked", "lease expired" or "call ended". The reason for an end is
     "returned", "cancelled", "crashed", "exited", or "raised" followed by the exception.

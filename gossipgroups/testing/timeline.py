@@ -34,7 +34,7 @@ MAX_WIDTH = 240
 
 PROCESS_VERBS = {
     "started": "program starts",
-    "stopping": "program is told to stop",
+    "stopping": "program is stopping",
     "exited": "program exits",
     "crashed": "program crashes",
 }
@@ -173,7 +173,7 @@ class _Text:
 
     def _jobs(self, row: Sequence[JobChange]) -> str:
         first = row[0]
-        verb = {"started": "starts", "cancelling": "is told to stop", "ended": "ends"}[first.change]
+        verb = {"started": "starts", "cancelling": "is cancelled", "ended": "ends"}[first.change]
         reason = f" ({REVOCATIONS.get(first.reason, first.reason)})" if first.reason else ""
         shards: dict[str, list[JobChange]] = {}
         for entry in row:
@@ -198,7 +198,7 @@ class _Text:
         for run in state.runs:
             runs.setdefault((str(run.job), run.change == "cancelling"), []).append(run)
         for (job, is_cancelling), shards in sorted(runs.items()):
-            suffix = ", although told to stop" if is_cancelling else ""
+            suffix = ", although cancelled" if is_cancelling else ""
             numbers = self._shards(shards)
             parts.append(f"runs {numbers}{'of ' if numbers else ''}{job}{suffix}")
         parts += [f"has keys {self._names(keys)} of {job}" for job, keys in state.keys.items()]

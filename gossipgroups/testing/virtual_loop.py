@@ -46,7 +46,7 @@ MAX_KILL_ATTEMPTS = 100
 """Limit on the exceptions thrown into a killed task, which might catch them in an endless loop."""
 FREE_REPEATS, REPEAT_DELAY, MAX_REPEAT_DELAY = 100, 1e-5, 0.1
 """A callback that reschedules itself more often than this is polling, as anyio does until a cancelled task
-has ended. Each further repeat is delayed by some seconds more, because virtual time would stand still.
+has ended. Further repeats get a growing delay, in seconds, so that virtual time advances.
 """
 
 

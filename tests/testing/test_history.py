@@ -258,9 +258,9 @@ def test_slow_cleanup_is_shown_with_the_library_warning(monkeypatch):
     text = printed(
         failure_of(Workers(cleanup=30).program, (Crash("alpha"), Wait(1), Start("alpha")), within=15)
     )
-    assert "job of 'g' is told to stop (reassigned): shard" in text
+    assert "job of 'g' is cancelled (reassigned): shard" in text
     assert "beta warns: " in text
-    assert "of job of 'g', although told to stop" in text
+    assert "of job of 'g', although cancelled" in text
 
 
 def test_lost_majority_is_given_as_the_reason():

@@ -73,7 +73,7 @@ def _nothing_is_left_behind():
     before, threads = state(), set(threading.enumerate())
     yield
     assert state() == before
-    assert [each for each in set(threading.enumerate()) - threads if each.name != "stubborn"] == []
+    assert [thread for thread in set(threading.enumerate()) - threads if thread.name != "stubborn"] == []
 
 
 # Waiting.
@@ -176,7 +176,7 @@ def test_history_of_a_program_with_many_threads_repeats():
                         kept.append(asked)
                         time.sleep(0.5)
                         log.append(
-                            (time.monotonic(), "plan", [each.result() for each in as_completed(asked)])
+                            (time.monotonic(), "plan", [future.result() for future in as_completed(asked)])
                         )
 
             def ask(number):
@@ -341,7 +341,7 @@ def test_history_names_the_threads_that_a_job_or_an_exit_leaves_running():
     with pytest.raises(AssertionError) as caught:
         play(program, Stop("alpha"), after_calm=lambda up: False)
     assert [
-        each.text for each in history_of(caught.value).entries if "thread" in getattr(each, "text", "")
+        entry.text for entry in history_of(caught.value).entries if "thread" in getattr(entry, "text", "")
     ] == [
         "thread 'reader' outlives the job that started it",
         "the exit ends daemon thread 'writer'",
