@@ -1,13 +1,16 @@
 """Named keys at scale, and under random faults and replacements.
 
-`python -m tests.integration.test_many_keys` prints the CPU time of ten simulated members.
+`python -m tests.integration.test_many_keys` prints the CPU time of ten simulated members, and how unevenly
+they share small sets.
 """
 
 import logging
 import time
+from collections import Counter
 from contextlib import asynccontextmanager
 from functools import partial
 from itertools import count, cycle
+from statistics import median_low, quantiles
 from timeit import timeit
 
 import pytest
@@ -137,6 +140,17 @@ def cpu_time(function, number):
     return timeit(function, timer=time.process_time, number=number) / number
 
 
+def print_shares(size, draws=2000):
+    """Print the smallest and largest share of random key sets, with 256 shards divided evenly."""
+    fewest, most = [], []
+    for draw in range(draws):
+        shares = Counter(gg.shard_of(f"{draw}/{key}", 256) % len(HOSTS) for key in range(size))
+        fewest.append(min(shares[member] for member in range(len(HOSTS))))
+        most.append(max(shares.values()))
+    tail = quantiles(most, n=100)[-1]
+    print(f"{size} keys: fewest {median_low(fewest)}, most {median_low(most)}, 99th percentile {tail:.0f}")
+
+
 def main():
     def run(*arguments):
         trio.run(measure, *arguments, clock=trio.testing.MockClock(autojump_threshold=0))
@@ -148,6 +162,8 @@ def main():
         print(f"  replace: {cpu_time(partial(keys.replace, range(size)), 5) / size * 1e6:.1f} µs per key")
     for shards in (102, 1024):
         run(f"{shards} shards", partial(gg.run_shards, group_id="g", count=shards), shards)
+    for size in (10, 100, 1000):
+        print_shares(size)
 
 
 if __name__ == "__main__":
