@@ -5,14 +5,14 @@
     INDIRECT --ack--------------------------> succeeded
     INDIRECT --`until`----------------------> failed     (three ack timeouts, at most one period)
 
-A probe only moves forward and completes once. A probe that verifies a death report has no indirect stage:
-it fails on the first timeout or closed-port report.
+A probe only moves forward and completes once. `ACTIONS` gives the effect of each outcome.
 """
 
 from __future__ import annotations
 
 from dataclasses import dataclass, field
 from enum import Enum
+from typing import NamedTuple
 
 from gossipgroups.protocol.ids import Address, NodeId, Peer, Random
 from gossipgroups.protocol.wire.messages import SILENT
@@ -30,6 +30,40 @@ class Purpose(Enum):
     AWAITED = "its acknowledgement of a change is overdue"
     SWEEP = "find the survivors of a mass failure"
     VERIFY_DEATH = "verify a death report"
+
+
+class Do(Enum):
+    """An action on the outcome of a probe."""
+
+    NOTHING = "only complete the probe"
+    ANSWER = "tell the requester that the target is alive; any other end tells it the opposite"
+    DROP_DEATH = "discard the death report"
+    ACCEPT_DEATH = "accept the death report, without an indirect stage"
+    ACCUSE = "suspect the target"
+    ACCUSE_IF_NACKED = "suspect the target if a relay has nacked; otherwise the fault may be local"
+    ACCUSE_AND_END = "suspect the target, and skip the wait for relays because an application is waiting"
+    TIME_OUT = "act as on a timeout"
+
+
+class Actions(NamedTuple):
+    """What a probe does on each outcome."""
+
+    ack: Do
+    timeout: Do
+    closed_port: Do
+
+
+ACTIONS = {
+    Purpose.ROUND:        Actions(Do.NOTHING,    Do.ACCUSE,           Do.ACCUSE),
+    Purpose.CONFIRM:      Actions(Do.NOTHING,    Do.ACCUSE,           Do.ACCUSE),
+    Purpose.CONNECT:      Actions(Do.NOTHING,    Do.ACCUSE,           Do.ACCUSE),
+    Purpose.AWAITED:      Actions(Do.NOTHING,    Do.ACCUSE,           Do.ACCUSE),
+    Purpose.SWEEP:        Actions(Do.NOTHING,    Do.ACCUSE_IF_NACKED, Do.ACCUSE),
+    Purpose.CHALLENGE:    Actions(Do.ANSWER,     Do.ACCUSE,           Do.ACCUSE_AND_END),
+    Purpose.DEFEND:       Actions(Do.ANSWER,     Do.ACCUSE,           Do.ACCUSE),
+    Purpose.MOVE:         Actions(Do.ANSWER,     Do.NOTHING,          Do.TIME_OUT),  # it is alive elsewhere
+    Purpose.VERIFY_DEATH: Actions(Do.DROP_DEATH, Do.ACCEPT_DEATH,     Do.TIME_OUT),
+}  # fmt: skip
 
 
 class Stage(Enum):
@@ -58,6 +92,11 @@ class Probe:
     """The relays that were sent a ping request."""
     nacked: set[NodeId] = field(default_factory=set)
     """The relays that replied with a nack."""
+
+    @property
+    def on(self) -> Actions:
+        """The actions for this probe's purpose."""
+        return ACTIONS[self.purpose]
 
 
 @dataclass(slots=True)
