@@ -35,6 +35,11 @@ class LiveSet:
     def __contains__(self, node_id: NodeId) -> bool:
         return self.index(node_id) is not None
 
+    @property
+    def healthy(self) -> int:
+        """The number of peers that could confirm a suspicion: those that are not suspected."""
+        return len(self.ids) - len(self.suspects) - 1
+
     def index(self, node_id: NodeId) -> int | None:
         """Return a node's index in the sorted ids, or `None` if it is not live."""
         index = bisect_left(self.ids, node_id)
