@@ -22,7 +22,7 @@ from typing import Any, ClassVar
 import msgpack
 
 from gossipgroups.errors import BadPacket, InvalidValue, LimitExceeded, shortened
-from gossipgroups.protocol.grace import GRACE_INDEX, GRACE_PERIODS
+from gossipgroups.protocol.grace import GRACE_INDEX, GRACE_PERIODS, encode_grace
 from gossipgroups.protocol.ids import (
     ANYBODY,
     MAX_NAME,
@@ -30,6 +30,7 @@ from gossipgroups.protocol.ids import (
     Address,
     NodeId,
     Peer,
+    Random,
     decode_name,
     encode_name,
     pack_address,
@@ -48,6 +49,8 @@ PROTOCOLS = 0x14
 REGISTER_CACHE = 16_384
 """Size of the cache of decoded registers, which lets all nodes in a process share the same objects."""
 
+_MARK_INDEX = GRACE_INDEX - 1
+"""Position in a node id of the byte whose lowest bit is `NodeRegister.is_listener_marked`."""
 _MAX_MEASURED_BYTES = 16_384
 """Capabilities up to this size are encoded before they are refused, so that the error has the exact size."""
 _KEY_IDS_SIZES = range(KEY_ID_BYTES, KEY_ID_BYTES * MAX_KEYS + 1, KEY_ID_BYTES)
@@ -56,6 +59,13 @@ _KEY_IDS_SIZES = range(KEY_ID_BYTES, KEY_ID_BYTES * MAX_KEYS + 1, KEY_ID_BYTES)
 def hash_bytes(data: bytes) -> int:
     """Return the platform-independent 64-bit BLAKE2b hash used in digests."""
     return int.from_bytes(blake2b(data, digest_size=8).digest(), "big")
+
+
+def make_node_id(random: Random, grace: float, listener_port: int, *, is_listener_marked: bool) -> NodeId:
+    """Return a new node id, which also advertises these properties of the node's `NodeRegister`."""
+    prefix = bytearray(random.randbytes(NODE_ID_BYTES)[:GRACE_INDEX])
+    prefix[_MARK_INDEX] = prefix[_MARK_INDEX] & ~1 | is_listener_marked
+    return NodeId(bytes(prefix) + encode_grace(grace) + listener_port.to_bytes(2, "big"))
 
 
 @dataclass(frozen=True, slots=True, eq=False)
