@@ -1,0 +1,35 @@
+"""Builds the sidebar, and makes the README the site's front page."""
+
+import shutil
+
+from sphinx.application import Sphinx
+
+SECTIONS = {
+    "Start": "docs/tutorial docs/concepts docs/comparison",
+    "Build": "docs/jobs docs/messages docs/servers docs/tooz",
+    "Test": "docs/testing docs/testing-threads docs/simulation",
+    "Operate": "docs/deployment docs/configuration docs/security docs/troubleshooting",
+    "Reference": "docs/api docs/cli docs/performance docs/results CHANGELOG",
+    "Internals": "docs/internals/* CONTRIBUTING SECURITY",
+}
+"""The pages under each caption. A page that is missing here fails the build."""
+
+
+def append_contents(app: Sphinx, page: str, source: list[str]) -> None:
+    """Append a hidden table of contents for each section to the front page."""
+    if page == app.config.root_doc:
+        for caption, pages in SECTIONS.items():
+            lines = ["```{toctree}", ":hidden:", ":glob:", f":caption: {caption}", *pages.split(), "```"]
+            source[0] += "\n\n" + "\n".join(lines)
+
+
+def copy_front_page(app: Sphinx, error: Exception | None) -> None:
+    """Provide the `index.html` that web servers look for."""
+    if error is None:
+        shutil.copyfile(app.outdir / f"{app.config.root_doc}.html", app.outdir / "index.html")
+
+
+def setup(app: Sphinx) -> None:
+    """Register the extension."""
+    app.connect("source-read", append_contents)
+    app.connect("build-finished", copy_front_page)
