@@ -1,4 +1,4 @@
-"""Coordinator settings and presets. See docs/configuration.md for the trade-offs.
+"""Coordinator settings and presets. The table in docs/configuration.md is generated from the fields.
 
 A coordinator's config never changes. Nodes of one cluster may use different configs, but should share a
 `probe_period`: otherwise each node probes at the fastest node's rate, up to twice its own configured rate.
@@ -42,97 +42,114 @@ only when a single section does not fit.
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Config:
-    """The settings of one coordinator. Times are in seconds. Use a preset, then `.but(field=value)`."""
+    """The settings of one coordinator. Use a preset, then `.but(field=value)`.
+
+    Times are in seconds, and n is the number of live nodes.
+    """
 
     probe_period: float = 1.0
-    """Interval in which each node is probed once. Lower values detect failures sooner, at a cost of 2
-    datagrams per node per period.
+    """Interval in which every node is probed once, at two datagrams per node. Lower values detect failures
+    sooner.
     """
     probe_timeout: float = 0.5
-    """Maximum ack timeout before indirect probing, and the timeout until the RTT is known. Higher values
-    avoid indirect probes on slow networks but delay detection.
+    """Upper bound of the adaptive ack timeout, after which indirect probes start. Also applies until the RTT
+    is measured.
     """
     probe_timeout_min: float = 0.1
-    """Minimum ack timeout. Lower values speed up detection but cause more indirect probes when a node pauses.
-    Set it to `probe_timeout` to ignore the RTT.
+    """Lower bound of the ack timeout. Lower values detect silence sooner, but short pauses then cause
+    suspicions.
     """
     indirect_probes: int = 3
-    """Number of peers asked to probe an unresponsive node. More peers mean fewer false suspicions under
-    packet loss, but more traffic per failure. With 0, the node is suspected immediately.
+    """Relays asked to probe after a missed ack. More relays reduce false suspicions under loss. With 0, every
+    lost ack causes a suspicion.
     """
     awareness_limit: int = 8
-    """Cap on the local health score (Lifeguard, IV.A), which extends a slow node's timeouts. 0 disables it.
+    """Maximum local health score (Lifeguard, IV.A). A slow node multiplies its timeouts by 1 + awareness, so
+    it accuses less and detects later. 0 disables this.
     """
     suspicion_multiplier: float = 4.0
-    """The minimum suspicion timeout is this · max(1, log10 n) · probe_period. Higher values reduce false
-    positives but delay detection.
+    """Sets Lifeguard's minimum suspicion timeout: this × max(1, log₁₀ n) × `probe_period`. Matters when too
+    few peers confirm a suspicion.
     """
     suspicion_max_factor: float = 6.0
     """Timeout of an unconfirmed suspicion, as a multiple of the minimum (Lifeguard, IV.B)."""
     confirmations: int = 2
-    """Confirmations that reduce the suspicion timeout to its minimum. With 0, the minimum always applies."""
+    """Additional accusers required for the shortest timeout. Fewer cause more false deaths on bad links. With
+    0, one accuser suffices.
+    """
     refused_timeout: float = 0.1
-    """Suspicion timeout once two nodes have found the port closed. Must allow a few RTTs for a refutation."""
+    """Time to refute after two nodes found the port closed. Allow a few RTTs, because firewalls also reject
+    datagrams.
+    """
     silent_timeout: float = 0.8
-    """Remaining suspicion timeout once enough nodes' direct probes have failed. Must cover a refutation plus
-    the longest tolerated process pause, minus the duration of two probes.
+    """Time to refute a confirmed suspicion. Higher values tolerate longer pauses and detect lost machines
+    later.
     """
     busy_timeout: float = 60.0
-    """How long peers keep this node while it is silent but its kernel accepts TCP connections, as when a call
-    holds the GIL. A hung or stopped process stays a member for as long. A lease caps it; 0 disables it.
+    """How long peers keep this node while it is silent but its kernel accepts TCP connections, up to 3,600. 0
+    disables this.
     """
     connections: int = 3
-    """Number of TCP connections to other processes. The kernel closes them when a process dies, so peers
-    notice immediately. 0 also disables the listener.
+    """Outbound TCP connections per process. More connections cover more simultaneous crashes. 0 disables them
+    and the listener.
     """
     listener_port: int = 0
-    """Port of the TCP listener; 0 picks a free one. Set it if a firewall rule needs a fixed port."""
+    """Port of the TCP listener. 0 picks a free port."""
     local_socket: int = 1
-    """Whether to serve this user's commands, such as `gossipgroups nodes`, on a Unix socket."""
+    """Whether to serve this user's commands on a Unix socket. With 0 or `False`, they must use the network.
+    """
     gossip_interval: float = 0.2
     """Interval between rumour retransmissions, and between batches of capability updates. Lower values
-    recover from packet loss sooner but send more datagrams per change.
+    recover from loss sooner and send more.
     """
     fanout: int = 3
-    """Recipients per retransmission. Higher values need fewer rounds but send more duplicates."""
+    """Peers per gossip round. Higher values mean fewer hops and more duplicates."""
     retransmit_multiplier: int = 4
-    """Each node sends a rumour this · ceil(log10(n + 1)) times. Higher values trade bytes for fewer repairs.
+    """A node sends each rumour this × ⌈log₁₀(n + 1)⌉ times. Lower values save bytes and rely more on anti-
+    entropy repair.
     """
     news_rate: float = 400.0
-    """Rate limit, in datagrams per second, on forwarding new rumours immediately. Lower values reduce traffic
-    during bursts of changes but slow down dissemination.
+    """Rate limit on forwarding new rumours immediately, in datagrams per second. Lower values make bursts
+    cheaper and slower.
     """
     settle_pace: float = 0.005
-    """Changes within this window converge as a batch. Higher values save datagrams but delay events."""
+    """Window in which changes converge together. Higher values save datagrams in bursts and delay events."""
     settle_retry: float = 0.05
-    """Initial delay before querying peers about an unconverged change; backs off to ten times this. Lower
-    values recover from packet loss sooner but add traffic on slow networks or CPUs.
+    """Initial delay before requesting missing acknowledgements, with backoff to ten times this. Lower values
+    recover from loss sooner, but can flood busy nodes.
     """
     settle_together: int = 8
-    """If more than this many groups change concurrently, they converge as a batch."""
+    """When more groups than this change concurrently, they converge as one. That saves bytes, but one slow
+    change delays the rest.
+    """
     convergence_deadline: float = 10.0
-    """A change that has not converged after this time is reported with `converged=False`."""
+    """Time after which a change is reported with `converged=False`."""
     repair_rate: float = 5.0
-    """Maximum anti-entropy repairs started per second. Lower values reduce traffic but slow down repair."""
+    """Maximum anti-entropy repairs started per second. Higher values reconcile replicas sooner and send more.
+    """
     repair_datagrams: int = 32
-    """Maximum anti-entropy reply datagrams per peer per turn. The peer requests the remainder again."""
+    """Maximum repair replies per peer and turn. Higher values transfer a large state in fewer, larger bursts.
+    """
     join_retry: float = 0.25
-    """Initial delay before retrying the seeds at startup; backs off exponentially to four times this."""
+    """Initial interval between attempts to contact seeds at startup, with backoff to four times this."""
     seed_interval: float = 5.0
-    """Interval (± 25%) between attempts to contact seeds that are not live nodes. Attempts never stop, so
-    that independently started clusters merge.
+    """Interval (±25%) between pings to seeds that are not live nodes. These never stop, so separately started
+    clusters merge, and are more frequent while no seed is live.
     """
     reach_interval: float = 1.0
-    """Average interval between attempts, cluster-wide, to contact each dead node. This heals partitions."""
-    leave_timeout: float = 2.0
-    """Maximum time that a stopping coordinator waits for its leave to propagate."""
-    drain_timeout: float = 10.0
-    """Maximum time that a stopping coordinator waits for its jobs and accepted requests, before it leaves."""
-    stall_tolerance: float = 0.05
-    """A wake-up later than this counts as a local stall. The excess does not count towards peers' timeouts.
+    """Mean interval at which the cluster as a whole pings each remembered dead node, to heal partitions. Ten
+    times longer if its port was closed.
     """
+    leave_timeout: float = 2.0
+    """Maximum wait at shutdown for peers to acknowledge the leave."""
+    drain_timeout: float = 10.0
+    """Maximum wait at shutdown for cancelled jobs and accepted requests to end, before the leave."""
+    stall_tolerance: float = 0.05
+    """Wake-up delay that counts as a stall. Time beyond it does not count towards peers' timeouts."""
     forget_after: float = 86_400.0
-    """Age at which dead nodes, their memberships and deleted groups are garbage-collected."""
+    """Lifetime of dead nodes and other tombstones. Lower values save memory under churn, but a node
+    partitioned for longer can resurrect deleted groups.
+    """
 
     def __post_init__(self) -> None:
         for field in fields(self):

@@ -1,10 +1,8 @@
-"""Tests for Config validation, presets and documented defaults."""
+"""Tests for Config validation and presets."""
 
 from __future__ import annotations
 
-import re
 from dataclasses import FrozenInstanceError, fields
-from pathlib import Path
 
 import pytest
 
@@ -80,19 +78,6 @@ def test_error_lists_unknown_fields() -> None:
     with pytest.raises(InvalidValue, match="no field fan_out, probes"):
         Config.lan().but(fan_out=3, probes=1, fanout=2)
     assert issubclass(InvalidValue, GossipError)
-
-
-@pytest.mark.parametrize("preset", PRESETS)
-def test_manual_lists_every_field_with_its_preset_value(preset: str) -> None:
-    document = (Path(__file__).parents[2] / "docs" / "configuration.md").read_text("utf-8")
-    (table,) = re.findall(r"^\| field \|.*\n(?:\|.*\n)+", document, re.M)
-    header, _, *rows = (
-        [cell.strip(" `") for cell in line.strip("|").split("|")] for line in table.splitlines()
-    )
-    column, config = header.index(preset), PRESETS[preset]()
-    documented = [(row[0], float(row[column].replace(",", ""))) for row in rows]
-    assert documented == [(field.name, getattr(config, field.name)) for field in fields(Config)]
-    assert all(len(row) == len(header) and row[-1] for row in rows)
 
 
 @pytest.mark.parametrize(("value", "expected"), [("no", False), ("True", True), (None, False), (1, True)])

@@ -1,0 +1,54 @@
+"""Generates the table of `Config` fields in docs/configuration.md: `python -m tests.docs.config_table`."""
+
+from __future__ import annotations
+
+import ast
+import inspect
+import re
+from dataclasses import fields
+from itertools import pairwise
+from pathlib import Path
+
+from gossipgroups import Config
+
+PAGE = Path(__file__).parents[2] / "docs" / "configuration.md"
+PRESETS = ("lan", "local", "wan")
+LINKS = {
+    "busy_timeout": "#busy-processes",
+    "connections": "deployment.md#tcp",
+    "drain_timeout": "api.md#interrupting-a-start-or-stop",
+    "local_socket": "security.md#the-local-socket",
+}
+"""The sections that explain a field further."""
+
+
+def descriptions() -> dict[str, str]:
+    """Return each field's docstring as one line. Python keeps these only in the source."""
+    (definition,) = ast.parse(inspect.getsource(Config)).body
+    return {
+        field.target.id: " ".join(docstring.value.value.split()).removesuffix(".")
+        for field, docstring in pairwise(definition.body)
+        if isinstance(field, ast.AnnAssign) and isinstance(docstring, ast.Expr)
+    }
+
+
+def table() -> str:
+    """Return the table in Markdown. Raises `KeyError` for a field without a docstring."""
+    described = descriptions()
+    rows = [["field", *(f"`{preset}`" for preset in PRESETS), "meaning and trade-off"]]
+    for name in (field.name for field in fields(Config)):
+        label = f"[`{name}`]({LINKS[name]})" if name in LINKS else f"`{name}`"
+        values = (f"{getattr(getattr(Config, preset)(), name):,g}" for preset in PRESETS)
+        rows.append([label, *values, described[name]])
+    header, *lines = (f"| {' | '.join(row)} |\n" for row in rows)
+    return "".join([header, f"|---|{'--:|' * len(PRESETS)}---|\n", *lines])
+
+
+def updated(page: str) -> str:
+    """Return the page with a current table."""
+    before, after = re.split(r"^\| field \|.*\n(?:\|.*\n)+", page, flags=re.M)
+    return before + table() + after
+
+
+if __name__ == "__main__":
+    PAGE.write_text(updated(PAGE.read_text("utf-8")), "utf-8")
