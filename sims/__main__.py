@@ -40,6 +40,7 @@ SCRIPTS = {
     "sims.experiments.overload": "recovery from CPU starvation",
     "sims.experiments.partition": "recovery from partitions",
     "sims.experiments.restarts": "restarts among many tombstones",
+    "sims.experiments.ablation": "the gain from each mechanism",
     "sims.experiments.tuning": "the effect of each setting",
     "sims.experiments.plan": "the accuracy of `gossipgroups plan`",
 }

@@ -25,6 +25,7 @@ NAMES = (
     "overload",
     "partition",
     "restarts",
+    "ablation",
 )
 """All experiments, in the order of the report."""
 

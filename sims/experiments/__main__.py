@@ -18,6 +18,7 @@ from sims.experiments.experiment import (
     RUN,
     TABLES,
     Scale,
+    Unsupported,
 )
 
 
@@ -44,8 +45,14 @@ def main(
     """Run experiments."""
     scale = Scale(quick, seed, repetitions=repetitions, max_nodes=max_nodes)
     for name in names or NAMES:
-        load(name).carry_out(scale, where, out / name, resume=resume, label=name)
-        click.echo(f"{out / name}: {ROWS}, {RUN}, {TABLES}, {PLOT}")
+        try:
+            load(name).carry_out(scale, where, out / name, resume=resume, label=name)
+        except Unsupported as error:
+            if names:
+                raise
+            click.echo(f"{name} skipped: {error.message}", err=True)
+        else:
+            click.echo(f"{out / name}: {ROWS}, {RUN}, {TABLES}, {PLOT}")
 
 
 if __name__ == "__main__":

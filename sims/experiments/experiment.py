@@ -48,6 +48,10 @@ RESUME = "Resume an interrupted run, skipping completed cases."
 """Help for `--resume`."""
 
 
+class Unsupported(click.ClickException):
+    """The experiment cannot run in this installation."""
+
+
 @dataclass(frozen=True, slots=True)
 class Scale:
     """How much of an experiment to run."""

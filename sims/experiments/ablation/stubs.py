@@ -1,0 +1,67 @@
+"""Disables a mechanism by replacing one method with a stub, so that the library needs no switch for it.
+
+A stub that has no effect would make a mechanism look useless, so each way in which that can happen is an
+error: a compiled caller, a renamed method, and a method that the scenario never calls.
+"""
+
+from __future__ import annotations
+
+import inspect
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+from pkgutil import resolve_name
+from typing import Any
+from unittest import mock
+
+from gossipgroups.protocol import node
+from sims.experiments.experiment import Unsupported
+
+FIX = "update sims/experiments/ablation/mechanisms.py"
+
+
+def do_nothing(*_: object, **__: object) -> None:
+    """Stand in for a method without a result."""
+
+
+def returning(value: object) -> Callable[..., object]:
+    """Return a stub that ignores its arguments."""
+    return lambda *_, **__: value
+
+
+def check_interpreted() -> None:
+    """Raise `Unsupported` if the protocol is compiled, because mypyc binds method calls at build time."""
+    if not node.__file__.endswith(".py"):
+        raise Unsupported(
+            f"cannot disable mechanisms in the compiled protocol ({node.__file__}); "
+            "run the ablation experiment in a checkout without *.so files"
+        )
+
+
+def find_method(target: str) -> tuple[type, str]:
+    """Resolve `module:Class.method` below `gossipgroups` to the class and the name. Raises `LookupError`."""
+    path, _, name = target.rpartition(".")
+    try:
+        owner = resolve_name(f"gossipgroups.{path}")
+        method = inspect.getattr_static(owner, name)
+    except (ImportError, AttributeError) as error:
+        raise LookupError(f"cannot disable {target}: {error}; {FIX}") from error
+    if not inspect.isfunction(method):
+        raise LookupError(f"cannot disable {target}: it is not a plain method; {FIX}")
+    return owner, name
+
+
+@contextmanager
+def replaced(target: str, stub: Callable[..., object]) -> Iterator[None]:
+    """Replace a method in the whole process. Raises `LookupError` if it is missing or is never called."""
+    check_interpreted()
+    was_called = False
+
+    def method(*args: Any, **kwargs: Any) -> object:
+        nonlocal was_called
+        was_called = True
+        return stub(*args, **kwargs)
+
+    with mock.patch.object(*find_method(target), method):
+        yield
+    if not was_called:
+        raise LookupError(f"disabling {target} had no effect, because the scenario never calls it; {FIX}")
