@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 import socket
+import sys
 from collections.abc import Awaitable, Callable
 from contextlib import ExitStack
 from functools import partial
@@ -15,12 +16,15 @@ from gossipgroups.config import Config
 from gossipgroups.protocol.ids import Address
 from gossipgroups.protocol.swim.connections import Attempt, Change
 from gossipgroups.transport.reactor.loop import host
+from gossipgroups.transport.tcp.binding import open_client
 from gossipgroups.transport.tcp.kernel import MAX_ACCEPTED, KernelConnections, open_connections
 from gossipgroups.transport.udp.binding import open_datagrams
 from tests.support.platforms import needs_loopback_range
 from tests.support.waiting import LIMIT, eventually
+from tests.transport.test_udp import has_ipv6
 
 LOOPBACK = "127.0.0.1"
+HOSTS = [LOOPBACK, pytest.param("::1", marks=pytest.mark.skipif(not has_ipv6(), reason="requires IPv6"))]
 
 
 class Process:
@@ -207,5 +211,40 @@ def test_check_is_closed_by_a_running_process_but_not_by_a_kernel_alone():
             assert await next_changes(local, 2) == [(2, Change.OPENED), (2, Change.ENDED)]
             local.close()
         remote.close()
+
+    in_gossip_loop(test)
+
+
+@needs_loopback_range
+@pytest.mark.parametrize("is_check", [False, True])
+def test_each_coordinator_connects_from_its_bound_address(is_check):
+    async def test(process):
+        sources = {"127.0.0.2": "127.0.0.2", "127.0.0.3": "127.0.0.3", "0.0.0.0": LOOPBACK}
+        coordinators = {bind: process.open(bind=bind) for bind in sources}
+        with socket.create_server((LOOPBACK, 0)) as server:
+            for bind, local in coordinators.items():
+                local.hold([Attempt(Address(*server.getsockname()), 1, is_check)])
+                assert await next_changes(local) == [(1, Change.OPENED)]
+                accepted, (source, _) = server.accept()
+                accepted.close()
+                local.close()
+                assert source == sources[bind]
+
+    in_gossip_loop(test)
+
+
+@pytest.mark.skipif(sys.platform != "linux", reason="needs IP_BIND_ADDRESS_NO_PORT")
+@pytest.mark.parametrize("bind", HOSTS)
+def test_binding_reserves_no_ephemeral_port(bind):
+    with open_client(bind, Address(bind, 1)) as sock:
+        assert sock.getsockname()[:2] == (bind, 0)
+
+
+def test_connection_fails_if_the_bound_address_has_another_family():
+    async def test(process):
+        local = process.open()
+        local.hold([Attempt(Address("::1", local.port), 1)])
+        assert await next_changes(local) == [(1, Change.FAILED)]
+        local.close()
 
     in_gossip_loop(test)

@@ -24,6 +24,7 @@ from gossipgroups.protocol.ids import Address
 from gossipgroups.protocol.swim.connections import Attempt, Change
 from gossipgroups.transport.forks import close_in_child
 from gossipgroups.transport.reactor.loop import Loop, current_loop
+from gossipgroups.transport.tcp.binding import open_client
 from gossipgroups.transport.tcp.proxy import connect
 from gossipgroups.transport.udp.interface import Datagrams, family, numeric
 from gossipgroups.transport.udp.kernel import KernelDatagrams
@@ -140,14 +141,13 @@ class KernelConnections:
 
     def _connect(self, attempt: Attempt) -> None:
         try:
-            sock = native_socket(family(attempt.listener), socket.SOCK_STREAM)
-        except OSError:  # out of file descriptors
+            sock = open_client(self._host, attempt.listener)
+        except OSError:  # out of file descriptors, or this machine has lost the bound address
             self._after_turn(partial(self._report, attempt, Change.FAILED))
             return
         close_in_child(sock)
         self._sockets[attempt] = sock
-        sock.setblocking(False)
-        error, is_proxied = connect(sock, attempt.listener)
+        error, is_proxied = connect(sock, self._host, attempt.listener)
         if error in (0, errno.EINPROGRESS, errno.EWOULDBLOCK):
             opened = Change.PROXIED if is_proxied else Change.OPENED
             self._loop.watch(sock, EVENT_WRITE, partial(self._connected, attempt, opened))

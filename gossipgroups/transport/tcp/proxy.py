@@ -9,16 +9,16 @@ from __future__ import annotations
 import socket
 from ipaddress import ip_address
 
-from gossipgroups.green_threads import native_socket
 from gossipgroups.protocol.ids import Address
-from gossipgroups.transport.udp.interface import family, numeric
+from gossipgroups.transport.tcp.binding import open_client
+from gossipgroups.transport.udp.interface import numeric
 
 UNUSED_PORT = 64_999
 """A TCP port that is practically always closed: it is above Linux's default ephemeral range. Port-scan
 detectors watch low ports, and may block a host that connects to one."""
 
 
-def connect(sock: socket.socket, listener: Address) -> tuple[int, bool]:
+def connect(sock: socket.socket, bound_host: str, listener: Address) -> tuple[int, bool]:
     """Start connecting a non-blocking socket. Return the error number, and whether a proxy accepted."""
     if ip_address(listener.host).is_loopback:
         return sock.connect_ex(listener), False
@@ -28,7 +28,7 @@ def connect(sock: socket.socket, listener: Address) -> tuple[int, bool]:
         _is_connected(sock)
         and numeric(sock.getsockname()).host != listener.host
         and _passive_opens() != accepted
-        and _accepts_unused_port(listener)  # an unrelated connection may have been counted
+        and _accepts_unused_port(bound_host, listener)  # an unrelated connection may have been counted
     )
     return error, is_proxied
 
@@ -51,11 +51,10 @@ def _is_connected(sock: socket.socket) -> bool:
     return True
 
 
-def _accepts_unused_port(listener: Address) -> bool:
+def _accepts_unused_port(bound_host: str, listener: Address) -> bool:
     """Return whether a connection to a closed port on the listener's host succeeds immediately."""
     try:
-        with native_socket(family(listener), socket.SOCK_STREAM) as control:
-            control.setblocking(False)
+        with open_client(bound_host, listener) as control:
             control.connect_ex((listener.host, UNUSED_PORT))
             return _is_connected(control)
     except OSError:  # out of file descriptors

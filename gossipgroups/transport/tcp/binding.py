@@ -1,0 +1,40 @@
+"""Opens outgoing TCP sockets with the source address of the node's datagrams.
+
+Allowlists and source routing then treat both protocols alike.
+"""
+
+from __future__ import annotations
+
+import socket
+import sys
+from contextlib import suppress
+from ipaddress import ip_address
+
+from gossipgroups.green_threads import native_socket
+from gossipgroups.protocol.ids import Address
+from gossipgroups.transport.udp.binding import prefer_stable_address
+from gossipgroups.transport.udp.interface import family
+
+# From linux/in.h. The socket module has it from Python 3.12 on.
+_IP_BIND_ADDRESS_NO_PORT = 24
+
+
+def open_client(bound_host: str, target: Address) -> socket.socket:
+    """Return a non-blocking socket that is ready to connect to `target`. Raises `OSError`.
+
+    `bound_host` is the host of the UDP socket. If it is a wildcard, the route decides, as for datagrams.
+    """
+    sock = native_socket(family(target), socket.SOCK_STREAM)
+    try:
+        sock.setblocking(False)
+        prefer_stable_address(sock)
+        if not ip_address(bound_host).is_unspecified:
+            if sys.platform == "linux":
+                # Let `connect` choose the port, which other destinations can then share. Also for IPv6.
+                with suppress(OSError):  # a sandbox may forbid it
+                    sock.setsockopt(socket.IPPROTO_IP, _IP_BIND_ADDRESS_NO_PORT, 1)
+            sock.bind((bound_host, 0))
+    except BaseException:
+        sock.close()
+        raise
+    return sock
