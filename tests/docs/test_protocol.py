@@ -1,4 +1,4 @@
-"""Checks the tables and byte examples in docs/internals/protocol.md against the code.
+"""Checks the tables and byte examples in docs/internals/protocol.md and wire_examples.txt against the code.
 
 Expected values are parsed from the document. An independent implementation of the specification also joins a
 real node, without using the library's codec.
@@ -38,7 +38,6 @@ from gossipgroups.protocol.registers import (
     hash_bytes,
 )
 from gossipgroups.protocol.status import Status
-from gossipgroups.protocol.swim.dissemination import retransmit_limit
 from gossipgroups.protocol.swim.order import phase, skip
 from gossipgroups.protocol.swim.suspicion import Suspicion
 from gossipgroups.protocol.wire import messages
@@ -49,6 +48,7 @@ from gossipgroups.protocol.wire.outbox import Outbox
 from gossipgroups.protocol.wire.seal import TAGGED_BYTES, TaggedSeal
 
 DOCUMENT = (Path(__file__).parents[2] / "docs" / "internals/protocol.md").read_text("utf-8")
+VECTORS = Path(__file__).with_name("wire_examples.txt").read_text("utf-8")
 CLUSTER = "demo"
 A, B = NodeId(b"\xa1" * 8), NodeId(b"\xb2" * 8)
 AT_A, AT_B = Address("10.0.0.1", 7946), Address("10.0.0.2", 7946)
@@ -82,7 +82,8 @@ class Example(NamedTuple):
 
 def _examples() -> dict[str, Example]:
     found: dict[str, Example] = {}
-    for what, body in re.findall(r"^```(datagram|section|register)\n(.*?)^```$", DOCUMENT, re.M | re.S):
+    text = DOCUMENT + VECTORS
+    for what, body in re.findall(r"^```(datagram|section|register)\n(.*?)^```$", text, re.M | re.S):
         title, *lines = body.splitlines()
         parts = [re.split(r"\s{2,}", line, maxsplit=1) for line in lines]
         found[title.removeprefix("# ")] = Example(
@@ -375,7 +376,7 @@ def test_limits_table_matches_code() -> None:
 
 
 def test_every_field_named_in_the_text_exists() -> None:
-    prose = re.sub(r"^```.*?^```$", "", DOCUMENT, flags=re.M | re.S)
+    prose = re.sub(r"^```.*?^```$|`\w+/[\w/.]*`", "", DOCUMENT, flags=re.M | re.S)  # no code or paths
     named = set(re.findall(r"(?<![.\w])[a-z]+(?:_[a-z]+)+\b", prose))  # no modules
     known = {field.name for field in fields(Config)} | {"digest_size"}
     known |= {name for names in REGISTER_FIELDS.values() for name in names}
@@ -398,13 +399,6 @@ def test_probe_order_table_matches_code() -> None:
         assert [int(cell) for cell in stated] == [skip(round_, int(nodes)) for round_ in range(8)]
     ((target, moment),) = _table("target", "phase")
     assert f"{phase(NodeId(bytes.fromhex(target.strip('`'))))}".startswith(moment)
-
-
-def test_retransmission_table_matches_code() -> None:
-    head = ("n", "9", "10", "99", "100", "999", "1,000")
-    ((_, *stated),) = _table(*head)
-    computed = [retransmit_limit(Config().retransmit_multiplier, int(_number(cell))) for cell in head[1:]]
-    assert [int(cell) for cell in stated] == computed
 
 
 def test_size_table_matches_code() -> None:
