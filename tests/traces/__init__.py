@@ -1,0 +1,1 @@
+"""Scenarios with their expected traces. See README.md."""
