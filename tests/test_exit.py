@@ -260,6 +260,7 @@ def test_ctrl_c_ends_the_drain_but_not_the_other_exit_handlers(peer):
     )
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("is_first", [True, False])
 @pytest.mark.parametrize("last_call", ["coordinator.stop()", "pass"])
 def test_atexit_handler_can_still_use_the_coordinator(peer, is_first, last_call):

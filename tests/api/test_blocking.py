@@ -604,6 +604,7 @@ def test_forked_child_must_create_its_own_coordinator() -> None:
     assert (result.returncode, result.stdout) == (0, "ok\n"), result.stderr
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("end", ["", "sys.exit(3)", "raise SystemExit(3)", "main.stop()"])
 def test_nothing_keeps_the_interpreter_alive(end: str) -> None:
     result = run_script(

@@ -81,6 +81,7 @@ def test_wait_stopped_follows_the_latest_start(monkeypatch):
     assert coordinator.wait_stopped().done()
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("options", [(), ("--stdin", "--http", "127.0.0.1:0")])
 def test_node_command_exits_with_status_1_after_a_crash(options):
     command = (sys.executable, "-c", CRASH_ON_SIGUSR1)

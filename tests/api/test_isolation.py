@@ -137,6 +137,7 @@ async def test_node_with_outbound_traffic_blocked_emits_declared_dead(
         assert len(of_type(seen["a"], DeclaredDead)) == 1
 
 
+@pytest.mark.long
 @pytest.mark.usefixtures("untraced_test")
 @pytest.mark.parametrize("hosts", [["a", "b"], HOSTS])
 async def test_packet_loss_does_not_cause_isolation(

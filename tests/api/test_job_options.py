@@ -224,6 +224,7 @@ async def test_run_from_before_a_pause_is_cancelled_and_logged(cluster, autojump
     assert cluster.coordinators["a"]._handle.job_counts == {"starts": 2, "failures": 0, "overlaps": 1}
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("majority", [None, gg.Majority(of=3)])
 async def test_tokens_increase_across_handovers_despite_a_fast_clock(
     cluster, autojump_clock, caplog, majority

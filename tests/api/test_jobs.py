@@ -249,6 +249,7 @@ async def test_stop_drains_jobs_for_up_to_drain_timeout(cluster, autojump_clock,
     assert sum("drain_timeout" in line for line in warnings_in(caplog)) == overlaps
 
 
+@pytest.mark.long
 async def test_hung_cleanup_blocks_the_job_and_is_logged_hourly(cluster, autojump_clock, caplog):
     await cluster.start("a", partial(cluster.one, cleanup=1.5 * WARN_INTERVAL), config=SLOW, wait=1)
     await cluster.start("b", idle, config=SLOW)
@@ -289,6 +290,7 @@ async def test_new_shard_count_takes_over_after_the_old_one(cluster, autojump_cl
     assert (cluster.shares(), cluster.overlaps) == ({"b": 4}, 0)
 
 
+@pytest.mark.long
 async def test_majority_runs_only_on_the_larger_side(cluster, autojump_clock, caplog):
     body = partial(cluster.one, majority=gg.Majority(of=3))
     await cluster.start("a", body, wait=30)
@@ -304,6 +306,7 @@ async def test_majority_runs_only_on_the_larger_side(cluster, autojump_clock, ca
     assert cluster.overlaps == 0
 
 
+@pytest.mark.long
 async def test_majority_lease_is_released_on_stop(cluster, autojump_clock):
     for host in HOSTS:
         await cluster.start(host, partial(cluster.one, majority=gg.Majority(of=3)))

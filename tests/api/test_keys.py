@@ -131,6 +131,7 @@ async def test_removed_key_that_does_not_end_is_named_every_hour(cluster, autoju
     assert ["key 'stuck' was cancelled but has not" in line for line in warnings_in(caplog)] == [True, True]
 
 
+@pytest.mark.long
 async def test_keys_recover_from_the_higher_tokens_of_an_isolated_member(cluster, autojump_clock):
     """The store fences whole shards, so that keys with new tokens of their own would reject each other."""
 
@@ -234,6 +235,7 @@ async def test_handler_gets_the_key_as_it_is_in_the_set(cluster, autojump_clock)
     assert seen == [17, UUID(int=1), "acme"]
 
 
+@pytest.mark.long
 async def test_majority_lease_covers_keys_and_their_retries(cluster, autojump_clock):
     async def job(host, key):
         tokens.setdefault(key, []).append(gg.fencing_token())

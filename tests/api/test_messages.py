@@ -74,6 +74,7 @@ async def gather(*awaitables):
     return results
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("keys", [None, gg.KeyRing([gg.Key(bytes(32))])], ids=["plain", "encrypted"])
 async def test_call_returns_as_soon_as_every_member_has_answered(network, autojump_clock, keys):
     async with cluster(12, lambda sender, value: [sender, value], keys=keys) as members:
@@ -144,6 +145,7 @@ async def test_decorated_and_built_in_handlers_are_accepted(network, autojump_cl
         assert (await a.ask("g", "built in", "z")).values == {"n0": "z"}
 
 
+@pytest.mark.long
 async def test_handlers_run_once_despite_loss_duplication_and_reordering(network, autojump_clock):
     calls = Counter()
 
@@ -244,6 +246,7 @@ async def test_call_ends_when_a_machine_is_lost_even_after_its_member_left_the_g
         assert seconds < 10
 
 
+@pytest.mark.long
 async def test_full_topic_does_not_delay_a_cheap_one(network, autojump_clock):
     async with cluster(2, hang) as (a, b), trio.open_nursery() as nursery:
         b.answer("g", "health", echo)
@@ -462,6 +465,7 @@ def test_detail_from_a_peer_cannot_control_a_terminal():
     assert routing.decode_detail(b"\x1b[2J\n\xff" + bytes(999)) == " [2J \ufffd".ljust(routing.MAX_DETAIL)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("senders", [1, 7])
 async def test_flooding_a_slow_link_causes_no_suspicion(network, autojump_clock, senders):
     outcomes = Counter()

@@ -57,6 +57,7 @@ def streams(one: BlockingCoordinator) -> None:
         assert isinstance(next(events), GroupEvent)
 
 
+@pytest.mark.long
 @pytest.mark.usefixtures("untraced")
 @pytest.mark.parametrize("call", [changes, watches, streams])
 def test_signal_handler_can_await_a_result_at_any_line(call: Callable[[Any], None]) -> None:

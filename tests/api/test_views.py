@@ -62,6 +62,7 @@ async def test_abandoned_stream_is_released(network, autojump_clock):
         assert feed() is None
 
 
+@pytest.mark.long
 @settings(max_examples=25)
 @given(
     steps=st.lists(st.tuples(st.integers(0, 2), st.sampled_from([0, 0.0005, 0.003, 0.1])), max_size=12),

@@ -42,6 +42,7 @@ def test_no_candidates_get_no_shards():
     assert divide(8, []) == []
 
 
+@pytest.mark.long
 @given(conflicting_claims() | disjoint_claims())
 def test_assignment_is_a_balanced_partition(case):
     count, claims = case

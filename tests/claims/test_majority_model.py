@@ -118,12 +118,14 @@ class Model:
         process.due = max(now, min(claimant.deadline / process.rate, now + self.rng.uniform(0, 2))) + 1e-6
 
 
+@pytest.mark.long
 @settings(max_examples=int(os.environ.get("GOSSIPGROUPS_JOB_MODELS", "20")))
 @given(st.integers(0, 2**32))
 def test_runs_never_overlap_and_tokens_increase(seed):
     Model(seed).run()
 
 
+@pytest.mark.long
 def test_model_starts_jobs():
     assert sum(Model(seed).run().starts for seed in range(4)) >= 8
 

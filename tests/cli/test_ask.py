@@ -109,6 +109,7 @@ def test_invalid_argument_is_a_usage_error(arguments, expected):
     assert expected in result.stderr
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("number", [signal.SIGINT, signal.SIGTERM, signal.SIGHUP])
 def test_interrupted_command_leaves_the_cluster(members, number):
     called, release = threading.Event(), threading.Event()

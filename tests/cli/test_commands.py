@@ -487,6 +487,7 @@ def test_step_log_detects_unconverged_events() -> None:
 # Nodes and observers, as processes.
 
 
+@pytest.mark.long
 def test_node_starts_alone_when_no_seed_replies() -> None:
     seed = f"127.0.0.1:{free_port()}"
     with running("node", "--json", "--alone", "--seeds", seed, "--member-id", "first") as first:
@@ -552,6 +553,7 @@ def test_node_lifecycle_and_queries_end_to_end() -> None:
         assert [json.loads(line)["event"] for line in rest.splitlines()[-2:]] == ["Stopping", "Stopped"]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("number", [signal.SIGTERM, signal.SIGINT])
 def test_second_signal_does_not_interrupt_graceful_leave(number: int) -> None:
     with running("node", "--json", "--alone", "--member-id", "first") as first:
@@ -735,6 +737,7 @@ def test_demo_delivers_all_events_in_order() -> None:
     assert not any(runs(pid) for pid in pids)
 
 
+@pytest.mark.long
 def test_demo_prints_json_report() -> None:
     result = invoke("demo", "--nodes", "3", "--preset", "local", "--json")
     assert result.exit_code == 0, result.output
@@ -746,6 +749,7 @@ def test_demo_prints_json_report() -> None:
     assert killed["first_ms"] <= killed["last_ms"]
 
 
+@pytest.mark.long
 def test_demo_fails_when_a_child_dies_unexpectedly() -> None:
     with running("demo", "--nodes", "3") as demo:
         victim = demo.line("node-3 started: process")
@@ -758,6 +762,7 @@ def test_demo_fails_when_a_child_dies_unexpectedly() -> None:
     assert "all delivered" not in output
 
 
+@pytest.mark.long
 def test_ctrl_c_stops_demo_and_its_children() -> None:
     with running("demo", "--nodes", "3", command=IN_A_TERMINAL, TERM="xterm") as demo:
         demo.line("node-1: join demo")

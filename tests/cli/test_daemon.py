@@ -81,6 +81,7 @@ def test_inherited_signal_settings_hide_neither_a_failed_command_nor_sigterm():
         assert node.stop()[0] == 0
 
 
+@pytest.mark.long
 @only_on_linux
 @pytest.mark.parametrize("is_controlling", [True, False])
 def test_closed_terminal_ends_the_node_gracefully(is_controlling):

@@ -92,6 +92,7 @@ def test_ordinary_invalid_arguments_are_not_redacted() -> None:
     assert "'surely-not-a-command'" in invoke("surely-not-a-command").stderr
 
 
+@pytest.mark.long
 def test_running_nodes_reload_rotated_keys(path: Path) -> None:
     (old,) = ids(path)
     options = ("--group", "workers", "--json", "--keys", str(path))
@@ -136,6 +137,7 @@ def test_running_nodes_reload_rotated_keys(path: Path) -> None:
         assert "not encrypted" in errors
 
 
+@pytest.mark.long
 def test_keys_list_shows_node_cut_off_by_rotation(path: Path, tmp_path: Path) -> None:
     (old,) = ids(path)
     stale = tmp_path / "behind.keys"

@@ -81,6 +81,7 @@ def test_unusable_command_is_a_usage_error(arguments, expected):
     assert expected in result.stderr
 
 
+@pytest.mark.long
 @given(st.lists(st.text()))
 def test_quoted_arguments_are_kept(words):
     assert split_command(shlex.join(["sh", *words])) == ["sh", *words]
@@ -205,6 +206,7 @@ async def first_runs(monkeypatch, *, seeds, backends, bind="0.0.0.0:7946", is_me
     return found
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("seeds", "is_member"), [(["seed-1"], False), (["seed-1"], True), (["seed-1", "seed-2"], False)]
 )
@@ -267,6 +269,7 @@ def test_key_variables_are_withheld(monkeypatch):
     assert os.environ.keys() - Command([], 1, "env:NEW").environment().keys() == {"OLD", "NEW"}
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("number", [signal.SIGINT, signal.SIGTERM, signal.SIGHUP])
 def test_node_passes_views_and_stops_the_command_at_exit(tmp_path, number):
     pids = tmp_path / "pids"

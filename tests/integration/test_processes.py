@@ -179,6 +179,7 @@ def test_graceful_stop_is_reported_as_left() -> None:
             assert not observer.events("NodeFailed")
 
 
+@pytest.mark.long
 def test_stopped_process_stays_a_member_and_delays_no_change():
     with cluster(4) as processes:
         *observers, victim = processes
@@ -194,6 +195,7 @@ def test_stopped_process_stays_a_member_and_delays_no_change():
         assert_history(observers, victim.member_id, "joined")
 
 
+@pytest.mark.long
 def test_lease_expires_while_process_is_stopped():
     with cluster(3) as observers:
         config = {"busy_timeout": 3600}  # far beyond the test's deadline
@@ -206,6 +208,7 @@ def test_lease_expires_while_process_is_stopped():
             victim.end()
 
 
+@pytest.mark.long
 def test_stopped_process_rejoins_after_busy_timeout() -> None:
     with cluster(4, config={"busy_timeout": 1}) as processes:
         *observers, victim = processes
@@ -221,6 +224,7 @@ def test_stopped_process_rejoins_after_busy_timeout() -> None:
         assert_history([victim], observers[1].member_id, "joined")
 
 
+@pytest.mark.long
 def test_restarted_process_reclaims_member_id_immediately() -> None:
     with cluster(3, config=NO_TIMEOUTS) as processes:
         *observers, victim = processes
@@ -236,6 +240,7 @@ def test_restarted_process_reclaims_member_id_immediately() -> None:
             restarted.end()
 
 
+@pytest.mark.long
 def test_restart_on_same_port_marks_old_node_dead() -> None:
     with cluster(3, config=NO_TIMEOUTS) as processes:
         *observers, victim = processes
@@ -252,6 +257,7 @@ def test_restart_on_same_port_marks_old_node_dead() -> None:
             restarted.end()
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("isolation", ["thread", "task"])
 def test_blocked_event_loop_fails_node_only_without_gossip_thread(isolation: str) -> None:
     """Task isolation is the control case: it shows that the block is long enough to be detected."""

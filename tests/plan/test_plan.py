@@ -92,6 +92,7 @@ def test_latency_and_cost_grow_with_cluster_size(preset: str, loss: float) -> No
         assert smaller.memory < larger.memory
 
 
+@pytest.mark.long
 @pytest.mark.usefixtures("untraced_test")
 def test_config_fields_have_the_expected_effects() -> None:
     baseline = planned("lan", 32, 0.05)
@@ -111,6 +112,7 @@ def test_config_fields_have_the_expected_effects() -> None:
     assert planned("lan", 32, 0.05, probe_timeout_min=0.2).ack_wait == 0.2
 
 
+@pytest.mark.long
 def test_encryption_adds_only_envelope_overhead() -> None:
     prediction = planned("lan", 32, 0.0)
     for plain, sealed in (
@@ -123,6 +125,7 @@ def test_encryption_adds_only_envelope_overhead() -> None:
     assert astuple(prediction.idle) == pytest.approx((2, 53 + 48 + 2 * 28))
 
 
+@pytest.mark.long
 def test_prediction_saturates_for_huge_retransmit_multiplier() -> None:
     network = Network(0.0005, 0.1)
     long, unbounded = (
@@ -217,6 +220,7 @@ def invoke(*arguments: str) -> Result:
     return CliRunner().invoke(commands, ["plan", *arguments])
 
 
+@pytest.mark.long
 def test_json_output_matches_the_plan_api() -> None:
     result = invoke("--nodes", "128", "--loss", "1%", "--preset", "wan", "--latency", "0.08", "--json")
     assert result.exit_code == 0, result.output
@@ -232,6 +236,7 @@ def test_json_output_matches_the_plan_api() -> None:
     assert report["config"]["silent_timeout"] == Config.wan().silent_timeout
 
 
+@pytest.mark.long
 def test_text_output_includes_every_figure() -> None:
     result = invoke("--nodes", "32", "--groups", "1000", "--members", "4", "--set", "probe_period=2")
     assert result.exit_code == 0, result.output
@@ -249,6 +254,7 @@ def test_text_output_includes_every_figure() -> None:
         assert part in result.stdout, part
 
 
+@pytest.mark.long
 def test_set_option_overrides_config_fields() -> None:
     result = invoke("--nodes", "9", "--set", "fanout=4", "--set", "silent_timeout=2.5", "--json")
     assert json.loads(result.stdout)["config"] == json.loads(
@@ -289,6 +295,7 @@ def test_networks_compare_by_value() -> None:
     assert replace(Network(0.001), loss=0.1) == Network(0.001, 0.1)
 
 
+@pytest.mark.long
 @pytest.mark.usefixtures("untraced_test")
 @pytest.mark.parametrize(("loss", "expected"), [("0", "under 0.001"), ("50%", "2,225")])
 def test_extreme_rates_avoid_scientific_notation(loss: str, expected: str) -> None:
@@ -297,6 +304,7 @@ def test_extreme_rates_avoid_scientific_notation(loss: str, expected: str) -> No
     assert next(line for line in lines if "false suspicions" in line).endswith(expected)
 
 
+@pytest.mark.long
 def test_hung_process_is_dropped_after_its_grace_if_tcp_is_enabled():
     assert 60 < planned("lan", 8, 0.0).process_hang.p50 < 62
     for disabled in ({"busy_timeout": 0}, {"connections": 0}):

@@ -138,6 +138,7 @@ def _repair(
 lists = st.lists(registers, max_size=30)
 
 
+@pytest.mark.long
 @given(lists, lists)
 def test_one_repair_merges_two_replicas(first: list[Register], second: list[Register]) -> None:
     one, other = Side(1, first), Side(2, second)
@@ -146,6 +147,7 @@ def test_one_repair_merges_two_replicas(first: list[Register], second: list[Regi
     assert one.replica.by_hash == union.by_hash
 
 
+@pytest.mark.long
 @given(lists, lists, st.randoms(use_true_random=False))
 def test_repair_converges_despite_loss_and_duplication(
     first: list[Register], second: list[Register], rng: random.Random
@@ -234,6 +236,7 @@ def test_longest_registers_fit_a_datagram() -> None:
     assert one.received == other.ages
 
 
+@pytest.mark.long
 @given(
     st.lists(st.tuples(st.integers(0, 300), st.sampled_from([0, 0, 1, 2**32 - 1])), min_size=1, max_size=4)
 )
@@ -329,6 +332,7 @@ class CountingDict(dict[int, Register]):
         return super().__getitem__(key)
 
 
+@pytest.mark.long
 def test_registers_beyond_the_send_limit_are_not_looked_up() -> None:
     side = Side(1, _records(3000, 5))
     stored = side.replica.by_hash = CountingDict(side.replica.by_hash)
@@ -374,6 +378,7 @@ def test_requests_from_unvalidated_peers_trigger_no_scan(monkeypatch: pytest.Mon
     assert side.reconciler._scan_limit.has(HASH_SCAN_BURST, 0.0)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("stored", [300, 3000, 20_000])
 @pytest.mark.parametrize("turns", [20, 1000])
 def test_request_flood_is_served_at_the_rate_limit(stored: int, turns: int) -> None:

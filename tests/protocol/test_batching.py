@@ -75,6 +75,7 @@ def test_single_update_is_written_immediately() -> None:
     assert seconds_until_done(wire, wire.nodes[0], Update("g", "m0", b"\x01")) < 0.05
 
 
+@pytest.mark.long
 def test_sequential_awaited_updates_are_not_delayed() -> None:
     wire = a_group(3)
     for number in range(100):
@@ -82,6 +83,7 @@ def test_sequential_awaited_updates_are_not_delayed() -> None:
         assert seconds_until_done(wire, wire.nodes[0], Update("g", "m0", capabilities)) < 0.05
 
 
+@pytest.mark.long
 @pytest.mark.usefixtures("untraced_test")
 def test_batching_reduces_datagram_count(monkeypatch: pytest.MonkeyPatch) -> None:
     sent = []
@@ -95,6 +97,7 @@ def test_batching_reduces_datagram_count(monkeypatch: pytest.MonkeyPatch) -> Non
     assert sent[0] < sent[1] / 4
 
 
+@pytest.mark.long
 @pytest.mark.usefixtures("untraced_test")
 def test_batching_does_not_delay_joins_or_leaves() -> None:
     wire = a_group(16)
@@ -105,6 +108,7 @@ def test_batching_does_not_delay_joins_or_leaves() -> None:
         update_all(wire, 0.4)
 
 
+@pytest.mark.long
 @pytest.mark.usefixtures("untraced_test")
 @pytest.mark.parametrize("loss", [0.0, 0.1])
 def test_all_nodes_get_the_last_update_of_each_member(loss: float) -> None:
@@ -121,6 +125,7 @@ def test_all_nodes_get_the_last_update_of_each_member(loss: float) -> None:
         assert {member: visible(node, member) for member in last} == last
 
 
+@pytest.mark.long
 @pytest.mark.usefixtures("untraced_test")
 def test_crashed_node_does_not_isolate_its_subtree() -> None:
     wire = a_group(20)
@@ -247,6 +252,7 @@ def test_settle_ignores_later_updates() -> None:
     assert Done(number, True) in wire.outcomes[node]
 
 
+@pytest.mark.long
 @pytest.mark.usefixtures("untraced_test")
 def test_batched_updates_reach_all_nodes_without_repair() -> None:
     wire = a_group(40)
@@ -267,6 +273,7 @@ def test_batched_updates_reach_all_nodes_without_repair() -> None:
     assert sum(peer._reconciler.started for peer in wire.nodes) - before < 200
 
 
+@pytest.mark.long
 @pytest.mark.usefixtures("untraced_test")
 def test_later_batch_does_not_resurrect_departed_members() -> None:
     wire = a_group(20)
@@ -285,6 +292,7 @@ def test_later_batch_does_not_resurrect_departed_members() -> None:
     assert not any(isinstance(event, MemberJoinedGroup) for event in events)
 
 
+@pytest.mark.long
 @pytest.mark.usefixtures("untraced_test")
 def test_node_leaving_during_batch_becomes_idle() -> None:
     wire = a_group(20)
@@ -299,6 +307,7 @@ def test_node_leaving_during_batch_becomes_idle() -> None:
     assert node.next_deadline() > wire.now
 
 
+@pytest.mark.long
 @pytest.mark.usefixtures("untraced_test")
 def test_mixed_parent_and_child_updates_are_forwarded_to_children() -> None:
     wire = a_group(40)

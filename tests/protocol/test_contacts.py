@@ -268,6 +268,7 @@ def test_all_dead_nodes_are_contacted() -> None:
     assert contacted == {an_address(1), an_address(2), an_address(3)}
 
 
+@pytest.mark.long
 def test_dead_nodes_with_closed_ports_are_contacted_rarely() -> None:
     rig = Rig(2)
     rig.kill(1)

@@ -44,6 +44,7 @@ def _reaches_all(wire: Wire, group: str, within: float) -> bool:
     return wire.run_until(lambda: all(group in node.state.replica.groups for node in wire.running), within)
 
 
+@pytest.mark.long
 def test_group_update_spreads_in_few_hops_and_datagrams() -> None:
     wire = _idle_cluster()
     wire.submit(wire.nodes[7], Create("g"))
@@ -56,6 +57,7 @@ def test_group_update_spreads_in_few_hops_and_datagrams() -> None:
     assert max(Counter(source for source, _ in _rumour_sends(wire)).values()) >= BRANCHES
 
 
+@pytest.mark.long
 def test_node_update_goes_to_fanout_peers() -> None:
     wire = _idle_cluster()
     node = wire.nodes[3]
@@ -65,6 +67,7 @@ def test_node_update_goes_to_fanout_peers() -> None:
     assert len(_rumour_sends(wire)) == LAN.fanout
 
 
+@pytest.mark.long
 @pytest.mark.usefixtures("untraced_test")
 @pytest.mark.parametrize("first", [1, 9, 17, 25, 33])
 def test_update_spreads_past_undetected_crashed_nodes(first: int) -> None:
@@ -81,6 +84,7 @@ def test_small_cluster_receives_update_directly() -> None:
     assert [source for source, _ in _rumour_sends(wire)] == [wire.nodes[1]] * LAN.fanout
 
 
+@pytest.mark.long
 def test_update_burst_goes_to_at_most_fanout_peers() -> None:
     wire = _idle_cluster()
     node = wire.nodes[3]
@@ -91,6 +95,7 @@ def test_update_burst_goes_to_at_most_fanout_peers() -> None:
     assert all(_reaches_all(wire, f"g{number}", 1) for number in range(3))
 
 
+@pytest.mark.long
 def test_low_rate_limit_falls_back_to_random_gossip() -> None:
     wire = Wire(NODES, config=LAN.but(news_rate=4 * LAN.fanout))
     assert wire.run_until(wire.agree, 5)
@@ -104,6 +109,7 @@ def test_low_rate_limit_falls_back_to_random_gossip() -> None:
         wire.run(2)
 
 
+@pytest.mark.long
 def test_unconverged_rumour_is_retransmitted_after_gossip_interval() -> None:
     wire = _idle_cluster()
     paused = wire.nodes[9]
@@ -116,6 +122,7 @@ def test_unconverged_rumour_is_retransmitted_after_gossip_interval() -> None:
     assert len(rounds) >= LAN.fanout * (NODES - 1) / 2, "every node with the rumour must retransmit it"
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("knows", [True, False])
 @pytest.mark.parametrize(("delay", "seed"), [(MAX_LAG, 1), (0.06, 7)])  # more delay can cause a request
 def test_known_receive_lag_suppresses_retries(knows: bool, delay: float, seed: int) -> None:

@@ -42,6 +42,7 @@ def have_joined(nodes: list[Node]) -> bool:
     return all(node.joined for node in nodes)
 
 
+@pytest.mark.long
 @pytest.mark.usefixtures("untraced_test")
 @settings(max_examples=15, deadline=None)
 @given(
@@ -70,6 +71,7 @@ def test_node_cannot_join_through_a_peer_that_uses_it_as_seed(is_port_closed: bo
     assert wire.agree()
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("random_seed", range(5))
 @pytest.mark.parametrize(("is_port_closed", "within"), [(False, 10.0), (True, 1.0)])
 def test_join_completes_through_peers_if_seed_crashes_mid_reply(

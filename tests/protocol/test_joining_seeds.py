@@ -35,6 +35,7 @@ def all_join(wire, nodes, within):
     return wire.run_until(lambda: all(node.joined for node in nodes), within)
 
 
+@pytest.mark.long
 @pytest.mark.usefixtures("untraced_test")
 @pytest.mark.parametrize(
     ("seed_lists", "outage", "loss"),
@@ -102,6 +103,7 @@ async def test_coordinator_that_started_alone_is_joined_promptly(seed, autojump_
                 assert trio.current_time() - started < 0.1
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(("name", "groups"), [("running.example", {"g"}), ("missing.example", set())])
 async def test_mutual_seeds_wait_for_a_slow_lookup(seed, name, groups, autojump_clock, monkeypatch):
     mutual, look_up = ["10.0.0.2:7946", "10.0.0.3:7946"], SimulatedNetwork.look_up

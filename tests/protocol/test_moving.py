@@ -43,6 +43,7 @@ def failures(wire: Wire) -> int:
     return sum(isinstance(event, NodeFailed) for events in wire.events.values() for event in events)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(("count", "moved"), [(2, 1), (3, 1), (8, 1), (8, 4), (32, 1)])
 def test_node_that_moves_stays_alive(count: int, moved: int) -> None:
     wire = a_cluster(count)
@@ -51,6 +52,7 @@ def test_node_that_moves_stays_alive(count: int, moved: int) -> None:
     assert failures(wire) == 0
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("count", [2, 3])
 def test_suspect_has_time_to_validate_new_address(count: int) -> None:
     for phase in range(20):
@@ -92,6 +94,7 @@ def test_two_nodes_behind_nat_reconnect_after_both_move(keys: KeyRing | None) ->
     )
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("count", [3, 8, 32])
 def test_forged_address_is_refuted_without_false_failures(count: int) -> None:
     wire = a_cluster(count)

@@ -73,6 +73,7 @@ class EventRecorder(Watcher):
         self.events += events
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("behind", [5, 15])
 def test_first_contact_through_nat_causes_no_suspicion(behind: int) -> None:
     # Symmetric NAT uses a new port per peer, so the first ping is rejected pending address validation.

@@ -131,6 +131,7 @@ def test_cluster_forms_from_one_seed(size: int) -> None:
     assert all(node.answered and node.joined for node in wire.nodes[1:])
 
 
+@pytest.mark.long
 def test_joiner_receives_full_state_promptly() -> None:
     wire = _cluster(3)
     _do(wire, wire.nodes[0], Create("g"), *(Join("g", f"m{number}", NOTHING) for number in range(200)))
@@ -143,6 +144,7 @@ def test_joiner_receives_full_state_promptly() -> None:
     assert wire.now - start < LAN.seed_interval
 
 
+@pytest.mark.long
 def test_state_transfer_does_not_exhaust_join_rumour_retransmissions() -> None:
     wire = _cluster(6)
     large = encode_capabilities("x" * 200)  # leaves space to piggyback a rumour on each datagram
@@ -672,6 +674,7 @@ def test_update_crosses_idle_cluster_in_a_few_hops() -> None:
     assert wire.now - start < LAN.gossip_interval
 
 
+@pytest.mark.long
 def test_update_flood_respects_gossip_rate_limit() -> None:
     config = LAN.but(news_rate=60)
     wire = _cluster(10, config=config)
@@ -833,6 +836,7 @@ def _split(wire: Wire, left: int) -> None:
     wire.cut = lambda source, target: side[source] != side[target]
 
 
+@pytest.mark.long
 def test_stale_death_reports_cause_no_failures_after_heal() -> None:
     wire = _cluster(6)
     for index, node in enumerate(wire.nodes):
@@ -915,6 +919,7 @@ def test_tombstones_expire_on_all_nodes() -> None:
         assert all(event.converged for event in _group_events(wire, node))
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("seed", range(4))
 def test_membership_records_expire_with_their_dead_node(seed: int) -> None:
     wire = _cluster(5, config=LAN.but(forget_after=30), seed=seed)
@@ -929,6 +934,7 @@ def test_membership_records_expire_with_their_dead_node(seed: int) -> None:
     assert wire.agree()
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("late", [20, 32.3])
 def test_tombstones_also_expire_on_late_joiner(late: float) -> None:
     wire = _cluster(3, config=LAN.but(forget_after=100))

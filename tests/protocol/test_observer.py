@@ -73,6 +73,7 @@ def observe(node: Node, observer: Observer, loss: float = 0.0) -> int:
     return sent
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("groups", [0, 1, 50, 3000])
 @pytest.mark.parametrize("loss", [0.0, 0.2])
 def test_observer_fetches_full_state_without_side_effects(groups: int, loss: float) -> None:

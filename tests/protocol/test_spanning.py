@@ -37,6 +37,7 @@ def test_single_root_spans_all_required_nodes(
     assert tree.below(root) == sum(1 << index for index in required)
 
 
+@pytest.mark.long
 @given(trees())
 def test_parent_and_children_are_consistent(given_tree: tuple[SpanningTree, int, int]) -> None:
     tree, size, excused = given_tree

@@ -27,6 +27,7 @@ def _state() -> State:
     return state
 
 
+@pytest.mark.long
 @given(st.lists(st.tuples(st.booleans(), registers), max_size=40))
 def test_derived_state_matches_stored_registers(steps: list[tuple[bool, Register]]) -> None:
     state = _state()
@@ -57,6 +58,7 @@ def test_derived_state_matches_stored_registers(steps: list[tuple[bool, Register
     assert {an_id(ME), *(node_id for node_id, live in joined.items() if live)} == set(state.live.ids)
 
 
+@pytest.mark.long
 @given(
     st.lists(
         st.lists(registers | st.builds(a_node, st.integers(1, 9)), unique_by=lambda register: register.key)

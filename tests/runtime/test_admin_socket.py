@@ -70,6 +70,7 @@ async def only_node() -> LocalNode:
 # Command-line behaviour.
 
 
+@pytest.mark.long
 def test_queries_emit_no_events() -> None:
     with node("one") as one:
         started = ready(one)
@@ -94,6 +95,7 @@ def test_queries_emit_no_events() -> None:
             assert not list_sockets()
 
 
+@pytest.mark.long
 def test_query_commands_avoid_heavy_imports() -> None:
     """Unnecessary imports would triple the run time."""
     code = (
@@ -115,6 +117,7 @@ def test_query_commands_avoid_heavy_imports() -> None:
         one.stop()
 
 
+@pytest.mark.long
 def test_query_reports_its_target_and_ask_selects_another() -> None:
     with node("one") as one:
         first = ready(one)
@@ -155,6 +158,7 @@ def test_unknown_group_error_lists_existing_groups() -> None:
         one.stop()
 
 
+@pytest.mark.long
 def test_cluster_defaults_to_that_of_local_nodes() -> None:
     with node("one", "--cluster", "prod") as one:
         ready(one)
@@ -172,6 +176,7 @@ def test_cluster_defaults_to_that_of_local_nodes() -> None:
         one.stop()
 
 
+@pytest.mark.long
 def test_nodes_reports_rtt_and_last_seen() -> None:
     with node("one", "--preset", "local") as one:
         ready(one)
@@ -203,6 +208,7 @@ def test_nodes_reports_rtt_and_last_seen() -> None:
         one.stop()
 
 
+@pytest.mark.long
 def test_hung_process_is_reported_and_skipped() -> None:
     with node("one") as one:
         hanging = ready(one)["pid"]
@@ -243,10 +249,12 @@ def watch_failures(command: tuple[str, ...]) -> int:
                 return watch.stop(signal.SIGINT)[0]
 
 
+@pytest.mark.long
 def test_watch_shows_failure_and_outlives_queried_node() -> None:
     assert watch_failures(RUN) == 130
 
 
+@pytest.mark.long
 def test_watch_works_in_terminal() -> None:
     watch_failures(IN_A_TERMINAL)
 
@@ -396,6 +404,7 @@ async def test_socket_path_may_exceed_sun_path_limit(monkeypatch: pytest.MonkeyP
         assert len(await trio.to_thread.run_sync(target.read, "nodes")) == 1
 
 
+@pytest.mark.long
 def test_stale_socket_is_removed_at_next_startup() -> None:
     with node("one") as one:
         ready(one)

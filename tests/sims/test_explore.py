@@ -78,6 +78,7 @@ def test_hypothesis_schedules_satisfy_all_invariants(schedule: Schedule) -> None
     replay(schedule)
 
 
+@pytest.mark.long
 def test_counterexample_is_shrunk(monkeypatch: pytest.MonkeyPatch) -> None:
     merge_latest(monkeypatch)
     schedule = next(candidate for candidate in map(small, range(CAUGHT_WITHIN)) if failure(candidate))

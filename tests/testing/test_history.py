@@ -125,6 +125,7 @@ def entries_of(error, kind):
     return [entry for entry in history_of(error).entries if isinstance(entry, kind)]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("backend", BACKENDS)
 def test_history_matches_what_the_program_saw_and_ran(backend):
     workers, logs = Workers(backend), []
@@ -155,6 +156,7 @@ def test_history_matches_what_the_program_saw_and_ran(backend):
     assert (tuple(history.jobs), history.members) == ((JOB,), {host: host for host in HOSTS})
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("backend", BACKENDS)
 def test_recording_does_not_change_the_run(backend, monkeypatch):
     def play():

@@ -129,6 +129,7 @@ def test_handler_exception_fails_the_test(backend, is_async, kind):
         ask_once(backend, fail_later if is_async else fail)
 
 
+@pytest.mark.long
 def test_schedule_with_asks_repeats_exactly(backend):
     library = LIBRARIES[backend]
 

@@ -413,6 +413,7 @@ async def test_partition_converges_on_each_side_and_heals(agents: Agents, autoju
         assert ("left", host) not in [event for events in agents.events.values() for event in events]
 
 
+@pytest.mark.long
 @pytest.mark.usefixtures("untraced_test")
 async def test_one_way_link_failure_causes_no_false_leaves(agents: Agents, autojump_clock: MockClock) -> None:
     await agents.start(*HOSTS)
@@ -423,6 +424,7 @@ async def test_one_way_link_failure_causes_no_false_leaves(agents: Agents, autoj
     assert all(kind == "join" for events in agents.events.values() for kind, _ in events)
 
 
+@pytest.mark.long
 async def test_address_change_causes_no_false_leaves(agents: Agents, autojump_clock: MockClock) -> None:
     network = agents.network
     network.translate("h2", "192.0.2.2", {7946: 7946})
@@ -638,6 +640,7 @@ print(*tally)
 """
 
 
+@pytest.mark.long
 def test_seeded_run_is_reproducible_across_processes() -> None:
     """Virtual times and node ids must match too, regardless of trio's scheduling order."""
 

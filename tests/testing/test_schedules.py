@@ -101,6 +101,7 @@ STEPS = (
 )
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("backend", BACKENDS)
 def test_cluster_recovers_from_every_step_type(backend: Backend) -> None:
     group = Group(backend)
@@ -163,6 +164,7 @@ def test_program_or_callback_exception_fails_the_test(backend: Backend, monkeypa
     )
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("paused_after", [1.0, 9.9, 19.9])
 def test_pause_during_startup_joins_or_raises_seeds_unreachable(
     paused_after: float,
@@ -310,6 +312,7 @@ print(seen)
 """
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("backend", BACKENDS)
 def test_printed_schedule_is_reproducible_across_processes(backend: Backend) -> None:
     source = PRINTED.format(backend=backend, schedule=repr(Schedule(HOSTS, STEPS, seed=3)))
@@ -327,6 +330,7 @@ def test_printed_schedule_is_reproducible_across_processes(backend: Backend) -> 
     assert len(outputs) == 1
 
 
+@pytest.mark.long
 @pytest.mark.usefixtures("untraced_test")
 @pytest.mark.parametrize("kind", FAULTS)
 def test_shrinking_removes_irrelevant_steps(kind: type[Step]) -> None:

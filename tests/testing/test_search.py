@@ -77,6 +77,7 @@ def example_of(result):
     return result.stdout.partition("@example(")[2].partition("\n)")[0]
 
 
+@pytest.mark.long
 def test_shortest_failing_schedule_is_printed_as_an_example():
     result = run(BREAKS, "--exitfirst", cases=None)
     assert result.exit_code == 1, result.output
@@ -115,6 +116,7 @@ def test_it(schedule):
     assert "warning: in test_it, the checks did not cover one, two, three" in run(source).stdout
 
 
+@pytest.mark.long
 def test_fixtures_and_parameters_work_and_unused_faults_are_listed():
     source = """
 @pytest.fixture(scope="session")

@@ -89,6 +89,7 @@ def test_results_are_ordered_and_queue_is_bounded(monkeypatch: pytest.MonkeyPatc
     assert 1 < pool.max_pending <= 2 * sweeping.AHEAD
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("jobs", [1, 2])
 def test_error_identifies_the_failing_case(jobs: int) -> None:
     fates = [
@@ -125,6 +126,7 @@ def test_failure_cancels_queued_cases() -> None:
     assert started in ([0], [0, 1]), "queued cases ran after the failure"
 
 
+@pytest.mark.long
 def test_failure_terminates_hung_workers(tmp_path: Path) -> None:
     before = set(multiprocessing.active_children())
     fates = [ScriptedCase("raise", 0), *(ScriptedCase("hang", seed, str(tmp_path)) for seed in range(1, 9))]
@@ -133,6 +135,7 @@ def test_failure_terminates_hung_workers(tmp_path: Path) -> None:
     wait_until(lambda: set(multiprocessing.active_children()) <= before, "the processes to end")
 
 
+@pytest.mark.long
 def test_closing_a_sweep_terminates_its_workers(tmp_path: Path) -> None:
     before = set(multiprocessing.active_children())
     results = sweep(
@@ -145,6 +148,7 @@ def test_closing_a_sweep_terminates_its_workers(tmp_path: Path) -> None:
     wait_until(lambda: set(multiprocessing.active_children()) <= before, "the processes to end")
 
 
+@pytest.mark.long
 def test_worker_death_is_reported() -> None:
     with pytest.raises(CaseFailed, match=r"died while running ScriptedCase\(.*fewer --jobs"):
         list(
@@ -156,6 +160,7 @@ def test_worker_death_is_reported() -> None:
         )
 
 
+@pytest.mark.long
 def test_sigint_aborts_the_sweep(tmp_path: Path) -> None:
     process = subprocess.Popen(
         [sys.executable, "-m", "tests.support.tiny_experiment", str(tmp_path)],
@@ -258,6 +263,7 @@ def dask_address(tmp_path_factory: pytest.TempPathFactory) -> Iterator[str]:
             process.wait(LIMIT)
 
 
+@pytest.mark.long
 def test_dask_gives_identical_results(dask_address: str, expected: list[list[Row]]) -> None:
     assert list(sweep(run, CASES, Where(dask=dask_address))) == expected
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import threading
 
+import pytest
 import trio
 from trio.testing import MockClock
 
@@ -35,6 +36,7 @@ def test_task_group_cancels_its_tasks_in_the_same_order_in_every_run():
     assert play() == play()
 
 
+@pytest.mark.long
 def test_bare_network_with_constant_latency_repeats_its_placement():
     hosts = ["a", "b", "c", "d"]
 

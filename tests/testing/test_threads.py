@@ -162,6 +162,7 @@ def test_seed_determines_the_order_of_threads():
     assert order(1) == order(1) != order(2)
 
 
+@pytest.mark.long
 def test_history_of_a_program_with_many_threads_repeats():
     kept = []  # so that the second run gets other memory addresses
 

@@ -368,6 +368,7 @@ def test_slow_client_skips_states_without_blocking_others(run: Callable[[Test], 
     run(test)
 
 
+@pytest.mark.long
 def test_clients_share_one_serialised_state(
     run: Callable[[Test], None], monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -267,6 +267,7 @@ def responds(url: str) -> bool:
         return False
 
 
+@pytest.mark.long
 def test_node_serves_health_checks_before_joining() -> None:
     with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as silent:
         silent.bind(("127.0.0.1", 0))

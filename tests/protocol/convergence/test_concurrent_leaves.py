@@ -24,6 +24,7 @@ def stop_together(seed, size, staying, loss, *, reports_closed_ports):
     return simulation, processes[:staying], processes[staying:]
 
 
+@pytest.mark.long
 @pytest.mark.usefixtures("untraced_test")
 @pytest.mark.parametrize("seed", range(3))
 @pytest.mark.parametrize("staying", [0, 1, 10])

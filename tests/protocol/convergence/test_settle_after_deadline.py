@@ -23,6 +23,7 @@ def converges(wire, command):
     return done.converged
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("seed", range(5))
 @pytest.mark.parametrize(
     "change",

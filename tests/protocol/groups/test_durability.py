@@ -67,6 +67,7 @@ def test_record_from_before_a_crash_does_not_mask_new_join(seed: int) -> None:
     assert members(world) == {"member-0"}
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("sealed", [False, True])
 @pytest.mark.parametrize("end", ["crash", "stop"])
 def test_join_after_restart_overrides_records_of_earlier_runs(end: str, sealed: bool) -> None:

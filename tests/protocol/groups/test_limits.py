@@ -140,6 +140,7 @@ def test_retained_registers_are_independent_of_merge_order(
     check_maps(one)
 
 
+@pytest.mark.long
 @given(many, many, many, tiny)
 def test_merging_within_limits_is_commutative_associative_and_idempotent(
     a: list[Register], b: list[Register], c: list[Register], limits: Limits
@@ -446,6 +447,7 @@ def test_old_tombstones_are_evicted_instead_of_members() -> None:
     assert isinstance(next(outcome for outcome in wire.outcomes[node] if outcome.number == late), Refused)
 
 
+@pytest.mark.long
 def test_continuous_changes_respect_peer_rate_limits() -> None:
     config = Config.lan().but(news_rate=60)
     wire = Wire(8, config=config)

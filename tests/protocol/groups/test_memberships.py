@@ -191,6 +191,7 @@ class RejectingWire(Wire):
             super()._push(at, node, datagram, address)
 
 
+@pytest.mark.long
 def test_member_id_does_not_flap_between_mutually_unreachable_nodes() -> None:
     wire = RejectingWire(5)
     assert wire.run_until(wire.agree, 10)

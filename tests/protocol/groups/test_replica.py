@@ -46,6 +46,7 @@ def test_merge_ignores_order_and_duplicates(incoming: list[Register], rng: rando
     assert all(view_of(once, group) == view_of(other, group) for group in GROUPS)
 
 
+@pytest.mark.long
 @given(lists, lists, lists)
 def test_merging_replicas_is_commutative_associative_and_idempotent(
     a: list[Register], b: list[Register], c: list[Register]
@@ -103,6 +104,7 @@ def test_indexes_match_stored_registers(operations: list[tuple[bool, Register]])
         assert all(replica.presences.values())
 
 
+@pytest.mark.long
 @given(steps)
 def test_incremental_views_match_recomputed_views(operations: list[tuple[bool, Register]]) -> None:
     replica = Replica()

@@ -151,6 +151,7 @@ def test_oldest_dead_nodes_expire_when_their_limit_is_exceeded() -> None:
     assert state.tombstones.expired(1.0) == dead[:10]
 
 
+@pytest.mark.long
 @pytest.mark.usefixtures("untraced_test")
 def test_join_completes_only_after_large_state_transfer() -> None:
     wire = Wire(1)

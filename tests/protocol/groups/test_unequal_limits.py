@@ -12,6 +12,7 @@ from tests.support.nodes import Wire
 pytestmark = pytest.mark.usefixtures("untraced")
 
 
+@pytest.mark.long
 def test_peer_with_higher_limits_causes_bounded_repair_traffic() -> None:
     wire = Wire(3, limits=Limits(groups=20))
     assert wire.run_until(wire.agree, 10)

@@ -641,6 +641,7 @@ class Recorder(Watcher):
             self.refused.add(datagram)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("keys", [None, KeyRing([Key(bytes(range(32)))])], ids=["without keys", "with keys"])
 def test_replayed_traffic_has_no_effect(keys: KeyRing | None) -> None:
     """Replay a cluster's entire traffic to every node, from both the original and a different address."""

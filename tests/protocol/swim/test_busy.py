@@ -76,6 +76,7 @@ def test_grace_is_that_of_the_suspect():
     assert 10 < seconds_until_dropped(simulation, busy, others) < 12.5
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("seed", range(3))
 def test_only_busy_processes_with_a_grace_are_detected_later(seed):
     def detection(fault, **config):
@@ -99,6 +100,7 @@ def test_crash_ends_the_grace(silent, limit):
     assert seconds_until_dropped(simulation, busy, others) < limit
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("seed", range(3))
 def test_busy_process_outlasts_half_of_a_new_cluster(seed):
     simulation, _, processes = cluster(16, seed, age=1)

@@ -35,6 +35,7 @@ def test_host_is_assumed_to_rate_limit_after_a_burst_of_icmp_errors() -> None:
     assert not hosts.may_withhold("10.0.0.1", REPORT_LIFETIME)
 
 
+@pytest.mark.long
 @pytest.mark.usefixtures("untraced_test")
 @pytest.mark.parametrize("watchers", [1, 2, 5])
 def test_multi_node_crash_is_detected_within_two_seconds(watchers: int) -> None:
@@ -54,6 +55,7 @@ def test_multi_node_crash_is_detected_within_two_seconds(watchers: int) -> None:
     )
 
 
+@pytest.mark.long
 @pytest.mark.usefixtures("untraced_test")
 @pytest.mark.parametrize("crashed", [1, 10])
 @pytest.mark.parametrize("seed", range(4))

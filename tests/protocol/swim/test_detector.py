@@ -475,6 +475,7 @@ actions = st.lists(
 )
 
 
+@pytest.mark.long
 @given(actions)
 def test_suspicion_timers_match_suspect_status(steps: list[tuple[str, int, float]]) -> None:
     rig = Rig(5, rounds=True)

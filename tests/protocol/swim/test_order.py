@@ -209,6 +209,7 @@ steps = st.lists(
 )
 
 
+@pytest.mark.long
 @pytest.mark.usefixtures("untraced_test")
 @given(st.integers(2, 40), steps)
 @example(16, [(0.005, _ahead(255 / 256))] * 400)

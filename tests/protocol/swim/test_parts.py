@@ -98,6 +98,7 @@ def test_crash_is_detected_with_and_without_optional_features(omit: tuple[Part, 
         assert _statuses(processes, process) == {Status.ALIVE}
 
 
+@pytest.mark.long
 def test_shuffled_order_has_higher_peak_load() -> None:
     def probed(*omit: Part) -> set[int]:
         simulation, processes = _cluster(*omit)

@@ -238,6 +238,7 @@ def _fail(rig: Rig) -> Ping:
     return ping
 
 
+@pytest.mark.long
 def test_late_ack_is_an_rtt_sample() -> None:
     rig = Rig(6)
     _sample_rtts(rig)

@@ -9,6 +9,7 @@ from tests.protocol.swim.test_busy import cluster
 pytestmark = pytest.mark.usefixtures("untraced_test")
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("seed", range(2))
 def test_three_survivors_drop_29_lost_machines_within_20_seconds(seed):
     simulation, events, processes = cluster(32, seed)
@@ -21,6 +22,7 @@ def test_three_survivors_drop_29_lost_machines_within_20_seconds(seed):
     assert len(events.failed) == 3 * 29
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("loss", [0.8, 1.0])
 def test_sweep_by_node_with_bad_link_accuses_no_peer(loss):
     simulation, _, (*_, victim) = cluster(16)

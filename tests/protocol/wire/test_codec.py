@@ -334,6 +334,7 @@ mutated = st.sampled_from(_real_payloads()).flatmap(
 )
 
 
+@pytest.mark.long
 @given(st.lists(mutated, min_size=1, max_size=3))
 def test_mutated_datagrams_are_processed_or_dropped(payloads: list[bytes]) -> None:
     node = _node()
@@ -356,6 +357,7 @@ anything: st.SearchStrategy[Any] = st.recursive(
 )
 
 
+@pytest.mark.long
 @given(st.lists(st.tuples(st.integers(0, 16), st.lists(anything, max_size=5)), max_size=4))
 def test_arbitrary_msgpack_is_processed_or_dropped(nonsense: list[tuple[int, list[Any]]]) -> None:
     payload = msgpack.packb([[kind, *fields] for kind, fields in nonsense])
@@ -384,6 +386,7 @@ cluster_sections: st.SearchStrategy[Section] = st.one_of(
 )
 
 
+@pytest.mark.long
 @given(st.integers(0, 4), st.lists(cluster_sections, max_size=6))
 def test_valid_sections_from_any_sender_are_processed(sender: int, sent: list[Section]) -> None:
     ages_fit = all(

@@ -138,6 +138,7 @@ def take_step(
 orders = st.permutations(range(SIZE))
 
 
+@pytest.mark.long
 @pytest.mark.usefixtures("untraced_test")
 @settings(max_examples=15)
 @given(

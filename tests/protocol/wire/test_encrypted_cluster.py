@@ -109,6 +109,7 @@ async def test_node_without_key_is_rejected_and_logged(
         assert network.address("h1") in messages[0]
 
 
+@pytest.mark.long
 @pytest.mark.usefixtures("untraced_test")
 async def test_key_rotation_emits_no_events(network: SimulatedNetwork, autojump_clock: MockClock) -> None:
     async with AsyncExitStack() as stack:
