@@ -30,6 +30,7 @@ SCRIPTS = {
     "sims.experiments.swim": "reproduce the SWIM paper",
     "sims.experiments.lifeguard": "reproduce the Lifeguard paper",
     "sims.experiments.rapid": "reproduce the Rapid paper",
+    "sims.experiments.rapid_crash": "only its ten crashes among 1,000 nodes",
     "sims.experiments.convergence": "convergence time of one change",
     "sims.experiments.churn": "continuous joins and leaves",
     "sims.experiments.updates": "continuous capability updates",

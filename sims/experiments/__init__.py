@@ -15,6 +15,7 @@ NAMES = (
     "swim",
     "lifeguard",
     "rapid",
+    "rapid_crash",
     "convergence",
     "churn",
     "updates",

@@ -131,20 +131,25 @@ def tables(rows: Sequence[Row]) -> list[Table]:
             "flips scenario, inbound traffic is dropped for 20 s in every 40 s. The loss scenarios drop 80 "
             "% of datagrams.",
         ),
-        Table(
-            "KB/s per process",
-            ("what", "nodes", *RATE_COLUMNS),
-            (
-                *((name, None, *rates) for name, rates in RATES.items()),
-                *(
-                    (name, nodes, *_picked(metrics, *RATE_COLUMNS))
-                    for (name, nodes), metrics in figures.items()
-                ),
-            ),
-            "Rates are measured for each healthy process in one-second windows after the start or fault, "
-            "and include IPv4 and UDP headers. During startup, the seed has the highest rate.",
-        ),
+        traffic_table(rows),
     ]
+
+
+def traffic_table(rows: Sequence[Row]) -> Table:
+    """Tabulate the traffic of each scenario beside the paper's."""
+    return Table(
+        "KB/s per process",
+        ("what", "nodes", *RATE_COLUMNS),
+        (
+            *((name, None, *rates) for name, rates in RATES.items()),
+            *(
+                (name, nodes, *_picked(metrics, *RATE_COLUMNS))
+                for (name, nodes), metrics in _figures(rows).items()
+            ),
+        ),
+        "Rates are measured for each healthy process in one-second windows after the start or fault, "
+        "and include IPv4 and UDP headers. During startup, the seed has the highest rate.",
+    )
 
 
 def plot(rows: Sequence[Row], figure: Figure) -> None:
@@ -155,7 +160,7 @@ def plot(rows: Sequence[Row], figure: Figure) -> None:
         if row["at"] is not None and (row["nodes"], row["seed"]) == first[row["scenario"]]:
             lines = series.setdefault(str(row["scenario"]), {})
             lines.setdefault(str(row["figure"]), []).append((number(row, "at"), number(row, "value")))
-    panels = iter(figure.subplots(2, (len(series) + 1) // 2, squeeze=False).flat)
+    panels = iter(figure.subplots(min(2, len(series)), (len(series) + 1) // 2, squeeze=False).flat)
     ordered = sorted(series.items(), key=lambda item: SCENARIOS.index(item[0]))
     for (name, lines), axes in zip(ordered, panels, strict=False):
         smallest, middle, largest = (

@@ -14,6 +14,8 @@ from gossipgroups.protocol.ids import Address
 from gossipgroups.testing.medium import CLEAR
 from sims.engine import Cost, Process, Simulation, address_of
 from sims.experiments.experiment import Row
+from sims.measures.cluster import join_all
+from sims.measures.leaves import Leaves
 from sims.measures.membership import Membership
 from sims.measures.removals import Notice, Removals, between
 from sims.measures.traffic import Traffic
@@ -30,6 +32,7 @@ AFTER_START = 30.0
 COST = Cost(turn=0.0005, received=0.0002, sent=0.00005)
 """CPU cost during startup, when datagrams are full of new registers."""
 FAULTY = 10
+GROUP = "workers"
 LOSS = 0.8
 FLIP = 20.0
 """Seconds between toggles of inbound traffic."""
@@ -45,6 +48,8 @@ class Case:
     watched: float = 60.0
     """Observation time after the fault, in seconds."""
     faulty: int = FAULTY
+    has_group: bool = False
+    """Whether the seed and the faulty nodes join a group, so that its views can be counted."""
 
 
 @dataclass(slots=True)
@@ -56,6 +61,7 @@ class Run:
     membership: Membership
     removals: Removals
     traffic: Traffic
+    leaves: Leaves
     processes: list[Process]
 
     @property
@@ -138,8 +144,9 @@ Figure = tuple[str, int | None, float | int | None]
 
 
 def _start(case: Case) -> Run:
-    membership, removals, traffic = Membership(case.seed), Removals(), Traffic()
-    simulation = Simulation(case.seed, Config.lan(), cost=COST, watchers=(membership, removals, traffic))
+    membership, removals, traffic, leaves = Membership(case.seed), Removals(), Traffic(), Leaves()
+    watchers = (membership, removals, traffic, leaves)
+    simulation = Simulation(case.seed, Config.lan(), cost=COST, watchers=watchers)
     processes = [simulation.start(address_of(0))]
     simulation.advance(HEAD_START)
     membership.restart()
@@ -150,7 +157,7 @@ def _start(case: Case) -> Run:
     simulation.advance_until(
         lambda: all(history.size == case.nodes for history in membership.of()), within=BOOT_LIMIT, every=1.0
     )
-    return Run(case, simulation, membership, removals, traffic, processes)
+    return Run(case, simulation, membership, removals, traffic, leaves, processes)
 
 
 def _started(run: Run) -> Iterator[Figure]:
@@ -178,9 +185,12 @@ def _started(run: Run) -> Iterator[Figure]:
 def _fault(run: Run) -> Iterator[Figure]:
     """Inject the fault into an idle cluster and yield the metrics."""
     simulation, removals = run.simulation, run.removals
+    if run.case.has_group:
+        join_all(simulation, [run.processes[0], *run.faulty], GROUP)
     simulation.advance_to(float(int(simulation.now + CALM)))
     run.membership.restart()
     removals.restart()
+    run.leaves.restart()
     began = simulation.now
     addresses = {process.address for process in run.processes}
     faulty = {process.address for process in run.faulty}
@@ -198,6 +208,8 @@ def _fault(run: Run) -> Iterator[Figure]:
     yield "suspicions of healthy", None, len(between(removals.suspicions, healthy, healthy))
     yield "false removals", None, len(between(removals.removals, healthy, healthy))
     yield "removals of healthy by faulty", None, len(between(removals.removals, faulty, healthy))
+    if run.case.has_group:
+        yield from _group_views(run, began, healthy)
     yield from _views(run, faulty)
     yield from _rates(run, began, faulty)
     yield from _series(run, faulty)
@@ -221,6 +233,25 @@ def _considered_live(run: Run, healthy: set[Address], faulty: set[Address]) -> f
         if register.address in faulty
     )
     return live / len(healthy) / len(faulty)
+
+
+def _group_views(run: Run, since: float, healthy: set[Address]) -> Iterator[Figure]:
+    """Yield how healthy nodes reported the leaves. Those that a node reports together are one view."""
+    observers = [process for process in run.processes if process.address in healthy]
+    times = [
+        [time for member in run.faulty for time in run.leaves.times([observer], member.host)]
+        for observer in observers
+    ]
+    is_complete = all(len(reported) == len(run.faulty) for reported in times)
+    views = [len(set(reported)) for reported in times]
+    yield "last leave, s", None, max(map(max, times)) - since if is_complete else None
+    yield "views with leaves, median", None, median(views)
+    yield "views with leaves, max", None, max(views)
+    yield (
+        "unconverged leaves",
+        None,
+        sum(observer.address in healthy for observer, _ in run.leaves.unconverged),
+    )
 
 
 def _views(run: Run, faulty: set[Address] | frozenset[Address]) -> Iterator[Figure]:
