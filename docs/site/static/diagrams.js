@@ -1,4 +1,3 @@
-// Draws the Mermaid diagrams at their natural size; site.css lets a wide one scroll.
-const natural = { useMaxWidth: false };
-mermaid.initialize({ startOnLoad: false, theme: "neutral", flowchart: natural, sequence: natural, state: natural });
+// Draws the Mermaid diagrams. They shrink to fit the page, down to the width in site.css.
+mermaid.initialize({ startOnLoad: false, theme: "neutral", sequence: { mirrorActors: false } });
 mermaid.run();
