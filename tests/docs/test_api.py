@@ -62,6 +62,7 @@ OTHER_WORDS = {
     *("default", "env", "host", "lan", "local", "NAME", "no", "port", "wan", "yes"),  # in values
     *("get_", "unwatch_"),  # name prefixes
     *("__cause__", "CancelledError", "create_task", "gather", "TaskGroup"),
+    *("app", "mount"),  # from Starlette
     *("max_examples", "settings"),  # from hypothesis
     *("PATIENT", "schedules", "strategies"),
     *inspect.signature(schedules).parameters,
