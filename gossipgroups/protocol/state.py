@@ -51,6 +51,8 @@ class State:
         self.tombstones: Tombstones = Tombstones(self.replica, forget_after)
         self.epochs_digest: int = 0
         """Digest of the existing groups. Together with the live set, they form the root scope."""
+        self.displaced: dict[str, dict[str, PresenceRegister]] = {}
+        """The last records of members that their nodes are about to restore, by group. See `displaced.py`."""
         self.events: list[Event] = []
         self.changed_groups: set[str] = set()
         """Groups whose register or view changed. Cleared by the next `Snapshot`."""
@@ -75,8 +77,10 @@ class State:
         return wanted.capabilities if wanted.capabilities != shown.capabilities else None
 
     def shown(self, group: str) -> dict[str, PresenceRegister]:
-        """Return a group's view as the application sees it, including updates that await a batch."""
+        """Return a group's view as the application sees it, with displaced members and unwritten updates."""
         view = self.views.copy(group)
+        for member, record in self.displaced.get(group, {}).items():
+            view.setdefault(member, record)
         for member in self.memberships.updated.get(group, ()):
             if (capabilities := self.unwritten(group, member)) is not None:
                 view[member] = replace(view[member], capabilities=capabilities)
@@ -224,6 +228,8 @@ class State:
             self.live.suspects.discard(node_id)
         if was_live and not is_live:
             self.live.remove(node_id)
+            for group, displaced in self.displaced.items():  # it may have been about to restore a member
+                self.views.touched[group] = dict.fromkeys(displaced) | self.views.touched.get(group, {})
             self._emit(NodeLeft if new is Status.LEFT else NodeFailed, register)
 
     def emit_local_event(self, event: type[AddressUnreachable | Isolated | Reconnected]) -> None:

@@ -63,7 +63,7 @@ class ConvergenceExchange:
             lambda settle: self._reports.scopes_for(settle.group, now, reopen=settle.reopen)
         )
         # Repeat, because reporting the root can unblock groups.
-        while settled := self._convergence.settled(self._reports.waits_for_root):
+        while settled := self._convergence.settled(self._reports.must_wait):
             for scope in settled:
                 self._report(scope, now, converged=True)
             self._rumours.drop_converged(settled)

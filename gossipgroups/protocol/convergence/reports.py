@@ -7,7 +7,7 @@ join, and its deletion after they leave.
 
 from __future__ import annotations
 
-from collections.abc import Collection, Container, Iterable, Mapping
+from collections.abc import Collection, Container, Mapping
 from heapq import heappop, heappush
 from itertools import count, groupby
 from math import inf
@@ -23,6 +23,7 @@ from gossipgroups.events import (
     MemberLeftGroup,
     Reason,
 )
+from gossipgroups.protocol.convergence.displaced import DisplacedMembers
 from gossipgroups.protocol.groups.epochs import epoch_of, exists
 from gossipgroups.protocol.groups.view import capabilities_of, joined
 from gossipgroups.protocol.ids import NodeId
@@ -51,6 +52,7 @@ class Reports:
         self._views = state.views
         self._memberships = state.memberships
         self._unreported_groups = state.unreported_groups
+        self._displaced = DisplacedMembers(state)
         self._deadline = config.convergence_deadline
         self._epochs: dict[str, int] = {}
         """The last reported epoch of each group."""
@@ -83,20 +85,21 @@ class Reports:
         if scope not in self._since:
             self._wait(scope, now)
 
-    def shown(self, group: str, members: Iterable[str]) -> None:
-        """Record member changes that the application can now observe in a snapshot.
+    def shown(self, group: str, members: Mapping[str, PresenceRegister | None]) -> None:
+        """Record changes that the application can now observe in a snapshot, given the previous records.
 
         A member that disappears before being reported produces an unconverged join and leave, because an
         application that saw it would otherwise keep it forever. Likewise, a reported member that is
-        temporarily absent produces a leave and a join.
+        temporarily absent produces a leave and a join, unless it is merely displaced.
         """
         view, reported = self._views[group], self.reported(group)
         touched = self._touched.setdefault(group, {})
+        displaced = self._displaced.update(group, members, has_stayed=self._has_stayed(group))
         for member in members:
             touched[member] = None
             if member in view and member not in reported:
                 self._shown.setdefault(group, {})[member] = view[member]
-            elif member in reported and member not in view:
+            elif member in reported and member not in view and member not in displaced:
                 self._hidden.setdefault(group, {}).setdefault(member, self._reason(reported[member]))
 
     @property
@@ -125,6 +128,12 @@ class Reports:
     def changed_at(self, scope: Scope) -> float | None:
         """Return the time of a scope's oldest unreported change, or `None`."""
         return self._since.get(scope)
+
+    def must_wait(self, scope: Scope) -> bool:
+        """Return whether a scope must not be reported before its deadline, even if it has converged."""
+        return isinstance(scope, str) and (
+            self.waits_for_root(scope) or self._displaced.is_held_by_suspect(scope)
+        )
 
     def waits_for_root(self, scope: Scope) -> bool:
         """Return whether a scope is a group whose creation must still be reported before its members.
@@ -188,7 +197,8 @@ class Reports:
 
     def current(self, group: str) -> Report:
         """Return a group's view, which may not have been reported yet."""
-        return Report(self._views.copy(group), group not in self._since and group not in self._timed_out)
+        records = self._displaced.add_to_view(group)
+        return Report(records, group not in self._since and group not in self._timed_out)
 
     def forget(self, group: str) -> None:
         """Stop tracking a group that left the replica, first reporting its deletion if necessary."""
@@ -206,6 +216,16 @@ class Reports:
         self._touched.pop(group, None)
         self._shown.pop(group, None)
         self._hidden.pop(group, None)
+        self._displaced.clear(group)
+
+    def _has_stayed(self, group: str) -> bool:
+        """Return whether a reported local member has never left, so that the group was never empty."""
+        reported = self.reported(group)
+        for member in self._memberships.members(group):
+            record, membership = reported.get(member), self._memberships.get(group, member)
+            if record and membership and record.node_id == self._me and record.clock >= membership.joined_at:
+                return True
+        return False
 
     def _wait(self, scope: Scope, since: float) -> None:
         self._since[scope] = since
@@ -221,6 +241,9 @@ class Reports:
         for group in groups:
             epoch, before = epoch_of(self._replica, group), self._epochs.get(group, 0)
             if epoch == before:
+                continue
+            if exists(epoch) and self._has_stayed(group):
+                self._epochs[group] = epoch  # the deletion never observed this node's member
                 continue
             if exists(before):
                 self._emit_members(group, {}, converged)
@@ -255,10 +278,11 @@ class Reports:
         touched = self._touched.pop(group, {})
         epoch = self._epochs.get(group, 0)
         hidden = self._hidden.pop(group, {})
+        self._displaced.clear(group)
         for member, presence in sorted(self._shown.pop(group, {}).items()):
             if presence.epoch > epoch:
                 self._shown.setdefault(group, {})[member] = presence  # its group is not reported yet
-            elif member not in before and member not in view and presence.epoch == epoch:
+            elif member not in before and member not in view:
                 self._emit_transient(presence)
         # If either is empty, all members of the other differ.
         differing = touched if before and view else {**before, **view}
@@ -270,7 +294,7 @@ class Reports:
                 continue
             if old is new:
                 continue
-            if old is not None and new is not None and old.node_id == new.node_id and old.epoch == new.epoch:
+            if old is not None and new is not None and old.node_id == new.node_id:
                 if old.capabilities != new.capabilities:
                     self.events.append(
                         MemberCapabilitiesUpdated(group, converged, member, capabilities_of(new))
@@ -293,7 +317,7 @@ class Reports:
     def _reason(self, presence: PresenceRegister) -> Reason:
         """Return the reason why a reported member left the view."""
         group = self._replica.groups.get(presence.group)
-        if group is None or group.epoch != presence.epoch:
+        if group is None or group.epoch not in (presence.epoch, self._epochs.get(presence.group)):
             return "deleted"
         stored = self._replica.presences.get(presence.group, {}).get(presence.member)
         if stored is not None and stored.capabilities is None:

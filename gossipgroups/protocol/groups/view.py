@@ -62,8 +62,8 @@ class Views:
         self._replica = replica
         self._views: dict[str, dict[str, PresenceRegister]] = {}
         self.digests: dict[str, int] = {}
-        self.touched: dict[str, dict[str, None]] = {}
-        """Members that changed since the last `compare_views`, by group."""
+        self.touched: dict[str, dict[str, PresenceRegister | None]] = {}
+        """Members that changed since the last `compare_views`, with their records at that time, by group."""
 
     def __getitem__(self, group: str) -> Mapping[str, PresenceRegister]:
         return self._views.get(group, {})
@@ -101,7 +101,7 @@ class Views:
                 digest ^= new.hash
                 view[member] = new
             self.digests[group] = digest
-            self.touched.setdefault(group, {})[member] = None
+            self.touched.setdefault(group, {}).setdefault(member, old)
         if not view:
             del self._views[group]
             self.digests.pop(group, None)

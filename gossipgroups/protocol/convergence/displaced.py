@@ -1,0 +1,69 @@
+"""Hides the gap between the loss of a running member's record and its restoration.
+
+A process that joins a group before it has reached the cluster, as seeds do when they restart together, cannot
+know the record of its predecessor or the group's epoch. Either may supersede its record when the states
+merge. The member is then *displaced* from the view until its node rewrites the record (`keeper.py`).
+
+The application still sees a displaced member, until the group's next report at the latest. That report is
+normally correct, because it needs the acknowledgement of the member's node, which restores the member first.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+
+from gossipgroups.protocol.groups.epochs import epoch_of
+from gossipgroups.protocol.registers import PresenceRegister
+from gossipgroups.protocol.state import State
+
+
+class DisplacedMembers:
+    """Maintains `State.displaced`."""
+
+    def __init__(self, state: State) -> None:
+        self._state = state
+
+    def update(
+        self, group: str, previous: Mapping[str, PresenceRegister | None], *, has_stayed: bool
+    ) -> Mapping[str, PresenceRegister]:
+        """Check the changed members, given their `previous` records. Return the group's displaced members.
+
+        `has_stayed` is whether a local member has never left, so that a new epoch ends no membership.
+        """
+        state = self._state
+        displaced = state.displaced.pop(group, {})
+        for member, last_shown in previous.items():
+            record = displaced.pop(member, last_shown)
+            if record is not None and self._may_be_restored(record, has_stayed):
+                displaced[member] = record
+        if displaced:
+            state.displaced[group] = displaced
+        return displaced
+
+    def add_to_view(self, group: str) -> dict[str, PresenceRegister]:
+        """Return a copy of a group's view that includes its displaced members."""
+        return self._state.displaced.get(group, {}) | self._state.views.copy(group)
+
+    def is_held_by_suspect(self, group: str) -> bool:
+        """Return whether a suspect holds the id of a healthy node's member. That node is probing it."""
+        view, suspects = self._state.views[group], self._state.live.suspects
+        return any(
+            member in view and view[member].node_id in suspects and record.node_id not in suspects
+            for member, record in self._state.displaced.get(group, {}).items()
+        )
+
+    def clear(self, group: str) -> None:
+        """Stop showing a group's displaced members."""
+        if self._state.displaced.pop(group, None):
+            self._state.changed_groups.add(group)
+
+    def _may_be_restored(self, record: PresenceRegister, has_stayed: bool) -> bool:
+        state, group, member = self._state, record.group, record.member
+        stored = state.replica.presences.get(group, {}).get(member)
+        if stored is None or record.node_id not in state.live:
+            return False
+        if stored.node_id == record.node_id and (stored.capabilities is None or member in state.views[group]):
+            return False  # it has left, or is in the view
+        if record.node_id == state.me:
+            return (group, member) in state.memberships
+        return stored.node_id != state.me and (has_stayed or record.epoch == epoch_of(state.replica, group))

@@ -1,0 +1,138 @@
+"""A running member never appears to leave because an older process's state superseded its record."""
+
+from __future__ import annotations
+
+import pytest
+
+from gossipgroups.config import Config
+from gossipgroups.events import GroupDeleted, MemberJoinedGroup, MemberLeftGroup
+from gossipgroups.protocol.groups.rules import Create, Delete, Join, Leave, Update
+from gossipgroups.protocol.registers import GroupRegister
+from gossipgroups.protocol.snapshot import Snapshot
+from gossipgroups.protocol.status import Status
+from gossipgroups.protocol.wire.messages import ROOT
+from tests.protocol.convergence.test_reports import GROUP, NODES, Reporter
+from tests.support.nodes import NOTHING, Wire, a_node, a_presence, an_id
+
+SEEDS = 2
+OLD_LEAVE = a_presence("g", "a", 9, clock=5, capabilities=None)
+RESTORED = a_presence("g", "a", 1, clock=6)
+
+
+def restart_apart(seed: int, *, count: int, ending: str, is_recreated: bool) -> tuple[Wire, list]:
+    """Replace `count` of six members with processes that form their own cluster and join the group there."""
+    wire = Wire(6, seed=seed, config=Config.lan().but(seed_interval=0.2))
+    old, others = wire.nodes[:count], wire.nodes[count:]
+    wire.run(0.5)
+    for command in (Create("g"), Delete("g")) if is_recreated else ():
+        wire.submit(others[0], command)
+        wire.run(0.1)
+    for number, node in enumerate(wire.nodes):
+        wire.submit(node, Join("g", f"m{number}", NOTHING, create=True))
+        wire.submit(node, Update("g", f"m{number}", b"\x01"))
+    wire.run(0.5)
+    for number, node in enumerate(old):
+        if ending == "stop":
+            wire.submit(node, Leave("g", f"m{number}"))
+            node.leave(wire.now)
+            wire.turn(node)
+            wire.run(0.1)
+        wire.crash(node)
+    wire.run({"stop": 0, "crash": 5, "unnoticed": 0, "moved": 0.8}[ending])
+    new = []
+    wire.cut = lambda source, target: (source in others) != (target in others)
+    for node in old:
+        new.append(wire.add(seeds=new[:1], address=None if ending == "moved" else node.state.own.address))
+    for number, node in enumerate(new):
+        wire.submit(node, Join("g", f"m{number}", NOTHING, create=True))
+    assert wire.run_until(lambda: all(len(node.reports.reported("g")) == count for node in new), 1)
+    wire.cut = lambda source, target: False
+    new[0].seek((others[0].state.own.address,), wire.now)
+    wire.turn(new[0])
+    return wire, new
+
+
+@pytest.mark.parametrize("is_recreated", [False, True])
+@pytest.mark.parametrize("count", [1, 3])
+@pytest.mark.parametrize("ending", ["stop", "crash", "unnoticed", "moved"])
+def test_members_that_restart_apart_from_the_cluster_never_appear_to_leave(
+    ending: str, count: int, is_recreated: bool
+) -> None:
+    for seed in range(SEEDS):
+        wire, new = restart_apart(seed, count=count, ending=ending, is_recreated=is_recreated)
+        restarted = {f"m{number}" for number in range(count)}
+
+        def is_any_missing(new=new, restarted=restarted) -> bool:
+            return any(not restarted <= node.state.shown("g").keys() for node in new)
+
+        assert not wire.run_until(is_any_missing, 6)
+        assert wire.agree()
+        for node in new:
+            assert not [e for e in wire.events[node] if isinstance(e, MemberLeftGroup | GroupDeleted)]
+            assert len(node.reports.reported("g")) == 6
+            assert not node.state.displaced
+
+
+def displaced(*registers) -> Reporter:
+    """Return a node that has reported member "a" of node 1, and has then merged `registers`."""
+    reporter = Reporter(*NODES, GROUP, a_presence("g", "a", 1))
+    reporter.report(ROOT)
+    reporter.report("g")
+    reporter.merge(*registers)
+    return reporter
+
+
+def test_displaced_member_stays_visible_with_its_latest_capabilities() -> None:
+    updated = a_presence("g", "a", 1, clock=2, capabilities=b"\x07")
+    reporter = displaced(updated)
+    reporter.merge(OLD_LEAVE)
+    assert not reporter.state.views["g"]
+    assert reporter.state.shown("g") == reporter.reports.current("g").records == {"a": updated}
+
+
+def test_restored_member_emits_no_event() -> None:
+    reporter = displaced(OLD_LEAVE)
+    reporter.merge(RESTORED)
+    assert not reporter.state.displaced
+    assert reporter.report("g") == []
+
+
+@pytest.mark.parametrize("converged", [True, False])
+def test_member_that_is_not_restored_leaves_with_the_next_report(converged: bool) -> None:
+    reporter = displaced(OLD_LEAVE)
+    reporter.state.changed_groups.add("g")
+    snapshot = Snapshot().next(reporter.state, 0)
+    assert "a" in snapshot.view("g")
+    assert reporter.report("g", converged=converged) == [MemberLeftGroup("g", converged, "a", "left")]
+    assert not snapshot.next(reporter.state, 0).view("g")
+
+
+def test_displaced_member_disappears_with_its_node() -> None:
+    reporter = displaced(OLD_LEAVE)
+    reporter.merge(a_node(1, 0, Status.DEAD))
+    assert not reporter.state.shown("g")
+    reporter.merge(a_node(1, 1), RESTORED)
+    assert [type(event) for event in reporter.report("g")] == [MemberLeftGroup, MemberJoinedGroup]
+
+
+@pytest.mark.parametrize(
+    "register",
+    [
+        a_presence("g", "a", 1, clock=2, capabilities=None),
+        a_presence("g", "a", 0, clock=9, capabilities=None),
+        GroupRegister("g", 3),
+    ],
+    ids=["its own leave", "a local leave", "a new epoch without a local member"],
+)
+def test_other_removals_are_visible_immediately(register) -> None:
+    assert not displaced(register).state.shown("g")
+
+
+def test_report_waits_while_a_suspect_holds_the_id_of_a_healthy_member() -> None:
+    reporter = displaced(a_presence("g", "a", 2, clock=5))
+    assert reporter.state.shown("g")["a"].node_id == an_id(2)
+    assert not reporter.reports.must_wait("g")
+    reporter.merge(a_node(2, 0, Status.SUSPECT))
+    assert reporter.reports.must_wait("g")
+    reporter.merge(a_node(1, 0, Status.SUSPECT))
+    assert not reporter.reports.must_wait("g")
