@@ -10,7 +10,7 @@ from typing import Any, Self
 
 from gossipgroups.errors import CoordinatorClosed, InvalidValue, shortened
 from gossipgroups.ownership import OwnedKey, Owners
-from gossipgroups.protocol.convergence.reports import Report
+from gossipgroups.protocol.convergence.view_reports import Report
 from gossipgroups.protocol.groups.view import capabilities_of
 from gossipgroups.protocol.registers import PresenceRegister
 from gossipgroups.runtime.handle import NodeHandle

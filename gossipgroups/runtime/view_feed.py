@@ -6,7 +6,8 @@ from dataclasses import dataclass, field
 from typing import NamedTuple
 from weakref import WeakValueDictionary
 
-from gossipgroups.protocol.convergence.reports import Report, Reports
+from gossipgroups.protocol.convergence.reports import Reports
+from gossipgroups.protocol.convergence.view_reports import Report
 from gossipgroups.protocol.ids import NodeId
 from gossipgroups.runtime.calls import Call
 from gossipgroups.transport.reactor.futures import Future
@@ -48,13 +49,15 @@ class ViewFeeds:
     def __init__(self, reports: Reports) -> None:
         self._reports = reports
         self._feeds: WeakValueDictionary[str, ViewFeed] = WeakValueDictionary()
-        reports.followed = self._feeds
+        reports.views.followed = self._feeds
         self._busy: frozenset[NodeId] = frozenset()
         self._may_be_outdated = False
         """Whether a feed may not show `_busy` yet."""
 
     def follow(self, call: FollowGroup) -> None:
         """Add a reader. Call `publish` first, because an unpublished report predates the current view."""
+        self._reports.views.release(call.group)  # so does a held one
+        self.publish(self._busy)
         current = self._reports.current(call.group)._replace(busy=self._busy)
         feed = self._feeds.setdefault(call.group, ViewFeed(current))
         call.result.set_result((Version(current, feed.latest.replaced), feed))
@@ -63,8 +66,8 @@ class ViewFeeds:
         """Publish the reports since the last call, and any change of the busy nodes."""
         self._may_be_outdated |= busy != self._busy
         self._busy = busy
-        while self._reports.unpublished:
-            group, report = self._reports.unpublished.popitem()
+        while self._reports.views.unpublished:
+            group, report = self._reports.views.unpublished.popitem()
             if (feed := self._feeds.get(group)) is not None:
                 feed.publish(report._replace(busy=busy))
         if self._may_be_outdated:

@@ -57,6 +57,7 @@ class ConvergenceExchange:
         """Execute operations, and report the scopes that have converged or are overdue."""
         self._operations.run(now)
         self.compare_views(now)
+        self._reports.views.tick(now)
         if not (self._convergence.open or self._reports.pending or self._operations.waiting):
             return
         self._operations.pending(
@@ -184,7 +185,7 @@ class ConvergenceExchange:
 
     def _report(self, scope: Scope, now: float, converged: bool) -> None:
         since = self._reports.changed_at(scope)
-        if self._reports.report(scope, converged):
+        if self._reports.report(scope, converged, now):
             if since is not None and scope not in CLAIM_GROUPS:  # lease renewals would dominate the times
                 self._reports.times.add(now - since, converged)
             self._operations.reported(scope, converged)

@@ -7,12 +7,11 @@ join, and its deletion after they leave.
 
 from __future__ import annotations
 
-from collections.abc import Collection, Container, Mapping
+from collections.abc import Collection, Mapping
 from heapq import heappop, heappush
 from itertools import count, groupby
 from math import inf
 from operator import itemgetter
-from typing import NamedTuple
 
 from gossipgroups.config import Config
 from gossipgroups.events import (
@@ -24,23 +23,14 @@ from gossipgroups.events import (
     Reason,
 )
 from gossipgroups.protocol.convergence.displaced import DisplacedMembers
+from gossipgroups.protocol.convergence.view_reports import Report, ViewReports
 from gossipgroups.protocol.groups.epochs import epoch_of, exists
 from gossipgroups.protocol.groups.view import capabilities_of, joined
-from gossipgroups.protocol.ids import NodeId
 from gossipgroups.protocol.registers import MAX_COUNTER, PresenceRegister
 from gossipgroups.protocol.state import State
 from gossipgroups.protocol.stats import ConvergenceTimes
 from gossipgroups.protocol.status import Status
 from gossipgroups.protocol.wire.messages import ROOT, Scope
-
-
-class Report(NamedTuple):
-    """A copy of a group's view, and whether it had converged."""
-
-    records: Mapping[str, PresenceRegister]
-    converged: bool
-    busy: frozenset[NodeId] = frozenset()
-    """The busy nodes, which the publisher adds."""
 
 
 class Reports:
@@ -74,10 +64,7 @@ class Reports:
         self._hidden: dict[str, dict[str, Reason]] = {}
         """Reported members that were absent from a snapshot, with the reason."""
         self.events: list[Event] = []
-        self.followed: Container[str] = ()
-        """The groups for which the application wants whole views as well as events."""
-        self.unpublished: dict[str, Report] = {}
-        """The latest report of each followed group. Cleared by the caller."""
+        self.views: ViewReports = ViewReports(state.live, config.probe_period)
         self.times: ConvergenceTimes = ConvergenceTimes()
 
     def changed(self, scope: Scope, now: float) -> None:
@@ -173,7 +160,7 @@ class Reports:
             heappop(self._queue)
         return inf
 
-    def report(self, scope: Scope, converged: bool) -> bool:
+    def report(self, scope: Scope, converged: bool, now: float) -> bool:
         """Emit a scope's events. Return false if they must wait for the root scope's report."""
         if not converged and self.waits_for_root(scope) and ROOT in self._since:
             self._wait(scope, self._since[ROOT])  # adopt the root scope's deadline
@@ -184,9 +171,9 @@ class Reports:
         else:
             self._timed_out.add(scope)
         if isinstance(scope, str):
+            if scope in self.views.followed:
+                self.views.add(scope, self.reported(scope), Report(self._views.copy(scope), converged), now)
             self._emit_members(scope, self._views[scope], converged)
-            if scope in self.followed:
-                self.unpublished[scope] = Report(self._views.copy(scope), converged)
         elif scope == ROOT:
             self._emit_groups(converged)
         return True
@@ -202,8 +189,9 @@ class Reports:
 
     def forget(self, group: str) -> None:
         """Stop tracking a group that left the replica, first reporting its deletion if necessary."""
-        if group in self.followed:
-            self.unpublished[group] = Report({}, converged=not exists(self._epochs.get(group, 0)))
+        self.views.release(group)
+        if group in self.views.followed:
+            self.views.unpublished[group] = Report({}, converged=not exists(self._epochs.get(group, 0)))
         if exists(self._epochs.get(group, 0)):
             self._emit_members(group, {}, converged=False)
             self.events.append(GroupDeleted(group, converged=False))

@@ -8,6 +8,7 @@ from gossipgroups.config import Config
 from gossipgroups.events import Isolated
 from gossipgroups.protocol.contacts import Contacts
 from gossipgroups.protocol.convergence.roll_call import RollCall
+from gossipgroups.protocol.convergence.view_reports import ViewReports
 from gossipgroups.protocol.ids import NodeId
 from gossipgroups.protocol.receiving.filter import DatagramFilter
 from gossipgroups.protocol.registers import (
@@ -33,6 +34,7 @@ class PeerLifecycle:
     contacts: Contacts
     datagram_filter: DatagramFilter
     roll_call: RollCall
+    views: ViewReports
     stats: Stats
     config: Config
 
@@ -56,6 +58,10 @@ class PeerLifecycle:
             self._explain(new, was_suspect, sender, why)
             if sender is None and accuser in (None, self.state.me):
                 self._check_isolation(now)
+        if old is not None:
+            suspicion = self.detector.suspicions.get(new.node_id)
+            was_silent = suspicion is not None and not suspicion.has_closed_port
+            self.views.node_changed(old, new, now, was_silent=was_silent)
         self.detector.status_changed(new, now)
         self.contacts.status_changed(new.node_id, new.status, now)
         self.roll_call.status_changed(new, now)
@@ -70,6 +76,7 @@ class PeerLifecycle:
     def expired(self, node_id: NodeId) -> None:
         """Release the state of a peer whose register was removed."""
         self.contacts.forget(node_id)
+        self.views.forget(node_id)
         self.datagram_filter.forget(node_id)
 
     def record_refutation(self, accuser: NodeId | None) -> None:

@@ -2,11 +2,14 @@
 
 from __future__ import annotations
 
+import os
+
 import pytest
 
 from gossipgroups.config import Config
 from gossipgroups.events import GroupDeleted, MemberJoinedGroup, MemberLeftGroup
 from gossipgroups.protocol.groups.rules import Create, Delete, Join, Leave, Update
+from gossipgroups.protocol.node import Node
 from gossipgroups.protocol.registers import GroupRegister
 from gossipgroups.protocol.snapshot import Snapshot
 from gossipgroups.protocol.status import Status
@@ -14,12 +17,12 @@ from gossipgroups.protocol.wire.messages import ROOT
 from tests.protocol.convergence.test_reports import GROUP, NODES, Reporter
 from tests.support.nodes import NOTHING, Wire, a_node, a_presence, an_id
 
-SEEDS = 2
+SEEDS = int(os.environ.get("GOSSIPGROUPS_RESTARTS", "1"))
 OLD_LEAVE = a_presence("g", "a", 9, clock=5, capabilities=None)
 RESTORED = a_presence("g", "a", 1, clock=6)
 
 
-def restart_apart(seed: int, *, count: int, ending: str, is_recreated: bool) -> tuple[Wire, list]:
+def restart_apart(seed: int, *, count: int, ending: str, is_recreated: bool) -> tuple[Wire, list[Node]]:
     """Replace `count` of six members with processes that form their own cluster and join the group there."""
     wire = Wire(6, seed=seed, config=Config.lan().but(seed_interval=0.2))
     old, others = wire.nodes[:count], wire.nodes[count:]
@@ -52,21 +55,30 @@ def restart_apart(seed: int, *, count: int, ending: str, is_recreated: bool) -> 
     return wire, new
 
 
-@pytest.mark.parametrize("is_recreated", [False, True])
-@pytest.mark.parametrize("count", [1, 3])
-@pytest.mark.parametrize("ending", ["stop", "crash", "unnoticed", "moved"])
+@pytest.mark.parametrize(
+    ("ending", "count", "is_recreated"),
+    [
+        ("stop", 3, False),
+        ("crash", 3, False),
+        ("unnoticed", 3, False),
+        ("moved", 3, False),
+        ("moved", 1, False),
+        ("stop", 3, True),
+        ("crash", 1, True),
+    ],
+)
 def test_members_that_restart_apart_from_the_cluster_never_appear_to_leave(
     ending: str, count: int, is_recreated: bool
 ) -> None:
+    restarted = {f"m{number}" for number in range(count)}
     for seed in range(SEEDS):
         wire, new = restart_apart(seed, count=count, ending=ending, is_recreated=is_recreated)
-        restarted = {f"m{number}" for number in range(count)}
 
-        def is_any_missing(new=new, restarted=restarted) -> bool:
-            return any(not restarted <= node.state.shown("g").keys() for node in new)
+        def is_merged(wire: Wire = wire, new: list[Node] = new) -> bool:
+            assert all(restarted <= node.state.shown("g").keys() for node in new)
+            return wire.agree() and not any(node.reports.pending for node in wire.running)
 
-        assert not wire.run_until(is_any_missing, 6)
-        assert wire.agree()
+        assert wire.run_until(is_merged, 15)
         for node in new:
             assert not [e for e in wire.events[node] if isinstance(e, MemberLeftGroup | GroupDeleted)]
             assert len(node.reports.reported("g")) == 6

@@ -50,7 +50,7 @@ class Reporter:
         self.state.views.touched.clear()
 
     def report(self, scope: Scope, *, converged: bool = True) -> list[Event]:
-        self.reports.report(scope, converged)
+        self.reports.report(scope, converged, 0.0)
         events = list(self.reports.events)
         self.reports.events.clear()
         return events
@@ -72,10 +72,10 @@ def test_members_are_reported_after_group_creation() -> None:
 
 def test_group_report_returns_false_until_group_creation_is_reported() -> None:
     reporter = Reporter(*NODES, GROUP, a_presence("g", "a", 1))
-    assert reporter.reports.report("g", False) is False
-    assert reporter.reports.report(ROOT, True) is True
-    assert reporter.reports.report("g", True) is True
-    assert reporter.reports.report(WHOLE, True) is True
+    assert reporter.reports.report("g", False, 0.0) is False
+    assert reporter.reports.report(ROOT, True, 0.0) is True
+    assert reporter.reports.report("g", True, 0.0) is True
+    assert reporter.reports.report(WHOLE, True, 0.0) is True
     assert not reporter.reports.pending
 
 
