@@ -44,7 +44,7 @@ MAX_COUNTER = 2**48 - 1
 """The largest incarnation, epoch or clock (about 2.8e14). Counters do not wrap."""
 MAX_CAPABILITIES = 512
 """Maximum encoded size of capabilities, so that a record with two 255-byte names fits in one datagram."""
-PROTOCOLS = 0x14
+PROTOCOLS = 0x15
 """Supported protocol versions: the minimum in the high nibble, and the maximum in the low nibble."""
 REGISTER_CACHE = 16_384
 """Size of the cache of decoded registers, which lets all nodes in a process share the same objects."""
@@ -144,6 +144,11 @@ class NodeRegister(_Register):
         """The address of the TCP listener, if any, which is shared by all nodes in the process."""
         port = int.from_bytes(self.node_id[-2:], "big") if self.protocols & 15 >= 3 else 0
         return Address(self.address.host, port) if port else None
+
+    @property
+    def is_listener_marked(self) -> bool:
+        """Whether the listener marks its handshakes, so that one without the mark is a proxy's."""
+        return self.protocols & 15 >= 5 and bool(self.node_id[_MARK_INDEX] & 1)
 
     @property
     def grace(self) -> float:

@@ -158,6 +158,7 @@ class NodeRunner:
             random=network.chance(bound),
             now=now,
             listener_port=0 if connections is None else connections.port,
+            is_listener_marked=connections is not None and connections.is_marked,
         )
         node.tcp.on_error = self._tcp_errors.report
         self._handle.stats = node.stats

@@ -42,6 +42,8 @@ class Tcp:
         """Hosts whose firewall drops all TCP traffic."""
         self.refusing: set[str] = set()
         """Hosts whose firewall refuses all new connections."""
+        self._proxies: dict[str, list[tuple[SimulatedConnections, Attempt]]] = {}
+        """The hosts that have a proxy in front of them, and the connections that it holds."""
         self._medium = medium
         self._clock = clock
         self._schedule = schedule
@@ -62,6 +64,16 @@ class Tcp:
         """Close the connections of the process at `address`, if any."""
         if address in self.processes:
             self.processes[address].close(silent=silent)
+
+    def start_proxy(self, host: str) -> None:
+        """Accept and hold all new connections to a host, whether or not a process listens there."""
+        self._proxies.setdefault(host, [])
+
+    def end_proxy(self, host: str) -> None:
+        """End a host's proxy. Connections are still redirected to it, so the host joins `refusing`."""
+        self.refusing.add(host)
+        for client, attempt in self._proxies.pop(host):
+            client._notify(attempt, Change.ENDED)
 
     def reset(self) -> None:
         """Reset all connections, like a router that lost its connection tracking state."""
@@ -98,6 +110,8 @@ class Tcp:
 
 class SimulatedConnections:
     """The connections of one process. See `gossipgroups.transport.tcp.interface.Connections`."""
+
+    is_marked: bool = True
 
     def __init__(self, tcp: Tcp, address: Address, rng: Chance) -> None:
         self.address = address
@@ -159,6 +173,10 @@ class SimulatedConnections:
     def _connect(self, attempt: Attempt) -> None:
         def arrived() -> None:
             is_refused = attempt.listener.host in self._tcp.refusing
+            if not is_refused and attempt.listener.host in self._tcp._proxies:
+                self._tcp._proxies[attempt.listener.host].append((self, attempt))
+                self._notify(attempt, Change.PROXIED if attempt.is_marked else Change.OPENED, lost)
+                return
             process = None if is_refused else self._tcp.processes.get(attempt.listener)
             if process is not None and attempt.is_check:
                 if process.is_frozen:
@@ -180,7 +198,7 @@ class SimulatedConnections:
 
     def _record(self, attempt: Attempt, change: Change) -> None:
         if attempt in self._active:
-            if change is Change.OPENED:
+            if change in (Change.OPENED, Change.PROXIED):
                 self.established.add(attempt)
             else:
                 self._active.remove(attempt)

@@ -27,7 +27,7 @@ from gossipgroups.protocol.messaging.asker import Call
 from gossipgroups.protocol.node import MAX_LAG, Node
 from gossipgroups.protocol.swim.parts import Part
 from gossipgroups.protocol.wire.seal import make_seal
-from gossipgroups.testing.connections import Tcp
+from gossipgroups.testing.connections import SimulatedConnections, Tcp
 from gossipgroups.testing.medium import BUFFER_BYTES, REFUSAL_BYTES, Line, Medium
 from gossipgroups.testing.translation import Translation
 from gossipgroups.transport.udp.interface import QUOTED
@@ -176,6 +176,7 @@ class Simulation(Scheduler):
             now=clock.read(self.now),
             omit=omit,
             listener_port=address.port if (config or self.config).connections else 0,
+            is_listener_marked=SimulatedConnections.is_marked,
         )
         process = self.adopt(node, address, clock, buffer_bytes=buffer_bytes)
         self.did("start", process)

@@ -19,6 +19,7 @@ from gossipgroups.transport.reactor.loop import host
 from gossipgroups.transport.tcp.binding import open_client
 from gossipgroups.transport.tcp.kernel import MAX_ACCEPTED, KernelConnections, open_connections
 from gossipgroups.transport.udp.binding import open_datagrams
+from gossipgroups.transport.udp.interface import family
 from tests.support.platforms import needs_loopback_range
 from tests.support.waiting import LIMIT, eventually
 from tests.transport.test_udp import has_ipv6
@@ -245,6 +246,27 @@ def test_connection_fails_if_the_bound_address_has_another_family():
         local = process.open()
         local.hold([Attempt(Address("::1", local.port), 1)])
         assert await next_changes(local) == [(1, Change.FAILED)]
+        local.close()
+
+    in_gossip_loop(test)
+
+
+@pytest.mark.skipif(sys.platform != "linux", reason="only Linux marks handshakes")
+@pytest.mark.parametrize("is_check", [False, True])
+@pytest.mark.parametrize("bind", HOSTS)
+def test_handshake_without_the_mark_is_a_proxys(bind, is_check):
+    async def test(process):
+        local = process.open(bind=bind)
+        assert local.is_marked
+        with socket.create_server((bind, 0), family=family(Address(bind, 0))) as server:
+            unmarked = Address(bind, server.getsockname()[1])
+            for attempt, expected in [
+                (Attempt(unmarked, 1, is_check, is_marked=True), Change.PROXIED),
+                (Attempt(unmarked, 2, is_check), Change.OPENED),  # an older release, or another platform
+                (Attempt(Address(bind, local.port), 3, is_check, is_marked=True), Change.OPENED),
+            ]:
+                local.hold([attempt])
+                assert (await next_changes(local))[0] == (attempt.number, expected)
         local.close()
 
     in_gossip_loop(test)

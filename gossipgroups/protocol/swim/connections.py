@@ -8,8 +8,8 @@ Within a process, the node with the lowest id manages the connections.
 - **Closed:** inconclusive, but triggers an immediate probe of the process's nodes.
 - **Closed, then refused:** the process is dead, unless its nodes ack.
 
-A connection that a local proxy accepted shows nothing about the process, although its closure triggers a
-probe. Separate connections, called checks, show whether a suspect is busy (`busy.py`).
+A connection that a proxy accepted, at either end, shows nothing about the process, although its closure
+triggers a probe. Separate connections, called checks, show whether a suspect is busy (`busy.py`).
 """
 
 from __future__ import annotations
@@ -54,7 +54,7 @@ class Change(Enum):
     FAILED = 4
     """The attempt got no response, or the peer sent data, which a coordinator never does."""
     PROXIED = 5
-    """A transparent proxy on this host accepted the connection, as it would for any destination."""
+    """A proxy accepted the connection, as it would if the process were dead."""
 
 
 class Attempt(NamedTuple):
@@ -64,6 +64,8 @@ class Attempt(NamedTuple):
     number: int
     is_check: bool = False
     """Whether to half-close the connection once it is open, so that a responsive process closes it."""
+    is_marked: bool = False
+    """Whether the listener marks its handshakes, so that one without the mark is a proxy's."""
 
 
 @dataclass(slots=True)
@@ -143,8 +145,8 @@ class Connections:
         """Earliest time of the next ring update."""
         self._suspects: dict[NodeId, Address] = {}
         """The suspects whose ports were reported closed, and their listeners."""
-        self._reached: set[Address] = set()
-        """Listeners verified by an ack from a node's registered address."""
+        self._reached: dict[Address, bool] = {}
+        """Listeners verified by an ack from a node's registered address, and whether each is marked."""
         self._known: dict[Address, Connection] = {}
         self._checks: dict[Address, Attempt] = {}
         """Pending and open busy checks by listener, oldest first."""
@@ -219,13 +221,15 @@ class Connections:
         if register is None or register.address != address or (listener := register.listener) is None:
             return
         try:
-            if listener not in self._reached:
+            # The mark changes if a process of another release takes over the port.
+            if self._reached.get(listener) is not register.is_listener_marked:
                 if len(self._reached) > 2 * len(self._live):
-                    self._reached.intersection_update(map(self._listener, self._live.ids))
-                self._reached.add(listener)
+                    for unused in self._reached.keys() - map(self._listener, self._live.ids):
+                        del self._reached[unused]
+                self._reached[listener] = register.is_listener_marked
                 if listener in self._successors:
                     self._update_wanted(now)
-            elif self.is_any_gone and listener in self._known:
+            if self.is_any_gone and listener in self._known:
                 self._known[listener].was_open = False  # the process is alive but refuses TCP
                 self._update_wanted(now)
         except Exception as error:
@@ -265,7 +269,8 @@ class Connections:
             if len(self._checks) >= MAX_CHECKS:
                 del self._checks[next(iter(self._checks))]
             self._attempts += 1
-            self._checks[listener] = Attempt(listener, self._attempts, is_check=True)
+            is_marked = self._replica.nodes[node_id].is_listener_marked
+            self._checks[listener] = Attempt(listener, self._attempts, is_check=True, is_marked=is_marked)
             self._update_wanted(now)
         except Exception as error:
             self.disable(error)
@@ -356,11 +361,15 @@ class Connections:
         self._known = known
         self.is_any_gone = any(connection.is_gone for connection in known.values())
         self.wanted = (
-            *(Attempt(address, known[address].number) for address in known if known[address].is_wanted),
+            *(
+                Attempt(listener, connection.number, is_marked=self._reached[listener])
+                for listener, connection in known.items()
+                if connection.is_wanted
+            ),
             *self._checks.values(),
         )
         self.deadline = self._change_at if self._has_changed else inf
-        if not self._reached.issuperset(self._successors):
+        if any(successor not in self._reached for successor in self._successors):
             delay = backoff(self._ping_rounds // PINGS_PER_STEP, initial=STABLE_AFTER, maximum=MAX_BACKOFF)
             self.deadline = min(self.deadline, now + delay)  # to ping them again
         for connection in known.values():

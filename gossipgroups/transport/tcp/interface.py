@@ -22,6 +22,8 @@ class Connections(Protocol):
 
     port: int
     """The port on which this process listens."""
+    is_marked: bool
+    """Whether peers can distinguish the listener's handshake from a proxy's."""
 
     def use(self, changed: Callable[[], object]) -> None:
         """Register a callback that runs, in the coordinator's trio run, when `changes` has new entries."""

@@ -25,7 +25,7 @@ from gossipgroups.protocol.swim.connections import Attempt, Change
 from gossipgroups.transport.forks import close_in_child
 from gossipgroups.transport.reactor.loop import Loop, current_loop
 from gossipgroups.transport.tcp.binding import open_client
-from gossipgroups.transport.tcp.proxy import connect
+from gossipgroups.transport.tcp.proxy import connect, lacks_mark, mark
 from gossipgroups.transport.udp.interface import Datagrams, family, numeric
 from gossipgroups.transport.udp.kernel import KernelDatagrams
 
@@ -45,11 +45,12 @@ class Listener:
         self._accepted: dict[socket.socket, str] = {}
         """Accepted connections and their source hosts, oldest first."""
         try:
-            self._socket = _listen(Address(host, port))
+            self._socket, self.is_marked = _listen(Address(host, port))
         except OSError:
             if not port:
                 raise
-            self._socket = _listen(Address(host, 0))  # another local process may have the same settings
+            # Another local process may have the same settings.
+            self._socket, self.is_marked = _listen(Address(host, 0))
         self.port: int = self._socket.getsockname()[1]
         loop.watch(self._socket, EVENT_READ, self._accept)
 
@@ -104,6 +105,7 @@ class KernelConnections:
         self._host = host
         listeners[host].users += 1
         self.port: int = listeners[host].port
+        self.is_marked: bool = listeners[host].is_marked
         self._wanted: Sequence[Attempt] = ()
         self._sockets: dict[Attempt, socket.socket] = {}
         self._changes: list[tuple[Attempt, Change]] = []
@@ -147,10 +149,9 @@ class KernelConnections:
             return
         close_in_child(sock)
         self._sockets[attempt] = sock
-        error, is_proxied = connect(sock, self._host, attempt.listener)
+        error, is_proxied = connect(sock, self._host, attempt)
         if error in (0, errno.EINPROGRESS, errno.EWOULDBLOCK):
-            opened = Change.PROXIED if is_proxied else Change.OPENED
-            self._loop.watch(sock, EVENT_WRITE, partial(self._connected, attempt, opened))
+            self._loop.watch(sock, EVENT_WRITE, partial(self._connected, attempt, is_proxied))
         else:
             self._after_turn(partial(self._end, attempt, _change_of(error)))
 
@@ -161,7 +162,7 @@ class KernelConnections:
 
         self._loop.call(call)
 
-    def _connected(self, attempt: Attempt, opened: Change) -> None:
+    def _connected(self, attempt: Attempt, is_proxied: bool) -> None:
         sock = self._sockets.get(attempt)
         if sock is None:
             return  # it was closed in the same round
@@ -174,10 +175,11 @@ class KernelConnections:
         else:
             self._loop.forget(sock)
             self._loop.watch(sock, EVENT_READ, partial(self._read, attempt))
+            is_proxied = lacks_mark(sock) if attempt.is_marked else is_proxied
             if attempt.is_check:
                 with suppress(OSError):  # `_read` reports a reset
                     sock.shutdown(socket.SHUT_WR)
-            self._report(attempt, opened)
+            self._report(attempt, Change.PROXIED if is_proxied else Change.OPENED)
 
     def _read(self, attempt: Attempt) -> None:
         sock = self._sockets.get(attempt)
@@ -234,7 +236,8 @@ _listeners: trio.lowlevel.RunVar[dict[str, Listener] | None] = trio.lowlevel.Run
 """This trio run's listeners, by bound host."""
 
 
-def _listen(address: Address) -> socket.socket:
+def _listen(address: Address) -> tuple[socket.socket, bool]:
+    """Return a listening socket, and whether it is marked."""
     sock = native_socket(family(address), socket.SOCK_STREAM)
     try:
         close_in_child(sock)
@@ -243,12 +246,13 @@ def _listen(address: Address) -> socket.socket:
             sock.setsockopt(socket.IPPROTO_IPV6, socket.IPV6_V6ONLY, 1)
         if os.name == "posix":  # allows an immediate rebind on restart; on Windows it would share the port
             sock.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+        is_marked = mark(sock)
         sock.bind(address)
         sock.listen(socket.SOMAXCONN)  # while the process is busy, its peers' checks accumulate here
     except BaseException:
         sock.close()
         raise
-    return sock
+    return sock, is_marked
 
 
 def _change_of(error: int) -> Change:

@@ -1,26 +1,59 @@
-"""Detects a transparent proxy, such as a service-mesh sidecar, that accepts outgoing connections.
+"""Detects that a proxy, such as a service-mesh sidecar, accepted a connection instead of the peer's listener.
 
-Such a proxy listens in this network namespace, so Linux counts an accepted connection here while `connect`
-runs. A quick handshake alone proves nothing, because a container on the same machine replies as quickly.
+A listener *marks* its handshakes by announcing a small maximum segment size (MSS), which costs nothing
+because the connections carry no data. Its kernel does so even while the process is busy. NAT preserves the
+mark, and MSS clamping only lowers it, whereas a proxy anywhere on the path announces its own, larger size.
+
+Only Linux is known to mark, and 0.3.0 does not. For other listeners, only a proxy in this network namespace
+is detected: Linux then counts an accepted connection here while `connect` runs. A quick handshake alone
+proves nothing, because a container on the same machine replies as quickly.
 """
 
 from __future__ import annotations
 
 import socket
+import sys
 from ipaddress import ip_address
 
 from gossipgroups.protocol.ids import Address
+from gossipgroups.protocol.swim.connections import Attempt
 from gossipgroups.transport.tcp.binding import open_client
 from gossipgroups.transport.udp.interface import numeric
 
+MARK = 640
+"""The MSS that a listener announces. It is part of the protocol. Ordinary paths allow 1,200 bytes or more,
+and some firewalls drop handshakes that announce less than 536."""
 UNUSED_PORT = 64_999
 """A TCP port that is practically always closed: it is above Linux's default ephemeral range. Port-scan
 detectors watch low ports, and may block a host that connects to one."""
 
 
-def connect(sock: socket.socket, bound_host: str, listener: Address) -> tuple[int, bool]:
-    """Start connecting a non-blocking socket. Return the error number, and whether a proxy accepted."""
-    if ip_address(listener.host).is_loopback:
+def mark(listener: socket.socket) -> bool:
+    """Mark a listener's handshakes, and return whether that succeeded."""
+    if sys.platform != "linux":
+        return False
+    try:
+        listener.setsockopt(socket.IPPROTO_TCP, socket.TCP_MAXSEG, MARK)
+        return listener.getsockopt(socket.IPPROTO_TCP, socket.TCP_MAXSEG) == MARK
+    except OSError:  # a sandbox may forbid it
+        return False
+
+
+def lacks_mark(connection: socket.socket) -> bool:
+    """Return whether an open connection's handshake is known to have had no mark."""
+    try:
+        return connection.getsockopt(socket.IPPROTO_TCP, socket.TCP_MAXSEG) > MARK
+    except (AttributeError, OSError):  # this platform does not report the size
+        return False
+
+
+def connect(sock: socket.socket, bound_host: str, attempt: Attempt) -> tuple[int, bool]:
+    """Start connecting a non-blocking socket. Return the error number, and whether a local proxy accepted.
+
+    The latter is false for a marked listener, which needs `lacks_mark` instead.
+    """
+    listener = attempt.listener
+    if attempt.is_marked or ip_address(listener.host).is_loopback:
         return sock.connect_ex(listener), False
     accepted = _passive_opens()
     error = sock.connect_ex(listener)

@@ -14,12 +14,13 @@ from gossipgroups.config import Config
 from gossipgroups.events import Event, NodeFailed, NodeSuspected
 from gossipgroups.protocol.groups.replica import Replica
 from gossipgroups.protocol.ids import Address, NodeId
-from gossipgroups.protocol.registers import NodeRegister
+from gossipgroups.protocol.registers import NodeRegister, make_node_id
 from gossipgroups.protocol.status import Status
 from gossipgroups.protocol.swim.connections import MAX_BACKOFF, STABLE_AFTER, Change, Connection, Connections
 from gossipgroups.protocol.swim.live import LiveSet
 from gossipgroups.protocol.swim.probe import Purpose
 from gossipgroups.protocol.wire.messages import Ack, Ping, PingReq
+from gossipgroups.testing.connections import SimulatedConnections
 from sims.engine import Process, Simulation, Watcher, address_of
 from tests.support.nodes import an_id
 from tests.support.rig import TARGET, Rig
@@ -289,3 +290,66 @@ def test_reconnect_delay_stays_bounded_for_a_month(change):
         now = connection.retry_at
         connection.note(change, now)
     assert connection.retry_at - now == pytest.approx(MAX_BACKOFF)
+
+
+def cluster_with_proxy(seed, nodes=3, **config):
+    """Return a cluster, its events, and the process that has a proxy in front of it."""
+    simulation, events = cluster(seed, nodes, Config.lan().but(**config))
+    target = simulation.processes[address_of(1)]
+    simulation.tcp.start_proxy(target.host)
+    simulation.tcp.reset()
+    simulation.advance(2 + seed / 7)
+    return simulation, events, target
+
+
+@pytest.mark.parametrize("is_marked", [True, False])
+@pytest.mark.parametrize("nodes", [2, 3, 5])
+def test_exit_of_a_proxy_during_loss_is_harmless_only_with_the_mark(nodes, is_marked, monkeypatch):
+    monkeypatch.setattr(SimulatedConnections, "is_marked", is_marked)
+    simulation, events, target = cluster_with_proxy(nodes, nodes)
+    simulation.tcp.end_proxy(target.host)
+    simulation.block(target)
+    simulation.advance(0.4)
+    simulation.unblock(target)
+    simulation.advance(4)
+    assert bool(events.failed) != is_marked
+
+
+@pytest.mark.usefixtures("untraced_test")
+@pytest.mark.parametrize("has_icmp", [True, False])
+def test_proxy_does_not_slow_crash_detection(has_icmp):
+    def detection_time(seed, **config):
+        simulation, events, target = cluster_with_proxy(seed, **config)
+        crashed_at = simulation.now
+        if has_icmp:
+            simulation.crash(target)
+        else:
+            simulation.pause(target, busy=True)  # silence, and a proxy that still accepts
+        assert simulation.advance_until(lambda: len(events.failed) == 2, within=5)
+        return max(events.failed) - crashed_at
+
+    proxied = [detection_time(seed) for seed in range(4)]
+    without_tcp = [detection_time(seed, connections=0) for seed in range(4)]
+    assert sum(proxied) <= 1.2 * sum(without_tcp)
+
+
+@given(st.randoms(), st.booleans())
+def test_node_id_advertises_the_mark_from_version_5(random, is_marked):
+    register = replace(node(1, 1), node_id=make_node_id(random, 60, 7946, is_listener_marked=is_marked))
+    assert (register.is_listener_marked, register.grace, register.listener.port) == (is_marked, 60, 7946)
+    assert not replace(register, protocols=0x14).is_listener_marked, "the bit is random in 0.3.0"
+
+
+def test_connection_is_renewed_when_an_older_release_takes_over_the_listener():
+    marked = replace(node(2, 2), node_id=make_node_id(Random(0), 60, 2, is_listener_marked=True))
+    older = replace(node(3, 2), protocols=0x14)
+    connections = connections_of(node(1, 1), [older, marked])
+    [stale] = connections.wanted
+    assert stale.is_marked
+    connections.changed(stale, Change.PROXIED, 0.1)
+    connections.answered(older.node_id, older.address, 0.2)
+    [renewed] = connections.wanted
+    assert not renewed.is_marked
+    assert connections.changed(renewed, Change.OPENED, 0.3)
+    assert connections.changed(renewed, Change.ENDED, 5.0)
+    assert connections.is_reconnecting(older.node_id)
