@@ -18,11 +18,17 @@ from gossipgroups.cli.options import Connection
 from gossipgroups.cli.query.local import REPLY_TIMEOUT, LocalNode, find_nodes
 from gossipgroups.cli.query.remote import observe
 from gossipgroups.cli.query.sources import with_local_cluster
-from gossipgroups.diagnostics.cluster import View, diagnose_lost, diagnose_views
+from gossipgroups.diagnostics.cluster import (
+    View,
+    choose_listeners,
+    diagnose_listeners,
+    diagnose_lost,
+    diagnose_views,
+)
 from gossipgroups.diagnostics.contacts import Contact, DeliveryError, ProbeSettings, diagnose_contact
 from gossipgroups.diagnostics.findings import Finding, Level
 from gossipgroups.diagnostics.machine import diagnose_machine
-from gossipgroups.diagnostics.probing import connect, contact_all
+from gossipgroups.diagnostics.probing import contact_all, try_listeners
 from gossipgroups.diagnostics.questions import ProbeKind
 from gossipgroups.diagnostics.reading import Clocks, read_machine
 from gossipgroups.diagnostics.running import (
@@ -133,11 +139,14 @@ async def diagnose(connection: Connection, selector: str | None) -> list[Finding
         if address in contacts and address not in names:
             findings += diagnose_lost(name, contacts[address], settings)
     others = [peer for peer in names if _is_peer(contacts[peer], node)][:MAX_VIEWS]
-    views = {
-        names[peer]: await _fetch_view(replace(connection, seeds=(str(peer),), bind=None)) for peer in others
-    }
+    views = {names[peer]: await _fetch_view(connection, bound, peer) for peer in others}
+    sources = list(views.values())
+    if not sources and advertised is not None and advertised in contacts and _is_peer(contacts[advertised]):
+        sources = [await _fetch_view(connection, bound, advertised)]  # the local node may be the only seed
+    peers = choose_listeners((view.snapshot for view in sources if view.snapshot is not None), node)
     return [
         *findings,
+        *diagnose_listeners(await try_listeners(bound._replace(port=0), peers, connection.cluster, ring)),
         *diagnose_views(views, node, settings, advertised if connection.advertise is None else None),
     ]
 
@@ -276,26 +285,23 @@ async def _advertised_address(
     return await first_address(bound, connection.advertise, seeds, look_up) if bound.port else None
 
 
-def _is_peer(contact: Contact, node: NodeReport | None) -> bool:
-    """Return whether a node other than the local one replied."""
+def _is_peer(contact: Contact, node: NodeReport | None = None) -> bool:
+    """Return whether a node other than `node` replied."""
     reply = contact.replies.get(ProbeKind.OURS)
     if reply is None or reply.is_own or reply.node_id is None:
         return False
     return node is None or reply.node_id.hex() != node.node_id
 
 
-async def _fetch_view(connection: Connection) -> View:
-    """Fetch a seed's cluster state and test its TCP port."""
+async def _fetch_view(connection: Connection, bound: Address, seed: Address) -> View:
+    """Fetch a seed's cluster state, from the host at which the node is bound."""
     try:
-        observation = await observe(connection)
+        observation = await observe(replace(connection, seeds=(str(seed),), bind=str(bound._replace(port=0))))
     except GossipError:
         return View()
-    register = observation.snapshot.registers.get(observation.node.node_id)
-    listener = None if register is None else register.listener
     is_behind_nat = observation.seen_at is not None and not has_address(observation.seen_at.host)
     return View(
         observation.node.node_id,
         observation.snapshot,
-        tcp=None if listener is None else await connect(listener),
         nat_address=observation.seen_at if is_behind_nat else None,
     )

@@ -2,18 +2,28 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass
 
 from gossipgroups.diagnostics.contacts import Contact, DeliveryError, ProbeSettings, Tcp, diagnose_contact
-from gossipgroups.diagnostics.findings import Cause, Finding, Level, error, note
+from gossipgroups.diagnostics.findings import Cause, Finding, Level, error, good, note
 from gossipgroups.diagnostics.questions import ProbeKind
 from gossipgroups.diagnostics.running import NodeReport, unreachable
 from gossipgroups.errors import name_list
 from gossipgroups.protocol.ids import ANYBODY, Address, NodeId
-from gossipgroups.protocol.registers import PROTOCOLS
+from gossipgroups.protocol.registers import PROTOCOLS, NodeRegister
 from gossipgroups.protocol.snapshot import Snapshot
+from gossipgroups.protocol.status import Status
 from gossipgroups.protocol.wire.messages import MAX_LIVE
+
+MAX_LISTENERS = 128
+"""Maximum number of processes whose TCP listeners are tested. Each takes a file descriptor."""
+_TCP_FAULTS = {
+    Tcp.SILENT: ("times out", "allow TCP between the hosts, with a fixed listener_port if necessary"),
+    Tcp.UNREACHABLE: ("is rejected", "allow TCP between the hosts, with a fixed listener_port if necessary"),
+    Tcp.REFUSED: ("is refused", "set listener_port, and allow it or publish it under the same number"),
+    Tcp.PROXIED: ("ends at a proxy", "set listener_port, and exclude it from the proxy"),
+}
 
 
 @dataclass(frozen=True, slots=True)
@@ -22,8 +32,6 @@ class View:
 
     node_id: NodeId = ANYBODY
     snapshot: Snapshot | None = None
-    tcp: Tcp | None = None
-    """Result of connecting to the seed's TCP listener, or `None` if it has none."""
     nat_address: Address | None = None
     """This machine's address as seen by the seed, if NAT changed it."""
 
@@ -58,12 +66,6 @@ def diagnose_views(
                 "Allow IP fragments, or raise the path MTU",
                 Cause.LOSS,
             )
-        elif view.tcp not in (None, Tcp.ACCEPTED):
-            yield note(
-                Cause.TCP,
-                f"{name} does not accept TCP connections from this machine, so detecting a killed process "
-                "takes about a second: allow TCP between the hosts",
-            )
     for first, (_, snapshot) in list(known.items())[:1]:
         for name, (node_id, _) in known.items():
             if not _is_live(snapshot, node_id):
@@ -90,6 +92,32 @@ def diagnose_views(
                 f"this machine at {view.nat_address.host}. Forward the port, and pass the public address "
                 "and port to --advertise",
             )
+
+
+def choose_listeners(snapshots: Iterable[Snapshot], node: NodeReport | None) -> list[NodeRegister]:
+    """Return one alive node of each other process that has a listener, or a sample if there are too many."""
+    registers = {node_id: register for view in snapshots for node_id, register in view.registers.items()}
+    own = None if node is None else registers.get(NodeId(bytes.fromhex(node.node_id)))
+    by_listener = {
+        register.listener: register
+        for _, register in sorted(registers.items())  # ids are random, so the sample is too
+        if register.status is Status.ALIVE and register.listener not in (None, own and own.listener)
+    }
+    return list(by_listener.values())[:MAX_LISTENERS]
+
+
+def diagnose_listeners(outcomes: Mapping[NodeRegister, Tcp]) -> Iterator[Finding]:
+    """Yield findings from TCP connections to peers that replied over UDP."""
+    for outcome, (problem, advice) in _TCP_FAULTS.items():
+        peers = sorted(f"{peer.name} ({peer.listener})" for peer in outcomes if outcomes[peer] is outcome)
+        if peers:
+            yield note(
+                Cause.TCP,
+                f"UDP reaches {name_list(tuple(peers))}, but TCP from this machine {problem}. A busy process "
+                f"there may be declared dead, and a killed one is detected later: {advice}",
+            )
+    if set(outcomes.values()) == {Tcp.ACCEPTED}:
+        yield good(Cause.TCP, f"TCP reaches the {len(outcomes)} process(es) tested")
 
 
 def _diagnose_state(snapshot: Snapshot, settings: ProbeSettings) -> Iterator[Finding]:

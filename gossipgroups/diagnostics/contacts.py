@@ -36,6 +36,7 @@ class Tcp(Enum):
     """Outcome of a TCP connection attempt."""
 
     ACCEPTED = "accepted"
+    PROXIED = "proxied"
     REFUSED = "refused"
     SILENT = "silent"
     UNREACHABLE = "unreachable"

@@ -11,8 +11,8 @@ import os
 import random
 import socket
 import sys
-from collections.abc import Collection
-from contextlib import suppress
+from collections.abc import AsyncIterator, Collection
+from contextlib import asynccontextmanager, suppress
 
 import trio
 
@@ -21,6 +21,9 @@ from gossipgroups.diagnostics.contacts import HEADERS, Contact, DeliveryError, T
 from gossipgroups.diagnostics.questions import Probe, ProbeCodec, ProbeKind, Reply
 from gossipgroups.protocol.ids import Address
 from gossipgroups.protocol.keys import KeyRing
+from gossipgroups.protocol.registers import NodeRegister
+from gossipgroups.transport.tcp.binding import open_client
+from gossipgroups.transport.tcp.proxy import lacks_mark
 from gossipgroups.transport.udp.binding import IP_MTU_DISCOVER, IP_PMTUDISC_DONT
 from gossipgroups.transport.udp.interface import MAX_BATCH, family, numeric
 from gossipgroups.transport.udp.kernel import (
@@ -62,21 +65,49 @@ async def contact_all(
 ) -> dict[Address, Contact]:
     """Probe the addresses concurrently. All must have the same family as `bound`. Raises `OSError`."""
     contacts: dict[Address, Contact] = {}
-    prober = ProbeSocket(bound, ProbeCodec(cluster, ring, random.SystemRandom(), os.urandom))
 
     async def contact(address: Address) -> None:
         contacts[address] = await _contact(prober, address)
 
+    async with _open_prober(bound, cluster, ring) as prober, trio.open_nursery() as nursery:
+        for address in addresses:
+            nursery.start_soon(contact, address)
+    return contacts
+
+
+async def try_listeners(
+    bound: Address, peers: Collection[NodeRegister], cluster: str, ring: KeyRing | None
+) -> dict[NodeRegister, Tcp]:
+    """Connect to the listeners of those peers that reply over UDP. Raises `OSError`.
+
+    The others are omitted: without keys, their registers could name any address.
+    """
+    outcomes: dict[NodeRegister, Tcp] = {}
+
+    async def try_listener(peer: NodeRegister, listener: Address) -> None:
+        probe = Probe(ProbeKind.OURS, peer.address)
+        await prober.probe_all([probe], FOLLOW_UP_TIMEOUT)
+        if any(reply.node_id == peer.node_id for reply in prober.replies.get(probe, ())):
+            # Long enough for one retransmission of the handshake.
+            outcomes[peer] = await _connect(bound, listener, REPLY_TIMEOUT, is_marked=peer.is_listener_marked)
+
+    async with _open_prober(bound, cluster, ring) as prober, trio.open_nursery() as nursery:
+        for peer in peers:
+            if peer.listener is not None and family(peer.address) == family(bound):
+                nursery.start_soon(try_listener, peer, peer.listener)
+    return outcomes
+
+
+@asynccontextmanager
+async def _open_prober(bound: Address, cluster: str, ring: KeyRing | None) -> AsyncIterator[ProbeSocket]:
+    prober = ProbeSocket(bound, ProbeCodec(cluster, ring, random.SystemRandom(), os.urandom))
     try:
         async with trio.open_nursery() as receiving:
             receiving.start_soon(prober.receive)
-            async with trio.open_nursery() as nursery:
-                for address in addresses:
-                    nursery.start_soon(contact, address)
+            yield prober
             receiving.cancel_scope.cancel()
     finally:
         prober.close()
-    return contacts
 
 
 async def _contact(prober: ProbeSocket, address: Address) -> Contact:
@@ -89,7 +120,7 @@ async def _contact(prober: ProbeSocket, address: Address) -> Contact:
         if address not in prober.errors:
             sent += [Probe(kind, address) for kind in prober.codec.fallbacks()]
             await prober.probe_all(sent, FOLLOW_UP_TIMEOUT)
-            tcp = await connect(address)
+            tcp = await _connect(prober.bound, address, FOLLOW_UP_TIMEOUT)
     elif not prober.replies[normal][0].is_own:
         lost = await prober.measure_loss(normal)
         full = Probe(ProbeKind.OURS, address, TARGET_DATAGRAM_BYTES)
@@ -115,18 +146,17 @@ async def _contact(prober: ProbeSocket, address: Address) -> Contact:
     )
 
 
-async def connect(address: Address) -> Tcp:
-    """Attempt a TCP connection and close it immediately."""
-    with trio.socket.socket(family(address), socket.SOCK_STREAM) as sock:
-        with trio.move_on_after(FOLLOW_UP_TIMEOUT):
-            try:
-                await sock.connect(tuple(address))
-            except ConnectionRefusedError:
-                return Tcp.REFUSED
-            except OSError:
-                return Tcp.UNREACHABLE
-            return Tcp.ACCEPTED
-        return Tcp.SILENT
+async def _connect(bound: Address, address: Address, seconds: float, *, is_marked: bool = False) -> Tcp:
+    """Attempt a TCP connection as a node would, and close it immediately."""
+    with open_client(bound.host, address) as sock, trio.move_on_after(seconds):
+        try:
+            await trio.socket.from_stdlib_socket(sock).connect(tuple(address))
+        except ConnectionRefusedError:
+            return Tcp.REFUSED
+        except OSError:
+            return Tcp.UNREACHABLE
+        return Tcp.PROXIED if is_marked and lacks_mark(sock) else Tcp.ACCEPTED
+    return Tcp.SILENT
 
 
 class ProbeSocket:
@@ -134,6 +164,7 @@ class ProbeSocket:
 
     def __init__(self, bound: Address, codec: ProbeCodec) -> None:
         """Bind the address. Raises `OSError`."""
+        self.bound = bound
         self.codec = codec
         self.replies: dict[Probe, list[Reply]] = {}
         self.unknown_keys: dict[Address, str] = {}

@@ -13,7 +13,14 @@ from hypothesis import assume, given
 from hypothesis import strategies as st
 
 from gossipgroups.config import TARGET_DATAGRAM_BYTES, Config
-from gossipgroups.diagnostics.cluster import View, diagnose_lost, diagnose_views
+from gossipgroups.diagnostics.cluster import (
+    MAX_LISTENERS,
+    View,
+    choose_listeners,
+    diagnose_listeners,
+    diagnose_lost,
+    diagnose_views,
+)
 from gossipgroups.diagnostics.contacts import Contact, DeliveryError, ProbeSettings, Tcp, diagnose_contact
 from gossipgroups.diagnostics.findings import Cause, Finding, Level
 from gossipgroups.diagnostics.machine import Machine, diagnose_machine
@@ -473,9 +480,9 @@ def test_key_file_is_compared_with_running_node(
 # The seeds' views.
 
 
-def view(node_id: NodeId, *others: NodeRegister, tcp: Tcp | None = None) -> View:
+def view(node_id: NodeId, *others: NodeRegister) -> View:
     own = NodeRegister(node_id, 0, Status.ALIVE, SEED, "s", key_ids=ONE.packed_id)
-    return View(node_id, Snapshot(registers={item.node_id: item for item in (own, *others)}), tcp)
+    return View(node_id, Snapshot(registers={item.node_id: item for item in (own, *others)}))
 
 
 def register(node_id: NodeId, status: Status = Status.ALIVE, **values: Any) -> NodeRegister:
@@ -511,17 +518,35 @@ def test_nat_is_reported_unless_an_address_is_advertised_explicitly() -> None:
     assert not list(diagnose_views({"one": reached}, running(), SETTINGS, HERE)), "peers reach it despite NAT"
 
 
-@pytest.mark.parametrize(
-    ("views", "found"),
-    [
-        ({"one": view(OTHER, tcp=Tcp.ACCEPTED)}, []),
-        ({"one": view(OTHER, tcp=Tcp.SILENT)}, [Cause.TCP]),
-        ({"one": view(OTHER, register(ME, protocols=0x11))}, [Cause.VERSION]),
-    ],
-)
-def test_blocked_tcp_and_old_releases_are_advisory(views: dict[str, View], found: list[Cause]) -> None:
-    findings = list(diagnose_views(views, None, SETTINGS))
-    assert (causes(findings), causes(findings, Level.NOTE)) == ([], found)
+def test_old_releases_are_advisory() -> None:
+    [finding] = diagnose_views({"one": view(OTHER, register(ME, protocols=0x11))}, None, SETTINGS)
+    assert (finding.level, finding.cause) == (Level.NOTE, Cause.VERSION)
+
+
+def listening(number, port, status=Status.ALIVE):
+    return register(NodeId(number.to_bytes(6, "big") + port.to_bytes(2, "big")), status)
+
+
+@pytest.mark.parametrize("outcome", Tcp)
+def test_peer_that_tcp_does_not_reach_is_named(outcome):
+    peer, reached = listening(1, 1001), listening(2, 1002)
+    [finding] = diagnose_listeners({peer: outcome, reached: Tcp.ACCEPTED})
+    assert finding.cause is Cause.TCP
+    assert finding.level is (Level.GOOD if outcome is Tcp.ACCEPTED else Level.NOTE)
+    assert (str(peer.listener) in finding.text) == (outcome is not Tcp.ACCEPTED)
+    assert str(reached.listener) not in finding.text
+    assert not list(diagnose_listeners({}))
+
+
+def test_one_listener_of_each_other_process_is_tested():
+    def chosen(*registers):
+        snapshot = Snapshot(registers={item.node_id: item for item in (register(ME), *registers)})
+        return [peer.listener.port for peer in choose_listeners([snapshot], running())]
+
+    sibling = listening(1, int.from_bytes(ME[-2:], "big"))
+    dead, without_tcp = listening(2, 7, Status.DEAD), listening(3, 0)
+    assert chosen(sibling, dead, without_tcp, listening(4, 8), listening(5, 8), listening(6, 9)) == [8, 9]
+    assert len(chosen(*(listening(port, port) for port in range(1, 2000)))) == MAX_LISTENERS
 
 
 # The machine.

@@ -250,3 +250,15 @@ def test_packet_loss_is_measured(lab: Lab, rule: str, loss: str) -> None:
     one.nft("add table inet t\nadd chain inet t in { type filter hook input priority 0; }")
     one.nft(f"add rule inet t in meta l4proto udp {rule} drop")
     assert loss in check(other, *SEED)["loss"]
+
+
+def test_peer_that_only_udp_reaches_is_named(lab: Lab) -> None:
+    """The check runs on the only seed. Every node binds a second address, which alone the peer admits."""
+    seed, peer = lab.hosts(2, "10.5.0.{}/24", "10.5.0.1{}/24")
+    peer.nft(DROP_ALL.format("input") + "\nadd rule inet t in ip saddr 10.5.0.11 accept")
+    lab.start(seed, "--bind", "10.5.0.11:7946", "--alone").wait_for("Started")
+    options = ("--bind", "10.5.0.12:7946", "--seeds", "10.5.0.11", "--set", "listener_port=7000")
+    lab.start(peer, "--member-id", "peer", *options).wait_for("Started")
+    assert "the 1 process(es)" in check(seed, "--seeds", "10.5.0.12", level="ok")["tcp"]
+    peer.nft("insert rule inet t in meta l4proto tcp drop")
+    assert "'peer (10.5.0.12:7000)', but TCP from this machine times out" in check(seed, level="note")["tcp"]
