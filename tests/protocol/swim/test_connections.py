@@ -51,6 +51,7 @@ def connections_of(me: NodeRegister, nodes: Sequence[NodeRegister]) -> Connectio
     return connections
 
 
+@pytest.mark.long
 @given(st.lists(st.tuples(st.integers(1, 9), st.integers(0, 2)), min_size=1, max_size=30), st.randoms())
 def test_each_process_has_three_incoming_connections(
     processes: list[tuple[int, int]], random: Random
@@ -172,6 +173,7 @@ def test_connection_resets_cause_no_suspicions() -> None:
     assert (events.suspected, events.failed) == (0, [])
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("everywhere", [False, True])
 def test_brief_udp_rejection_causes_no_false_failures(everywhere: bool) -> None:
     simulation, events = cluster(2)
