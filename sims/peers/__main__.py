@@ -21,6 +21,7 @@ from sims.loopback.progress import open_progress
 from sims.peers.phases import PHASES, Options, Samples, measure, steps
 from sims.peers.report import Report
 from sims.peers.systems import PEERS, System, find
+from sims.peers.versions import UnusableVersion, open_versions
 
 HELP = """Compare gossipgroups with Serf and kinship, with one node per process. Takes about six minutes.
 
@@ -58,6 +59,12 @@ def _interpreter(_context: click.Context, _option: click.Parameter, value: str |
     callback=_interpreter,
     help="The interpreter that has kinship installed.  [default: this one]",
 )
+@click.option(
+    "--compare",
+    metavar="FOLDER|REVISION",
+    multiple=True,
+    help="Also run the gossipgroups of this checkout or git revision; repeatable.",
+)
 @click.option("--drain", type=SECONDS, default=10.0, help="Seconds of rest before idle cost and broadcasts.")
 @click.option("--window", type=SECONDS, default=60.0, help="Seconds over which idle cost is measured.")
 @click.option(
@@ -76,6 +83,7 @@ def main(
     *,
     skip: tuple[str, ...],
     kinship_python: str,
+    compare: tuple[str, ...],
     loopback: bool,
     as_json: bool,
     markdown: bool,
@@ -96,8 +104,13 @@ def main(
     for what, why in skipped.items():
         click.echo(f"skipping {what}: {why}", err=True)
     options = Options(**extent, isolated=reason is None)
-    load = os.getloadavg()[0]
-    samples = _run(systems, options)
+    try:
+        with open_versions(compare) as versions:
+            systems[1:1] = versions
+            load = os.getloadavg()[0]
+            samples = _run(systems, options)
+    except UnusableVersion as error:
+        raise click.BadParameter(str(error), param_hint="--compare") from None
     report = Report(systems, skipped, options, samples, (load, os.getloadavg()[0]))
     if as_json:
         click.echo(json.dumps(report.as_object()))

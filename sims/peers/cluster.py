@@ -110,6 +110,18 @@ class Cluster:
         self.members.append(member)
         return latency
 
+    async def visit(self) -> float:
+        """Return the latency of a join by a gossipgroups node that already runs alone, and remove it."""
+        member = await self._spawn()
+        await member.call("start_alone")
+        seeds = [random.choice(self.members).address]
+        latency = await self.latency(JOINED, member.name, lambda: member.timed("merge", seeds=seeds))
+        self.members.append(member)
+        await self.agree()
+        await self._remove(lambda member: member.timed("leave"), len(self.members) - 1)
+        await self.agree()
+        return latency
+
     async def stop(self) -> float:
         """Stop a random member gracefully, and return the latency."""
         return await self._remove(lambda member: member.timed("leave"))
@@ -201,8 +213,8 @@ class Cluster:
         for member in self._spawned:
             await member.kill()
 
-    async def _remove(self, cause: Callable[[Member], Awaitable[float]]) -> float:
-        member = self.members.pop(random.randrange(len(self.members)))
+    async def _remove(self, cause: Callable[[Member], Awaitable[float]], index: int | None = None) -> float:
+        member = self.members.pop(random.randrange(len(self.members)) if index is None else index)
         self._removed_at[member.name] = time.monotonic()
         latency = await self.latency(LEFT, member.name, lambda: cause(member))
         await member.kill()
@@ -211,10 +223,11 @@ class Cluster:
 
     async def _spawn(self) -> Member:
         host, name = self._vacant.pop(), f"node-{next(self._numbers):03}"
-        address = host.new_address()
+        address, system = host.new_address(), self.system
+        arguments = (system.adapter, name, system.folder or "")
         with trio.CancelScope(shield=True):  # `close` must find every process
             process = await trio.lowlevel.open_process(
-                [*host.prefix, self.system.python, "-m", "sims.peers.worker", self.system.name, name],
+                [*host.prefix, system.python, "-m", "sims.peers.worker", *arguments],
                 stdin=subprocess.PIPE,
                 stdout=subprocess.PIPE,
                 cwd=ROOT,
@@ -234,7 +247,9 @@ class Cluster:
 async def open_cluster(system: System, size: int, limit: float, *, isolated: bool) -> AsyncIterator[Cluster]:
     """Start a cluster. On exit, remove its processes, files and namespaces."""
     with tempfile.TemporaryDirectory(prefix="peers-") as folder:
-        async with open_hosts(system.name, size, isolated=isolated) as hosts, trio.open_nursery() as nursery:
+        # The suffix is unique, whereas a version's name may be long or contain slashes.
+        name = f"{system.adapter}-{os.path.basename(folder).removeprefix('peers-')}"
+        async with open_hosts(name, size, isolated=isolated) as hosts, trio.open_nursery() as nursery:
             cluster = Cluster(system, hosts, limit, folder, nursery)
             try:
                 await cluster.start()

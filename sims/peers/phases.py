@@ -19,7 +19,7 @@ import trio
 from sims.loopback.progress import Progress
 from sims.peers import usage
 from sims.peers.cluster import Cluster, open_cluster
-from sims.peers.systems import System
+from sims.peers.systems import SUBJECT, System
 
 PROBE_PERIOD = 1.0
 """The default of all three systems, in seconds."""
@@ -86,15 +86,25 @@ class Bench:
         await self._staggered(key, remove, clusters)
         for cluster in clusters:
             await cluster.agree()
-            latency = await cluster.replace()
-            if key != "query":  # all systems must have the same number of join samples
-                self._add("join", cluster, latency)
+            if key == "query":  # all systems must have the same number of join samples
+                await cluster.replace()
+            else:
+                await self._join(cluster)
         for cluster in clusters:
             await cluster.agree()
 
     async def hold(self, seconds: int) -> None:
         """Hold the GIL in one application of each cluster."""
         await self._staggered("holds", lambda cluster: cluster.hold(seconds), self._clusters)
+
+    async def _join(self, cluster: Cluster) -> None:
+        """Time a replacement's join. The peers' nodes already run, so theirs count for both rows."""
+        is_peer = cluster.system.adapter != SUBJECT
+        if not is_peer:
+            self._add("join_running", cluster, await cluster.visit())
+        latency = await cluster.replace()
+        for key in ("join", "join_running") if is_peer else ("join",):
+            self._add(key, cluster, latency)
 
     async def _staggered(
         self, key: str, sample: Callable[[Cluster], Awaitable[float]], clusters: list[Cluster]

@@ -15,12 +15,19 @@ VERSION_TIMEOUT = 60.0
 
 @dataclass(frozen=True, slots=True)
 class System:
-    """An installed system. `name` is also the name of its adapter's module."""
+    """An installed system. `name` is the heading of its column."""
 
     name: str
     version: str
     python: str = sys.executable
     """The interpreter of its workers."""
+    folder: str | None = None
+    """For another version of gossipgroups, the directory that contains its package."""
+
+    @property
+    def adapter(self) -> str:
+        """The name of its adapter's module."""
+        return self.name if self.folder is None else SUBJECT
 
     @property
     def has_queries(self) -> bool:

@@ -26,9 +26,11 @@ BATCHING = 0.1
 
 
 class Worker:
-    """The application around a node."""
+    """The application around a node. `folder` contains another version of gossipgroups to run."""
 
-    def __init__(self, system: str, name: str) -> None:
+    def __init__(self, system: str, name: str, folder: str = "") -> None:
+        if folder:
+            sys.path.insert(0, folder)  # `sims` is already imported, so only the library comes from there
         self._adapter: type[Adapter] = import_module(f"sims.peers.adapters.{system}").Node
         self._name = name
         self._records: SimpleQueue[tuple[object, ...]] = SimpleQueue()

@@ -24,6 +24,7 @@ from sims.peers.cluster import open_cluster
 from sims.peers.phases import Options
 from sims.peers.report import Report
 from sims.peers.systems import PEERS, SUBJECT, System, find
+from sims.peers.versions import UnusableVersion, open_versions
 
 ROOT = Path(__file__).parents[2]
 COMMAND = [sys.executable, "-m", "sims.peers", "--nodes=2", "--rounds=1", "--drain=0.1"]
@@ -97,6 +98,7 @@ def test_missing_peers_are_skipped_with_a_remedy(monkeypatch, tmp_path) -> None:
     ("arguments", "message"),
     [
         (["--kinship-python=/no/such/python"], "is not an executable"),
+        ([*ALONE, "--compare=no/such/version"], "nor a git revision"),
         (["--json", "--markdown"], "choose one"),
         ([*ALONE, "--loopback", "--phase=lost"], "cannot measure lost machines"),
     ],
@@ -105,6 +107,31 @@ def test_impossible_runs_are_refused(arguments, message) -> None:
     result = CliRunner().invoke(main, arguments)
     assert result.exit_code != 0
     assert message in result.output
+
+
+def test_checkout_that_cannot_be_imported_is_refused(tmp_path) -> None:
+    (tmp_path / SUBJECT).mkdir()
+    (tmp_path / SUBJECT / "__init__.py").write_text("raise ImportError('half written')")
+    with (
+        pytest.raises(UnusableVersion, match="half written"),
+        open_versions([str(tmp_path)]),
+    ):
+        pass
+
+
+@pytest.mark.long
+def test_compared_checkout_runs_its_own_code_in_its_own_column(tmp_path) -> None:
+    package = tmp_path / SUBJECT / SUBJECT  # a checkout usually has the name of our column
+    shutil.copytree(ROOT / SUBJECT, package)
+    importers = tmp_path / "importers"
+    with (package / "__init__.py").open("a") as file:
+        file.write(f"import sys\nprint(sys.argv[0], file=open({str(importers)!r}, 'a'))\n__version__ = '9'\n")
+    options = ["--loopback", "--phase=leave", "--limit=120", f"--compare={package.parent}", "--json"]
+    found = json.loads(subprocess.check_output([*COMMAND, *ALONE, *options], cwd=ROOT))
+    assert found["versions"][f"{SUBJECT}'"] == "9"
+    assert importers.read_text().count("worker.py") == 4, "two members, a visitor and a replacement"
+    for metric in ("join_ms", "join_running_ms", "leave_ms"):
+        assert found["metrics"][metric]["ratios"][f"{SUBJECT}'"] > 0
 
 
 def test_cpu_time_agrees_with_the_process_clock() -> None:
@@ -131,6 +158,7 @@ def test_every_phase_produces_a_row() -> None:
     assert values.pop("holds_with_false_leave") in (0, 1)
     expected = {
         "join_ms",
+        "join_running_ms",
         "leave_ms",
         "kill_ms",
         "broadcast_ms",

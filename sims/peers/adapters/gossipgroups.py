@@ -3,8 +3,10 @@
 from __future__ import annotations
 
 import os
+import threading
 import time
 from collections import Counter
+from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from typing import Any
 
@@ -12,6 +14,8 @@ from gossipgroups import get_coordinator
 from sims.peers.adapters import DELIVERED, JOINED, LEFT, Report
 
 GROUP = "workers"
+SEED_INTERVAL = 0.05
+"""Seconds until a node that runs alone calls its seed function again. The default would only add waiting."""
 
 
 class Node:
@@ -22,12 +26,38 @@ class Node:
         self._name = name
         self._url = f"gossip:///peers?bind={address}"
         self._report = report
-        # The peers' nodes already run when `join` is timed. Ours cannot, but it can finish its lazy imports.
+        self._address = address
+        self._seeds: list[str] = []
+        self._has_seeds = threading.Event()
+        # The peers' nodes already run when `join` is timed. Ours starts then, but without its lazy imports.
         with get_coordinator("gossip://", name, seeds=()):
             pass
 
     def join(self, seeds: list[str]) -> None:
-        self._coordinator = get_coordinator(self._url, self._name, seeds=seeds)
+        self._start(self._url, seeds)
+
+    def start_alone(self) -> None:
+        """Become the only member of a cluster, with a seed function that is waiting for `merge`."""
+        has_started, is_waiting = threading.Event(), threading.Event()
+
+        def find_seeds() -> list[str]:
+            if not has_started.is_set():
+                return [self._address]
+            is_waiting.set()
+            self._has_seeds.wait()
+            return self._seeds
+
+        self._start(f"{self._url}&seed_interval={SEED_INTERVAL}", find_seeds)
+        has_started.set()
+        is_waiting.wait()
+
+    def merge(self, seeds: list[str]) -> None:
+        """Give seeds to the node of `start_alone`, which is what `join` does to the peers' nodes."""
+        self._seeds = seeds
+        self._has_seeds.set()
+
+    def _start(self, url: str, seeds: list[str] | Callable[[], list[str]]) -> None:
+        self._coordinator = get_coordinator(url, self._name, seeds=seeds)
         self._coordinator.watch_join_group(GROUP, lambda event: self._report(JOINED, event.member_id))
         self._coordinator.watch_leave_group(GROUP, lambda event: self._report(LEFT, event.member_id))
         self._coordinator.answer(GROUP, "broadcast", self._on_broadcast)
