@@ -18,8 +18,8 @@ from gossipgroups.protocol.registers import NodeRegister, PresenceRegister
 from gossipgroups.protocol.status import Status
 from gossipgroups.protocol.swim.live import LiveSet
 
-HOLD_PERIODS = 3
-"""The longest time for which a view is held, in probe periods."""
+HOLD_PERIODS = 5
+"""The longest hold, in probe periods. A suspect whose confirmers were lost too dies about three later."""
 MIN_SILENT_NODES = 3
 """Silent nodes of one group that start a hold. Two may be a single failure and an unrelated suspect."""
 REFUTATION_MEMORY = 120.0
