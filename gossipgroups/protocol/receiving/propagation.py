@@ -36,18 +36,18 @@ class Propagation:
         if isinstance(new, PresenceRegister) and not repaired and _is_update(old, new):
             self.schedule.updated(new.group, new.member, now)
             if self.schedule.is_on(now) and self.schedule.is_spreading(now):
-                self._postpone_repair(now + self.schedule.spreading)
+                self.reconciler.postpone(now + self.schedule.spreading, now)
                 self.cancel(new)
                 if gossip:
                     self.spreader.add(new, sender)
                 return
         if not gossip:
             self.cancel(new)
-        self.added([new], now, gossip=gossip, repaired=repaired)
+        self.added([new], now, gossip=gossip, repaired=repaired and not _is_first_hand(old, new, sender))
 
     def added(self, registers: Sequence[Register], now: float, *, gossip: bool, repaired: bool) -> None:
         """Postpone anti-entropy while the registers spread and, with `gossip`, queue them as rumours."""
-        self._postpone_repair(now + self.config.gossip_interval)
+        self.reconciler.postpone(now + self.config.gossip_interval, now)
         if gossip:
             # Most peers already have a repaired register, so transmit it only `fanout` times.
             transmissions = max(0, self.gossip.limit - self.config.fanout) if repaired else 0
@@ -58,8 +58,10 @@ class Propagation:
         """Stop gossiping any version of a register."""
         self.rumours.drop(register.key)
 
-    def _postpone_repair(self, until: float) -> None:
-        self.reconciler.quiescent_at = max(self.reconciler.quiescent_at, until)
+
+def _is_first_hand(old: Register | None, new: Register, sender: NodeId) -> bool:
+    """Return whether a new member comes from its own node, which may have run alone and told nobody else."""
+    return old is None and isinstance(new, PresenceRegister) and new.node_id == sender
 
 
 def _is_update(old: Register | None, new: PresenceRegister) -> bool:

@@ -364,7 +364,8 @@ class Receiver:
         begun = any(isinstance(section, Buckets) for section in message.sections)
         leaving = self._state.own.status is Status.LEFT
         if not begun and not leaving:
-            self._reconciler.differs(peer, now)
+            is_overdue = any(isinstance(section, AskSettling) for section in message.sections)
+            self._reconciler.differs(peer, now, is_overdue=is_overdue)
 
 
 def _is_from_writer(register: Register, sender: NodeId) -> bool:
