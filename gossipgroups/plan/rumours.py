@@ -18,7 +18,7 @@ from gossipgroups.protocol.convergence.tracker import (
     RETRY_GROWTH,
     SUBTREE_RETRY_FACTOR,
 )
-from gossipgroups.protocol.gossip import EXTRA_COPY_PROBABILITY, has_trees
+from gossipgroups.protocol.gossip import extra_copies, has_trees
 from gossipgroups.protocol.spanning import BRANCHES
 from gossipgroups.protocol.swim.dissemination import retransmit_limit
 
@@ -56,7 +56,7 @@ def rumour_arrival(
         for wait in retry_times(config, SUBTREE_RETRY_FACTOR)
         if wait >= silent_for
     ]
-    initial = _push_pressure(network, EXTRA_COPY_PROBABILITY if tree else fanout, nodes)
+    initial = _push_pressure(network, extra_copies(nodes) if tree else fanout, nodes)
     later = _push_pressure(network, fanout, nodes)
     polling = -log1p(-min(network.arrives, ALMOST_ONE))
     delays = [(seconds / step, p) for seconds, p in network.hops()]

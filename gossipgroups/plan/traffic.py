@@ -14,7 +14,7 @@ from gossipgroups.plan.network import Network
 from gossipgroups.plan.rumours import CHILD_HOPS, retry_times
 from gossipgroups.plan.spreading import Convergence
 from gossipgroups.protocol.convergence.tracker import POLL_FANOUT, SUBTREE_RETRY_FACTOR
-from gossipgroups.protocol.gossip import EXTRA_COPY_PROBABILITY, has_trees
+from gossipgroups.protocol.gossip import extra_copies, has_trees
 from gossipgroups.protocol.ids import Address, NodeId
 from gossipgroups.protocol.registers import NodeRegister, PresenceRegister
 from gossipgroups.protocol.spanning import BRANCHES
@@ -96,9 +96,7 @@ def change(config: Config, network: Network, nodes: int, sealed: bool, converged
     rumours = float(min(config.fanout, nodes - 1))
     if has_trees(nodes, config):
         # Along the tree. A node that received the rumour at random first also sends it to its parent.
-        rumours = (nodes - 1) / nodes + EXTRA_COPY_PROBABILITY * (
-            1 + (0 if nodes <= 1 + BRANCHES else DUPLICATE_FRACTION)
-        )
+        rumours = (nodes - 1) / nodes + extra_copies(nodes) * (1 + DUPLICATE_FRACTION)
     # Acknowledgements up and down the tree, except those piggybacked on the rumour.
     pushes = 2 * (nodes - 1) / nodes - rumours / (nodes - 1)
     # Nodes that time out poll their peers, even if nothing was lost.

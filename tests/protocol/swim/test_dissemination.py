@@ -125,9 +125,9 @@ def test_rumour_can_be_replaced_or_dropped_during_broadcast() -> None:
     assert _read(queue.take(CAPACITY, 9, _zero_age)) == [newer]
 
 
-def test_live_nodes_and_large_backlogs_skip_tree_broadcast() -> None:
+def test_refutations_and_large_backlogs_skip_tree_broadcast() -> None:
     queue = RumourQueue()
-    queue.add(a_node(1))
+    queue.add(a_node(1, 1))
     queue.accuse(_accusation(2, 3))
     assert queue.tree_updates(9) == []
     for group in ("g", "h"):
@@ -281,3 +281,9 @@ def test_every_rumour_reaches_retransmit_limit_within_size_limits(
     while len(queue):
         sent.update(_read(queue.take(CAPACITY, limit, _zero_age)))
     assert sent == dict.fromkeys(newest.values(), limit)
+
+
+def test_new_node_is_broadcast_along_a_tree() -> None:
+    queue = RumourQueue()
+    queue.add(a_node(1))
+    assert queue.tree_updates(2) == [a_node(1)]
