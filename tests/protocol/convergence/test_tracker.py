@@ -71,9 +71,9 @@ class Cluster:
         for _ in range(20):
             self.now += 1
             self.hop()
-        for node in self.nodes:
-            node.settled()
-            assert not node.open
+            for node in self.nodes:
+                node.settled()
+        assert not any(node.open for node in self.nodes)
 
 
 # Merge rules.
@@ -583,3 +583,87 @@ def test_converged_view_was_seen_by_every_live_node(seed: int, size: int, loss: 
             claim = (scope, digests.get((index, scope), 0), live.digest)
             for node_id in live.ids:
                 assert claim in seen[number_of(node_id)], (step, index, scope)
+
+
+# Groups that change together with the live set.
+
+GROUPS = {"g": 11, "h": 12}
+"""Digests that select other roots than the root scope's digest of 0."""
+
+
+def _after_departure(size: int, *, separately: tuple[int, ...] = ()) -> Cluster:
+    """Return a cluster whose last node has left all groups. Some nodes see the groups change `separately`."""
+    cluster = Cluster(size + 1)
+    for group in GROUPS:
+        cluster.update(group, 1)
+    cluster.settle()
+    cluster.now += 1
+    del cluster.nodes[size]
+    for index, node in enumerate(cluster.nodes):
+        cluster.live[index].remove(an_id(size))
+        node.live_changed((), cluster.now - 0.001 * (index in separately))
+    for group, digest in GROUPS.items():
+        cluster.update(group, digest)
+    return cluster
+
+
+def _count_datagrams(cluster: Cluster, hops: int) -> int:
+    """Run rounds without polls, assert that all scopes converge, and return the number of datagrams."""
+    count = 0
+    for _ in range(hops):
+        cluster.now += 2 * CONFIG.settle_pace
+        packets = [cluster.pushes(index) for index in range(len(cluster.nodes))]
+        count += sum(len({target for target, _, _ in sent}) for sent in packets)
+        for sent in packets:
+            cluster.deliver(sent)
+        for node in cluster.nodes:
+            node.settled()
+    assert not any(node.open for node in cluster.nodes)
+    return count
+
+
+@pytest.mark.parametrize(("size", "hops"), [(8, 2), (40, 4)])
+def test_scopes_of_a_departure_share_their_datagrams(size: int, hops: int) -> None:
+    assert _count_datagrams(_after_departure(size), hops) == 2 * (size - 1)
+
+
+@pytest.mark.parametrize("chosen", [{0}, {1}, {2}, {11}, {12}, {19}, set(range(0, 20, 2))], ids=str)
+@pytest.mark.parametrize("is_majority", [False, True])
+def test_departure_needs_no_polls_if_some_nodes_use_the_groups_own_trees(chosen, is_majority) -> None:
+    """Releases up to 0.3.0 always do that. The roots of the three trees are nodes 0, 11 and 12."""
+    others = set(range(20)) - chosen if is_majority else chosen
+    _count_datagrams(_after_departure(20, separately=tuple(others)), hops=10)
+
+
+def test_groups_stop_following_a_root_scope_that_keeps_changing() -> None:
+    cluster = _after_departure(8)
+    for index in range(8):
+        cluster.update(ROOT, 100 + index, index)
+    for _ in range(2):
+        cluster.now += 2 * CONFIG.settle_pace
+        cluster.hop()
+    assert all(node.settled() == list(GROUPS) for node in cluster.nodes)
+
+
+def test_later_rounds_of_a_group_use_its_own_tree_again() -> None:
+    cluster = _after_departure(8)
+    _count_datagrams(cluster, 2)
+    cluster.now += 1
+    entry = cluster.nodes[1].entry("g")
+    cluster.deliver([(1, cluster.live[1].digest, entry._replace(stamp=entry.stamp + 1, bits=b"\x00"))])
+    assert [target for target, _, _ in cluster.pushes(1)] == [GROUPS["g"] % 8]
+
+
+@pytest.mark.parametrize("release", ["member joins", "root converges"])
+def test_new_node_holds_back_the_entry_for_a_view_that_it_received(release: str) -> None:
+    cluster = Cluster(8)
+    node = cluster.nodes[1]
+    cluster.update("g", 5, 1)
+    assert [entry.scope for _, _, entry in cluster.pushes(1)] == [ROOT]
+    cluster.now += CONFIG.settle_pace / 2  # the root scope's entry must not delay the group's
+    if release == "member joins":
+        cluster.update("g", 6, 1)
+    else:
+        node.receive(cluster.live[1].digest, node.entry(ROOT)._replace(bits=b"\xff"), cluster.now)
+        node.settled()
+    assert [entry.scope for _, _, entry in cluster.pushes(1)] == ["g"]
