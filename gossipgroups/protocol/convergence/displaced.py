@@ -15,6 +15,7 @@ from collections.abc import Mapping
 from gossipgroups.protocol.groups.epochs import epoch_of
 from gossipgroups.protocol.registers import PresenceRegister
 from gossipgroups.protocol.state import State
+from gossipgroups.protocol.wire.messages import WHOLE, Scope
 
 
 class DisplacedMembers:
@@ -44,12 +45,17 @@ class DisplacedMembers:
         """Return a copy of a group's view that includes its displaced members."""
         return self._state.displaced.get(group, {}) | self._state.views.copy(group)
 
-    def is_held_by_suspect(self, group: str) -> bool:
+    def is_held_by_suspect(self, scope: Scope) -> bool:
         """Return whether a suspect holds the id of a healthy node's member. That node is probing it."""
-        view, suspects = self._state.views[group], self._state.live.suspects
+        views, displaced, suspects = self._state.views, self._state.displaced, self._state.live.suspects
+        if not (displaced and suspects):
+            return False
+        groups = displaced if scope == WHOLE else [scope] if isinstance(scope, str) else []
         return any(
-            member in view and view[member].node_id in suspects and record.node_id not in suspects
-            for member, record in self._state.displaced.get(group, {}).items()
+            member in views[group] and views[group][member].node_id in suspects
+            for group in groups
+            for member, record in displaced.get(group, {}).items()
+            if record.node_id not in suspects
         )
 
     def clear(self, group: str) -> None:

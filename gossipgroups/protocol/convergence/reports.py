@@ -118,9 +118,7 @@ class Reports:
 
     def must_wait(self, scope: Scope) -> bool:
         """Return whether a scope must not be reported before its deadline, even if it has converged."""
-        return isinstance(scope, str) and (
-            self.waits_for_root(scope) or self._displaced.is_held_by_suspect(scope)
-        )
+        return self.waits_for_root(scope) or self._displaced.is_held_by_suspect(scope)
 
     def waits_for_root(self, scope: Scope) -> bool:
         """Return whether a scope is a group whose creation must still be reported before its members.

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+from itertools import product
 
 import pytest
 
@@ -22,7 +23,9 @@ OLD_LEAVE = a_presence("g", "a", 9, clock=5, capabilities=None)
 RESTORED = a_presence("g", "a", 1, clock=6)
 
 
-def restart_apart(seed: int, *, count: int, ending: str, is_recreated: bool) -> tuple[Wire, list[Node]]:
+def restart_apart(
+    seed: int, *, count: int, ending: str, is_recreated: bool, groups: str = "g"
+) -> tuple[Wire, list[Node]]:
     """Replace `count` of six members with processes that form their own cluster and join the group there."""
     wire = Wire(6, seed=seed, config=Config.lan().but(seed_interval=0.2))
     old, others = wire.nodes[:count], wire.nodes[count:]
@@ -30,9 +33,9 @@ def restart_apart(seed: int, *, count: int, ending: str, is_recreated: bool) -> 
     for command in (Create("g"), Delete("g")) if is_recreated else ():
         wire.submit(others[0], command)
         wire.run(0.1)
-    for number, node in enumerate(wire.nodes):
-        wire.submit(node, Join("g", f"m{number}", NOTHING, create=True))
-        wire.submit(node, Update("g", f"m{number}", b"\x01"))
+    for (number, node), group in product(enumerate(wire.nodes), groups):
+        wire.submit(node, Join(group, f"m{number}", NOTHING, create=True))
+        wire.submit(node, Update(group, f"m{number}", b"\x01"))
     wire.run(0.5)
     for number, node in enumerate(old):
         if ending == "stop":
@@ -46,8 +49,8 @@ def restart_apart(seed: int, *, count: int, ending: str, is_recreated: bool) -> 
     wire.cut = lambda source, target: (source in others) != (target in others)
     for node in old:
         new.append(wire.add(seeds=new[:1], address=None if ending == "moved" else node.state.own.address))
-    for number, node in enumerate(new):
-        wire.submit(node, Join("g", f"m{number}", NOTHING, create=True))
+    for (number, node), group in product(enumerate(new), groups):
+        wire.submit(node, Join(group, f"m{number}", NOTHING, create=True))
     assert wire.run_until(lambda: all(len(node.reports.reported("g")) == count for node in new), 1)
     wire.cut = lambda source, target: False
     new[0].seek((others[0].state.own.address,), wire.now)
@@ -83,6 +86,15 @@ def test_members_that_restart_apart_from_the_cluster_never_appear_to_leave(
             assert not [e for e in wire.events[node] if isinstance(e, MemberLeftGroup | GroupDeleted)]
             assert len(node.reports.reported("g")) == 6
             assert not node.state.displaced
+
+
+def test_restarted_member_of_many_groups_never_appears_to_leave() -> None:
+    """Many groups converge together, which must wait for the predecessor too."""
+    wire, (node,) = restart_apart(0, count=1, ending="moved", is_recreated=False, groups="abcdefghij")
+    wire.run(4)
+    assert wire.agree()
+    assert not node.reports.pending
+    assert not [event for event in wire.events[node] if isinstance(event, MemberLeftGroup)]
 
 
 def displaced(*registers) -> Reporter:
