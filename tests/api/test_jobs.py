@@ -270,6 +270,7 @@ async def test_expired_lease_releases_a_job_that_does_not_end(cluster, autojump_
     assert cluster.starts == ["a", "b"]
 
 
+@pytest.mark.long
 async def test_restarted_only_seed_does_not_start_a_running_job(cluster, autojump_clock):
     await cluster.start("a", idle, seeds=["a"])
     await cluster.start("b", cluster.one, seeds=["a"])

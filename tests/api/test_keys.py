@@ -255,6 +255,7 @@ async def test_majority_lease_covers_keys_and_their_retries(cluster, autojump_cl
     assert all(tokens[key][0] == tokens[key][1] < tokens[key][2] for key in moved)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("shards", [1, 16])
 @pytest.mark.parametrize("cluster", ["trio"], indirect=True)
 async def test_cost_is_linear_in_the_number_of_keys(cluster, autojump_clock, shards):

@@ -37,6 +37,7 @@ async def test_jobs_are_told_apart_by_group_key_and_count(cluster, autojump_cloc
     assert runners("g") == runners("other", key=7) == runners("g", 2, key=7) == {}
 
 
+@pytest.mark.long
 async def test_shard_that_waits_for_a_majority_has_no_runner(cluster, autojump_clock):
     await cluster.start("a", partial(cluster.shards, majority=gg.Majority(of=3)), wait=20)
     assert gg.runners(cluster.coordinators["a"], "g", 12) == {}

@@ -213,6 +213,7 @@ vars(os).pop("pidfd_open", None)  # as on old kernels, where trio waits for a pr
 """
 
 
+@pytest.mark.long
 def test_node_works_at_the_thread_limit_and_retries_its_command(tmp_path):
     limited, views, pid = tmp_path / "limited", tmp_path / "views", tmp_path / "pid"
     views.touch()

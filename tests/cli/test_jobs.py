@@ -187,6 +187,7 @@ def test_summary_of_a_large_job_is_bounded():
     assert summary["lines"][MAX_OWNERS:] == [("and 50 more", ""), ("n150, n151, n152 and 47 more", "standby")]
 
 
+@pytest.mark.long
 def test_thousands_of_jobs_are_abridged_without_hiding_problems(monkeypatch):
     records = [claim(Job("workers", b"%d" % number), 1, running=1) for number in range(2000)]
     snapshot = snapshot_of(*records, claim(Job("zoo", b"stuck"), 1, stopping=1))

@@ -176,6 +176,7 @@ def test_runs_are_pooled_identically_by_worker_processes() -> None:
 # Programs.
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("program", ["in_trio", "in_asyncio --backend asyncio", "in_threads"])
 def test_program_gets_figures_for_its_group_and_job(program: str) -> None:
     found = report(f"--nodes 3 --kill 1:3s@1s --duration 8s --program {AGENTS}:{program}")

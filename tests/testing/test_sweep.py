@@ -183,6 +183,7 @@ def test_sigint_aborts_the_sweep(tmp_path: Path) -> None:
         process.wait(LIMIT)
 
 
+@pytest.mark.long
 def test_workers_ignore_sigint() -> None:
     assert list(
         sweep(run_scripted, [ScriptedCase("check sigint", seed) for seed in range(3)], Where(jobs=2))
@@ -268,6 +269,7 @@ def test_dask_gives_identical_results(dask_address: str, expected: list[list[Row
     assert list(sweep(run, CASES, Where(dask=dask_address))) == expected
 
 
+@pytest.mark.long
 def test_experiment_writes_identical_files_on_dask(dask_address: str, tmp_path: Path) -> None:
     for name, where in (("here", Where()), ("dask", Where(dask=dask_address))):
         EXPERIMENT.carry_out(Scale(quick=True, seed=5), where, tmp_path / name)
@@ -275,6 +277,7 @@ def test_experiment_writes_identical_files_on_dask(dask_address: str, tmp_path: 
         assert (tmp_path / "dask" / file).read_bytes() == (tmp_path / "here" / file).read_bytes(), file
 
 
+@pytest.mark.long
 def test_error_identifies_the_failing_case_on_dask(dask_address: str) -> None:
     fates = [
         ScriptedCase("return", 0),
