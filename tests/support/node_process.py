@@ -20,7 +20,8 @@ from gossipgroups import Config, Coordinator, EventStream, GossipError, open_coo
 
 
 def emit(**fields: object) -> None:
-    print(json.dumps(fields, default=lambda value: value.hex()), flush=True)
+    # A single write, because another thread could come between the text and print's own newline.
+    print(json.dumps(fields, default=lambda value: value.hex()) + "\n", end="", flush=True)
 
 
 async def block(coordinator: Coordinator, seconds: str) -> None:

@@ -52,7 +52,8 @@ from gossipgroups import (
 
 
 def write(**fields: object) -> None:
-    print(json.dumps(fields, default=lambda value: value.hex()), flush=True)
+    # A single write, because another thread could come between the text and print's own newline.
+    print(json.dumps(fields, default=lambda value: value.hex()) + "\n", end="", flush=True)
 
 
 def write_callback(event: Event) -> None:
