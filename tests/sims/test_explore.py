@@ -1,7 +1,8 @@
 """A short exploration campaign, and mutation tests which show that the invariants can fail.
 
-`tox -e long` runs seeds 0 to 199 with small clusters, and `tox -e explore` many more. A failure prints its
-seed and shrunk schedule. Each mutation's docstring names the invariant that typically catches it.
+`tox -e long` runs small clusters from seed 0 until every fault and status has occurred, and `tox -e explore`
+many more. A failure prints its seed and shrunk schedule. Each mutation's docstring names the invariant that
+typically catches it.
 """
 
 from __future__ import annotations
@@ -43,10 +44,11 @@ from sims.invariants import Broken
 from sims.schedules import Schedule, draw, dump, failure, load, replay, shrink
 from sims.schedules.shrinking import kind_of
 from sims.schedules.strategies import schedules
-from sims.sweep import sweep
 
 pytestmark = pytest.mark.usefixtures("untraced")
-SEEDS = 200
+MAX_SEEDS = 200
+MIN_REPORTS = 10_000
+"""The number of convergence reports that the campaign must check, which takes about 90 seeds."""
 CAUGHT_WITHIN = 500
 """The number of seeds within which each mutation must be caught."""
 small = partial(draw, large_share=0.0)
@@ -56,13 +58,16 @@ small = partial(draw, large_share=0.0)
 @pytest.mark.timeout(1800)
 def test_seeded_schedules_satisfy_all_invariants() -> None:
     campaign = Campaign()
-    for finding in sweep(partial(examine, large_share=0.0), range(SEEDS)):
+    for seed in range(MAX_SEEDS):
+        finding = examine(seed, large_share=0.0)
         if finding.broken:
             print(dump(shrink(small(finding.seed))))
             pytest.fail(f"seed {finding.seed}: {finding.broken}")
         campaign.add(finding)
+        if not campaign.complaints and campaign.tally["settled reports"] > MIN_REPORTS:
+            break
     assert campaign.complaints == []
-    assert campaign.tally["settled reports"] > 10_000
+    assert campaign.tally["settled reports"] > MIN_REPORTS
 
 
 @pytest.mark.long
