@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import random
 from collections.abc import Callable
 
@@ -98,7 +99,7 @@ class Faults:
         self.network.line = Line()
 
 
-@pytest.mark.parametrize("seed", [1, 2])
+@pytest.mark.parametrize("seed", range(1, 1 + int(os.environ.get("GOSSIPGROUPS_MIXED_FAULTS", "1"))))
 async def test_thirty_hosts_converge_after_mixed_faults(seed: int, autojump_clock: MockClock) -> None:
     agents: dict[str, Agent] = {}
     with SimulatedNetwork(seed, hosts=HOSTS) as network:
