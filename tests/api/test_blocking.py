@@ -24,13 +24,14 @@ import pytest
 
 import gossipgroups as gg
 from gossipgroups import BlockingCoordinator, get_coordinator
+from gossipgroups.discovery.local_directory import MAX_ENTRIES
 from gossipgroups.protocol.groups.rules import Create
 from gossipgroups.protocol.node import Node
 from gossipgroups.runtime.calls import Operation, Query
 from gossipgroups.transport.reactor import thread
 from tests.support.waiting import LIMIT, address_of, wait_until
 
-COORDINATOR_COUNT = 128
+COORDINATOR_COUNT = MAX_ENTRIES + 16
 """More coordinators than local discovery returns to a starting node."""
 
 
@@ -348,6 +349,7 @@ class Owner:
         self.coordinator.stop()
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("where", ["during another call", "in the gossip thread"])
 def test_garbage_collector_can_stop_a_coordinator(where: str) -> None:
     with cluster(2) as (a, b):
@@ -408,6 +410,7 @@ def _no_seeds() -> list[str]:
     return ["127.0.0.1:1"]
 
 
+@pytest.mark.long
 def test_unstarted_coordinator_can_be_passed_to_another_process() -> None:
     url = "gossip:///passed?preset=local&start_alone=yes&join_timeout=1"
     coordinator = get_coordinator(url, "host-0", seeds=_no_seeds)
