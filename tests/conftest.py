@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import logging
 import os
+import random
 import signal
 import sys
 import threading
@@ -12,7 +13,7 @@ from contextlib import contextmanager
 from typing import TYPE_CHECKING
 
 import pytest
-from hypothesis import HealthCheck, settings
+from hypothesis import HealthCheck, Phase, settings
 
 if TYPE_CHECKING:
     from tests.support.hosts import Lab
@@ -23,6 +24,7 @@ settings.register_profile(
     print_blob=True,
     deadline=None,
     suppress_health_check=[HealthCheck.too_slow],  # a busy machine must not fail a test
+    phases=set(Phase) - {Phase.explain},  # which traces every line while a failure is shrunk
 )
 settings.register_profile("ci", settings.get_profile("random"), derandomize=True, database=None)
 settings.load_profile(os.environ.get("HYPOTHESIS_PROFILE", "ci"))
@@ -36,7 +38,20 @@ SMOKE_TESTS = ("README.md", "tests/integration/test_processes.py", "tests/sims/t
 """Parts of the long suites that the quick run includes, except for their explicitly marked tests."""
 
 
-def pytest_collection_modifyitems(items):
+@pytest.hookimpl(wrapper=True)
+def pytest_make_collect_report(collector):
+    """Give each xdist worker its own import order. In step, all of them would compile every new module."""
+    report = yield
+    if isinstance(collector, pytest.Directory) and hasattr(collector.config, "workerinput"):
+        random.Random(collector.config.workerinput["workerid"]).shuffle(report.result)
+    return report
+
+
+@pytest.hookimpl(wrapper=True)
+def pytest_collection_modifyitems(config, items):
+    if hasattr(config, "workerinput"):
+        items.sort(key=lambda item: item.path)  # the workers must agree on the order of the tests
+    yield
     # The exploration takes minutes. If it started late, the other workers would idle until it finished.
     items.sort(key=lambda item: not item.nodeid.startswith("tests/sims/test_explore.py"))
 
