@@ -40,6 +40,11 @@ class LiveSet:
         """The number of peers that could confirm a suspicion: those that are not suspected."""
         return len(self.ids) - len(self.suspects) - 1
 
+    @property
+    def silent(self) -> int:
+        """The number of suspects that are not known to be busy."""
+        return len(self.suspects) - len(self.busy)
+
     def index(self, node_id: NodeId) -> int | None:
         """Return a node's index in the sorted ids, or `None` if it is not live."""
         index = bisect_left(self.ids, node_id)

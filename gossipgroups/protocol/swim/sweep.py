@@ -1,71 +1,153 @@
 """Probes many peers concurrently when most of the cluster seems to be gone.
 
-After a mass failure, a survivor's relays are dead too. Lifeguard takes their silence for a local fault and
-slows the survivor down, so that it would find the dead one at a time, many periods apart.
+After a mass failure, or on the small side of a partition, a node's relays are gone too. Lifeguard takes their
+silence for a local fault and slows the node down, so that it would find the dead one at a time, many periods
+apart.
 
 A sweep pings a batch of peers. If most stay silent, those that acked serve as relays for the rest. A peer is
 accused only after a nack, which shows that a second node cannot reach it either. A node whose own network is
 at fault gets acks or nothing from its relays, and so accuses no peer.
+
+Once most peers are suspects, sweeps repeat until none is left. The few survivors must all confirm, and must
+keep hearing each other for silence to count (`connectivity.py`). They also exchange their accusations
+directly, because gossip is mostly spent on the dead. Heavy loss looks similar, and sweeps would add to it,
+but it differs in that suspects refute.
 """
 
 from __future__ import annotations
 
 from collections.abc import Mapping
+from math import inf
 
+from gossipgroups.config import Config
+from gossipgroups.protocol.groups.replica import Replica
 from gossipgroups.protocol.ids import NodeId, Random
 from gossipgroups.protocol.swim.live import LiveSet
 from gossipgroups.protocol.swim.probe import Probe, Purpose
 from gossipgroups.protocol.swim.suspicion import Suspicion
+from gossipgroups.protocol.wire.codec import pack_section
+from gossipgroups.protocol.wire.messages import Accusation, Accusations
+from gossipgroups.protocol.wire.outbox import Outbox
 
 SWEEP_SIZE = 32
-"""Maximum number of peers in a sweep."""
+"""Maximum number of peers in a sweep, and of accusations that it sends to a responder."""
 FAILURES_BEFORE_SWEEP = 2
-"""Consecutive failed periodic probes that are required, so that ordinary packet loss starts no sweep."""
+"""Consecutive failed periodic probes that start a sweep even while suspects refute."""
+SUSPECTS_BEFORE_SWEEP = 2
+"""Concurrent suspects from which one failed probe is enough."""
+QUIET_PERIODS = 2
+"""Probe periods without a refutation that early and repeated sweeps require."""
 KEPT_RESPONDERS = 3
 """Responders that the next sweep includes, because a random batch may contain no survivor."""
 
 
 class Sweep:
-    """The targets and responders of one node's latest sweep."""
+    """Decides when one node sweeps, and holds the responders of its latest sweep."""
 
     def __init__(
-        self, me: NodeId, live: LiveSet, suspicions: Mapping[NodeId, Suspicion], random: Random
+        self,
+        me: NodeId,
+        replica: Replica,
+        live: LiveSet,
+        suspicions: Mapping[NodeId, Suspicion],
+        outbox: Outbox,
+        config: Config,
+        random: Random,
     ) -> None:
         self.is_enabled: bool = True
         self.failures: int = 0
         """Consecutive periodic probes that failed."""
         self._me = me
+        self._replica = replica
         self._live = live
         self._suspicions = suspicions
+        self._outbox = outbox
+        self._config = config
         self._random = random
         self._responders: list[NodeId] = []
         self._size = 0
+        self._is_wanted = False
+        """Whether a probe since the last sweep has suggested that more peers are gone."""
+        self._is_urgent = False
+        """Whether periodic probes keep failing, which starts a sweep without delay."""
+        self._is_repeating = False
+        self._repeat_at = self._quiet_at = -inf
 
-    def after_failure(self, probe: Probe) -> list[NodeId]:
-        """Return the peers to sweep if probes keep failing, and relays are silent or most peers suspects."""
-        if not self.is_enabled or probe.purpose is not Purpose.ROUND or self.failures < FAILURES_BEFORE_SWEEP:
+    def failed(self, probe: Probe) -> None:
+        """Record a probe that timed out."""
+        if probe.purpose is Purpose.SWEEP:
+            self._is_wanted |= bool(probe.nacked)  # the next batch may find more
+        else:
+            self._is_wanted |= 2 * len(probe.nacked) < len(probe.asked)
+        if probe.purpose is Purpose.ROUND and self.failures >= FAILURES_BEFORE_SWEEP:
+            self._is_urgent |= bool(probe.asked and not probe.nacked) or self._are_most_silent()
+
+    def suspicion_began(self, now: float) -> None:
+        """Give the first suspects a period to refute, because heavy loss may have just begun."""
+        if self._live.silent == 1:
+            self._quiet_at = max(self._quiet_at, now + self._config.probe_period)
+
+    def suspicion_ended(self, is_refuted: bool, now: float) -> None:
+        """Record that a suspect has refuted or is gone."""
+        if is_refuted or not self._live.silent:
+            self._is_wanted = self._is_repeating = False
+        if is_refuted:
+            self._quiet_at = now + QUIET_PERIODS * self._config.probe_period
+
+    def answered(self, peer: NodeId) -> None:
+        """Record a direct ack."""
+        self._responders.append(peer)
+
+    @property
+    def deadline(self) -> float:
+        """When the next sweep is due, or infinity."""
+        if not (self.is_enabled and self._live.silent):
+            return inf
+        is_widespread = self._is_wanted and self._live.silent >= SUSPECTS_BEFORE_SWEEP
+        is_needed = is_widespread or self._is_repeating or self._are_most_silent()
+        return max(self._repeat_at, self._quiet_at) if is_needed else inf
+
+    def is_quiet(self, now: float) -> bool:
+        """Return whether suspects have had time to refute and none has, so that loss is an unlikely cause."""
+        return now >= self._quiet_at
+
+    def take_due_targets(self, probe_time: float, now: float) -> list[NodeId]:
+        """Start a sweep if one is due, and return its targets. A probe lasts up to `probe_time` seconds."""
+        if now < self.deadline and not (self._is_urgent and self.is_enabled):
             return []
-        is_widespread = (probe.asked and not probe.nacked) or len(self._live.suspects) > self._live.healthy
-        return self._begin() if is_widespread else []
-
-    def _begin(self) -> list[NodeId]:
-        accused = {peer for peer, suspicion in self._suspicions.items() if self._me in suspicion.accusers}
+        self._is_wanted = self._is_urgent = False
+        self._repeat_at = now + max(self._config.silent_timeout / 2, probe_time)
+        self._is_repeating |= self._are_most_silent() and self.is_quiet(now)
+        accused = {peer: one for peer, one in self._suspicions.items() if self._me in one.accusers}
         peers = [peer for peer in self._live.ids if peer != self._me and peer not in accused]
         targets = [peer for peer in self._responders if peer in peers][:KEPT_RESPONDERS]
+        if self._is_repeating:
+            self._share_accusations(accused, targets)
         others = [peer for peer in peers if peer not in targets]
         while others and len(targets) < SWEEP_SIZE:
             targets.append(others.pop(self._random.randrange(len(others))))
         self._responders, self._size = [], len(targets)
         return targets
 
-    def answered(self, peer: NodeId) -> None:
-        """Record a direct ack."""
-        self._responders.append(peer)
-
     def relays(self) -> list[NodeId]:
         """Return the relay for the next silent peer, or none if most peers have acked."""
-        if not 0 < len(self._responders) <= self._size // 2:
+        if not self._responders or (len(self._responders) > self._size // 2 and not self._is_repeating):
             return []
         # One each, in rotation, because a relay limits the concurrent requests of an origin.
         self._responders.append(self._responders.pop(0))
         return [peer for peer in self._responders[-1:] if peer in self._live]
+
+    def _share_accusations(self, accused: Mapping[NodeId, Suspicion], peers: list[NodeId]) -> None:
+        """Send this node's oldest accusations to peers."""
+        accusations = [
+            Accusation(subject, suspicion.incarnation, self._me, suspicion.accusers[self._me])
+            for subject, suspicion in accused.items()
+            if subject not in self._live.busy
+        ]
+        for peer in peers if accusations else ():
+            self._outbox.add(
+                self._replica.nodes[peer].peer, pack_section(Accusations(accusations[:SWEEP_SIZE]))
+            )
+
+    def _are_most_silent(self) -> bool:
+        return self._live.silent > self._live.healthy + len(self._live.busy)

@@ -2,8 +2,12 @@
 
 import pytest
 
-from gossipgroups.protocol.swim.sweep import SWEEP_SIZE
+from gossipgroups.config import Config
+from gossipgroups.protocol.keys import Key, KeyRing
+from gossipgroups.protocol.swim.sweep import SWEEP_SIZE, Sweep
 from gossipgroups.testing.medium import CLEAR
+from sims.engine import Simulation
+from sims.measures.cluster import make_whole, start_nodes
 from tests.protocol.swim.test_busy import cluster
 
 pytestmark = pytest.mark.usefixtures("untraced_test")
@@ -31,3 +35,81 @@ def test_sweep_by_node_with_bad_link_accuses_no_peer(loss):
     simulation.advance(20)
     assert 8 < victim.node._prober.sweep._size <= SWEEP_SIZE
     assert victim.node.stats.suspicions <= 6, "only its few periodic probes may accuse"
+
+
+def started(config, nodes, seed):
+    """Return a cluster with keys. Without them, a suspect with an unvalidated address has more time."""
+    simulation = Simulation(seed, config, keys=KeyRing([Key(bytes(32))]))
+    processes = start_nodes(simulation, nodes)
+    make_whole(simulation)
+    simulation.advance(2 * config.probe_period)
+    return simulation, processes
+
+
+def have_size(processes, size):
+    return lambda: all(len(process.node.state.live) == size for process in processes)
+
+
+@pytest.fixture
+def sweeps(monkeypatch):
+    """The sizes of all sweeps."""
+    sizes, take = [], Sweep.take_due_targets
+
+    def record(sweep, *times):
+        if targets := take(sweep, *times):
+            sizes.append(len(targets))
+        return targets
+
+    monkeypatch.setattr(Sweep, "take_due_targets", record)
+    return sizes
+
+
+@pytest.mark.parametrize(
+    ("config", "small", "nodes", "seconds"),
+    [
+        (Config.lan(), 2, 5, 7),
+        pytest.param(Config.lan(), 4, 16, 7, marks=pytest.mark.long),
+        pytest.param(Config.wan(), 4, 16, 30, marks=pytest.mark.long),
+    ],
+    ids=["2 of 5", "4 of 16", "4 of 16, wan"],
+)
+def test_small_side_drops_the_others_promptly_in_successive_partitions(config, small, nodes, seconds):
+    simulation, processes = started(config, nodes, seed=0)
+    for _ in range(2):
+        side = simulation.random.sample(processes, small)
+        simulation.medium.partition(process.host for process in side)
+        assert simulation.advance_until(have_size(side, small), within=seconds, every=0.1)
+        simulation.medium.mend()
+        assert simulation.advance_until(have_size(processes, nodes), within=10 * seconds, every=0.1)
+        simulation.advance(config.probe_period)
+
+
+def test_sweeps_end_with_the_last_suspicion(sweeps):
+    simulation, processes = started(Config.lan(), 8, seed=0)
+    for process in processes[3:]:
+        simulation.crash(process, silent=True)
+    assert simulation.advance_until(have_size(processes[:3], 3), within=7, every=0.1)
+    assert sweeps
+    sweeps.clear()
+    simulation.crash(processes[2], silent=True)
+    simulation.advance(10)
+    assert len(sweeps) <= 1, "a single failure must not revive the repeats"
+
+
+def test_single_failure_starts_no_sweep(sweeps):
+    simulation, (victim, *others) = started(Config.lan(), 8, seed=0)
+    simulation.crash(victim, silent=True)
+    assert simulation.advance_until(have_size(others, 7), within=7, every=0.1)
+    assert not sweeps
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("seed", range(3))
+def test_onset_of_heavy_loss_starts_no_sweep(seed, sweeps):
+    simulation = Simulation(seed, Config.lan())
+    processes = start_nodes(simulation, 16)
+    make_whole(simulation)
+    simulation.medium.line = CLEAR.but(loss=0.4)
+    simulation.advance(2)
+    assert sum(process.node.stats.suspicions for process in processes) > 16
+    assert not sweeps
