@@ -35,7 +35,7 @@ class NodeConditions(NamedTuple):
 
     wall_time: float = 0.0
     claim_from: float = -inf
-    """Before this time, it may have met only other restarted seeds."""
+    """Before this time, it may have met only other restarted seeds, or may be cut off from most members."""
     is_minority: bool = False
     """Whether it has lost contact with most of the group."""
     incarnation: int = 0

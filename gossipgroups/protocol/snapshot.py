@@ -143,6 +143,8 @@ class Snapshot:
     """The views of the `CLAIM_GROUPS`, which `views` omits."""
     busy: frozenset[NodeId] = frozenset()
     """The suspects whose processes are still running."""
+    silent_deaths: int = 0
+    """Counts the nodes that were declared dead without a sign that they had exited."""
 
     def groups(self) -> frozenset[str]:
         """Return the groups that exist."""
@@ -213,7 +215,7 @@ class Snapshot:
         if state.nodes_changed:
             registers = state.replica.nodes.copy()
             state.nodes_changed = False
-        return Snapshot(views, registers, sequence, claims, state.live.busy)
+        return Snapshot(views, registers, sequence, claims, state.live.busy, state.live.silent_deaths)
 
     def _presence(self, group: str, member: str) -> PresenceRegister:
         presence = self.view(group).get(member)

@@ -11,6 +11,7 @@ from gossipgroups.claims.job import Job, job_id_of
 from gossipgroups.claims.listing import claim_in
 from gossipgroups.claims.probation import MEMORY
 from gossipgroups.claims.record import Participant
+from gossipgroups.claims.takeover import TakeoverDelay
 from gossipgroups.logs import logger
 from gossipgroups.ownership import Owners, distance
 from gossipgroups.protocol.ids import NodeId, decode_name
@@ -91,7 +92,8 @@ class ClaimIndex:
 class Roster:
     """The members of a group in which this node has jobs."""
 
-    def __init__(self, group: str, member: str, node_id: NodeId) -> None:
+    def __init__(self, group: str, member: str, node_id: NodeId, probe_period: float) -> None:
+        self._takeover = TakeoverDelay(probe_period)
         self.jobs: dict[str, None] = {}
         self.running: dict[bool, set[str]] = {False: set(), True: set()}
         """The jobs that run here, by whether they are single jobs."""
@@ -107,8 +109,11 @@ class Roster:
         self._owners = Owners(())
         self._standings: dict[bytes, Standing] = {}
 
-    def update(self, snapshot: Snapshot, now: float) -> bool:
-        """Read a snapshot, and return whether the members changed. Capabilities do not matter."""
+    def update(self, snapshot: Snapshot, silent_deaths: int, now: float) -> bool:
+        """Read a snapshot, and return whether the members changed. Capabilities do not matter.
+
+        `silent_deaths` counts the nodes that have died without a sign of an exit since the last snapshot.
+        """
         view = snapshot.views.get(self._group, _EMPTY)
         if view is self._view:
             return False
@@ -118,6 +123,8 @@ class Roster:
             return False
         gone = (snapshot.registers.get(node_id) for name, node_id in previous.items() if name not in nodes)
         left = sum(node is not None and node.status is not Status.DEAD for node in gone)
+        lost = min(len(previous.keys() - nodes.keys()) - left, silent_deaths)
+        self._takeover.members_changed(lost, len(nodes.keys() - previous.keys()), now)
         expected = self._expected_size(len(previous), now)
         self._expected, self._expected_until = max(expected - left, len(nodes)), now + MEMORY
         self._legacy = {name for name, node_id in nodes.items() if snapshot.registers[node_id].ignores_claims}
@@ -131,6 +138,10 @@ class Roster:
     def is_minority(self, suspects: set[NodeId], now: float) -> bool:
         """Return whether this node has lost contact with most members."""
         return 2 * (len(self._nodes) - self.count_of(suspects)) < self._expected_size(len(self._nodes), now)
+
+    def claim_from(self, silent: set[NodeId], now: float) -> float:
+        """Return the time before which this node claims nothing, given the suspects that are not busy."""
+        return self._takeover.ends_at(len(self._nodes), self.count_of(silent), now)
 
     def _expected_size(self, size: int, now: float) -> int:
         """A group that has shrunk for good forgets its size. A node that is alone may still be cut off."""

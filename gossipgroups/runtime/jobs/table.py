@@ -218,7 +218,8 @@ class JobTable:
         local = LocalJob(job, self._handle, self._node_id, writer, self._version + 1, now)
         self._jobs[job_id] = local
         if job.group not in self._rosters:
-            self._rosters[job.group] = Roster(job.group, self._member, self._node_id)
+            period = self._handle.settings.config.probe_period
+            self._rosters[job.group] = Roster(job.group, self._member, self._node_id, period)
             self._snapshot = Snapshot()  # forces the next step to read the new group
         self._rosters[job.group].jobs[job_id] = None
         return local
@@ -235,7 +236,7 @@ class JobTable:
             self._suspects, self._incarnation = suspects, incarnation
         if snapshot.views is not self._snapshot.views:
             for roster in self._rosters.values():
-                if roster.update(snapshot, now):
+                if roster.update(snapshot, snapshot.silent_deaths - self._snapshot.silent_deaths, now):
                     self._dirty.update(roster.jobs)
         self._snapshot = snapshot
 
@@ -245,12 +246,15 @@ class JobTable:
             local.refuse(writer.limit_error)
             writer.limit_error = None
         running = roster.running[local.job.shards is None]
+        claim_from = self._claim_from
+        if local.job.majority is None:  # a lease already excludes the other side of a partition
+            claim_from = max(claim_from, roster.claim_from(self._suspects - self._snapshot.busy, now))
         standing = roster.standing(local.job)._replace(
             is_paused=self._is_suspended or now < self._alone_until,
             may_yield=local.is_running and len(running) > 1,
             node=NodeConditions(
                 wall_time=self._wall_time(),
-                claim_from=self._claim_from,
+                claim_from=claim_from,
                 is_minority=roster.is_minority(self._suspects, now),
                 incarnation=self._incarnation,
             ),
