@@ -21,6 +21,7 @@ FIGURES = {
     "last leave, s": "last leave callback, s",
     "views with leaves, median": "views per node: median",
     "views with leaves, max": "max",
+    "batches of leaves, max": "callback batches: max",
     "unconverged leaves": "unconverged leaves",
     "false removals": "false removals",
 }
@@ -41,8 +42,9 @@ def tables(rows: Sequence[Row]) -> list[Table]:
         "Ten machines are lost together",
         ("nodes", *FIGURES.values()),
         ((rows[0]["nodes"], *cells),),
-        "The ten nodes and the seed are members of a group that all nodes watch. A view is a batch of that "
-        "group's leaves at one node; Rapid needs one. Removals are declarations of death, and precede it.",
+        "The ten nodes and the seed are members of a group that all nodes watch. Views are those of "
+        "`Coordinator.views`; Rapid needs one. Leave callbacks are not held for the other suspects, so they "
+        "can arrive in more batches. A removal is a declaration of death.",
     )
     return [views, rapid.traffic_table(rows)]
 

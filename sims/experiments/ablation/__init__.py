@@ -1,7 +1,8 @@
 """Ablation: what each mechanism of the protocol gains in the situation that it exists for.
 
 mechanisms.py  the rows: what to disable, and in which scenario
-scenarios.py   the scenarios
+scenarios.py   the scenarios of the protocol
+jobs.py        the scenario of jobs
 stubs.py       disables a mechanism
 """
 
@@ -17,7 +18,7 @@ import click
 
 from gossipgroups.simulator.tables import Cell, Table
 from sims.experiments.ablation.mechanisms import MECHANISMS
-from sims.experiments.ablation.stubs import check_interpreted, find_method, replaced
+from sims.experiments.ablation.stubs import check_interpreted, find_target, replaced
 from sims.experiments.experiment import Experiment, Row, Scale
 from sims.measures.rows import grouped, number, numbers
 
@@ -42,7 +43,7 @@ def cases(scale: Scale) -> Sequence[Case]:
     check_interpreted()
     selected = {name: MECHANISMS[name] for name in scale.options.get("mechanism") or MECHANISMS}
     for mechanism in selected.values():
-        find_method(mechanism.target)
+        find_target(mechanism.target)
     return [
         Case(name, mechanism.nodes, scale.seed + repeat)
         for name, mechanism in selected.items()
@@ -70,7 +71,7 @@ def tables(rows: Sequence[Row]) -> Sequence[Table]:
         lines.append(
             (
                 *key,
-                *(median(numbers(subset, column)) for column in ("with", "without")),
+                *(pick(numbers(subset, column)) for pick in (median, max) for column in ("with", "without")),
                 len(subset),
                 sum(gain > 0 for gain in gains),
                 sum(gain < 0 for gain in gains),
@@ -79,10 +80,10 @@ def tables(rows: Sequence[Row]) -> Sequence[Table]:
     return [
         Table(
             "Each mechanism, enabled and disabled",
-            (*labels, "with", "without", "seeds", "better", "worse"),
+            (*labels, "median: with", "without", "max: with", "without", "seeds", "better", "worse"),
             tuple(lines),
-            "Costs are medians over the seeds, and lower is better. The last two columns count the seeds "
-            "with which the mechanism lowered or raised the cost.",
+            "A lower cost is better. The last two columns count the seeds with which the mechanism lowered "
+            "or raised it.",
         )
     ]
 
@@ -110,7 +111,7 @@ EXPERIMENT = Experiment(
     run=run,
     tables=tables,
     plot=plot,
-    about="Each mechanism is disabled in turn, by replacing one method with a stub, in the situation that "
+    about="Each mechanism is disabled in turn, by replacing one function with a stub, in the situation that "
     "it exists for. This does not work if the protocol is compiled.",
     own_options=(
         click.Option(

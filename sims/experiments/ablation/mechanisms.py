@@ -4,8 +4,14 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from dataclasses import dataclass
+from functools import partial
+from math import inf
 
-from sims.experiments.ablation import scenarios
+from gossipgroups.protocol.gossip import EXTRA_COPY_PROBABILITY
+from gossipgroups.protocol.ids import NodeId
+from gossipgroups.protocol.spanning import tree_of
+from gossipgroups.protocol.swim.sweep import Sweep
+from sims.experiments.ablation import jobs, scenarios
 from sims.experiments.ablation.stubs import do_nothing, returning
 
 
@@ -14,8 +20,9 @@ class Mechanism:
     """One row of the table."""
 
     target: str
-    """The method to replace, as `module:Class.method` below `gossipgroups`."""
+    """The function, method or property to replace, as a dotted path below `gossipgroups`."""
     stub: Callable[..., object] = do_nothing
+    """Called with the original function, followed by its arguments."""
     scenario: Callable[[int, int], float]
     nodes: int
     situation: str
@@ -24,24 +31,38 @@ class Mechanism:
     seeds: int = 3
 
 
+def _never_sweep(_: object, sweep: Sweep, *__: object) -> list[NodeId]:
+    sweep.is_enabled = False  # or its deadline would remain due
+    return []
+
+
+def _saving_turns(
+    target: str, stub: Callable[..., object], scenario: Callable[[int, int], float], situation: str
+) -> Mechanism:
+    cost = "turns per observer"
+    return Mechanism(
+        target=target, stub=stub, scenario=scenario, nodes=16, situation=situation, cost=cost, seeds=5
+    )
+
+
 MECHANISMS = {
     "sweep": Mechanism(
-        target="protocol.swim.sweep:Sweep._begin",
-        stub=returning([]),
+        target="protocol.swim.sweep.Sweep.take_due_targets",
+        stub=_never_sweep,
         scenario=scenarios.lose_most_machines,
         nodes=32,
         situation="all but three machines are lost",
         cost="last leave, s",
     ),
     "detours": Mechanism(
-        target="protocol.swim.detours:Detours.suspicion_ended",
+        target="protocol.swim.detours.Detours.suspicion_ended",
         scenario=scenarios.leave_one_relay,
-        nodes=16,
+        nodes=12,
         situation="a node reaches only one peer for a minute",
         cost="false deaths",
     ),
     "awaited-probes": Mechanism(
-        target="protocol.swim.detector:Detector.probe_awaited",
+        target="protocol.swim.detector.Detector.probe_awaited",
         scenario=scenarios.join_after_loss,
         nodes=16,
         situation="a member joins as a machine is lost",
@@ -49,26 +70,111 @@ MECHANISMS = {
         seeds=5,
     ),
     "icmp-rate-limit": Mechanism(
-        target="protocol.swim.closed_port_hosts:ClosedPortHosts.may_withhold",
+        target="protocol.swim.closed_port_hosts.ClosedPortHosts.may_withhold",
         stub=returning(False),
         scenario=scenarios.kill_crowded_host,
-        nodes=32,
-        situation="24 nodes on one host are killed",
+        nodes=24,
+        situation="18 nodes on one host are killed",
         cost="last leave, s",
     ),
     "early-acks": Mechanism(
-        target="protocol.convergence.early:EarlyAcks.keep",
+        target="protocol.convergence.early.EarlyAcks.keep",
         scenario=scenarios.kill_one,
         nodes=32,
         situation="a process is killed",
         cost="last leave, ms",
-        seeds=5,
     ),
     "roll-call": Mechanism(
-        target="protocol.convergence.roll_call:RollCall.status_changed",
+        target="protocol.convergence.roll_call.RollCall.status_changed",
         scenario=scenarios.stop_together,
         nodes=24,
         situation="all but one stop, at 20% loss without ICMP",
         cost="last exit, s",
+    ),
+    "early-sweeps": Mechanism(
+        target="protocol.swim.sweep.Sweep.deadline",
+        stub=returning(inf),
+        scenario=scenarios.cut_off_quarter,
+        nodes=16,
+        situation="a quarter of the nodes are cut off",
+        cost="their last leave, s",
+    ),
+    "shared-accusations": Mechanism(
+        target="protocol.swim.sweep.Sweep._share_accusations",
+        scenario=partial(scenarios.cut_off_quarter, preset="wan"),
+        nodes=12,
+        situation="a quarter are cut off, with the wan preset",
+        cost="their last leave, s",
+        seeds=5,
+    ),
+    "takeover-delay": Mechanism(
+        target="claims.takeover.TakeoverDelay.ends_at",
+        stub=returning(-inf),
+        scenario=jobs.split_briefly,
+        nodes=5,
+        situation=f"two members are cut off for {jobs.PARTITION:g} s, with {jobs.SHARDS} shards",
+        cost="overlap, shard-seconds",
+    ),
+    "marked-handshakes": Mechanism(
+        target="protocol.registers.NodeRegister.is_listener_marked",
+        stub=returning(False),
+        scenario=scenarios.end_proxy,
+        nodes=5,
+        situation="a node's inbound proxy exits during a 0.4 s outage",
+        cost="false deaths",
+        seeds=5,
+    ),
+    "displaced-members": Mechanism(
+        target="protocol.convergence.displaced.DisplacedMembers._may_be_restored",
+        stub=returning(False),
+        scenario=scenarios.restart_seeds,
+        nodes=12,
+        situation="all three seeds restart together",
+        cost="false leaves",
+        seeds=5,
+    ),
+    "held-views": Mechanism(
+        target="protocol.convergence.view_reports.ViewReports._is_correlated",
+        stub=returning(False),
+        scenario=scenarios.lose_zone,
+        nodes=18,
+        situation="a third of the machines are lost",
+        cost="most views at a node",
+    ),
+    "shared-group-tree": _saving_turns(
+        "protocol.convergence.tracker.Convergence._is_departure",
+        returning(False),
+        scenarios.turns_of_stop,
+        "a node stops",
+    ),
+    "shared-rumour-tree": _saving_turns(
+        "protocol.gossip.Gossip._tree",
+        lambda _, gossip, register: tree_of(gossip._state.live, register.hash),
+        scenarios.turns_of_kill,
+        "a process is killed",
+    ),
+    "no-extra-copies": _saving_turns(
+        "protocol.gossip.extra_copies",
+        returning(EXTRA_COPY_PROBABILITY),
+        scenarios.turns_of_stop,
+        "a node stops",
+    ),
+    "held-initial-acks": _saving_turns(
+        "protocol.convergence.tracker.Convergence._is_initial",
+        returning(False),
+        scenarios.turns_of_join,
+        "a node starts and joins",
+    ),
+    "first-hand-members": _saving_turns(
+        "protocol.receiving.propagation._is_first_hand",
+        returning(False),
+        scenarios.turns_of_merge,
+        "a member that ran alone finds the cluster",
+    ),
+    "deferred-repair": _saving_turns(
+        "protocol.anti_entropy.Reconciler.differs",
+        lambda original, *arguments, **_: original(*arguments, is_overdue=True),
+        scenarios.turns_of_join,
+        "a node starts and joins",
     ),
 }

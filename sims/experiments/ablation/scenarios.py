@@ -3,19 +3,26 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
+from statistics import fmean
 
+from gossipgroups.config import PRESETS
 from gossipgroups.protocol.groups.rules import Join
 from gossipgroups.testing.medium import Line
 from sims.engine import Process, Simulation, Watcher, address_of
 from sims.engine.simulation import BASE_PORT
+from sims.experiments.detection import LATENCIES
 from sims.measures.accused import Accused
 from sims.measures.changes import Changes
 from sims.measures.cluster import NOTHING, join_all, make_whole, start_nodes
 from sims.measures.leaves import Leaves
+from sims.measures.turns import Turns
+from sims.measures.views import Views
 
 GROUP = "all"
 LIMIT = 300.0
 """Seconds after which a scenario that has not finished is an error."""
+TURN_WINDOW = 0.2
+"""Seconds after a change in which turns are counted. An idle node takes about 0.6 turns in that time."""
 
 
 def lose_most_machines(nodes: int, seed: int) -> float:
@@ -84,9 +91,119 @@ def stop_together(nodes: int, seed: int) -> float:
     return simulation.now - began
 
 
-def _cluster(nodes: int, seed: int, *watchers: Watcher) -> tuple[Simulation, list[Process]]:
+def cut_off_quarter(nodes: int, seed: int, preset: str = "lan") -> float:
+    """Return the seconds until the small side of a partition has reported all of its leaves."""
+    leaves = Leaves()
+    simulation, processes = _cluster(nodes, seed, leaves, preset=preset)
+    # Without keys, a suspect whose address has not been validated gets more time, which would dominate.
+    simulation.advance(5 * simulation.config.probe_period)
+    large, small = processes[: -(nodes // 4)], processes[-(nodes // 4) :]
+    simulation.medium.partition([process.host for process in small])
+    return _time_leaves(simulation, leaves, small, large)
+
+
+def end_proxy(nodes: int, seed: int) -> float:
+    """Return the false deaths after the TCP proxy in front of a node exits, and datagrams briefly stall."""
+    accused = Accused()
+    simulation, (*_, proxied) = _cluster(nodes, seed, accused)
+    simulation.tcp.start_proxy(proxied.host)
+    simulation.tcp.reset()
+    _settle(simulation)
+    simulation.tcp.end_proxy(proxied.host)
+    simulation.block(proxied)
+    simulation.advance(0.4)
+    simulation.unblock(proxied)
+    simulation.advance(4.0)
+    return len(accused.dead)
+
+
+def restart_seeds(nodes: int, seed: int) -> float:
+    """Return the leaves that are reported after three seeds, which had stopped together, start again."""
+    leaves = Leaves()
+    simulation, processes = _cluster(nodes, seed, leaves)
+    seeds = [process.address for process in processes[:3]]
+    for process in processes:
+        simulation.seek(process, seeds)
+    for process in processes[:3]:
+        simulation.stop(process)
+    simulation.advance(3.0)
+    leaves.restart()
+    for address in seeds:
+        _join_when_ready(simulation, simulation.start(address, seeds=seeds))
+    make_whole(simulation)
+    return len(leaves.told)
+
+
+def lose_zone(nodes: int, seed: int) -> float:
+    """Return the most views that a survivor receives after a third of the machines are lost."""
+    leaves, views = Leaves(), Views(GROUP)
+    simulation, processes = _cluster(nodes, seed, leaves, views)
+    lost, survivors = processes[: nodes // 3], processes[nodes // 3 :]
+    views.restart()
+    for process in lost:
+        simulation.crash(process, silent=True)
+    _time_leaves(simulation, leaves, survivors, lost)
+    make_whole(simulation)
+    return max(len(views.times[process]) for process in survivors)
+
+
+def turns_of_stop(nodes: int, seed: int) -> float:
+    """Return the mean turns of an observer after a graceful stop."""
+    return _count_turns(nodes, seed, Simulation.stop)
+
+
+def turns_of_kill(nodes: int, seed: int) -> float:
+    """Return the mean turns of an observer after a process is killed."""
+    return _count_turns(nodes, seed, Simulation.crash)
+
+
+def turns_of_join(nodes: int, seed: int) -> float:
+    """Return the mean turns of an observer after a new node starts and joins the group."""
+
+    def join(simulation: Simulation, contact: Process) -> None:
+        _join_when_ready(simulation, simulation.start(address_of(nodes), seeds=[contact.address]))
+
+    return _count_turns(nodes, seed, join)
+
+
+def turns_of_merge(nodes: int, seed: int) -> float:
+    """Return the mean turns of an observer after a node that has joined the group alone gets a seed."""
+
+    def merge(simulation: Simulation, contact: Process) -> None:
+        process = simulation.start(address_of(nodes))
+        join_all(simulation, [process], GROUP)
+        simulation.advance(0.1)
+        simulation.seek(process, [contact.address])
+
+    return _count_turns(nodes, seed, merge)
+
+
+def _count_turns(nodes: int, seed: int, change: Callable[[Simulation, Process], None]) -> float:
+    """Apply a change to a random process, and return the mean turns of the others."""
+    turns = Turns()
+    simulation, observers = _cluster(nodes, seed, turns)
+    change(simulation, observers.pop(simulation.random.randrange(nodes)))
+    turns.counts.clear()
+    simulation.advance(TURN_WINDOW)
+    members = {process.host for process in simulation.processes.values()}
+    if any(process.node.reports.reported(GROUP).keys() != members for process in observers):
+        raise AssertionError(f"the change was not reported within {TURN_WINDOW:g} s (seed {seed})")
+    return fmean(turns.counts[process] for process in observers)
+
+
+def _join_when_ready(simulation: Simulation, process: Process) -> None:
+    """Join the group once the node has joined a cluster, as an application does."""
+    if process.node.joined or process.node.alone:
+        join_all(simulation, [process], GROUP)
+    else:
+        simulation.after(0.001, _join_when_ready, simulation, process)
+
+
+def _cluster(
+    nodes: int, seed: int, *watchers: Watcher, preset: str = "lan"
+) -> tuple[Simulation, list[Process]]:
     """Return an idle cluster whose nodes are all members of `GROUP`."""
-    simulation = Simulation(seed, watchers=watchers)
+    simulation = Simulation(seed, PRESETS[preset](), line=Line(latency=LATENCIES[preset]), watchers=watchers)
     processes = start_nodes(simulation, nodes)
     join_all(simulation, processes, GROUP)
     _settle(simulation)
@@ -96,7 +213,7 @@ def _cluster(nodes: int, seed: int, *watchers: Watcher) -> tuple[Simulation, lis
 def _settle(simulation: Simulation) -> None:
     """Let the start-up gossip end and the TCP connections open, and stop at a random probe phase."""
     make_whole(simulation)
-    simulation.advance(simulation.random.uniform(3.0, 4.0))
+    simulation.advance(simulation.random.uniform(3.0, 4.0) * simulation.config.probe_period)
 
 
 def _member(process: Process) -> str:

@@ -1,7 +1,7 @@
-"""Disables a mechanism by replacing one method with a stub, so that the library needs no switch for it.
+"""Disables a mechanism by replacing one function with a stub, so that the library needs no switch for it.
 
 A stub that has no effect would make a mechanism look useless, so each way in which that can happen is an
-error: a compiled caller, a renamed method, and a method that the scenario never calls.
+error: a compiled caller, a renamed function, and one that the scenario never calls.
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ FIX = "update sims/experiments/ablation/mechanisms.py"
 
 
 def do_nothing(*_: object, **__: object) -> None:
-    """Stand in for a method without a result."""
+    """Stand in for a function without a result."""
 
 
 def returning(value: object) -> Callable[..., object]:
@@ -37,31 +37,36 @@ def check_interpreted() -> None:
         )
 
 
-def find_method(target: str) -> tuple[type, str]:
-    """Resolve `module:Class.method` below `gossipgroups` to the class and the name. Raises `LookupError`."""
+def find_target(target: str) -> tuple[object, str]:
+    """Return the owner and name of a dotted path below `gossipgroups`. Raises `LookupError`."""
     path, _, name = target.rpartition(".")
     try:
         owner = resolve_name(f"gossipgroups.{path}")
-        method = inspect.getattr_static(owner, name)
+        function = inspect.getattr_static(owner, name)
     except (ImportError, AttributeError) as error:
         raise LookupError(f"cannot disable {target}: {error}; {FIX}") from error
-    if not inspect.isfunction(method):
-        raise LookupError(f"cannot disable {target}: it is not a plain method; {FIX}")
+    if not (inspect.isfunction(function) or isinstance(function, property)):
+        raise LookupError(f"cannot disable {target}: it is not a function, method or property; {FIX}")
     return owner, name
 
 
 @contextmanager
 def replaced(target: str, stub: Callable[..., object]) -> Iterator[None]:
-    """Replace a method in the whole process. Raises `LookupError` if it is missing or is never called."""
+    """Replace a function in the whole process. The stub receives the original, followed by its arguments.
+
+    Raises `LookupError` if the function is missing or is never called.
+    """
     check_interpreted()
+    owner, name = find_target(target)
+    original = getattr(owner, name)
     was_called = False
 
-    def method(*args: Any, **kwargs: Any) -> object:
+    def function(*args: Any, **kwargs: Any) -> object:
         nonlocal was_called
         was_called = True
-        return stub(*args, **kwargs)
+        return stub(original, *args, **kwargs)
 
-    with mock.patch.object(*find_method(target), method):
+    with mock.patch.object(owner, name, property(function) if isinstance(original, property) else function):
         yield
     if not was_called:
         raise LookupError(f"disabling {target} had no effect, because the scenario never calls it; {FIX}")

@@ -19,6 +19,7 @@ from sims.measures.leaves import Leaves
 from sims.measures.membership import Membership
 from sims.measures.removals import Notice, Removals, between
 from sims.measures.traffic import Traffic
+from sims.measures.views import Views
 
 HEAD_START = 10.0
 """Seconds that the seed runs alone, as in the paper."""
@@ -62,6 +63,7 @@ class Run:
     removals: Removals
     traffic: Traffic
     leaves: Leaves
+    views: Views
     processes: list[Process]
 
     @property
@@ -144,8 +146,9 @@ Figure = tuple[str, int | None, float | int | None]
 
 
 def _start(case: Case) -> Run:
-    membership, removals, traffic, leaves = Membership(case.seed), Removals(), Traffic(), Leaves()
-    watchers = (membership, removals, traffic, leaves)
+    membership, removals, traffic = Membership(case.seed), Removals(), Traffic()
+    leaves, views = Leaves(), Views(GROUP)
+    watchers = (membership, removals, traffic, leaves, views)
     simulation = Simulation(case.seed, Config.lan(), cost=COST, watchers=watchers)
     processes = [simulation.start(address_of(0))]
     simulation.advance(HEAD_START)
@@ -157,7 +160,7 @@ def _start(case: Case) -> Run:
     simulation.advance_until(
         lambda: all(history.size == case.nodes for history in membership.of()), within=BOOT_LIMIT, every=1.0
     )
-    return Run(case, simulation, membership, removals, traffic, leaves, processes)
+    return Run(case, simulation, membership, removals, traffic, leaves, views, processes)
 
 
 def _started(run: Run) -> Iterator[Figure]:
@@ -191,6 +194,7 @@ def _fault(run: Run) -> Iterator[Figure]:
     run.membership.restart()
     removals.restart()
     run.leaves.restart()
+    run.views.restart()
     began = simulation.now
     addresses = {process.address for process in run.processes}
     faulty = {process.address for process in run.faulty}
@@ -236,17 +240,18 @@ def _considered_live(run: Run, healthy: set[Address], faulty: set[Address]) -> f
 
 
 def _group_views(run: Run, since: float, healthy: set[Address]) -> Iterator[Figure]:
-    """Yield how healthy nodes reported the leaves. Those that a node reports together are one view."""
+    """Yield how healthy nodes reported the leaves."""
     observers = [process for process in run.processes if process.address in healthy]
     times = [
         [time for member in run.faulty for time in run.leaves.times([observer], member.host)]
         for observer in observers
     ]
     is_complete = all(len(reported) == len(run.faulty) for reported in times)
-    views = [len(set(reported)) for reported in times]
+    views = [len(run.views.times[observer]) for observer in observers]
     yield "last leave, s", None, max(map(max, times)) - since if is_complete else None
     yield "views with leaves, median", None, median(views)
     yield "views with leaves, max", None, max(views)
+    yield "batches of leaves, max", None, max(len(set(reported)) for reported in times)
     yield (
         "unconverged leaves",
         None,

@@ -10,21 +10,22 @@ from click.testing import CliRunner
 
 from gossipgroups.protocol import node
 from gossipgroups.protocol.swim.closed_port_hosts import ClosedPortHosts
+from gossipgroups.protocol.swim.live import LiveSet
 from sims.experiments import __main__ as run_several
 from sims.experiments.ablation import EXPERIMENT, Case, run, tables
 from sims.experiments.ablation.mechanisms import MECHANISMS
-from sims.experiments.ablation.stubs import find_method, replaced, returning
+from sims.experiments.ablation.stubs import find_target, replaced, returning
 from sims.experiments.experiment import PLOT, ROWS, RUN, read_rows
 
 pytestmark = pytest.mark.usefixtures("untraced")
 
-TARGET = "protocol.swim.closed_port_hosts:ClosedPortHosts.may_withhold"
+TARGET = "protocol.swim.closed_port_hosts.ClosedPortHosts.may_withhold"
 
 
 @pytest.mark.parametrize("name", MECHANISMS)
 def test_target_exists(name: str) -> None:
-    owner, method = find_method(MECHANISMS[name].target)
-    assert method in vars(owner)
+    owner, function = find_target(MECHANISMS[name].target)
+    assert function in vars(owner)
 
 
 @pytest.mark.parametrize(
@@ -42,6 +43,16 @@ def test_renamed_target_fails_before_any_run(target: str, monkeypatch, tmp_path:
     assert isinstance(result.exception, LookupError)
     assert f"cannot disable {target}" in str(result.exception)
     assert not list(tmp_path.iterdir())
+
+
+def test_stub_can_wrap_the_original() -> None:
+    with replaced(TARGET, lambda original, *arguments: not original(*arguments)):
+        assert ClosedPortHosts().may_withhold("10.0.0.1", 0.0)
+
+
+def test_stub_of_a_property_is_a_property() -> None:
+    with replaced("protocol.swim.live.LiveSet.healthy", returning(7)):
+        assert LiveSet().healthy == 7
 
 
 def test_stub_is_removed_after_an_error() -> None:
@@ -82,4 +93,4 @@ def test_table_counts_gains_and_losses() -> None:
     labels = {"mechanism": "m", "situation": "s", "nodes": 4, "cost": "c"}
     pairs = [(1, 9), (2, 7), (3, 3), (6, 5), (4, 8)]
     (table,) = tables([{**labels, "with": enabled, "without": disabled} for enabled, disabled in pairs])
-    assert table.rows == (("m", "s", 4, "c", 3, 7, 5, 3, 1),)
+    assert table.rows == (("m", "s", 4, "c", 3, 7, 6, 9, 5, 3, 1),)

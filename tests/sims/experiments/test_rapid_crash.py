@@ -26,7 +26,7 @@ def test_only_case_has_the_size_of_the_paper() -> None:
 def test_views_and_traffic_are_reported() -> None:
     rows, views, traffic = measure(15.0)
     assert views["first removal, s"] <= views["all ten known to all, s"] <= views["last leave callback, s"]
-    assert 1 <= views["views per node: median"] <= views["max"] <= 2
+    assert 1 <= views["views per node: median"] <= views["max"] <= views["callback batches: max"] <= 2
     assert views["unconverged leaves"] == views["false removals"] == 0
     assert traffic.rows[-1][:2] == (SCENARIO, 8)
     drawing = Figure()
