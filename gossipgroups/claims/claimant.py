@@ -92,7 +92,7 @@ class Claimant:
         self._count = job.shards or 1
         self._node_id = node_id
         self._distance = distance
-        self._probation = Probation()
+        self.probation = Probation()
         self._incarnation = 0
         self._claim_at = now + STABLE_TIME
         self._rebalance_at = now
@@ -114,7 +114,7 @@ class Claimant:
         cohort = [other for other in everyone if other.claim.arguments == own.arguments]
         peers = [other for other in cohort if other.node_id != self._node_id]
         is_mixed = any(other.claim.is_legacy for other in others)
-        self.deadline, self.obstacle = self._probation.deadline, None
+        self.deadline, self.obstacle = self.probation.deadline, None
         self.tokens.observe(others)
 
         claimed_elsewhere = running_elsewhere = 0
@@ -165,7 +165,7 @@ class Claimant:
 
     def _describe(self, others: Collection[Participant], local: Conditions, now: float) -> Claim:
         """Return the current claim with this node's new eligibility."""
-        probation, running = self._probation, self.claim.running
+        probation, running = self.probation, self.claim.running
         if local.node.incarnation != self._incarnation:
             self._incarnation = local.node.incarnation
             self.tokens.keep(running)  # others may have run the waiting shards meanwhile
@@ -207,7 +207,7 @@ class Claimant:
         surplus = self.claim.running & ~kept
         unwanted = surplus if surplus and self._is_due(self._rebalance_at, now) else 0
         if lost := self.overlap & ~resolve(candidates)[index]:
-            self._probation.restart()
+            self.probation.restart()
         if resting := self.claim.waiting & local.resting:  # another candidate may be able to start them now
             released = candidates[index]._replace(waiting=self.claim.waiting & ~resting)
             without = (*candidates[:index], released, *candidates[index + 1 :])

@@ -76,6 +76,10 @@ RULES = {
         (JobTable._check_for_pause, "self._paused_at = now", "pass"),
         ("stale", Case(faults=(Fault("pause", "a", down=45, at=1), Fault("crash", "b", down=70)))),
     ),
+    "a paused node returns on probation": (
+        (LocalJob.end_outdated_runs, "self.claimant.probation.restart()", "pass"),
+        ("starts", Case(faults=(Fault("pause", "b", down=30, up=3, times=14),), preset="wan")),
+    ),
     "callers without a quorum block nobody": (
         (claimant._leading_arguments, "not is_mixed and", "False and"),
         (

@@ -157,6 +157,7 @@ class LocalJob:
         """Cancel the runs that other members may have replaced. A majority lease ends by itself."""
         if self.job.majority is None and self.offers and self._has_waiters:
             self._failed |= self.claimant.claim.running
+            self.claimant.probation.restart()  # as if it had lost the conflicts that this prevents
             self._log.report_overlap(self.claimant.claim.running)
 
     def step(self, others: Collection[Participant], standing: Standing, now: float) -> None:
