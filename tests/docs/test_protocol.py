@@ -30,6 +30,7 @@ from gossipgroups.protocol.ids import MAX_NAME, Address, NodeId, Peer, unpack_ad
 from gossipgroups.protocol.node import Node
 from gossipgroups.protocol.registers import (
     MAX_CAPABILITIES,
+    PROTOCOLS,
     GroupRegister,
     NodeRegister,
     PresenceRegister,
@@ -39,6 +40,7 @@ from gossipgroups.protocol.registers import (
 )
 from gossipgroups.protocol.status import Status
 from gossipgroups.protocol.swim.order import phase, skip
+from gossipgroups.protocol.swim.probe import ACTIONS, Do
 from gossipgroups.protocol.swim.suspicion import Suspicion
 from gossipgroups.protocol.wire import messages
 from gossipgroups.protocol.wire.codec import pack_payload, pack_section, unpack_payload
@@ -392,6 +394,29 @@ def test_suspicion_table_matches_code() -> None:
                 suspicion.confirm(NodeId(bytes([accuser] * 8)), messages.SILENT, 0.0)
             computed.append(f"{suspicion.deadline(int(nodes), int(nodes) - 2):.1f}")
         assert stated == computed, (preset, nodes)
+
+
+def test_probe_purpose_table_matches_code() -> None:
+    actions = {
+        "nothing": Do.NOTHING,
+        "report it alive": Do.ANSWER,
+        "discard the report": Do.DROP_DEATH,
+        "accept the report, without relays": Do.ACCEPT_DEATH,
+        "accuse": Do.ACCUSE,
+        "accuse if a relay nacked": Do.ACCUSE_IF_NACKED,
+        "accuse, and stop waiting": Do.ACCUSE_AND_END,
+        "as on a timeout": Do.TIME_OUT,
+    }
+    rows = _table("purpose", "target", "ack", "timeout", "closed port")
+    assert {name.strip("`"): tuple(actions[cell] for cell in cells) for name, _, *cells in rows} == {
+        purpose.name: row for purpose, row in ACTIONS.items()
+    }
+
+
+def test_version_table_ends_with_current_version() -> None:
+    versions = [int(row[0]) for row in _table("version", "first release", "introduced")]
+    assert versions == list(range(PROTOCOLS >> 4, PROTOCOLS % 16 + 1))
+    assert f"`{PROTOCOLS:#x}`" in DOCUMENT
 
 
 def test_probe_order_table_matches_code() -> None:
