@@ -66,6 +66,7 @@ class Sweep:
         self._random = random
         self._responders: list[NodeId] = []
         self._size = 0
+        """The latest sweep's targets, plus the peers that it skipped because they were already accused."""
         self._is_wanted = False
         """Whether a probe since the last sweep has suggested that more peers are gone."""
         self._is_urgent = False
@@ -126,12 +127,16 @@ class Sweep:
         others = [peer for peer in peers if peer not in targets]
         while others and len(targets) < SWEEP_SIZE:
             targets.append(others.pop(self._random.randrange(len(others))))
-        self._responders, self._size = [], len(targets)
+        self._responders, self._size = [], len(targets) + len(accused)
         return targets
 
     def relays(self) -> list[NodeId]:
-        """Return the relay for the next silent peer, or none if most peers have acked."""
-        if not self._responders or (len(self._responders) > self._size // 2 and not self._is_repeating):
+        """Return the relay for the next silent peer, or none unless this node is in a minority.
+
+        Half of a cluster needs no help, and would only take over the other half's jobs sooner.
+        """
+        is_minority = len(self._responders) + 1 < self._size - len(self._responders)
+        if not (self._responders and (is_minority or self._is_repeating)):
             return []
         # One each, in rotation, because a relay limits the concurrent requests of an origin.
         self._responders.append(self._responders.pop(0))
@@ -150,4 +155,4 @@ class Sweep:
             )
 
     def _are_most_silent(self) -> bool:
-        return self._live.silent > self._live.healthy + len(self._live.busy)
+        return 2 * self._live.silent > len(self._live)

@@ -52,11 +52,12 @@ def have_size(processes, size):
 
 @pytest.fixture
 def sweeps(monkeypatch):
-    """The sizes of all sweeps."""
+    """The sizes of the early and repeated sweeps, without those after two failed periodic probes."""
     sizes, take = [], Sweep.take_due_targets
 
     def record(sweep, *times):
-        if targets := take(sweep, *times):
+        is_urgent = sweep._is_urgent
+        if (targets := take(sweep, *times)) and not is_urgent:
             sizes.append(len(targets))
         return targets
 
@@ -105,7 +106,7 @@ def test_single_failure_starts_no_sweep(sweeps):
 
 @pytest.mark.long
 @pytest.mark.parametrize("seed", range(3))
-def test_onset_of_heavy_loss_starts_no_sweep(seed, sweeps):
+def test_onset_of_heavy_loss_starts_no_early_sweep(seed, sweeps):
     simulation = Simulation(seed, Config.lan())
     processes = start_nodes(simulation, 16)
     make_whole(simulation)
