@@ -77,6 +77,7 @@ def test_compiled_protocol_is_refused_or_skipped(names, exit_code, monkeypatch, 
     assert not list(tmp_path.iterdir())
 
 
+@pytest.mark.long
 def test_command_measures_the_gain_of_one_mechanism(tmp_path: Path) -> None:
     arguments = ["--mechanism=awaited-probes", "--repetitions=2", "--jobs=1", f"--out={tmp_path}"]
     result = CliRunner().invoke(EXPERIMENT.command(), arguments)
