@@ -199,6 +199,13 @@ def test_relative_links_resolve() -> None:
     assert missing == []
 
 
+def test_manual_stays_within_its_word_limit() -> None:
+    """New topics must displace detail. Words are counted as by `wc -w`, without the generated appendix."""
+    pages = set(DOCUMENTS) - {ROOT / "CONTRIBUTING.md", ROOT / "docs" / "results.md"}
+    words = {str(page.relative_to(ROOT)): len(page.read_text("utf-8").split()) for page in sorted(pages)}
+    assert sum(words.values()) <= 46_000, words
+
+
 def test_parser_finds_known_blocks() -> None:
     assert any(block.document.name == "README.md" for block in PYTHON)
     assert any(command[:2] == ["gossipgroups", "demo"] for _, command in COMMANDS)
