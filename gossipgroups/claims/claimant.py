@@ -22,6 +22,7 @@ from gossipgroups.claims.fencing import Tokens
 from gossipgroups.claims.job import Arguments, Job
 from gossipgroups.claims.probation import Probation
 from gossipgroups.claims.record import Claim, Participant, shards_in
+from gossipgroups.claims.takeover import DELAY_PERIODS
 from gossipgroups.protocol.ids import NodeId
 
 STABLE_TIME = 1.0
@@ -35,7 +36,9 @@ class NodeConditions(NamedTuple):
 
     wall_time: float = 0.0
     claim_from: float = -inf
-    """Before this time, it may have met only other restarted seeds, or may be cut off from most members."""
+    """Before this time, it may have met only other restarted seeds."""
+    takeover_at: float = -inf
+    """Before this time, it may be cut off from members that still run their shards (`takeover.py`)."""
     is_minority: bool = False
     """Whether it has lost contact with most of the group."""
     incarnation: int = 0
@@ -136,8 +139,7 @@ class Claimant:
 
         cancelled = old.running & (must_stop | unwanted | local.failed)
         waiting = old.waiting & assigned & ~unwanted
-        claim_at = max(local.node.claim_from, -inf if local.is_preferred else self._claim_at)
-        added = assigned & ~(claimed_elsewhere | old.claimed) if self._is_due(claim_at, now) else 0
+        added = self._claimable(assigned & ~(claimed_elsewhere | old.claimed), local, now)
         if local.is_unresponsive:  # older releases still assign it shards
             waiting = added = 0
         exclusive = (waiting | added) & permitted & ~claimed_elsewhere
@@ -222,6 +224,17 @@ class Claimant:
             self.obstacle = "weight and limit are ignored while a member runs 0.3.0; finish the upgrade"
         elif idle and any(candidate.tier is not Tier.SUSPECT for candidate in candidates):
             self.obstacle = f"the members' limits leave {idle} shard(s) idle; raise limit, or add members"
+
+    def _claimable(self, free: int, local: Conditions, now: float) -> int:
+        """Return these free shards, or none if the node must still wait."""
+        node = local.node
+        if free and now < node.takeover_at:
+            self.obstacle = (
+                f"most members were lost and may still run it, so takeovers wait for {DELAY_PERIODS} probe "
+                "periods; check the network"
+            )
+        claim_at = max(node.claim_from, node.takeover_at, -inf if local.is_preferred else self._claim_at)
+        return free if self._is_due(claim_at, now) else 0
 
     def _permission(self, peers: list[Participant], local: Conditions, now: float) -> tuple[int, int]:
         """Return the shards that are this node's unless another node claims them, and those to cancel."""

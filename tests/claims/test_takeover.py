@@ -56,10 +56,11 @@ def takeover(kind, lost, hosts="abcde", down=40, **options):
 
 @pytest.mark.long
 @pytest.mark.usefixtures("untraced")
-def test_survivors_of_a_mass_failure_take_over_after_the_delay():
+def test_survivors_of_a_mass_failure_take_over_after_the_delay(caplog):
     case, starts = takeover("vanish", "cde")
     assert len(starts) == 6
     assert DELAY < min(starts) <= max(starts) < 7 + DELAY + handover(case)
+    assert caplog.text.count("needs attention: most members were lost") == 2, "once by each survivor"
 
 
 @pytest.mark.long

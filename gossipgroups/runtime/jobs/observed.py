@@ -139,7 +139,7 @@ class Roster:
         """Return whether this node has lost contact with most members."""
         return 2 * (len(self._nodes) - self.count_of(suspects)) < self._expected_size(len(self._nodes), now)
 
-    def claim_from(self, silent: set[NodeId], now: float) -> float:
+    def takeover_at(self, silent: set[NodeId], now: float) -> float:
         """Return the time before which this node claims nothing, given the suspects that are not busy."""
         return self._takeover.ends_at(len(self._nodes), self.count_of(silent), now)
 

@@ -246,15 +246,16 @@ class JobTable:
             local.refuse(writer.limit_error)
             writer.limit_error = None
         running = roster.running[local.job.shards is None]
-        claim_from = self._claim_from
+        takeover_at = -inf
         if local.job.majority is None:  # a lease already excludes the other side of a partition
-            claim_from = max(claim_from, roster.claim_from(self._suspects - self._snapshot.busy, now))
+            takeover_at = roster.takeover_at(self._suspects - self._snapshot.busy, now)
         standing = roster.standing(local.job)._replace(
             is_paused=self._is_suspended or now < self._alone_until,
             may_yield=local.is_running and len(running) > 1,
             node=NodeConditions(
                 wall_time=self._wall_time(),
-                claim_from=claim_from,
+                claim_from=self._claim_from,
+                takeover_at=takeover_at,
                 is_minority=roster.is_minority(self._suspects, now),
                 incarnation=self._incarnation,
             ),
