@@ -112,7 +112,6 @@ def test_config_fields_have_the_expected_effects() -> None:
     assert planned("lan", 32, 0.05, probe_timeout_min=0.2).ack_wait == 0.2
 
 
-@pytest.mark.long
 def test_encryption_adds_only_envelope_overhead() -> None:
     prediction = planned("lan", 32, 0.0)
     for plain, sealed in (
@@ -236,7 +235,6 @@ def test_json_output_matches_the_plan_api() -> None:
     assert report["config"]["silent_timeout"] == Config.wan().silent_timeout
 
 
-@pytest.mark.long
 def test_text_output_includes_every_figure() -> None:
     result = invoke("--nodes", "32", "--groups", "1000", "--members", "4", "--set", "probe_period=2")
     assert result.exit_code == 0, result.output
