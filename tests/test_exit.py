@@ -176,6 +176,7 @@ def test_non_daemon_thread_may_wait_for_the_main_thread(peer):
     assert output == ["joined", "cleaned up"]
 
 
+@pytest.mark.long
 def test_job_and_its_cleanup_may_use_a_pool_of_the_main_thread(peer):
     output = peer.run("""
         from concurrent.futures import ThreadPoolExecutor
@@ -191,6 +192,7 @@ def test_job_and_its_cleanup_may_use_a_pool_of_the_main_thread(peer):
     assert output == ["cleaned up"]
 
 
+@pytest.mark.long
 @pytest.mark.skipif((3, 12) <= sys.version_info < (3, 12, 3), reason="no thread can start at exit")
 def test_warning_if_an_executor_keeps_the_process_running_without_its_jobs(peer):
     process = peer.start("""
@@ -204,6 +206,7 @@ def test_warning_if_an_executor_keeps_the_process_running_without_its_jobs(peer)
     assert process.communicate(timeout=LIMIT) == ("cleaned up\n", "")
 
 
+@pytest.mark.long
 def test_coordinators_drain_concurrently(peer):
     output = peer.run("""
         together = threading.Barrier(2)

@@ -395,6 +395,7 @@ gossipgroups.get_coordinator("gossip:///finalisers", "early").start()
 """
 
 
+@pytest.mark.long
 def test_start_during_interpreter_shutdown_is_refused():
     command = [sys.executable, "-c", START_AT_EXIT]
     result = subprocess.run(command, capture_output=True, text=True, timeout=LIMIT, check=True)
@@ -537,6 +538,7 @@ print("ok")
 """
 
 
+@pytest.mark.long
 @pytest.mark.skipif(not hasattr(os, "fork"), reason="requires os.fork")
 def test_exit_in_forked_child_preserves_the_original_exception() -> None:
     result = run_script(FORK_IN_A_BLOCK)
@@ -601,6 +603,7 @@ def test_failure_to_start_callback_thread_leaks_no_node(
             assert b.create_group("workers").get(LIMIT) is True
 
 
+@pytest.mark.long
 @pytest.mark.skipif(not hasattr(os, "fork"), reason="requires os.fork")
 def test_forked_child_must_create_its_own_coordinator() -> None:
     result = run_script(FORK)

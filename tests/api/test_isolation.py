@@ -162,6 +162,7 @@ async def test_both_nodes_of_a_split_pair_are_isolated(
         assert len(of_type(seen["a"], Reconnected)) == len(of_type(seen["b"], Reconnected)) == 1
 
 
+@pytest.mark.long
 async def test_isolation_events_reach_asyncio_programs(
     network: SimulatedNetwork, autojump_clock: MockClock
 ) -> None:

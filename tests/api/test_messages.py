@@ -389,6 +389,7 @@ async def test_failure_of_a_routed_request_names_its_cause(network, autojump_clo
         nursery.cancel_scope.cancel()
 
 
+@pytest.mark.long
 async def test_burst_of_routed_requests_queues_up_to_a_limit(network, autojump_clock, monkeypatch):
     async def ask(number):
         try:

@@ -82,6 +82,7 @@ def test_small_values_are_quoted_in_full(value):
     assert shortened(value) == repr(value)
 
 
+@pytest.mark.long
 @given(
     st.recursive(
         st.sampled_from([None, True, -(2**63), 2**64 - 1, 0.5, bytes(200), bytearray(3), memoryview(b"a")])

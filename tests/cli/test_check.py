@@ -156,6 +156,7 @@ def test_port_in_use_is_reported() -> None:
         assert found["wrong"] == ["bind", "nobody"]
 
 
+@pytest.mark.long
 def test_wrong_advertised_address_is_reported() -> None:
     with node("one") as one:
         address = ready(one)

@@ -630,6 +630,7 @@ def test_node_runs_stdin_operations_and_exits_at_eof() -> None:
         assert joins == ["g"], "only the watched group's join should be printed, once"
 
 
+@pytest.mark.long
 def test_node_exits_on_broken_stdout_pipe() -> None:
     arguments = [*RUN, "node", "--alone", "--stdin", "--json"]
     with subprocess.Popen(
@@ -674,6 +675,7 @@ def node_with_full_stdout(*, blocking: bool) -> Iterator[tuple[subprocess.Popen[
             node.kill()
 
 
+@pytest.mark.long
 @pytest.mark.skipif(not hasattr(fcntl, "F_SETPIPE_SZ"), reason="resizing a pipe requires Linux")
 def test_full_stdout_does_not_block_shutdown() -> None:
     with node_with_full_stdout(blocking=True) as (node, _):
@@ -681,6 +683,7 @@ def test_full_stdout_does_not_block_shutdown() -> None:
         assert node.wait(SECONDS) == 0
 
 
+@pytest.mark.long
 @pytest.mark.skipif(not hasattr(fcntl, "F_SETPIPE_SZ"), reason="resizing a pipe requires Linux")
 def test_full_nonblocking_stdout_loses_no_lines() -> None:
     with node_with_full_stdout(blocking=False) as (node, lines):

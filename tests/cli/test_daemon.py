@@ -74,6 +74,7 @@ def test_ignored_sighup_stays_ignored():
         assert node.event("Stopping")["cause"] == "SIGTERM"
 
 
+@pytest.mark.long
 def test_inherited_signal_settings_hide_neither_a_failed_command_nor_sigterm():
     setup = "signal.signal(signal.SIGCHLD, signal.SIG_IGN); signal.pthread_sigmask(signal.SIG_BLOCK, {15})"
     with running(*NODE, *on_change("exit 3"), command=after(setup)) as node:
@@ -126,6 +127,7 @@ def test_overflow_is_counted_and_order_preserved(full_pipe, monkeypatch):
     assert (output.drain(SECONDS), output.unwritten_count) == (True, 0)
 
 
+@pytest.mark.long
 @only_on_linux
 def test_output_resumes_after_a_full_disk_with_whole_lines_and_a_count(tmp_path):
     log, errors = tmp_path / "log", []
@@ -164,6 +166,7 @@ def test_events_that_are_unwritten_at_exit_are_counted():
     ]
 
 
+@pytest.mark.long
 def test_blocked_stderr_stops_neither_the_node_nor_its_exit(full_pipe, tmp_path):
     log = tmp_path / "log"
     setup = """

@@ -80,6 +80,7 @@ def test_shards_are_listed_as_ranges_with_those_that_nobody_runs():
     assert job["warnings"] == ["nobody runs 8, 12-15", "several members run 9"]
 
 
+@pytest.mark.long
 @given(st.integers(0, 2**MAX_SHARDS - 1))
 def test_ranges_cover_exactly_the_shards(bits):
     (row,) = job_rows(snapshot_of(claim(Job("g", b"", MAX_SHARDS), 1, running=bits)))[1]
@@ -258,6 +259,7 @@ def test_jobs_follow_a_handover_locally_and_over_the_network():
         wait_until(lambda: rows("jobs", "--seeds", str(address_of(two))) == rows("jobs"), "equal rows")
 
 
+@pytest.mark.long
 def test_claim_groups_are_hidden_from_other_commands():
     with running("node", "--json", "--alone", "--member-id", "watcher") as node:
         seed = node.event("Started")["address"]

@@ -35,6 +35,7 @@ def view_of(group, before, after):
     return View(group, frozenset(after), after, joined, left, converged=True)
 
 
+@pytest.mark.long
 @given(st.lists(st.dictionaries(st.sampled_from("abc"), st.booleans()), min_size=2))
 def test_coalesced_view_is_the_difference_between_first_and_last_state(steps):
     states = [{}]
@@ -223,6 +224,7 @@ async def test_empty_group_is_reported_within_a_bound(monkeypatch, autojump_cloc
     assert await first_runs(monkeypatch, seeds=["seed-1"], backends=[], bind=bind) == {"seed-1": (delay, [])}
 
 
+@pytest.mark.long
 def test_node_applies_the_wait_for_peers_and_the_interval():
     arguments = "--alone", "--json", "--watch", "g", "--bind", f"127.0.0.1:{free_port()}"
     command = "--on-change", "false", "--on-change-interval", "1h"

@@ -265,6 +265,7 @@ def test_slow_cleanup_is_shown_with_the_library_warning(monkeypatch):
     assert "of job of 'g', although cancelled" in text
 
 
+@pytest.mark.long
 def test_lost_majority_is_given_as_the_reason():
     error = failure_of(Workers(majority=Majority(of=3)).program, (Wait(8), Partition({"beta"}), Wait(8)))
     ends = {(run.host, run.reason) for run in entries_of(error, JobChange) if run.change == "cancelling"}
@@ -379,6 +380,7 @@ def test_failure_can_be_pickled_and_grouped():
         history_of(copy)
 
 
+@pytest.mark.long
 def test_failure_writes_its_whole_history_as_a_page(tmp_path):
     page = tmp_path / "failure.html"
     Schedule(HOSTS).play(Workers().program, within=0, html=page)

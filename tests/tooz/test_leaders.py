@@ -81,6 +81,7 @@ candidates = st.dictionaries(
 )
 
 
+@pytest.mark.long
 @given(candidates, candidates)
 def test_candidates_with_higher_terms_never_displace_the_leader(
     members: dict[str, Any], garbage: dict[str, Any]

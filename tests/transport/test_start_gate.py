@@ -41,6 +41,7 @@ async def test_batch_starts_together_despite_short_pause(autojump_clock: MockClo
     assert released - max(arrived for arrived, _ in times) <= 2 * MAX_QUIET_PERIOD
 
 
+@pytest.mark.long
 async def test_continuous_arrivals_cause_bounded_delay(autojump_clock: MockClock) -> None:
     times = await _pass([QUIET_PERIOD / 2] * round(5 * MAX_START_DELAY / QUIET_PERIOD))
     assert max(released - arrived for arrived, released in times) == pytest.approx(MAX_START_DELAY)

@@ -70,6 +70,7 @@ def test_label_lists_cover_the_reasons_in_the_source():
     assert used["ReachedLimit"] == set(stats.LIMIT_NAMES)
 
 
+@pytest.mark.long
 @given(st.sets(st.binary(min_size=1) | st.text(min_size=1).map(str.encode), max_size=10))
 @example({b"\xff", rb"\udcff", rb"\u005cudcff", b"\r", rb"\u000d", b"\x1b[2J", b"\0"})
 def test_each_group_id_gets_its_own_printable_series(groups):

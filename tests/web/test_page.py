@@ -98,6 +98,7 @@ def test_page_updates_as_members_join_and_leave(browser: webdriver.Chrome) -> No
         assert console_messages(browser) == []
 
 
+@pytest.mark.long
 def test_page_and_metrics_show_a_busy_member(browser):
     with a_coordinator("host-1") as one, serving(one) as url:
         seeds = ("--seeds", str(address_of(one)), "--cluster", "page", "--preset", "local")

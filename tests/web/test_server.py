@@ -65,6 +65,7 @@ check("[::]", 8082, "127.0.0.1")
 """
 
 
+@pytest.mark.long
 def test_wildcards_serve_their_address_families_and_print_loopback(lab):
     subprocess.run([*lab.host().within, sys.executable, "-c", WILDCARDS], check=True, timeout=LIMIT)
 
@@ -94,6 +95,7 @@ def test_bad_min_nodes_is_refused(value):
         make_app(a_coordinator("a"), min_nodes=value)
 
 
+@pytest.mark.long
 def test_node_is_not_ready_below_min_nodes():
     with running("node", "--alone", "--http", "0", "--min-nodes", "3", "--json") as node:
         reply = get(node.event("Serving")["url"] + "ready")
