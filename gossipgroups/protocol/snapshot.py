@@ -143,8 +143,8 @@ class Snapshot:
     """The views of the `CLAIM_GROUPS`, which `views` omits."""
     busy: frozenset[NodeId] = frozenset()
     """The suspects whose processes are still running."""
-    silent_deaths: int = 0
-    """Counts the nodes that were declared dead without a sign that they had exited."""
+    lost: frozenset[NodeId] = frozenset()
+    """The nodes that were declared dead without a sign that they had exited."""
 
     def groups(self) -> frozenset[str]:
         """Return the groups that exist."""
@@ -197,7 +197,7 @@ class Snapshot:
 
     def next(self, state: State, sequence: int) -> Snapshot:
         """Build the next snapshot, consuming the changes recorded in `state`."""
-        views, claims = self.views, self.claims
+        views, claims, lost = self.views, self.claims, self.lost
         registers: Mapping[NodeId, NodeRegister] = self.registers
         if changed_claims := state.changed_groups.intersection(CLAIM_GROUPS):
             claims = {**claims, **{group: MappingProxyType(state.shown(group)) for group in changed_claims}}
@@ -213,9 +213,9 @@ class Snapshot:
             )
             state.changed_groups.clear()
         if state.nodes_changed:
-            registers = state.replica.nodes.copy()
+            registers, lost = state.replica.nodes.copy(), frozenset(state.live.lost)
             state.nodes_changed = False
-        return Snapshot(views, registers, sequence, claims, state.live.busy, state.live.silent_deaths)
+        return Snapshot(views, registers, sequence, claims, state.live.busy, lost)
 
     def _presence(self, group: str, member: str) -> PresenceRegister:
         presence = self.view(group).get(member)

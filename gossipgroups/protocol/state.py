@@ -212,6 +212,8 @@ class State:
         elif new is not old:
             # Backdate by the tombstone's age, because the report may have arrived late.
             self.sightings.changed_at[node_id] = self.tombstones.now - self.tombstones.age(register)
+        if new is not Status.DEAD:
+            self.live.lost.discard(node_id)
         was_live = old is not None and old.live
         is_live = new is not None and new.live
         if is_live != was_live and register.speaks_only_version_1:

@@ -49,27 +49,20 @@ class ViewReports:
         self._live = live
         self._longest_hold = HOLD_PERIODS * probe_period
         self._holds: dict[str, _Hold] = {}
-        self._lost: set[NodeId] = set()
-        """The dead nodes that fell silent, as opposed to processes that ended on a running machine."""
         self._refuted_at: dict[NodeId, float] = {}
         self.followed: Container[str] = ()
         """The groups for which the application wants whole views as well as events."""
         self.unpublished: dict[str, Report] = {}
         """The latest report of each followed group that is due. Cleared by the caller."""
 
-    def node_changed(self, old: NodeRegister, new: NodeRegister, now: float, *, was_silent: bool) -> None:
-        """Record a peer's death or refutation. `was_silent` is whether it was a suspect with an open port."""
-        if new.status is Status.DEAD:
-            if was_silent:
-                self._lost.add(new.node_id)
-        elif old.status is not Status.ALIVE:
-            self._lost.discard(new.node_id)
-            if new.incarnation > old.incarnation:
-                self._refuted_at[new.node_id] = now
+    def node_changed(self, old: NodeRegister, new: NodeRegister, now: float) -> None:
+        """Record a peer's refutation, if this change is one."""
+        is_accused = old.status is not Status.ALIVE
+        if is_accused and new.status is not Status.DEAD and new.incarnation > old.incarnation:
+            self._refuted_at[new.node_id] = now
 
     def forget(self, node_id: NodeId) -> None:
         """Release the state of a peer whose register was removed."""
-        self._lost.discard(node_id)
         self._refuted_at.pop(node_id, None)
 
     def add(self, group: str, before: Mapping[str, PresenceRegister], report: Report, now: float) -> None:
@@ -106,7 +99,7 @@ class ViewReports:
         self, before: Mapping[str, PresenceRegister], suspects: set[NodeId], now: float
     ) -> bool:
         """Return whether a report removes a lost node, and enough reliable nodes fell silent with it."""
-        lost = self._lost.intersection(record.node_id for record in before.values())
+        lost = self._live.lost.intersection(record.node_id for record in before.values())
         since = now - REFUTATION_MEMORY
         reliable = sum(self._refuted_at.get(node_id, -inf) < since for node_id in lost | suspects)
         return bool(lost) and reliable >= MIN_SILENT_NODES

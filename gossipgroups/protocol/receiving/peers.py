@@ -59,9 +59,7 @@ class PeerLifecycle:
             if sender is None and accuser in (None, self.state.me):
                 self._check_isolation(now)
         if old is not None:
-            suspicion = self.detector.suspicions.get(new.node_id)
-            was_silent = suspicion is not None and not suspicion.has_closed_port
-            self.views.node_changed(old, new, now, was_silent=was_silent)
+            self.views.node_changed(old, new, now)
         self.detector.status_changed(new, now)
         self.contacts.status_changed(new.node_id, new.status, now)
         self.roll_call.status_changed(new, now)

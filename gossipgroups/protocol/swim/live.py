@@ -19,15 +19,15 @@ _hash_of = lru_cache(maxsize=REGISTER_CACHE)(hash_bytes)
 class LiveSet:
     """The sorted ids of the live nodes, suspects included. `version` counts modifications."""
 
-    __slots__ = ("busy", "digest", "ids", "silent_deaths", "suspects", "version")
+    __slots__ = ("busy", "digest", "ids", "lost", "suspects", "version")
 
     def __init__(self) -> None:
         self.ids: list[NodeId] = []
         self.suspects: set[NodeId] = set()
         self.busy: frozenset[NodeId] = frozenset()
         """The suspects whose kernels still accept connections. Replaced on every change."""
-        self.silent_deaths: int = 0
-        """Counts the nodes that were declared dead without a sign of an exit, and may still be running."""
+        self.lost: set[NodeId] = set()
+        """The nodes that were declared dead without a sign of an exit, and may still be running."""
         self.digest: int = 0
         self.version: int = 0
 

@@ -109,11 +109,8 @@ class Roster:
         self._owners = Owners(())
         self._standings: dict[bytes, Standing] = {}
 
-    def update(self, snapshot: Snapshot, silent_deaths: int, now: float) -> bool:
-        """Read a snapshot, and return whether the members changed. Capabilities do not matter.
-
-        `silent_deaths` counts the nodes that have died without a sign of an exit since the last snapshot.
-        """
+    def update(self, snapshot: Snapshot, now: float) -> bool:
+        """Read a snapshot, and return whether the members changed. Capabilities do not matter."""
         view = snapshot.views.get(self._group, _EMPTY)
         if view is self._view:
             return False
@@ -123,7 +120,7 @@ class Roster:
             return False
         gone = (snapshot.registers.get(node_id) for name, node_id in previous.items() if name not in nodes)
         left = sum(node is not None and node.status is not Status.DEAD for node in gone)
-        lost = min(len(previous.keys() - nodes.keys()) - left, silent_deaths)
+        lost = sum(previous[name] in snapshot.lost for name in previous.keys() - nodes.keys())
         self._takeover.members_changed(lost, len(nodes.keys() - previous.keys()), now)
         expected = self._expected_size(len(previous), now)
         self._expected, self._expected_until = max(expected - left, len(nodes)), now + MEMORY

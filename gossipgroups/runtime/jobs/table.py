@@ -236,7 +236,7 @@ class JobTable:
             self._suspects, self._incarnation = suspects, incarnation
         if snapshot.views is not self._snapshot.views:
             for roster in self._rosters.values():
-                if roster.update(snapshot, snapshot.silent_deaths - self._snapshot.silent_deaths, now):
+                if roster.update(snapshot, now):
                     self._dirty.update(roster.jobs)
         self._snapshot = snapshot
 

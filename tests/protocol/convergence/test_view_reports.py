@@ -43,9 +43,10 @@ class Observer:
         for number in numbers:
             old = self.state.replica.nodes[an_id(number)]
             new = old.become(status, old.incarnation + (status is ALIVE))
+            if status is DEAD and not has_closed_port:
+                self.state.live.lost.add(new.node_id)
             self.state.merge(new, self.now)
-            was_silent = old.status is SUSPECT and not has_closed_port
-            self.views.node_changed(old, new, self.now, was_silent=was_silent)
+            self.views.node_changed(old, new, self.now)
 
     def report(self) -> str | None:
         before, self._reported = self._reported, self._view()
@@ -127,6 +128,15 @@ def test_refutations_are_forgotten() -> None:
     assert observer.report() is None
 
 
+def test_lost_node_is_forgotten_when_it_returns_or_expires() -> None:
+    observer = Observer()
+    observer.set(DEAD, 1, 2)
+    observer.set(ALIVE, 1)
+    assert observer.state.live.lost == {an_id(2)}
+    observer.state.forget(observer.state.replica.nodes[an_id(2)])
+    assert not observer.state.live.lost
+
+
 def test_new_reader_ends_a_hold_because_its_first_view_may_be_newer() -> None:
     reporter = Reporter(*map(a_node, range(5)), GROUP, *(a_presence("g", str(n), n) for n in range(1, 5)))
     reporter.report(ROOT)
@@ -135,7 +145,7 @@ def test_new_reader_ends_a_hold_because_its_first_view_may_be_newer() -> None:
     feeds.follow(first)
     _, feed = first.result.result()
     reporter.merge(a_node(1, 0, DEAD), a_node(2, 0, SUSPECT), a_node(3, 0, SUSPECT))
-    reporter.reports.views.node_changed(a_node(1, 0, SUSPECT), a_node(1, 0, DEAD), 0.0, was_silent=True)
+    reporter.state.live.lost.add(an_id(1))
     assert reporter.report("g") == [MemberLeftGroup("g", True, "1", "failed")]
     feeds.publish(frozenset())
     assert len(feed.latest.report.records) == 4

@@ -88,3 +88,21 @@ def test_node_survives_closed_port_on_its_own_host() -> None:
     simulation.crash(gone)
     simulation.advance(5)
     assert survivor.node.state.live.ids == [survivor.node.node_id]
+
+
+@pytest.mark.long
+@pytest.mark.usefixtures("untraced_test")
+@pytest.mark.parametrize("is_host_lost", [False, True])
+def test_nodes_count_as_lost_only_if_their_host_is_silent(is_host_lost: bool) -> None:
+    """Lost nodes delay takeovers and views, which withheld ICMP errors must not cause."""
+    simulation = Simulation(0)
+    survivors = start(simulation, 200, 1, [])
+    survivors += [start(simulation, host, 1, survivors[:1])[0] for host in (201, 202)]
+    dying = start(simulation, 1, 15, survivors[:1])
+    simulation.advance(4)
+    for process in dying:
+        simulation.crash(process, silent=is_host_lost)
+    views = [watcher.node.state.live for watcher in survivors]
+    assert [len(live) for live in views] == [18] * 3
+    assert simulation.advance_until(lambda: all(len(live) == 3 for live in views), 30, 0.1)
+    assert [len(live.lost) for live in views] == [len(dying) * is_host_lost] * 3
