@@ -12,12 +12,12 @@ from gossipgroups.errors import CoordinatorClosed, InvalidValue, shortened
 from gossipgroups.ownership import OwnedKey, Owners
 from gossipgroups.protocol.convergence.view_reports import Report
 from gossipgroups.protocol.groups.view import capabilities_of
-from gossipgroups.protocol.registers import PresenceRegister
+from gossipgroups.protocol.registers import MembershipRegister
 from gossipgroups.runtime.handle import NodeHandle
 from gossipgroups.runtime.view_feed import FollowGroup, Version
 from gossipgroups.transport.reactor.futures import Future
 
-Records = Mapping[str, PresenceRegister]
+Records = Mapping[str, MembershipRegister]
 
 
 class _Capabilities(Mapping[str, Any]):

@@ -10,9 +10,9 @@ from urllib.parse import quote, unquote
 from gossipgroups.claims.job import MAX_LABEL, Arguments, job_id_of, labels_of
 from gossipgroups.claims.record import Claim, decode_claim
 from gossipgroups.protocol.ids import NodeId, encode_name
-from gossipgroups.protocol.registers import PresenceRegister
+from gossipgroups.protocol.registers import MembershipRegister
 
-ClaimGroups = Mapping[str, Mapping[str, PresenceRegister]]
+ClaimGroups = Mapping[str, Mapping[str, MembershipRegister]]
 """The type of `Snapshot.claims`."""
 
 SHARD_STATES = ("returned", "running", "busy", "stopping", "waiting", "unowned")
@@ -58,7 +58,7 @@ _decode_claim = lru_cache(maxsize=1024)(decode_claim)
 """Most records are identical claims of candidates that run nothing."""
 
 
-def claim_in(record_untrusted: PresenceRegister) -> Claim | None:
+def claim_in(record_untrusted: MembershipRegister) -> Claim | None:
     """Return the claim in a record of a claim group, or `None` if the record is invalid."""
     node_id = record_untrusted.member.split("/", 2)[1:2]
     if node_id != [record_untrusted.node_id.hex()] or record_untrusted.capabilities is None:

@@ -10,7 +10,7 @@ from gossipgroups.diagnostics.findings import Cause, Finding, Level, error, good
 from gossipgroups.diagnostics.questions import ProbeKind
 from gossipgroups.diagnostics.running import NodeReport, unreachable
 from gossipgroups.errors import name_list
-from gossipgroups.protocol.ids import ANYBODY, Address, NodeId
+from gossipgroups.protocol.ids import WILDCARD_ID, Address, NodeId
 from gossipgroups.protocol.registers import PROTOCOLS, NodeRegister
 from gossipgroups.protocol.snapshot import Snapshot
 from gossipgroups.protocol.status import Status
@@ -30,7 +30,7 @@ _TCP_FAULTS = {
 class View:
     """A seed's view of the cluster. `snapshot` is `None` if the transfer failed."""
 
-    node_id: NodeId = ANYBODY
+    node_id: NodeId = WILDCARD_ID
     snapshot: Snapshot | None = None
     nat_address: Address | None = None
     """This machine's address as seen by the seed, if NAT changed it."""

@@ -11,7 +11,7 @@ from enum import Enum
 from typing import NamedTuple
 
 from gossipgroups.errors import BadPacket
-from gossipgroups.protocol.ids import ANYBODY, NODE_ID_BYTES, Address, NodeId, Peer, Random
+from gossipgroups.protocol.ids import NODE_ID_BYTES, WILDCARD_ID, Address, NodeId, Peer, Random
 from gossipgroups.protocol.keys import KEY_ID_BYTES, Entropy, KeyRing
 from gossipgroups.protocol.wire.codec import pack_section, unpack_payload
 from gossipgroups.protocol.wire.header import unpack_header
@@ -121,7 +121,7 @@ class ProbeCodec:
     def _make(self, sender: _Sender, probe: Probe, now: float) -> bytes:
         number = self._random.getrandbits(32)
         self._pending[number] = (probe, now)
-        peer = Peer(ANYBODY, probe.address)
+        peer = Peer(WILDCARD_ID, probe.address)
         sections = [pack_section(Ping(number, 0, 0)), pack_section(Proof(NO_COOKIE))]
         padding = probe.size - sender.outbox.size_of(b"".join(sections)) - WANT_BYTES
         if padding > 0:  # nodes read only the ping in a wildcard datagram

@@ -16,7 +16,7 @@ from gossipgroups.plan.spreading import Convergence
 from gossipgroups.protocol.convergence.tracker import POLL_FANOUT, SUBTREE_RETRY_FACTOR
 from gossipgroups.protocol.gossip import extra_copies, has_trees
 from gossipgroups.protocol.ids import Address, NodeId
-from gossipgroups.protocol.registers import NodeRegister, PresenceRegister
+from gossipgroups.protocol.registers import MembershipRegister, NodeRegister
 from gossipgroups.protocol.spanning import BRANCHES
 from gossipgroups.protocol.status import Status
 from gossipgroups.protocol.swim.dissemination import retransmit_limit
@@ -26,6 +26,7 @@ from gossipgroups.protocol.wire.messages import (
     Accusation,
     Accusations,
     Ack,
+    Acks,
     Entry,
     Nack,
     Ping,
@@ -33,7 +34,6 @@ from gossipgroups.protocol.wire.messages import (
     Rumours,
     Section,
 )
-from gossipgroups.protocol.wire.messages import Settling as SettlingSection
 from gossipgroups.protocol.wire.outbox import ROOM
 from gossipgroups.protocol.wire.seal import SEAL_BYTES, TAGGED_BYTES
 
@@ -46,7 +46,7 @@ _FULL = 2**64 - 1
 _PING, _ACK = Ping(2**31, _FULL, 2**20), Ack(2**31, _FULL)
 _ACCUSED = Accusations([Accusation(_A, 1, _B, SILENT)])
 _REFUTED = Rumours([NodeRegister(_A, 1, Status.ALIVE, Address("10.0.0.1", 7946), "10.0.0.1").packed])
-_JOINED = Rumours([PresenceRegister("workers", "member-1", 1, _A, 1, b"\xc0").packed])
+_JOINED = Rumours([MembershipRegister("workers", "member-1", 1, _A, 1, b"\xc0").packed])
 
 
 @dataclass(frozen=True, slots=True)
@@ -109,7 +109,7 @@ def change(config: Config, network: Network, nodes: int, sealed: bool, converged
         waits = retry_times(config, factor)
         polls += fraction * targets * sum(1 - done.at(at + CHILD_HOPS * network.hop) for at in waits)
     polls *= 1 + network.arrives
-    entry = SettlingSection(_FULL, [Entry("workers", 300, _FULL, bytes((nodes + 7) // 8))])
+    entry = Acks(_FULL, [Entry("workers", 300, _FULL, bytes((nodes + 7) // 8))])
     empty = _sent((), sealed).bytes
     # A converged rumour is not piggybacked on the way down.
     transmissions = min(rumours + 1.0, retransmit_limit(config.retransmit_multiplier, nodes))

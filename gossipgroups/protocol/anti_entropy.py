@@ -30,7 +30,7 @@ from gossipgroups.protocol.groups.digest import (
 )
 from gossipgroups.protocol.groups.replica import Replica
 from gossipgroups.protocol.ids import Peer, Random
-from gossipgroups.protocol.registers import PresenceRegister, Register
+from gossipgroups.protocol.registers import MembershipRegister, Register
 from gossipgroups.protocol.token_bucket import TokenBucket
 from gossipgroups.protocol.wire.codec import pack_section
 from gossipgroups.protocol.wire.messages import MAX_ENTRIES, Buckets, Hashes, Interval, Repair, Want
@@ -322,7 +322,7 @@ def _records_last(buckets: Iterable[dict[int, Register]]) -> list[Register]:
     would leave its request unchanged, and be repeated for ever.
     """
     registers = chain.from_iterable(bucket.values() for bucket in buckets)
-    return sorted(registers, key=lambda register: isinstance(register, PresenceRegister))
+    return sorted(registers, key=lambda register: isinstance(register, MembershipRegister))
 
 
 def _pack_listings(buckets: Sequence[int], local: Sequence[Collection[int]]) -> Iterator[bytes]:

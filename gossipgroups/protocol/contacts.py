@@ -21,7 +21,7 @@ from typing import NamedTuple
 from gossipgroups.config import Config
 from gossipgroups.protocol.backoff import backoff
 from gossipgroups.protocol.groups.replica import Replica
-from gossipgroups.protocol.ids import ANYBODY, Address, NodeId, Peer, Random
+from gossipgroups.protocol.ids import WILDCARD_ID, Address, NodeId, Peer, Random
 from gossipgroups.protocol.pacing import MAX_SEED_PINGS, SeedPacer
 from gossipgroups.protocol.registers import NodeRegister
 from gossipgroups.protocol.startup import Startup
@@ -104,7 +104,7 @@ class Contacts:
         """Nodes to contact at the end of this turn."""
         self._greet: dict[Peer, bytes] = {}
         """Cookies to echo, by peer."""
-        self._greetings = TokenBucket(COOKIE_ECHO_RATE, COOKIE_ECHO_RATE)
+        self._echo_limit = TokenBucket(COOKIE_ECHO_RATE, COOKIE_ECHO_RATE)
         self._catch_ups = 0
         """Consecutive replies that contained few changes."""
         self._changes = 0
@@ -173,7 +173,7 @@ class Contacts:
             addresses += self._due_dead()
         known = {**dict.fromkeys(self._catch_up, NO_COOKIE), **self._greet}
         self._catch_up, self._greet = {}, {}
-        peers = {**{Peer(ANYBODY, address): NO_COOKIE for address in addresses}, **known}
+        peers = {**{Peer(WILDCARD_ID, address): NO_COOKIE for address in addresses}, **known}
         return [Contact(peer, self._remember(peer.address), cookie) for peer, cookie in peers.items()]
 
     def awaits(self, number: int) -> bool:
@@ -190,7 +190,7 @@ class Contacts:
         if address is not None:
             self._answered_at(address)
             self._greet[Peer(sender, address)] = cookie.cookie
-        elif sender in self._live and self._greetings.spend(1, now):
+        elif sender in self._live and self._echo_limit.spend(1, now):
             self._greet[self._replica.nodes[sender].peer] = cookie.cookie
 
     def status_changed(self, node_id: NodeId, status: Status, now: float) -> None:
@@ -376,7 +376,7 @@ class Contacts:
     def _is_live(self, seed: Address) -> bool:
         """Return whether an unsuspected node has the address `seed`. A suspect may have restarted there."""
         nodes = self._replica.nodes
-        last = nodes.get(self._live_seeds.get(seed, ANYBODY))
+        last = nodes.get(self._live_seeds.get(seed, WILDCARD_ID))
         if last is not None and last.status is Status.ALIVE and last.address == seed:
             return True
         there = (node_id for node_id in self._live.ids if nodes[node_id].address == seed)

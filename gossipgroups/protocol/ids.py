@@ -16,7 +16,7 @@ NodeId = NewType("NodeId", bytes)
 """Eight random bytes generated at startup, so that a restarted process is a new node."""
 
 NODE_ID_BYTES = 8
-ANYBODY = NodeId(bytes(NODE_ID_BYTES))
+WILDCARD_ID = NodeId(bytes(NODE_ID_BYTES))
 """Wildcard receiver for an address whose node is unknown. No node has this id."""
 MAX_NAME = 255
 """Maximum UTF-8 bytes in a group id, member id or node name, so that a register fits in one datagram."""

@@ -1,6 +1,6 @@
 """Reads a cluster's state from one of its nodes without joining.
 
-    observer --Ping to ANYBODY-->           node
+    observer --Ping to WILDCARD_ID-->           node
     observer <--Cookie---                   node    the node's id, and an address validation cookie
     observer --Proof, Ping, Buckets-->      node    a repair request from an empty replica
     observer <--Ack, Repair, Hashes---      node    repeated until the digests match
@@ -13,7 +13,15 @@ from __future__ import annotations
 
 from gossipgroups.errors import BadPacket
 from gossipgroups.protocol.groups.digest import pack_hashes, unpack_hashes
-from gossipgroups.protocol.ids import ANYBODY, NODE_ID_BYTES, Address, NodeId, Peer, Random, unpack_address
+from gossipgroups.protocol.ids import (
+    NODE_ID_BYTES,
+    WILDCARD_ID,
+    Address,
+    NodeId,
+    Peer,
+    Random,
+    unpack_address,
+)
 from gossipgroups.protocol.registers import decode_register
 from gossipgroups.protocol.state import State
 from gossipgroups.protocol.swim.probe import Numbers
@@ -86,8 +94,8 @@ class Observer:
         for address in seeds:
             number = self._numbers.draw()
             self._pings[number] = address
-            self._outbox.add(Peer(ANYBODY, address), pack_section(Proof(NO_COOKIE)))
-            self._outbox.add(Peer(ANYBODY, address), pack_section(Ping(number, 0, 0)))
+            self._outbox.add(Peer(WILDCARD_ID, address), pack_section(Proof(NO_COOKIE)))
+            self._outbox.add(Peer(WILDCARD_ID, address), pack_section(Ping(number, 0, 0)))
 
     def receive(self, datagram_untrusted: bytes, now: float) -> None:
         """Process a datagram. Raises `BadPacket`."""

@@ -5,7 +5,7 @@ which is commutative, associative and idempotent, and tolerates loss, duplicatio
 
     node      id              -> (incarnation, status)   written by the node; status also by its accusers
     group     name            -> epoch                   causal length, odd = exists (Yu & Rostad, PaPoC 2020)
-    presence  group, member   -> (epoch, clock, node id) membership record: capabilities, none after a leave
+    member    group, member   -> (epoch, clock, node id) membership record: capabilities, none after a leave
 
 A membership record from a later epoch wins regardless of its clock, because deleting the group ended the
 earlier one. The encoding is the final tie-breaker, so that replicas converge even if two writes unexpectedly
@@ -24,9 +24,9 @@ import msgpack
 from gossipgroups.errors import BadPacket, InvalidValue, LimitExceeded, shortened
 from gossipgroups.protocol.grace import GRACE_INDEX, GRACE_PERIODS, encode_grace
 from gossipgroups.protocol.ids import (
-    ANYBODY,
     MAX_NAME,
     NODE_ID_BYTES,
+    WILDCARD_ID,
     Address,
     NodeId,
     Peer,
@@ -193,7 +193,7 @@ class GroupRegister(_Register):
 
 
 @dataclass(frozen=True, slots=True, eq=False)
-class PresenceRegister(_Register):
+class MembershipRegister(_Register):
     """A membership record: a member's node and capabilities. The capabilities are `None` after a leave."""
 
     KIND: ClassVar[int] = 2
@@ -221,7 +221,7 @@ class PresenceRegister(_Register):
         return (self.epoch, self.clock, self.node_id, self.packed)
 
 
-Register = NodeRegister | GroupRegister | PresenceRegister
+Register = NodeRegister | GroupRegister | MembershipRegister
 
 
 def successor(counter: int, what: str) -> int:
@@ -347,7 +347,7 @@ def _key_ids(value: object) -> bytes:
 
 def _specific_node_id(value: object) -> NodeId:
     node_id = _node_id(value)
-    if node_id == ANYBODY:
+    if node_id == WILDCARD_ID:
         raise BadPacket("register node id")
     return node_id
 
@@ -364,8 +364,8 @@ _SHAPES: dict[int, tuple[Any, tuple[Any, ...]]] = {
         (_specific_node_id, _count, _status, _address, _name, _protocols, _key_ids),
     ),
     GroupRegister.KIND: (GroupRegister, (_name, _count)),
-    PresenceRegister.KIND: (
-        PresenceRegister,
+    MembershipRegister.KIND: (
+        MembershipRegister,
         (_name, _name, _count, _node_id, _count, _capabilities),
     ),
 }

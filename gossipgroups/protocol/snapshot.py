@@ -20,11 +20,11 @@ from gossipgroups.protocol.groups.epochs import epoch_of, exists
 from gossipgroups.protocol.groups.view import capabilities_of
 from gossipgroups.protocol.ids import CLAIM_GROUPS, Address, NodeId
 from gossipgroups.protocol.keys import PLAIN, unpack_key_ids
-from gossipgroups.protocol.registers import REGISTER_CACHE, NodeRegister, PresenceRegister
+from gossipgroups.protocol.registers import REGISTER_CACHE, MembershipRegister, NodeRegister
 from gossipgroups.protocol.state import State
 from gossipgroups.protocol.status import Status
 
-View = Mapping[str, PresenceRegister]
+View = Mapping[str, MembershipRegister]
 
 SHARD_COUNT = 128
 """Number of shards in the map of groups. A change copies only one shard."""
@@ -159,7 +159,7 @@ class Snapshot:
 
     def capabilities(self, group: str, member: str) -> Any:
         """Return a fresh copy of a member's capabilities. Raises `GroupNotCreated`, `MemberNotJoined`."""
-        return capabilities_of(self._presence(group, member))
+        return capabilities_of(self._record(group, member))
 
     def members(self, group: str) -> dict[str, Any]:
         """Return a group's members with fresh copies of their capabilities. Raises `GroupNotCreated`."""
@@ -167,8 +167,8 @@ class Snapshot:
 
     def member(self, group: str, member: str) -> MemberInfo:
         """Return a member's details. Raises `GroupNotCreated` or `MemberNotJoined`."""
-        presence = self._presence(group, member)
-        node = self.registers[presence.node_id]
+        record = self._record(group, member)
+        node = self.registers[record.node_id]
         capabilities = self.capabilities(group, member)
         return MemberInfo(group, member, capabilities, node.node_id, node.name, node.address)
 
@@ -217,11 +217,11 @@ class Snapshot:
             state.nodes_changed = False
         return Snapshot(views, registers, sequence, claims, state.live.busy, lost)
 
-    def _presence(self, group: str, member: str) -> PresenceRegister:
-        presence = self.view(group).get(member)
-        if presence is None:
+    def _record(self, group: str, member: str) -> MembershipRegister:
+        record = self.view(group).get(member)
+        if record is None:
             raise MemberNotJoined(group, member)
-        return presence
+        return record
 
 
 def _key_ids(node: NodeInfo) -> tuple[str, ...]:

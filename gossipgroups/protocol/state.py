@@ -30,8 +30,8 @@ from gossipgroups.protocol.ids import Address, NodeId
 from gossipgroups.protocol.registers import (
     REGISTER_CACHE,
     GroupRegister,
+    MembershipRegister,
     NodeRegister,
-    PresenceRegister,
     Register,
 )
 from gossipgroups.protocol.sightings import Sightings
@@ -51,7 +51,7 @@ class State:
         self.tombstones: Tombstones = Tombstones(self.replica, forget_after)
         self.epochs_digest: int = 0
         """Digest of the existing groups. Together with the live set, they form the root scope."""
-        self.displaced: dict[str, dict[str, PresenceRegister]] = {}
+        self.displaced: dict[str, dict[str, MembershipRegister]] = {}
         """The last records of members that their nodes are about to restore, by group. See `displaced.py`."""
         self.events: list[Event] = []
         self.changed_groups: set[str] = set()
@@ -76,7 +76,7 @@ class State:
             return None
         return wanted.capabilities if wanted.capabilities != shown.capabilities else None
 
-    def shown(self, group: str) -> dict[str, PresenceRegister]:
+    def shown(self, group: str) -> dict[str, MembershipRegister]:
         """Return a group's view as the application sees it, with displaced members and unwritten updates."""
         view = self.views.copy(group)
         for member, record in self.displaced.get(group, {}).items():
@@ -169,7 +169,7 @@ class State:
         )
 
     def _oldest_tombstone(self, exceeded_limit: ReachedLimit, register: Register) -> Register | None:
-        if isinstance(register, PresenceRegister) and exceeded_limit.name == "members":
+        if isinstance(register, MembershipRegister) and exceeded_limit.name == "members":
             return self.tombstones.oldest("members", register.group)
         return self.tombstones.oldest(exceeded_limit.name)
 

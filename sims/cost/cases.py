@@ -9,17 +9,17 @@ from collections.abc import Callable
 from itertools import islice
 
 from gossipgroups.protocol.groups.digest import DigestTree
-from gossipgroups.protocol.registers import PresenceRegister
+from gossipgroups.protocol.registers import MembershipRegister
 from gossipgroups.protocol.spanning import tree_of
 from gossipgroups.protocol.wire.messages import (
     Ack,
+    Acks,
     Buckets,
     Entry,
     Hashes,
     Ping,
     Repair,
     Rumours,
-    Settling,
     Want,
 )
 from sims.cost.scene import GROUP, Scene
@@ -101,11 +101,11 @@ def repair(scene: Scene) -> None:
         assert any(isinstance(section, reply) for section in scene.member.read(datagram).sections)
 
 
-def _change(scene: Scene) -> PresenceRegister:
+def _change(scene: Scene) -> MembershipRegister:
     """Return a new version of the peer's membership record."""
     stored = scene.node.state.views[GROUP][scene.source.host]
     assert stored.capabilities is not None
-    return PresenceRegister(
+    return MembershipRegister(
         GROUP, stored.member, stored.clock + 1, stored.node_id, stored.epoch, stored.capabilities
     )
 
@@ -120,7 +120,7 @@ def _converge(scene: Scene, *, timed: bool) -> None:
         indices = {(index - hop - back) % size for back in range(hop)}
         bits = sum(1 << position for position in indices).to_bytes((size + 7) // 8, "big")
         entry = Entry(GROUP, BASE_STAMP + scene.stamps, scene.node.state.views.digests[GROUP], bits)
-        scene.turn(scene.datagram(Settling(live.digest, [entry])), timed=timed)
+        scene.turn(scene.datagram(Acks(live.digest, [entry])), timed=timed)
         hop *= 2
     assert scene.node._convergence.has_converged(GROUP)
 

@@ -1,6 +1,6 @@
 """Prints a simulation trace, with one line per datagram, event, outcome and fault.
 
-12.043125  10.0.0.2:1000   > 10.0.0.5:1000  Ping Settling            84 bytes, arrives 12.044022
+12.043125  10.0.0.2:1000   > 10.0.0.5:1000  Ping Acks            84 bytes, arrives 12.044022
 12.044522  10.0.0.5:1000   MemberJoinedGroup red member-1 converged
 14.000000  10.0.0.2:1000   crash
 """

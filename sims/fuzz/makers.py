@@ -18,8 +18,8 @@ from gossipgroups.protocol.ids import Address, NodeId, encode_name
 from gossipgroups.protocol.registers import (
     MAX_COUNTER,
     GroupRegister,
+    MembershipRegister,
     NodeRegister,
-    PresenceRegister,
     Register,
 )
 from gossipgroups.protocol.status import Status
@@ -35,11 +35,12 @@ from gossipgroups.protocol.wire.messages import (
     Accusation,
     Accusations,
     Ack,
+    AckRequest,
+    Acks,
     Answer,
     Ask,
     AskAddress,
     AskGone,
-    AskSettling,
     Buckets,
     Busy,
     BusyReport,
@@ -58,7 +59,6 @@ from gossipgroups.protocol.wire.messages import (
     Rumours,
     Scope,
     Section,
-    Settling,
     Want,
     YourAddress,
 )
@@ -149,7 +149,7 @@ def _register(rng: Rng) -> Register:
         case 1:
             return GroupRegister(rng.choice(NAMES), _number(rng, MAX_COUNTER))
         case _:
-            return PresenceRegister(
+            return MembershipRegister(
                 rng.choice(NAMES),
                 rng.choice(NAMES),
                 _number(rng, MAX_COUNTER),
@@ -251,8 +251,8 @@ _SECTIONS: tuple[Callable[[Rng], Section], ...] = (
     lambda rng: NotMe(_u32(rng), _node_id(rng)),
     lambda rng: Rumours(_packed(rng)),
     _accusations,
-    lambda rng: Settling(_digest(rng), _entries(rng)),
-    lambda rng: AskSettling(_digest(rng), _entries(rng)),
+    lambda rng: Acks(_digest(rng), _entries(rng)),
+    lambda rng: AckRequest(_digest(rng), _entries(rng)),
     _mask,
     lambda rng: Hashes(_intervals(rng)),
     lambda rng: Want(_hashes(rng)),

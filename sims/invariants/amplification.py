@@ -10,7 +10,7 @@ from __future__ import annotations
 
 from collections import Counter
 
-from gossipgroups.protocol.ids import ANYBODY, Address
+from gossipgroups.protocol.ids import WILDCARD_ID, Address
 from gossipgroups.protocol.wire.messages import Cookie
 from sims.engine import Process
 from sims.invariants.broken import Broken
@@ -38,7 +38,7 @@ class AmplificationCheck:
         """Credit an attacker's copy that was accepted because it arrived before the original."""
         if reason is not None or self._outsiders.get(source) != "stranger":
             return
-        if header_of(process, datagram).receiver != ANYBODY:
+        if header_of(process, datagram).receiver != WILDCARD_ID:
             self._tally["brought by a stranger"] += 1
             self._raced_credit[process.number, source] += len(datagram)
 

@@ -7,7 +7,7 @@ from collections.abc import Iterable, Sequence
 
 from gossipgroups.events import Event
 from gossipgroups.protocol.convergence.operations import Applied, Outcome
-from gossipgroups.protocol.ids import ANYBODY, Address
+from gossipgroups.protocol.ids import WILDCARD_ID, Address
 from sims.engine import Process, Simulation, Watcher
 from sims.invariants.amplification import AmplificationCheck
 from sims.invariants.broken import Broken
@@ -126,7 +126,7 @@ class Checks(Watcher):
 
     def taken(self, process: Process, datagram: bytes, source: Address, reason: str | None) -> None:
         by_clone = reason is None and self.outsiders.get(source) == "twin"
-        if by_clone and header_of(process, datagram).receiver != ANYBODY:
+        if by_clone and header_of(process, datagram).receiver != WILDCARD_ID:
             self._histories.clone_accepted(source)
         if process.address not in self.outsiders:
             self._replay.taken(process, datagram, source, reason)

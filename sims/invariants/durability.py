@@ -33,7 +33,7 @@ from gossipgroups.events import Event, MemberJoinedGroup, MemberLeftGroup
 from gossipgroups.protocol.convergence.operations import Applied, Done, Outcome, Refused
 from gossipgroups.protocol.groups.rules import Command, Create, Delete, Join, Leave, LeaveAll, Update
 from gossipgroups.protocol.ids import NodeId
-from gossipgroups.protocol.registers import GroupRegister, PresenceRegister, Register
+from gossipgroups.protocol.registers import GroupRegister, MembershipRegister, Register
 from sims.engine import Process
 from sims.invariants.holdings import Histories, Pair, view_of
 
@@ -46,7 +46,7 @@ class Removal:
     """The removal of another process's member, by a caller that observed its join."""
 
     caller: Process
-    register: PresenceRegister
+    register: MembershipRegister
     """The tombstone that the caller wrote."""
     has_arrived: bool = False
     """Whether the member's node has received the tombstone."""
@@ -113,7 +113,7 @@ class DurabilityCheck:
         """Record which nodes have received each join and removal."""
         own_id = process.node.node_id
         for _, new in pairs:
-            if isinstance(new, PresenceRegister):
+            if isinstance(new, MembershipRegister):
                 joins = self._joins.get((new.group, new.member))
                 if not joins:
                     continue
@@ -131,7 +131,7 @@ class DurabilityCheck:
 
     def forgotten(self, process: Process, register: Register) -> None:
         """Record that a node garbage-collected a register, so members that it removed may reappear."""
-        if isinstance(register, GroupRegister | PresenceRegister):
+        if isinstance(register, GroupRegister | MembershipRegister):
             self._deleted.pop(register.group, None)
             self._collected.add((process.node.node_id, register.group))
             for joined in self._joins_of(register.group):
@@ -208,11 +208,11 @@ class DurabilityCheck:
         process: Process,
         command: Command | None,
         number: int,
-        visible: dict[MemberKey, PresenceRegister | None],
+        visible: dict[MemberKey, MembershipRegister | None],
         *,
         is_only: bool,
     ) -> None:
-        presences = process.node.state.replica.presences
+        records = process.node.state.replica.records
         match command:
             case Update(group, member, capabilities):
                 joined = self._joins[group, member].get(process.node.node_id)
@@ -220,7 +220,7 @@ class DurabilityCheck:
                     joined.capabilities = capabilities
             case Join(group, member, capabilities):
                 key = (group, member)
-                before, now = visible.get(key), presences.get(group, {}).get(member)
+                before, now = visible.get(key), records.get(group, {}).get(member)
                 # If one call applied several operations, only the last register is visible.
                 first = now if is_only else before
                 since = 1 if first is None else first.clock + (not is_only)
@@ -229,7 +229,7 @@ class DurabilityCheck:
                 self._deleted.pop(group, None)
             case Leave(group, member, own):
                 key = (group, member)
-                now = presences.get(group, {}).get(member)
+                now = records.get(group, {}).get(member)
                 seen = visible.get(key, now)
                 self._left(process, key, None if own else seen, now)
                 visible[key] = None
@@ -256,8 +256,8 @@ class DurabilityCheck:
         self,
         process: Process,
         key: MemberKey,
-        seen: PresenceRegister | None,
-        written: PresenceRegister | None,
+        seen: MembershipRegister | None,
+        written: MembershipRegister | None,
     ) -> None:
         """Record that an application removed a local or remote member.
 
@@ -303,15 +303,15 @@ class DurabilityCheck:
         self,
         process: Process,
         group: str,
-        view: dict[str, PresenceRegister],
+        view: dict[str, MembershipRegister],
         running: dict[NodeId, Process],
     ) -> Iterator[str]:
         """Describe members that should be absent or have the wrong capabilities."""
-        for member, presence in view.items():
-            key, holder = (group, member), running.get(presence.node_id)
-            joined = self._joins.get(key, {}).get(presence.node_id)
+        for member, record in view.items():
+            key, holder = (group, member), running.get(record.node_id)
+            joined = self._joins.get(key, {}).get(record.node_id)
             where = f"{process.name} shows {member} in {group}"
-            collected = (presence.node_id, group) in self._collected
+            collected = (record.node_id, group) in self._collected
             if holder is None or collected or self._has_clone(key):
                 continue
             if joined is None:
@@ -319,20 +319,20 @@ class DurabilityCheck:
             elif joined.is_removed and not joined.is_ambiguous:
                 callers = ", ".join(removal.caller.name for removal in joined.removals)
                 yield f"leaves: {where}, but {callers} observed the join by {holder.name} and removed it"
-            elif joined.capabilities not in (None, presence.capabilities) and not joined.is_ambiguous:
+            elif joined.capabilities not in (None, record.capabilities) and not joined.is_ambiguous:
                 yield (
-                    f"updates: {where} with {presence.capabilities!r}, but the application of {holder.name} "
+                    f"updates: {where} with {record.capabilities!r}, but the application of {holder.name} "
                     f"last set {joined.capabilities!r}"
                 )
 
-    def _missing(self, process: Process, group: str, view: dict[str, PresenceRegister]) -> Iterator[str]:
+    def _missing(self, process: Process, group: str, view: dict[str, MembershipRegister]) -> Iterator[str]:
         """Describe members that should be present but are absent."""
         for key, joins in self._joins.items():
             name, member = key
             if name != group or self._has_clone(key):
                 continue
-            presence = view.get(member)
-            holder = presence and presence.node_id
+            record = view.get(member)
+            holder = record and record.node_id
             for node_id, joined in joins.items():
                 if node_id == holder or not joined.process.running or not joined.is_required:
                     continue
@@ -354,10 +354,10 @@ class DurabilityCheck:
                     yield f"groups: {process.name} still has group {group}, but {caller.name} deleted it"
 
 
-def _previous_records(pairs: list[Pair]) -> dict[MemberKey, PresenceRegister | None]:
+def _previous_records(pairs: list[Pair]) -> dict[MemberKey, MembershipRegister | None]:
     """Return the previous values of the membership records that changed in a call."""
     return {
-        (new.group, new.member): old if isinstance(old, PresenceRegister) else None
+        (new.group, new.member): old if isinstance(old, MembershipRegister) else None
         for old, new in pairs
-        if isinstance(new, PresenceRegister)
+        if isinstance(new, MembershipRegister)
     }

@@ -16,7 +16,7 @@ from hashlib import blake2b
 from gossipgroups.protocol.groups.memberships import is_pending_removal
 from gossipgroups.protocol.groups.replica import Replica
 from gossipgroups.protocol.ids import Address, NodeId
-from gossipgroups.protocol.registers import GroupRegister, NodeRegister, PresenceRegister, Register
+from gossipgroups.protocol.registers import GroupRegister, MembershipRegister, NodeRegister, Register
 from gossipgroups.protocol.status import Status
 from gossipgroups.protocol.wire.messages import ROOT, WHOLE, Scope
 from sims.engine import Process
@@ -53,8 +53,8 @@ def is_live(register: Register | None) -> bool:
 def is_takeover(old: Register | None, new: Register) -> bool:
     """Return whether this change moves a member id from one node to another."""
     return (
-        isinstance(old, PresenceRegister)
-        and isinstance(new, PresenceRegister)
+        isinstance(old, MembershipRegister)
+        and isinstance(new, MembershipRegister)
         and old.node_id != new.node_id
         and None not in (old.capabilities, new.capabilities)
     )
@@ -78,18 +78,16 @@ def is_tombstone(replica: Replica, register: Register) -> bool:
     )
 
 
-def view_of(replica: Replica, group: str) -> dict[str, PresenceRegister]:
+def view_of(replica: Replica, group: str) -> dict[str, MembershipRegister]:
     """Compute a group's membership records from the registers, keyed by member id."""
     register = replica.groups.get(group)
     if register is None or register.epoch % 2 == 0:
         return {}
     epoch, nodes = register.epoch, replica.nodes
     return {
-        member: presence
-        for member, presence in replica.presences.get(group, {}).items()
-        if presence.epoch == epoch
-        and presence.capabilities is not None
-        and is_live(nodes.get(presence.node_id))
+        member: record
+        for member, record in replica.records.get(group, {}).items()
+        if record.epoch == epoch and record.capabilities is not None and is_live(nodes.get(record.node_id))
     }
 
 
@@ -100,8 +98,8 @@ def alive_of(replica: Replica) -> list[NodeId]:
 
 def registers_of(replica: Replica) -> list[Register]:
     """Return all node, group and membership registers."""
-    presences = (record for members in replica.presences.values() for record in members.values())
-    return [*replica.nodes.values(), *replica.groups.values(), *presences]
+    records = (record for members in replica.records.values() for record in members.values())
+    return [*replica.nodes.values(), *replica.groups.values(), *records]
 
 
 class NodeHistory:
@@ -164,7 +162,7 @@ class NodeHistory:
     def _forget(self, replica: Replica, max_age: float, recreated: set[str]) -> None:
         """Record garbage-collected registers, which must all be expired tombstones."""
         for register in [record for record in self._by_key.values() if record.hash not in replica.by_hash]:
-            was_member = isinstance(register, PresenceRegister) and register.group in recreated
+            was_member = isinstance(register, MembershipRegister) and register.group in recreated
             if not (was_member or self._may_forget(replica, register, max_age)):
                 raise Broken("maps", f"{self.process.name} dropped a register prematurely: {register}")
             del self._by_key[register.key]
@@ -188,7 +186,7 @@ class NodeHistory:
                     self.live ^= mark(new.node_id)
                     groups = (
                         group
-                        for group, members in replica.presences.items()
+                        for group, members in replica.records.items()
                         if any(record.node_id == new.node_id for record in members.values())
                     )
                     touched.update(dict.fromkeys(groups))

@@ -34,8 +34,8 @@ def _accusers(node: Node) -> int:
     return sum(len(suspicion.accusers) for suspicion in node._detector.suspicions.values())
 
 
-def _presences(node: Node) -> int:
-    return sum(map(len, node.state.replica.presences.values()))
+def _records(node: Node) -> int:
+    return sum(map(len, node.state.replica.records.values()))
 
 
 def _probes(node: Node, purpose: Purpose) -> int:
@@ -74,7 +74,7 @@ LIMITS: dict[str, tuple[Measure, Measure]] = {
     "repair requests": (lambda node: len(node._reconciler._requests), lambda node: MAX_QUEUED_REQUESTS),
     "scopes": (
         lambda node: len(node._convergence._scopes),
-        lambda node: len(node.state.replica.groups.keys() | node.state.replica.presences.keys()) + 2,
+        lambda node: len(node.state.replica.groups.keys() | node.state.replica.records.keys()) + 2,
     ),
     "open scopes": (
         lambda node: len(node._convergence.open),
@@ -83,7 +83,7 @@ LIMITS: dict[str, tuple[Measure, Measure]] = {
     # These members' registers may expire before their events are emitted.
     "unreported joins": (
         lambda node: sum(map(len, node._reports._shown.values())),
-        lambda node: _presences(node) + sum(map(len, node._reports._touched.values())),
+        lambda node: _records(node) + sum(map(len, node._reports._touched.values())),
     ),
     "unreported leaves": (
         lambda node: sum(map(len, node._reports._hidden.values())),

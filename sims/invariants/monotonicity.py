@@ -11,7 +11,7 @@ and clock. All nodes must still pick the same winner, which `liveness.py` checks
 
 from __future__ import annotations
 
-from gossipgroups.protocol.registers import GroupRegister, PresenceRegister, Register
+from gossipgroups.protocol.registers import GroupRegister, MembershipRegister, Register
 from sims.engine import Process
 from sims.invariants.broken import Broken
 from sims.invariants.holdings import Pair
@@ -26,7 +26,7 @@ class MonotonicityCheck:
 
     def forgotten(self, register: Register) -> None:
         """Record that a node garbage-collected a register."""
-        if isinstance(register, PresenceRegister):
+        if isinstance(register, MembershipRegister):
             self._forgotten.add((register.group, register.member))
 
     def changed(self, process: Process, pairs: list[Pair]) -> None:
@@ -38,14 +38,14 @@ class MonotonicityCheck:
                     raise Broken(
                         "epoch", f"{process.name}: {new.group} regressed from {before} to {new.epoch}"
                     )
-            elif isinstance(new, PresenceRegister):
-                if isinstance(old, PresenceRegister) and _rank(new) < _rank(old):
-                    raise Broken("presence", f"{process.name} regressed from {old} to {new}")
+            elif isinstance(new, MembershipRegister):
+                if isinstance(old, MembershipRegister) and _rank(new) < _rank(old):
+                    raise Broken("membership", f"{process.name} regressed from {old} to {new}")
                 known = self._contents.setdefault((new.group, new.member, *_rank(new)), new.packed)
                 if known != new.packed and (new.group, new.member) not in self._forgotten:
                     raise Broken("content", f"{process.name} has {new}, but a peer had {known!r}")
 
 
-def _rank(presence: PresenceRegister) -> tuple[int, int, bytes, bool]:
+def _rank(record: MembershipRegister) -> tuple[int, int, bytes, bool]:
     # A peer may write a leave on this node's behalf, concurrently with this node's own update.
-    return presence.epoch, presence.clock, presence.node_id, presence.capabilities is not None
+    return record.epoch, record.clock, record.node_id, record.capabilities is not None

@@ -15,13 +15,13 @@ from collections.abc import Sequence
 from gossipgroups.protocol.convergence.operations import Applied, Done, Outcome, Refused
 from gossipgroups.protocol.groups.rules import Create, Delete, Join, Leave, Settle, Update
 from gossipgroups.protocol.ids import NodeId
-from gossipgroups.protocol.registers import PresenceRegister
+from gossipgroups.protocol.registers import MembershipRegister
 from sims.engine import Process
 from sims.invariants.broken import Broken
 from sims.invariants.holdings import view_of
 from sims.invariants.reports import Reports
 
-Views = dict[str, dict[str, PresenceRegister]]
+Views = dict[str, dict[str, MembershipRegister]]
 
 
 def _views(process: Process, command: Settle) -> Views:

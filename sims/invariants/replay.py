@@ -15,7 +15,7 @@ from __future__ import annotations
 from collections import Counter
 
 from gossipgroups.errors import BadPacket
-from gossipgroups.protocol.ids import ANYBODY, Address, NodeId
+from gossipgroups.protocol.ids import WILDCARD_ID, Address, NodeId
 from gossipgroups.protocol.keys import KEY_ID_BYTES
 from gossipgroups.protocol.wire.header import HEADER_BYTES, Header, unpack_header
 from gossipgroups.protocol.wire.messages import Ack, Cookie, Ping, Proof
@@ -99,7 +99,7 @@ class ReplayCheck:
         node = process.node
         if origin is None:
             # An unencrypted cluster accepts discovery pings from any sender.
-            if node.keys is not None or node.read(datagram).receiver != ANYBODY:
+            if node.keys is not None or node.read(datagram).receiver != WILDCARD_ID:
                 raise Broken("admission", f"{process.name} accepted a datagram that no node sent")
             self._unchanged(process, "discovery ping")
             return
@@ -107,7 +107,7 @@ class ReplayCheck:
         kind = self._outsiders.get(origin.address)
         if kind == "other version":
             raise Broken("admission", f"{process.name} accepted a datagram with another protocol version")
-        if header.receiver == ANYBODY:
+        if header.receiver == WILDCARD_ID:
             self._unchanged(process, "discovery ping")
             return
         if header.receiver != node.node_id:

@@ -27,7 +27,7 @@ import gossipgroups
 from gossipgroups import Coordinator, MemberJoinedGroup, MemberLeftGroup, NodeFailed, NodeSuspected
 from gossipgroups.config import PRESETS
 from gossipgroups.protocol.ids import NODE_ID_BYTES, NodeId
-from gossipgroups.protocol.registers import REGISTER_CACHE, PresenceRegister, decode_register
+from gossipgroups.protocol.registers import REGISTER_CACHE, MembershipRegister, decode_register
 
 GROUP = "workers"
 POLL = 0.01
@@ -289,7 +289,7 @@ class Worker:
         """
         for clock in range(1, 2 * REGISTER_CACHE + 1):
             node_id = NodeId(clock.to_bytes(NODE_ID_BYTES, "big"))
-            decode_register(PresenceRegister(GROUP, "node-0", clock, node_id, 1, NO_CAPABILITIES).packed)
+            decode_register(MembershipRegister(GROUP, "node-0", clock, node_id, 1, NO_CAPABILITIES).packed)
         return {}
 
     async def _block(self, seconds: float) -> dict[str, Any]:

@@ -50,10 +50,8 @@ class Changes(Watcher):
         """Submit a join or leave and start tracking it."""
         simulation = self._simulation
         simulation.submit(process, command)
-        presence = process.node.state.replica.presences[self._group][command.member]
-        change = Change(
-            command.member, wanted_at, presence.clock, simulation.now, untold=len(self._unreported)
-        )
+        record = process.node.state.replica.records[self._group][command.member]
+        change = Change(command.member, wanted_at, record.clock, simulation.now, untold=len(self._unreported))
         self.changes.append(change)
         for untold in self._unreported.values():
             untold[change] = None
@@ -70,10 +68,10 @@ class Changes(Watcher):
         untold = self._unreported[process]
         if not untold or self._group in process.node._reports.pending:
             return
-        stored = process.node.state.replica.presences.get(self._group, {})
+        stored = process.node.state.replica.records.get(self._group, {})
         for change in list(untold):
-            presence = stored.get(change.member)
-            if presence is not None and presence.clock >= change.clock:
+            record = stored.get(change.member)
+            if record is not None and record.clock >= change.clock:
                 del untold[change]
                 change.untold -= 1
                 change.told_at = self._simulation.now

@@ -16,8 +16,8 @@ from gossipgroups.coordinator import Coordinator
 from gossipgroups.protocol.ids import NODE_ID_BYTES, Address, NodeId
 from gossipgroups.protocol.registers import (
     GroupRegister,
+    MembershipRegister,
     NodeRegister,
-    PresenceRegister,
     Register,
     encode_capabilities,
 )
@@ -79,9 +79,9 @@ def memberships(number: int, member: str, host: str, random: Random) -> Iterator
         group = f"job-{index}"
         yield GroupRegister(group, 2)
         if index % 2:
-            yield PresenceRegister(group, member, 1, node.node_id, 1, JOINED)
+            yield MembershipRegister(group, member, 1, node.node_id, 1, JOINED)
         else:
-            yield PresenceRegister(group, member, 2, node.node_id, 1, None)
+            yield MembershipRegister(group, member, 2, node.node_id, 1, None)
 
 
 KINDS: Mapping[str, Callable[[int, str, str, Random], Iterator[Register]]] = {

@@ -85,8 +85,8 @@ class Settlings(Watcher):
         """Submit a join and start tracking it."""
         simulation = self._simulation
         simulation.submit(process, Join(self._group, member, b"\x80"))
-        presence = process.node.state.replica.presences[self._group][member]
-        change = Change(member, simulation.now, presence.packed, dict.fromkeys(simulation.processes.values()))
+        record = process.node.state.replica.records[self._group][member]
+        change = Change(member, simulation.now, record.packed, dict.fromkeys(simulation.processes.values()))
         self._change = change
         self.called(process, (), ())
         return change

@@ -16,12 +16,12 @@ from gossipgroups.protocol.ids import Address
 from gossipgroups.protocol.status import Status
 from gossipgroups.protocol.wire.messages import (
     Accusations,
-    AskSettling,
+    AckRequest,
+    Acks,
     Buckets,
     Hashes,
     Repair,
     Rumours,
-    Settling,
     Want,
 )
 from sims.engine import Process, Simulation, Watcher
@@ -32,7 +32,7 @@ _KIND: dict[type, int] = {
     section: KINDS.index(kind)
     for kind, sections in (
         ("rumour", (Rumours, Accusations)),
-        ("settling", (Settling, AskSettling)),
+        ("settling", (Acks, AckRequest)),
         ("repair", (Buckets, Hashes, Want, Repair)),
     )
     for section in sections

@@ -13,7 +13,7 @@ import random
 from collections import deque
 from collections.abc import Callable, Sequence
 
-from gossipgroups.protocol.ids import ANYBODY, NODE_ID_BYTES, Address, NodeId
+from gossipgroups.protocol.ids import NODE_ID_BYTES, WILDCARD_ID, Address, NodeId
 from gossipgroups.protocol.keys import KEY_ID_BYTES, Key, KeyRing
 from gossipgroups.protocol.wire.codec import pack_payload, pack_section
 from gossipgroups.protocol.wire.header import Header
@@ -37,7 +37,7 @@ Injection = tuple[bytes, Address, Address]
 def _is_discovery_ping(datagram: bytes) -> bool:
     """Return whether a datagram's plaintext header addresses it to any node."""
     offset = 1 + (KEY_ID_BYTES if datagram[0] == SEALED else TAG_BYTES)
-    return datagram[offset + NODE_ID_BYTES : offset + 2 * NODE_ID_BYTES] == ANYBODY
+    return datagram[offset + NODE_ID_BYTES : offset + 2 * NODE_ID_BYTES] == WILDCARD_ID
 
 
 class Attacker(Watcher):
@@ -164,7 +164,7 @@ class Attacker(Watcher):
 
     def _discovery_ping(self, seal: int) -> bytes:
         rng = self._rng
-        header = Header(NodeId(rng.randbytes(NODE_ID_BYTES)), ANYBODY, rng.randint(1, 1000)).pack()
+        header = Header(NodeId(rng.randbytes(NODE_ID_BYTES)), WILDCARD_ID, rng.randint(1, 1000)).pack()
         # A minimal ping without a proof is smaller than its reply, which tests for amplification.
         small = rng.random() < 0.5
         ping = Ping(1, 0, 0) if small else Ping(rng.getrandbits(32), rng.getrandbits(64), 2**48 - 1)

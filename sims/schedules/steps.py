@@ -137,8 +137,8 @@ class Clear(Step):
         if caller is None:
             return
         owners = {process.node.node_id: slot for slot, process in world.running.items()}
-        for member, presence in list(world.at(caller).node.state.views[self.group].items()):
-            owner = owners.get(presence.node_id, caller)
+        for member, record in list(world.at(caller).node.state.views[self.group].items()):
+            owner = owners.get(record.node_id, caller)
             slot = owner if self.at_home and world.can_act(owner) else caller
             world.simulation.submit(world.at(slot), Leave(self.group, member))
 

@@ -24,7 +24,7 @@ from gossipgroups.protocol.status import Status
 from gossipgroups.web.live import _jobs
 from tests.cli.test_commands import CONTROL, invoke, running
 from tests.runtime.test_admin_socket import home, rows  # noqa: F401 - isolates the per-user directory
-from tests.support.nodes import a_node, a_presence, an_id
+from tests.support.nodes import a_node, a_record, an_id
 from tests.support.releases import Release
 from tests.support.waiting import LIMIT, address_of, wait_until
 
@@ -35,7 +35,7 @@ LEASED = Job("workers", b"billing", majority=gg.Majority(of=3))
 
 def claim(job, node, **fields):
     encoded = Claim(job.arguments, **{"is_candidate": True, **fields}).encode()
-    return a_presence(job.claim_group, job.record_name(an_id(node)), node, capabilities=encoded)
+    return a_record(job.claim_group, job.record_name(an_id(node)), node, capabilities=encoded)
 
 
 def snapshot_of(*records):
@@ -110,7 +110,7 @@ def test_single_job_that_needs_attention_says_why(records, state, warning):
 
 
 def test_caller_that_is_in_the_group_is_not_blamed_for_being_outside():
-    views = Snapshot().views.but({"workers": {"n1": a_presence("workers", "n1", 1)}})
+    views = Snapshot().views.but({"workers": {"n1": a_record("workers", "n1", 1)}})
     (job,) = summaries(replace(snapshot_of(claim(SINGLE, 1, is_candidate=False)), views=views))
     assert "a seed without peers waits" in job["warnings"][0]
     assert "min_members" in job["warnings"][0]
@@ -167,7 +167,7 @@ def test_different_shard_counts_are_listed_separately():
 
 
 def test_job_deferred_to_an_older_release_mentions_it():
-    views = ShardedViews().but({"workers": {"n2": a_presence("workers", "n2", 2)}})
+    views = ShardedViews().but({"workers": {"n2": a_record("workers", "n2", 2)}})
     snapshot = replace(snapshot_of(claim(SINGLE, 1, is_candidate=False)), views=views)
     snapshot.registers[an_id(2)] = replace(a_node(2), protocols=0x13)
     assert "older release" in summaries(snapshot)[0]["warnings"][0]

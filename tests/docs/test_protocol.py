@@ -23,7 +23,7 @@ from gossipgroups.errors import BadPacket
 from gossipgroups.protocol.anti_entropy import Reconciler
 from gossipgroups.protocol.convergence.operations import Done
 from gossipgroups.protocol.groups.digest import interval
-from gossipgroups.protocol.groups.limits import MAX_GROUPS, MAX_MEMBERS, MAX_NODES, MAX_PRESENCES
+from gossipgroups.protocol.groups.limits import MAX_GROUPS, MAX_MEMBERS, MAX_NODES, MAX_RECORDS
 from gossipgroups.protocol.groups.replica import Replica
 from gossipgroups.protocol.groups.rules import Create, Join
 from gossipgroups.protocol.ids import MAX_NAME, Address, NodeId, Peer, unpack_address
@@ -32,8 +32,8 @@ from gossipgroups.protocol.registers import (
     MAX_CAPABILITIES,
     PROTOCOLS,
     GroupRegister,
+    MembershipRegister,
     NodeRegister,
-    PresenceRegister,
     Register,
     decode_register,
     hash_bytes,
@@ -159,10 +159,10 @@ FORMATS: dict[str, Callable[[Any], str]] = {
 REGISTER_FIELDS: dict[type, tuple[str, ...]] = {
     NodeRegister: ("node_id", "incarnation", "status", "address", "name", "protocols", "key_ids"),
     GroupRegister: ("group", "epoch"),
-    PresenceRegister: ("group", "member", "clock", "node_id", "epoch", "capabilities"),
+    MembershipRegister: ("group", "member", "clock", "node_id", "epoch", "capabilities"),
 }
 
-REGISTER_KINDS = {shape.__name__: shape.KIND for shape in (NodeRegister, GroupRegister, PresenceRegister)}
+REGISTER_KINDS = {shape.__name__: shape.KIND for shape in (NodeRegister, GroupRegister, MembershipRegister)}
 
 
 def _format(name: str, value: Any, section: str = "") -> str:
@@ -373,7 +373,7 @@ def test_limits_table_matches_code() -> None:
         "node registers": MAX_NODES,
         "group registers": MAX_GROUPS,
         "membership records per group": MAX_MEMBERS,
-        "membership records in total": MAX_PRESENCES,
+        "membership records in total": MAX_RECORDS,
     }
 
 
@@ -429,7 +429,7 @@ def test_probe_order_table_matches_code() -> None:
 def test_size_table_matches_code() -> None:
     full, node = 2**64 - 1, NodeRegister(A, 0, Status.ALIVE, AT_A, "host-1")
     group = EXAMPLES["group register"].octets
-    presence = EXAMPLES["presence register"].octets
+    record = EXAMPLES["membership register"].octets
     entry = messages.Entry(messages.ROOT, 300, full, bytes(16))
     ping, ack = messages.Ping(2**31, full, 2**20), messages.Ack(2**31, full)
     accusation = messages.Accusation(A, 1, B, messages.SILENT)
@@ -447,12 +447,12 @@ def test_size_table_matches_code() -> None:
             Buckets(1, bytes(8)),
             messages.Rumours([node.packed]),
         ],
-        "ping with one presence": [ping, messages.Rumours([presence])],
-        "group and presence, as rumours": [messages.Rumours([group, presence])],
+        "ping with one membership record": [ping, messages.Rumours([record])],
+        "group and record, as rumours": [messages.Rumours([group, record])],
         "one accusation": [messages.Accusations([accusation])],
-        "settling, cluster view, 128 nodes": [messages.Settling(full, [entry])],
+        "settling, cluster view, 128 nodes": [messages.Acks(full, [entry])],
         "settling, cluster view and group, 128 nodes": [
-            messages.Settling(full, [entry, messages.Entry("workers", 300, full, bytes(16))])
+            messages.Acks(full, [entry, messages.Entry("workers", 300, full, bytes(16))])
         ],
         "buckets, all 64 in use": [Buckets(full, bytes(512))],
     }
@@ -487,7 +487,7 @@ def test_repair_example_matches_real_exchange() -> None:
     outboxes = {node_id: Outbox(node_id, TaggedSeal(CLUSTER)) for node_id in (A, B)}
     initiator, responder = (
         Reconciler(_replica(*nodes, own), outboxes[node_id], Config(), lambda _: 0, random.Random(1), 0.0)
-        for node_id, own in ((A, "group register"), (B, "presence register"))
+        for node_id, own in ((A, "group register"), (B, "membership register"))
     )
 
     def sent(by: NodeId, to: Peer) -> list[Section]:

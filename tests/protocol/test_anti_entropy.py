@@ -22,12 +22,12 @@ from gossipgroups.protocol.anti_entropy import (
 from gossipgroups.protocol.groups.digest import BUCKETS, DigestTree, interval, pack_hashes, read_summary
 from gossipgroups.protocol.groups.replica import Replica
 from gossipgroups.protocol.ids import Peer
-from gossipgroups.protocol.registers import MAX_CAPABILITIES, PresenceRegister, Register, decode_register
+from gossipgroups.protocol.registers import MAX_CAPABILITIES, MembershipRegister, Register, decode_register
 from gossipgroups.protocol.wire.codec import pack_section
 from gossipgroups.protocol.wire.messages import Buckets, Hashes, Interval, Repair, Section, Want
 from gossipgroups.protocol.wire.outbox import ROOM, Outbox
 from gossipgroups.protocol.wire.seal import TaggedSeal
-from tests.support.nodes import CLUSTER, a_node, a_peer, a_presence, an_id, opened, registers, replica_of
+from tests.support.nodes import CLUSTER, a_node, a_peer, a_record, an_id, opened, registers, replica_of
 
 hashes = st.integers(0, 2**64 - 1)
 
@@ -161,7 +161,7 @@ def test_repair_converges_despite_loss_and_duplication(
 def _records(count: int, seed: int) -> list[Register]:
     rng = random.Random(seed)
     return [
-        a_presence(f"g{rng.randrange(50)}", f"m{number}", rng.randrange(500), clock=seed)
+        a_record(f"g{rng.randrange(50)}", f"m{number}", rng.randrange(500), clock=seed)
         for number in range(count)
     ]
 
@@ -227,7 +227,9 @@ def test_hashes_outside_their_interval_are_not_requested() -> None:
 
 def test_longest_registers_fit_a_datagram() -> None:
     longest: list[Register] = [
-        PresenceRegister("g" * 255, f"{number:0255}", 2**48 - 1, an_id(1), 2**48 - 1, bytes(MAX_CAPABILITIES))
+        MembershipRegister(
+            "g" * 255, f"{number:0255}", 2**48 - 1, an_id(1), 2**48 - 1, bytes(MAX_CAPABILITIES)
+        )
         for number in range(20)
     ]
     one, other = Side(1, []), Side(2, longest)
@@ -242,7 +244,7 @@ def test_longest_registers_fit_a_datagram() -> None:
 )
 def test_repair_datagrams_are_filled_but_fit_minimum_mtu(kinds: list[tuple[int, int]]) -> None:
     ages: dict[Register, int] = {
-        a_presence("g", f"m{number}", 1, capabilities=bytes(size)): age
+        a_record("g", f"m{number}", 1, capabilities=bytes(size)): age
         for number, (size, age) in zip(range(80), cycle(kinds))
     }
     side = Side(2, list(ages))

@@ -20,7 +20,7 @@ from gossipgroups.protocol.groups.rules import Command, Join, Leave, Settle, Upd
 from gossipgroups.protocol.node import Node
 from gossipgroups.protocol.registers import (
     MAX_COUNTER,
-    PresenceRegister,
+    MembershipRegister,
     encode_capabilities,
 )
 from gossipgroups.protocol.snapshot import Snapshot
@@ -185,7 +185,9 @@ def test_pending_update_survives_brief_member_id_takeover() -> None:
     make_busy(node, wire.now)
     update = wire.submit(node, Update("g", "m0", encode_capabilities("new")))
     stored = node.state.views["g"]["m0"]
-    node._merge(PresenceRegister("g", "m0", stored.clock + 9, other.node_id, stored.epoch, NOTHING), wire.now)
+    node._merge(
+        MembershipRegister("g", "m0", stored.clock + 9, other.node_id, stored.epoch, NOTHING), wire.now
+    )
     wire.run(1)
     assert Done(update, True) in wire.outcomes[node]
     assert [visible(peer, "m0") for peer in wire.nodes] == ["new"] * 3
@@ -210,7 +212,9 @@ def test_pending_update_fails_when_member_id_is_lost() -> None:
     update = wire.submit(node, Update("g", "m0", b"\x01"))
     node.state.memberships.replaced("g", "m0")  # as if the other node had confirmed its ownership
     stored = node.state.views["g"]["m0"]
-    node._merge(PresenceRegister("g", "m0", stored.clock + 9, other.node_id, stored.epoch, NOTHING), wire.now)
+    node._merge(
+        MembershipRegister("g", "m0", stored.clock + 9, other.node_id, stored.epoch, NOTHING), wire.now
+    )
     wire.run(1)
     (refused,) = (outcome for outcome in wire.outcomes[node] if isinstance(outcome, Refused))
     assert (refused.number, type(refused.error)) == (update, MemberNotJoined)
@@ -282,9 +286,9 @@ def test_later_batch_does_not_resurrect_departed_members() -> None:
     for index in range(5):
         seconds_until_done(wire, wire.nodes[index], Leave("g", f"m{index}"))
     for node in wire.nodes:
-        for presence in list(node.state.replica.presences["g"].values()):
-            if presence.member in gone:
-                node._updater.forget(presence)
+        for record in list(node.state.replica.records["g"].values()):
+            if record.member in gone:
+                node._updater.forget(record)
         node.events()
         wire.events[node].clear()
     update_all(wire, 1)

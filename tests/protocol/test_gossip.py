@@ -13,7 +13,7 @@ from gossipgroups.protocol.groups.rules import Create, Join
 from gossipgroups.protocol.node import MAX_LAG, Node
 from gossipgroups.protocol.spanning import BRANCHES
 from gossipgroups.protocol.status import Status
-from gossipgroups.protocol.wire.messages import AskSettling, Rumours
+from gossipgroups.protocol.wire.messages import AckRequest, Rumours
 from tests.support.nodes import NOTHING, Wire, opened
 
 LAN = Config.lan()
@@ -135,7 +135,7 @@ def test_known_receive_lag_suppresses_retries(knows: bool, delay: float, seed: i
         section
         for *_, data, _ in wire.sent
         for section in opened(data).sections
-        if isinstance(section, AskSettling)
+        if isinstance(section, AckRequest)
     ]
     repeats = len(_rumour_sends(wire, alone=True)) - (NODES - 1) * (1 + EXTRA_COPY_PROBABILITY)
     assert bool(requests) is not knows

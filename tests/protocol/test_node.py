@@ -38,8 +38,8 @@ from gossipgroups.protocol.receiving.updater import StateUpdater
 from gossipgroups.protocol.registers import (
     MAX_COUNTER,
     GroupRegister,
+    MembershipRegister,
     NodeRegister,
-    PresenceRegister,
     Register,
     encode_capabilities,
 )
@@ -50,14 +50,14 @@ from gossipgroups.protocol.wire.messages import (
     Accusation,
     Accusations,
     Ack,
-    AskSettling,
+    AckRequest,
+    Acks,
     Buckets,
     Entry,
     NotMe,
     Ping,
     Repair,
     Rumours,
-    Settling,
     Want,
 )
 from gossipgroups.protocol.wire.seal import TaggedSeal
@@ -540,14 +540,13 @@ def test_convergence_replies_to_departed_nodes_are_bounded() -> None:
     for leaver in range(60, 60 + 40):
         node._merge(a_node(leaver, 0, Status.LEFT), wire.now, gossip=False)
         meet(node, leaver, wire.now)
-        ask = AskSettling(node.state.live.digest, [Entry(ROOT, 0, 12345, b"")])
+        ask = AckRequest(node.state.live.digest, [Entry(ROOT, 0, 12345, b"")])
         node.receive(sealed(leaver, node.node_id, ask), an_address(leaver), wire.now)
     node.tick(wire.now)
     replies = [
         address
         for datagram, address in node.datagrams(wire.now)
-        if address.port == 7946
-        and any(isinstance(section, Settling) for section in opened(datagram).sections)
+        if address.port == 7946 and any(isinstance(section, Acks) for section in opened(datagram).sections)
     ]
     assert len(replies) == 16
 
@@ -783,7 +782,7 @@ def test_leaving_node_rejects_queued_operations_and_aborts_takeover() -> None:
     wire.run(5)
     assert len(wire.outcomes[leaver]) == 2
     for node in wire.running:
-        assert node.state.replica.presences["g"]["a"].node_id == holder.node_id
+        assert node.state.replica.records["g"]["a"].node_id == holder.node_id
         assert "h" not in node.state.replica.groups
 
 
@@ -914,7 +913,7 @@ def test_tombstones_expire_on_all_nodes() -> None:
         replica = node.state.replica
         assert set(replica.nodes) == {peer.node_id for peer in wire.running}
         assert set(replica.groups) == {"g"}
-        assert set(replica.presences["g"]) == {"b"}
+        assert set(replica.records["g"]) == {"b"}
         assert len(node.state.tombstones) == 0
         assert all(event.converged for event in _group_events(wire, node))
 
@@ -930,7 +929,7 @@ def test_membership_records_expire_with_their_dead_node(seed: int) -> None:
     wire.run(80)
     for node in wire.running:
         assert set(node.state.replica.nodes) == {peer.node_id for peer in wire.running}
-        assert node.state.replica.presences == {}
+        assert node.state.replica.records == {}
     assert wire.agree()
 
 
@@ -947,7 +946,7 @@ def test_tombstones_also_expire_on_late_joiner(late: float) -> None:
     wire.run(130)
     for node in wire.running:
         assert set(node.state.replica.nodes) == {peer.node_id for peer in wire.running}
-        assert node.state.replica.presences == {}
+        assert node.state.replica.records == {}
     assert wire.agree()
 
 
@@ -1004,15 +1003,13 @@ def test_no_datagram_is_over_the_limit(nodes: int, length: int) -> None:
     _feed(node, [a_node(number) for number in range(nodes)])
     names = [f"{number}".ljust(length, "x") for number in range(7)]
     _feed(node, [GroupRegister(name, 1) for name in names])
-    _feed(node, [PresenceRegister(name, "m", 1, an_id(1), 1, NOTHING) for name in names])
+    _feed(node, [MembershipRegister(name, "m", 1, an_id(1), 1, NOTHING) for name in names])
     now = 0.0
     settling = 0
     for _ in range(20):
         for datagram, _ in node.datagrams(now):
             assert len(datagram) <= DATAGRAM_BYTES
-            settling += any(
-                isinstance(section, Settling | AskSettling) for section in opened(datagram).sections
-            )
+            settling += any(isinstance(section, Acks | AckRequest) for section in opened(datagram).sections)
         now += 0.05
         node.tick(now)
     assert settling

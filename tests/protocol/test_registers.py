@@ -13,13 +13,13 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from gossipgroups.errors import BadPacket, InvalidValue, LimitExceeded
-from gossipgroups.protocol.ids import ANYBODY, MAX_NAME, Address
+from gossipgroups.protocol.ids import MAX_NAME, WILDCARD_ID, Address
 from gossipgroups.protocol.registers import (
     MAX_CAPABILITIES,
     MAX_COUNTER,
     GroupRegister,
+    MembershipRegister,
     NodeRegister,
-    PresenceRegister,
     Register,
     decode_capabilities,
     decode_register,
@@ -28,21 +28,21 @@ from gossipgroups.protocol.registers import (
     successor,
 )
 from gossipgroups.protocol.status import Status
-from tests.support.nodes import NOTHING, a_node, a_presence, an_id, registers
+from tests.support.nodes import NOTHING, a_node, a_record, an_id, registers
 
 counters = st.integers(0, MAX_COUNTER)
 ids = st.binary(min_size=8, max_size=8)
 names = st.binary(min_size=1, max_size=MAX_NAME).map(lambda name: name.decode("utf-8", "surrogateescape"))
 ports = st.integers(0, 65535)
 addresses = st.builds(Address, st.ip_addresses().map(lambda ip: ip.compressed), ports)
-node_ids = ids.filter(lambda node_id: node_id != ANYBODY)
+node_ids = ids.filter(lambda node_id: node_id != WILDCARD_ID)
 any_register: st.SearchStrategy[Register] = st.one_of(
     st.builds(
         NodeRegister, node_ids, counters, st.sampled_from(Status), addresses, names, st.integers(0, 255)
     ),
     st.builds(GroupRegister, names, counters),
     st.builds(
-        PresenceRegister,
+        MembershipRegister,
         names,
         names,
         counters,
@@ -91,12 +91,12 @@ def test_node_registers_rank_by_incarnation_then_status() -> None:
 
 
 def test_membership_records_rank_by_clock_then_node_id() -> None:
-    first = a_presence("g", "a", 9, clock=1)
-    assert a_presence("g", "a", 1, clock=2).rank > first.rank > a_presence("g", "a", 8, clock=1).rank
+    first = a_record("g", "a", 9, clock=1)
+    assert a_record("g", "a", 1, clock=2).rank > first.rank > a_record("g", "a", 8, clock=1).rank
     # A later epoch wins regardless of the clock, because it invalidates the earlier record.
-    assert a_presence("g", "a", 1, clock=1, epoch=3).rank > first.rank
+    assert a_record("g", "a", 1, clock=1, epoch=3).rank > first.rank
     # If two writes share a clock and node id, the encoding breaks the tie deterministically.
-    assert a_presence("g", "a", 9, capabilities=b"\x01").rank != first.rank
+    assert a_record("g", "a", 9, capabilities=b"\x01").rank != first.rank
 
 
 def test_registers_are_immutable_and_compare_by_value() -> None:
@@ -120,7 +120,7 @@ def _packed(*values: Any) -> bytes:
 
 
 NODE = (0, an_id(1), 0, 0, bytes(6), b"n", 0x11)
-PRESENCE = (2, b"g", b"a", 1, an_id(1), 1, NOTHING)
+RECORD = (2, b"g", b"a", 1, an_id(1), 1, NOTHING)
 
 
 def _with(values: tuple[Any, ...], index: int, value: Any) -> bytes:
@@ -130,7 +130,7 @@ def _with(values: tuple[Any, ...], index: int, value: Any) -> bytes:
 def test_unmodified_templates_are_well_formed() -> None:
     assert isinstance(decode_register(_packed(*NODE)), NodeRegister)
     assert isinstance(decode_register(_packed(1, b"g", 1)), GroupRegister)
-    assert isinstance(decode_register(_packed(*PRESENCE)), PresenceRegister)
+    assert isinstance(decode_register(_packed(*RECORD)), MembershipRegister)
 
 
 @pytest.mark.parametrize(
@@ -168,10 +168,10 @@ def test_unmodified_templates_are_well_formed() -> None:
         (_with(NODE, 4, 1270), "address"),
         (_with(NODE, 6, 256), "protocols"),
         (_with(NODE, 6, None), "protocols"),
-        (_with(PRESENCE, 6, bytes(MAX_CAPABILITIES + 1)), "capabilities"),
-        (_with(PRESENCE, 6, 7), "capabilities"),
-        (_with(PRESENCE, 6, [1]), "capabilities"),
-        (_with(PRESENCE, 4, None), "node id"),
+        (_with(RECORD, 6, bytes(MAX_CAPABILITIES + 1)), "capabilities"),
+        (_with(RECORD, 6, 7), "capabilities"),
+        (_with(RECORD, 6, [1]), "capabilities"),
+        (_with(RECORD, 4, None), "node id"),
     ],
 )
 def test_malformed_register_is_rejected_with_reason(packed: bytes, reason: str) -> None:

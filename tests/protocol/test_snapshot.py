@@ -11,7 +11,7 @@ from gossipgroups.protocol.registers import GroupRegister, encode_capabilities
 from gossipgroups.protocol.snapshot import MemberInfo, NodeInfo, ShardedViews, Snapshot
 from gossipgroups.protocol.state import State
 from gossipgroups.protocol.status import Status
-from tests.support.nodes import a_node, a_presence, an_address, an_id
+from tests.support.nodes import a_node, a_record, an_address, an_id
 
 
 def _state() -> State:
@@ -23,8 +23,8 @@ def _state() -> State:
         GroupRegister("g", 1),
         GroupRegister("empty", 1),
         GroupRegister("gone", 2),
-        a_presence("g", "a", 2, capabilities=slots),
-        a_presence("g", "b", 1),
+        a_record("g", "a", 2, capabilities=slots),
+        a_record("g", "b", 1),
     ):
         state.merge(register, 0.0)
     return state
@@ -74,7 +74,7 @@ def test_changes_appear_only_in_next_snapshot() -> None:
     assert [info.status for info in first.nodes()] == [Status.ALIVE, Status.ALIVE]
     assert [info.status for info in second.nodes()] == [Status.ALIVE, Status.DEAD]
     with pytest.raises(TypeError):
-        first.view("g")["c"] = a_presence("g", "c", 1)  # type: ignore[index]
+        first.view("g")["c"] = a_record("g", "c", 1)  # type: ignore[index]
 
 
 def test_unchanged_maps_are_shared_between_snapshots() -> None:
@@ -85,7 +85,7 @@ def test_unchanged_maps_are_shared_between_snapshots() -> None:
     assert second.registers is first.registers
 
 
-VIEWS = st.sampled_from([None, {}, {"a": a_presence("g", "a", 1)}])
+VIEWS = st.sampled_from([None, {}, {"a": a_record("g", "a", 1)}])
 
 
 @given(st.lists(st.tuples(st.dictionaries(st.sampled_from("abcd"), VIEWS), st.booleans()), max_size=8))

@@ -15,7 +15,7 @@ from gossipgroups.protocol.groups.view import view_of
 from gossipgroups.protocol.registers import GroupRegister, Register
 from gossipgroups.protocol.state import State
 from gossipgroups.protocol.status import Status
-from tests.support.nodes import a_node, a_presence, an_id, registers
+from tests.support.nodes import a_node, a_record, an_id, registers
 
 ME = 9
 
@@ -82,7 +82,7 @@ def _observable_state(state: State) -> tuple[object, ...]:
     replica, live = state.replica, state.live
     return (
         *(replica.by_hash, replica.compared, replica.tree.root, replica.tree.buckets, replica.changes),
-        *(replica.nodes, replica.presences, replica.over_limit, state.sightings.changed_at),
+        *(replica.nodes, replica.records, replica.over_limit, state.sightings.changed_at),
         *(live.ids, live.suspects, live.digest, live.version),
         *(state.events, state.nodes_changed, state.views.digests, state.views.touched, len(state.tombstones)),
     )
@@ -146,7 +146,7 @@ def test_changed_groups_and_nodes_are_flagged_for_snapshot() -> None:
 @pytest.mark.parametrize("age", [0.0, 99.0, 100.0])
 def test_expired_tombstone_is_not_accepted(age: float) -> None:
     state = _state()
-    accepted = state.merge(a_presence("g", "a", 1, capabilities=None), 0.0, age) is not None
+    accepted = state.merge(a_record("g", "a", 1, capabilities=None), 0.0, age) is not None
     assert accepted == (age < 100.0)
 
 

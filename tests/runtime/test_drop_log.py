@@ -20,7 +20,7 @@ from gossipgroups.runtime.drop_log import (
     DropLog,
 )
 from gossipgroups.runtime.node_log import LimitLog
-from tests.support.nodes import Wire, a_node, a_presence, an_address, replica_of, sealed_as
+from tests.support.nodes import Wire, a_node, a_record, an_address, replica_of, sealed_as
 
 ANONYMOUS_REASONS = ["not sealed", "sealed", "unknown key", "forged", "cluster or checksum", "version"]
 
@@ -160,14 +160,14 @@ def test_replay_is_logged_only_from_different_address(caplog: pytest.LogCaptureF
 def test_limit_is_logged_after_all_members_left(caplog: pytest.LogCaptureFixture) -> None:
     replica = replica_of([a_node(1)])
     replica.over_limit["members"] += 1
-    replica.last_over_limit["members"] = a_presence("g", "one more", 1)
+    replica.last_over_limit["members"] = a_record("g", "one more", 1)
     LimitLog("us").report(replica, 0.0)
     assert "most recently member 'one more' of group 'g'" in caplog.text
 
 
 def test_limit_is_logged_again_next_day_only_if_hit(caplog):
     replica, log = replica_of([a_node(1)]), LimitLog("us")
-    replica.last_over_limit["members"] = a_presence("g", "one more", 1)
+    replica.last_over_limit["members"] = a_record("g", "one more", 1)
     for day, count in [(0, 1), (0, 9), (0, 1000), (2, 1000), (30, 1001), (30.5, 1002)]:
         replica.over_limit["members"] = count
         log.report(replica, day * 86_400)

@@ -32,7 +32,7 @@ from gossipgroups.protocol.receiving import receiver
 from gossipgroups.protocol.receiving.filter import DatagramFilter
 from gossipgroups.protocol.receiving.receiver import Receiver
 from gossipgroups.protocol.receiving.updater import StateUpdater
-from gossipgroups.protocol.registers import NodeRegister, PresenceRegister, Register
+from gossipgroups.protocol.registers import MembershipRegister, NodeRegister, Register
 from gossipgroups.protocol.status import Status
 from gossipgroups.protocol.token_bucket import TokenBucket
 from gossipgroups.protocol.wire.header import unpack_header
@@ -198,13 +198,13 @@ def merge_latest(patch: pytest.MonkeyPatch) -> None:
 def ignore_epoch(patch: pytest.MonkeyPatch) -> None:
     """Resurrect old members when a deleted group is recreated (`view`)."""
 
-    def mutant(replica: Replica, presence: PresenceRegister) -> bool:
-        node = replica.nodes.get(presence.node_id)
+    def mutant(replica: Replica, record: MembershipRegister) -> bool:
+        node = replica.nodes.get(record.node_id)
         return (
-            presence.capabilities is not None
+            record.capabilities is not None
             and node is not None
             and node.status.live
-            and exists(epoch_of(replica, presence.group))
+            and exists(epoch_of(replica, record.group))
         )
 
     patch.setattr(view, "is_present", mutant)

@@ -29,7 +29,12 @@ from gossipgroups.protocol.convergence.operations import Applied, Done
 from gossipgroups.protocol.groups.rules import Command, Create, Delete, Join, Leave
 from gossipgroups.protocol.ids import Address, NodeId, Peer
 from gossipgroups.protocol.receiving.filter import DatagramFilter
-from gossipgroups.protocol.registers import GroupRegister, NodeRegister, PresenceRegister, encode_capabilities
+from gossipgroups.protocol.registers import (
+    GroupRegister,
+    MembershipRegister,
+    NodeRegister,
+    encode_capabilities,
+)
 from gossipgroups.protocol.status import Status
 from gossipgroups.protocol.swim.probe import Relay
 from gossipgroups.protocol.swim.relays import MAX_RELAYS
@@ -130,15 +135,15 @@ def test_detects_regressing_epoch_or_membership_record() -> None:
 
     world = converged_world()
     replica = world.at(0).node.state.replica
-    record = replica.presences["red"]["a"]
+    record = replica.records["red"]["a"]
     replica._replace(record, replace(record, clock=0))
-    assert_violation(world, "presence")
+    assert_violation(world, "membership")
 
 
 def test_detects_conflicting_membership_records() -> None:
     world = converged_world()
     replica = world.at(0).node.state.replica
-    record = replica.presences["red"]["a"]
+    record = replica.records["red"]["a"]
     replica._replace(record, replace(record, capabilities=b"\x02"))
     assert_violation(world, "content")
 
@@ -147,7 +152,7 @@ def test_detects_view_that_differs_from_registers() -> None:
     world = converged_world()
     state = world.at(0).node.state
     node_id = world.at(0).node.node_id
-    state.views._views["red"] = {"ghost": PresenceRegister("red", "ghost", 1, node_id, 1, b"\x01")}
+    state.views._views["red"] = {"ghost": MembershipRegister("red", "ghost", 1, node_id, 1, b"\x01")}
     world.simulation.submit(world.at(1), Join("red", "b", b"\x01"))
     assert_violation(world, "view", "ghost")
 
@@ -155,7 +160,7 @@ def test_detects_view_that_differs_from_registers() -> None:
 def test_detects_lost_register() -> None:
     world = converged_world()
     replica = world.at(0).node.state.replica
-    replica.drop(replica.presences["red"]["a"])
+    replica.drop(replica.records["red"]["a"])
     assert_violation(world, "maps")
 
 
@@ -324,13 +329,13 @@ def test_expired_register_may_be_relearnt_in_the_same_call() -> None:
         world.simulation.submit(world.at(0), Leave("red", "a"))
         world.simulation.advance(1)
         observer = world.at(1).node
-        record = observer.state.replica.presences["red"]["a"]
+        record = observer.state.replica.records["red"]["a"]
         observer.state.replica._replace(record, replace(record, clock=0, node_id=observer.node_id))
         if is_old:
             world.simulation.advance(2)
             assert world.checks._histories[observer.node_id].forgotten == 1
         else:
-            assert_violation(world, "presence", "regressed")
+            assert_violation(world, "membership", "regressed")
 
 
 def test_concurrently_created_group_may_survive_deletion() -> None:
@@ -467,7 +472,7 @@ def test_clone_history_counts_only_once_clone_is_accepted(
     if not tracked:
         monkeypatch.setattr(ConvergenceCheck, "poll_clone", lambda *_: None)
     world.simulation.submit(observer, Join("red", "b", b"\x01"))
-    clone.node._merge(observer.node.state.replica.presences["red"]["b"], clone.node._clock.now)
+    clone.node._merge(observer.node.state.replica.records["red"]["b"], clone.node._clock.now)
     world.simulation.advance(0.1)
     histories = world.checks._histories
     mark = histories[observer.node.node_id].of("red")

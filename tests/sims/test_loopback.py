@@ -1,6 +1,6 @@
 """Small-scale tests of the loopback benchmark, including detection of missed and spurious callbacks.
 
-The tests assert on counts and on the presence of results, never on durations.
+The tests assert on counts and on the record of results, never on durations.
 """
 
 from __future__ import annotations

@@ -20,7 +20,7 @@ from gossipgroups.protocol.groups.replica import Replica
 from gossipgroups.protocol.groups.rules import Command
 from gossipgroups.protocol.ids import Address, NodeId, Peer
 from gossipgroups.protocol.node import Node
-from gossipgroups.protocol.registers import GroupRegister, NodeRegister, PresenceRegister, Register
+from gossipgroups.protocol.registers import GroupRegister, MembershipRegister, NodeRegister, Register
 from gossipgroups.protocol.status import Status
 from gossipgroups.protocol.swim.live import LiveSet
 from gossipgroups.protocol.swim.order import ProbeOrder
@@ -67,7 +67,7 @@ def delayed_updates(me: int) -> DelayedUpdates:
     return DelayedUpdates(schedule, lambda group: True)
 
 
-def a_presence(
+def a_record(
     group: str,
     member: str,
     node: int,
@@ -75,8 +75,8 @@ def a_presence(
     clock: int = 1,
     epoch: int = 1,
     capabilities: bytes | None = NOTHING,
-) -> PresenceRegister:
-    return PresenceRegister(group, member, clock, an_id(node), epoch, capabilities)
+) -> MembershipRegister:
+    return MembershipRegister(group, member, clock, an_id(node), epoch, capabilities)
 
 
 def a_live_set(*numbers: int) -> LiveSet:
@@ -129,8 +129,8 @@ _small = st.integers(0, 3)
 _groups = st.sampled_from(["g", "h"])
 node_registers = st.builds(a_node, _small, _small, st.sampled_from(Status))
 group_registers = st.builds(GroupRegister, _groups, _small)
-presence_registers = st.builds(
-    a_presence,
+membership_registers = st.builds(
+    a_record,
     _groups,
     st.sampled_from(["a", "b"]),
     _small,
@@ -138,7 +138,7 @@ presence_registers = st.builds(
     epoch=_small,
     capabilities=st.sampled_from([None, NOTHING, b"\x01"]),
 )
-registers: st.SearchStrategy[Register] = st.one_of(node_registers, group_registers, presence_registers)
+registers: st.SearchStrategy[Register] = st.one_of(node_registers, group_registers, membership_registers)
 
 
 class Quoted(bytes):

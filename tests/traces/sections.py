@@ -10,8 +10,8 @@ from gossipgroups.claims.record import decode_claim, shards_in
 from gossipgroups.protocol.ids import CLAIM_GROUPS, NodeId
 from gossipgroups.protocol.registers import (
     GroupRegister,
+    MembershipRegister,
     NodeRegister,
-    PresenceRegister,
     decode_capabilities,
     decode_register,
     hash_bytes,
@@ -26,7 +26,7 @@ def describe(section: messages.Section, names: Names) -> str:
     match section:
         case messages.Rumours(registers) | messages.Repair(registers):
             details = [_register(packed) for packed in registers]
-        case messages.Settling(live, entries) | messages.AskSettling(live, entries):
+        case messages.Acks(live, entries) | messages.AckRequest(live, entries):
             details = [f"{_scope(entry.scope)}: {_ackers(entry.bits, live, names)}" for entry in entries]
         case messages.Accusations(accusations):
             details = [
@@ -54,9 +54,9 @@ def _register(packed: bytes) -> str:
             return f"{name} {status.name.lower()}" + (f" #{incarnation}" if incarnation else "")
         case GroupRegister(group):
             return f"group {_scope(group)}"
-        case PresenceRegister(group, capabilities=bytes(claim)) if group in CLAIM_GROUPS:
+        case MembershipRegister(group, capabilities=bytes(claim)) if group in CLAIM_GROUPS:
             return _claim(claim)
-        case PresenceRegister(group, member, capabilities=capabilities):
+        case MembershipRegister(group, member, capabilities=capabilities):
             return f"{member} {'left' if capabilities is None else 'in'} {group}"
     raise AssertionError(f"unknown register {packed!r}")
 

@@ -13,13 +13,13 @@ from typing import Protocol
 
 from gossipgroups.protocol.batching.schedule import BatchSchedule
 from gossipgroups.protocol.ids import NodeId
-from gossipgroups.protocol.registers import PresenceRegister
+from gossipgroups.protocol.registers import MembershipRegister
 from gossipgroups.protocol.spanning import tree_of
 from gossipgroups.protocol.state import State
 from gossipgroups.protocol.wire.codec import pack_registers
 from gossipgroups.protocol.wire.outbox import Outbox
 
-Updates = dict[tuple[str, str], tuple[PresenceRegister, NodeId]]
+Updates = dict[tuple[str, str], tuple[MembershipRegister, NodeId]]
 """Each member's latest update, with its sender."""
 
 
@@ -46,7 +46,7 @@ class BatchSpreader:
         self._send_down_at = inf
         """Timeout for the parent's datagram, which may be lost, or omitted if it has nothing to add."""
 
-    def add(self, update: PresenceRegister, sender: NodeId) -> None:
+    def add(self, update: MembershipRegister, sender: NodeId) -> None:
         """Queue a local or received update for forwarding."""
         key = update.group, update.member
         self._to_send_up[key] = self._to_send_down[key] = update, sender

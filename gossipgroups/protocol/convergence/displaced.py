@@ -13,7 +13,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 
 from gossipgroups.protocol.groups.epochs import epoch_of
-from gossipgroups.protocol.registers import PresenceRegister
+from gossipgroups.protocol.registers import MembershipRegister
 from gossipgroups.protocol.state import State
 from gossipgroups.protocol.wire.messages import WHOLE, Scope
 
@@ -25,8 +25,8 @@ class DisplacedMembers:
         self._state = state
 
     def update(
-        self, group: str, previous: Mapping[str, PresenceRegister | None], *, has_stayed: bool
-    ) -> Mapping[str, PresenceRegister]:
+        self, group: str, previous: Mapping[str, MembershipRegister | None], *, has_stayed: bool
+    ) -> Mapping[str, MembershipRegister]:
         """Check the changed members, given their `previous` records. Return the group's displaced members.
 
         `has_stayed` is whether a local member has never left, so that a new epoch ends no membership.
@@ -41,7 +41,7 @@ class DisplacedMembers:
             state.displaced[group] = displaced
         return displaced
 
-    def add_to_view(self, group: str) -> dict[str, PresenceRegister]:
+    def add_to_view(self, group: str) -> dict[str, MembershipRegister]:
         """Return a copy of a group's view that includes its displaced members."""
         return self._state.displaced.get(group, {}) | self._state.views.copy(group)
 
@@ -63,9 +63,9 @@ class DisplacedMembers:
         if self._state.displaced.pop(group, None):
             self._state.changed_groups.add(group)
 
-    def _may_be_restored(self, record: PresenceRegister, has_stayed: bool) -> bool:
+    def _may_be_restored(self, record: MembershipRegister, has_stayed: bool) -> bool:
         state, group, member = self._state, record.group, record.member
-        stored = state.replica.presences.get(group, {}).get(member)
+        stored = state.replica.records.get(group, {}).get(member)
         if stored is None or record.node_id not in state.live:
             return False
         if stored.node_id == record.node_id and (stored.capabilities is None or member in state.views[group]):

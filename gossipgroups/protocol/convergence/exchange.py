@@ -14,12 +14,12 @@ from gossipgroups.protocol.convergence.reports import Reports
 from gossipgroups.protocol.convergence.tracker import Convergence
 from gossipgroups.protocol.gossip import Gossip
 from gossipgroups.protocol.ids import CLAIM_GROUPS, NodeId, Peer
-from gossipgroups.protocol.registers import PresenceRegister
+from gossipgroups.protocol.registers import MembershipRegister
 from gossipgroups.protocol.state import State
 from gossipgroups.protocol.status import Status
 from gossipgroups.protocol.swim.dissemination import RumourQueue
 from gossipgroups.protocol.wire.codec import pack_section, split_entries
-from gossipgroups.protocol.wire.messages import ROOT, AskSettling, Entry, Rumours, Scope, Settling
+from gossipgroups.protocol.wire.messages import ROOT, AckRequest, Acks, Entry, Rumours, Scope
 from gossipgroups.protocol.wire.outbox import Outbox
 
 MAX_TRACKED_LEAVERS = 16
@@ -97,7 +97,7 @@ class ConvergenceExchange:
         self._reports.forget(group)
         self._operations.reported(group, converged)
 
-    def removal_received(self, record: PresenceRegister, now: float) -> None:
+    def removal_received(self, record: MembershipRegister, now: float) -> None:
         """Handle a received record for a local member, which may be a removal marker."""
         self._operations.keeper.removal_received(record, now)
 
@@ -129,22 +129,22 @@ class ConvergenceExchange:
     def send(self, now: float) -> None:
         """Send the entries that are due, and notify leaving nodes once the root scope has converged."""
         if not self._convergence.quiet:
-            self._send_due(Settling, self._convergence.pushes(now))
-            self._send_due(AskSettling, self._convergence.asks(now))
+            self._send_due(Acks, self._convergence.pushes(now))
+            self._send_due(AckRequest, self._convergence.asks(now))
         if self._leavers and self._convergence.has_converged(ROOT):
             for peer in self._leavers:
-                self._send_entries(Settling, peer, [self._convergence.entry(ROOT)])
+                self._send_entries(Acks, peer, [self._convergence.entry(ROOT)])
             self._leavers.clear()
 
     def _send_due(
-        self, section_type: type[Settling | AskSettling], targets: Iterable[tuple[NodeId, list[Entry]]]
+        self, section_type: type[Acks | AckRequest], targets: Iterable[tuple[NodeId, list[Entry]]]
     ) -> None:
         last: list[Entry] = []
         sections: list[bytes] = []
         for target, entries in targets:
             if entries != last:  # encode once for all children
                 last, sections = entries, list(self._packed(section_type, entries))
-                if section_type is AskSettling and self._state.own.status is Status.LEFT:
+                if section_type is AckRequest and self._state.own.status is Status.LEFT:
                     # The rumour's retransmissions may all have gone to peers that have exited.
                     sections.insert(0, pack_section(Rumours([self._state.own.packed])))
             peer = self._state.replica.nodes[target].peer
@@ -155,13 +155,13 @@ class ConvergenceExchange:
     def request_leave_confirmation(self) -> None:
         """Ask a few peers to confirm when this node's leave has converged."""
         for peer in self._gossip.draw(self._config.fanout):
-            self._send_entries(AskSettling, peer, [self._convergence.entry(ROOT)])
+            self._send_entries(AckRequest, peer, [self._convergence.entry(ROOT)])
             self._outbox.open(peer)
 
-    def receive(self, peer: Peer, section: Settling | AskSettling, now: float) -> bool:
+    def receive(self, peer: Peer, section: Acks | AckRequest, now: float) -> bool:
         """Process and reply to entries. Return whether the sender asked about a different view."""
         self.compare_views(now)
-        asked = isinstance(section, AskSettling)
+        asked = isinstance(section, AckRequest)
         differs = False
         replies: dict[Scope, Entry] = {}
         for entry in section.entries:
@@ -171,7 +171,7 @@ class ConvergenceExchange:
             elif is_ahead and (asked or entry.stamp < self._convergence[entry.scope].stamp):
                 replies[entry.scope] = self._convergence.entry(entry.scope)
         if replies:
-            for chunk in self._packed(Settling, list(replies.values())):
+            for chunk in self._packed(Acks, list(replies.values())):
                 self._outbox.answer(peer, chunk)
         if asked and self._should_track_leaver(peer):
             self._leavers[peer] = None
@@ -192,13 +192,11 @@ class ConvergenceExchange:
         self._state.events += self._reports.events
         self._reports.events.clear()
 
-    def _send_entries(
-        self, section_type: type[Settling | AskSettling], peer: Peer, entries: list[Entry]
-    ) -> None:
+    def _send_entries(self, section_type: type[Acks | AckRequest], peer: Peer, entries: list[Entry]) -> None:
         for chunk in self._packed(section_type, entries):
             self._outbox.add(peer, chunk)
 
-    def _packed(self, section_type: type[Settling | AskSettling], entries: list[Entry]) -> Iterator[bytes]:
+    def _packed(self, section_type: type[Acks | AckRequest], entries: list[Entry]) -> Iterator[bytes]:
         """Pack entries into sections that each fit one datagram."""
         for chunk in split_entries(entries):
             yield pack_section(section_type(self._state.live.digest, chunk))

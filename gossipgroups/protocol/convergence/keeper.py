@@ -17,7 +17,7 @@ from gossipgroups.errors import GossipError, MemberAlreadyJoined
 from gossipgroups.protocol.groups.epochs import epoch_of, exists
 from gossipgroups.protocol.groups.memberships import NO_EPOCH, acknowledge_removal
 from gossipgroups.protocol.groups.rules import Create, Join, Leave, Rules
-from gossipgroups.protocol.registers import PresenceRegister, Register
+from gossipgroups.protocol.registers import MembershipRegister, Register
 from gossipgroups.protocol.state import State
 from gossipgroups.protocol.swim.holder_checks import HolderChecks
 
@@ -56,10 +56,10 @@ class MembershipKeeper:
     def write(self, register: Register, now: float) -> None:
         """Merge a locally written register."""
         self._merge(register, now)
-        if isinstance(register, PresenceRegister) and register.node_id == self._me:
+        if isinstance(register, MembershipRegister) and register.node_id == self._me:
             self._memberships.written(register)
 
-    def removal_received(self, marker: PresenceRegister, now: float) -> None:
+    def removal_received(self, marker: MembershipRegister, now: float) -> None:
         """Acknowledge a removal marker for a local member, whose removal the view may not reflect."""
         if marker.epoch != NO_EPOCH or marker.capabilities is not None:
             return

@@ -28,7 +28,7 @@ from gossipgroups.protocol.groups.rules import (
     Settle,
     Update,
 )
-from gossipgroups.protocol.registers import GroupRegister, NodeRegister, PresenceRegister, Register
+from gossipgroups.protocol.registers import GroupRegister, MembershipRegister, NodeRegister, Register
 from gossipgroups.protocol.state import State
 from gossipgroups.protocol.swim.holder_checks import HolderChecks
 from gossipgroups.protocol.wire.messages import ROOT, Scope
@@ -67,7 +67,7 @@ class _InFlight:
     waits: int = 0
     """Number of scopes still to be reported."""
     converged: bool = True
-    joined: PresenceRegister | None = None
+    joined: MembershipRegister | None = None
     """The record written by a join, unless the application has since left."""
     created: str | None = None
     """The group written by a `Create`."""
@@ -198,7 +198,7 @@ class Operations:
                 self.keeper.being_created.pop(group, None)
         for register in registers:
             self.keeper.write(register, now)
-            if isinstance(command, Join) and isinstance(register, PresenceRegister):
+            if isinstance(command, Join) and isinstance(register, MembershipRegister):
                 operation.joined = register
                 self._joins[register.key] = operation
         self.outcomes.append(Applied(number))
@@ -251,7 +251,7 @@ class Operations:
             self._memberships.discard(group, member)
             for number in self._delayed.remove(group, member):
                 self._await(number, {group})  # completes together with the leave
-            join = self._joins.pop((PresenceRegister.KIND, group, member), None)
+            join = self._joins.pop((MembershipRegister.KIND, group, member), None)
             if join is not None:
                 join.joined = None
 

@@ -26,7 +26,7 @@ from gossipgroups.protocol.convergence.displaced import DisplacedMembers
 from gossipgroups.protocol.convergence.view_reports import Report, ViewReports
 from gossipgroups.protocol.groups.epochs import epoch_of, exists
 from gossipgroups.protocol.groups.view import capabilities_of, joined
-from gossipgroups.protocol.registers import MAX_COUNTER, PresenceRegister
+from gossipgroups.protocol.registers import MAX_COUNTER, MembershipRegister
 from gossipgroups.protocol.state import State
 from gossipgroups.protocol.stats import ConvergenceTimes
 from gossipgroups.protocol.status import Status
@@ -46,7 +46,7 @@ class Reports:
         self._deadline = config.convergence_deadline
         self._epochs: dict[str, int] = {}
         """The last reported epoch of each group."""
-        self._reported: dict[str, dict[str, PresenceRegister]] = {}
+        self._reported: dict[str, dict[str, MembershipRegister]] = {}
         """The last reported view of each group."""
         self._since: dict[Scope, float] = {}
         """The time of each scope's oldest unreported change."""
@@ -59,7 +59,7 @@ class Reports:
         """Groups whose creation or deletion was reported at the root scope's deadline."""
         self._touched: dict[str, dict[str, None]] = {}
         """Members that may have changed since the last report."""
-        self._shown: dict[str, dict[str, PresenceRegister]] = {}
+        self._shown: dict[str, dict[str, MembershipRegister]] = {}
         """Members that the application may have seen before they were reported."""
         self._hidden: dict[str, dict[str, Reason]] = {}
         """Reported members that were absent from a snapshot, with the reason."""
@@ -72,7 +72,7 @@ class Reports:
         if scope not in self._since:
             self._wait(scope, now)
 
-    def shown(self, group: str, members: Mapping[str, PresenceRegister | None]) -> None:
+    def shown(self, group: str, members: Mapping[str, MembershipRegister | None]) -> None:
         """Record changes that the application can now observe in a snapshot, given the previous records.
 
         A member that disappears before being reported produces an unconverged join and leave, because an
@@ -176,7 +176,7 @@ class Reports:
             self._emit_groups(converged)
         return True
 
-    def reported(self, group: str) -> Mapping[str, PresenceRegister]:
+    def reported(self, group: str) -> Mapping[str, MembershipRegister]:
         """Return a group's last reported view."""
         return self._reported.get(group, {})
 
@@ -249,27 +249,27 @@ class Reports:
                 self._emit_transient(shown.pop(member))
             self.events.append(GroupDeleted(group, converged=False))
 
-    def _emit_transient(self, presence: PresenceRegister) -> None:
+    def _emit_transient(self, record: MembershipRegister) -> None:
         """Emit a join and a leave for a member that disappeared before it was reported."""
-        group, member = presence.group, presence.member
-        self._emit_join(presence, converged=False)
-        self.events.append(MemberLeftGroup(group, False, member, self._reason(presence)))
+        group, member = record.group, record.member
+        self._emit_join(record, converged=False)
+        self.events.append(MemberLeftGroup(group, False, member, self._reason(record)))
 
-    def _emit_join(self, presence: PresenceRegister, converged: bool) -> None:
-        node = self._replica.nodes.get(presence.node_id)
-        self.events.append(joined(presence, node, converged=converged))
+    def _emit_join(self, record: MembershipRegister, converged: bool) -> None:
+        node = self._replica.nodes.get(record.node_id)
+        self.events.append(joined(record, node, converged=converged))
 
-    def _emit_members(self, group: str, view: Mapping[str, PresenceRegister], converged: bool) -> None:
+    def _emit_members(self, group: str, view: Mapping[str, MembershipRegister], converged: bool) -> None:
         before = self._reported.get(group, {})
         touched = self._touched.pop(group, {})
         epoch = self._epochs.get(group, 0)
         hidden = self._hidden.pop(group, {})
         self._displaced.clear(group)
-        for member, presence in sorted(self._shown.pop(group, {}).items()):
-            if presence.epoch > epoch:
-                self._shown.setdefault(group, {})[member] = presence  # its group is not reported yet
+        for member, record in sorted(self._shown.pop(group, {}).items()):
+            if record.epoch > epoch:
+                self._shown.setdefault(group, {})[member] = record  # its group is not reported yet
             elif member not in before and member not in view:
-                self._emit_transient(presence)
+                self._emit_transient(record)
         # If either is empty, all members of the other differ.
         differing = touched if before and view else {**before, **view}
         for member in sorted({*differing, *hidden}):
@@ -300,16 +300,16 @@ class Reports:
         else:
             self._reported.pop(group, None)
 
-    def _reason(self, presence: PresenceRegister) -> Reason:
+    def _reason(self, record: MembershipRegister) -> Reason:
         """Return the reason why a reported member left the view."""
-        group = self._replica.groups.get(presence.group)
-        if group is None or group.epoch not in (presence.epoch, self._epochs.get(presence.group)):
+        group = self._replica.groups.get(record.group)
+        if group is None or group.epoch not in (record.epoch, self._epochs.get(record.group)):
             return "deleted"
-        stored = self._replica.presences.get(presence.group, {}).get(presence.member)
+        stored = self._replica.records.get(record.group, {}).get(record.member)
         if stored is not None and stored.capabilities is None:
             return "left"
-        if presence.node_id == self._me and self._memberships.is_contested(presence.group, presence.member):
+        if record.node_id == self._me and self._memberships.is_contested(record.group, record.member):
             return "replaced"
         # Another node took over the id. If the previous owner is responsive, it must have left first.
-        node = self._replica.nodes.get(presence.node_id)
+        node = self._replica.nodes.get(record.node_id)
         return "left" if node is not None and node.status in (Status.ALIVE, Status.LEFT) else "failed"

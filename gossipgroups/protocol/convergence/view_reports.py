@@ -14,7 +14,7 @@ from math import inf
 from typing import NamedTuple
 
 from gossipgroups.protocol.ids import NodeId
-from gossipgroups.protocol.registers import NodeRegister, PresenceRegister
+from gossipgroups.protocol.registers import MembershipRegister, NodeRegister
 from gossipgroups.protocol.status import Status
 from gossipgroups.protocol.swim.live import LiveSet
 
@@ -29,7 +29,7 @@ REFUTATION_MEMORY = 120.0
 class Report(NamedTuple):
     """A copy of a group's view, and whether it had converged."""
 
-    records: Mapping[str, PresenceRegister]
+    records: Mapping[str, MembershipRegister]
     converged: bool
     busy: frozenset[NodeId] = frozenset()
     """The busy nodes, which the publisher adds."""
@@ -65,7 +65,7 @@ class ViewReports:
         """Release the state of a peer whose register was removed."""
         self._refuted_at.pop(node_id, None)
 
-    def add(self, group: str, before: Mapping[str, PresenceRegister], report: Report, now: float) -> None:
+    def add(self, group: str, before: Mapping[str, MembershipRegister], report: Report, now: float) -> None:
         """Pass on or hold a group's report. `before` is the view of the previous one."""
         hold = self._holds.pop(group, None)
         if silent := self._live.suspects - self._live.busy:
@@ -96,7 +96,7 @@ class ViewReports:
         return node_id in live.busy or (node_id in live and node_id not in live.suspects)
 
     def _is_correlated(
-        self, before: Mapping[str, PresenceRegister], suspects: set[NodeId], now: float
+        self, before: Mapping[str, MembershipRegister], suspects: set[NodeId], now: float
     ) -> bool:
         """Return whether a report removes a lost node, and enough reliable nodes fell silent with it."""
         lost = self._live.lost.intersection(record.node_id for record in before.values())

@@ -28,7 +28,7 @@ MAX_GROUPS = 65_536
 """Maximum number of groups, including tombstones."""
 MAX_MEMBERS = 65_536
 """Maximum membership records per group, including tombstones: eight per live node."""
-MAX_PRESENCES = 262_144
+MAX_RECORDS = 262_144
 """Maximum membership records in total. The per-group limit alone would allow 4 billion."""
 PRIORITY_BYTES = 16
 """Size of an eviction priority, large enough to make finding a collision infeasible."""
@@ -46,7 +46,7 @@ class Limits:
     nodes: int = MAX_NODES
     groups: int = MAX_GROUPS
     members: int = MAX_MEMBERS
-    presences: int = MAX_PRESENCES
+    presences: int = MAX_RECORDS
 
 
 LIMITS = Limits()

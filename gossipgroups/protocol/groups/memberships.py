@@ -17,7 +17,13 @@ from dataclasses import dataclass, replace
 
 from gossipgroups.protocol.groups.replica import Replica
 from gossipgroups.protocol.ids import NodeId, decode_name, encode_name
-from gossipgroups.protocol.registers import MAX_COUNTER, NodeRegister, PresenceRegister, hash_bytes, successor
+from gossipgroups.protocol.registers import (
+    MAX_COUNTER,
+    MembershipRegister,
+    NodeRegister,
+    hash_bytes,
+    successor,
+)
 
 NO_EPOCH = 0
 """The epoch of removal markers. No group exists in this epoch, so markers never appear in a view."""
@@ -72,19 +78,19 @@ class Memberships:
         """
         return successor(max(stored, self._highest_clock), what)
 
-    def written(self, presence: PresenceRegister) -> None:
+    def written(self, record: MembershipRegister) -> None:
         """Record a join, update or leave that this node wrote for a local member."""
         # A forged clock in one group must not exhaust the counter for all groups.
-        if presence.clock < MAX_COUNTER // 2:
-            self._highest_clock = max(self._highest_clock, presence.clock)
-        self._replaced.discard((presence.group, presence.member))
-        if presence.capabilities is None:
-            self.discard(presence.group, presence.member)
+        if record.clock < MAX_COUNTER // 2:
+            self._highest_clock = max(self._highest_clock, record.clock)
+        self._replaced.discard((record.group, record.member))
+        if record.capabilities is None:
+            self.discard(record.group, record.member)
             return
-        self._forget_update(presence.group, presence.member)
-        members = self._by_group.setdefault(presence.group, {})
-        membership = members.setdefault(presence.member, Membership(b"", presence.clock, presence.clock))
-        membership.capabilities, membership.clock = presence.capabilities, presence.clock
+        self._forget_update(record.group, record.member)
+        members = self._by_group.setdefault(record.group, {})
+        membership = members.setdefault(record.member, Membership(b"", record.clock, record.clock))
+        membership.capabilities, membership.clock = record.capabilities, record.clock
 
     def update(self, group: str, member: str, capabilities: bytes) -> bool:
         """Set a member's pending capabilities. Return false if the member is not local."""
@@ -124,17 +130,17 @@ class Memberships:
     def has_ended(self, group: str, member: str, replica: Replica) -> bool:
         """Return whether a node that observed the join has removed the member."""
         membership = self._by_group[group][member]
-        presences = replica.presences.get(group, {})
-        marker = presences.get(_removal_key(member, self._me))
+        records = replica.records.get(group, {})
+        marker = records.get(_removal_key(member, self._me))
         if marker is not None and marker.clock >= membership.joined_at:
             return True
-        stored = presences.get(member)
+        stored = records.get(member)
         if stored is None or stored.capabilities is not None or stored.clock <= membership.joined_at:
             return False
         return stored.node_id == self._me or self._is_leave_of_old_node(stored, membership, replica)
 
     def _is_leave_of_old_node(
-        self, leave: PresenceRegister, membership: Membership, replica: Replica
+        self, leave: MembershipRegister, membership: Membership, replica: Replica
     ) -> bool:
         """Return whether a leave is from a version 1 node that may have observed this join.
 
@@ -145,23 +151,23 @@ class Memberships:
         return is_from_old_node and leave.clock <= membership.clock + 1
 
 
-def removal_registers(presence: PresenceRegister) -> tuple[PresenceRegister, PresenceRegister]:
+def removal_registers(record: MembershipRegister) -> tuple[MembershipRegister, MembershipRegister]:
     """Return the removal marker and the leave that remove a remote member. Raises `LimitExceeded`."""
-    group, member, holder = presence.group, presence.member, presence.node_id
-    clock = successor(presence.clock, f"the clock of member {member!r} in group {group!r}")
+    group, member, holder = record.group, record.member, record.node_id
+    clock = successor(record.clock, f"the clock of member {member!r} in group {group!r}")
     return (
-        PresenceRegister(group, _removal_key(member, holder), presence.clock, holder, NO_EPOCH, None),
-        PresenceRegister(group, member, clock, holder, presence.epoch, None),
+        MembershipRegister(group, _removal_key(member, holder), record.clock, holder, NO_EPOCH, None),
+        MembershipRegister(group, member, clock, holder, record.epoch, None),
     )
 
 
-def is_pending_removal(presence: PresenceRegister, holder: NodeRegister | None) -> bool:
+def is_pending_removal(record: MembershipRegister, holder: NodeRegister | None) -> bool:
     """Return whether the record is an unacknowledged removal marker whose node, `holder`, is live."""
-    is_end = presence.epoch == NO_EPOCH
-    return is_end and presence.capabilities is None and holder is not None and holder.status.live
+    is_end = record.epoch == NO_EPOCH
+    return is_end and record.capabilities is None and holder is not None and holder.status.live
 
 
-def acknowledge_removal(marker: PresenceRegister) -> PresenceRegister:
+def acknowledge_removal(marker: MembershipRegister) -> MembershipRegister:
     """Return an acknowledgement that supersedes this removal marker, but not one for a later join."""
     return replace(marker, capabilities=b"")
 

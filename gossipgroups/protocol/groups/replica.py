@@ -17,8 +17,8 @@ from typing import NamedTuple
 
 from gossipgroups.protocol.groups.digest import BUCKET_SHIFT, BUCKETS, DigestTree, bucket_of
 from gossipgroups.protocol.groups.limits import LIMITS, EvictionHeap, Key, Limits, eviction_priority
-from gossipgroups.protocol.ids import ANYBODY, NodeId
-from gossipgroups.protocol.registers import GroupRegister, NodeRegister, PresenceRegister, Register
+from gossipgroups.protocol.ids import WILDCARD_ID, NodeId
+from gossipgroups.protocol.registers import GroupRegister, MembershipRegister, NodeRegister, Register
 
 
 class Change(NamedTuple):
@@ -47,7 +47,7 @@ class Replica:
         "_group_heaps",
         "_heaps",
         "_own",
-        "_presence_count",
+        "_record_count",
         "aside",
         "by_hash",
         "changes",
@@ -58,14 +58,14 @@ class Replica:
         "members_by_node",
         "nodes",
         "over_limit",
-        "presences",
+        "records",
         "tree",
     )
 
-    def __init__(self, limits: Limits = LIMITS, own: NodeId = ANYBODY) -> None:
+    def __init__(self, limits: Limits = LIMITS, own: NodeId = WILDCARD_ID) -> None:
         self.nodes: dict[NodeId, NodeRegister] = {}
         self.groups: dict[str, GroupRegister] = {}
-        self.presences: dict[str, dict[str, PresenceRegister]] = {}
+        self.records: dict[str, dict[str, MembershipRegister]] = {}
         """Membership records by group and member."""
         self.members_by_node: dict[NodeId, dict[tuple[str, str], None]] = {}
         """The groups and members of each node."""
@@ -84,7 +84,7 @@ class Replica:
         self.last_over_limit: dict[str, Register] = {}
         """The latest register rejected or evicted, by limit."""
         self._own = own
-        self._presence_count = 0
+        self._record_count = 0
         self._heaps = (
             EvictionHeap(limits.nodes),
             EvictionHeap(limits.groups),
@@ -118,7 +118,7 @@ class Replica:
             return self.nodes.get(register.node_id)
         if isinstance(register, GroupRegister):
             return self.groups.get(register.group)
-        return self.presences.get(register.group, {}).get(register.member)
+        return self.records.get(register.group, {}).get(register.member)
 
     def merge(self, register: Register) -> Change | None:
         """Store a register if it fits and supersedes the current one. Return the change, or `None`."""
@@ -157,28 +157,28 @@ class Replica:
 
     def exceeded_limit(self, register: Register) -> ReachedLimit | None:
         """Return the limit that `register` would exceed as a new key, or `None` if it fits."""
-        nodes, groups, presences = self._heaps
+        nodes, groups, records = self._heaps
         if isinstance(register, NodeRegister):
             if len(self.nodes) - self.aside >= nodes.limit:
                 return ReachedLimit("nodes", nodes, filter(self._counts, self.nodes.values()))
         elif isinstance(register, GroupRegister):
             if len(self.groups) >= groups.limit:
                 return ReachedLimit("groups", groups, self.groups.values())
-        elif len(members := self.presences.get(register.group, {})) >= self.limits.members:
+        elif len(members := self.records.get(register.group, {})) >= self.limits.members:
             heap = self._group_heaps.setdefault(register.group, EvictionHeap(self.limits.members))
             return ReachedLimit("members", heap, members.values())
-        elif self._presence_count >= presences.limit:
-            stored = chain.from_iterable(members.values() for members in self.presences.values())
-            return ReachedLimit("presences", presences, stored)
+        elif self._record_count >= records.limit:
+            stored = chain.from_iterable(members.values() for members in self.records.values())
+            return ReachedLimit("presences", records, stored)
         return None
 
     @property
     def has_capacity(self) -> bool:
         """Whether a new key of any kind would fit. This is faster than checking each register."""
-        limits, presences = self.limits, self._presence_count
+        limits, records = self.limits, self._record_count
         return (
-            presences < limits.members
-            and presences < limits.presences
+            records < limits.members
+            and records < limits.presences
             and len(self.groups) < limits.groups
             and len(self.nodes) < limits.nodes
         )
@@ -228,7 +228,7 @@ class Replica:
         elif kind == GroupRegister.KIND:
             register = self.groups.get(name)
         else:
-            register = self.presences.get(name, {}).get(rest[0])
+            register = self.records.get(name, {}).get(rest[0])
         return register if register is not None and self._counts(register) else None
 
     def _replace(self, old: Register | None, new: Register | None) -> None:
@@ -248,15 +248,15 @@ class Replica:
 
     def _key_added(self, register: Register) -> None:
         self._heaps[register.KIND].add(register)
-        if isinstance(register, PresenceRegister):
-            self._presence_count += 1
+        if isinstance(register, MembershipRegister):
+            self._record_count += 1
             if heap := self._group_heaps.get(register.group):
                 heap.add(register)
 
     def _key_removed(self, register: Register) -> None:
-        if isinstance(register, PresenceRegister):
-            self._presence_count -= 1
-            if register.group not in self.presences:
+        if isinstance(register, MembershipRegister):
+            self._record_count -= 1
+            if register.group not in self.records:
                 self._group_heaps.pop(register.group, None)
 
     def _toggle_in(self, register: Register) -> None:
@@ -273,7 +273,7 @@ class Replica:
         elif isinstance(register, GroupRegister):
             self.groups[register.group] = register
         else:
-            self.presences.setdefault(register.group, {})[register.member] = register
+            self.records.setdefault(register.group, {})[register.member] = register
             self.members_by_node.setdefault(register.node_id, {})[register.group, register.member] = None
 
     def _remove(self, register: Register) -> None:
@@ -282,10 +282,10 @@ class Replica:
         elif isinstance(register, GroupRegister):
             del self.groups[register.group]
         else:
-            members = self.presences[register.group]
+            members = self.records[register.group]
             del members[register.member]
             if not members:
-                del self.presences[register.group]
+                del self.records[register.group]
             stored = self.members_by_node[register.node_id]
             stored.pop((register.group, register.member), None)
             if not stored:

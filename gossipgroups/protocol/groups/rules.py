@@ -25,7 +25,7 @@ from gossipgroups.protocol.groups.memberships import Memberships, removal_regist
 from gossipgroups.protocol.groups.replica import ReachedLimit, Replica
 from gossipgroups.protocol.groups.view import Views
 from gossipgroups.protocol.ids import NodeId
-from gossipgroups.protocol.registers import GroupRegister, PresenceRegister, Register, successor
+from gossipgroups.protocol.registers import GroupRegister, MembershipRegister, Register, successor
 
 
 @dataclass(frozen=True, slots=True)
@@ -122,8 +122,8 @@ class Rules:
         """Return the peer that owns a join's member id, if any. The join succeeds only if it is dead."""
         if not isinstance(command, Join):
             return None
-        presence = self._views[command.group].get(command.member)
-        return presence.node_id if presence is not None and presence.node_id != self._me else None
+        record = self._views[command.group].get(command.member)
+        return record.node_id if record is not None and record.node_id != self._me else None
 
     def registers(self, command: Command, took_over: bool = False) -> list[Register]:
         """Return the registers that implement a command. Raises `GossipError` if the command is invalid."""
@@ -134,12 +134,12 @@ class Rules:
 
     def _check_capacity(self, register: Register) -> None:
         replica = self._replica
-        if isinstance(register, PresenceRegister) and register.capabilities is not None and replica.aside:
+        if isinstance(register, MembershipRegister) and register.capabilities is not None and replica.aside:
             raise _limit_error("nodes", "the cluster", replica.limits.nodes)
         exceeded_limit = self._exceeded_limit(register)
         if exceeded_limit is not None:
             what = "the cluster"
-            if isinstance(register, PresenceRegister) and exceeded_limit.name == "members":
+            if isinstance(register, MembershipRegister) and exceeded_limit.name == "members":
                 what = f"group {register.group!r}"
             raise _limit_error(exceeded_limit.name, what, exceeded_limit.heap.limit)
 
@@ -164,7 +164,7 @@ class Rules:
                 shown = self._require_member(group, member)
                 if shown.node_id != self._me:
                     raise MemberNotJoined(group, member, is_held_by_another=True)
-                return [self._presence(group, member, capabilities, shown.epoch)]
+                return [self._record(group, member, capabilities, shown.epoch)]
             case Settle():
                 return []
 
@@ -176,18 +176,18 @@ class Rules:
         if member in self._views[group] and not took_over:
             raise MemberAlreadyJoined(group, member)
         known = epoch_of(self._replica, group)
-        stored = self._replica.presences.get(group, {}).get(member)
+        stored = self._replica.records.get(group, {}).get(member)
         # The stored record may belong to a later epoch whose group register has not arrived.
         epoch = max(known, stored.epoch if stored else 0)
         if not exists(epoch):
             epoch = successor(epoch, f"the epoch of group {group!r}")
         created = [GroupRegister(group, epoch)] if epoch > known else []
-        return [*created, self._presence(group, member, capabilities, epoch)]
+        return [*created, self._record(group, member, capabilities, epoch)]
 
     def _leave(self, group: str, member: str, own: bool) -> list[Register]:
         shown = self._views[group].get(member)
         if shown is not None and shown.node_id == self._me:
-            return [self._presence(group, member, None, shown.epoch)]
+            return [self._record(group, member, None, shown.epoch)]
         if (group, member) not in self._memberships:
             shown = self._require_member(group, member)
             if own:
@@ -210,18 +210,18 @@ class Rules:
         if not self._exists(group):
             raise GroupNotCreated(group)
 
-    def _require_member(self, group: str, member: str) -> PresenceRegister:
+    def _require_member(self, group: str, member: str) -> MembershipRegister:
         self._require(group)
-        presence = self._views[group].get(member)
-        if presence is None:
+        record = self._views[group].get(member)
+        if record is None:
             raise MemberNotJoined(group, member)
-        return presence
+        return record
 
-    def _presence(self, group: str, member: str, capabilities: bytes | None, epoch: int) -> PresenceRegister:
-        stored = self._replica.presences.get(group, {}).get(member)
+    def _record(self, group: str, member: str, capabilities: bytes | None, epoch: int) -> MembershipRegister:
+        stored = self._replica.records.get(group, {}).get(member)
         what = f"the clock of member {member!r} in group {group!r}"
         clock = self._memberships.next_clock(stored.clock if stored else 0, what)
-        return PresenceRegister(group, member, clock, self._me, epoch, capabilities)
+        return MembershipRegister(group, member, clock, self._me, epoch, capabilities)
 
 
 def _limit_error(name: str, what: str, limit: int) -> LimitExceeded:

@@ -149,9 +149,9 @@ class Tombstones:
         """Return the membership records whose tombstone status depends on `register`."""
         if isinstance(register, NodeRegister):
             stored = self._replica.members_by_node.get(register.node_id, ())
-            return [self._replica.presences[group][member] for group, member in stored]
+            return [self._replica.records[group][member] for group, member in stored]
         if isinstance(register, GroupRegister):
-            return self._replica.presences.get(register.group, {}).values()
+            return self._replica.records.get(register.group, {}).values()
         return ()
 
     def _classify(self, registers: Iterable[Register], now: float, age: float) -> None:

@@ -16,41 +16,46 @@ from typing import Any
 from gossipgroups.events import MemberJoinedGroup
 from gossipgroups.protocol.groups.epochs import epoch_of, exists
 from gossipgroups.protocol.groups.replica import Change, Replica
-from gossipgroups.protocol.registers import GroupRegister, NodeRegister, PresenceRegister, decode_capabilities
+from gossipgroups.protocol.registers import (
+    GroupRegister,
+    MembershipRegister,
+    NodeRegister,
+    decode_capabilities,
+)
 
 
-def is_present(replica: Replica, presence: PresenceRegister) -> bool:
+def is_present(replica: Replica, record: MembershipRegister) -> bool:
     """Return whether a membership record belongs in its group's view."""
-    node = replica.nodes.get(presence.node_id)
+    node = replica.nodes.get(record.node_id)
     return (
-        presence.capabilities is not None
+        record.capabilities is not None
         and node is not None
         and node.status.live
-        and exists(presence.epoch)
-        and presence.epoch == epoch_of(replica, presence.group)
+        and exists(record.epoch)
+        and record.epoch == epoch_of(replica, record.group)
     )
 
 
-def view_of(replica: Replica, group: str) -> dict[str, PresenceRegister]:
+def view_of(replica: Replica, group: str) -> dict[str, MembershipRegister]:
     """Compute the view of a group from the replica alone."""
-    members = replica.presences.get(group, {})
+    members = replica.records.get(group, {})
     return {member: p for member, p in members.items() if is_present(replica, p)}
 
 
-def joined(presence: PresenceRegister, node: NodeRegister | None, *, converged: bool) -> MemberJoinedGroup:
+def joined(record: MembershipRegister, node: NodeRegister | None, *, converged: bool) -> MemberJoinedGroup:
     """Build the join event for a member. `node` is the member's node, if known."""
     return MemberJoinedGroup(
-        presence.group,
+        record.group,
         converged,
-        presence.member,
-        capabilities_of(presence),
+        record.member,
+        capabilities_of(record),
         None if node is None else node.address,
     )
 
 
-def capabilities_of(presence: PresenceRegister) -> Any:
+def capabilities_of(record: MembershipRegister) -> Any:
     """Return the capabilities of a member as a new object, or `None` if it has left."""
-    return None if presence.capabilities is None else decode_capabilities(presence.capabilities)
+    return None if record.capabilities is None else decode_capabilities(record.capabilities)
 
 
 class Views:
@@ -60,25 +65,25 @@ class Views:
 
     def __init__(self, replica: Replica) -> None:
         self._replica = replica
-        self._views: dict[str, dict[str, PresenceRegister]] = {}
+        self._views: dict[str, dict[str, MembershipRegister]] = {}
         self.digests: dict[str, int] = {}
-        self.touched: dict[str, dict[str, PresenceRegister | None]] = {}
+        self.touched: dict[str, dict[str, MembershipRegister | None]] = {}
         """Members that changed since the last `compare_views`, with their records at that time, by group."""
 
-    def __getitem__(self, group: str) -> Mapping[str, PresenceRegister]:
+    def __getitem__(self, group: str) -> Mapping[str, MembershipRegister]:
         return self._views.get(group, {})
 
-    def copy(self, group: str) -> dict[str, PresenceRegister]:
+    def copy(self, group: str) -> dict[str, MembershipRegister]:
         """Return a copy of a view. After a deletion, this is several times faster than `dict(view)`."""
         return self._views.get(group, {}).copy()
 
     def apply(self, change: Change) -> None:
         """Update the views after a change to the replica."""
         for register in (change.old, change.new):
-            if isinstance(register, PresenceRegister):
+            if isinstance(register, MembershipRegister):
                 self._check(register.group, register.member)
             elif isinstance(register, GroupRegister):
-                for member in list(self._replica.presences.get(register.group, ())):
+                for member in list(self._replica.records.get(register.group, ())):
                     self._check(register.group, member)
             elif isinstance(register, NodeRegister):
                 if _live(change.old) != _live(change.new):
@@ -90,8 +95,8 @@ class Views:
         """Add, update or remove a member so that the view matches the replica."""
         view = self._views.setdefault(group, {})
         old = view.get(member)
-        presence = self._replica.presences.get(group, {}).get(member)
-        new = presence if presence is not None and is_present(self._replica, presence) else None
+        record = self._replica.records.get(group, {}).get(member)
+        new = record if record is not None and is_present(self._replica, record) else None
         if new is not old:
             digest = self.digests.get(group, 0)
             if old is not None:

@@ -166,14 +166,14 @@ class Asker:
 
     def _add_request(self, call: Call, member: str, now: float) -> str | None:
         """Queue the request to one member, or return the reason why it cannot be sent."""
-        presence = self._state.views[call.group].get(member)
-        if presence is None:
+        record = self._state.views[call.group].get(member)
+        if record is None:
             return "gone"
-        if not self._state.replica.nodes[presence.node_id].answers_asks:
+        if not self._state.replica.nodes[record.node_id].answers_asks:
             return "unsupported"
-        link = self._links.get(presence.node_id)
+        link = self._links.get(record.node_id)
         if link is None:
-            link = self._links[presence.node_id] = Link(presence.node_id, self._min_timeout())
+            link = self._links[record.node_id] = Link(record.node_id, self._min_timeout())
         queue = link.queues.setdefault(call.queue, {})
         if len(queue) == MAX_UNSENT:
             return "busy"
@@ -277,8 +277,8 @@ class Asker:
 
     def _refusal_to_send(self, request: Request, now: float) -> str | None:
         call, link = request.call, request.link
-        presence = self._state.views[call.group].get(request.member)
-        if presence is None or presence.node_id != link.node_id:
+        record = self._state.views[call.group].get(request.member)
+        if record is None or record.node_id != link.node_id:
             return "gone"
         # Under overload, every request would otherwise be sent just too late for its reply.
         return "busy" if not link.retries and call.expires_at - now < link.round_trip else None

@@ -24,7 +24,7 @@ from typing import Protocol
 
 from gossipgroups.errors import BadPacket
 from gossipgroups.protocol.groups.replica import Replica
-from gossipgroups.protocol.ids import ANYBODY, Address, NodeId, Peer, Random
+from gossipgroups.protocol.ids import WILDCARD_ID, Address, NodeId, Peer, Random
 from gossipgroups.protocol.swim.moves import Moves
 from gossipgroups.protocol.token_bucket import TokenBucket
 from gossipgroups.protocol.wire.codec import pack_section
@@ -134,7 +134,7 @@ class DatagramFilter:
         """
         sender = self._senders.get(message.sender)
         registered = self._registered_address(message.sender)
-        if message.receiver == ANYBODY:
+        if message.receiver == WILDCARD_ID:
             if sender is not None and source in (sender.first_address, sender.other_address, registered):
                 sender.accept(message.number)  # a replay gets no second cookie
             self._send_cookie(Peer(message.sender, source), message, size, now)

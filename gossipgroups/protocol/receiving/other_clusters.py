@@ -1,6 +1,6 @@
 """Replies to diagnostic probes that ask whether a node of any cluster is listening.
 
-    client --Ping to ANYBODY, sealed for `ANY_CLUSTER`-->   node
+    client --Ping to WILDCARD_ID, sealed for `ANY_CLUSTER`-->   node
     client <--Nack, sealed for `ANY_CLUSTER`---             node
 
 Datagrams for other clusters are dropped silently, so without this probe a wrong cluster name would look like
@@ -13,7 +13,7 @@ Probes have their own drop reason, so that operators do not mistake them for tra
 from __future__ import annotations
 
 from gossipgroups.errors import BadPacket
-from gossipgroups.protocol.ids import ANYBODY, Address, Peer
+from gossipgroups.protocol.ids import WILDCARD_ID, Address, Peer
 from gossipgroups.protocol.token_bucket import TokenBucket
 from gossipgroups.protocol.wire.codec import pack_section, unpack_payload
 from gossipgroups.protocol.wire.header import unpack_header
@@ -55,7 +55,7 @@ class OtherClusters:
             return False
         header = unpack_header(packed)
         ping = next((section for section in sections if isinstance(section, Ping)), None)
-        if ping is None or header.receiver != ANYBODY or header.sender == ANYBODY:
+        if ping is None or header.receiver != WILDCARD_ID or header.sender == WILDCARD_ID:
             return False
         if reason != NOT_SEALED:
             reply = pack_section(Nack(ping.number))

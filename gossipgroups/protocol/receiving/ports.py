@@ -4,7 +4,7 @@ ICMP is easy to forge, so a report must quote the header of a recently sent data
 
 - the sender is this node;
 - the sequence number has not been reported before;
-- the receiver is `ANYBODY` or a node that advertises the reported address.
+- the receiver is `WILDCARD_ID` or a node that advertises the reported address.
 
 Reports with a shorter quote are ignored, and valid ones are rate-limited. Rejection costs only a header
 check.
@@ -13,7 +13,7 @@ check.
 from __future__ import annotations
 
 from gossipgroups.protocol.groups.replica import Replica
-from gossipgroups.protocol.ids import ANYBODY, Address, NodeId
+from gossipgroups.protocol.ids import WILDCARD_ID, Address, NodeId
 from gossipgroups.protocol.stats import Stats
 from gossipgroups.protocol.token_bucket import TokenBucket
 from gossipgroups.protocol.wire.header import unpack_header
@@ -44,7 +44,7 @@ class ClosedPorts:
         self._rate_limit = TokenBucket(REPORT_RATE, REPORT_RATE)
 
     def receiver(self, address: Address, quoted_untrusted: bytes, now: float) -> NodeId | None:
-        """Return the quoted datagram's receiver, possibly `ANYBODY`, or `None` to ignore the report.
+        """Return the quoted datagram's receiver, possibly `WILDCARD_ID`, or `None` to ignore the report.
 
         Reports for the same address and receiver are deduplicated within a turn.
         """
@@ -69,7 +69,7 @@ class ClosedPorts:
         """Return `receiver` if this node plausibly sent the quoted datagram to `address`, else `None`."""
         if sender != self._me or not 0 <= self._outbox.number - number < WINDOW:
             return None
-        if receiver != ANYBODY:
+        if receiver != WILDCARD_ID:
             register = self._replica.nodes.get(receiver)
             if register is None or register.address != address:
                 return None

@@ -12,7 +12,7 @@ from gossipgroups.protocol.batching.spreader import BatchSpreader
 from gossipgroups.protocol.gossip import Gossip
 from gossipgroups.protocol.ids import NodeId
 from gossipgroups.protocol.registers import (
-    PresenceRegister,
+    MembershipRegister,
     Register,
 )
 from gossipgroups.protocol.swim.dissemination import RumourQueue
@@ -33,7 +33,7 @@ class Propagation:
         self, old: Register | None, new: Register, sender: NodeId, now: float, *, gossip: bool, repaired: bool
     ) -> None:
         """Cancel the rumour of `old` and, with `gossip`, forward `new`."""
-        if isinstance(new, PresenceRegister) and not repaired and _is_update(old, new):
+        if isinstance(new, MembershipRegister) and not repaired and _is_update(old, new):
             self.schedule.updated(new.group, new.member, now)
             if self.schedule.is_on(now) and self.schedule.is_spreading(now):
                 self.reconciler.postpone(now + self.schedule.spreading, now)
@@ -61,13 +61,13 @@ class Propagation:
 
 def _is_first_hand(old: Register | None, new: Register, sender: NodeId) -> bool:
     """Return whether a new member comes from its own node, which may have run alone and told nobody else."""
-    return old is None and isinstance(new, PresenceRegister) and new.node_id == sender
+    return old is None and isinstance(new, MembershipRegister) and new.node_id == sender
 
 
-def _is_update(old: Register | None, new: PresenceRegister) -> bool:
+def _is_update(old: Register | None, new: MembershipRegister) -> bool:
     """Return whether the change affects only an existing member's capabilities."""
     return (
-        isinstance(old, PresenceRegister)
+        isinstance(old, MembershipRegister)
         and old.capabilities is not None
         and new.capabilities is not None
         and (old.node_id, old.epoch) == (new.node_id, new.epoch)

@@ -12,14 +12,14 @@ from typing import Any
 from gossipgroups.errors import BadPacket
 from gossipgroups.events import AddressUnreachable, Reconnected
 from gossipgroups.protocol.convergence.exchange import ConvergenceExchange
-from gossipgroups.protocol.ids import ANYBODY, Address, NodeId, Peer, pack_address
+from gossipgroups.protocol.ids import WILDCARD_ID, Address, NodeId, Peer, pack_address
 from gossipgroups.protocol.messaging.messenger import Messenger
 from gossipgroups.protocol.receiving.filter import FOR_ANOTHER
 from gossipgroups.protocol.receiving.host_limits import FLOOD, HostLimits
 from gossipgroups.protocol.receiving.other_clusters import DIAGNOSTIC_PROBE, FOREIGN_REASONS, OtherClusters
 from gossipgroups.protocol.receiving.payloads import ReceivedRegister, decode_payload
 from gossipgroups.protocol.receiving.updater import StateUpdater
-from gossipgroups.protocol.registers import GroupRegister, NodeRegister, PresenceRegister, Register
+from gossipgroups.protocol.registers import GroupRegister, MembershipRegister, NodeRegister, Register
 from gossipgroups.protocol.status import Status
 from gossipgroups.protocol.swim.probe import Purpose
 from gossipgroups.protocol.wire.codec import pack_section, unpack_payload
@@ -28,11 +28,12 @@ from gossipgroups.protocol.wire.messages import (
     MAX_GONE,
     Accusations,
     Ack,
+    AckRequest,
+    Acks,
     Answer,
     Ask,
     AskAddress,
     AskGone,
-    AskSettling,
     Buckets,
     Busy,
     Cookie,
@@ -45,7 +46,6 @@ from gossipgroups.protocol.wire.messages import (
     PingReq,
     Proof,
     Rumours,
-    Settling,
     Want,
     YourAddress,
 )
@@ -90,8 +90,8 @@ class Receiver:
         self._live_senders: dict[Peer, None] = {}
         self.has_only_probes: bool = True
         """Whether only regular probes and messages have arrived since the caller last set this flag."""
-        self._greetings: list[tuple[Peer, int]] = []
-        """Senders and ping numbers of this turn's greetings, while this node is itself starting."""
+        self._join_pings: list[tuple[Peer, int]] = []
+        """Senders and ping numbers of this turn's join pings, while this node is itself starting."""
         self._cookies_since_ack = 0
         """Cookies without acks indicate that replies to the advertised address are being lost."""
         self._first_cookie_at = 0.0
@@ -103,14 +103,14 @@ class Receiver:
         received, self._live_senders = self._live_senders, {}
         return received
 
-    def ack_greetings(self) -> None:
-        """Ack the greetings that arrived during startup, marking the acks if the state is still missing."""
-        for peer, number in self._greetings:
+    def ack_join_pings(self) -> None:
+        """Ack the join pings that arrived during startup, marking the acks if the state is still missing."""
+        for peer, number in self._join_pings:
             sections = [pack_section(Ack(number, self._state.replica.digest))]
             if self._contacts.is_starting:
                 sections.append(pack_section(Joining(self._contacts.startup.hops)))
             self._outbox.add_together(peer, sections)
-        self._greetings.clear()
+        self._join_pings.clear()
 
     def read(self, datagram_untrusted: bytes) -> Message:
         """Decode a datagram without processing it. Raises `BadPacket`."""
@@ -128,7 +128,7 @@ class Receiver:
             # because the encrypted reply is a few bytes larger than its request.
             size = len(payload) + self._seal.overhead
             header = unpack_header(packed)
-            if header.sender == ANYBODY:
+            if header.sender == WILDCARD_ID:
                 raise BadPacket("sender")
             self._filter.check_replay(header)
             sections, registers = decode_payload(payload)
@@ -139,7 +139,7 @@ class Receiver:
             updates = self._new_registers(registers) if registers else {}
             new_address = self._new_address(message.sender, updates) if updates else None
             self._filter.accept(message, source, size, now, new_address)
-            if message.receiver not in (self._me, ANYBODY):
+            if message.receiver not in (self._me, WILDCARD_ID):
                 self._on_stray(message, source, size)
                 raise BadPacket(FOR_ANOTHER)
         except BadPacket as error:
@@ -153,7 +153,7 @@ class Receiver:
             self._stats.refused[reason] += 1
             self._stats.refused_last[reason] = (source, now)
             return reason
-        if message.receiver == ANYBODY:
+        if message.receiver == WILDCARD_ID:
             self._host_limits.charge(source, now)
             return None
         before = self._state.replica.nodes.get(message.sender) if updates else None
@@ -256,7 +256,7 @@ class Receiver:
         if self._contacts.is_starting and any(isinstance(part, Proof | Buckets) for part in message.sections):
             self.has_only_probes = False
             self._prober.order.sync_clock(section.clock, now)
-            self._greetings.append((peer, section.number))
+            self._join_pings.append((peer, section.number))
         else:
             self._prober.on_ping(peer, section, now)
         self._notify_if_dead(peer)
@@ -343,7 +343,7 @@ class Receiver:
             for report in section.reports:
                 self._detector.busy.on_report(report, now)
 
-    def _on_settling(self, message: Message, peer: Peer, section: Settling | AskSettling, now: float) -> None:
+    def _on_acks(self, message: Message, peer: Peer, section: Acks | AckRequest, now: float) -> None:
         if self._exchange.receive(peer, section, now):
             self._differs(message, peer, now)
 
@@ -364,7 +364,7 @@ class Receiver:
         begun = any(isinstance(section, Buckets) for section in message.sections)
         leaving = self._state.own.status is Status.LEFT
         if not begun and not leaving:
-            is_overdue = any(isinstance(section, AskSettling) for section in message.sections)
+            is_overdue = any(isinstance(section, AckRequest) for section in message.sections)
             self._reconciler.differs(peer, now, is_overdue=is_overdue)
 
 
@@ -374,7 +374,7 @@ def _is_from_writer(register: Register, sender: NodeId) -> bool:
     A new process has no tombstones, so it joins with a low clock. It must learn promptly that its
     predecessor's record supersedes the join.
     """
-    if isinstance(register, PresenceRegister):
+    if isinstance(register, MembershipRegister):
         return register.node_id == sender
     return isinstance(register, GroupRegister)
 
@@ -393,8 +393,8 @@ _HANDLERS: dict[type[Any], Handler] = {
     Busy: Receiver._on_busy,
     AskAddress: Receiver._on_ask_address,
     AskGone: Receiver._on_ask_gone,
-    Settling: Receiver._on_settling,
-    AskSettling: Receiver._on_settling,
+    Acks: Receiver._on_acks,
+    AckRequest: Receiver._on_acks,
     Buckets: lambda self, message, peer, section, now: self._reconciler.on_buckets(peer, section),
     Hashes: lambda self, message, peer, section, now: self._reconciler.on_hashes(peer, section),
     Want: lambda self, message, peer, section, now: self._reconciler.on_want(peer, section, now),

@@ -20,8 +20,8 @@ from gossipgroups.protocol.receiving.propagation import Propagation
 from gossipgroups.protocol.registers import (
     MAX_COUNTER,
     GroupRegister,
+    MembershipRegister,
     NodeRegister,
-    PresenceRegister,
     Register,
 )
 from gossipgroups.protocol.state import State
@@ -82,7 +82,7 @@ class StateUpdater:
             register, now, age=age, gossip=self._should_gossip(repaired), repaired=repaired, sender=sender
         ):
             self.propagation.gossip.update_received(sender)
-            if isinstance(register, PresenceRegister) and register.node_id == self.state.me:
+            if isinstance(register, MembershipRegister) and register.node_id == self.state.me:
                 self.groups.removal_received(register, now)
 
     def merge(

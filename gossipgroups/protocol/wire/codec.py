@@ -19,11 +19,11 @@ from gossipgroups.protocol.wire.messages import (
     KINDS,
     MAX_ENTRIES,
     MAX_SECTIONS,
-    AskSettling,
+    AckRequest,
+    Acks,
     Entry,
     Rumours,
     Section,
-    Settling,
     entry_fields,
 )
 
@@ -45,7 +45,7 @@ def _reject_extension(code: int, data: bytes) -> None:
 
 def pack_section(section: Section) -> bytes:
     """Encode one section. The bytes can be sent to any number of nodes."""
-    if isinstance(section, (Settling, AskSettling)):
+    if isinstance(section, (Acks, AckRequest)):
         fields = [entry_fields(entry) for entry in section.entries]
         return pack((KINDS[type(section)], section.live, fields))
     return pack((KINDS[type(section)], *section))

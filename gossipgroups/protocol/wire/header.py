@@ -17,7 +17,7 @@ HEADER_BYTES = 2 * NODE_ID_BYTES + NUMBER_BYTES
 
 
 class Header(NamedTuple):
-    """Sender id, receiver id (`ANYBODY` if only the address is known) and sequence number."""
+    """Sender id, receiver id (`WILDCARD_ID` if only the address is known) and sequence number."""
 
     sender: NodeId
     receiver: NodeId

@@ -9,7 +9,7 @@ validators, and `docs/internals/protocol.md` specifies the format.
     handshake           A --Ping to anybody--> B --Cookie--> A --Proof, Ping--> B --Ack--> A
     diagnostics         A --AskAddress--> B --YourAddress, Busy--> A;  A --AskGone--> B --Gone, Repair--> A
     rumours             Rumours, Accusations, Busy: piggybacked on datagrams to live nodes
-    convergence         A --Settling--> B;  A --AskSettling--> B --Settling--> A
+    convergence         A --Acks--> B;  A --AckRequest--> B --Acks--> A
     anti-entropy        A --Buckets--> B --Hashes--> A --Want, Repair--> B --Repair--> A
     messages            A --Ask--> B --Answer--> A
 """
@@ -121,15 +121,15 @@ class Entry(NamedTuple):
     bits: bytes
 
 
-class Settling(NamedTuple):
+class Acks(NamedTuple):
     """Gossips convergence state. `live` is the digest of the live set that the bitmaps index."""
 
     live: int
     entries: list[Entry]
 
 
-class AskSettling(NamedTuple):
-    """Like `Settling`, but also requests the receiver's convergence state."""
+class AckRequest(NamedTuple):
+    """Like `Acks`, but also requests the receiver's convergence state."""
 
     live: int
     entries: list[Entry]
@@ -250,8 +250,8 @@ Section = (
     | NotMe
     | Rumours
     | Accusations
-    | Settling
-    | AskSettling
+    | Acks
+    | AckRequest
     | Buckets
     | Hashes
     | Want
@@ -346,8 +346,8 @@ _GRAMMAR: tuple[tuple[Any, ...], ...] = (
     (NotMe, _u32, _node),
     (Rumours, _items(_register)),
     (Accusations, _items(_accusation)),
-    (Settling, _u64, _items(_entry)),
-    (AskSettling, _u64, _items(_entry)),
+    (Acks, _u64, _items(_entry)),
+    (AckRequest, _u64, _items(_entry)),
     (Buckets, _u64, _octets(limit=512, unit=8)),
     (Hashes, _items(_interval)),
     (Want, _octets(limit=1200, unit=8)),

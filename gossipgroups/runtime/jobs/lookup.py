@@ -10,7 +10,7 @@ from gossipgroups.claims.job import Job, job_id_of
 from gossipgroups.claims.listing import claim_in
 from gossipgroups.claims.record import shards_in
 from gossipgroups.ownership import distance
-from gossipgroups.protocol.registers import PresenceRegister
+from gossipgroups.protocol.registers import MembershipRegister
 from gossipgroups.protocol.snapshot import Snapshot, View
 from gossipgroups.runtime.handle import NodeHandle
 
@@ -31,7 +31,7 @@ class _Index:
     def __init__(self, view: View) -> None:
         self.view = view
         self.placements: dict[str, Placement] = {}
-        self.records: dict[str, list[PresenceRegister]] = {}
+        self.records: dict[str, list[MembershipRegister]] = {}
         for name, record in view.items():
             self.records.setdefault(job_id_of(name), []).append(record)
 
@@ -57,7 +57,7 @@ def placement_of(handle: NodeHandle, job: Job) -> Placement:
     return index.placements[job_id]
 
 
-def _place(job: Job, records: list[PresenceRegister], snapshot: Snapshot) -> Placement:
+def _place(job: Job, records: list[MembershipRegister], snapshot: Snapshot) -> Placement:
     claims = [
         (snapshot.registers[record.node_id].name, claim)
         for record in records

@@ -15,7 +15,7 @@ from gossipgroups.claims.takeover import TakeoverDelay
 from gossipgroups.logs import logger
 from gossipgroups.ownership import Owners, distance
 from gossipgroups.protocol.ids import NodeId, decode_name
-from gossipgroups.protocol.registers import PresenceRegister
+from gossipgroups.protocol.registers import MembershipRegister
 from gossipgroups.protocol.snapshot import Snapshot, View
 from gossipgroups.protocol.status import Status
 from gossipgroups.runtime.jobs.local_job import Standing
@@ -30,8 +30,8 @@ class ClaimIndex:
         self._member = member
         self._node_id = node_id
         self._views: dict[str, View] = {}
-        self._records: dict[str, dict[str, PresenceRegister]] = {}
-        self._decoded: dict[str, dict[PresenceRegister, Participant | None]] = {}
+        self._records: dict[str, dict[str, MembershipRegister]] = {}
+        self._decoded: dict[str, dict[MembershipRegister, Participant | None]] = {}
         self._invalid = 0
 
     def update(self, snapshot: Snapshot) -> Iterator[str]:
@@ -72,7 +72,7 @@ class ClaimIndex:
         """Drop the decoded claims of a job that has no local calls."""
         self._decoded.pop(job_id, None)
 
-    def _decode(self, record: PresenceRegister, job: Job, snapshot: Snapshot) -> Participant | None:
+    def _decode(self, record: MembershipRegister, job: Job, snapshot: Snapshot) -> Participant | None:
         name, claim = snapshot.registers[record.node_id].name, claim_in(record)
         if claim is not None:
             return Participant(record.node_id, distance(job.key, name), claim)

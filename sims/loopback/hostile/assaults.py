@@ -14,7 +14,7 @@ from collections.abc import Callable
 
 import trio
 
-from gossipgroups.protocol.ids import ANYBODY, NODE_ID_BYTES, Address, NodeId
+from gossipgroups.protocol.ids import NODE_ID_BYTES, WILDCARD_ID, Address, NodeId
 from gossipgroups.protocol.wire.messages import COOKIE_BYTES
 from sims.loopback.cluster import WORKER_TIMEOUT
 from sims.loopback.figures import AttackResult
@@ -139,7 +139,7 @@ async def repair_attack(scene: Scene) -> Attack:
 
     def burst() -> None:
         name, builder = scene.rng.choice(NAMES), scene.rng.choice(builders)
-        receiver = ids[name][0] if name in ids else ANYBODY
+        receiver = ids[name][0] if name in ids else WILDCARD_ID
         scene.send(source, builder.write(receiver, builder.repair()), name)
         source.collect()
 
@@ -181,10 +181,10 @@ async def _request_attack(scene: Scene, sources: list[Source]) -> Attack:
     def burst() -> None:
         for source, builder in zip(sources, builders, strict=True):
             name = scene.rng.choice(NAMES)
-            node_id, cookie = ids.get(name, (ANYBODY, bytes(COOKIE_BYTES)))
+            node_id, cookie = ids.get(name, (WILDCARD_ID, bytes(COOKIE_BYTES)))
             anybody = scene.rng.random() < 0.5
             request = builder.request(source.address, others, cookie)
-            datagram = builder.write(ANYBODY if anybody else node_id, request)
+            datagram = builder.write(WILDCARD_ID if anybody else node_id, request)
             scene.send(source, datagram, name, answered=anybody and scene.key is None)
             source.collect()
 

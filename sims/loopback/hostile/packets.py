@@ -25,7 +25,7 @@ from gossipgroups.protocol.wire.messages import (
     Accusation,
     Accusations,
     Ack,
-    AskSettling,
+    AckRequest,
     Buckets,
     Entry,
     Hashes,
@@ -117,7 +117,7 @@ class PacketBuilder:
         ping = Ping(number, rng.getrandbits(64), 0)
         register = NodeRegister(self.node_id, 0, Status.ALIVE, own, "s").packed
         proof = Proof(rng.choice((NO_COOKIE, rng.randbytes(COOKIE_BYTES), foreign_cookie)))
-        request = AskSettling(0, [Entry(ROOT, 0, 0, b"")])
+        request = AckRequest(0, [Entry(ROOT, 0, 0, b"")])
         accusations = Accusations([Accusation(peer, 0, self.node_id, REFUSED) for peer in others])
         requests: tuple[list[Section], ...] = (
             [Ping(1, 0, 0)],

@@ -17,7 +17,7 @@ import trio
 
 from gossipgroups.discovery.url import parse_endpoint
 from gossipgroups.errors import BadPacket
-from gossipgroups.protocol.ids import ANYBODY, Address, NodeId
+from gossipgroups.protocol.ids import WILDCARD_ID, Address, NodeId
 from gossipgroups.protocol.keys import Key
 from gossipgroups.protocol.wire.codec import unpack_payload
 from gossipgroups.protocol.wire.header import HEADER_BYTES, unpack_header
@@ -198,7 +198,7 @@ class Scene:
         builder = self.builder()
         for name in NAMES if self.key is None else ():
             source.answers.clear()
-            source.send(builder.write(ANYBODY, [Ping(1, 2**64 - 1, 2**40)]), self.address(name))
+            source.send(builder.write(WILDCARD_ID, [Ping(1, 2**64 - 1, 2**40)]), self.address(name))
             with trio.move_on_after(REPLY_TIMEOUT):
                 while not source.answers:
                     await trio.sleep(0.01)

@@ -16,11 +16,11 @@ from gossipgroups.protocol.snapshot import Snapshot
 from gossipgroups.protocol.status import Status
 from gossipgroups.protocol.wire.messages import ROOT
 from tests.protocol.convergence.test_reports import GROUP, NODES, Reporter
-from tests.support.nodes import NOTHING, Wire, a_node, a_presence, an_id
+from tests.support.nodes import NOTHING, Wire, a_node, a_record, an_id
 
 SEEDS = int(os.environ.get("GOSSIPGROUPS_RESTARTS", "1"))
-OLD_LEAVE = a_presence("g", "a", 9, clock=5, capabilities=None)
-RESTORED = a_presence("g", "a", 1, clock=6)
+OLD_LEAVE = a_record("g", "a", 9, clock=5, capabilities=None)
+RESTORED = a_record("g", "a", 1, clock=6)
 
 
 def restart_apart(
@@ -99,7 +99,7 @@ def test_restarted_member_of_many_groups_never_appears_to_leave() -> None:
 
 def displaced(*registers) -> Reporter:
     """Return a node that has reported member "a" of node 1, and has then merged `registers`."""
-    reporter = Reporter(*NODES, GROUP, a_presence("g", "a", 1))
+    reporter = Reporter(*NODES, GROUP, a_record("g", "a", 1))
     reporter.report(ROOT)
     reporter.report("g")
     reporter.merge(*registers)
@@ -107,7 +107,7 @@ def displaced(*registers) -> Reporter:
 
 
 def test_displaced_member_stays_visible_with_its_latest_capabilities() -> None:
-    updated = a_presence("g", "a", 1, clock=2, capabilities=b"\x07")
+    updated = a_record("g", "a", 1, clock=2, capabilities=b"\x07")
     reporter = displaced(updated)
     reporter.merge(OLD_LEAVE)
     assert not reporter.state.views["g"]
@@ -142,8 +142,8 @@ def test_displaced_member_disappears_with_its_node() -> None:
 @pytest.mark.parametrize(
     "register",
     [
-        a_presence("g", "a", 1, clock=2, capabilities=None),
-        a_presence("g", "a", 0, clock=9, capabilities=None),
+        a_record("g", "a", 1, clock=2, capabilities=None),
+        a_record("g", "a", 0, clock=9, capabilities=None),
         GroupRegister("g", 3),
     ],
     ids=["its own leave", "a local leave", "a new epoch without a local member"],
@@ -153,7 +153,7 @@ def test_other_removals_are_visible_immediately(register) -> None:
 
 
 def test_report_waits_while_a_suspect_holds_the_id_of_a_healthy_member() -> None:
-    reporter = displaced(a_presence("g", "a", 2, clock=5))
+    reporter = displaced(a_record("g", "a", 2, clock=5))
     assert reporter.state.shown("g")["a"].node_id == an_id(2)
     assert not reporter.reports.must_wait("g")
     reporter.merge(a_node(2, 0, Status.SUSPECT))

@@ -14,7 +14,7 @@ from gossipgroups.protocol.status import Status
 from gossipgroups.protocol.swim.holder_checks import HolderChecks
 from gossipgroups.protocol.swim.probe import Purpose
 from gossipgroups.protocol.wire.messages import ROOT, Scope
-from tests.support.nodes import NOTHING, a_node, a_presence, an_id, delayed_updates
+from tests.support.nodes import NOTHING, a_node, a_record, an_id, delayed_updates
 
 ME, OTHER, THIRD = 0, 1, 2
 
@@ -70,7 +70,7 @@ def test_operation_completes_when_its_events_are_emitted() -> None:
 
 
 def test_synchronous_probe_result_does_not_block_the_queue() -> None:
-    queue = Queue(EXISTS, a_presence("g", "a", OTHER))
+    queue = Queue(EXISTS, a_record("g", "a", OTHER))
 
     def probe(holder: NodeId, purpose: Purpose, now: float) -> None:  # as if it had this node's address
         queue.merge(a_node(OTHER, 0, Status.DEAD))
@@ -115,7 +115,7 @@ def test_one_batch_of_events_completes_several_operations() -> None:
 
 
 def test_contested_join_blocks_the_queue_until_owner_replies() -> None:
-    queue = Queue(EXISTS, a_presence("g", "a", OTHER))
+    queue = Queue(EXISTS, a_record("g", "a", OTHER))
     queue.operations.submit(Join("g", "a", NOTHING))
     queue.operations.submit(Create("h"))
     assert queue.run() == queue.run() == []
@@ -128,19 +128,19 @@ def test_contested_join_blocks_the_queue_until_owner_replies() -> None:
 
 
 def test_join_takes_over_id_from_unresponsive_owner() -> None:
-    queue = Queue(EXISTS, a_presence("g", "a", OTHER, clock=4))
+    queue = Queue(EXISTS, a_record("g", "a", OTHER, clock=4))
     queue.operations.submit(Join("g", "a", NOTHING))
     queue.run()
     queue.holders.answered(an_id(OTHER), False)
     assert queue.run() == [Applied(1)]
-    assert queue.state.views["g"]["a"] == a_presence("g", "a", ME, clock=5)
+    assert queue.state.views["g"]["a"] == a_record("g", "a", ME, clock=5)
 
 
 def test_losing_concurrent_join_is_refused() -> None:
     queue = Queue(EXISTS)
     queue.operations.submit(Join("g", "a", NOTHING))
     assert queue.run() == [Applied(1)]
-    queue.merge(a_presence("g", "a", OTHER, clock=2))
+    queue.merge(a_record("g", "a", OTHER, clock=2))
     queue.run()
     queue.own_ids.answered(an_id(OTHER), True)
     queue.run()
@@ -155,7 +155,7 @@ def test_withdrawn_join_does_not_conflict_with_later_owner() -> None:
     queue.operations.submit(Join("g", "a", NOTHING))
     queue.operations.submit(Leave("g", "a", own=True))
     queue.run()
-    queue.merge(a_presence("g", "a", OTHER, clock=3))
+    queue.merge(a_record("g", "a", OTHER, clock=3))
     queue.operations.reported("g", True)
     assert queue.outcomes() == [Done(1, True), Done(2, True)]
 
@@ -164,7 +164,7 @@ def test_join_completes_as_unconverged_if_a_peer_removes_the_member() -> None:
     queue = Queue(EXISTS)
     queue.operations.submit(Join("g", "a", NOTHING))
     queue.run()
-    queue.merge(a_presence("g", "a", ME, clock=2, capabilities=None))
+    queue.merge(a_record("g", "a", ME, clock=2, capabilities=None))
     queue.run()
     queue.operations.reported("g", True)
     assert queue.outcomes() == [Done(1, False)]
@@ -174,10 +174,10 @@ def test_repeated_joins_of_one_member_each_get_an_outcome() -> None:
     queue = Queue(EXISTS)
     queue.operations.submit(Join("g", "a", NOTHING))
     queue.run()
-    queue.merge(a_presence("g", "a", ME, clock=2, capabilities=None))
+    queue.merge(a_record("g", "a", ME, clock=2, capabilities=None))
     queue.operations.submit(Join("g", "a", NOTHING))
     queue.run()
-    queue.merge(a_presence("g", "a", OTHER, clock=4))
+    queue.merge(a_record("g", "a", OTHER, clock=4))
     queue.run()
     queue.own_ids.answered(an_id(OTHER), True)
     queue.run()
@@ -186,7 +186,7 @@ def test_repeated_joins_of_one_member_each_get_an_outcome() -> None:
 
 
 def test_probe_result_applies_to_one_operation_and_one_node() -> None:
-    queue = Queue(EXISTS, a_presence("g", "a", OTHER))
+    queue = Queue(EXISTS, a_record("g", "a", OTHER))
     queue.holders.answered(an_id(OTHER), False)
     queue.operations.submit(Join("g", "a", NOTHING))
     assert queue.run() == []
@@ -200,7 +200,7 @@ def test_probe_result_applies_to_one_operation_and_one_node() -> None:
 
 
 def test_owner_death_unblocks_contested_join() -> None:
-    queue = Queue(EXISTS, a_presence("g", "a", OTHER))
+    queue = Queue(EXISTS, a_record("g", "a", OTHER))
     queue.operations.submit(Join("g", "a", NOTHING))
     assert queue.run() == []
     queue.merge(a_node(OTHER, 0, Status.DEAD))
@@ -208,10 +208,10 @@ def test_owner_death_unblocks_contested_join() -> None:
 
 
 def test_owner_change_triggers_a_new_probe() -> None:
-    queue = Queue(EXISTS, a_presence("g", "a", OTHER))
+    queue = Queue(EXISTS, a_record("g", "a", OTHER))
     queue.operations.submit(Join("g", "a", NOTHING))
     queue.run()
-    queue.merge(a_presence("g", "a", THIRD, clock=2))
+    queue.merge(a_record("g", "a", THIRD, clock=2))
     assert queue.run() == []
     assert queue.challenges == [an_id(OTHER), an_id(THIRD)]
     queue.holders.answered(an_id(OTHER), False)
@@ -221,7 +221,7 @@ def test_owner_change_triggers_a_new_probe() -> None:
 
 
 def test_refuse_all_fails_every_queued_operation() -> None:
-    queue = Queue(EXISTS, a_presence("g", "a", OTHER))
+    queue = Queue(EXISTS, a_record("g", "a", OTHER))
     applied = queue.operations.submit(Create("i"))
     waiting = [queue.operations.submit(command) for command in (Join("g", "a", NOTHING), Create("h"))]
     assert queue.run() == [Applied(applied)]
@@ -231,7 +231,7 @@ def test_refuse_all_fails_every_queued_operation() -> None:
     assert queue.operations.idle
     queue.holders.answered(an_id(OTHER), False)
     assert queue.run() == []
-    assert queue.state.views["g"]["a"] == a_presence("g", "a", OTHER)
+    assert queue.state.views["g"]["a"] == a_record("g", "a", OTHER)
 
 
 @pytest.mark.parametrize("group", [None, "g"])
@@ -303,7 +303,7 @@ def test_settle_runs_after_earlier_operations_in_the_same_turn() -> None:
 
 
 def test_settle_queues_behind_a_contested_join() -> None:
-    queue = Queue(EXISTS, a_presence("g", "a", OTHER))
+    queue = Queue(EXISTS, a_record("g", "a", OTHER))
     join, settle = (queue.operations.submit(command) for command in (Join("g", "a", NOTHING), Settle()))
     assert queue.run() == []
     queue.operations.pending(among([]))
@@ -316,14 +316,14 @@ def test_settle_queues_behind_a_contested_join() -> None:
 
 
 def test_probe_result_is_discarded_when_owner_changes() -> None:
-    queue = Queue(EXISTS, a_presence("g", "a", OTHER))
+    queue = Queue(EXISTS, a_record("g", "a", OTHER))
     number = queue.operations.submit(Join("g", "a", NOTHING))
     assert queue.run() == []
     queue.holders.answered(an_id(OTHER), False)
     queue.state.merge(a_node(OTHER + 1), 0.0)
-    queue.state.merge(a_presence("g", "a", OTHER + 1, clock=5), 0.0)
+    queue.state.merge(a_record("g", "a", OTHER + 1, clock=5), 0.0)
     assert queue.run() == []
-    queue.state.merge(a_presence("g", "a", OTHER, clock=6), 0.0)
+    queue.state.merge(a_record("g", "a", OTHER, clock=6), 0.0)
     assert queue.run() == [], "the returning owner must be probed again"
     queue.holders.answered(an_id(OTHER), True)
     (refused,) = queue.run()
@@ -332,7 +332,7 @@ def test_probe_result_is_discarded_when_owner_changes() -> None:
 
 
 def test_refuse_all_fails_a_queued_settle() -> None:
-    queue = Queue(EXISTS, a_presence("g", "a", OTHER))
+    queue = Queue(EXISTS, a_record("g", "a", OTHER))
     numbers = [queue.operations.submit(command) for command in (Join("g", "a", NOTHING), Settle())]
     queue.run()
     error = CoordinatorClosed("shutting down")
@@ -342,14 +342,14 @@ def test_refuse_all_fails_a_queued_settle() -> None:
 
 
 def test_join_advances_group_to_epoch_of_stored_record() -> None:
-    queue = Queue(EXISTS, a_presence("g", "a", OTHER, clock=4, epoch=3, capabilities=None))
+    queue = Queue(EXISTS, a_record("g", "a", OTHER, clock=4, epoch=3, capabilities=None))
     queue.operations.submit(Join("g", "a", NOTHING))
     queue.run()
     assert list(queue.state.views["g"]) == ["a"]
 
 
 def test_recreated_group_adopts_epoch_of_stored_record() -> None:
-    queue = Queue(a_presence("g", "a", OTHER, clock=4, epoch=3, capabilities=None))
+    queue = Queue(a_record("g", "a", OTHER, clock=4, epoch=3, capabilities=None))
     queue.operations.submit(Join("g", "a", NOTHING, create=True))
     queue.run()
     assert list(queue.state.views["g"]) == ["a"]
@@ -360,14 +360,14 @@ def test_logical_clock_overflow_does_not_block_leaving_other_groups() -> None:
     for command in (Join("h", "a", NOTHING), Join("g", "a", NOTHING)):
         queue.operations.submit(command)
     queue.run()
-    queue.merge(a_presence("g", "a", ME, clock=MAX_COUNTER))
+    queue.merge(a_record("g", "a", ME, clock=MAX_COUNTER))
     queue.operations.submit(LeaveAll("a"))
     queue.run()
     assert {group: list(queue.state.views[group]) for group in "gh"} == {"g": ["a"], "h": []}
 
 
 def test_leave_all_removes_only_the_local_member() -> None:
-    queue = Queue(*(GroupRegister(group, 1) for group in "ghij"), a_presence("h", "a", OTHER))
+    queue = Queue(*(GroupRegister(group, 1) for group in "ghij"), a_record("h", "a", OTHER))
     for command in (Join("g", "a", NOTHING), Join("i", "b", NOTHING), Join("j", "a", NOTHING)):
         queue.operations.submit(command)
     queue.run()

@@ -23,7 +23,7 @@ from gossipgroups.protocol.registers import GroupRegister, Register
 from gossipgroups.protocol.state import State
 from gossipgroups.protocol.status import Status
 from gossipgroups.protocol.wire.messages import ROOT, WHOLE, Scope
-from tests.support.nodes import a_node, a_presence, an_id, registers
+from tests.support.nodes import a_node, a_record, an_id, registers
 
 CONFIG = Config.lan()
 DEADLINE = CONFIG.convergence_deadline
@@ -61,7 +61,7 @@ NODES = (a_node(0), a_node(1), a_node(2))
 
 
 def test_members_are_reported_after_group_creation() -> None:
-    reporter = Reporter(*NODES, GROUP, a_presence("g", "a", 1))
+    reporter = Reporter(*NODES, GROUP, a_record("g", "a", 1))
     assert reporter.reports.waits_for_root("g")
     assert not reporter.reports.waits_for_root(ROOT)
     assert reporter.report("g", converged=False) == []
@@ -71,7 +71,7 @@ def test_members_are_reported_after_group_creation() -> None:
 
 
 def test_group_report_returns_false_until_group_creation_is_reported() -> None:
-    reporter = Reporter(*NODES, GROUP, a_presence("g", "a", 1))
+    reporter = Reporter(*NODES, GROUP, a_record("g", "a", 1))
     assert reporter.reports.report("g", False, 0.0) is False
     assert reporter.reports.report(ROOT, True, 0.0) is True
     assert reporter.reports.report("g", True, 0.0) is True
@@ -82,7 +82,7 @@ def test_group_report_returns_false_until_group_creation_is_reported() -> None:
 def test_member_events_wait_for_the_deadline_of_the_group_creation() -> None:
     reporter = Reporter(*NODES)
     reporter.reports.changed("g", 0.0)
-    reporter.merge(GROUP, a_presence("g", "a", 1), now=5.0)
+    reporter.merge(GROUP, a_record("g", "a", 1), now=5.0)
     assert reporter.reports.overdue(DEADLINE) == ["g"]
     assert reporter.report("g", converged=False) == []
     assert reporter.reports.overdue(DEADLINE) == []
@@ -90,7 +90,7 @@ def test_member_events_wait_for_the_deadline_of_the_group_creation() -> None:
 
 
 def test_deletion_is_reported_after_member_leaves() -> None:
-    reporter = Reporter(*NODES, GROUP, a_presence("g", "a", 1))
+    reporter = Reporter(*NODES, GROUP, a_record("g", "a", 1))
     reporter.report(ROOT)
     reporter.report("g")
     reporter.merge(GroupRegister("g", 2))
@@ -99,10 +99,10 @@ def test_deletion_is_reported_after_member_leaves() -> None:
 
 
 def test_recreated_group_emits_deletion_and_creation() -> None:
-    reporter = Reporter(*NODES, GROUP, a_presence("g", "a", 1))
+    reporter = Reporter(*NODES, GROUP, a_record("g", "a", 1))
     reporter.report(ROOT)
     reporter.report("g")
-    reporter.merge(GroupRegister("g", 3), a_presence("g", "a", 1, clock=2, epoch=3))
+    reporter.merge(GroupRegister("g", 3), a_record("g", "a", 1, clock=2, epoch=3))
     assert reporter.report(ROOT) == [
         MemberLeftGroup("g", True, "a", "deleted"),
         GroupDeleted("g", True),
@@ -117,7 +117,7 @@ def test_transient_empty_group_emits_no_events() -> None:
 
 
 def _joined(*more: Register) -> Reporter:
-    reporter = Reporter(*NODES, GROUP, a_presence("g", "a", 1), *more)
+    reporter = Reporter(*NODES, GROUP, a_record("g", "a", 1), *more)
     reporter.report(ROOT)
     assert reporter.report("g")
     return reporter
@@ -126,8 +126,8 @@ def _joined(*more: Register) -> Reporter:
 @pytest.mark.parametrize(
     ("then", "reason"),
     [
-        ([a_presence("g", "a", 1, clock=2, capabilities=None)], "left"),
-        ([a_presence("g", "a", 2, clock=2, capabilities=None)], "left"),
+        ([a_record("g", "a", 1, clock=2, capabilities=None)], "left"),
+        ([a_record("g", "a", 2, clock=2, capabilities=None)], "left"),
         ([a_node(1, 0, Status.LEFT)], "left"),
         ([a_node(1, 0, Status.DEAD)], "failed"),
         ([GroupRegister("g", 2)], "deleted"),
@@ -143,7 +143,7 @@ def test_leave_event_has_the_correct_reason(then: list[Register], reason: Reason
 @pytest.mark.parametrize("status", [Status.DEAD, Status.LEFT])
 def test_member_id_takeover_emits_leave_and_join(status: Status) -> None:
     reporter = _joined()
-    reporter.merge(a_node(1, 0, status), a_presence("g", "a", 2, clock=2))
+    reporter.merge(a_node(1, 0, status), a_record("g", "a", 2, clock=2))
     reason: Reason = "failed" if status is Status.DEAD else "left"
     assert reporter.report("g") == [
         MemberLeftGroup("g", True, "a", reason),
@@ -153,15 +153,15 @@ def test_member_id_takeover_emits_leave_and_join(status: Status) -> None:
 
 def test_member_id_handover_between_live_nodes_has_leave_reason_left() -> None:
     reporter = _joined()
-    reporter.merge(a_presence("g", "a", 1, clock=2, capabilities=None), a_presence("g", "a", 2, clock=3))
+    reporter.merge(a_record("g", "a", 1, clock=2, capabilities=None), a_record("g", "a", 2, clock=3))
     assert reporter.report("g")[0] == MemberLeftGroup("g", True, "a", "left")
 
 
 def test_only_changed_capabilities_emit_an_update() -> None:
     reporter = _joined()
-    reporter.merge(a_presence("g", "a", 1, clock=2, capabilities=b"\x05"))
+    reporter.merge(a_record("g", "a", 1, clock=2, capabilities=b"\x05"))
     assert reporter.report("g") == [MemberCapabilitiesUpdated("g", True, "a")]
-    reporter.merge(a_presence("g", "a", 1, clock=3, capabilities=b"\x05"))
+    reporter.merge(a_record("g", "a", 1, clock=3, capabilities=b"\x05"))
     assert reporter.report("g") == []
 
 
@@ -169,8 +169,8 @@ def test_deadline_starts_at_first_unreported_change() -> None:
     reporter = Reporter(*NODES)
     assert reporter.reports.deadline == inf
     reporter.merge(GROUP, now=5.0)
-    reporter.merge(a_presence("g", "a", 1), now=6.0)
-    reporter.merge(a_presence("g", "b", 1), now=7.0)
+    reporter.merge(a_record("g", "a", 1), now=6.0)
+    reporter.merge(a_record("g", "b", 1), now=7.0)
     assert reporter.reports.deadline == 5.0 + DEADLINE
     assert reporter.reports.overdue(5.0 + DEADLINE - 0.1) == []
     assert reporter.reports.overdue(5.0 + DEADLINE) == [ROOT]
@@ -186,7 +186,7 @@ def test_deadline_starts_at_first_unreported_change() -> None:
 
 def test_expired_group_has_no_pending_deadline() -> None:
     reporter = Reporter(*NODES, GROUP)
-    reporter.merge(a_presence("g", "a", 1))
+    reporter.merge(a_record("g", "a", 1))
     reporter.report(ROOT)
     reporter.reports.forget("g")
     assert reporter.reports.deadline == inf
@@ -195,7 +195,7 @@ def test_expired_group_has_no_pending_deadline() -> None:
 def test_expired_group_reports_visible_members_before_deletion() -> None:
     reporter = Reporter(*NODES, GROUP)
     reporter.report(ROOT)
-    reporter.merge(a_presence("g", "a", 1))
+    reporter.merge(a_record("g", "a", 1))
     reporter.reports.forget("g")
     assert reporter.reports.events == [
         MemberJoinedGroup("g", False, "a"),
@@ -207,7 +207,7 @@ def test_expired_group_reports_visible_members_before_deletion() -> None:
 @pytest.mark.parametrize("forgotten", [False, True])
 def test_transient_group_with_visible_members_is_reported(forgotten: bool) -> None:
     reporter = Reporter(*NODES, GROUP)
-    reporter.merge(a_presence("g", "b", 1), a_presence("g", "a", 1))
+    reporter.merge(a_record("g", "b", 1), a_record("g", "a", 1))
     reporter.merge(GroupRegister("g", 2))
     if forgotten:
         reporter.reports.forget("g")
@@ -269,8 +269,8 @@ def test_replayed_events_reproduce_the_last_reported_view(
 def test_transient_member_emits_join_and_leave() -> None:
     reporter = Reporter(*NODES, GROUP)
     reporter.report(ROOT)
-    reporter.merge(a_presence("g", "a", 1))
-    reporter.merge(a_presence("g", "a", 1, clock=2, capabilities=None))
+    reporter.merge(a_record("g", "a", 1))
+    reporter.merge(a_record("g", "a", 1, clock=2, capabilities=None))
     assert reporter.report("g") == [
         MemberJoinedGroup("g", False, "a"),
         MemberLeftGroup("g", False, "a", "left"),
@@ -281,7 +281,7 @@ def test_transient_member_emits_join_and_leave() -> None:
 def test_visible_member_emits_one_join() -> None:
     reporter = Reporter(*NODES, GROUP)
     reporter.report(ROOT)
-    reporter.merge(a_presence("g", "a", 1))
+    reporter.merge(a_record("g", "a", 1))
     assert reporter.report("g") == [MemberJoinedGroup("g", True, "a")]
 
 

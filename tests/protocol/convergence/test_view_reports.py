@@ -20,7 +20,7 @@ from gossipgroups.protocol.status import Status
 from gossipgroups.protocol.wire.messages import ROOT
 from gossipgroups.runtime.view_feed import FollowGroup, ViewFeeds
 from tests.protocol.convergence.test_reports import GROUP, Reporter
-from tests.support.nodes import NOTHING, Wire, a_node, a_presence, an_id
+from tests.support.nodes import NOTHING, Wire, a_node, a_record, an_id
 
 ALIVE, SUSPECT, DEAD = Status.ALIVE, Status.SUSPECT, Status.DEAD
 
@@ -37,7 +37,7 @@ class Observer:
         self._reported = self._view()
 
     def _view(self):
-        return {str(n): a_presence("g", str(n), n) for n in range(1, 6) if an_id(n) in self.state.live}
+        return {str(n): a_record("g", str(n), n) for n in range(1, 6) if an_id(n) in self.state.live}
 
     def set(self, status: Status, *numbers: int, has_closed_port: bool = False) -> None:
         for number in numbers:
@@ -138,7 +138,7 @@ def test_lost_node_is_forgotten_when_it_returns_or_expires() -> None:
 
 
 def test_new_reader_ends_a_hold_because_its_first_view_may_be_newer() -> None:
-    reporter = Reporter(*map(a_node, range(5)), GROUP, *(a_presence("g", str(n), n) for n in range(1, 5)))
+    reporter = Reporter(*map(a_node, range(5)), GROUP, *(a_record("g", str(n), n) for n in range(1, 5)))
     reporter.report(ROOT)
     reporter.report("g")
     feeds, first, second = ViewFeeds(reporter.reports), FollowGroup("g"), FollowGroup("g")

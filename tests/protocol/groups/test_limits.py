@@ -29,17 +29,17 @@ from gossipgroups.protocol.groups.tombstones import MIN_EVICTION_AGE, is_tombsto
 from gossipgroups.protocol.groups.view import Views, view_of
 from gossipgroups.protocol.ids import NodeId
 from gossipgroups.protocol.node import Node
-from gossipgroups.protocol.registers import GroupRegister, NodeRegister, PresenceRegister, Register
+from gossipgroups.protocol.registers import GroupRegister, MembershipRegister, NodeRegister, Register
 from gossipgroups.protocol.state import State
 from gossipgroups.protocol.status import Status
 from gossipgroups.protocol.wire.header import Header
-from gossipgroups.protocol.wire.messages import WHOLE, AskSettling, Rumours, Section, Settling
+from gossipgroups.protocol.wire.messages import WHOLE, AckRequest, Acks, Rumours, Section
 from gossipgroups.runtime.node_log import LimitLog
 from tests.support.nodes import (
     NOTHING,
     Wire,
     a_node,
-    a_presence,
+    a_record,
     an_address,
     an_id,
     compared,
@@ -56,7 +56,7 @@ registers: st.SearchStrategy[Register] = st.one_of(
     st.builds(a_node, st.integers(0, 6), counts, st.sampled_from(Status)),
     st.builds(GroupRegister, st.sampled_from(GROUPS), counts),
     st.builds(
-        a_presence,
+        a_record,
         st.sampled_from(GROUPS[:3]),
         st.sampled_from("abcdef"),
         st.integers(0, 6),
@@ -78,7 +78,7 @@ def kept(incoming: Iterable[Register], limits: Limits) -> set[Register]:
     chosen: list[Register] = []
     for register in sorted(best.values(), key=eviction_priority):
         same_kind = [other for other in chosen if other.KIND == register.KIND]
-        if isinstance(register, PresenceRegister):
+        if isinstance(register, MembershipRegister):
             same_group = [other for other in same_kind if other.key[1] == register.group]
             fits = len(same_group) < limits.members and len(same_kind) < limits.presences
         else:
@@ -111,16 +111,16 @@ def exchange(one: Replica, other: Replica) -> None:
 def check_maps(replica: Replica) -> None:
     """Assert that the maps, the digest and both indexes describe the same registers."""
     maps: list[Register] = [*replica.nodes.values(), *replica.groups.values()]
-    presences = [register for members in replica.presences.values() for register in members.values()]
-    assert len(maps + presences) == len(replica.by_hash) + replica.aside
-    assert stored(replica) <= {*maps, *presences}
-    assert set(replica._group_heaps) <= set(replica.presences)
+    records = [register for members in replica.records.values() for register in members.values()]
+    assert len(maps + records) == len(replica.by_hash) + replica.aside
+    assert stored(replica) <= {*maps, *records}
+    assert set(replica._group_heaps) <= set(replica.records)
     digest = 0
     for register in replica.by_hash.values():
         digest ^= register.hash
     assert replica.digest == digest
     assert {key for keys in replica.members_by_node.values() for key in keys} == {
-        (register.group, register.member) for register in presences
+        (register.group, register.member) for register in records
     }
 
 
@@ -181,7 +181,7 @@ def test_replicas_converge_after_repeated_exchanges(
             if dropped:
                 side.drop(sorted(dropped, key=eviction_priority)[operand % len(dropped)])
         else:
-            assert isinstance(operand, NodeRegister | GroupRegister | PresenceRegister)
+            assert isinstance(operand, NodeRegister | GroupRegister | MembershipRegister)
             side.merge(operand)
         check_maps(side)
     # An evicted local register is not gossiped, but is readmitted when capacity allows.
@@ -201,7 +201,7 @@ def test_eviction_priority_matches_specification() -> None:
     for register, key in (
         (a_node(1), b"\x92\x00\xc4\x08" + an_id(1)),
         (GroupRegister("g", 7), b"\x92\x01\xc4\x01g"),
-        (a_presence("g", "a", 1), b"\x93\x02\xc4\x01g\xc4\x01a"),
+        (a_record("g", "a", 1), b"\x93\x02\xc4\x01g\xc4\x01a"),
     ):
         assert eviction_priority(register) == int.from_bytes(blake2b(key, digest_size=16).digest(), "big")
 
@@ -242,7 +242,7 @@ def test_merge_at_limit_needs_no_full_scan(monkeypatch: pytest.MonkeyPatch) -> N
     monkeypatch.setattr(replica_module, "eviction_priority", counted)
     limits = Limits(300, 300, 100, 300)
     replica = Replica(limits)
-    incoming: list[Register] = [a_presence(f"g{index % 4}", f"m{index}", 1) for index in range(299)]
+    incoming: list[Register] = [a_record(f"g{index % 4}", f"m{index}", 1) for index in range(299)]
     incoming += [a_node(index) for index in range(300)] + [
         GroupRegister(f"g{index}", 1) for index in range(300)
     ]
@@ -250,7 +250,7 @@ def test_merge_at_limit_needs_no_full_scan(monkeypatch: pytest.MonkeyPatch) -> N
         replica.merge(register)
     assert count <= 4 * limits.members + 12  # at most one scan of each of the four groups
     count = 0
-    flood: list[Register] = [a_presence(f"g{index % 9}", f"m{index}", 1) for index in range(1000, 3000)]
+    flood: list[Register] = [a_record(f"g{index % 9}", f"m{index}", 1) for index in range(1000, 3000)]
     flood += [a_node(index) for index in range(1000, 3000)]
     flood += [GroupRegister(f"g{index}", 1) for index in range(1000, 3000)]
     # Worst case: every register evicts another.
@@ -321,7 +321,7 @@ def make_rules(limits: Limits, incoming: Iterable[Register]) -> Rules:
 FULL = Limits(nodes=9, groups=2, members=2, presences=3)
 IN_FULL: list[Register] = [
     *(GroupRegister("g", 1), GroupRegister("h", 1)),
-    *(a_presence("g", "a", 0), a_presence("g", "b", 0, capabilities=None), a_presence("h", "a", 0)),
+    *(a_record("g", "a", 0), a_record("g", "b", 0, capabilities=None), a_record("h", "a", 0)),
 ]
 
 
@@ -412,7 +412,7 @@ def test_two_replicas_over_their_limits_converge_after_anti_entropy() -> None:
     for number, node in enumerate(wire.nodes):
         incoming: list[Register] = [GroupRegister(f"{number}-{index}", 1) for index in range(100)]
         incoming += [GroupRegister(f"both-{index}", 1 + 2 * number) for index in range(100)]
-        incoming += [a_presence(f"both-{index % 3}", f"m{index}-{number}", number) for index in range(100)]
+        incoming += [a_record(f"both-{index % 3}", f"m{index}-{number}", number) for index in range(100)]
         flood(node, incoming, wire)
     one, other = (node.state.replica for node in wire.nodes)
     assert one.digest != other.digest
@@ -459,13 +459,13 @@ def test_continuous_changes_respect_peer_rate_limits() -> None:
     own = busy.state.own
     for step in range(seconds * 300):
         now = wire.now + step / 300
-        change = PresenceRegister("g", "a", step + 2, own.node_id, 1, NOTHING)
+        change = MembershipRegister("g", "a", step + 2, own.node_id, 1, NOTHING)
         node.receive(sealed_by(own.node_id, node.node_id, Rumours([change.packed])), own.address, now)
         node.tick(now)
         for datagram, _ in node.datagrams(now):
             sections = opened(datagram).sections
             gossip += all(isinstance(section, Rumours) for section in sections)
-            settling += any(isinstance(section, Settling | AskSettling) for section in sections)
+            settling += any(isinstance(section, Acks | AckRequest) for section in sections)
         assert len(node._rumours) <= 2
     burst = max(config.news_rate / 4, config.fanout)
     repeats = (seconds / config.gossip_interval + 1) * config.fanout
@@ -509,7 +509,7 @@ def test_evicting_suspect_clears_its_state() -> None:
     last = max(eviction_priority(node.state.own) for node in wire.nodes)
     victim = next(candidate for candidate in candidates if eviction_priority(candidate) > last)
     wire.crash(wire.nodes[1])
-    flood(observer, [GroupRegister("g", 1), victim, a_presence("g", "a", 0)], wire)
+    flood(observer, [GroupRegister("g", 1), victim, a_record("g", "a", 0)], wire)
     flood(observer, [victim.become(Status.SUSPECT)], wire)
     assert victim.node_id in observer._detector.suspicions
     lower = next(
@@ -571,7 +571,7 @@ def test_limit_warning_is_logged_at_powers_of_ten_and_names_top_writer(
     log.report(replica, 0.0)
     assert caplog.records == []
     for number in range(300):
-        replica.merge(a_presence("g", f"m{number}", 1))
+        replica.merge(a_record("g", f"m{number}", 1))
         log.report(replica, 0.0)
     assert len(caplog.messages) == 3  # at 1, 10 and 100
     assert all(

@@ -15,12 +15,12 @@ from gossipgroups.protocol.groups.memberships import (
 from gossipgroups.protocol.groups.rules import Create, Join, Leave, LeaveAll
 from gossipgroups.protocol.ids import Address
 from gossipgroups.protocol.node import Node
-from gossipgroups.protocol.registers import MAX_COUNTER, GroupRegister, PresenceRegister, Register
+from gossipgroups.protocol.registers import MAX_COUNTER, GroupRegister, MembershipRegister, Register
 from gossipgroups.protocol.state import State
 from gossipgroups.protocol.status import Status
 from gossipgroups.protocol.swim.holder_checks import HolderChecks
 from gossipgroups.protocol.swim.probe import Purpose
-from tests.support.nodes import NOTHING, Quoted, Wire, a_node, a_presence, an_id, delayed_updates
+from tests.support.nodes import NOTHING, Quoted, Wire, a_node, a_record, an_id, delayed_updates
 
 ME, OTHER = 0, 1
 OLD = replace(a_node(OTHER), protocols=0x11)
@@ -42,7 +42,7 @@ class Side:
     def learn(self, register: Register, now: float = 0.0) -> None:
         self.state.merge(register, 0.0)
 
-    def join(self) -> PresenceRegister:
+    def join(self) -> MembershipRegister:
         self.operations.submit(Join("g", "a", NOTHING))
         return self.run()
 
@@ -50,15 +50,15 @@ class Side:
         self.operations.submit(Leave("g", "a"))
         self.operations.run(0.0)
 
-    def run(self) -> PresenceRegister:
+    def run(self) -> MembershipRegister:
         self.operations.run(0.0)
-        return self.state.replica.presences["g"]["a"]
+        return self.state.replica.records["g"]["a"]
 
     def receive(self, *registers: Register) -> None:
         """Merge registers as if another node had sent them."""
         for register in registers:
             self.learn(register)
-            if isinstance(register, PresenceRegister) and register.node_id == an_id(ME):
+            if isinstance(register, MembershipRegister) and register.node_id == an_id(ME):
                 self.operations.keeper.removal_received(register, 0.0)
         self.operations.run(0.0)
 
@@ -70,9 +70,9 @@ class Side:
 @pytest.mark.parametrize(
     "outranking",
     [
-        a_presence("g", "a", OTHER, clock=7, capabilities=None),
-        a_presence("g", "a", 5, clock=7),
-        a_presence("g", "a", 5, clock=7, epoch=3),
+        a_record("g", "a", OTHER, clock=7, capabilities=None),
+        a_record("g", "a", 5, clock=7),
+        a_record("g", "a", 5, clock=7, epoch=3),
         GroupRegister("g", 2),
         GroupRegister("g", 3),
     ],
@@ -104,8 +104,8 @@ def test_removal_marker_does_not_affect_later_join() -> None:
     side = Side()
     first = removal_registers(side.run())
     side.leave()
-    for presence in list(side.state.replica.presences["g"].values()):
-        side.state.forget(presence)  # as if the tombstone had expired
+    for record in list(side.state.replica.records["g"].values()):
+        side.state.forget(record)  # as if the tombstone had expired
     side.join()
     side.receive(*first)
     assert side.is_member
@@ -121,7 +121,7 @@ def test_removal_stays_pending_until_owner_acknowledges_it() -> None:
     assert ack == acknowledge_removal(end)
     assert ack.rank > end.rank
     assert not is_pending_removal(acknowledge_removal(end), a_node(ME))
-    later, _ = removal_registers(a_presence("g", "a", ME, clock=9))
+    later, _ = removal_registers(a_record("g", "a", ME, clock=9))
     assert later.rank > ack.rank
 
 
@@ -129,7 +129,7 @@ def test_removal_stays_pending_until_owner_acknowledges_it() -> None:
 def test_legacy_leave_applies_only_with_next_clock_value(clock: int, is_member: bool) -> None:
     side = Side()
     side.learn(replace(OLD, incarnation=1))
-    side.receive(a_presence("g", "a", OTHER, clock=clock, capabilities=None))
+    side.receive(a_record("g", "a", OTHER, clock=clock, capabilities=None))
     assert side.is_member == is_member
 
 
@@ -137,11 +137,11 @@ def test_record_resurrected_after_tombstone_expiry_is_removed_again() -> None:
     side = Side()
     joined = side.run()
     side.leave()
-    for presence in list(side.state.replica.presences["g"].values()):
-        side.state.forget(presence)
+    for record in list(side.state.replica.records["g"].values()):
+        side.state.forget(record)
     side.receive(joined)
     assert not side.is_member
-    left = side.state.replica.presences["g"]["a"]
+    left = side.state.replica.records["g"]["a"]
     assert left.capabilities is None
     assert left.clock > joined.clock
 
@@ -151,7 +151,7 @@ def test_leave_during_takeover_persists_after_new_owner_dies(
     leave: Leave | LeaveAll,
 ) -> None:
     side = Side()
-    side.receive(a_presence("g", "a", OTHER, clock=7))
+    side.receive(a_record("g", "a", OTHER, clock=7))
     side.operations.submit(leave)
     side.operations.run(0.0)
     side.learn(a_node(OTHER, 0, Status.DEAD))
@@ -162,18 +162,18 @@ def test_leave_during_takeover_persists_after_new_owner_dies(
 
 def test_logical_clock_overflow_does_not_affect_other_groups() -> None:
     side = Side()
-    side.receive(a_presence("g", "a", OTHER, clock=MAX_COUNTER - 1, capabilities=None))
+    side.receive(a_record("g", "a", OTHER, clock=MAX_COUNTER - 1, capabilities=None))
     assert side.run().clock == MAX_COUNTER
     side.operations.submit(Join("h", "a", NOTHING, create=True))
     side.operations.run(0.0)
-    assert side.state.replica.presences["h"]["a"].clock < MAX_COUNTER // 2
+    assert side.state.replica.records["h"]["a"].clock < MAX_COUNTER // 2
 
 
 def test_recreating_group_restores_all_local_members() -> None:
     side = Side()
     side.operations.submit(Join("g", "b", NOTHING))
     side.operations.run(0.0)
-    side.receive(a_presence("g", "a", 5, clock=7, epoch=3))
+    side.receive(a_record("g", "a", 5, clock=7, epoch=3))
     assert set(side.state.views["g"]) == {"a", "b"}
 
 
@@ -210,7 +210,7 @@ def test_member_id_does_not_flap_between_mutually_unreachable_nodes() -> None:
 @pytest.mark.parametrize("is_alive", [True, False])
 def test_join_waits_for_liveness_check_of_competing_owner(is_alive: bool) -> None:
     side = Side()
-    side.receive(a_presence("g", "a", OTHER, clock=7))
+    side.receive(a_record("g", "a", OTHER, clock=7))
     side.operations.reported("g", converged=True)
     assert side.operations.outcomes == [Applied(1)]
     side.own_ids.answered(an_id(OTHER), is_alive)

@@ -13,9 +13,9 @@ from hypothesis import strategies as st
 from gossipgroups.protocol.groups.replica import Change, Replica
 from gossipgroups.protocol.groups.view import Views, is_present, view_of
 from gossipgroups.protocol.ids import NodeId
-from gossipgroups.protocol.registers import GroupRegister, NodeRegister, PresenceRegister, Register
+from gossipgroups.protocol.registers import GroupRegister, MembershipRegister, NodeRegister, Register
 from gossipgroups.protocol.status import Status
-from tests.support.nodes import a_node, a_presence, an_id, registers, replica_of
+from tests.support.nodes import a_node, a_record, an_id, registers, replica_of
 
 lists = st.lists(registers, max_size=25)
 shuffles = st.randoms(use_true_random=False)
@@ -24,7 +24,7 @@ GROUPS = ("g", "h")
 
 def _stored(replica: Replica) -> set[Register]:
     maps: list[Register] = [*replica.nodes.values(), *replica.groups.values()]
-    for members in replica.presences.values():
+    for members in replica.records.values():
         maps += members.values()
     assert len(maps) == len(set(maps))
     return set(maps)
@@ -98,10 +98,10 @@ def test_indexes_match_stored_registers(operations: list[tuple[bool, Register]])
         )
         by_node: dict[NodeId, set[tuple[str, str]]] = {}
         for entry in current:
-            if isinstance(entry, PresenceRegister):
+            if isinstance(entry, MembershipRegister):
                 by_node.setdefault(entry.node_id, set()).add((entry.group, entry.member))
         assert {node_id: set(stored) for node_id, stored in replica.members_by_node.items()} == by_node
-        assert all(replica.presences.values())
+        assert all(replica.records.values())
 
 
 @pytest.mark.long
@@ -123,7 +123,7 @@ def test_incremental_views_match_recomputed_views(operations: list[tuple[bool, R
 
 
 GROUP = GroupRegister("g", 1)
-MEMBER = a_presence("g", "a", 1)
+MEMBER = a_record("g", "a", 1)
 
 
 @pytest.mark.parametrize(
@@ -137,16 +137,16 @@ MEMBER = a_presence("g", "a", 1)
         ([MEMBER, a_node(1)], False),
         ([GroupRegister("g", 2), MEMBER, a_node(1)], False),
         ([GroupRegister("g", 3), MEMBER, a_node(1)], False),
-        ([GroupRegister("g", 2), a_presence("g", "a", 1, epoch=2), a_node(1)], False),
-        ([GROUP, a_presence("g", "a", 1, capabilities=None), a_node(1)], False),
-        ([GROUP, a_presence("g", "a", 2), a_node(1)], False),
+        ([GroupRegister("g", 2), a_record("g", "a", 1, epoch=2), a_node(1)], False),
+        ([GROUP, a_record("g", "a", 1, capabilities=None), a_node(1)], False),
+        ([GROUP, a_record("g", "a", 2), a_node(1)], False),
     ],
 )
 def test_view_requires_live_node_and_current_epoch(stored: list[Register], present: bool) -> None:
     replica = replica_of(stored)
     assert ("a" in view_of(replica, "g")) == present
-    presence = replica.presences["g"]["a"]
-    assert is_present(replica, presence) == present
+    record = replica.records["g"]["a"]
+    assert is_present(replica, record) == present
 
 
 def test_member_disappears_and_returns_with_its_node() -> None:
@@ -163,13 +163,13 @@ def test_member_disappears_and_returns_with_its_node() -> None:
     assert views["g"] == {"a": MEMBER}
     learn(a_node(1, 0, Status.DEAD))
     assert views["g"] == {}
-    assert replica.presences["g"]["a"] is MEMBER
+    assert replica.records["g"]["a"] is MEMBER
     learn(a_node(1, 1, Status.ALIVE))
     assert views["g"]["a"] is MEMBER
 
 
 def test_takeover_moves_member_to_new_node() -> None:
-    replica = replica_of([GROUP, a_node(1), a_node(2), MEMBER, a_presence("g", "a", 2, clock=2)])
+    replica = replica_of([GROUP, a_node(1), a_node(2), MEMBER, a_record("g", "a", 2, clock=2)])
     assert replica.members_by_node == {an_id(2): {("g", "a"): None}}
     assert view_of(replica, "g")["a"].node_id == an_id(2)
 
@@ -178,5 +178,5 @@ def test_find_looks_up_register_by_key() -> None:
     replica = replica_of([GROUP, MEMBER, a_node(1)])
     assert replica.find(a_node(1, 9)) == a_node(1)
     assert replica.find(GroupRegister("g", 9)) == GROUP
-    assert replica.find(a_presence("g", "a", 7)) == MEMBER
+    assert replica.find(a_record("g", "a", 7)) == MEMBER
     assert replica.find(NodeRegister(an_id(2), 0, Status.ALIVE, a_node(2).address, "n2")) is None

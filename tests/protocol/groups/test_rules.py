@@ -27,7 +27,7 @@ from gossipgroups.protocol.registers import (
     decode_register,
 )
 from gossipgroups.protocol.status import Status
-from tests.support.nodes import NOTHING, a_node, a_presence, an_id, registers
+from tests.support.nodes import NOTHING, a_node, a_record, an_id, registers
 
 ME = 0
 OTHER = 1
@@ -83,7 +83,7 @@ def test_deletion_voids_a_concurrent_join() -> None:
     assert deleter.views["g"] == {}
     deleter.do(Create("g"))
     assert deleter.views["g"] == {}
-    assert deleter.do(Join("g", "a", ONE))[0] == a_presence("g", "a", ME, clock=2, epoch=3, capabilities=ONE)
+    assert deleter.do(Join("g", "a", ONE))[0] == a_record("g", "a", ME, clock=2, epoch=3, capabilities=ONE)
 
 
 @pytest.mark.parametrize(
@@ -92,38 +92,38 @@ def test_deletion_voids_a_concurrent_join() -> None:
         ([], Create("g"), [EXISTS]),
         ([GONE], Create("g"), [GroupRegister("g", 3)]),
         ([EXISTS], Delete("g"), [GONE]),
-        ([EXISTS], Join("g", "a", NOTHING), [a_presence("g", "a", ME)]),
-        ([], Join("g", "a", NOTHING, create=True), [EXISTS, a_presence("g", "a", ME)]),
-        ([EXISTS], Join("g", "a", NOTHING, create=True), [a_presence("g", "a", ME)]),
+        ([EXISTS], Join("g", "a", NOTHING), [a_record("g", "a", ME)]),
+        ([], Join("g", "a", NOTHING, create=True), [EXISTS, a_record("g", "a", ME)]),
+        ([EXISTS], Join("g", "a", NOTHING, create=True), [a_record("g", "a", ME)]),
         (
             [GONE],
             Join("g", "a", NOTHING, create=True),
-            [GroupRegister("g", 3), a_presence("g", "a", ME, epoch=3)],
+            [GroupRegister("g", 3), a_record("g", "a", ME, epoch=3)],
         ),
         (
-            [EXISTS, a_presence("g", "a", OTHER, clock=4, capabilities=None)],
+            [EXISTS, a_record("g", "a", OTHER, clock=4, capabilities=None)],
             Join("g", "a", ONE),
-            [a_presence("g", "a", ME, clock=5, capabilities=ONE)],
+            [a_record("g", "a", ME, clock=5, capabilities=ONE)],
         ),
         (
-            [EXISTS, a_presence("g", "a", ME, clock=2)],
+            [EXISTS, a_record("g", "a", ME, clock=2)],
             Leave("g", "a"),
-            [a_presence("g", "a", ME, clock=3, capabilities=None)],
+            [a_record("g", "a", ME, clock=3, capabilities=None)],
         ),
         (
-            [EXISTS, a_presence("g", "a", OTHER, clock=2)],
+            [EXISTS, a_record("g", "a", OTHER, clock=2)],
             Leave("g", "a"),
-            list(removal_registers(a_presence("g", "a", OTHER, clock=2))),
+            list(removal_registers(a_record("g", "a", OTHER, clock=2))),
         ),
         (
-            [EXISTS, a_presence("g", "a", ME)],
+            [EXISTS, a_record("g", "a", ME)],
             Update("g", "a", ONE),
-            [a_presence("g", "a", ME, clock=2, capabilities=ONE)],
+            [a_record("g", "a", ME, clock=2, capabilities=ONE)],
         ),
         (
-            [EXISTS, a_presence("g", "a", OTHER, clock=3), a_node(OTHER, 0, Status.DEAD)],
+            [EXISTS, a_record("g", "a", OTHER, clock=3), a_node(OTHER, 0, Status.DEAD)],
             Join("g", "a", NOTHING),
-            [a_presence("g", "a", ME, clock=4)],
+            [a_record("g", "a", ME, clock=4)],
         ),
     ],
 )
@@ -139,17 +139,17 @@ def test_operation_writes_expected_registers(
         ([EXISTS], Create("g"), GroupAlreadyExists),
         ([], Delete("g"), GroupNotCreated),
         ([GONE], Delete("g"), GroupNotCreated),
-        ([EXISTS, a_presence("g", "a", OTHER)], Delete("g"), GroupNotEmpty),
+        ([EXISTS, a_record("g", "a", OTHER)], Delete("g"), GroupNotEmpty),
         ([], Join("g", "a", NOTHING), GroupNotCreated),
         ([GONE], Join("g", "a", NOTHING), GroupNotCreated),
-        ([EXISTS, a_presence("g", "a", ME)], Join("g", "a", NOTHING), MemberAlreadyJoined),
-        ([EXISTS, a_presence("g", "a", OTHER)], Join("g", "a", NOTHING, create=True), MemberAlreadyJoined),
+        ([EXISTS, a_record("g", "a", ME)], Join("g", "a", NOTHING), MemberAlreadyJoined),
+        ([EXISTS, a_record("g", "a", OTHER)], Join("g", "a", NOTHING, create=True), MemberAlreadyJoined),
         ([], Leave("g", "a"), GroupNotCreated),
         ([EXISTS], Leave("g", "a"), MemberNotJoined),
-        ([EXISTS, a_presence("g", "a", ME, capabilities=None)], Leave("g", "a"), MemberNotJoined),
+        ([EXISTS, a_record("g", "a", ME, capabilities=None)], Leave("g", "a"), MemberNotJoined),
         ([], Update("g", "a", ONE), GroupNotCreated),
         ([EXISTS], Update("g", "a", ONE), MemberNotJoined),
-        ([EXISTS, a_presence("g", "a", OTHER)], Update("g", "a", ONE), MemberNotJoined),
+        ([EXISTS, a_record("g", "a", OTHER)], Update("g", "a", ONE), MemberNotJoined),
     ],
 )
 def test_invalid_operation_is_rejected(
@@ -163,34 +163,32 @@ def test_invalid_operation_is_rejected(
 
 
 def test_group_not_empty_error_reports_member_count() -> None:
-    side = Side(EXISTS, a_presence("g", "a", OTHER), a_presence("g", "b", ME))
+    side = Side(EXISTS, a_record("g", "a", OTHER), a_record("g", "b", ME))
     with pytest.raises(GroupNotEmpty, match="2 member") as caught:
         side.rules.registers(Delete("g"))
     assert caught.value.members == 2
 
 
 def test_join_adopts_later_epoch_from_existing_record() -> None:
-    side = Side(EXISTS, a_presence("g", "a", OTHER, clock=5, epoch=3))
+    side = Side(EXISTS, a_record("g", "a", OTHER, clock=5, epoch=3))
     written = side.do(Join("g", "a", ONE), took_over=True)
-    assert written == [GroupRegister("g", 3), a_presence("g", "a", ME, clock=6, epoch=3, capabilities=ONE)]
+    assert written == [GroupRegister("g", 3), a_record("g", "a", ME, clock=6, epoch=3, capabilities=ONE)]
     assert side.views["g"] == {"a": written[1]}
 
 
 def test_member_id_conflicts_only_with_an_owner_on_another_live_node() -> None:
     join = Join("g", "a", NOTHING)
-    stored = a_presence("g", "a", OTHER)
+    stored = a_record("g", "a", OTHER)
     assert Side(EXISTS, stored).rules.holder(join) == an_id(OTHER)
     assert Side(EXISTS).rules.holder(join) is None
-    assert Side(EXISTS, a_presence("g", "a", ME)).rules.holder(join) is None
+    assert Side(EXISTS, a_record("g", "a", ME)).rules.holder(join) is None
     assert Side(EXISTS, stored, a_node(OTHER, 0, Status.DEAD)).rules.holder(join) is None
     assert Side(EXISTS, stored).rules.holder(Leave("g", "a")) is None
 
 
 def test_member_id_is_taken_over_from_dead_owner() -> None:
-    side = Side(EXISTS, a_presence("g", "a", OTHER, clock=6))
-    assert side.do(Join("g", "a", ONE), took_over=True) == [
-        a_presence("g", "a", ME, clock=7, capabilities=ONE)
-    ]
+    side = Side(EXISTS, a_record("g", "a", OTHER, clock=6))
+    assert side.do(Join("g", "a", ONE), took_over=True) == [a_record("g", "a", ME, clock=7, capabilities=ONE)]
     assert side.views["g"]["a"].node_id == an_id(ME)
 
 
@@ -233,8 +231,8 @@ def test_accepted_operation_takes_effect_immediately_in_any_state(
     ("stored", "command"),
     [
         ([GroupRegister("g", MAX_COUNTER)], Delete("g")),
-        ([EXISTS, a_presence("g", "a", ME, clock=MAX_COUNTER, capabilities=None)], Join("g", "a", ONE)),
-        ([EXISTS, a_presence("g", "a", OTHER, clock=MAX_COUNTER)], Leave("g", "a")),
+        ([EXISTS, a_record("g", "a", ME, clock=MAX_COUNTER, capabilities=None)], Join("g", "a", ONE)),
+        ([EXISTS, a_record("g", "a", OTHER, clock=MAX_COUNTER)], Leave("g", "a")),
     ],
 )
 def test_counter_overflow_is_rejected(stored: list[Register], command: Command) -> None:

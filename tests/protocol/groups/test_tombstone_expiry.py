@@ -12,7 +12,7 @@ from gossipgroups.protocol.groups.replica import Replica
 from gossipgroups.protocol.groups.tombstones import HEAP_SLACK, Tombstones, is_tombstone
 from gossipgroups.protocol.registers import GroupRegister, Register
 from gossipgroups.protocol.status import Status
-from tests.support.nodes import a_node, a_presence, registers, replica_of
+from tests.support.nodes import a_node, a_record, registers, replica_of
 
 TTL = 200.0
 
@@ -44,8 +44,8 @@ class Store:
 GROUP = GroupRegister("g", 1)
 DEAD = a_node(1, 0, Status.DEAD)
 GONE = GroupRegister("g", 2)
-LEFT = a_presence("g", "a", 1, capabilities=None)
-MEMBER = a_presence("g", "a", 1)
+LEFT = a_record("g", "a", 1, capabilities=None)
+MEMBER = a_record("g", "a", 1)
 
 
 @pytest.mark.parametrize(
@@ -59,8 +59,8 @@ MEMBER = a_presence("g", "a", 1)
         (GONE, [], True),
         (MEMBER, [GROUP, a_node(1)], False),
         (MEMBER, [a_node(1)], True),
-        (a_presence("g", "a", 1, epoch=3), [GROUP, a_node(1)], True),
-        (a_presence("g", "a", 1, epoch=2), [GONE, a_node(1)], True),
+        (a_record("g", "a", 1, epoch=3), [GROUP, a_node(1)], True),
+        (a_record("g", "a", 1, epoch=2), [GONE, a_node(1)], True),
         (MEMBER, [GROUP], True),
         (MEMBER, [GROUP, DEAD], True),
         (MEMBER, [GONE, a_node(1)], True),
@@ -96,12 +96,12 @@ def test_received_age_counts_towards_ttl() -> None:
 @pytest.mark.parametrize("tombstone", [DEAD, GONE])
 def test_membership_record_expires_with_its_node_or_group(tombstone: Register) -> None:
     store = Store()
-    for register in (GROUP, a_node(1), a_node(3), MEMBER, GroupRegister("h", 1), a_presence("h", "b", 3)):
+    for register in (GROUP, a_node(1), a_node(3), MEMBER, GroupRegister("h", 1), a_record("h", "b", 3)):
         store.learn(register, 0.0)
     assert len(store.tombstones) == 0
     store.learn(tombstone, 10.0)
     assert store.age(MEMBER, 30.0) == 20
-    assert store.age(a_presence("h", "b", 3), 30.0) == 0
+    assert store.age(a_record("h", "b", 3), 30.0) == 0
     assert store.forget(10.0 + TTL) == {tombstone, MEMBER}
 
 
@@ -125,7 +125,7 @@ def test_revived_node_and_its_records_do_not_expire() -> None:
     assert len(store.tombstones) == 0
     assert store.age(a_node(1, 1), TTL) == 0
     assert store.forget(2 * TTL) == set()
-    assert store.replica.presences["g"] == {"a": MEMBER}
+    assert store.replica.records["g"] == {"a": MEMBER}
 
 
 def test_status_change_from_dead_to_left_restarts_tombstone_ttl() -> None:

@@ -14,12 +14,12 @@ from gossipgroups.protocol.receiving.receiver import MAX_JOIN_TOMBSTONES
 from gossipgroups.protocol.registers import GroupRegister, NodeRegister, Register
 from gossipgroups.protocol.state import State
 from gossipgroups.protocol.status import Status
-from tests.support.nodes import NOTHING, Wire, a_node, a_presence, an_id, compared
+from tests.support.nodes import NOTHING, Wire, a_node, a_record, an_id, compared
 
 GONE: list[Register] = [
     *(a_node(100 + index, 0, Status.DEAD) for index in range(500)),
     *(GroupRegister(f"old-{index}", 2) for index in range(500)),
-    *(a_presence("g", f"old-{index}", 100 + index, clock=7) for index in range(500)),
+    *(a_record("g", f"old-{index}", 100 + index, clock=7) for index in range(500)),
 ]
 
 

@@ -12,7 +12,7 @@ from gossipgroups.protocol.stats import Stats
 from gossipgroups.protocol.status import Status
 from gossipgroups.protocol.wire.codec import pack_payload, unpack_payload
 from gossipgroups.protocol.wire.messages import ANSWERED, Answer, Ask
-from tests.support.nodes import a_node, a_peer, a_presence, an_id, number_of
+from tests.support.nodes import a_node, a_peer, a_record, an_id, number_of
 
 MIN_TIMEOUT, MAX_TIMEOUT = 0.1, 1.0
 
@@ -36,13 +36,13 @@ class Rig:
 
     def join(self, number):
         self.state.merge(a_node(number), self.now)
-        self.state.merge(a_presence("g", f"m{number}", number), self.now)
+        self.state.merge(a_record("g", f"m{number}", number), self.now)
 
     def declare_dead(self, number):
         assert self.state.merge(a_node(number, 0, Status.DEAD), self.now)
 
     def expire(self, number):
-        self.state.forget(self.state.replica.presences["g"][f"m{number}"])
+        self.state.forget(self.state.replica.records["g"][f"m{number}"])
         self.state.forget(self.state.replica.nodes[an_id(number)])
 
     def ask(self, to=None, timeout=5.0):

@@ -10,7 +10,7 @@ from gossipgroups.protocol.messaging import answerer
 from gossipgroups.protocol.messaging.answerer import ACK_DELAY, MAX_CACHED_REPLIES
 from gossipgroups.protocol.wire.messages import ANSWERED, EXPIRED, SLOTS, WORKING, Answer
 from tests.protocol.messaging.support import Rig, an_ask
-from tests.support.nodes import a_node, a_peer, a_presence
+from tests.support.nodes import a_node, a_peer, a_record
 
 REPLY = Answer(1, 0, ANSWERED, b"reply")
 
@@ -46,7 +46,7 @@ def test_slow_request_is_acknowledged_once():
 
 def test_own_member_is_asked_without_the_network():
     rig = Rig(0)
-    rig.state.merge(a_presence("g", "me", 0), 0.0)
+    rig.state.merge(a_record("g", "me", 0), 0.0)
     call = rig.ask()
     assert rig.run(1.0) == []
     (request,) = rig.messenger.take_incoming()

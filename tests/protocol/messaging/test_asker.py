@@ -27,7 +27,7 @@ from gossipgroups.protocol.wire.messages import (
     Proof,
 )
 from tests.protocol.messaging.support import MAX_TIMEOUT, MIN_TIMEOUT, Rig
-from tests.support.nodes import a_node, a_presence
+from tests.support.nodes import a_node, a_record
 
 
 def nobody(number):
@@ -86,7 +86,7 @@ def test_recipient_is_gone_when_its_node_dies_or_is_replaced_before_the_request_
     sent, unsent = rig.ask(), rig.ask()
     rig.step()
     rig.declare_dead(1)
-    rig.state.merge(a_presence("g", "m2", 3, clock=2), 0.0)
+    rig.state.merge(a_record("g", "m2", 3, clock=2), 0.0)
     rig.run()
     assert (sent.failed, list(sent.values), sent.sent) == ({"m1": "gone"}, ["m2", "m3"], {"m1", "m2", "m3"})
     assert (unsent.failed, unsent.sent) == ({"m1": "gone", "m2": "gone"}, {"m3"})

@@ -12,7 +12,7 @@ from gossipgroups.config import Config
 from gossipgroups.errors import BadPacket
 from gossipgroups.protocol.groups.replica import Replica
 from gossipgroups.protocol.groups.rules import Create, Delete
-from gossipgroups.protocol.ids import ANYBODY, Address, NodeId, Peer
+from gossipgroups.protocol.ids import WILDCARD_ID, Address, NodeId, Peer
 from gossipgroups.protocol.keys import Key, KeyRing
 from gossipgroups.protocol.node import Node
 from gossipgroups.protocol.receiving.filter import (
@@ -39,7 +39,8 @@ from gossipgroups.protocol.wire.messages import (
     NO_COOKIE,
     ROOT,
     Ack,
-    AskSettling,
+    AckRequest,
+    Acks,
     Buckets,
     Cookie,
     Entry,
@@ -49,7 +50,6 @@ from gossipgroups.protocol.wire.messages import (
     Proof,
     Rumours,
     Section,
-    Settling,
     Want,
 )
 from gossipgroups.protocol.wire.outbox import Outbox
@@ -284,15 +284,15 @@ def test_misdirected_datagram_advances_replay_window_but_keeps_sender_address() 
 def test_wildcard_ping_from_known_sender_gets_one_reply() -> None:
     rig = Rig()
     assert rig.deliver(1) is None
-    assert rig.deliver(1, Ping(3, 0, 0), number=5, to=ANYBODY) is None
+    assert rig.deliver(1, Ping(3, 0, 0), number=5, to=WILDCARD_ID) is None
     assert rig.challenged() == [a_peer(1)]
     with pytest.raises(BadPacket, match="replayed"):
-        rig.filter.check_replay(Header(an_id(1), ANYBODY, 5))
+        rig.filter.check_replay(Header(an_id(1), WILDCARD_ID, 5))
 
 
 def test_cookie_replies_are_limited_by_size_and_rate() -> None:
     rig = Rig()
-    message = Message(an_id(9), ANYBODY, 1, [Ping(2**31, 0, 0)])
+    message = Message(an_id(9), WILDCARD_ID, 1, [Ping(2**31, 0, 0)])
     rig.filter.accept(message, an_address(9), 48, 0.0)
     assert rig.challenged() == []
     for _ in range(int(COOKIE_RATE) + 5):
@@ -507,7 +507,7 @@ def test_no_amplification_before_address_validation_without_encryption(
     node.datagrams(0.5)
     sent = 0
     for number in range(1, 5):
-        datagram = sealed_as(Header(an_id(9), ANYBODY if to_anybody else node.node_id, number), *sections)
+        datagram = sealed_as(Header(an_id(9), WILDCARD_ID if to_anybody else node.node_id, number), *sections)
         sent += len(datagram)
         replies = replies_to(node, datagram)
         assert sum(map(len, replies)) <= len(datagram)
@@ -530,7 +530,7 @@ def test_departed_node_with_unvalidated_address_causes_no_delayed_amplification(
     node = a_lone_node()
     _populate(node)
     assert ROOT in node._convergence.open
-    datagram = sealed(9, node.node_id, AskSettling(0, []))
+    datagram = sealed(9, node.node_id, AckRequest(0, []))
     replies = replies_to(node, datagram)
     node._convergence.open.clear()  # the root scope converges
     for now in (2.0, 3.0, 4.0):
@@ -555,11 +555,11 @@ def test_departed_node_with_validated_address_is_notified_of_convergence() -> No
     node = a_lone_node()
     _populate(node)
     meet(node, 9, 1.0)
-    assert replies_to(node, sealed(9, node.node_id, AskSettling(0, []))) == []
+    assert replies_to(node, sealed(9, node.node_id, AckRequest(0, []))) == []
     node._convergence.open.clear()
     node.tick(2.0)
     (confirmation,) = [sent for sent, address in node.datagrams(2.0) if address == an_address(9)]
-    assert [type(section) for section in opened(confirmation).sections] == [Settling]
+    assert [type(section) for section in opened(confirmation).sections] == [Acks]
 
 
 @pytest.mark.parametrize("proved", [False, True])
@@ -569,16 +569,16 @@ def test_convergence_reply_to_unvalidated_address_is_size_limited(proved: bool) 
     if proved:
         meet(node, 25, 1.0)
     entry = Entry(ROOT, 0, node._convergence[ROOT].digest, b"")
-    datagram = sealed(25, node.node_id, AskSettling(node.state.live.digest, [entry] * 30))
+    datagram = sealed(25, node.node_id, AckRequest(node.state.live.digest, [entry] * 30))
     entries = [
         reply_entry
         for answer in replies_to(node, datagram, an_address(25))
         for section in opened(answer).sections
-        if isinstance(section, Settling)
+        if isinstance(section, Acks)
         for reply_entry in section.entries
     ]
     assert len(entries) == 1, "expected one entry per scope"
-    one = sealed(25, node.node_id, AskSettling(node.state.live.digest, [entry]))
+    one = sealed(25, node.node_id, AckRequest(node.state.live.digest, [entry]))
     replies = replies_to(node, one, an_address(25))
     assert (sum(map(len, replies)) > len(one)) == proved
 
@@ -590,7 +590,7 @@ def test_echoed_cookie_lifts_the_reply_size_limit() -> None:
     request: list[Section] = [Buckets(2**63, bytes(8)), Ping(2**31, 2**63, 0)]
     (first,) = replies_to(node, sealed(9, node.node_id, *request))
     assert [type(section) for section in opened(first).sections] == [Cookie]
-    (challenge,) = replies_to(node, sealed(9, ANYBODY, Proof(NO_COOKIE), Ping(6, 1, 0)))
+    (challenge,) = replies_to(node, sealed(9, WILDCARD_ID, Proof(NO_COOKIE), Ping(6, 1, 0)))
     (section,) = opened(challenge).sections
     assert isinstance(section, Cookie)
     answers = replies_to(node, sealed(9, node.node_id, Proof(section.cookie), *request))
@@ -603,7 +603,7 @@ def test_wildcard_ping_changes_no_state() -> None:
     before = (node.state.replica.digest, len(node._filter), node.next_deadline())
     for number in range(1, 100):
         replies_to(
-            node, sealed_as(Header(an_id(9), ANYBODY, number), Rumours([a_node(9).packed]), Ping(1, 0, 0))
+            node, sealed_as(Header(an_id(9), WILDCARD_ID, number), Rumours([a_node(9).packed]), Ping(1, 0, 0))
         )
     assert (node.state.replica.digest, len(node._filter), node.next_deadline()) == before
 
@@ -668,7 +668,7 @@ def test_replayed_traffic_has_no_effect(keys: KeyRing | None) -> None:
         tried = 0
         for datagram, origin, _ in recorder.sent_to:
             for source in (origin, an_address(99)):
-                to_anybody = node.read(datagram).receiver == ANYBODY
+                to_anybody = node.read(datagram).receiver == WILDCARD_ID
                 reason = node.receive(datagram, source, now)
                 assert to_anybody or reason is not None or datagram in recorder.refused
                 tried += reason not in (None, "own datagram")

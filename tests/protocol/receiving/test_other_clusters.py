@@ -7,7 +7,7 @@ import random
 import pytest
 
 from gossipgroups.config import Config
-from gossipgroups.protocol.ids import ANYBODY, Address, NodeId, Peer
+from gossipgroups.protocol.ids import WILDCARD_ID, Address, NodeId, Peer
 from gossipgroups.protocol.keys import PLAIN, Key, KeyRing
 from gossipgroups.protocol.node import Node
 from gossipgroups.protocol.receiving.other_clusters import DIAGNOSTIC_PROBE, INSPECTION_RATE
@@ -30,7 +30,7 @@ def a_node(ring: KeyRing | None) -> Node:
     )
 
 
-def a_probe(seal: Seal, *sections: Section, receiver: NodeId = ANYBODY) -> bytes:
+def a_probe(seal: Seal, *sections: Section, receiver: NodeId = WILDCARD_ID) -> bytes:
     outbox = Outbox(ME, seal)
     for section in sections or (Ping(7, 0, 0),):
         outbox.add(Peer(receiver, THERE), pack_section(section))

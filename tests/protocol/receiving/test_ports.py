@@ -7,7 +7,7 @@ import random
 import pytest
 
 from gossipgroups.events import NodeSuspected
-from gossipgroups.protocol.ids import ANYBODY, NodeId
+from gossipgroups.protocol.ids import WILDCARD_ID, NodeId
 from gossipgroups.protocol.keys import Key, KeyRing
 from gossipgroups.protocol.node import Node
 from gossipgroups.protocol.receiving.ports import REPORT_RATE, TOO_MANY, UNQUOTED
@@ -59,7 +59,7 @@ def test_forged_icmp_errors_cause_no_suspicion() -> None:
         sealed_as(genuine._replace(receiver=an_id(77))),
         sealed_as(genuine._replace(number=genuine.number + 10_000)),
         sealed_as(genuine._replace(number=0)),
-        sealed_as(genuine._replace(receiver=ANYBODY)),
+        sealed_as(genuine._replace(receiver=WILDCARD_ID)),
     ]
     for _ in range(2):
         for quoted in forged:

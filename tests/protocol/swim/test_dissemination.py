@@ -22,7 +22,7 @@ from gossipgroups.protocol.wire.messages import (
     Repair,
     Rumours,
 )
-from tests.support.nodes import a_node, a_presence, an_address, an_id, registers
+from tests.support.nodes import a_node, a_record, an_address, an_id, registers
 
 CAPACITY = 1300
 
@@ -97,10 +97,10 @@ def test_newer_register_replaces_queued_rumour() -> None:
 
 def test_tree_broadcast_is_piggybacked_on_every_datagram_but_counted_once() -> None:
     queue = RumourQueue()
-    queue.add(a_presence("g", "a", 1))
+    queue.add(a_record("g", "a", 1))
     queue.add(a_node(1), transmits=1)
     updates = queue.tree_updates(1)
-    assert updates == [a_presence("g", "a", 1)]
+    assert updates == [a_record("g", "a", 1)]
     queue.start_broadcast(updates)
     assert not queue.fresh_updates
     assert queue.tree_updates(9) == []
@@ -115,10 +115,10 @@ def test_tree_broadcast_is_piggybacked_on_every_datagram_but_counted_once() -> N
 def test_rumour_can_be_replaced_or_dropped_during_broadcast() -> None:
     queue = RumourQueue()
     for member in ("a", "b"):
-        queue.add(a_presence("g", member, 1))
+        queue.add(a_record("g", member, 1))
     queue.start_broadcast(queue.tree_updates(2))
-    queue.drop(a_presence("g", "a", 1).key)
-    newer = a_presence("g", "b", 1, clock=2)
+    queue.drop(a_record("g", "a", 1).key)
+    newer = a_record("g", "b", 1, clock=2)
     queue.add(newer)
     queue.end_broadcast(3)
     assert queue.tree_updates(2) == [newer]
@@ -156,9 +156,9 @@ def test_accusations_are_queued_per_accuser() -> None:
 
 def test_convergence_drops_only_rumours_about_the_converged_view() -> None:
     queue = RumourQueue()
-    kept: list[Register] = [a_presence("h", "a", 1), a_node(2, 1), a_node(3, 0, Status.SUSPECT)]
+    kept: list[Register] = [a_record("h", "a", 1), a_node(2, 1), a_node(3, 0, Status.SUSPECT)]
     for register in (
-        a_presence("g", "a", 1),
+        a_record("g", "a", 1),
         GroupRegister("g", 1),
         a_node(1),
         a_node(4, 0, Status.DEAD),

@@ -30,11 +30,12 @@ from gossipgroups.protocol.wire.messages import (
     Accusation,
     Accusations,
     Ack,
+    AckRequest,
+    Acks,
     Answer,
     Ask,
     AskAddress,
     AskGone,
-    AskSettling,
     Buckets,
     Busy,
     BusyReport,
@@ -52,7 +53,6 @@ from gossipgroups.protocol.wire.messages import (
     Repair,
     Rumours,
     Section,
-    Settling,
     Want,
     YourAddress,
 )
@@ -61,7 +61,7 @@ from tests.support.nodes import (
     CLUSTER,
     NOTHING,
     a_node,
-    a_presence,
+    a_record,
     an_address,
     an_id,
     meet,
@@ -91,8 +91,8 @@ one_of_each: list[st.SearchStrategy[Section]] = [
     st.builds(Busy, st.lists(st.builds(BusyReport, ids, counters, counters), max_size=4)),
     st.builds(Ask, counters, st.integers(0, 63), st.integers(0, 2**32 - 1), *[st.binary(max_size=255)] * 3),
     st.builds(Answer, counters, st.integers(0, 63), st.integers(0, 6), st.binary(max_size=1024)),
-    st.builds(Settling, u64, entries),
-    st.builds(AskSettling, u64, entries),
+    st.builds(Acks, u64, entries),
+    st.builds(AckRequest, u64, entries),
     st.builds(Buckets, u64, st.integers(0, 64).map(lambda count: bytes(8 * count))),
     st.builds(Hashes, st.lists(st.builds(Interval, u64, u64, hash_lists), max_size=4)),
     st.builds(Want, hash_lists),
@@ -143,7 +143,7 @@ def test_header_round_trip(sender: NodeId, receiver: NodeId, number: int) -> Non
 
 def test_non_utf8_name_round_trip() -> None:
     entry = Entry("\udcff\udc80", 1, 2, b"")
-    assert unpack_payload(pack_payload([pack_section(Settling(0, [entry]))])) == [Settling(0, [entry])]
+    assert unpack_payload(pack_payload([pack_section(Acks(0, [entry]))])) == [Acks(0, [entry])]
 
 
 @pytest.mark.parametrize("kind", [0, len(KINDS) + 1, 99, 2**32, -1])
@@ -244,7 +244,7 @@ def _node() -> Node:
         random=random.Random(7),
         now=0.0,
     )
-    known = [a_node(1), a_node(2), a_node(3), GroupRegister("g", 1), a_presence("g", "a", 1)]
+    known = [a_node(1), a_node(2), a_node(3), GroupRegister("g", 1), a_record("g", "a", 1)]
     for number in (0, 1, 4, 9):
         meet(node, number, address=an_address(number + 100 * (number == 0)))
     node.receive(
@@ -319,7 +319,7 @@ def _real_payloads() -> list[bytes]:
         node.receive(sealed(3, node.node_id, Buckets(1, bytes(8)), Ping(3, 4, 5)), an_address(3), 3.0)
         sent += _turn(node, 3.1)
     hashes = Hashes([Interval(0, 2**64 - 1, bytes(16))])
-    request = sealed(3, node.node_id, hashes, AskSettling(0, [Entry("g", 1, 2, b"\x0f")]))
+    request = sealed(3, node.node_id, hashes, AckRequest(0, [Entry("g", 1, 2, b"\x0f")]))
     return [seal.open(packet)[1] for packet in [*sent, request]]
 
 
@@ -378,7 +378,7 @@ cluster_sections: st.SearchStrategy[Section] = st.one_of(
         ),
     ),
     st.builds(
-        AskSettling,
+        AckRequest,
         u64,
         st.lists(st.builds(Entry, scopes | st.just("g"), counters, u64, st.binary()), max_size=3),
     ),

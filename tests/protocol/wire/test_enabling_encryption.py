@@ -13,7 +13,7 @@ from gossipgroups import PLAIN, Key, KeyRing
 from gossipgroups.events import DeclaredDead, Event, NodeFailed
 from gossipgroups.protocol.convergence.operations import Outcome
 from gossipgroups.protocol.groups.rules import Join
-from gossipgroups.protocol.ids import ANYBODY, NodeId
+from gossipgroups.protocol.ids import WILDCARD_ID, NodeId
 from gossipgroups.protocol.keys import unpack_key_ids
 from gossipgroups.protocol.observer import Observer
 from gossipgroups.protocol.registers import encode_capabilities
@@ -197,7 +197,7 @@ def test_plaintext_is_accepted_until_the_last_migration_step() -> None:
 
     def count_replies(number: int) -> int:
         node.datagrams(1.0)
-        node.receive(seal.seal(Header(outsider, ANYBODY, number).pack(), ping), address_of(9), 1.0)
+        node.receive(seal.seal(Header(outsider, WILDCARD_ID, number).pack(), ping), address_of(9), 1.0)
         return len(node.datagrams(1.0))
 
     assert count_replies(1) == 1

@@ -28,7 +28,7 @@ from gossipgroups import (
     open_coordinator,
 )
 from gossipgroups.errors import InvalidValue, LimitExceeded
-from gossipgroups.protocol.ids import ANYBODY
+from gossipgroups.protocol.ids import WILDCARD_ID
 from gossipgroups.protocol.node import Node
 from gossipgroups.protocol.registers import MAX_COUNTER
 from gossipgroups.protocol.status import Status
@@ -239,7 +239,7 @@ _JOIN_PAYLOAD = pack_payload(
 
 def join_request(seal: Seal, node: Node | None = None, number: int = 1) -> bytes:
     """Return a join request addressed to `node`, or to the wildcard id."""
-    header = Header(an_id(1), ANYBODY if node is None else node.node_id, number)
+    header = Header(an_id(1), WILDCARD_ID if node is None else node.node_id, number)
     return seal.seal(header.pack(), _JOIN_PAYLOAD)
 
 
