@@ -123,7 +123,7 @@ class Reconciler:
             self._changing_since = now
         self.quiescent_at = max(self.quiescent_at, until)
 
-    def differs(self, peer: Peer, now: float, *, is_overdue: bool = False) -> None:
+    def on_digest_mismatch(self, peer: Peer, now: float, *, is_overdue: bool = False) -> None:
         """Handle a digest mismatch by starting a repair, unless rumours are still in flight.
 
         Digests differ briefly during any change. That needs no repair unless the peer's convergence

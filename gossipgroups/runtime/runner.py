@@ -155,7 +155,7 @@ class NodeRunner:
             seal=make_seal(settings.cluster, self._keys, network.entropy(bound)),
             # A frozen process cannot enforce its own lease, so its peers must.
             config=settings.config.but(busy_timeout=min(settings.config.busy_timeout, settings.lease or inf)),
-            random=network.chance(bound),
+            random=network.random_source(bound),
             now=now,
             listener_port=0 if connections is None else connections.port,
             is_listener_marked=connections is not None and connections.is_marked,

@@ -108,7 +108,7 @@ class SocketNode:
         self._warn_if_plaintext()
         self.lease.renew()
         if self._connections is not None:
-            self._connections.use(lambda: self._turns.ask(trio.current_time()))
+            self._connections.set_listener(lambda: self._turns.request(trio.current_time()))
         self._take_calls_soon = partial(threadsafe_scheduler(), self._take_calls)
         self._handle.opened(self._take_calls_soon)
         self._take_calls()
@@ -120,12 +120,12 @@ class SocketNode:
         """Contact other nodes at these addresses."""
         if not self._is_frozen:
             self._node.seek(addresses, trio.current_time())
-            self._turns.take()
+            self._turns.run_guarded()
 
     def use_keys(self, keys: KeyRing) -> None:
         """Replace the node's key ring."""
         self._node.use_keys(keys, trio.current_time())
-        self._turns.take()
+        self._turns.run_guarded()
         self._warn_if_plaintext()
 
     def _warn_if_plaintext(self) -> None:
@@ -145,7 +145,7 @@ class SocketNode:
         calls = self._handle.take_calls(MAX_CALLS_PER_TURN - self._calls_taken)
         self._calls_taken += len(calls)
         if calls and self._calls_taken == MAX_CALLS_PER_TURN:
-            self._turns.ask(trio.current_time())  # the next turn schedules the remaining calls
+            self._turns.request(trio.current_time())  # the next turn schedules the remaining calls
         for call in calls:
             try:
                 match call:
@@ -168,7 +168,7 @@ class SocketNode:
                         self._execute_job_call(call)
                     case AskCall() | OwnerCall() | Reply():
                         self._message_table().execute(call, trio.current_time())
-                        self._turns.ask(trio.current_time())
+                        self._turns.request(trio.current_time())
                     case Stop():
                         self._stop()
             except Exception as error:
@@ -187,7 +187,7 @@ class SocketNode:
     def _enqueue(self, operation: Operation) -> None:
         now = trio.current_time()
         self._publisher.operations[self._node.submit(operation.command, now)] = operation
-        self._turns.ask(now)
+        self._turns.request(now)
 
     def _execute_job_call(self, call: JobCall) -> None:
         if self._is_stopping:
@@ -200,7 +200,7 @@ class SocketNode:
         if self._publisher.tracer is not None and isinstance(call, Offer):
             self._publisher.tracer.offered(call.job)
         self._jobs.execute(call, trio.current_time())
-        self._turns.ask(trio.current_time())
+        self._turns.request(trio.current_time())
 
     def _start_drain(self, drain: Drain) -> None:
         """Complete `drain` when both the jobs and the accepted requests have ended."""
@@ -233,7 +233,7 @@ class SocketNode:
 
     def _renew_lease(self) -> None:
         if self.lease.is_expired and self._jobs is not None:
-            self._turns.ask(trio.current_time())  # to restore the claims
+            self._turns.request(trio.current_time())  # to restore the claims
         self.lease.renew()
         if not self._is_stopping:
             for operation in self._rejoiner.resume(self._has_job_calls):
@@ -260,7 +260,7 @@ class SocketNode:
         elif self._drain is None:
             self._drain = Drain()
             self._start_drain(self._drain)
-        self._turns.act()
+        self._turns.run_once()
 
     def _leave_cluster(self) -> None:
         now = trio.current_time()
@@ -307,7 +307,7 @@ class SocketNode:
                 node.stats.unsent += 1
         if self._connections is not None:
             try:
-                self._connections.hold(node.connections)
+                self._connections.maintain(node.connections)
             except Exception as error:
                 node.tcp.disable(error)
         self._stall_log.report(node.stats)

@@ -10,7 +10,7 @@ from collections.abc import Callable, Sequence
 
 from gossipgroups.protocol.ids import Address
 from gossipgroups.protocol.swim.connections import Attempt, Change
-from gossipgroups.testing.latency import Chance
+from gossipgroups.testing.latency import Rng
 from gossipgroups.testing.medium import NOWHERE, Medium
 
 SEGMENT_BYTES = 20
@@ -48,7 +48,7 @@ class Tcp:
         self._clock = clock
         self._schedule = schedule
 
-    def open(self, address: Address, rng: Chance) -> SimulatedConnections:
+    def open(self, address: Address, rng: Rng) -> SimulatedConnections:
         """Open a TCP listener for the process at this UDP address, and return its connections."""
         self.processes[address] = SimulatedConnections(self, address, rng)
         return self.processes[address]
@@ -81,7 +81,7 @@ class Tcp:
             process.end_accepted()
 
     def send(
-        self, source: Address, target: Address, rng: Chance, arrived: Action, lost: Action | None = None
+        self, source: Address, target: Address, rng: Rng, arrived: Action, lost: Action | None = None
     ) -> None:
         """Send a segment with retransmission. Call `arrived` on delivery, or `lost` after the last retry."""
         self._transmit(source, target, rng, arrived, lost, INITIAL_RTO)
@@ -90,7 +90,7 @@ class Tcp:
         self,
         source: Address,
         target: Address,
-        rng: Chance,
+        rng: Rng,
         arrived: Action,
         lost: Action | None,
         rto: float,
@@ -113,7 +113,7 @@ class SimulatedConnections:
 
     is_marked: bool = True
 
-    def __init__(self, tcp: Tcp, address: Address, rng: Chance) -> None:
+    def __init__(self, tcp: Tcp, address: Address, rng: Rng) -> None:
         self.address = address
         self.port: int = address.port
         self.established: set[Attempt] = set()
@@ -132,11 +132,11 @@ class SimulatedConnections:
         """Incoming busy checks, which the process closes when it next runs."""
         self._changes: list[tuple[Attempt, Change]] = []
 
-    def use(self, changed: Callable[[], object]) -> None:
+    def set_listener(self, changed: Callable[[], object]) -> None:
         """Register the callback for connection state changes."""
         self._changed = changed
 
-    def hold(self, wanted: Sequence[Attempt]) -> None:
+    def maintain(self, wanted: Sequence[Attempt]) -> None:
         """Start the new attempts in `wanted`, and close connections that are no longer listed."""
         if wanted is self._wanted:
             return
@@ -158,7 +158,7 @@ class SimulatedConnections:
     def close(self, *, silent: bool = False) -> None:
         """Close all outgoing and incoming connections, without notifying peers if `silent`."""
         self._changed = _noop
-        self.hold(())
+        self.maintain(())
         if self._tcp.processes.get(self.address) is self:
             del self._tcp.processes[self.address]
             if not silent:

@@ -16,7 +16,7 @@ MAX_SIGMA = 10.0
 MOST_SIGMA = MAX_SIGMA  # released name
 
 
-class Chance(Protocol):
+class Rng(Protocol):
     """The subset of `random.Random` that a simulated network uses."""
 
     def random(self) -> float:
@@ -32,10 +32,13 @@ class Chance(Protocol):
         ...
 
 
+Chance = Rng  # released name
+
+
 class Latency(Protocol):
     """A distribution of one-way datagram latencies."""
 
-    def draw(self, chance: Chance, /) -> float:
+    def draw(self, chance: Rng, /) -> float:
         """Return a non-negative latency in seconds."""
         ...
 
@@ -49,7 +52,7 @@ class Constant:
     def __post_init__(self) -> None:
         _check("seconds", self.seconds)
 
-    def draw(self, chance: Chance) -> float:
+    def draw(self, chance: Rng) -> float:
         """Return the fixed latency in seconds."""
         return self.seconds
 
@@ -65,7 +68,7 @@ class Uniform:
         _check("shortest", self.shortest)
         _check("longest - shortest", self.longest - self.shortest)
 
-    def draw(self, chance: Chance) -> float:
+    def draw(self, chance: Rng) -> float:
         """Return a latency in seconds, within the bounds."""
         return self.shortest + (self.longest - self.shortest) * chance.random()
 
@@ -81,7 +84,7 @@ class Exponential:
         _check("mean", self.mean)
         _check("shortest", self.shortest)
 
-    def draw(self, chance: Chance) -> float:
+    def draw(self, chance: Rng) -> float:
         """Return a latency in seconds, with no upper bound."""
         return self.shortest + (chance.expovariate(1 / self.mean) if self.mean else 0.0)
 
@@ -100,7 +103,7 @@ class LogNormal:
         if self.sigma > MAX_SIGMA:
             raise InvalidValue(f"'sigma' must not exceed {MAX_SIGMA}, got {self.sigma}")
 
-    def draw(self, chance: Chance) -> float:
+    def draw(self, chance: Rng) -> float:
         """Return a latency in seconds, with no upper bound."""
         return self.median * exp(chance.gauss(0.0, self.sigma))
 
@@ -117,7 +120,7 @@ class Recorded:
         for sample in self.samples:
             _check("sample", sample)
 
-    def draw(self, chance: Chance) -> float:
+    def draw(self, chance: Rng) -> float:
         """Return a randomly chosen sample."""
         return self.samples[int(chance.random() * len(self.samples))]
 

@@ -14,7 +14,7 @@ from typing import Any, Self
 
 from gossipgroups.errors import InvalidValue
 from gossipgroups.protocol.ids import Address
-from gossipgroups.testing.latency import Chance, Constant, Latency, Uniform
+from gossipgroups.testing.latency import Constant, Latency, Rng, Uniform
 
 HEADER_BYTES = 28
 """IPv4 and UDP headers, which count against bandwidth and MTU."""
@@ -88,7 +88,7 @@ CLEAR = Line(latency=Constant(0.0))
 class Medium:
     """All links of a simulated network. `chance` is the RNG. The caller supplies the time, in seconds."""
 
-    def __init__(self, chance: Chance, line: Line = Line()) -> None:
+    def __init__(self, chance: Rng, line: Line = Line()) -> None:
         self.line = line
         """Default conditions, for pairs of hosts without an entry in `between`."""
         self.tally: Counter[str] = Counter()
@@ -154,7 +154,7 @@ class Medium:
         return tokens >= 1
 
     def carry(
-        self, source: Address, target: Address, size: int, now: float, chance: Chance | None = None
+        self, source: Address, target: Address, size: int, now: float, chance: Rng | None = None
     ) -> tuple[float, ...]:
         """Return the arrival times of a datagram of `size` bytes that is sent at `now`.
 
@@ -177,11 +177,11 @@ class Medium:
         return times
 
     def _traverse_all(
-        self, line: Line, key: object, size: int, times: tuple[float, ...], rng: Chance
+        self, line: Line, key: object, size: int, times: tuple[float, ...], rng: Rng
     ) -> tuple[float, ...]:
         return tuple(arrival for time in times for arrival in self._traverse(line, key, size, time, rng))
 
-    def _traverse(self, line: Line, key: object, size: int, now: float, rng: Chance) -> tuple[float, ...]:
+    def _traverse(self, line: Line, key: object, size: int, now: float, rng: Rng) -> tuple[float, ...]:
         tally = self.tally
         if line.loss and rng.random() < line.loss:
             tally["lost"] += 1

@@ -348,9 +348,9 @@ class SimulatedNetwork:
             else None
         )
 
-    def address_finder(self, datagrams: Datagrams, told: Address) -> AddressFinder:
+    def address_finder(self, datagrams: Datagrams, advertised: Address) -> AddressFinder:
         """Return an `AddressFinder` that detects changes to the host's address."""
-        return HostAddress(datagrams, told)
+        return HostAddress(datagrams, advertised)
 
     async def look_up(self, name: str) -> Sequence[str]:
         """Resolve a host name. The result is empty if the name is unknown."""
@@ -370,7 +370,7 @@ class SimulatedNetwork:
         """Return the directory that simulates mDNS for a service and cluster."""
         return SharedDirectory(self._announced.setdefault((service, cluster), set()), self._udp)
 
-    def chance(self, address: Address) -> Random:
+    def random_source(self, address: Address) -> Random:
         """Return an RNG derived from the seed, the address and the number of times it was bound."""
         return self._udp.random_numbers("node", address)
 

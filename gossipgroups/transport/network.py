@@ -40,13 +40,13 @@ class Network(Resolver, Protocol):
     def connections(self, datagrams: Datagrams, config: Config) -> Connections | None:
         """Return the TCP connections for this socket's coordinator, or `None` if unavailable."""
 
-    def address_finder(self, datagrams: Datagrams, told: Address) -> AddressFinder | None:
+    def address_finder(self, datagrams: Datagrams, advertised: Address) -> AddressFinder | None:
         """Return a tracker for the advertised address, or `None` if it cannot change."""
 
     def directory(self, cluster: str) -> Seeds:
         """Return the discovery source for coordinators without seeds."""
 
-    def chance(self, address: Address) -> Random:
+    def random_source(self, address: Address) -> Random:
         """Return the random number generator for the node at `address`."""
 
     def entropy(self, address: Address) -> Entropy:
@@ -70,14 +70,14 @@ class KernelNetwork(SystemResolver):
     def connections(self, datagrams: Datagrams, config: Config) -> Connections | None:  # noqa: D102
         return open_connections(datagrams, config)
 
-    def address_finder(self, datagrams: Datagrams, told: Address) -> AddressFinder | None:  # noqa: D102
+    def address_finder(self, datagrams: Datagrams, advertised: Address) -> AddressFinder | None:  # noqa: D102
         bound = datagrams.address
-        return OwnAddress(bound, told) if ip_address(bound.host).is_unspecified else None
+        return OwnAddress(bound, advertised) if ip_address(bound.host).is_unspecified else None
 
     def directory(self, cluster: str) -> Seeds:  # noqa: D102
         return LocalDirectory(cluster)
 
-    def chance(self, address: Address) -> Random:  # noqa: D102
+    def random_source(self, address: Address) -> Random:  # noqa: D102
         # Ping sequence numbers and cookies must be unpredictable.
         return random.SystemRandom()
 

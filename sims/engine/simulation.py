@@ -195,7 +195,7 @@ class Simulation(Scheduler):
         process = Process(self._started, node, address, clock, self.cost, buffer_bytes=buffer_bytes)
         if node.state.own.listener is not None:
             connections = self.tcp.open(address, random.Random(f"tcp {self.seed} {self._started}"))
-            connections.use(lambda: self._wake(process, self.now))
+            connections.set_listener(lambda: self._wake(process, self.now))
             process.connections = connections
         self._register(process)
         for watcher in self._watchers:
@@ -440,7 +440,7 @@ class Simulation(Scheduler):
             # Its acknowledgement bitmaps would be sent for a view that they do not describe.
             raise AssertionError(f"{process.name} changed its state while sending")
         if process.connections is not None:
-            process.connections.hold(node.connections)
+            process.connections.maintain(node.connections)
         cost = process.cost
         spent = cost.turn + len(inbox) * cost.received + len(datagrams) * cost.sent
         done = process.busy_until = self.now + spent / process.share

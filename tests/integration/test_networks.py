@@ -339,7 +339,7 @@ from tests.transport.test_tcp import in_gossip_loop, next_changes
 
 async def connect(process):
     local = process.open(bind="0.0.0.0")
-    local.hold([Attempt(Address(sys.argv[1], 7946), 1)])
+    local.maintain([Attempt(Address(sys.argv[1], 7946), 1)])
     [(_, change)] = await next_changes(local)
     print(change.name)
     local.close()

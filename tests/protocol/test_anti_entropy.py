@@ -486,7 +486,7 @@ def test_register_requested_twice_is_sent_once() -> None:
 def test_mismatch_during_one_change_starts_a_repair_only_for_overdue_convergence(is_overdue: bool) -> None:
     reconciler = Side(1, [a_node(1)]).reconciler
     reconciler.postpone(10.2, 10.0)
-    reconciler.differs(a_peer(2), 10.01, is_overdue=is_overdue)
+    reconciler.on_digest_mismatch(a_peer(2), 10.01, is_overdue=is_overdue)
     assert reconciler.started == is_overdue
 
 
@@ -494,5 +494,5 @@ def test_continuous_changes_do_not_prevent_repairs() -> None:
     reconciler = Side(1, [a_node(1)]).reconciler
     for step in range(100, 120):
         reconciler.postpone(step / 10 + 0.2, step / 10)
-        reconciler.differs(a_peer(2), step / 10)
+        reconciler.on_digest_mismatch(a_peer(2), step / 10)
     assert reconciler.started == 6, "one in every third step"

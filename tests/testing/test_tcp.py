@@ -18,13 +18,13 @@ async def test_connect_times_out_if_every_reply_is_lost(autojump_clock):
     client, server = udp.tcp.open(CLIENT, Random(0)), udp.tcp.open(SERVER, Random(1))
     first, second = Attempt(SERVER, 1), Attempt(SERVER, 2)
     udp.medium.cut(SERVER.host, CLIENT.host, both=False)
-    client.hold([first])
+    client.maintain([first])
     await trio.sleep(600)
     assert client.changes() == [(first, Change.FAILED)]
     assert not client.established
 
     udp.medium.mend()
-    client.hold([second])
+    client.maintain([second])
     await trio.sleep(1)
     assert client.established == {second}
     server.close()

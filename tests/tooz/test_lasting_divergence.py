@@ -14,7 +14,7 @@ def worker(site, monkeypatch):
     monkeypatch.setattr(Config, "__getattribute__", with_short_deadline)
     worker = site.started(b"worker", leader="advisory")
     worker.create_group(GROUP).get(LIMIT)
-    monkeypatch.setattr(Convergence, "settled", lambda *arguments: [])
+    monkeypatch.setattr(Convergence, "close_converged", lambda *arguments: [])
     yield worker
     monkeypatch.undo()
 

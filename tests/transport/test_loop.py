@@ -229,7 +229,7 @@ def test_readable_due_node_runs_once_after_timer_only_nodes() -> None:
             await trio.testing.wait_all_tasks_blocked()
             sockets["both"].send(b"a datagram", sockets["both"].address)
             for node in nodes:
-                node.ask(trio.current_time())
+                node.request(trio.current_time())
         for sock in sockets.values():
             sock.close()
 
@@ -371,7 +371,7 @@ def test_stopped_node_ignores_turn_requests() -> None:
             nursery.start_soon(node.run)
             await trio.testing.wait_all_tasks_blocked()
             node.end()
-        node.ask(trio.current_time())
+        node.request(trio.current_time())
         assert loop._next_due() == inf
         datagrams.close()
 

@@ -66,14 +66,14 @@ def test_open_close_and_refusal_are_reported() -> None:
         remote = process.open(bind="127.0.0.2")
         listener = Address("127.0.0.2", remote.port)
         woken = []
-        local.use(lambda: woken.append(True))
-        local.hold([Attempt(listener, 1)])
+        local.set_listener(lambda: woken.append(True))
+        local.maintain([Attempt(listener, 1)])
         assert await next_changes(local) == [(1, Change.OPENED)]
-        local.hold([Attempt(listener, 1), Attempt(listener, 2)])
+        local.maintain([Attempt(listener, 1), Attempt(listener, 2)])
         assert await next_changes(local) == [(2, Change.OPENED)]
         remote.close()
         assert sorted(await next_changes(local, 2)) == [(1, Change.ENDED), (2, Change.ENDED)]
-        local.hold([Attempt(listener, 3)])
+        local.maintain([Attempt(listener, 3)])
         assert await next_changes(local) == [(3, Change.REFUSED)]
         assert len(woken) == 5
         local.close()
@@ -104,7 +104,7 @@ def test_connection_fails_if_server_sends_data() -> None:
     async def test(process: Process) -> None:
         local = process.open()
         with socket.create_server((LOOPBACK, 0)) as server:
-            local.hold([Attempt(Address(*server.getsockname()), 1)])
+            local.maintain([Attempt(Address(*server.getsockname()), 1)])
             assert await next_changes(local) == [(1, Change.OPENED)]
             accepted, _ = server.accept()
             with accepted:
@@ -175,7 +175,7 @@ def test_listener_falls_back_when_configured_port_is_busy() -> None:
 def test_forked_child_does_not_affect_connections() -> None:
     async def test(process: Process) -> None:
         local, remote = process.open(), process.open(bind="127.0.0.2")
-        local.hold([Attempt(Address("127.0.0.2", remote.port), 1)])
+        local.maintain([Attempt(Address("127.0.0.2", remote.port), 1)])
         assert await next_changes(local) == [(1, Change.OPENED)]
         (reader, writer), (ready, notify) = os.pipe(), os.pipe()
         child = os.fork()
@@ -206,9 +206,9 @@ def test_check_is_closed_by_a_running_process_but_not_by_a_kernel_alone():
         local, remote = process.open(), process.open(bind="127.0.0.2")
         with socket.create_server((LOOPBACK, 0)) as stalled:
             kept = Attempt(Address(*stalled.getsockname()), 1, is_check=True)
-            local.hold([kept])
+            local.maintain([kept])
             assert await next_changes(local) == [(1, Change.OPENED)]
-            local.hold([kept, Attempt(Address("127.0.0.2", remote.port), 2, is_check=True)])
+            local.maintain([kept, Attempt(Address("127.0.0.2", remote.port), 2, is_check=True)])
             assert await next_changes(local, 2) == [(2, Change.OPENED), (2, Change.ENDED)]
             local.close()
         remote.close()
@@ -224,7 +224,7 @@ def test_each_coordinator_connects_from_its_bound_address(is_check):
         coordinators = {bind: process.open(bind=bind) for bind in sources}
         with socket.create_server((LOOPBACK, 0)) as server:
             for bind, local in coordinators.items():
-                local.hold([Attempt(Address(*server.getsockname()), 1, is_check)])
+                local.maintain([Attempt(Address(*server.getsockname()), 1, is_check)])
                 assert await next_changes(local) == [(1, Change.OPENED)]
                 accepted, (source, _) = server.accept()
                 accepted.close()
@@ -244,7 +244,7 @@ def test_binding_reserves_no_ephemeral_port(bind):
 def test_connection_fails_if_the_bound_address_has_another_family():
     async def test(process):
         local = process.open()
-        local.hold([Attempt(Address("::1", local.port), 1)])
+        local.maintain([Attempt(Address("::1", local.port), 1)])
         assert await next_changes(local) == [(1, Change.FAILED)]
         local.close()
 
@@ -265,7 +265,7 @@ def test_handshake_without_the_mark_is_a_proxys(bind, is_check):
                 (Attempt(unmarked, 2, is_check), Change.OPENED),  # an older release, or another platform
                 (Attempt(Address(bind, local.port), 3, is_check, is_marked=True), Change.OPENED),
             ]:
-                local.hold([attempt])
+                local.maintain([attempt])
                 assert (await next_changes(local))[0] == (attempt.number, expected)
         local.close()
 

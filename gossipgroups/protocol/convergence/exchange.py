@@ -60,11 +60,11 @@ class ConvergenceExchange:
         self._reports.views.tick(now)
         if not (self._convergence.open or self._reports.pending or self._operations.waiting):
             return
-        self._operations.pending(
+        self._operations.assign_scopes(
             lambda settle: self._reports.scopes_for(settle.group, now, reopen=settle.reopen)
         )
         # Repeat, because reporting the root can unblock groups.
-        while settled := self._convergence.settled(self._reports.must_wait):
+        while settled := self._convergence.close_converged(self._reports.must_wait):
             for scope in settled:
                 self._report(scope, now, converged=True)
             self._rumours.drop_converged(settled)
@@ -120,7 +120,7 @@ class ConvergenceExchange:
         self._root_seen = (state.epochs_digest, state.live.version)
         if state.views.touched:
             for group, members in state.views.touched.items():
-                self._reports.shown(group, members)
+                self._reports.mark_visible(group, members)
                 if convergence.update(group, state.views.digests.get(group, 0), now):
                     self._reports.changed(group, now)
             state.changed_groups.update(state.views.touched)

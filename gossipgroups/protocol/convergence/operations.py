@@ -155,7 +155,7 @@ class Operations:
             number, _ = self._queue.popleft()
             self.outcomes.append(Refused(number, error))
 
-    def pending(self, scopes_of: Callable[[Settle], set[Scope]]) -> None:
+    def assign_scopes(self, scopes_of: Callable[[Settle], set[Scope]]) -> None:
         """Make each new `Settle` wait for the scopes that `scopes_of` returns for it."""
         settling, self._settling = self._settling, []
         for number, settle in settling:

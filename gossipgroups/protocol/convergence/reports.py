@@ -72,7 +72,7 @@ class Reports:
         if scope not in self._since:
             self._wait(scope, now)
 
-    def shown(self, group: str, members: Mapping[str, MembershipRegister | None]) -> None:
+    def mark_visible(self, group: str, members: Mapping[str, MembershipRegister | None]) -> None:
         """Record changes that the application can now observe in a snapshot, given the previous records.
 
         A member that disappears before being reported produces an unconverged join and leave, because an

@@ -365,7 +365,7 @@ class Receiver:
         leaving = self._state.own.status is Status.LEFT
         if not begun and not leaving:
             is_overdue = any(isinstance(section, AckRequest) for section in message.sections)
-            self._reconciler.differs(peer, now, is_overdue=is_overdue)
+            self._reconciler.on_digest_mismatch(peer, now, is_overdue=is_overdue)
 
 
 def _is_from_writer(register: Register, sender: NodeId) -> bool:

@@ -31,7 +31,7 @@ MAX_CLOCK_LAG = 60.0
 """Seconds by which the job's fencing tokens may be ahead of this node's wall clock without a warning."""
 
 
-class Standing(NamedTuple):
+class Eligibility(NamedTuple):
     """This node's position in a job's group."""
 
     is_member: bool
@@ -160,7 +160,7 @@ class LocalJob:
             self.claimant.probation.restart()  # as if it had lost the conflicts that this prevents
             self._log.report_overlap(self.claimant.claim.running)
 
-    def step(self, others: Collection[Participant], standing: Standing, now: float) -> None:
+    def step(self, others: Collection[Participant], eligibility: Eligibility, now: float) -> None:
         """Apply the rules, and start and cancel jobs accordingly."""
         self.deadline, before = inf, self.claimant.claim
         self._failures.step(others, now)
@@ -175,19 +175,19 @@ class LocalJob:
         must_withdraw = self._failures.resting and any(other.claim.is_legacy for other in others)
         local = Conditions(
             is_candidate=bool(self.offers or self._has_returned)
-            and standing.is_member
+            and eligibility.is_member
             and len(others) + 1 >= self.job.min_members
-            and not (standing.is_paused or standing.legacy_owner or must_withdraw),
+            and not (eligibility.is_paused or eligibility.legacy_owner or must_withdraw),
             busy=busy,
             converged=self.writer.converged,
-            is_preferred=standing.is_preferred,
-            may_yield=standing.may_yield,
+            is_preferred=eligibility.is_preferred,
+            may_yield=eligibility.may_yield,
             has_returned=self._has_returned and not self.offers,
             penalty=self._failures.penalty,
             failed=self._failed,
             resting=self._failures.resting,
             is_unresponsive=bool(self.offers) and all(offer.is_overdue for offer in self.offers),
-            node=standing.node,
+            node=eligibility.node,
         )
         self._failed = 0
         self.claimant.step(others, local, now)
@@ -195,7 +195,7 @@ class LocalJob:
         if self._has_returned and not claim.running:
             self._has_returned, self.deadline = False, now
         # Only an orderly handover waits for requests.
-        urgent = -1 if standing.is_paused else (self.claimant.overlap | local.failed) & ~claim.running
+        urgent = -1 if eligibility.is_paused else (self.claimant.overlap | local.failed) & ~claim.running
         for grant in self.serving:
             if urgent >> grant.shard & 1:
                 grant.revoked.set_result(None)
@@ -205,7 +205,7 @@ class LocalJob:
         self._log.report_handover((before.running | before.stopping) & ~claim.claimed)
         if self.job.majority is None:  # otherwise an outdated record may show a run that ended in time
             self._log.report_overlap(self.claimant.overlap)
-        obstacle = self._find_obstacle(standing, len(others) + 1)
+        obstacle = self._find_obstacle(eligibility, len(others) + 1)
         self._log.report_obstacle(obstacle, claim.stopping | self._ending or claim.waiting, now)
         self.deadline = min(self.deadline, self._failures.deadline, self._log.deadline, self._take_by)
         if self.is_active:
@@ -271,8 +271,8 @@ class LocalJob:
             offer.grants.extend(new.values())
             offer.wake()
 
-    def _find_obstacle(self, standing: Standing, callers: int) -> str | None:
-        self._was_member |= standing.is_member
+    def _find_obstacle(self, eligibility: Eligibility, callers: int) -> str | None:
+        self._was_member |= eligibility.is_member
         if self.claimant.claim.stopping or self._ending:
             return "it was cancelled but has not ended, so no other member can start it; check its cleanup"
         if not self.offers:
@@ -281,12 +281,12 @@ class LocalJob:
             return "this member is not in the group; check the group id, and call join_group"
         if callers < self.job.min_members:
             return f"fewer than min_members={self.job.min_members} members call for it; start more"
-        if standing.legacy_owner is not None:
+        if eligibility.legacy_owner is not None:
             return (
-                f"its owner {standing.legacy_owner!r} runs an older release, and may not offer the job; "
+                f"its owner {eligibility.legacy_owner!r} runs an older release, and may not offer the job; "
                 "upgrade that member"
             )
-        if self.claimant.tokens.highest / TOKENS_PER_SECOND > standing.node.wall_time + MAX_CLOCK_LAG:
+        if self.claimant.tokens.highest / TOKENS_PER_SECOND > eligibility.node.wall_time + MAX_CLOCK_LAG:
             clock = "its fencing tokens are ahead of this machine's clock; check the clocks of all members"
             return self.claimant.obstacle or clock
         return self.claimant.obstacle

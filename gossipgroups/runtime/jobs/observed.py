@@ -18,7 +18,7 @@ from gossipgroups.protocol.ids import NodeId, decode_name
 from gossipgroups.protocol.registers import MembershipRegister
 from gossipgroups.protocol.snapshot import Snapshot, View
 from gossipgroups.protocol.status import Status
-from gossipgroups.runtime.jobs.local_job import Standing
+from gossipgroups.runtime.jobs.local_job import Eligibility
 
 _EMPTY: View = {}
 
@@ -107,7 +107,7 @@ class Roster:
         self._nodes: dict[str, NodeId] = {}
         self._legacy: set[str] = set()
         self._owners = Owners(())
-        self._standings: dict[bytes, Standing] = {}
+        self._eligibilities: dict[bytes, Eligibility] = {}
 
     def update(self, snapshot: Snapshot, now: float) -> bool:
         """Read a snapshot, and return whether the members changed. Capabilities do not matter."""
@@ -125,7 +125,7 @@ class Roster:
         expected = self._expected_size(len(previous), now)
         self._expected, self._expected_until = max(expected - left, len(nodes)), now + MEMORY
         self._legacy = {name for name, node_id in nodes.items() if snapshot.registers[node_id].ignores_claims}
-        self._owners, self._standings = Owners(nodes), {}
+        self._owners, self._eligibilities = Owners(nodes), {}
         return True
 
     def count_of(self, nodes: set[NodeId]) -> int:
@@ -144,18 +144,18 @@ class Roster:
         """A group that has shrunk for good forgets its size. A node that is alone may still be cut off."""
         return self._expected if now < self._expected_until or size <= 1 else size
 
-    def standing(self, job: Job) -> Standing:
+    def eligibility(self, job: Job) -> Eligibility:
         """Return this node's position for a job."""
         is_member = self._nodes.get(self._member) == self._node_id
         if job.shards is not None:
-            return Standing(is_member)
-        if job.key not in self._standings:
+            return Eligibility(is_member)
+        if job.key not in self._eligibilities:
             owner = self._owners.of(job.key)
             legacy_owner = owner if owner in self._legacy else None
-            self._standings[job.key] = Standing(is_member, owner == self._member, legacy_owner)
-        return self._standings[job.key]
+            self._eligibilities[job.key] = Eligibility(is_member, owner == self._member, legacy_owner)
+        return self._eligibilities[job.key]
 
     def remove(self, job_id: str, job: Job) -> None:
         """Forget a job."""
         del self.jobs[job_id]
-        self._standings.pop(job.key, None)
+        self._eligibilities.pop(job.key, None)

@@ -249,7 +249,7 @@ class JobTable:
         takeover_at = -inf
         if local.job.majority is None:  # a lease already excludes the other side of a partition
             takeover_at = roster.takeover_at(self._suspects - self._snapshot.busy, now)
-        standing = roster.standing(local.job)._replace(
+        eligibility = roster.eligibility(local.job)._replace(
             is_paused=self._is_suspended or now < self._alone_until,
             may_yield=local.is_running and len(running) > 1,
             node=NodeConditions(
@@ -260,7 +260,7 @@ class JobTable:
                 incarnation=self._incarnation,
             ),
         )
-        local.step(self._index.others(job_id, local.job, self._snapshot, self._suspects), standing, now)
+        local.step(self._index.others(job_id, local.job, self._snapshot, self._suspects), eligibility, now)
 
         if not local.is_running:
             running.discard(job_id)

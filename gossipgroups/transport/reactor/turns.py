@@ -43,7 +43,7 @@ class Turns:
 
     async def run(self) -> None:
         """Run turns, starting immediately, until `end` is called. Propagates errors from turns."""
-        self.take()
+        self.run_guarded()
         await self.wait()
         if self._error is not None:
             raise self._error
@@ -55,30 +55,30 @@ class Turns:
             with trio.CancelScope(deadline=self.due) as self._sleep:
                 while not self.ended.is_set():
                     await self._datagrams.readable()
-                    self.take()
+                    self.run_guarded()
             if self._sleep.cancelled_caught:
-                self.take()
+                self.run_guarded()
 
-    def take(self) -> None:
+    def run_guarded(self) -> None:
         """Run a turn, stopping the scheduler if it raises."""
         if self.ended.is_set():
             return
         try:
-            self.act()
+            self.run_once()
         except Exception as error:
             self.end(error)
 
-    def act(self) -> None:
+    def run_once(self) -> None:
         """Run a turn unconditionally, propagating any error."""
         self.due = self._turn()
-        self.moved()
+        self.reschedule()
 
-    def ask(self, now: float) -> None:
+    def request(self, now: float) -> None:
         """Request a turn soon. Simultaneous requests are coalesced."""
         self.due = now
-        self.moved()
+        self.reschedule()
 
-    def moved(self) -> None:
+    def reschedule(self) -> None:
         """Notify the scheduler that `due` has changed."""
         if self.due != self._sleep.deadline:
             self._sleep.deadline = self.due

@@ -25,10 +25,10 @@ class Connections(Protocol):
     is_marked: bool
     """Whether peers can distinguish the listener's handshake from a proxy's."""
 
-    def use(self, changed: Callable[[], object]) -> None:
+    def set_listener(self, changed: Callable[[], object]) -> None:
         """Register a callback that runs, in the coordinator's trio run, when `changes` has new entries."""
 
-    def hold(self, wanted: Sequence[Attempt]) -> None:
+    def maintain(self, wanted: Sequence[Attempt]) -> None:
         """Open the connections that are new in `wanted`, and close those absent from it.
 
         Does nothing if it is called with the same object again.

@@ -111,10 +111,10 @@ class KernelConnections:
         self._changes: list[tuple[Attempt, Change]] = []
         self._changed: Callable[[], object] = _noop
 
-    def use(self, changed: Callable[[], object]) -> None:  # noqa: D102
+    def set_listener(self, changed: Callable[[], object]) -> None:  # noqa: D102
         self._changed = changed
 
-    def hold(self, wanted: Sequence[Attempt]) -> None:  # noqa: D102
+    def maintain(self, wanted: Sequence[Attempt]) -> None:  # noqa: D102
         self._listeners[self._host].resume()
         if wanted is self._wanted:
             return

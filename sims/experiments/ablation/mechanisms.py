@@ -172,7 +172,7 @@ MECHANISMS = {
         "a member that ran alone finds the cluster",
     ),
     "deferred-repair": _saving_turns(
-        "protocol.anti_entropy.Reconciler.differs",
+        "protocol.anti_entropy.Reconciler.on_digest_mismatch",
         lambda original, *arguments, **_: original(*arguments, is_overdue=True),
         scenarios.turns_of_join,
         "a node starts and joins",

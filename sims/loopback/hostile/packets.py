@@ -52,7 +52,7 @@ class PacketBuilder:
 
     def __init__(self, cluster: str, key: Key | None, rng: random.Random) -> None:
         self._key = key
-        self._chance = rng
+        self._rng = rng
         self._plain = make_seal(cluster, None, os.urandom)
         self._seal = (
             self._plain
@@ -69,13 +69,13 @@ class PacketBuilder:
         payload = pack_payload([pack_section(section) for section in sections])
         if self._key is None:
             return self._seal.seal(header, payload)
-        variant = self._chance.randrange(3)
+        variant = self._rng.randrange(3)
         datagram = (self._plain if variant == 0 else self._seal).seal(header, payload)
         return datagram if variant < 2 else datagram[:1] + self._key.packed_id + datagram[1 + KEY_ID_BYTES :]
 
     def malformed(self, receiver: NodeId) -> bytes:
         """Return a datagram with an invalid size, version or payload."""
-        rng = self._chance
+        rng = self._rng
         good = self.write(receiver, [Ping(rng.getrandbits(32), 0, 0)])
         return rng.choice(
             (
@@ -93,7 +93,7 @@ class PacketBuilder:
 
     def repair(self) -> list[Section]:
         """Return a repair request that decodes correctly but may be semantically invalid."""
-        rng = self._chance
+        rng = self._rng
         subset = rng.randbytes(8 * 100)
         overlapping = [Interval(0, ALL, b"")] * SECTION_REPEATS
         request: Section = rng.choice(
@@ -112,7 +112,7 @@ class PacketBuilder:
 
     def request(self, own: Address, others: Sequence[NodeId], foreign_cookie: bytes) -> list[Section]:
         """Return a request that might elicit a larger reply. `own` is the address to advertise."""
-        rng = self._chance
+        rng = self._rng
         number = rng.getrandbits(32)
         ping = Ping(number, rng.getrandbits(64), 0)
         register = NodeRegister(self.node_id, 0, Status.ALIVE, own, "s").packed

@@ -241,7 +241,7 @@ def test_settle_completes_immediately_when_nothing_is_pending(group: str | None)
     number = queue.operations.submit(Settle(group))
     assert queue.run() == [Applied(number)]
     assert queue.operations.idle
-    queue.operations.pending(among([]))
+    queue.operations.assign_scopes(among([]))
     assert queue.outcomes() == [Done(number, True)]
     assert queue.operations.newly_awaited() == set()
     assert queue.state.replica.by_hash == before, "Settle must not change the replica"
@@ -253,7 +253,7 @@ def test_settle_returns_true_only_if_every_pending_change_converges() -> None:
         number = queue.operations.submit(Settle())
         queue.run()
         scopes: list[Scope] = [ROOT, "g", "h"]
-        queue.operations.pending(among(scopes))
+        queue.operations.assign_scopes(among(scopes))
         assert queue.operations.newly_awaited() == set(scopes)
         for scope, settled in zip(scopes, converged, strict=True):
             assert queue.outcomes() == []
@@ -266,7 +266,7 @@ def test_settle_for_one_group_ignores_changes_outside_it(converged: bool) -> Non
     queue = Queue(EXISTS)
     one, other = (queue.operations.submit(Settle(group)) for group in ("g", "h"))
     queue.run()
-    queue.operations.pending(among([ROOT, "g"]))
+    queue.operations.assign_scopes(among([ROOT, "g"]))
     assert queue.outcomes() == [Done(other, True)]
     assert queue.operations.newly_awaited() == {"g"}
     queue.operations.reported(ROOT, not converged)
@@ -279,11 +279,11 @@ def test_settle_ignores_later_changes() -> None:
     queue = Queue(EXISTS)
     number = queue.operations.submit(Settle())
     queue.run()
-    queue.operations.pending(among(["g"]))
-    queue.operations.pending(among(["g", "h"]))
+    queue.operations.assign_scopes(among(["g"]))
+    queue.operations.assign_scopes(among(["g", "h"]))
     assert queue.operations.newly_awaited() == {"g"}
     queue.operations.reported("g", True)
-    queue.operations.pending(among(["h"]))
+    queue.operations.assign_scopes(among(["h"]))
     assert queue.outcomes() == [Done(number, True)]
 
 
@@ -297,7 +297,7 @@ def test_settle_runs_after_earlier_operations_in_the_same_turn() -> None:
     assert (applied, rest) == (Applied(join), [Applied(settle), Applied(late)])
     assert isinstance(error, Refused)
     assert error.number == refused
-    queue.operations.pending(among(["g"]))
+    queue.operations.assign_scopes(among(["g"]))
     queue.operations.reported("g", False)
     assert queue.outcomes() == [Done(join, False), Done(late, False), Done(settle, False)]
 
@@ -306,11 +306,11 @@ def test_settle_queues_behind_a_contested_join() -> None:
     queue = Queue(EXISTS, a_record("g", "a", OTHER))
     join, settle = (queue.operations.submit(command) for command in (Join("g", "a", NOTHING), Settle()))
     assert queue.run() == []
-    queue.operations.pending(among([]))
+    queue.operations.assign_scopes(among([]))
     assert queue.outcomes() == [], "Settle must wait for the join"
     queue.holders.answered(an_id(OTHER), False)
     assert queue.run() == [Applied(join), Applied(settle)]
-    queue.operations.pending(among(["g"]))
+    queue.operations.assign_scopes(among(["g"]))
     queue.operations.reported("g", True)
     assert queue.outcomes() == [Done(join, True), Done(settle, True)]
 
@@ -337,7 +337,7 @@ def test_refuse_all_fails_a_queued_settle() -> None:
     queue.run()
     error = CoordinatorClosed("shutting down")
     queue.operations.refuse_all(error)
-    queue.operations.pending(among(["g"]))
+    queue.operations.assign_scopes(among(["g"]))
     assert queue.outcomes() == [Refused(number, error) for number in numbers]
 
 

@@ -45,7 +45,7 @@ class Reporter:
             if self.state.epochs_digest != before:
                 self.reports.changed(ROOT, now)
         for group, members in self.state.views.touched.items():
-            self.reports.shown(group, members)
+            self.reports.mark_visible(group, members)
             self.reports.changed(group, now)
         self.state.views.touched.clear()
 

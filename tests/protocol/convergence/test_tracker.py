@@ -72,7 +72,7 @@ class Cluster:
             self.now += 1
             self.hop()
             for node in self.nodes:
-                node.settled()
+                node.close_converged()
         assert not any(node.open for node in self.nodes)
 
 
@@ -104,7 +104,7 @@ def test_converged_view_version_is_not_reused() -> None:
     cluster = Cluster(1)
     node = cluster.nodes[0]
     node.update("g", 5, 0.0)
-    assert "g" in node.settled()
+    assert "g" in node.close_converged()
     stamp = node["g"].stamp
     node.update("g", 6, 0.0)
     assert node["g"].stamp == stamp + 1
@@ -168,7 +168,7 @@ def test_ack_bitmap_with_older_view_version_is_ignored_and_gets_a_reply() -> Non
     node = cluster.nodes[0]
     assert node.receive(cluster.live[0].digest, _entry(node, "g", -1, 0b1111), 0.0) is True
     assert node["g"].bits == 0b0001
-    assert "g" not in node.settled()
+    assert "g" not in node.close_converged()
 
 
 def test_ack_bitmap_with_mismatched_digest_or_unknown_group_is_not_merged() -> None:
@@ -260,11 +260,11 @@ def test_converged_views_are_returned_once_with_the_cluster_view_first() -> None
     node = cluster.nodes[0]
     for scope in ("g", ROOT, "a"):
         node.update(scope, 5, 0.0)
-    assert node.settled() == []
+    assert node.close_converged() == []
     for scope in ("g", ROOT, "a"):
         node.receive(cluster.live[0].digest, _entry(node, scope, 0, 0b10), 0.0)
-    assert node.settled() == [ROOT, "a", "g"]
-    assert node.settled() == []
+    assert node.close_converged() == [ROOT, "a", "g"]
+    assert node.close_converged() == []
     assert all(node.has_converged(scope) for scope in (ROOT, "a", "g"))
 
 
@@ -290,24 +290,24 @@ def test_convergence_does_not_wait_for_suspects() -> None:
     node = cluster.nodes[0]
     node.update("g", 5, 0.0)
     node.receive(cluster.live[0].digest, _entry(node, "g", 0, 0b010), 0.0)
-    assert "g" not in node.settled()
+    assert "g" not in node.close_converged()
     cluster.live[0].suspects.add(an_id(2))
-    assert "g" in node.settled()
+    assert "g" in node.close_converged()
 
 
 def test_single_or_departed_node_waits_only_for_live_peers() -> None:
     cluster = Cluster(1)
     cluster.update("g", 5)
-    assert cluster.nodes[0].settled() == [ROOT, "g"]
+    assert cluster.nodes[0].close_converged() == [ROOT, "g"]
     pair = Cluster(2)
     pair.live[0].remove(an_id(0))
     node = pair.nodes[0]
     node.live_changed((), 0.0)
     assert node[ROOT].bits == 0
-    assert node.settled() == []
+    assert node.close_converged() == []
     assert pair.pushes(0) == []
     node.receive(pair.live[0].digest, _entry(node, ROOT, 0, 0b1), 0.0)
-    assert node.settled() == [ROOT]
+    assert node.close_converged() == [ROOT]
 
 
 # Bitmap propagation.
@@ -324,7 +324,7 @@ def test_tree_converges_with_two_datagrams_per_node(size: int) -> None:
         assert not all(node.has_converged(ROOT) for node in cluster.nodes), hop
         sent += cluster.hop()
         for node in cluster.nodes:
-            node.settled()
+            node.close_converged()
     assert all(node.has_converged(ROOT) for node in cluster.nodes)
     assert sent.total() == 2 * (size - 1)
     assert cluster.hop() == Counter()
@@ -345,7 +345,7 @@ def test_silent_suspect_does_not_prevent_convergence(size: int) -> None:
                 target = packet[0]
                 if target != 0 and cluster.deliver([packet]) == [True]:
                     cluster.deliver([(index, cluster.live[target].digest, cluster.nodes[target].entry(ROOT))])
-        settled |= {index for index in range(1, size) if cluster.nodes[index].settled() == [ROOT]}
+        settled |= {index for index in range(1, size) if cluster.nodes[index].close_converged() == [ROOT]}
     assert settled == set(range(1, size))
 
 
@@ -435,7 +435,7 @@ def test_polling_recovers_from_lost_pushes() -> None:
                 target = packet[0]
                 if cluster.deliver([packet]) == [True]:
                     cluster.deliver([(index, cluster.live[target].digest, cluster.nodes[target].entry("g"))])
-            cluster.nodes[index].settled()
+            cluster.nodes[index].close_converged()
     assert not any(node.open for node in cluster.nodes)
 
 
@@ -454,7 +454,7 @@ def test_many_changed_groups_converge_in_one_combined_round() -> None:
     for _ in range(3):
         sent += cluster.hop()
     assert sent.total() == 2 * 7
-    assert all(node.settled() == [WHOLE, *MANY] for node in cluster.nodes)
+    assert all(node.close_converged() == [WHOLE, *MANY] for node in cluster.nodes)
 
 
 def test_groups_in_a_combined_round_share_one_retry_timer() -> None:
@@ -486,7 +486,7 @@ def test_combined_view_does_not_converge_while_any_group_differs() -> None:
     cluster.update(MANY[0], 77, 1)
     for _ in range(4):
         cluster.hop()
-    assert [node.settled() for node in cluster.nodes] == [[], []]
+    assert [node.close_converged() for node in cluster.nodes] == [[], []]
 
 
 def test_combined_digest_is_independent_of_update_order() -> None:
@@ -576,7 +576,7 @@ def test_converged_view_was_seen_by_every_live_node(seed: int, size: int, loss: 
                 in_flight.append((index, cluster.live[target].digest, answer))
         for peer in range(size):
             record(peer)
-        for scope in node.settled():
+        for scope in node.close_converged():
             if scope == WHOLE:
                 continue
             reports += 1
@@ -617,7 +617,7 @@ def _count_datagrams(cluster: Cluster, hops: int) -> int:
         for sent in packets:
             cluster.deliver(sent)
         for node in cluster.nodes:
-            node.settled()
+            node.close_converged()
     assert not any(node.open for node in cluster.nodes)
     return count
 
@@ -642,7 +642,7 @@ def test_groups_stop_following_a_root_scope_that_keeps_changing() -> None:
     for _ in range(2):
         cluster.now += 2 * CONFIG.settle_pace
         cluster.hop()
-    assert all(node.settled() == list(GROUPS) for node in cluster.nodes)
+    assert all(node.close_converged() == list(GROUPS) for node in cluster.nodes)
 
 
 def test_later_rounds_of_a_group_use_its_own_tree_again() -> None:
@@ -665,5 +665,5 @@ def test_new_node_holds_back_the_entry_for_a_view_that_it_received(release: str)
         cluster.update("g", 6, 1)
     else:
         node.receive(cluster.live[1].digest, node.entry(ROOT)._replace(bits=b"\xff"), cluster.now)
-        node.settled()
+        node.close_converged()
     assert [entry.scope for _, _, entry in cluster.pushes(1)] == ["g"]
