@@ -92,7 +92,7 @@ class MessageTable:
         self._jobs = jobs
         self._router = Router(messenger)
         self._clock = trio.lowlevel.current_clock().current_time
-        self._calls: dict[asker.Call, AskCall] = {}
+        self._calls: dict[asker.GroupAsk, AskCall] = {}
         self._backlogs: dict[Topic, _Backlog] = {}
         self._refusals: dict[Topic, tuple[int, float]] = {}
         """For each handler, the number of refused requests and the time of the last warning."""
@@ -107,7 +107,7 @@ class MessageTable:
         elif isinstance(call, OwnerCall):
             self._router.start(call, now)
         else:
-            started = asker.Call(call.group, call.topic, call.value, now + call.timeout, call.first)
+            started = asker.GroupAsk(call.group, call.topic, call.value, now + call.timeout, call.first)
             try:
                 self._messenger.ask(started, call.to, now)
                 self._calls[started] = call
@@ -306,7 +306,7 @@ class MessageTable:
         self.drained.set_result(None)
 
 
-def _replies_of(call: asker.Call) -> Replies:
+def _replies_of(call: asker.GroupAsk) -> Replies:
     return Replies(
         {member: decode_capabilities(value) for member, value in sorted(call.values.items())},
         dict(sorted(call.failed.items())),

@@ -26,7 +26,7 @@ from gossipgroups.logs import logger
 from gossipgroups.protocol.groups.replica import Replica
 from gossipgroups.protocol.registers import GroupRegister, NodeRegister, Register
 from gossipgroups.protocol.stats import Stats
-from gossipgroups.protocol.swim.findings import Finding
+from gossipgroups.protocol.swim.findings import StatusFinding
 from gossipgroups.runtime.drop_log import REMINDER_INTERVAL
 
 MIN_LOGGED_STALL = 1.0
@@ -163,7 +163,7 @@ def are_findings_wanted() -> bool:
     return logger.is_enabled(logging.DEBUG)
 
 
-def log_findings(findings: Sequence[Finding], coordinator: str) -> None:
+def log_findings(findings: Sequence[StatusFinding], coordinator: str) -> None:
     """Log the reason for each node status change."""
     for node, why, by in findings:
         logger.debug(

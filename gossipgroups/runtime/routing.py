@@ -101,7 +101,7 @@ class Router:
     def __init__(self, messenger: Messenger) -> None:
         self.calls: dict[OwnerCall, None] = {}
         self._messenger = messenger
-        self._asked: dict[asker.Call, OwnerCall] = {}
+        self._asked: dict[asker.GroupAsk, OwnerCall] = {}
         self._waiting: list[tuple[float, int, OwnerCall]] = []
         self._serials = count()
 
@@ -114,7 +114,7 @@ class Router:
             self.calls[call], call.expires_at = None, now + call.timeout
             self._attempt(call, now)
 
-    def on_finished(self, attempt: asker.Call, now: float) -> None:
+    def on_finished(self, attempt: asker.GroupAsk, now: float) -> None:
         """Handle the outcome of an attempt."""
         call = self._asked.pop(attempt)
         (member,) = {*attempt.values, *attempt.failed}
@@ -151,7 +151,7 @@ class Router:
             call.failure = "no owner", call.failure[1], obstacle
             self._wait(call, now)
         else:
-            attempt = asker.Call(call.group, ROUTED_TOPIC, call.packed, call.expires_at)
+            attempt = asker.GroupAsk(call.group, ROUTED_TOPIC, call.packed, call.expires_at)
             attempt.subtopic = decode_name(call.envelope.topic)
             try:
                 self._messenger.ask(attempt, [member], now)

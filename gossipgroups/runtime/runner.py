@@ -28,7 +28,7 @@ from gossipgroups.runtime.socket_node import SocketNode
 from gossipgroups.transport.network import Network
 from gossipgroups.transport.reactor import log_queue
 from gossipgroups.transport.reactor.loop import threadsafe_scheduler
-from gossipgroups.transport.tcp.interface import Connections, tcp_boundary
+from gossipgroups.transport.tcp.interface import TcpTransport, tcp_boundary
 from gossipgroups.transport.udp.advertise import first_address
 from gossipgroups.transport.udp.binding import wildcard_for
 
@@ -126,7 +126,7 @@ class NodeRunner:
         with self._discovery_errors:
             await self._seeds.withdraw()
 
-    def _close_connections(self, connections: Connections) -> None:
+    def _close_connections(self, connections: TcpTransport) -> None:
         with self._tcp_errors:
             connections.close()
 

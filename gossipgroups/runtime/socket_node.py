@@ -33,7 +33,7 @@ from gossipgroups.runtime.routing import OwnerCall
 from gossipgroups.runtime.view_feed import FollowGroup
 from gossipgroups.transport.reactor.loop import threadsafe_scheduler, turns_of
 from gossipgroups.transport.reactor.turns import SLACK
-from gossipgroups.transport.tcp.interface import Connections
+from gossipgroups.transport.tcp.interface import TcpTransport
 from gossipgroups.transport.udp.advertise import AddressFinder
 from gossipgroups.transport.udp.interface import MAX_BATCH, Datagrams
 
@@ -54,7 +54,7 @@ class SocketNode:
         handle: NodeHandle,
         node: Node,
         datagrams: Datagrams,
-        connections: Connections | None,
+        connections: TcpTransport | None,
         address_finder: AddressFinder | None,
         publisher: Publisher,
         wall_time: Callable[[], float],
@@ -340,7 +340,7 @@ class SocketNode:
             return now
         return jobs.deadline
 
-    def _read_connections(self, connections: Connections, now: float) -> None:
+    def _read_connections(self, connections: TcpTransport, now: float) -> None:
         try:
             changes = connections.changes()
         except Exception as error:

@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 
 from gossipgroups.protocol.ids import Address
-from gossipgroups.protocol.swim.connections import Attempt, Change
+from gossipgroups.protocol.swim.connections import Attempt, TcpEvent
 from gossipgroups.testing.latency import Rng
 from gossipgroups.testing.medium import NOWHERE, Medium
 
@@ -73,7 +73,7 @@ class Tcp:
         """End a host's proxy. Connections are still redirected to it, so the host joins `refusing`."""
         self.refusing.add(host)
         for client, attempt in self._proxies.pop(host):
-            client._notify(attempt, Change.ENDED)
+            client._notify(attempt, TcpEvent.ENDED)
 
     def reset(self) -> None:
         """Reset all connections, like a router that lost its connection tracking state."""
@@ -130,7 +130,7 @@ class SimulatedConnections:
         """Accepted incoming connections."""
         self._checks: list[tuple[SimulatedConnections, Attempt]] = []
         """Incoming busy checks, which the process closes when it next runs."""
-        self._changes: list[tuple[Attempt, Change]] = []
+        self._changes: list[tuple[Attempt, TcpEvent]] = []
 
     def set_listener(self, changed: Callable[[], object]) -> None:
         """Register the callback for connection state changes."""
@@ -147,11 +147,11 @@ class SimulatedConnections:
         for attempt in new:
             self._connect(attempt)
 
-    def changes(self) -> list[tuple[Attempt, Change]]:
+    def changes(self) -> list[tuple[Attempt, TcpEvent]]:
         """Return the connection state changes since the last call."""
         while self._checks:
             client, attempt = self._checks.pop()
-            client._notify(attempt, Change.ENDED)
+            client._notify(attempt, TcpEvent.ENDED)
         changes, self._changes = self._changes, []
         return changes
 
@@ -168,14 +168,14 @@ class SimulatedConnections:
         """Close all incoming connections."""
         accepted, self._accepted, self._checks = self._accepted + self._checks, [], []
         for client, attempt in accepted:
-            client._notify(attempt, Change.ENDED)
+            client._notify(attempt, TcpEvent.ENDED)
 
     def _connect(self, attempt: Attempt) -> None:
         def arrived() -> None:
             is_refused = attempt.listener.host in self._tcp.refusing
             if not is_refused and attempt.listener.host in self._tcp._proxies:
                 self._tcp._proxies[attempt.listener.host].append((self, attempt))
-                self._notify(attempt, Change.PROXIED if attempt.is_marked else Change.OPENED, lost)
+                self._notify(attempt, TcpEvent.PROXIED if attempt.is_marked else TcpEvent.OPENED, lost)
                 return
             process = None if is_refused else self._tcp.processes.get(attempt.listener)
             if process is not None and attempt.is_check:
@@ -185,20 +185,20 @@ class SimulatedConnections:
                 process._changed()
             elif process is not None:
                 process._accepted.append((self, attempt))
-            self._notify(attempt, Change.REFUSED if process is None else Change.OPENED, lost)
+            self._notify(attempt, TcpEvent.REFUSED if process is None else TcpEvent.OPENED, lost)
 
         def lost() -> None:
-            self._record(attempt, Change.FAILED)
+            self._record(attempt, TcpEvent.FAILED)
 
         self._tcp.send(self.address, attempt.listener, self._rng, arrived, lost)
 
-    def _notify(self, attempt: Attempt, change: Change, lost: Action | None = None) -> None:
+    def _notify(self, attempt: Attempt, change: TcpEvent, lost: Action | None = None) -> None:
         """Send a state change from the listener's host back to this process."""
         self._tcp.send(attempt.listener, self.address, self._rng, lambda: self._record(attempt, change), lost)
 
-    def _record(self, attempt: Attempt, change: Change) -> None:
+    def _record(self, attempt: Attempt, change: TcpEvent) -> None:
         if attempt in self._active:
-            if change in (Change.OPENED, Change.PROXIED):
+            if change in (TcpEvent.OPENED, TcpEvent.PROXIED):
                 self.established.add(attempt)
             else:
                 self._active.remove(attempt)

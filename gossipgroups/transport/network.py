@@ -21,7 +21,7 @@ from gossipgroups.protocol.ids import Address, Random
 from gossipgroups.protocol.keys import Entropy
 from gossipgroups.transport.reactor import thread
 from gossipgroups.transport.reactor.thread import Abandon
-from gossipgroups.transport.tcp.interface import Connections
+from gossipgroups.transport.tcp.interface import TcpTransport
 from gossipgroups.transport.tcp.kernel import open_connections
 from gossipgroups.transport.udp.advertise import AddressFinder, OwnAddress
 from gossipgroups.transport.udp.binding import open_datagrams
@@ -37,7 +37,7 @@ class Network(Resolver, Protocol):
     async def bind(self, bind: Address) -> Datagrams:
         """Return a bound socket. Raises `OSError`, with the address in its message, on failure."""
 
-    def connections(self, datagrams: Datagrams, config: Config) -> Connections | None:
+    def connections(self, datagrams: Datagrams, config: Config) -> TcpTransport | None:
         """Return the TCP connections for this socket's coordinator, or `None` if unavailable."""
 
     def address_finder(self, datagrams: Datagrams, advertised: Address) -> AddressFinder | None:
@@ -67,7 +67,7 @@ class KernelNetwork(SystemResolver):
     async def bind(self, bind: Address) -> Datagrams:  # noqa: D102
         return open_datagrams(bind)
 
-    def connections(self, datagrams: Datagrams, config: Config) -> Connections | None:  # noqa: D102
+    def connections(self, datagrams: Datagrams, config: Config) -> TcpTransport | None:  # noqa: D102
         return open_connections(datagrams, config)
 
     def address_finder(self, datagrams: Datagrams, advertised: Address) -> AddressFinder | None:  # noqa: D102

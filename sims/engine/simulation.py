@@ -23,7 +23,7 @@ from gossipgroups.protocol.groups.rules import Command
 from gossipgroups.protocol.ids import Address
 from gossipgroups.protocol.keys import KeyRing
 from gossipgroups.protocol.messaging.answerer import Incoming
-from gossipgroups.protocol.messaging.asker import Call
+from gossipgroups.protocol.messaging.asker import GroupAsk
 from gossipgroups.protocol.node import MAX_LAG, Node
 from gossipgroups.protocol.swim.parts import Part
 from gossipgroups.protocol.wire.seal import make_seal
@@ -213,7 +213,7 @@ class Simulation(Scheduler):
         self._wake(process, self.now)
         return number
 
-    def ask(self, process: Process, call: Call, to: Iterable[str] | None = None) -> None:
+    def ask(self, process: Process, call: GroupAsk, to: Iterable[str] | None = None) -> None:
         """Start a call to the members of a group, by default all. Raises `GroupNotCreated`."""
         process.node.messenger.ask(call, to, process.clock.read(self.now))
         self.did("ask", process, f"{call.group} {call.topic}")

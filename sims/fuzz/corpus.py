@@ -14,7 +14,7 @@ import click
 
 from gossipgroups.protocol.groups.rules import Create, Delete, Join, Leave, Update
 from gossipgroups.protocol.ids import Address
-from gossipgroups.protocol.messaging.asker import Call
+from gossipgroups.protocol.messaging.asker import GroupAsk
 from gossipgroups.protocol.wire.codec import pack_payload, pack_section
 from gossipgroups.protocol.wire.messages import ANSWERED
 from gossipgroups.testing.medium import Line
@@ -79,7 +79,7 @@ def record() -> dict[bytes, str]:
         simulation.start(address, seeds=mutual_seeds)
     simulation.advance(1.0)
     simulation.ask(
-        processes[0], Call("group-0", "load", b"\xc0", processes[0].clock.read(simulation.now) + 5)
+        processes[0], GroupAsk("group-0", "load", b"\xc0", processes[0].clock.read(simulation.now) + 5)
     )
     simulation.advance(1.0)
     for request in processes[3].node.messenger.take_incoming():

@@ -20,7 +20,7 @@ from dataclasses import dataclass, field
 
 from gossipgroups.protocol.ids import NodeId
 from gossipgroups.protocol.messaging.answerer import Incoming
-from gossipgroups.protocol.messaging.asker import Call
+from gossipgroups.protocol.messaging.asker import GroupAsk
 from sims.engine import Process
 from sims.invariants.broken import Broken
 from sims.invariants.holdings import view_of
@@ -49,7 +49,7 @@ class _Recipient:
 class _Record:
     """The history of one call."""
 
-    call: Call
+    call: GroupAsk
     label: str
     members: set[str]
     recipients: dict[NodeId, _Recipient]
@@ -65,14 +65,14 @@ class MessageCheck:
     def __init__(self, tally: Counter[str]) -> None:
         self._tally = tally
         self._records: dict[bytes, _Record] = {}
-        self._open: dict[NodeId, dict[Call, _Record]] = {}
+        self._open: dict[NodeId, dict[GroupAsk, _Record]] = {}
         self._continuing: list[_Record] = []
 
     def has_open_calls(self, process: Process) -> bool:
         """Return whether a process is waiting for outcomes."""
         return bool(self._open.get(process.node.node_id))
 
-    def asked(self, process: Process, call: Call, to: Iterable[str] | None) -> None:
+    def asked(self, process: Process, call: GroupAsk, to: Iterable[str] | None) -> None:
         """Record a call and its recipients, just before it starts."""
         view = view_of(process.node.state.replica, call.group)
         members = set(view if to is None else to)
@@ -108,7 +108,7 @@ class MessageCheck:
         """Record an application's result."""
         self._records[request.value].recipients[process.node.node_id].results.append(result)
 
-    def finished(self, process: Process, call: Call) -> None:
+    def finished(self, process: Process, call: GroupAsk) -> None:
         """Check the outcomes of a call."""
         record = self._open[process.node.node_id].pop(call, None)
         if record is None:
@@ -173,7 +173,7 @@ class MessageCheck:
         if process.turn_at > max(process.clock.when(expires_at), process.busy_until) + ROUNDING:
             raise Broken("timeout", f"{process.name} sleeps beyond the timeout of {record.label}")
 
-    def check_answered(self, call: Call) -> None:
+    def check_answered(self, call: GroupAsk) -> None:
         """Check that all members answered a call that was made without faults."""
         if call.failed or call.pending:
             label = self._records[call.value].label

@@ -11,7 +11,7 @@ from collections.abc import Iterable
 from itertools import count
 
 from gossipgroups.protocol.messaging.answerer import Incoming
-from gossipgroups.protocol.messaging.asker import Call
+from gossipgroups.protocol.messaging.asker import GroupAsk
 from gossipgroups.protocol.wire.messages import ANSWERED, BUSY, ERROR, NO_HANDLER, OUTCOMES
 from sims.engine import Process, Simulation, Watcher
 from sims.invariants import Checks
@@ -54,10 +54,10 @@ class Applications(Watcher):
         size: int = 0,
         *,
         first: int = 0,
-    ) -> Call:
+    ) -> GroupAsk:
         """Start a call to an existing group. Its value and its replies are padded to `size` bytes."""
         expires_at = process.clock.read(self._simulation.now) + timeout
-        call = Call(group, handler, self._unique_value(size), expires_at, first or None)
+        call = GroupAsk(group, handler, self._unique_value(size), expires_at, first or None)
         self.askers[process] = None
         self._check.asked(process, call, to)
         self._simulation.ask(process, call, to)

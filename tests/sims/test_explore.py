@@ -27,7 +27,7 @@ from gossipgroups.protocol.groups.replica import Change, Replica
 from gossipgroups.protocol.groups.rules import Command, Leave, Rules
 from gossipgroups.protocol.ids import Address, NodeId, Peer
 from gossipgroups.protocol.messaging.answerer import Answerer
-from gossipgroups.protocol.messaging.asker import Asker, Request
+from gossipgroups.protocol.messaging.asker import Asker, MemberAsk
 from gossipgroups.protocol.receiving import receiver
 from gossipgroups.protocol.receiving.filter import DatagramFilter
 from gossipgroups.protocol.receiving.receiver import Receiver
@@ -356,7 +356,7 @@ def report_timeouts_as_busy(patch: pytest.MonkeyPatch) -> None:
     """Claim that the handler of a request that timed out was not called (`replies`)."""
     original = Asker._end
 
-    def mutant(self: Asker, request: Request, outcome: str, value: bytes = b"") -> None:
+    def mutant(self: Asker, request: MemberAsk, outcome: str, value: bytes = b"") -> None:
         original(self, request, "busy" if outcome == "timeout" else outcome, value)
 
     patch.setattr(Asker, "_end", mutant)

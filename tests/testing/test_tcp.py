@@ -5,7 +5,7 @@ from random import Random
 import trio
 
 from gossipgroups.protocol.ids import Address
-from gossipgroups.protocol.swim.connections import Attempt, Change
+from gossipgroups.protocol.swim.connections import Attempt, TcpEvent
 from gossipgroups.testing import Line
 from gossipgroups.testing.sockets import SimulatedUdp
 
@@ -20,7 +20,7 @@ async def test_connect_times_out_if_every_reply_is_lost(autojump_clock):
     udp.medium.cut(SERVER.host, CLIENT.host, both=False)
     client.maintain([first])
     await trio.sleep(600)
-    assert client.changes() == [(first, Change.FAILED)]
+    assert client.changes() == [(first, TcpEvent.FAILED)]
     assert not client.established
 
     udp.medium.mend()

@@ -14,7 +14,7 @@ import trio
 
 from gossipgroups.config import Config
 from gossipgroups.protocol.ids import Address
-from gossipgroups.protocol.swim.connections import Attempt, Change
+from gossipgroups.protocol.swim.connections import Attempt, TcpEvent
 from gossipgroups.transport.reactor.loop import host
 from gossipgroups.transport.tcp.binding import open_client
 from gossipgroups.transport.tcp.kernel import MAX_ACCEPTED, KernelConnections, open_connections
@@ -50,9 +50,9 @@ def in_gossip_loop(test: Callable[[Process], Awaitable[None]]) -> None:
     host(main)
 
 
-async def next_changes(connections: KernelConnections, count: int = 1) -> list[tuple[int, Change]]:
+async def next_changes(connections: KernelConnections, count: int = 1) -> list[tuple[int, TcpEvent]]:
     """Wait for `count` state changes, and return them with their attempt numbers."""
-    changes: list[tuple[Attempt, Change]] = []
+    changes: list[tuple[Attempt, TcpEvent]] = []
     while len(changes) < count:
         changes += connections.changes()
         await trio.sleep(0.001)
@@ -68,13 +68,13 @@ def test_open_close_and_refusal_are_reported() -> None:
         woken = []
         local.set_listener(lambda: woken.append(True))
         local.maintain([Attempt(listener, 1)])
-        assert await next_changes(local) == [(1, Change.OPENED)]
+        assert await next_changes(local) == [(1, TcpEvent.OPENED)]
         local.maintain([Attempt(listener, 1), Attempt(listener, 2)])
-        assert await next_changes(local) == [(2, Change.OPENED)]
+        assert await next_changes(local) == [(2, TcpEvent.OPENED)]
         remote.close()
-        assert sorted(await next_changes(local, 2)) == [(1, Change.ENDED), (2, Change.ENDED)]
+        assert sorted(await next_changes(local, 2)) == [(1, TcpEvent.ENDED), (2, TcpEvent.ENDED)]
         local.maintain([Attempt(listener, 3)])
-        assert await next_changes(local) == [(3, Change.REFUSED)]
+        assert await next_changes(local) == [(3, TcpEvent.REFUSED)]
         assert len(woken) == 5
         local.close()
 
@@ -105,11 +105,11 @@ def test_connection_fails_if_server_sends_data() -> None:
         local = process.open()
         with socket.create_server((LOOPBACK, 0)) as server:
             local.maintain([Attempt(Address(*server.getsockname()), 1)])
-            assert await next_changes(local) == [(1, Change.OPENED)]
+            assert await next_changes(local) == [(1, TcpEvent.OPENED)]
             accepted, _ = server.accept()
             with accepted:
                 accepted.send(b"SSH-2.0-")
-                assert await next_changes(local) == [(1, Change.FAILED)]
+                assert await next_changes(local) == [(1, TcpEvent.FAILED)]
                 with pytest.raises(ConnectionResetError):
                     accepted.recv(1)
         local.close()
@@ -176,7 +176,7 @@ def test_forked_child_does_not_affect_connections() -> None:
     async def test(process: Process) -> None:
         local, remote = process.open(), process.open(bind="127.0.0.2")
         local.maintain([Attempt(Address("127.0.0.2", remote.port), 1)])
-        assert await next_changes(local) == [(1, Change.OPENED)]
+        assert await next_changes(local) == [(1, TcpEvent.OPENED)]
         (reader, writer), (ready, notify) = os.pipe(), os.pipe()
         child = os.fork()
         if not child:
@@ -190,7 +190,7 @@ def test_forked_child_does_not_affect_connections() -> None:
             await trio.to_thread.run_sync(os.read, ready, 1)  # EOF once the child's fork hooks have run
             assert local.changes() == []
             remote.close()
-            assert await next_changes(local) == [(1, Change.ENDED)]
+            assert await next_changes(local) == [(1, TcpEvent.ENDED)]
         finally:
             os.close(ready)
             os.close(writer)
@@ -207,9 +207,9 @@ def test_check_is_closed_by_a_running_process_but_not_by_a_kernel_alone():
         with socket.create_server((LOOPBACK, 0)) as stalled:
             kept = Attempt(Address(*stalled.getsockname()), 1, is_check=True)
             local.maintain([kept])
-            assert await next_changes(local) == [(1, Change.OPENED)]
+            assert await next_changes(local) == [(1, TcpEvent.OPENED)]
             local.maintain([kept, Attempt(Address("127.0.0.2", remote.port), 2, is_check=True)])
-            assert await next_changes(local, 2) == [(2, Change.OPENED), (2, Change.ENDED)]
+            assert await next_changes(local, 2) == [(2, TcpEvent.OPENED), (2, TcpEvent.ENDED)]
             local.close()
         remote.close()
 
@@ -225,7 +225,7 @@ def test_each_coordinator_connects_from_its_bound_address(is_check):
         with socket.create_server((LOOPBACK, 0)) as server:
             for bind, local in coordinators.items():
                 local.maintain([Attempt(Address(*server.getsockname()), 1, is_check)])
-                assert await next_changes(local) == [(1, Change.OPENED)]
+                assert await next_changes(local) == [(1, TcpEvent.OPENED)]
                 accepted, (source, _) = server.accept()
                 accepted.close()
                 local.close()
@@ -245,7 +245,7 @@ def test_connection_fails_if_the_bound_address_has_another_family():
     async def test(process):
         local = process.open()
         local.maintain([Attempt(Address("::1", local.port), 1)])
-        assert await next_changes(local) == [(1, Change.FAILED)]
+        assert await next_changes(local) == [(1, TcpEvent.FAILED)]
         local.close()
 
     in_gossip_loop(test)
@@ -261,9 +261,9 @@ def test_handshake_without_the_mark_is_a_proxys(bind, is_check):
         with socket.create_server((bind, 0), family=family(Address(bind, 0))) as server:
             unmarked = Address(bind, server.getsockname()[1])
             for attempt, expected in [
-                (Attempt(unmarked, 1, is_check, is_marked=True), Change.PROXIED),
-                (Attempt(unmarked, 2, is_check), Change.OPENED),  # an older release, or another platform
-                (Attempt(Address(bind, local.port), 3, is_check, is_marked=True), Change.OPENED),
+                (Attempt(unmarked, 1, is_check, is_marked=True), TcpEvent.PROXIED),
+                (Attempt(unmarked, 2, is_check), TcpEvent.OPENED),  # an older release, or another platform
+                (Attempt(Address(bind, local.port), 3, is_check, is_marked=True), TcpEvent.OPENED),
             ]:
                 local.maintain([attempt])
                 assert (await next_changes(local))[0] == (attempt.number, expected)

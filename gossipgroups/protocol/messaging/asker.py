@@ -35,7 +35,7 @@ FINAL_POLLS = 20
 
 
 @dataclass(slots=True, eq=False)
-class Call:
+class GroupAsk:
     """One call of `ask`. Values are encoded. The outcomes do not change once it `is_finished`."""
 
     group: str
@@ -52,7 +52,7 @@ class Call:
     """The text that came with a failure."""
     sent: set[str] = field(default_factory=set)
     """The handlers of all other members have not run."""
-    pending: dict[str, Request] = field(default_factory=dict)
+    pending: dict[str, MemberAsk] = field(default_factory=dict)
     is_finished: bool = False
 
     @property
@@ -62,10 +62,10 @@ class Call:
 
 
 @dataclass(slots=True, eq=False)
-class Request:
+class MemberAsk:
     """The part of a call that goes to one member. `due` is when to send it, or to poll for its reply."""
 
-    call: Call
+    call: GroupAsk
     member: str
     link: Link
     started_at: float
@@ -85,10 +85,10 @@ class Link:
 
     node_id: NodeId
     timeout: float
-    requests: dict[int, Request] = field(default_factory=dict)
+    requests: dict[int, MemberAsk] = field(default_factory=dict)
     """Those that have been sent, by slot."""
-    queues: dict[tuple[str, ...], dict[Request, int]] = field(default_factory=dict)
-    """The others by `Call.queue`, each with its position among all requests. The last to send is last."""
+    queues: dict[tuple[str, ...], dict[MemberAsk, int]] = field(default_factory=dict)
+    """The others by `GroupAsk.queue`, each with its position among all requests. The last to send is last."""
     closes_at: float = inf
     """When to stop polling a node that has left the cluster."""
     due: float = inf
@@ -99,7 +99,7 @@ class Link:
     """Retransmission timeouts since the last answer."""
     round_trip: float = 0.0
 
-    def next_request(self) -> Request | None:
+    def next_request(self) -> MemberAsk | None:
         """Return the request to send next, which may not be due yet."""
         poll = min(self.requests.values(), key=lambda request: request.due, default=None)
         keys: Iterable[tuple[str, ...]] = self.queues
@@ -113,7 +113,7 @@ class Link:
         new = next(iter(queues[0])) if queues else None
         return poll if new is None or (poll is not None and poll.due <= new.due) else new
 
-    def dequeue(self, request: Request) -> None:
+    def dequeue(self, request: MemberAsk) -> None:
         """Remove an unsent request."""
         queue = self.queues[request.call.queue]
         del queue[request]
@@ -132,7 +132,7 @@ class Asker:
         min_timeout: Callable[[], float],
         max_timeout: float,
     ) -> None:
-        self.finished: list[Call] = []
+        self.finished: list[GroupAsk] = []
         self._state = state
         self._stats = stats
         self._transmit = transmit
@@ -140,7 +140,7 @@ class Asker:
         self._max_timeout = max_timeout
         self._number = 0
         self._positions = count()
-        self._calls: dict[Call, None] = {}
+        self._calls: dict[GroupAsk, None] = {}
         """The calls with pending requests."""
         self._live_version = 0
         self._expires_at = inf
@@ -150,7 +150,7 @@ class Asker:
         """A heap of `Link.due`. Outdated entries are skipped."""
         self._rate_limit = TokenBucket(ASK_RATE, ASK_BURST)
 
-    def start(self, call: Call, to: Iterable[str] | None, now: float) -> None:
+    def start(self, call: GroupAsk, to: Iterable[str] | None, now: float) -> None:
         """Address a call to members of its group, by default all. Raises `GroupNotCreated`."""
         if not exists(epoch_of(self._state.replica, call.group)):
             raise GroupNotCreated(call.group)
@@ -164,7 +164,7 @@ class Asker:
         else:
             self._finish(call)
 
-    def _add_request(self, call: Call, member: str, now: float) -> str | None:
+    def _add_request(self, call: GroupAsk, member: str, now: float) -> str | None:
         """Queue the request to one member, or return the reason why it cannot be sent."""
         record = self._state.views[call.group].get(member)
         if record is None:
@@ -177,7 +177,7 @@ class Asker:
         queue = link.queues.setdefault(call.queue, {})
         if len(queue) == MAX_UNSENT:
             return "busy"
-        call.pending[member] = Request(call, member, link, now, now)
+        call.pending[member] = MemberAsk(call, member, link, now, now)
         queue[call.pending[member]] = next(self._positions)
         self._wake(link, now)
         return None
@@ -275,7 +275,7 @@ class Asker:
             if node is None or node.status is not Status.LEFT or now >= link.closes_at:
                 self._end(request, "gone")
 
-    def _refusal_to_send(self, request: Request, now: float) -> str | None:
+    def _refusal_to_send(self, request: MemberAsk, now: float) -> str | None:
         call, link = request.call, request.link
         record = self._state.views[call.group].get(request.member)
         if record is None or record.node_id != link.node_id:
@@ -283,7 +283,7 @@ class Asker:
         # Under overload, every request would otherwise be sent just too late for its reply.
         return "busy" if not link.retries and call.expires_at - now < link.round_trip else None
 
-    def _send(self, request: Request, now: float) -> None:
+    def _send(self, request: MemberAsk, now: float) -> None:
         call, link = request.call, request.link
         self._rate_limit.spend(1, now)
         self._stats.ask_retries += request.is_sent
@@ -310,7 +310,7 @@ class Asker:
         link.due = due
         heappush(self._timers, (due, link.node_id))
 
-    def _end(self, request: Request, outcome: str, value: bytes = b"") -> None:
+    def _end(self, request: MemberAsk, outcome: str, value: bytes = b"") -> None:
         call, link, member = request.call, request.link, request.member
         if request.is_sent:
             if link.queues and len(link.requests) >= SHARED_SLOTS:
@@ -331,7 +331,7 @@ class Asker:
         if not call.pending or len(call.values) == call.first:
             self._finish(call)
 
-    def _finish(self, call: Call) -> None:
+    def _finish(self, call: GroupAsk) -> None:
         for member in call.pending:
             call.failed[member], call.details[member] = "timeout", b"other members answered first"
         call.is_finished = True

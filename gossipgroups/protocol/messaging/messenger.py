@@ -10,7 +10,7 @@ from math import inf
 
 from gossipgroups.protocol.ids import Peer
 from gossipgroups.protocol.messaging.answerer import Answerer, Incoming
-from gossipgroups.protocol.messaging.asker import Asker, Call
+from gossipgroups.protocol.messaging.asker import Asker, GroupAsk
 from gossipgroups.protocol.state import State
 from gossipgroups.protocol.stats import Stats
 from gossipgroups.protocol.wire.codec import pack_section
@@ -31,7 +31,7 @@ class Messenger:
         self._received: list[tuple[Peer, Section]] = []
         self._outgoing: list[tuple[Peer, bytes]] = []
 
-    def ask(self, call: Call, to: Iterable[str] | None, now: float) -> None:
+    def ask(self, call: GroupAsk, to: Iterable[str] | None, now: float) -> None:
         """Start a call. It appears in `take_finished` exactly once. Raises `GroupNotCreated`."""
         self.asker.start(call, to, now)
         self.deadline = -inf
@@ -41,7 +41,7 @@ class Messenger:
         self.answerer.reply(request, status, value)
         self.deadline = -inf
 
-    def take_finished(self) -> list[Call]:
+    def take_finished(self) -> list[GroupAsk]:
         """Return the calls that have finished since the last call."""
         finished, self.asker.finished = self.asker.finished, []
         return finished

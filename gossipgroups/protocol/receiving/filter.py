@@ -44,7 +44,7 @@ CHALLENGE_INTERVAL = 1.0
 """Minimum seconds between challenges to one sender, and between echoes of its cookies."""
 
 
-class Answers(Protocol):
+class PingMatcher(Protocol):
     """Matches datagrams to outstanding pings."""
 
     def is_answer(self, message: Message) -> bool:
@@ -83,7 +83,7 @@ class DatagramFilter:
         replica: Replica,
         outbox: Outbox,
         random: Random,
-        answers: Answers,
+        answers: PingMatcher,
         moves: Moves,
         *,
         sealed: bool,

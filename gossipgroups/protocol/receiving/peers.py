@@ -19,7 +19,7 @@ from gossipgroups.protocol.stats import Stats
 from gossipgroups.protocol.status import Status
 from gossipgroups.protocol.swim.awareness import REFUTED
 from gossipgroups.protocol.swim.detector import Detector
-from gossipgroups.protocol.swim.findings import Finding
+from gossipgroups.protocol.swim.findings import StatusFinding
 
 ISOLATION_PERIODS = 2
 """Probe periods without any datagram after which a node that suspects its peers reports isolation."""
@@ -82,7 +82,9 @@ class PeerLifecycle:
         if self.detector.findings.are_wanted():
             by = self.state.name_of(accuser)
             why = "refuting an accusation"
-            self.detector.findings.found.append(Finding(self.state.own, why, () if by is None else (by,)))
+            self.detector.findings.found.append(
+                StatusFinding(self.state.own, why, () if by is None else (by,))
+            )
         self.stats.refutations += 1
         self.detector.prober.awareness.note(REFUTED)
 
@@ -104,4 +106,4 @@ class PeerLifecycle:
             why = "suspicion timed out"
             suspicion = self.detector.suspicions.get(register.node_id)
             by = () if suspicion is None else tuple(map(self.state.name_of, suspicion.accusers))
-        findings.found.append(Finding(register, why, tuple(name for name in by if name is not None)))
+        findings.found.append(StatusFinding(register, why, tuple(name for name in by if name is not None)))

@@ -23,7 +23,7 @@ from gossipgroups.config import Config
 from gossipgroups.protocol.groups.replica import Replica
 from gossipgroups.protocol.ids import Address, NodeId, Peer
 from gossipgroups.protocol.registers import MAX_COUNTER, NodeRegister, hash_bytes
-from gossipgroups.protocol.swim.connections import Change, Connections
+from gossipgroups.protocol.swim.connections import Connections, TcpEvent
 from gossipgroups.protocol.swim.dissemination import RumourQueue
 from gossipgroups.protocol.swim.live import LiveSet
 from gossipgroups.protocol.swim.suspicion import Suspicions
@@ -138,9 +138,9 @@ class BusyChecks:
             (min(suspect.check_at, suspect.report_at) for suspect in self._suspects.values()), default=inf
         )
 
-    def check_changed(self, listener: Address, change: Change, now: float) -> None:
+    def check_changed(self, listener: Address, change: TcpEvent, now: float) -> None:
         """Handle an event on the check of a process."""
-        report_at = now + CLOSE_TIMEOUT * self._config.silent_timeout if change is Change.OPENED else inf
+        report_at = now + CLOSE_TIMEOUT * self._config.silent_timeout if change is TcpEvent.OPENED else inf
         for node_id, suspect in self._suspects.items():
             if suspect.is_checking and self._replica.nodes[node_id].listener == listener:
                 suspect.report_at = report_at

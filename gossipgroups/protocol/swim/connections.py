@@ -44,7 +44,7 @@ MAX_CHECKS = 64
 """Maximum number of concurrent busy checks. The oldest is abandoned, because it is unlikely to change."""
 
 
-class Change(Enum):
+class TcpEvent(Enum):
     """A connection event reported by the operating system."""
 
     OPENED = 1
@@ -99,10 +99,10 @@ class Connection:
         """Start a new attempt."""
         self.number, self.is_wanted, self.opened_at = number, True, inf
 
-    def note(self, change: Change, now: float) -> None:
+    def note(self, change: TcpEvent, now: float) -> None:
         """Apply an event to the latest attempt."""
-        if change in (Change.OPENED, Change.PROXIED):
-            self.opened_at, self.is_proxied = now, change is Change.PROXIED
+        if change in (TcpEvent.OPENED, TcpEvent.PROXIED):
+            self.opened_at, self.is_proxied = now, change is TcpEvent.PROXIED
             self.was_open = self.is_refused = False
             return
         if now - self.opened_at >= STABLE_AFTER:
@@ -110,7 +110,7 @@ class Connection:
         self.was_open |= self.is_open
         self.opened_at = inf
         self.is_wanted = False
-        self.is_refused = change is Change.REFUSED
+        self.is_refused = change is TcpEvent.REFUSED
         self.retry_at = now
         if self.failures:
             self.retry_at += backoff(self.failures - 1, initial=MIN_BACKOFF, maximum=MAX_BACKOFF, factor=4.0)
@@ -290,14 +290,14 @@ class Connections:
         except Exception as error:
             self.disable(error)
 
-    def changed(self, attempt: Attempt, change: Change, now: float) -> bool:
+    def changed(self, attempt: Attempt, change: TcpEvent, now: float) -> bool:
         """Handle a connection event. Return false if the attempt is obsolete."""
         if attempt not in self.wanted:
             return False
         try:
             if not attempt.is_check:
                 self._known[attempt.listener].note(change, now)
-            elif change is not Change.OPENED:
+            elif change is not TcpEvent.OPENED:
                 del self._checks[attempt.listener]
             self._update_wanted(now)
         except Exception as error:

@@ -8,7 +8,7 @@ from typing import NamedTuple
 from gossipgroups.protocol.registers import NodeRegister
 
 
-class Finding(NamedTuple):
+class StatusFinding(NamedTuple):
     """The reason for a node's status."""
 
     node: NodeRegister
@@ -24,9 +24,9 @@ class Findings:
 
     def __init__(self) -> None:
         self.are_wanted: Callable[[], bool] = _never
-        self.found: list[Finding] = []
+        self.found: list[StatusFinding] = []
 
-    def take(self) -> list[Finding]:
+    def take(self) -> list[StatusFinding]:
         """Return the findings since the last call, in order."""
         found, self.found = self.found, []
         return found

@@ -9,7 +9,7 @@ from collections.abc import Callable, Sequence
 from typing import Protocol
 
 from gossipgroups.error_boundary import ErrorBoundary
-from gossipgroups.protocol.swim.connections import Attempt, Change
+from gossipgroups.protocol.swim.connections import Attempt, TcpEvent
 
 
 def tcp_boundary(*, strict: bool = False) -> ErrorBoundary:
@@ -17,7 +17,7 @@ def tcp_boundary(*, strict: bool = False) -> ErrorBoundary:
     return ErrorBoundary("TCP connections", "killed processes may be detected later, by UDP", strict=strict)
 
 
-class Connections(Protocol):
+class TcpTransport(Protocol):
     """One coordinator's TCP connections."""
 
     port: int
@@ -34,7 +34,7 @@ class Connections(Protocol):
         Does nothing if it is called with the same object again.
         """
 
-    def changes(self) -> list[tuple[Attempt, Change]]:
+    def changes(self) -> list[tuple[Attempt, TcpEvent]]:
         """Return the connection state changes since the last call, in order."""
 
     def close(self) -> None:

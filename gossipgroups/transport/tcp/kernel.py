@@ -21,7 +21,7 @@ from gossipgroups.config import Config
 from gossipgroups.green_threads import native_socket
 from gossipgroups.logs import logger
 from gossipgroups.protocol.ids import Address
-from gossipgroups.protocol.swim.connections import Attempt, Change
+from gossipgroups.protocol.swim.connections import Attempt, TcpEvent
 from gossipgroups.transport.forks import close_in_child
 from gossipgroups.transport.reactor.loop import Loop, current_loop
 from gossipgroups.transport.tcp.binding import open_client
@@ -108,7 +108,7 @@ class KernelConnections:
         self.is_marked: bool = listeners[host].is_marked
         self._wanted: Sequence[Attempt] = ()
         self._sockets: dict[Attempt, socket.socket] = {}
-        self._changes: list[tuple[Attempt, Change]] = []
+        self._changes: list[tuple[Attempt, TcpEvent]] = []
         self._changed: Callable[[], object] = _noop
 
     def set_listener(self, changed: Callable[[], object]) -> None:  # noqa: D102
@@ -125,7 +125,7 @@ class KernelConnections:
         for attempt in new:
             self._connect(attempt)
 
-    def changes(self) -> list[tuple[Attempt, Change]]:  # noqa: D102
+    def changes(self) -> list[tuple[Attempt, TcpEvent]]:  # noqa: D102
         if not self._changes:
             return self._changes
         changes, self._changes = self._changes, []
@@ -145,7 +145,7 @@ class KernelConnections:
         try:
             sock = open_client(self._host, attempt.listener)
         except OSError:  # out of file descriptors, or this machine has lost the bound address
-            self._after_turn(partial(self._report, attempt, Change.FAILED))
+            self._after_turn(partial(self._report, attempt, TcpEvent.FAILED))
             return
         close_in_child(sock)
         self._sockets[attempt] = sock
@@ -171,7 +171,7 @@ class KernelConnections:
             self._end(attempt, _change_of(error))
         elif numeric(sock.getsockname()) == attempt.listener:
             # TCP self-connect: the port was free, and the kernel chose it as the source port.
-            self._end(attempt, Change.REFUSED)
+            self._end(attempt, TcpEvent.REFUSED)
         else:
             self._loop.forget(sock)
             self._loop.watch(sock, EVENT_READ, partial(self._read, attempt))
@@ -179,7 +179,7 @@ class KernelConnections:
             if attempt.is_check:
                 with suppress(OSError):  # `_read` reports a reset
                     sock.shutdown(socket.SHUT_WR)
-            self._report(attempt, Change.PROXIED if is_proxied else Change.OPENED)
+            self._report(attempt, TcpEvent.PROXIED if is_proxied else TcpEvent.OPENED)
 
     def _read(self, attempt: Attempt) -> None:
         sock = self._sockets.get(attempt)
@@ -191,9 +191,9 @@ class KernelConnections:
             return
         except OSError:  # it was reset
             received = b""
-        self._end(attempt, Change.FAILED if received else Change.ENDED)  # coordinators send nothing
+        self._end(attempt, TcpEvent.FAILED if received else TcpEvent.ENDED)  # coordinators send nothing
 
-    def _end(self, attempt: Attempt, change: Change) -> None:
+    def _end(self, attempt: Attempt, change: TcpEvent) -> None:
         if attempt in self._sockets:
             self._drop(attempt)
             self._report(attempt, change)
@@ -203,7 +203,7 @@ class KernelConnections:
         self._loop.forget(sock)
         sock.close()
 
-    def _report(self, attempt: Attempt, change: Change) -> None:
+    def _report(self, attempt: Attempt, change: TcpEvent) -> None:
         self._changes.append((attempt, change))
         self._changed()
 
@@ -255,8 +255,8 @@ def _listen(address: Address) -> tuple[socket.socket, bool]:
     return sock, is_marked
 
 
-def _change_of(error: int) -> Change:
-    return Change.REFUSED if error == errno.ECONNREFUSED else Change.FAILED
+def _change_of(error: int) -> TcpEvent:
+    return TcpEvent.REFUSED if error == errno.ECONNREFUSED else TcpEvent.FAILED
 
 
 def _noop() -> None:

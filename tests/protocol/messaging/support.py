@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from math import inf
 
-from gossipgroups.protocol.messaging.asker import Call
+from gossipgroups.protocol.messaging.asker import GroupAsk
 from gossipgroups.protocol.messaging.messenger import Messenger
 from gossipgroups.protocol.registers import GroupRegister
 from gossipgroups.protocol.state import State
@@ -46,7 +46,7 @@ class Rig:
         self.state.forget(self.state.replica.nodes[an_id(number)])
 
     def ask(self, to=None, timeout=5.0):
-        call = Call("g", "topic", b"value", self.now + timeout)
+        call = GroupAsk("g", "topic", b"value", self.now + timeout)
         self.messenger.ask(call, to, self.now)
         return call
 

@@ -8,7 +8,7 @@ import pytest
 
 from gossipgroups.config import Config
 from gossipgroups.protocol.groups.rules import Join
-from gossipgroups.protocol.messaging.asker import Call
+from gossipgroups.protocol.messaging.asker import GroupAsk
 from gossipgroups.protocol.node import Node
 from gossipgroups.protocol.status import Status
 from gossipgroups.protocol.wire.messages import ANSWERED, MAX_MESSAGE, Answer, Ask, Cookie, Proof
@@ -102,7 +102,7 @@ def test_handler_runs_once_when_a_partition_outlasts_the_registers():
     asker, recipient = wire.nodes
     wire.submit(recipient, Join("g", "member", NOTHING, create=True))
     wire.run(2.0)
-    call = Call("g", "topic", b"value", wire.now + 3600.0)
+    call = GroupAsk("g", "topic", b"value", wire.now + 3600.0)
     asker.messenger.ask(call, None, wire.now)
     wire.run(1.0)
     (request,) = recipient.messenger.take_incoming()

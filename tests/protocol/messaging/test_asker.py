@@ -11,7 +11,7 @@ from math import inf
 import pytest
 
 from gossipgroups.errors import GroupNotCreated
-from gossipgroups.protocol.messaging.asker import ASK_BURST, ASK_RATE, MAX_UNSENT, SHARED_SLOTS, Call
+from gossipgroups.protocol.messaging.asker import ASK_BURST, ASK_RATE, MAX_UNSENT, SHARED_SLOTS, GroupAsk
 from gossipgroups.protocol.status import Status
 from gossipgroups.protocol.wire.messages import (
     ANSWERED,
@@ -47,7 +47,7 @@ def test_older_node_is_unsupported_and_is_sent_nothing(protocols):
 
 def test_unknown_group_raises():
     with pytest.raises(GroupNotCreated):
-        Rig().messenger.ask(Call("other", "topic", b"", 5.0), None, 0.0)
+        Rig().messenger.ask(GroupAsk("other", "topic", b"", 5.0), None, 0.0)
 
 
 def test_call_to_non_member_finishes_immediately():
@@ -107,7 +107,7 @@ def test_node_that_left_the_cluster_is_polled_briefly_for_its_last_replies():
 
 def test_call_with_first_finishes_early_and_its_other_requests_continue():
     rig = Rig(3)
-    rig.messenger.ask(call := Call("g", "topic", b"value", 5.0, first=2), None, 0.0)
+    rig.messenger.ask(call := GroupAsk("g", "topic", b"value", 5.0, first=2), None, 0.0)
     rig.run(0.01, answering=lambda number: number != 1)
     assert rig.messenger.take_finished() == [call]
     assert [number for _, number, _ in rig.run()] == [1]
@@ -185,12 +185,12 @@ def test_slow_topics_leave_a_slot_to_each_other_topic_and_continue_when_one_is_f
 
     rig, sent = Rig(), []
     for topic in ["slow"] * 100 + ["other"] * 2 + [f"t{number}" for number in range(20)]:
-        rig.messenger.ask(Call("g", topic, b"", 5.0), None, 0.0)
+        rig.messenger.ask(GroupAsk("g", topic, b"", 5.0), None, 0.0)
     acknowledge_all([ask for _, ask in rig.step()])
     assert [ask.topic for ask in sent[:3] + sent[22:24]] == [b"slow", b"other", b"t0", b"slow", b"other"]
     assert len(sent) == SHARED_SLOTS
     for number in range(20):
-        rig.messenger.ask(Call("g", f"late{number}", b"", 5.0), None, rig.now)
+        rig.messenger.ask(GroupAsk("g", f"late{number}", b"", 5.0), None, rig.now)
     acknowledge_all([ask for _, ask in rig.step()])
     assert len(sent) == SLOTS
     (freed,) = rig.receive(1, Answer(sent[0].number, sent[0].slot, ANSWERED, b""))

@@ -11,7 +11,7 @@ from gossipgroups.errors import InvalidValue
 from gossipgroups.protocol.grace import GRACE_PERIODS, encode_grace
 from gossipgroups.protocol.groups.rules import Join
 from gossipgroups.protocol.status import Status
-from gossipgroups.protocol.swim.connections import Change, Connection
+from gossipgroups.protocol.swim.connections import Connection, TcpEvent
 from sims.engine import Simulation, address_of
 from sims.measures.cluster import NOTHING, make_whole, start_nodes
 from tests.protocol.swim.test_connections import Events, node
@@ -139,11 +139,11 @@ def test_forged_suspect_is_never_connected_to():
 
 def test_proxied_connection_is_no_evidence():
     connection = Connection()
-    connection.note(Change.PROXIED, 0.0)
+    connection.note(TcpEvent.PROXIED, 0.0)
     assert not connection.is_open
-    connection.note(Change.ENDED, 5.0)
+    connection.note(TcpEvent.ENDED, 5.0)
     assert connection.retry_at == 5.0
-    connection.note(Change.REFUSED, 5.0)
+    connection.note(TcpEvent.REFUSED, 5.0)
     assert not connection.is_gone
 
 

@@ -16,7 +16,13 @@ from gossipgroups.protocol.groups.replica import Replica
 from gossipgroups.protocol.ids import Address, NodeId
 from gossipgroups.protocol.registers import NodeRegister, make_node_id
 from gossipgroups.protocol.status import Status
-from gossipgroups.protocol.swim.connections import MAX_BACKOFF, STABLE_AFTER, Change, Connection, Connections
+from gossipgroups.protocol.swim.connections import (
+    MAX_BACKOFF,
+    STABLE_AFTER,
+    Connection,
+    Connections,
+    TcpEvent,
+)
 from gossipgroups.protocol.swim.live import LiveSet
 from gossipgroups.protocol.swim.probe import Purpose
 from gossipgroups.protocol.wire.messages import Ack, Ping, PingReq
@@ -73,20 +79,20 @@ def test_each_process_has_three_incoming_connections(
 
 def test_reconnect_is_immediate_then_backs_off() -> None:
     connection, now = Connection(), 1024.0
-    connection.note(Change.OPENED, now)
+    connection.note(TcpEvent.OPENED, now)
     now += STABLE_AFTER
-    connection.note(Change.ENDED, now)
+    connection.note(TcpEvent.ENDED, now)
     assert connection.retry_at == now
     waits = []
     for _ in range(12):
-        connection.note(Change.FAILED, now)
+        connection.note(TcpEvent.FAILED, now)
         waits.append(connection.retry_at - now)
         now = connection.retry_at
     assert waits == sorted(waits)
     assert waits[0] < 0.01
     assert waits[-1] == MAX_BACKOFF
-    connection.note(Change.OPENED, now)
-    connection.note(Change.ENDED, now)
+    connection.note(TcpEvent.OPENED, now)
+    connection.note(TcpEvent.ENDED, now)
     assert connection.retry_at - now == MAX_BACKOFF, "a flapping connection must not reset the backoff"
 
 
@@ -249,8 +255,8 @@ def test_address_change_at_same_incarnation_does_not_raise() -> None:
     assert first.running
 
 
-@pytest.mark.parametrize("change", Change)
-def test_node_survives_taking_over_connected_peer_address(change: Change) -> None:
+@pytest.mark.parametrize("change", TcpEvent)
+def test_node_survives_taking_over_connected_peer_address(change: TcpEvent) -> None:
     simulation, _ = cluster(4, nodes=3)
     mover = next(iter(simulation.processes.values()))
     now, attempt = mover.clock.read(simulation.now), mover.node.connections[0]
@@ -268,7 +274,7 @@ def test_suspects_sharing_a_process_are_checked_independently() -> None:
     for suspect in (first, sibling):
         connections.suspect(suspect.node_id, 1.0)
     for attempt in connections.wanted:
-        connections.changed(attempt, Change.OPENED, 1.1)
+        connections.changed(attempt, TcpEvent.OPENED, 1.1)
     connections.suspicion_ended(first.node_id, 1.2)
     assert connections.shows_alive(sibling.node_id)
     assert not connections.shows_alive(first.node_id)
@@ -285,7 +291,7 @@ def test_removed_suspects_release_their_connections() -> None:
     assert len(connections.wanted) == before
 
 
-@pytest.mark.parametrize("change", [Change.REFUSED, Change.FAILED])
+@pytest.mark.parametrize("change", [TcpEvent.REFUSED, TcpEvent.FAILED])
 def test_reconnect_delay_stays_bounded_for_a_month(change):
     connection, now = Connection(), 0.0
     while connection.retry_at < 30 * 86_400:
@@ -348,10 +354,10 @@ def test_connection_is_renewed_when_an_older_release_takes_over_the_listener():
     connections = connections_of(node(1, 1), [older, marked])
     [stale] = connections.wanted
     assert stale.is_marked
-    connections.changed(stale, Change.PROXIED, 0.1)
+    connections.changed(stale, TcpEvent.PROXIED, 0.1)
     connections.answered(older.node_id, older.address, 0.2)
     [renewed] = connections.wanted
     assert not renewed.is_marked
-    assert connections.changed(renewed, Change.OPENED, 0.3)
-    assert connections.changed(renewed, Change.ENDED, 5.0)
+    assert connections.changed(renewed, TcpEvent.OPENED, 0.3)
+    assert connections.changed(renewed, TcpEvent.ENDED, 5.0)
     assert connections.is_reconnecting(older.node_id)
