@@ -11,16 +11,22 @@ from typing import Any
 
 from gossipgroups.errors import BadPacket
 from gossipgroups.events import AddressUnreachable, Reconnected
+from gossipgroups.protocol.anti_entropy import Reconciler
+from gossipgroups.protocol.contacts import Contacts
 from gossipgroups.protocol.convergence.exchange import ConvergenceExchange
+from gossipgroups.protocol.convergence.roll_call import RollCall
 from gossipgroups.protocol.ids import WILDCARD_ID, Address, NodeId, Peer, pack_address
 from gossipgroups.protocol.messaging.messenger import Messenger
-from gossipgroups.protocol.receiving.filter import FOR_ANOTHER
+from gossipgroups.protocol.receiving.filter import FOR_ANOTHER, DatagramFilter
 from gossipgroups.protocol.receiving.host_limits import FLOOD, HostLimits
 from gossipgroups.protocol.receiving.other_clusters import DIAGNOSTIC_PROBE, FOREIGN_REASONS, OtherClusters
 from gossipgroups.protocol.receiving.payloads import ReceivedRegister, decode_payload
 from gossipgroups.protocol.receiving.updater import StateUpdater
 from gossipgroups.protocol.registers import GroupRegister, MembershipRegister, NodeRegister, Register
+from gossipgroups.protocol.state import State
+from gossipgroups.protocol.stats import Stats
 from gossipgroups.protocol.status import Status
+from gossipgroups.protocol.swim.detector import Detector
 from gossipgroups.protocol.swim.probe import Purpose
 from gossipgroups.protocol.wire.codec import pack_section, unpack_payload
 from gossipgroups.protocol.wire.header import Message, unpack_header
@@ -64,28 +70,36 @@ NewRegisters = dict[tuple[Any, ...], ReceivedRegister]
 class Receiver:
     """Processes one node's incoming datagrams. Times are in seconds on the node's clock."""
 
-    def __init__(
+    def __init__(  # noqa: PLR0913, PLR0917  (each section has its own component)
         self,
+        state: State,
+        stats: Stats,
         seal: Seal,
         outbox: Outbox,
+        datagram_filter: DatagramFilter,
+        contacts: Contacts,
+        detector: Detector,
+        roll_call: RollCall,
+        reconciler: Reconciler,
         updater: StateUpdater,
         exchange: ConvergenceExchange,
         messenger: Messenger,
     ) -> None:
-        self._me = updater.state.me
-        self._state = updater.state
+        self._me = state.me
+        self._state = state
+        self._stats = stats
         self._seal = seal
-        self._stats = updater.peers.stats
         self._outbox = outbox
-        self._filter = updater.peers.datagram_filter
-        self._contacts = updater.peers.contacts
-        self._detector = updater.peers.detector
-        self._prober = updater.peers.detector.prober
-        self._reconciler = updater.propagation.reconciler
+        self._filter = datagram_filter
+        self._contacts = contacts
+        self._detector = detector
+        self._prober = detector.prober
+        self._roll_call = roll_call
+        self._reconciler = reconciler
         self._exchange = exchange
         self._updater = updater
         self._messenger = messenger
-        self._host_limits = HostLimits(updater.state)
+        self._host_limits = HostLimits(state)
         self._other_clusters = OtherClusters(outbox)
         self._live_senders: dict[Peer, None] = {}
         self.has_only_probes: bool = True
@@ -277,7 +291,7 @@ class Receiver:
                 is_regular = probe.purpose is Purpose.ROUND
         if not is_regular:
             self.has_only_probes = False
-            self._updater.peers.roll_call.on_ack(message.sender, number)
+            self._roll_call.on_ack(message.sender, number)
         self._detector.on_ack(message.sender, section, now)
         if self._contacts.awaits(number):
             hops = next((part.hops for part in message.sections if isinstance(part, Joining)), None)

@@ -12,6 +12,7 @@ from itertools import groupby
 from operator import itemgetter
 
 from gossipgroups.events import DeclaredDead
+from gossipgroups.protocol.contacts import Contacts
 from gossipgroups.protocol.convergence.exchange import ConvergenceExchange
 from gossipgroups.protocol.ids import NodeId
 from gossipgroups.protocol.receiving.payloads import ReceivedRegister
@@ -25,7 +26,9 @@ from gossipgroups.protocol.registers import (
     Register,
 )
 from gossipgroups.protocol.state import State
+from gossipgroups.protocol.stats import Stats
 from gossipgroups.protocol.status import Status
+from gossipgroups.protocol.swim.detector import Detector
 
 
 @dataclass(slots=True, eq=False)
@@ -33,6 +36,9 @@ class StateUpdater:
     """The only writer of a node's state. Times are in seconds on the node's clock."""
 
     state: State
+    stats: Stats
+    detector: Detector
+    contacts: Contacts
     peers: PeerLifecycle
     groups: ConvergenceExchange
     propagation: Propagation
@@ -47,7 +53,7 @@ class StateUpdater:
             while at < len(registers):
                 if isinstance(registers[at], NodeRegister) and (new := self.state.add_nodes(registers[at:])):
                     for register in new:
-                        self.peers.detector.connections.node_changed(None, register)
+                        self.detector.connections.node_changed(None, register)
                     self.propagation.added(new, now, gossip=self._should_gossip(repaired), repaired=repaired)
                     self.propagation.gossip.update_received(sender)
                     at += len(new)
@@ -57,7 +63,7 @@ class StateUpdater:
 
     def _should_gossip(self, repaired: bool) -> bool:
         """Return whether to gossip a received register. Peers already have a joiner's initial state."""
-        return not repaired or self.peers.contacts.joined
+        return not repaired or self.contacts.joined
 
     def receive(self, register: Register, sender: NodeId, age: float, repaired: bool, now: float) -> None:
         """Merge or refute a received register, or first verify the death that it reports.
@@ -72,12 +78,12 @@ class StateUpdater:
                     self.refute(register.incarnation, now, sender)
                     if register.address != self.state.own.address:
                         # Some peers may have adopted the wrong address.
-                        self.peers.contacts.address_changed(self.state.own.address, now)
+                        self.contacts.address_changed(self.state.own.address, now)
                 return
-            if self.peers.detector.verify_death(register, now):
+            if self.detector.verify_death(register, now):
                 return
             if register.node_id != sender:
-                self.peers.detector.on_move_reported(register)
+                self.detector.on_move_reported(register)
         if self.merge(
             register, now, age=age, gossip=self._should_gossip(repaired), repaired=repaired, sender=sender
         ):
@@ -124,7 +130,7 @@ class StateUpdater:
         """
         if self.state.own.status.live and register.incarnation > self.died_at:
             self.died_at = register.incarnation
-            self.peers.stats.deaths += 1
+            self.stats.deaths += 1
             own = self.state.own
             reporter = self.state.name_of(sender)
             self.state.events.append(DeclaredDead(own.node_id, own.name, own.address, reporter))
