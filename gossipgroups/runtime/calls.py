@@ -51,11 +51,20 @@ class Operation(Call):
 
 
 @dataclass(frozen=True, slots=True)
-class Query(Call, Generic[T]):
+class ResultCall(Call, Generic[T]):
+    """A call that has one result."""
+
+    result: Future[T] = field(default_factory=Future, kw_only=True)
+
+    def fail(self, error: BaseException) -> None:  # noqa: D102
+        self.result.set_exception(error)
+
+
+@dataclass(frozen=True, slots=True)
+class Query(ResultCall[T]):
     """Read the snapshot after all earlier operations are applied. `read` may raise a `GossipError`."""
 
     read: Callable[[Snapshot], T]
-    result: Future[T] = field(default_factory=Future)
 
     def answer(self, snapshot: Snapshot) -> None:
         """Evaluate the query against `snapshot` and set the result."""
@@ -64,29 +73,16 @@ class Query(Call, Generic[T]):
         except GossipError as error:
             self.fail(error)
 
-    def fail(self, error: BaseException) -> None:  # noqa: D102
-        self.result.set_exception(error)
 
-
-@dataclass(frozen=True, slots=True)
-class GetSightings(Call):
+class GetSightings(ResultCall[Sightings]):
     """Copy the node's direct observations of its peers."""
 
-    result: Future[Sightings] = field(default_factory=Future)
-
-    def fail(self, error: BaseException) -> None:  # noqa: D102
-        self.result.set_exception(error)
-
 
 @dataclass(frozen=True, slots=True)
-class ChangeKeys(Call):
+class ChangeKeys(ResultCall[None]):
     """Replace the node's key ring with the result of `change`, which may raise a `GossipError`."""
 
     change: Callable[[KeyRing, Snapshot], KeyRing]
-    result: Future[None] = field(default_factory=Future)
-
-    def fail(self, error: BaseException) -> None:  # noqa: D102
-        self.result.set_exception(error)
 
 
 class RenewLease(Call):

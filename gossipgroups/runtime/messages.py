@@ -19,7 +19,7 @@ from gossipgroups.protocol.registers import decode_capabilities
 from gossipgroups.protocol.wire.messages import BUSY, GONE, NO_HANDLER
 from gossipgroups.replies import Replies, Target
 from gossipgroups.runtime.accepted import Accepted, Topic
-from gossipgroups.runtime.calls import Call
+from gossipgroups.runtime.calls import Call, ResultCall
 from gossipgroups.runtime.drop_log import REMINDER_INTERVAL
 from gossipgroups.runtime.handle import NodeHandle
 from gossipgroups.runtime.jobs.table import JobTable
@@ -46,7 +46,7 @@ LINGER, LINGER_IF_ASKED_WITHIN = 0.25, 5.0
 
 
 @dataclass(frozen=True, slots=True)
-class AskCall(Call):
+class AskCall(ResultCall[Replies]):
     """Send a request to members of a group."""
 
     group: str
@@ -55,10 +55,6 @@ class AskCall(Call):
     to: tuple[str, ...] | None
     timeout: float
     first: int | None
-    result: Future[Replies] = field(default_factory=Future)
-
-    def fail(self, error: BaseException) -> None:  # noqa: D102
-        self.result.set_exception(error)
 
 
 @dataclass(frozen=True, slots=True)

@@ -2,14 +2,14 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass, field
+from dataclasses import dataclass
 from typing import NamedTuple
 from weakref import WeakValueDictionary
 
 from gossipgroups.protocol.convergence.reports import Reports
 from gossipgroups.protocol.convergence.view_reports import Report
 from gossipgroups.protocol.ids import NodeId
-from gossipgroups.runtime.calls import Call
+from gossipgroups.runtime.calls import ResultCall
 from gossipgroups.transport.reactor.futures import Future
 
 
@@ -33,14 +33,10 @@ class ViewFeed:
 
 
 @dataclass(frozen=True, slots=True)
-class FollowGroup(Call):
+class FollowGroup(ResultCall[tuple[Version, ViewFeed]]):
     """Return a group's current view and the feed of its later views."""
 
     group: str
-    result: Future[tuple[Version, ViewFeed]] = field(default_factory=Future)
-
-    def fail(self, error: BaseException) -> None:  # noqa: D102
-        self.result.set_exception(error)
 
 
 class ViewFeeds:
