@@ -116,7 +116,7 @@ class Claimant:
         everyone = sorted([*others, Participant(self._node_id, self._distance, own)], key=attrgetter("rank"))
         cohort = [other for other in everyone if other.claim.arguments == own.arguments]
         peers = [other for other in cohort if other.node_id != self._node_id]
-        is_mixed = any(other.claim.is_legacy for other in others)
+        is_mixed = any(other.claim.is_legacy for other in others)  # until 0.3.0
         self.deadline, self.obstacle = self.probation.deadline, None
         self.tokens.observe(others)
 
@@ -140,7 +140,7 @@ class Claimant:
         cancelled = old.running & (must_stop | unwanted | local.failed)
         waiting = old.waiting & assigned & ~unwanted
         added = self._claimable(assigned & ~(claimed_elsewhere | old.claimed), local, now)
-        if local.is_unresponsive:  # older releases still assign it shards
+        if local.is_unresponsive:  # until 0.3.0, which still assigns it shards
             waiting = added = 0
         exclusive = (waiting | added) & permitted & ~claimed_elsewhere
         self.tokens.keep(exclusive & waiting | old.running & ~cancelled)

@@ -121,7 +121,7 @@ class MajorityClaimant(Claimant):
         votes = self._votes(peers) if shards else []
 
         def count_witnesses(shard: int) -> int:
-            # 0.3.0 has no tokens, and must not block the job during an upgrade.
+            # until 0.3.0, which has no tokens, and must not block the job during an upgrade
             return sum(
                 ticket.version >= self._claimed_in[shard]
                 and not claim.refused >> shard & 1

@@ -53,7 +53,7 @@ class Claim(NamedTuple):
     weight: int = 1
     limit: int = 0
     """The most shards that the node accepts, or 0 for all."""
-    is_legacy: bool = False
+    is_legacy: bool = False  # until 0.3.0
     """Whether the record comes from 0.3.0, and so ends at `version`. Not encoded."""
 
     @property

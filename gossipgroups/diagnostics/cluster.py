@@ -128,7 +128,7 @@ def _diagnose_state(snapshot: Snapshot, settings: ProbeSettings) -> Iterator[Fin
             f"the cluster has {len(live)} live nodes, but changes cannot converge with more than {MAX_LIVE}: "
             "stop some nodes",
         )
-    old = tuple(sorted(register.name for register in live if register.protocols & 15 < PROTOCOLS & 15))
+    old = tuple(sorted(register.name for register in live if register.version < PROTOCOLS & 15))
     if old:
         yield note(
             Cause.VERSION,

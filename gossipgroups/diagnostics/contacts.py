@@ -191,7 +191,7 @@ def _silent_unknown(name: str, settings: ProbeSettings) -> Finding:
         "the process is hung: run 'gossipgroups check' on that host",
         Cause.FIREWALL,
         Cause.HANGS,
-        Cause.CLUSTER,  # older releases ignore cluster-independent probes
+        Cause.CLUSTER,  # until 0.1.0, which ignores cluster-independent probes
     )
 
 

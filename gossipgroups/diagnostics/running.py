@@ -47,7 +47,7 @@ class NodeReport:
     node_id: str
     address: str
     state: Mapping[str, Any]
-    """The node's own status. Empty for releases that do not report it."""
+    """The node's own status."""
     nodes: Sequence[Mapping[str, Any]] = ()
     seconds: float = math.inf
     """The node's uptime in seconds."""
@@ -81,7 +81,7 @@ class NodeReport:
         ]
         busy = {
             read_address(row["address"]): f"node {row['name']!r} ({row['address']}, busy)"
-            for row in [row for row in self.nodes if row.get("busy")][:MAX_DEAD_PROBED]
+            for row in [row for row in self.nodes if row.get("busy")][:MAX_DEAD_PROBED]  # until 0.2.0
         }
         return busy | {
             read_address(row["address"]): f"node {row['name']!r} ({row['address']}, dead for {seconds:.0f} s)"

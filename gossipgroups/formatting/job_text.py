@@ -1,7 +1,7 @@
 """Summarises the rows of `formatting.jobs` for the command line and the live page, in bounded space.
 
-Imports nothing at run time, so that local queries start quickly. Names are not escaped. Rows from earlier
-releases lack `busy`, `unresponsive`, `failed` and `new`.
+Imports nothing at run time, so that local queries start quickly. Names are not escaped. Rows from
+0.3.0 lack `busy`, `unresponsive`, `failed` and `new`.
 """
 
 from __future__ import annotations

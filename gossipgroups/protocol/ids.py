@@ -13,7 +13,7 @@ from typing import NamedTuple, NewType, Protocol
 from gossipgroups.errors import InvalidValue, LimitExceeded, shortened
 
 NodeId = NewType("NodeId", bytes)
-"""Eight random bytes generated at startup, so that a restarted process is a new node."""
+"""Eight bytes, partly random on each start, so that a restarted process is a new node."""
 
 NODE_ID_BYTES = 8
 WILDCARD_ID = NodeId(bytes(NODE_ID_BYTES))

@@ -82,7 +82,7 @@ class Observer:
         """The state received so far."""
         self.is_complete: bool = False
         self.seen_at: Address | None = None
-        """The observer's address as seen by the node. Older releases do not report it."""
+        """The observer's address as seen by the node. 0.1.0 does not report it."""
         self.gone: int | None = None
         """Number of dead and departed nodes, if reported. `state` contains the latest `MAX_GONE`."""
 

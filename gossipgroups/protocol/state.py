@@ -58,7 +58,7 @@ class State:
         """Groups whose register or view changed. Cleared by the next `Snapshot`."""
         self.unreported_groups: dict[str, None] = {}
         """Groups whose register changed since the last root report, oldest first. Cleared by `Reports`."""
-        self._version_1_nodes = 0
+        self._version_1_nodes = 0  # until 0.1.0
         """Number of live nodes that support only protocol version 1."""
         self.nodes_changed: bool = False
         """Whether any node register changed. Cleared by the next `Snapshot`."""

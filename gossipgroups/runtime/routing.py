@@ -123,7 +123,7 @@ class Router:
             call.result.set_result(decode_capabilities(attempt.values[member]))
             return
         outcome, detail = attempt.failed[member], attempt.details.get(member, b"")
-        if outcome == "unsupported" or (outcome == "no handler" and not detail):
+        if outcome == "unsupported" or (outcome == "no handler" and not detail):  # until 0.3.0
             call.failure = "unsupported", member, "its release predates ask_owner; upgrade it"
             self._fail(call)
         elif outcome == "busy" or member not in attempt.sent:

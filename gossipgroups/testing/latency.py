@@ -13,7 +13,7 @@ from gossipgroups.errors import InvalidValue
 
 MAX_SIGMA = 10.0
 """Upper limit on `LogNormal.sigma`. At this value, the 99th percentile is 10^10 times the median."""
-MOST_SIGMA = MAX_SIGMA  # released name
+MOST_SIGMA = MAX_SIGMA  # released in 0.1.0
 
 
 class Rng(Protocol):
@@ -32,7 +32,7 @@ class Rng(Protocol):
         ...
 
 
-Chance = Rng  # released name
+Chance = Rng  # released in 0.1.0
 
 
 class Latency(Protocol):

@@ -38,8 +38,7 @@ class LocalNode:
     pid: int
     seconds: float
     """Uptime."""
-    lists_jobs: bool = False
-    """False for older releases."""
+    lists_jobs: bool = False  # until 0.2.0
 
     def matches(self, selector: str | None) -> bool:
         """Return whether `selector` is this node's name, node id or process id. `None` matches any node."""

@@ -43,9 +43,9 @@ class Observation:
     node: Peer
     """The seed that replied."""
     seen_at: Address | None
-    """This machine's address as seen by the seed. Older releases do not report it."""
+    """This machine's address as seen by the seed. 0.1.0 does not report it."""
     gone: int | None
-    """Number of departed nodes known to the seed. `None` if not requested, or for older releases."""
+    """Number of departed nodes known to the seed. `None` if not requested, or for 0.1.0."""
     sightings: Sightings
     """When each departed node failed or left."""
 

@@ -112,8 +112,8 @@ def node_table(rows: list[Fields], which: str) -> tuple[tuple[str, ...], list[tu
 
 
 def status_of(row: Fields) -> str:
-    """Return the status to display for a node or member. Earlier releases do not report `busy`."""
-    return "busy" if row.get("busy") else str(row["status"])
+    """Return the status to display for a node or member."""
+    return "busy" if row.get("busy") else str(row["status"])  # until 0.2.0
 
 
 def _sighting_cells(row: Fields, names: dict[str, str]) -> tuple[str, ...]:

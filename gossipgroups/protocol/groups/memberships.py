@@ -139,7 +139,7 @@ class Memberships:
             return False
         return stored.node_id == self._me or self._is_leave_of_old_node(stored, membership, replica)
 
-    def _is_leave_of_old_node(
+    def _is_leave_of_old_node(  # until 0.1.0
         self, leave: MembershipRegister, membership: Membership, replica: Replica
     ) -> bool:
         """Return whether a leave is from a version 1 node that may have observed this join.

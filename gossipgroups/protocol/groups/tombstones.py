@@ -53,7 +53,7 @@ class Tombstones:
     def __init__(self, replica: Replica, forget_after: float) -> None:
         self._replica = replica
         self._forget_after = forget_after
-        self.are_compared: bool = False
+        self.are_compared: bool = False  # until 0.1.0
         """Whether tombstones are included in the digest."""
         self.now: float = 0.0
         """The current node time."""
@@ -67,7 +67,7 @@ class Tombstones:
     def __len__(self) -> int:
         return len(self._since)
 
-    def set_compared(self, are_compared: bool) -> None:
+    def set_compared(self, are_compared: bool) -> None:  # until 0.1.0
         """Set whether tombstones are included in the digest.
 
         Version 1 nodes always include them, so excluding them in a mixed cluster would cause endless repairs.

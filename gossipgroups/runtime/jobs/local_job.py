@@ -37,7 +37,7 @@ class Eligibility(NamedTuple):
     is_member: bool
     is_preferred: bool = False
     """Whether it is the rendezvous owner of a single job."""
-    legacy_owner: str | None = None
+    legacy_owner: str | None = None  # until 0.2.0
     """The rendezvous owner of a single job, if it runs a release that ignores claims."""
     is_paused: bool = False
     """Whether it may run no job, because its lease has expired or it may not have met the cluster yet."""
@@ -171,7 +171,7 @@ class LocalJob:
         for grant in chain(self.unreleased, self.serving):
             busy |= 1 << grant.shard
             self._ending |= grant.is_ending << grant.shard
-        # 0.3.0 knows no tiers, and would keep assigning shards to a member that only waits out its backoff.
+        # until 0.3.0, which would keep assigning shards to a member that only waits out its backoff
         must_withdraw = self._failures.resting and any(other.claim.is_legacy for other in others)
         local = Conditions(
             is_candidate=bool(self.offers or self._has_returned)

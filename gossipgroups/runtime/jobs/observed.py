@@ -105,7 +105,7 @@ class Roster:
         self._node_id = node_id
         self._view = _EMPTY
         self._nodes: dict[str, NodeId] = {}
-        self._legacy: set[str] = set()
+        self._legacy: set[str] = set()  # until 0.2.0
         self._owners = Owners(())
         self._eligibilities: dict[bytes, Eligibility] = {}
 
