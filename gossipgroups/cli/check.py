@@ -51,7 +51,7 @@ from gossipgroups.formatting.rows import Fields
 from gossipgroups.formatting.text import printable
 from gossipgroups.protocol.ids import Address
 from gossipgroups.protocol.keys import KeyRing
-from gossipgroups.runtime.admin_server import network_id
+from gossipgroups.runtime.admin.server import network_id
 from gossipgroups.transport.udp.advertise import first_address, has_address, is_loopback
 from gossipgroups.transport.udp.binding import open_datagrams, wildcard_for
 from gossipgroups.transport.udp.interface import family

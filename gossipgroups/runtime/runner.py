@@ -19,7 +19,7 @@ from gossipgroups.logs import logger, report_error
 from gossipgroups.protocol.backoff import backoff
 from gossipgroups.protocol.node import Node
 from gossipgroups.protocol.wire.seal import make_seal
-from gossipgroups.runtime.admin_server import local_socket_boundary, serve_queries
+from gossipgroups.runtime.admin.server import local_socket_boundary, serve_queries
 from gossipgroups.runtime.handle import NodeHandle, crash_error
 from gossipgroups.runtime.joining import first_addresses, join, refresh_seeds
 from gossipgroups.runtime.key_file_watch import follow_keys

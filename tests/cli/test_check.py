@@ -20,7 +20,7 @@ import trio.testing
 from gossipgroups.diagnostics.findings import Cause
 from gossipgroups.diagnostics.machine import diagnose_machine
 from gossipgroups.diagnostics.reading import Clocks, read_machine
-from gossipgroups.runtime.admin_socket import list_sockets
+from gossipgroups.runtime.admin.socket import list_sockets
 from tests.cli.test_commands import Process, invoke, running, wait_until
 from tests.support.waiting import eventually, free_port
 

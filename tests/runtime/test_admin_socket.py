@@ -25,8 +25,9 @@ from gossipgroups import Config, open_coordinator
 from gossipgroups.cli.query import local
 from gossipgroups.cli.query.local import REPLY_TIMEOUT, LocalNode, find_nodes
 from gossipgroups.errors import GossipError, GroupNotCreated
-from gossipgroups.runtime import admin_server, admin_socket
-from gossipgroups.runtime.admin_socket import LocalSocket, list_sockets
+from gossipgroups.runtime.admin import server as admin_server
+from gossipgroups.runtime.admin import socket as admin_socket
+from gossipgroups.runtime.admin.socket import LocalSocket, list_sockets
 from gossipgroups.testing import SimulatedNetwork
 from tests.cli.test_commands import IN_A_TERMINAL, RUN, Process, invoke, run_code, running
 from tests.support.waiting import LIMIT, eventually, wait_until
@@ -489,7 +490,7 @@ def test_forked_child_closes_socket() -> None:
     code = (
         "import os, sys, time\n"
         "from gossipgroups import get_coordinator\n"
-        "from gossipgroups.runtime.admin_socket import list_sockets\n"
+        "from gossipgroups.runtime.admin.socket import list_sockets\n"
         "with get_coordinator('gossip:///', 'parent'):\n"
         "    while not list_sockets(): time.sleep(0.01)\n"
         "    parent = os.getpid()\n"

@@ -9,7 +9,7 @@ from gossipgroups import Config, CoordinatorClosed, open_coordinator
 from gossipgroups.discovery.seeds import NamedSeeds
 from gossipgroups.error_boundary import ErrorBoundary
 from gossipgroups.protocol.swim.connections import Connection, Connections
-from gossipgroups.runtime.admin_socket import LocalSocket, list_sockets
+from gossipgroups.runtime.admin.socket import LocalSocket, list_sockets
 from gossipgroups.testing import SimulatedNetwork
 from gossipgroups.transport.tcp.kernel import KernelConnections, Listener
 from tests.support.platforms import needs_loopback_range

@@ -16,7 +16,7 @@ from typing import IO, TYPE_CHECKING, Any
 
 from gossipgroups.errors import GossipError, GroupNotCreated
 from gossipgroups.formatting.text import printable
-from gossipgroups.runtime.admin_socket import VERSION, list_sockets, short_path
+from gossipgroups.runtime.admin.socket import VERSION, list_sockets, short_path
 
 if TYPE_CHECKING:
     from gossipgroups.formatting.rows import Fields

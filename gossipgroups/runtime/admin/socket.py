@@ -30,7 +30,7 @@ from gossipgroups.green_threads import native, native_socket
 from gossipgroups.transport.forks import close_in_child
 
 VERSION = 1
-"""The version of the reply format. See `gossipgroups.runtime.admin_server`."""
+"""The version of the reply format. See `gossipgroups.runtime.admin.server`."""
 MAX_PATH_BYTES = 100
 """Portable limit on a socket path, in bytes. Linux allows 107, and other systems 103."""
 BACKLOG = 16

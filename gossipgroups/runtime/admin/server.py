@@ -30,7 +30,7 @@ from gossipgroups.formatting.jobs import job_rows
 from gossipgroups.formatting.rows import Fields, group_rows, member_rows, node_rows
 from gossipgroups.logs import logger
 from gossipgroups.protocol.ids import NodeId
-from gossipgroups.runtime.admin_socket import VERSION, LocalSocket
+from gossipgroups.runtime.admin.socket import VERSION, LocalSocket
 from gossipgroups.runtime.calls import GetSightings
 from gossipgroups.runtime.drop_log import DROP_ADVICE
 from gossipgroups.runtime.handle import NodeHandle

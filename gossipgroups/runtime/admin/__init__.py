@@ -1,0 +1,1 @@
+"""Answers local commands such as `gossipgroups nodes` through a Unix socket."""
