@@ -45,3 +45,8 @@ class ErrorBoundary:
             return False
         self.report(error)
         return True
+
+
+def tcp_boundary(*, strict: bool = False) -> ErrorBoundary:
+    """Return an error boundary for code that handles TCP connections."""
+    return ErrorBoundary("TCP connections", "killed processes may be detected later, by UDP", strict=strict)

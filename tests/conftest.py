@@ -79,7 +79,7 @@ class FlushedLog(pytest.LogCaptureFixture):
 
     @property
     def handler(self):
-        from gossipgroups.transport.reactor import log_queue
+        from gossipgroups.reactor import log_queue
 
         if (queue := log_queue.current())._calls:
             queue.put((written := threading.Event()).set)

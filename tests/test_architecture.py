@@ -45,7 +45,7 @@ LAYERS = [
     ["api", "diagnostics"],
     ["runtime"],
     ["formatting", "transport"],
-    ["discovery"],
+    ["discovery", "reactor"],
     ["plan", "protocol.node", "protocol.observer", "protocol.snapshot"],
     ["claims"],
     ["ownership", "protocol.receiving"],

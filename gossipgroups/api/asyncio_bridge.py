@@ -9,8 +9,8 @@ from functools import partial
 from typing import TypeVar
 
 from gossipgroups.errors import InvalidValue
-from gossipgroups.transport.reactor.futures import Future
-from gossipgroups.transport.reactor.loop import call_soon
+from gossipgroups.reactor.futures import Future
+from gossipgroups.reactor.loop import call_soon
 
 T = TypeVar("T")
 

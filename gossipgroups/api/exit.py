@@ -34,9 +34,9 @@ from typing import Any
 from gossipgroups.api.callbacks.dispatcher import Dispatcher
 from gossipgroups.errors import CoordinatorClosed
 from gossipgroups.logs import logger
+from gossipgroups.reactor.futures import Future
 from gossipgroups.runtime.handle import NodeHandle
 from gossipgroups.runtime.jobs.calls import Drain
-from gossipgroups.transport.reactor.futures import Future
 
 MARGIN = 3.0
 """Seconds to wait beyond a timeout that the gossip loop enforces, while it removes files and flushes logs."""

@@ -20,8 +20,8 @@ from gossipgroups.discovery.threads import MAX_HUNG_CALLS_PER_KEY, TooManyHungCa
 from gossipgroups.discovery.url import SeedList
 from gossipgroups.errors import InvalidValue
 from gossipgroups.green_threads import call_in_application
-from gossipgroups.transport.reactor.futures import Future, wait_for
-from gossipgroups.transport.reactor.loop import call_in
+from gossipgroups.reactor.futures import Future, wait_for
+from gossipgroups.reactor.loop import call_in
 
 Find = Callable[[], Awaitable[SeedList] | SeedList]
 """A user-supplied seed function, sync or async."""

@@ -13,9 +13,9 @@ from gossipgroups.ownership import OwnedKey, Owners
 from gossipgroups.protocol.convergence.view_reports import Report
 from gossipgroups.protocol.groups.view import capabilities_of
 from gossipgroups.protocol.registers import MembershipRegister
+from gossipgroups.reactor.futures import Future
 from gossipgroups.runtime.handle import NodeHandle
 from gossipgroups.runtime.view_feed import FollowGroup, Version
-from gossipgroups.transport.reactor.futures import Future
 
 Records = Mapping[str, MembershipRegister]
 

@@ -13,10 +13,10 @@ from typing import NamedTuple
 
 from gossipgroups.protocol.messaging.answerer import Incoming
 from gossipgroups.protocol.wire.messages import BUSY, GONE
+from gossipgroups.reactor.futures import Future
 from gossipgroups.replies import Target
 from gossipgroups.runtime.jobs.calls import Grant
 from gossipgroups.runtime.routing import NOT_OWNER, STOPPING, Envelope
-from gossipgroups.transport.reactor.futures import Future
 
 Result = tuple[int, bytes]
 """The status and the value of an `Answer`."""

@@ -11,7 +11,7 @@ from gossipgroups.protocol.groups.rules import Command
 from gossipgroups.protocol.keys import KeyRing
 from gossipgroups.protocol.sightings import Sightings
 from gossipgroups.protocol.snapshot import Snapshot
-from gossipgroups.transport.reactor.futures import Future, wait_for
+from gossipgroups.reactor.futures import Future, wait_for
 
 T = TypeVar("T")
 

@@ -29,10 +29,10 @@ from gossipgroups.events import Event
 from gossipgroups.protocol.ids import NodeId
 from gossipgroups.protocol.snapshot import Snapshot
 from gossipgroups.protocol.stats import Stats
+from gossipgroups.reactor.futures import Future
 from gossipgroups.replies import Target
 from gossipgroups.runtime.accepted import Accepted, Registration, Topic
 from gossipgroups.runtime.calls import Call, Operation, Query, Stop
-from gossipgroups.transport.reactor.futures import Future
 
 AnyCall = TypeVar("AnyCall", bound=Call)
 T = TypeVar("T")

@@ -17,6 +17,7 @@ from gossipgroups.protocol.messaging.answerer import Incoming
 from gossipgroups.protocol.messaging.messenger import Messenger
 from gossipgroups.protocol.registers import decode_capabilities
 from gossipgroups.protocol.wire.messages import BUSY, GONE, NO_HANDLER
+from gossipgroups.reactor.futures import Future
 from gossipgroups.replies import Replies, Target
 from gossipgroups.runtime.accepted import Accepted, Topic
 from gossipgroups.runtime.calls import Call, ResultCall
@@ -31,7 +32,6 @@ from gossipgroups.runtime.routing import (
     decode_detail,
     open_envelope,
 )
-from gossipgroups.transport.reactor.futures import Future
 
 MAX_RUNNING = 16
 """The default concurrency of a handler. Each open `ask` allows one more, because it may be waiting for it."""

@@ -21,8 +21,8 @@ from gossipgroups.protocol.ids import decode_name
 from gossipgroups.protocol.messaging import asker
 from gossipgroups.protocol.messaging.messenger import Messenger
 from gossipgroups.protocol.registers import decode_capabilities
+from gossipgroups.reactor.futures import Future
 from gossipgroups.runtime.calls import Call
-from gossipgroups.transport.reactor.futures import Future
 
 ROUTED_TOPIC = ""
 NOT_OWNER = b"it does not run the job or shard, or the key is failing or not in its KeySet"

@@ -13,12 +13,14 @@ import trio
 from gossipgroups.discovery.key_source import KeyFile, ring_of
 from gossipgroups.discovery.names import resolve
 from gossipgroups.discovery.seeds import NamedSeeds, Seeds
-from gossipgroups.error_boundary import ErrorBoundary
+from gossipgroups.error_boundary import ErrorBoundary, tcp_boundary
 from gossipgroups.errors import InvalidValue, SeedsUnreachable, first_exception
 from gossipgroups.logs import logger, report_error
 from gossipgroups.protocol.backoff import backoff
 from gossipgroups.protocol.node import Node
 from gossipgroups.protocol.wire.seal import make_seal
+from gossipgroups.reactor import log_queue
+from gossipgroups.reactor.loop import threadsafe_scheduler
 from gossipgroups.runtime.admin.server import local_socket_boundary, serve_queries
 from gossipgroups.runtime.handle import NodeHandle, crash_error
 from gossipgroups.runtime.joining import first_addresses, join, refresh_seeds
@@ -26,9 +28,7 @@ from gossipgroups.runtime.key_file_watch import follow_keys
 from gossipgroups.runtime.publisher import Publisher
 from gossipgroups.runtime.socket_node import SocketNode
 from gossipgroups.transport.network import Network
-from gossipgroups.transport.reactor import log_queue
-from gossipgroups.transport.reactor.loop import threadsafe_scheduler
-from gossipgroups.transport.tcp.interface import TcpTransport, tcp_boundary
+from gossipgroups.transport.tcp.interface import TcpTransport
 from gossipgroups.transport.udp.advertise import first_address
 from gossipgroups.transport.udp.binding import wildcard_for
 

@@ -19,6 +19,7 @@ from gossipgroups.protocol.groups.rules import Join, LeaveAll
 from gossipgroups.protocol.ids import Address
 from gossipgroups.protocol.keys import KeyRing
 from gossipgroups.protocol.node import Node
+from gossipgroups.reactor.loop import threadsafe_scheduler
 from gossipgroups.runtime.calls import ChangeKeys, GetSightings, Operation, Query, RenewLease, Stop
 from gossipgroups.runtime.drop_log import DropLog
 from gossipgroups.runtime.handle import NodeHandle, crash_error
@@ -31,9 +32,8 @@ from gossipgroups.runtime.publisher import Publisher
 from gossipgroups.runtime.rejoin import Rejoiner
 from gossipgroups.runtime.routing import OwnerCall
 from gossipgroups.runtime.view_feed import FollowGroup
-from gossipgroups.transport.reactor.loop import threadsafe_scheduler, turns_of
-from gossipgroups.transport.reactor.turns import SLACK
 from gossipgroups.transport.tcp.interface import TcpTransport
+from gossipgroups.transport.turns import SLACK, turns_of
 from gossipgroups.transport.udp.advertise import AddressFinder
 from gossipgroups.transport.udp.interface import MAX_BATCH, Datagrams
 

@@ -9,8 +9,8 @@ from weakref import WeakValueDictionary
 from gossipgroups.protocol.convergence.reports import Reports
 from gossipgroups.protocol.convergence.view_reports import Report
 from gossipgroups.protocol.ids import NodeId
+from gossipgroups.reactor.futures import Future
 from gossipgroups.runtime.calls import ResultCall
-from gossipgroups.transport.reactor.futures import Future
 
 
 class Version(NamedTuple):

@@ -17,12 +17,12 @@ import trio
 from gossipgroups.errors import InvalidValue
 from gossipgroups.logs import error_hook
 from gossipgroups.protocol.ids import Address
+from gossipgroups.reactor.futures import Future
 from gossipgroups.testing.network import LOOPBACK, SimulatedNetwork
 from gossipgroups.testing.process import Process
 from gossipgroups.testing.threads.program import ThreadedProgram
 from gossipgroups.testing.threads.turns import here
 from gossipgroups.transport.network import current_network, in_asyncio
-from gossipgroups.transport.reactor.futures import Future
 
 T = TypeVar("T")
 

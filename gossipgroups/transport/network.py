@@ -19,8 +19,8 @@ from gossipgroups.discovery.local_directory import LocalDirectory
 from gossipgroups.discovery.seeds import Resolver, Seeds, SystemResolver
 from gossipgroups.protocol.ids import Address, Random
 from gossipgroups.protocol.keys import Entropy
-from gossipgroups.transport.reactor import thread
-from gossipgroups.transport.reactor.thread import Abandon
+from gossipgroups.reactor import thread
+from gossipgroups.reactor.thread import Abandon
 from gossipgroups.transport.tcp.interface import TcpTransport
 from gossipgroups.transport.tcp.kernel import open_connections
 from gossipgroups.transport.udp.advertise import AddressFinder, OwnAddress

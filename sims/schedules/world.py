@@ -16,7 +16,7 @@ from gossipgroups.plan.bounds import rest_seconds
 from gossipgroups.protocol.ids import Address, NodeId
 from gossipgroups.protocol.keys import Key, KeyRing
 from gossipgroups.testing.medium import BUFFER_BYTES, Line
-from gossipgroups.transport.reactor.turns import SLACK
+from gossipgroups.transport.turns import SLACK
 from gossipgroups.transport.udp.advertise import CHECK_INTERVAL
 from sims.engine import Cost, Process, Simulation, Watcher, address_of, host_of
 from sims.engine.clock import Clock

@@ -27,8 +27,8 @@ from gossipgroups import BlockingCoordinator, get_coordinator
 from gossipgroups.discovery.local_directory import MAX_ENTRIES
 from gossipgroups.protocol.groups.rules import Create
 from gossipgroups.protocol.node import Node
+from gossipgroups.reactor import thread
 from gossipgroups.runtime.calls import Operation, Query
-from gossipgroups.transport.reactor import thread
 from tests.support.waiting import LIMIT, address_of, wait_until
 
 COORDINATOR_COUNT = MAX_ENTRIES + 16

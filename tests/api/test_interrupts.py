@@ -172,9 +172,9 @@ def test_sigint_at_any_line_of_open_coordinator(isolation, check_cleanup):
     modules = (
         "coordinator",
         "api/callbacks",
-        "transport/reactor/thread",
+        "reactor/thread",
         "runtime/runner",
-        "transport/reactor/futures",
+        "reactor/futures",
     )
     prefixes = tuple(f"{LIBRARY}/{module}" for module in modules)
     interrupter = Interrupter(lambda: signal.raise_signal(signal.SIGINT), prefixes)

@@ -19,10 +19,10 @@ import trio
 import gossipgroups as gg
 from gossipgroups.protocol.messaging.asker import Asker
 from gossipgroups.protocol.wire.messages import MAX_MESSAGE, SLOTS
+from gossipgroups.reactor import thread
 from gossipgroups.runtime import messages, routing
 from gossipgroups.runtime.messages import MAX_RUNNING
 from gossipgroups.testing import Line, SimulatedNetwork
-from gossipgroups.transport.reactor import thread
 from tests.support.waiting import LIMIT, wait_until
 
 

@@ -9,7 +9,7 @@ import weakref
 import pytest
 
 import gossipgroups as gg
-from gossipgroups.transport.reactor.futures import Future
+from gossipgroups.reactor.futures import Future
 from tests.support.waiting import LIMIT
 
 

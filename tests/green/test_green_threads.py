@@ -255,7 +255,7 @@ def test_unknown_trio_internals_are_refused(run):
 def test_restarts_leak_no_descriptors_and_leave_trio_usable(run, patch):
     program = """
         import gc, trio
-        from gossipgroups.transport.reactor.futures import Future
+        from gossipgroups.reactor.futures import Future
 
         def descriptors():
             gc.collect()

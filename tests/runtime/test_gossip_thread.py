@@ -9,8 +9,8 @@ import pytest
 import trio
 
 import gossipgroups as gg
-from gossipgroups.transport.reactor import thread
-from gossipgroups.transport.reactor.loop import Loop
+from gossipgroups.reactor import thread
+from gossipgroups.reactor.loop import Loop
 from tests.support.waiting import LIMIT, free_port, wait_until
 
 URL = "gossip:///gossip-thread?preset=local"

@@ -9,11 +9,11 @@ from gossipgroups.config import Config
 from gossipgroups.errors import CoordinatorClosed
 from gossipgroups.protocol.groups.rules import Create
 from gossipgroups.protocol.node import Node
+from gossipgroups.reactor.futures import wait_for
 from gossipgroups.runtime.calls import Operation
 from gossipgroups.runtime.handle import NodeHandle, Settings
 from gossipgroups.runtime.runner import NodeRunner
 from gossipgroups.transport.network import KERNEL
-from gossipgroups.transport.reactor.futures import wait_for
 from tests.support.waiting import LIMIT
 
 SETTINGS = Settings("host-0", "127.0.0.1:0", None, (), "default", Config.local(), 1.0)

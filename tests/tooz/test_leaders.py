@@ -14,9 +14,9 @@ from tooz import coordination
 from tooz.coordination import Hooks
 
 from gossipgroups.blocking import Request
+from gossipgroups.reactor.futures import Future
 from gossipgroups.tooz import GossipDriver
 from gossipgroups.tooz.election import PREFIX, leader
-from gossipgroups.transport.reactor.futures import Future
 from tests.support.waiting import LIMIT, wait_until
 from tests.tooz.site import GROUP, Recorder, Site, ignore, names
 

@@ -19,8 +19,8 @@ from hypothesis import strategies as st
 import gossipgroups
 from gossipgroups import CoordinatorClosed
 from gossipgroups.protocol.node import Node
-from gossipgroups.transport.reactor import turns
-from gossipgroups.transport.reactor.loop import (
+from gossipgroups.reactor import turns
+from gossipgroups.reactor.loop import (
     EMPTY_SOCKET_TTL,
     MAX_STALE_TIMERS,
     Loop,
@@ -176,8 +176,8 @@ def test_flooded_socket_does_not_starve_due_node() -> None:
 @pytest.fixture
 def long_rounds(monkeypatch: pytest.MonkeyPatch) -> None:
     """Make every round pause for calls after each turn."""
-    monkeypatch.setattr("gossipgroups.transport.reactor.loop.CALLS_INTERVAL", 0.0)
-    monkeypatch.setattr("gossipgroups.transport.reactor.loop.OUTGOING_INTERVAL", 0.0)
+    monkeypatch.setattr("gossipgroups.reactor.loop.CALLS_INTERVAL", 0.0)
+    monkeypatch.setattr("gossipgroups.reactor.loop.OUTGOING_INTERVAL", 0.0)
 
 
 @pytest.mark.usefixtures("long_rounds")
@@ -418,7 +418,7 @@ def test_concurrent_shutdown_is_not_mistaken_for_lost_descriptors(monkeypatch: p
         return 0
 
     assert not ending.has_lost_descriptors
-    monkeypatch.setattr("gossipgroups.transport.reactor.loop._inode", close_first)
+    monkeypatch.setattr("gossipgroups.reactor.loop._inode", close_first)
     assert not ending.has_lost_descriptors
     ending._wake_receiver.close()
     ending._selector.close()

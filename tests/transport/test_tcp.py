@@ -15,7 +15,7 @@ import trio
 from gossipgroups.config import Config
 from gossipgroups.protocol.ids import Address
 from gossipgroups.protocol.swim.connections import Attempt, TcpEvent
-from gossipgroups.transport.reactor.loop import host
+from gossipgroups.reactor.loop import host
 from gossipgroups.transport.tcp.binding import open_client
 from gossipgroups.transport.tcp.kernel import MAX_ACCEPTED, KernelConnections, open_connections
 from gossipgroups.transport.udp.binding import open_datagrams

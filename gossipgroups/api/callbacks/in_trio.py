@@ -10,7 +10,7 @@ import trio
 from gossipgroups.api.callbacks.awaiting import AwaitQueues
 from gossipgroups.api.callbacks.dispatcher import Dispatcher
 from gossipgroups.api.handlers import is_exception
-from gossipgroups.transport.reactor.loop import call_in
+from gossipgroups.reactor.loop import call_in
 
 
 async def serve_in_trio(dispatcher: Dispatcher, nursery: trio.Nursery) -> None:

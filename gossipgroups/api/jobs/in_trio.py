@@ -13,10 +13,10 @@ import trio
 from gossipgroups.api.jobs.supervisor import CreateSupervisor
 from gossipgroups.claims.job import Job
 from gossipgroups.errors import first_exception
+from gossipgroups.reactor.futures import wait_for
+from gossipgroups.reactor.loop import call_in
 from gossipgroups.runtime.handle import NodeHandle
 from gossipgroups.runtime.jobs.calls import Grant
-from gossipgroups.transport.reactor.futures import wait_for
-from gossipgroups.transport.reactor.loop import call_in
 
 
 async def run_in_trio(

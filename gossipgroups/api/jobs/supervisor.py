@@ -12,10 +12,10 @@ from gossipgroups.claims.job import Job
 from gossipgroups.errors import CoordinatorClosed
 from gossipgroups.logs import logger, report_error
 from gossipgroups.protocol.ids import decode_name
+from gossipgroups.reactor.futures import Future
 from gossipgroups.runtime.handle import NodeHandle
 from gossipgroups.runtime.jobs.calls import Grant, Offer, Outcome, Release, Respond, Withdraw
 from gossipgroups.runtime.tracing import Revocation, current_tracer
-from gossipgroups.transport.reactor.futures import Future
 
 current_token: ContextVar[int] = ContextVar("gossipgroups.fencing_token")
 

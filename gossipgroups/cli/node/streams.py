@@ -21,7 +21,7 @@ from select import select
 import trio
 
 from gossipgroups.logs import logger
-from gossipgroups.transport.reactor import thread
+from gossipgroups.reactor import thread
 
 MAX_WRITES = 65_536
 """Capacity of an output queue."""

@@ -27,7 +27,7 @@ from gossipgroups.discovery.per_user import (
     trusted_directory,
 )
 from gossipgroups.green_threads import native, native_socket
-from gossipgroups.transport.forks import close_in_child
+from gossipgroups.reactor.forks import close_in_child
 
 VERSION = 1
 """The version of the reply format. See `gossipgroups.runtime.admin.server`."""

@@ -11,8 +11,8 @@ from typing import Literal
 
 from gossipgroups.claims.job import Job
 from gossipgroups.ownership import OwnedKey
+from gossipgroups.reactor.futures import Future
 from gossipgroups.runtime.calls import Call
-from gossipgroups.transport.reactor.futures import Future
 
 Outcome = Literal["returned", "raised", "retried", "cancelled"]
 """How a job ended. "retried" means that it raised, and that its call continues."""

@@ -18,10 +18,10 @@ import trio
 from gossipgroups.api import exit as process_exit
 from gossipgroups.errors import CoordinatorClosed, InvalidValue
 from gossipgroups.logs import report_error, warning_hook
+from gossipgroups.reactor.futures import Future, wait_for
 from gossipgroups.testing.threads.python_internals import current_frame
 from gossipgroups.testing.threads.turns import Simulation, ThreadGroup, VirtualThread
 from gossipgroups.testing.virtual_loop import STOP_GRACE
-from gossipgroups.transport.reactor.futures import Future, wait_for
 
 __tracebackhide__ = True  # pytest shows the program's and the check's frames
 

@@ -26,10 +26,10 @@ import trio
 from gossipgroups.api.reentrancy import may_wait
 from gossipgroups.errors import InvalidValue
 from gossipgroups.logs import error_hook
+from gossipgroups.reactor.thread import is_current as is_gossip_thread
 from gossipgroups.testing.threads import python_internals
 from gossipgroups.testing.virtual_loop import Killed
 from gossipgroups.transport.network import in_simulated_thread
-from gossipgroups.transport.reactor.thread import is_current as is_gossip_thread
 
 STALL_TIMEOUT = 10.0
 """Real seconds without progress in virtual time, after which a run is aborted."""

@@ -8,13 +8,7 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 from typing import Protocol
 
-from gossipgroups.error_boundary import ErrorBoundary
 from gossipgroups.protocol.swim.connections import Attempt, TcpEvent
-
-
-def tcp_boundary(*, strict: bool = False) -> ErrorBoundary:
-    """Return an error boundary for code that handles TCP connections."""
-    return ErrorBoundary("TCP connections", "killed processes may be detected later, by UDP", strict=strict)
 
 
 class TcpTransport(Protocol):

@@ -22,8 +22,8 @@ from gossipgroups.green_threads import native_socket
 from gossipgroups.logs import logger
 from gossipgroups.protocol.ids import Address
 from gossipgroups.protocol.swim.connections import Attempt, TcpEvent
-from gossipgroups.transport.forks import close_in_child
-from gossipgroups.transport.reactor.loop import Loop, current_loop
+from gossipgroups.reactor.forks import close_in_child
+from gossipgroups.reactor.loop import Loop, current_loop
 from gossipgroups.transport.tcp.binding import open_client
 from gossipgroups.transport.tcp.proxy import connect, lacks_mark, mark
 from gossipgroups.transport.udp.interface import Datagrams, family, numeric

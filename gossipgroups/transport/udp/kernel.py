@@ -15,7 +15,7 @@ import time
 import trio
 
 from gossipgroups.protocol.ids import Address
-from gossipgroups.transport.forks import close_in_child
+from gossipgroups.reactor.forks import close_in_child
 from gossipgroups.transport.udp.interface import MAX_BATCH, QUOTED, RECEIVE_BUFFER, numeric
 from gossipgroups.transport.udp.send_reserve import SendReserve
 

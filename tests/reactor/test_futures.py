@@ -9,7 +9,7 @@ import trio
 
 from gossipgroups import Request
 from gossipgroups.api.asyncio_bridge import result_of
-from gossipgroups.transport.reactor.futures import Future, wait_for
+from gossipgroups.reactor.futures import Future, wait_for
 from tests.support.waiting import wait_until
 
 

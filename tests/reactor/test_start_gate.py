@@ -8,8 +8,8 @@ import pytest
 import trio
 from trio.testing import MockClock
 
-from gossipgroups.transport.reactor import thread
-from gossipgroups.transport.reactor.thread import MAX_QUIET_PERIOD, MAX_START_DELAY, QUIET_PERIOD, StartGate
+from gossipgroups.reactor import thread
+from gossipgroups.reactor.thread import MAX_QUIET_PERIOD, MAX_START_DELAY, QUIET_PERIOD, StartGate
 
 
 async def _pass(gaps: list[float]) -> list[tuple[float, float]]:

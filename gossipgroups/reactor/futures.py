@@ -12,7 +12,7 @@ import trio
 
 from gossipgroups.green_threads import new_signal
 from gossipgroups.logs import logger, report_error
-from gossipgroups.transport.reactor.loop import call_in
+from gossipgroups.reactor.loop import call_in
 
 T = TypeVar("T")
 

@@ -10,7 +10,9 @@ from math import inf
 
 import trio
 
+from gossipgroups.reactor.loop import Loop, current_loop
 from gossipgroups.transport.udp.interface import Datagrams
+from gossipgroups.transport.udp.kernel import KernelDatagrams
 
 SLACK = 0.1
 """Timer slack, as a fraction of the probe period. Nodes that share a thread coalesce their wakeups, because a
@@ -88,3 +90,53 @@ class Turns:
         self._error = self._error or error
         self.ended.set()
         self._sleep.cancel()
+
+
+class SharedTurns(Turns):
+    """Schedules one node's turns on the shared gossip loop."""
+
+    def __init__(
+        self, loop: Loop, datagrams: KernelDatagrams, turn: Callable[[], float], slack: float
+    ) -> None:
+        super().__init__(datagrams, turn)
+        self._socket = datagrams
+        self.descriptor = datagrams.descriptor
+        self.queued = inf
+        self._loop = loop
+        self._slack = slack
+
+    @property
+    def slack(self) -> float:  # noqa: D102
+        return self._slack if self._loop.shared else 0.0
+
+    @property
+    def lag(self) -> float:  # noqa: D102
+        return self._loop.lag if self._loop.shared else 0.0
+
+    async def wait(self) -> None:  # noqa: D102
+        self._loop.add(self)
+        try:
+            await self.ended.wait()
+        finally:
+            self.ended.set()
+            self._loop.remove(self)
+
+    def read(self) -> None:  # noqa: D102
+        self._socket.woken = True
+        self.run_guarded()
+
+    def time_out(self, is_socket_empty: bool) -> None:  # noqa: D102
+        self._socket.is_empty = is_socket_empty
+        self.run_guarded()
+
+    def reschedule(self) -> None:  # noqa: D102
+        if not self.ended.is_set():  # a stopped node runs no turns, so it would stay due forever
+            self._loop.expect(self)
+
+
+def turns_of(datagrams: Datagrams, turn: Callable[[], float], slack: float) -> Turns:
+    """Return a turn scheduler for a node, using the shared loop when in the gossip thread."""
+    loop = current_loop.get()
+    if loop is not None and isinstance(datagrams, KernelDatagrams):
+        return SharedTurns(loop, datagrams, turn, slack)
+    return Turns(datagrams, turn)

@@ -9,7 +9,7 @@ from contextlib import contextmanager
 import pytest
 
 from gossipgroups import get_coordinator
-from gossipgroups.transport.reactor import log_queue, thread
+from gossipgroups.reactor import log_queue, thread
 from tests.support.waiting import LIMIT, wait_until
 
 URL = "gossip:///log-queue?preset=local"

@@ -28,10 +28,10 @@ from gossipgroups.green_threads import (
     threading_hub,
 )
 from gossipgroups.logs import deferred_logging, logger
-from gossipgroups.transport.forks import close_owned, socket_owner
-from gossipgroups.transport.reactor import log_queue
-from gossipgroups.transport.reactor.futures import Future
-from gossipgroups.transport.reactor.loop import Loop, current_loop, host
+from gossipgroups.reactor import log_queue
+from gossipgroups.reactor.forks import close_owned, socket_owner
+from gossipgroups.reactor.futures import Future
+from gossipgroups.reactor.loop import Loop, current_loop, host
 from gossipgroups.trio_internals import unpatch_trio
 
 QUIET_PERIOD, MAX_QUIET_PERIOD = 0.002, 0.05

@@ -11,7 +11,7 @@ from functools import partial
 import trio
 
 from gossipgroups.logs import deferred_logging, logger
-from gossipgroups.transport.reactor.futures import Future, wait_for
+from gossipgroups.reactor.futures import Future, wait_for
 
 MAX_RECORDS = 10_000
 """Capacity of the queue. Further records are dropped and counted."""

@@ -19,16 +19,13 @@ from heapq import heapify, heappop, heappush, heapreplace
 from itertools import count
 from math import inf
 from selectors import EVENT_READ, BaseSelector, SelectorKey
-from typing import Any
+from typing import Any, Protocol
 
 import trio
 
+from gossipgroups.error_boundary import tcp_boundary
 from gossipgroups.errors import InvalidValue
 from gossipgroups.green_threads import native, thread_patcher
-from gossipgroups.transport.reactor.turns import Turns
-from gossipgroups.transport.tcp.interface import tcp_boundary
-from gossipgroups.transport.udp.interface import Datagrams
-from gossipgroups.transport.udp.kernel import KernelDatagrams
 from gossipgroups.trio_internals import rearm_guest
 
 Enter = Callable[[Callable[[], object]], object]
@@ -49,43 +46,19 @@ MAX_STALE_TIMERS = 64
 """Timer heap entries allowed, beyond two per node, before stale ones are purged."""
 
 
-class SharedTurns(Turns):
-    """Schedules one node's turns on the shared gossip loop."""
+class Scheduled(Protocol):
+    """A node that the loop runs when its socket is readable, and at the time `due`."""
 
-    def __init__(
-        self, loop: Loop, datagrams: KernelDatagrams, turn: Callable[[], float], slack: float
-    ) -> None:
-        super().__init__(datagrams, turn)
-        self.datagrams = datagrams
-        self.queued = inf
-        """The time of this node's earliest entry in the timer heap, or infinity."""
-        self._loop = loop
-        self._slack = slack
-
-    @property
-    def slack(self) -> float:  # noqa: D102
-        return self._slack if self._loop.shared else 0.0
-
-    @property
-    def lag(self) -> float:  # noqa: D102
-        return self._loop.lag if self._loop.shared else 0.0
-
-    async def wait(self) -> None:  # noqa: D102
-        self._loop.add(self)
-        try:
-            await self.ended.wait()
-        finally:
-            self.ended.set()
-            self._loop.remove(self)
+    due: float
+    queued: float
+    """The time of this node's earliest entry in the timer heap, or infinity."""
+    descriptor: int
 
     def read(self) -> None:
         """Run a turn because the socket is readable."""
-        self.datagrams.woken = True
-        self.run_guarded()
 
-    def reschedule(self) -> None:  # noqa: D102
-        if not self.ended.is_set():  # a stopped node runs no turns, so it would stay due forever
-            self._loop.expect(self)
+    def time_out(self, is_socket_empty: bool) -> None:
+        """Run a turn because it is due."""
 
 
 class Loop:
@@ -100,7 +73,7 @@ class Loop:
         self._selector: BaseSelector = native("selectors").DefaultSelector()
         self._ready: set[int] = set()
         """The descriptors that are ready in this round and still registered."""
-        self._queue: list[tuple[float, int, SharedTurns]] = []
+        self._queue: list[tuple[float, int, Scheduled]] = []
         """The timer heap. Stale entries, for stopped or postponed nodes, are removed lazily."""
         self._number = count()
         self._nodes = 0
@@ -226,19 +199,19 @@ class Loop:
         with suppress(KeyError):
             self._ready.discard(self._selector.unregister(sock).fd)
 
-    def add(self, node: SharedTurns) -> None:
+    def add(self, node: Scheduled) -> None:
         """Start scheduling a node."""
-        self._selector.register(node.datagrams.descriptor, EVENT_READ, node.read)
+        self._selector.register(node.descriptor, EVENT_READ, node.read)
         self._nodes += 1
 
-    def remove(self, node: SharedTurns) -> None:
+    def remove(self, node: Scheduled) -> None:
         """Stop scheduling a node. Its socket must still be open."""
         # Closing the socket is not enough, because a child process shares it between fork and exec.
-        self._ready.discard(self._selector.unregister(node.datagrams.descriptor).fd)
+        self._ready.discard(self._selector.unregister(node.descriptor).fd)
         self._nodes -= 1
         node.due = node.queued = inf
 
-    def expect(self, node: SharedTurns) -> None:
+    def expect(self, node: Scheduled) -> None:
         """Schedule a turn at `node.due`."""
         if node.due < node.queued:
             node.queued = node.due
@@ -294,10 +267,9 @@ class Loop:
         # Timers first. Otherwise some nodes would receive replies sent in this round and get a step ahead, so
         # that nodes started together would join in waves.
         for node in self._due(started):
-            if node.datagrams.descriptor not in self._ready:
+            if node.descriptor not in self._ready:
                 # In a long round, an awaited ack may have arrived since the select.
-                node.datagrams.is_empty = self._now() - started < EMPTY_SOCKET_TTL
-                node.run_guarded()
+                node.time_out(self._now() - started < EMPTY_SOCKET_TTL)
                 self._interrupt_if_due()
         for key, _events in ready:
             if key.fd in self._ready and not ended():
@@ -324,9 +296,9 @@ class Loop:
             with suppress(RuntimeError):  # the target loop has finished
                 enter(partial(_call_all, functions))
 
-    def _due(self, now: float) -> list[SharedTurns]:
+    def _due(self, now: float) -> list[Scheduled]:
         """Pop and return the nodes that are due."""
-        due: list[SharedTurns] = []
+        due: list[Scheduled] = []
         while self._next_due() <= now:
             node = heappop(self._queue)[2]
             node.queued = inf
@@ -426,11 +398,3 @@ def threadsafe_scheduler() -> Callable[[Callable[[], object]], None]:
     """Return a thread-safe function that schedules calls in the current trio run."""
     loop = current_loop.get()
     return trio.lowlevel.current_trio_token().run_sync_soon if loop is None else loop.call
-
-
-def turns_of(datagrams: Datagrams, turn: Callable[[], float], slack: float) -> Turns:
-    """Return a turn scheduler for a node, using the shared loop when in the gossip thread."""
-    loop = current_loop.get()
-    if loop is not None and isinstance(datagrams, KernelDatagrams):
-        return SharedTurns(loop, datagrams, turn, slack)
-    return Turns(datagrams, turn)
