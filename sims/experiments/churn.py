@@ -19,8 +19,8 @@ from gossipgroups.simulator.tables import Cell, Table
 from gossipgroups.testing.medium import HEADER_BYTES, Line
 from sims.engine import Process, Simulation, address_of
 from sims.experiments.experiment import Experiment, Row, Scale, main
-from sims.loopback.figures import quantile
 from sims.measures.changes import Changes
+from sims.measures.quantile import quantile
 from sims.measures.rows import number
 
 if TYPE_CHECKING:

@@ -17,12 +17,12 @@ from gossipgroups.testing.medium import Line
 from sims.engine import Process, Simulation
 from sims.experiments.detection import LATENCIES
 from sims.experiments.experiment import Experiment, Row, Scale, main
-from sims.loopback.figures import quantile
 from sims.measures.accused import Accused
 from sims.measures.cluster import join_all, make_whole, start_nodes
 from sims.measures.crashes import follow_crash
 from sims.measures.first_ping import FirstPing
 from sims.measures.leaves import Leaves
+from sims.measures.quantile import quantile
 from sims.measures.rows import grouped, numbers
 
 if TYPE_CHECKING:

@@ -17,11 +17,11 @@ from gossipgroups.testing.latency import Latency, LogNormal, Uniform
 from gossipgroups.testing.medium import CALM, Line
 from sims.engine import Process, Simulation, address_of
 from sims.experiments.experiment import Experiment, Row, Scale, main
-from sims.loopback.figures import quantile
 from sims.measures.accused import Accused
 from sims.measures.cluster import join_all, make_whole, start_nodes
 from sims.measures.crashes import follow_crash
 from sims.measures.leaves import Leaves
+from sims.measures.quantile import quantile
 from sims.measures.rows import grouped, number, numbers
 
 if TYPE_CHECKING:

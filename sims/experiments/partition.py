@@ -19,8 +19,8 @@ from gossipgroups.protocol.groups.rules import Command, Create, Delete, Join, Le
 from gossipgroups.simulator.tables import Table
 from sims.engine import Process, Simulation, Watcher
 from sims.experiments.experiment import Experiment, Row, Scale, main
-from sims.loopback.figures import quantile
 from sims.measures.cluster import NOTHING, is_whole, join_all, make_whole, start_nodes
+from sims.measures.quantile import quantile
 from sims.measures.rows import number, numbers
 
 if TYPE_CHECKING:

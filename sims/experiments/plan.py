@@ -20,11 +20,11 @@ from gossipgroups.testing.medium import HEADER_BYTES, Line
 from sims.engine import Process, Simulation, address_of
 from sims.experiments.detection import LATENCIES
 from sims.experiments.experiment import Experiment, Row, Scale, main
-from sims.loopback.figures import quantile
 from sims.measures.cluster import join_all, make_whole, start_nodes
 from sims.measures.crashes import follow_crash
 from sims.measures.leaves import Leaves
 from sims.measures.memory import held_bytes
+from sims.measures.quantile import quantile
 from sims.measures.rows import grouped, number
 from sims.measures.settling import Settlings
 

@@ -11,13 +11,13 @@ import sys
 
 import trio
 
-from sims.loopback.cluster import WorkerFailed
 from sims.loopback.faults import fault_steps, measure_faults
 from sims.loopback.figures import Figure
 from sims.loopback.options import CLUSTER_PHASES, Options, parse
 from sims.loopback.phases import measure, steps
-from sims.loopback.progress import open_progress
 from sims.loopback.report import as_object, heading, rows, table, verdict
+from sims.processes.cluster import WorkerFailed
+from sims.processes.progress import open_progress
 
 
 async def _run(options: Options) -> dict[str, Figure]:

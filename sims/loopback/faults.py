@@ -12,16 +12,16 @@ from collections.abc import Callable, Iterable, Sequence
 
 import trio
 
-from sims.loopback.cluster import WORKER_TIMEOUT, Cluster
 from sims.loopback.figures import Blocked, Figure, Skipped, Split, Stopped
 from sims.loopback.flood import measure_flood
 from sims.loopback.group import GRACE, NAMES, changed, group_of
 from sims.loopback.hostile.measure import measure_hostile
-from sims.loopback.ledger import Change, Record
-from sims.loopback.namespaces import Network, open_network, unavailable_reason
 from sims.loopback.options import FAULT_PHASES, HOSTILE, ROTATION, Options
-from sims.loopback.progress import Progress
 from sims.loopback.rotation import measure_rotation
+from sims.processes.cluster import WORKER_TIMEOUT, Cluster
+from sims.processes.ledger import Change, Record
+from sims.processes.namespaces import Network, open_network, unavailable_reason
+from sims.processes.progress import Progress
 
 SIDES = (3, 2)
 

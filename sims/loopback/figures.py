@@ -7,16 +7,11 @@ callback was missed.
 from __future__ import annotations
 
 import statistics
-from collections.abc import Iterable, Sequence
+from collections.abc import Sequence
 from dataclasses import dataclass, field
 
-from sims.loopback.ledger import Change, Record
-
-
-def quantile(values: Iterable[float], fraction: float) -> float | None:
-    """Return the nearest-rank quantile, or `None` if there are no values."""
-    ordered = sorted(values)
-    return ordered[int(fraction * (len(ordered) - 1) + 0.5)] if ordered else None
+from sims.measures.quantile import quantile
+from sims.processes.ledger import Change, Record
 
 
 @dataclass(frozen=True, slots=True)

@@ -17,10 +17,10 @@ from pathlib import Path
 import trio
 
 from gossipgroups import Key, KeyFile, KeyRing
-from sims.loopback.cluster import ROOT, WORKER_TIMEOUT, Cluster
 from sims.loopback.figures import Flood, Rounds
 from sims.loopback.group import GRACE, NAMES, changed, group_of
 from sims.loopback.options import Options
+from sims.processes.cluster import ROOT, WORKER_TIMEOUT, Cluster
 
 FLOODED = NAMES[0]
 

@@ -9,9 +9,9 @@ from typing import Any
 
 import trio
 
-from sims.loopback.cluster import WORKER_TIMEOUT, Cluster, WorkerFailed, open_cluster
-from sims.loopback.ledger import Change
 from sims.loopback.options import Options
+from sims.processes.cluster import WORKER_TIMEOUT, Cluster, WorkerFailed, open_cluster
+from sims.processes.ledger import Change
 
 NAMES = [f"node-{index}" for index in range(5)]
 GRACE = 5.0

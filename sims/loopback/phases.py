@@ -13,11 +13,11 @@ from collections.abc import Sequence
 import trio
 
 from gossipgroups.config import PRESETS
-from sims.loopback.cluster import WORKER_TIMEOUT, Cluster, WorkerFailed, open_cluster
 from sims.loopback.figures import Figure, Idle, Memory, Rounds, Start, Strays
-from sims.loopback.ledger import Change
 from sims.loopback.options import Options
-from sims.loopback.progress import Progress
+from sims.processes.cluster import WORKER_TIMEOUT, Cluster, WorkerFailed, open_cluster
+from sims.processes.ledger import Change
+from sims.processes.progress import Progress
 
 VICTIM = "victim"
 """The coordinator to kill with `--in-process`, and the only one in a separate process."""

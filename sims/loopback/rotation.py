@@ -21,10 +21,10 @@ from gossipgroups import Key, KeyFile, KeyRing
 from gossipgroups.discovery.url import parse_endpoint
 from gossipgroups.protocol.wire.header import HEADER_BYTES
 from gossipgroups.protocol.wire.seal import make_seal
-from sims.loopback.cluster import WORKER_TIMEOUT, Cluster
 from sims.loopback.figures import Rotation
 from sims.loopback.group import GRACE, group_of
 from sims.loopback.options import Options
+from sims.processes.cluster import WORKER_TIMEOUT, Cluster
 
 POLL_INTERVAL = 0.1
 """Seconds between polls of the nodes' key ids."""

@@ -13,7 +13,7 @@ from typing import NamedTuple
 from gossipgroups.protocol.ids import Address
 from gossipgroups.testing.medium import HEADER_BYTES
 from sims.engine import Process, Simulation, Watcher
-from sims.loopback.figures import quantile
+from sims.measures.quantile import quantile
 
 
 class Rate(NamedTuple):

@@ -14,9 +14,9 @@ import click
 import rich
 import trio
 
-from sims.loopback.progress import Progress, open_progress
 from sims.partitioner.measure import CHANGE_SECONDS, Result, churn, failover
 from sims.partitioner.seed import running_seed
+from sims.processes.progress import Progress, open_progress
 
 Measure = Callable[[str, Progress], Awaitable[Result]]
 

@@ -8,9 +8,9 @@ from dataclasses import dataclass
 import trio
 
 from gossipgroups.simulator.tables import Table
-from sims.loopback.figures import quantile
-from sims.loopback.progress import Progress
+from sims.measures.quantile import quantile
 from sims.partitioner.crew import open_crew, problems
+from sims.processes.progress import Progress
 
 MEMBERS = 3
 MIN_MEMBERS, MAX_MEMBERS = 2, 8

@@ -15,13 +15,13 @@ import trio
 from rich.console import Console
 
 from gossipgroups.errors import first_exception
-from sims.loopback.cluster import WorkerFailed
-from sims.loopback.namespaces import unavailable_reason
-from sims.loopback.progress import open_progress
 from sims.peers.phases import PHASES, Options, Samples, measure, steps
 from sims.peers.report import Report
 from sims.peers.systems import PEERS, System, find
 from sims.peers.versions import UnusableVersion, open_versions
+from sims.processes.cluster import WorkerFailed
+from sims.processes.namespaces import unavailable_reason
+from sims.processes.progress import open_progress
 
 HELP = """Compare gossipgroups with Serf and kinship, with one node per process. Takes about six minutes.
 

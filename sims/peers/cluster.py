@@ -21,12 +21,12 @@ from typing import Any
 
 import trio
 
-from sims.loopback.cluster import ROOT, WORKER_TIMEOUT, WorkerFailed, WorkerProcess
-from sims.loopback.ledger import Ledger, Record
 from sims.peers.adapters import DELIVERED, JOINED, LEFT
 from sims.peers.hosts import Host, open_hosts
 from sims.peers.systems import System
 from sims.peers.worker import BATCHING
+from sims.processes.cluster import ROOT, WORKER_TIMEOUT, WorkerFailed, WorkerProcess
+from sims.processes.ledger import Ledger, Record
 
 POLL_INTERVAL = 0.25
 AGREEMENT_TIMEOUT = 150.0

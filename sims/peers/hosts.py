@@ -10,8 +10,8 @@ from itertools import count
 
 import trio
 
-from sims.loopback.namespaces import PORT, Network
 from sims.peers.ports import free_port
+from sims.processes.namespaces import PORT, Network
 
 _ports = count(PORT)
 

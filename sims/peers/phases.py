@@ -16,10 +16,10 @@ from functools import partial
 
 import trio
 
-from sims.loopback.progress import Progress
 from sims.peers import usage
 from sims.peers.cluster import Cluster, open_cluster
 from sims.peers.systems import SUBJECT, System
+from sims.processes.progress import Progress
 
 PROBE_PERIOD = 1.0
 """The default of all three systems, in seconds."""

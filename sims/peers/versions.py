@@ -12,8 +12,8 @@ from contextlib import contextmanager
 from pathlib import Path
 from zipfile import ZipFile
 
-from sims.loopback.cluster import ROOT
 from sims.peers.systems import PEERS, SUBJECT, VERSION_TIMEOUT, System
+from sims.processes.cluster import ROOT
 
 DESCRIBE = """
 import json, sys

@@ -1,4 +1,4 @@
-"""Runs one node of one system, and serves the JSON-lines protocol of `sims.loopback.worker`.
+"""Runs one node of one system, and serves the JSON-lines protocol of `sims.processes.worker`.
 
 It needs only the standard library and its system. At the end of its input it kills its own process group, so
 that neither it nor a Serf agent outlives the controller.

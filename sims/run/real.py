@@ -31,9 +31,9 @@ from gossipgroups.simulator.views import Views
 from gossipgroups.testing.history import JobChange, JobName, ProcessChange
 from gossipgroups.testing.medium import HEADER_BYTES
 from gossipgroups.testing.page.lanes import Lanes
-from sims.loopback.cluster import WORKER_TIMEOUT, Cluster, WorkerFailed, WorkerProcess, open_cluster
-from sims.loopback.ledger import GROUP_KINDS, Record
-from sims.loopback.namespaces import Network, open_network, unavailable_reason
+from sims.processes.cluster import WORKER_TIMEOUT, Cluster, WorkerFailed, WorkerProcess, open_cluster
+from sims.processes.ledger import GROUP_KINDS, Record
+from sims.processes.namespaces import Network, open_network, unavailable_reason
 from sims.run.simulate import simulate
 
 MAX_PROCESSES = 64

@@ -14,8 +14,8 @@ from rich.console import Console
 
 from gossipgroups.config import PRESETS
 from gossipgroups.simulator.tables import Table
-from sims.loopback.cluster import WorkerFailed
-from sims.loopback.progress import open_progress
+from sims.processes.cluster import WorkerFailed
+from sims.processes.progress import open_progress
 from sims.soak import real, virtual
 from sims.soak.growth import MIN_SAMPLES
 

@@ -18,11 +18,11 @@ import trio
 
 from gossipgroups import Key, KeyFile, KeyRing
 from gossipgroups.simulator.tables import Cell, Table
-from sims.loopback.cluster import WORKER_TIMEOUT, Cluster
 from sims.loopback.group import GRACE, NAMES, group_of
 from sims.loopback.options import Options
-from sims.loopback.progress import Progress
-from sims.loopback.worker import GROUP
+from sims.processes.cluster import WORKER_TIMEOUT, Cluster
+from sims.processes.progress import Progress
+from sims.processes.worker import GROUP
 from sims.soak.growth import Tolerance, Verdict, judge, table
 
 GROUPS = [GROUP, *(f"soak-{number}" for number in range(3))]

@@ -10,11 +10,11 @@ from collections import Counter
 import pytest
 import trio
 
-from sims.loopback.cluster import WORKER_TIMEOUT
 from sims.peers import usage
 from sims.peers.cluster import open_cluster
 from sims.peers.systems import SUBJECT, System
 from sims.peers.worker import BATCHING
+from sims.processes.cluster import WORKER_TIMEOUT
 
 CONCURRENCY, VALUE_SIZE = 4, 1000
 MAX_GROWTH_MIB = 1.0

@@ -22,9 +22,9 @@ from sims.loopback.hostile import measure
 from sims.loopback.hostile.packets import PacketBuilder, flood_of
 from sims.loopback.hostile.scene import Source
 from sims.loopback.hostile.wire import packet, udp
-from sims.loopback.namespaces import unavailable_reason
 from sims.loopback.options import Options, parse
 from sims.loopback.report import rows
+from sims.processes.namespaces import unavailable_reason
 from tests.support.nodes import an_address, an_id
 
 SMALL = Options(phases=("hostile",), preset="local", seconds=0.6, rate=500, bound=60, limit=10)
@@ -54,7 +54,7 @@ def faulty(tmp_path: Path, patch: str) -> tuple[str, ...]:
         "from gossipgroups.protocol.wire.window import Window\n"
         f"{patch}\n"
         "sys.argv = ['worker', *sys.argv[-2:]]\n"
-        "runpy.run_module('sims.loopback.worker', run_name='__main__')\n"
+        "runpy.run_module('sims.processes.worker', run_name='__main__')\n"
     )
     return sys.executable, str(path)
 

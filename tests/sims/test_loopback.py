@@ -15,13 +15,14 @@ from typing import Any
 import pytest
 import trio
 
-from sims.loopback.cluster import WorkerProcess
-from sims.loopback.figures import Rotation, Rounds, Start, quantile
+from sims.loopback.figures import Rotation, Rounds, Start
 from sims.loopback.flooder import flood
 from sims.loopback.group import group_of
-from sims.loopback.ledger import Ledger, Record
 from sims.loopback.options import CLUSTER_PHASES, Options, parse
 from sims.loopback.report import rows, verdict
+from sims.measures.quantile import quantile
+from sims.processes.cluster import WorkerProcess
+from sims.processes.ledger import Ledger, Record
 
 ROOT = Path(__file__).parents[2]
 SMALL = ["--nodes=3", "--rounds=1", "--preset=local", "--drain=0.2", "--window=0.5", "--limit=20", "--json"]

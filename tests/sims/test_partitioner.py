@@ -10,10 +10,10 @@ from typing import Any
 import pytest
 import trio
 
-from sims.loopback.progress import Progress
 from sims.partitioner.crew import Member, open_crew, problems
 from sims.partitioner.measure import churn, failover
 from sims.partitioner.seed import running_seed
+from sims.processes.progress import Progress
 
 SEED = 1
 

@@ -17,7 +17,6 @@ from pathlib import Path
 import pytest
 from click.testing import CliRunner
 
-from sims.loopback.namespaces import unavailable_reason
 from sims.peers import usage
 from sims.peers.__main__ import main
 from sims.peers.cluster import open_cluster
@@ -25,6 +24,7 @@ from sims.peers.phases import Options
 from sims.peers.report import Report
 from sims.peers.systems import PEERS, SUBJECT, System, find
 from sims.peers.versions import UnusableVersion, open_versions
+from sims.processes.namespaces import unavailable_reason
 
 ROOT = Path(__file__).parents[2]
 COMMAND = [sys.executable, "-m", "sims.peers", "--nodes=2", "--rounds=1", "--drain=0.1"]

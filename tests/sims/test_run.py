@@ -23,7 +23,7 @@ from gossipgroups.simulator.views import Views
 from gossipgroups.testing.latency import Uniform
 from sims import replay as replay_command
 from sims.__main__ import SCRIPTS, main
-from sims.loopback.namespaces import unavailable_reason
+from sims.processes.namespaces import unavailable_reason
 from sims.run import speedup
 from sims.run.command import run
 from sims.run.real import unsupported
@@ -440,7 +440,7 @@ def test_every_script_is_listed() -> None:
         if '__name__ == "__main__"' in file.read_text("utf-8")
     }
     subprocesses = {
-        "sims.loopback.worker",
+        "sims.processes.worker",
         "sims.loopback.flooder",
         "sims.partitioner.worker",
         "sims.peers.worker",

@@ -10,7 +10,7 @@ import pytest
 from click.testing import CliRunner
 
 from gossipgroups.protocol.convergence.tracker import Convergence
-from sims.loopback.progress import Progress
+from sims.processes.progress import Progress
 from sims.soak import real
 from sims.soak.__main__ import main
 from sims.soak.graph import bytes_of, tables_of

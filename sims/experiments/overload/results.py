@@ -9,7 +9,7 @@ from gossipgroups.config import Config
 from gossipgroups.simulator.tables import Cell, Table
 from sims.experiments.experiment import Row
 from sims.experiments.overload.run import quiet_bound, trust_bound
-from sims.loopback.figures import quantile
+from sims.measures.quantile import quantile
 from sims.measures.rows import grouped, number, numbers
 
 if TYPE_CHECKING:

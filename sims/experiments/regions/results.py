@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING
 
 from gossipgroups.simulator.tables import Cell, Table
 from sims.experiments.experiment import Row
-from sims.loopback.figures import quantile
+from sims.measures.quantile import quantile
 from sims.measures.rows import grouped, number, numbers
 
 if TYPE_CHECKING:

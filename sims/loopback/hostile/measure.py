@@ -24,8 +24,8 @@ from sims.loopback.hostile.churn import FLOODED, Churn
 from sims.loopback.hostile.relay import free_addresses, relaying
 from sims.loopback.hostile.replays import replay
 from sims.loopback.hostile.scene import Scene
-from sims.loopback.namespaces import open_network, unavailable_reason
 from sims.loopback.options import Options
+from sims.processes.namespaces import open_network, unavailable_reason
 
 SIDES = (len(NAMES), 2)
 """Hosts on each bridge: the cluster on one, the attacker and the spoofed bystander on the other."""

@@ -17,8 +17,8 @@ from typing import Any
 
 import trio
 
-from sims.loopback.ledger import Ledger, Record
-from sims.loopback.worker import GROUP
+from sims.processes.ledger import Ledger, Record
+from sims.processes.worker import GROUP
 
 ROOT = Path(__file__).parents[2]
 WORKER_TIMEOUT = 120.0
@@ -132,7 +132,7 @@ class Cluster:
                     *prefix[index % len(prefix)],
                     sys.executable,
                     "-m",
-                    "sims.loopback.worker",
+                    "sims.processes.worker",
                     *self._arguments,
                 ],
                 stdin=subprocess.PIPE,

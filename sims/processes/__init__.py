@@ -1,0 +1,1 @@
+"""The harness that benchmarks share: worker processes, their reports, and network namespaces."""
