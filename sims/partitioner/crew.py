@@ -6,18 +6,16 @@ Only processes started here are signalled, and all are killed when the block exi
 from __future__ import annotations
 
 import itertools
-import json
-import subprocess
-import sys
 import time
 from collections.abc import AsyncIterator, Iterable
 from contextlib import asynccontextmanager, suppress
 from dataclasses import dataclass, field
-from pathlib import Path
+from typing import Any
 
 import trio
 
-ROOT = Path(__file__).parents[2]
+from sims.processes.cluster import read_messages, spawn
+
 LIMIT = 120.0
 """Seconds to wait for the rings to converge."""
 
@@ -52,12 +50,7 @@ class Crew:
         """Start one more member. It reports its ring once it has joined."""
         name = f"member-{next(self._numbers)}"
         url, poll = self._arguments
-        process = await trio.lowlevel.open_process(
-            [sys.executable, "-m", "sims.partitioner.worker", url, name, "partitioned", str(poll)],
-            stdin=subprocess.PIPE,
-            stdout=subprocess.PIPE,
-            cwd=ROOT,
-        )
+        process = await spawn("sims.partitioner.worker", (url, name, "partitioned", str(poll)))
         member = Member(name, process)
         self.live.append(member)
         self.all.append(member)
@@ -98,17 +91,14 @@ class Crew:
                 member.problems.append(f"{member.name} was asked to stop but did not exit within {LIMIT:g} s")
 
     async def _listen(self, member: Member) -> None:
-        assert member.process.stdout is not None
-        buffered = b""
-        with suppress(trio.BrokenResourceError, trio.ClosedResourceError):
-            async for chunk in member.process.stdout:
-                *lines, buffered = (buffered + chunk).split(b"\n")
-                for report in map(json.loads, lines):
-                    if member.ring != frozenset(report["ring"]):
-                        member.ring, member.at = frozenset(report["ring"]), report["at"]
-                    if report["trouble"]:
-                        member.problems.append(f"{member.name}: {report['trouble']}")
-                self._changed.set()
+        def record(report: dict[str, Any]) -> None:
+            if member.ring != frozenset(report["ring"]):
+                member.ring, member.at = frozenset(report["ring"]), report["at"]
+            if report["trouble"]:
+                member.problems.append(f"{member.name}: {report['trouble']}")
+            self._changed.set()
+
+        await read_messages(member.process, record)
         status = await member.process.wait()
         if member in self.live:
             member.problems.append(f"{member.name} exited with status {status}")

@@ -10,7 +10,7 @@ import json
 import signal
 import subprocess
 import sys
-from collections.abc import AsyncIterator, Sequence
+from collections.abc import AsyncIterator, Callable, Sequence
 from contextlib import asynccontextmanager, suppress
 from pathlib import Path
 from typing import Any
@@ -27,6 +27,23 @@ WORKER_TIMEOUT = 120.0
 
 class WorkerFailed(Exception):
     """A worker returned an error, exited or timed out."""
+
+
+async def spawn(module: str, arguments: Sequence[str], prefix: Sequence[str] = ()) -> trio.Process:
+    """Run a module of this checkout with pipes for its input and output, behind a command prefix."""
+    command = [*prefix, sys.executable, "-m", module, *arguments]
+    return await trio.lowlevel.open_process(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, cwd=ROOT)
+
+
+async def read_messages(process: trio.Process, handle: Callable[[dict[str, Any]], None]) -> None:
+    """Pass each line of JSON that a process writes to `handle`, until it exits."""
+    assert process.stdout is not None
+    buffered = b""
+    with suppress(trio.BrokenResourceError, trio.ClosedResourceError):
+        async for chunk in process.stdout:
+            *lines, buffered = (buffered + chunk).split(b"\n")
+            for line in lines:
+                handle(json.loads(line))
 
 
 class WorkerProcess:
@@ -73,15 +90,7 @@ class WorkerProcess:
 
     async def read(self) -> None:
         """Dispatch the worker's output until it exits."""
-        assert self._process.stdout is not None
-        buffered = bytearray()
-        with suppress(trio.BrokenResourceError, trio.ClosedResourceError):
-            async for chunk in self._process.stdout:
-                buffered += chunk
-                *lines, rest = buffered.split(b"\n")
-                buffered = bytearray(rest)
-                for line in lines:
-                    self._enter(json.loads(line))
+        await read_messages(self._process, self._enter)
         self._ended = True
         self._ready.set()
         for answers in self._replies.values():
@@ -127,18 +136,7 @@ class Cluster:
         """Start worker processes, cycling through the command prefixes in `prefix`."""
         workers = []
         for index in range(count):
-            process = await trio.lowlevel.open_process(
-                [
-                    *prefix[index % len(prefix)],
-                    sys.executable,
-                    "-m",
-                    "sims.processes.worker",
-                    *self._arguments,
-                ],
-                stdin=subprocess.PIPE,
-                stdout=subprocess.PIPE,
-                cwd=ROOT,
-            )
+            process = await spawn("sims.processes.worker", self._arguments, prefix[index % len(prefix)])
             worker = WorkerProcess(process, self.ledger)
             self.workers.append(worker)
             workers.append(worker)
