@@ -8,42 +8,48 @@ from sims.run.command import run
 
 PROGRAM = "python -m sims"
 SCRIPTS = {
-    "sims run": "simulate your own scenario; start here",
-    "sims.run.real": "compare a scenario with real processes",
-    "sims.run.speedup": "compare a scenario's CPU time with sims.replay",
-    "sims.explore": "search fault schedules for protocol bugs",
-    "sims.replay": "trace a schedule and check all invariants",
-    "sims.endurance": "run coordinators under faults for days",
-    "sims.soak": "detect leaks under sustained load",
-    "sims.fuzz": "feed malformed datagrams to nodes",
-    "sims.fuzz.guided": "fuzz with coverage guidance",
-    "sims.fuzz.corpus": "record the fuzzer's corpus",
-    "sims.loopback": "benchmark real processes on this machine",
-    "sims.peers": "compare with Serf and kinship",
-    "sims.partitioner": "benchmark tooz partitioners",
-    "sims.bulk": "benchmark thousands of concurrent joins",
-    "sims.cost": "measure the CPU time per datagram",
-    "sims.sealing": "measure the cost of encryption",
-    "sims.speed": "measure the simulator",
-    "sims.report": "render experiment results as a web page",
-    "sims.experiments": "run the experiments of docs/results.md",
-    "sims.experiments.swim": "reproduce the SWIM paper",
-    "sims.experiments.lifeguard": "reproduce the Lifeguard paper",
-    "sims.experiments.rapid": "reproduce the Rapid paper",
-    "sims.experiments.rapid_crash": "only its ten crashes among 1,000 nodes",
-    "sims.experiments.convergence": "convergence time of one change",
-    "sims.experiments.churn": "continuous joins and leaves",
-    "sims.experiments.updates": "continuous capability updates",
-    "sims.experiments.detection": "crash detection under loss and stalls",
-    "sims.experiments.crashes": "crash detection by cluster size",
-    "sims.experiments.lossy": "false suspicions in hours of packet loss",
-    "sims.experiments.regions": "a cluster on five continents",
-    "sims.experiments.overload": "recovery from CPU starvation",
-    "sims.experiments.partition": "recovery from partitions",
-    "sims.experiments.restarts": "restarts among many tombstones",
-    "sims.experiments.ablation": "the gain from each mechanism",
-    "sims.experiments.tuning": "the effect of each setting",
-    "sims.experiments.plan": "the accuracy of `gossipgroups plan`",
+    "Simulations, in virtual time": {
+        "sims run": "simulate your own scenario; start here",
+        "sims.explore": "search fault schedules for protocol bugs",
+        "sims.replay": "trace a schedule and check all invariants",
+        "sims.endurance": "run coordinators under faults for days",
+        "sims.fuzz": "feed malformed datagrams to nodes",
+        "sims.fuzz.guided": "fuzz with coverage guidance",
+        "sims.fuzz.corpus": "record the fuzzer's corpus",
+    },
+    "Experiments: simulations that generate docs/results.md": {
+        "sims.report": "render experiment results as a web page",
+        "sims.experiments": "run the experiments of docs/results.md",
+        "sims.experiments.swim": "reproduce the SWIM paper",
+        "sims.experiments.lifeguard": "reproduce the Lifeguard paper",
+        "sims.experiments.rapid": "reproduce the Rapid paper",
+        "sims.experiments.rapid_crash": "only its ten crashes among 1,000 nodes",
+        "sims.experiments.convergence": "convergence time of one change",
+        "sims.experiments.churn": "continuous joins and leaves",
+        "sims.experiments.updates": "continuous capability updates",
+        "sims.experiments.detection": "crash detection under loss and stalls",
+        "sims.experiments.crashes": "crash detection by cluster size",
+        "sims.experiments.lossy": "false suspicions in hours of packet loss",
+        "sims.experiments.regions": "a cluster on five continents",
+        "sims.experiments.overload": "recovery from CPU starvation",
+        "sims.experiments.partition": "recovery from partitions",
+        "sims.experiments.restarts": "restarts among many tombstones",
+        "sims.experiments.ablation": "the gain from each mechanism",
+        "sims.experiments.tuning": "the effect of each setting",
+        "sims.experiments.plan": "the accuracy of `gossipgroups plan`",
+    },
+    "Benchmarks, which measure this machine": {
+        "sims.run.real": "compare a scenario with real processes",
+        "sims.run.speedup": "compare a scenario's CPU time with sims.replay",
+        "sims.soak": "detect leaks under sustained load",
+        "sims.loopback": "benchmark real processes on this machine",
+        "sims.peers": "compare with Serf and kinship",
+        "sims.partitioner": "benchmark tooz partitioners",
+        "sims.bulk": "benchmark thousands of concurrent joins",
+        "sims.cost": "measure the CPU time per datagram",
+        "sims.sealing": "measure the cost of encryption",
+        "sims.speed": "measure the simulator",
+    },
 }
 
 
@@ -59,10 +65,13 @@ class _Main(click.Group):
 def main(context: click.Context) -> None:
     """List the scripts, unless a subcommand is given."""
     if context.invoked_subcommand is None:
-        width = max(map(len, SCRIPTS))
-        for script, purpose in SCRIPTS.items():
-            click.echo(f"python -m {script:{width}}  {purpose}")
-        click.echo("\nAdd --help to a command for its options.")
+        width = max(len(script) for scripts in SCRIPTS.values() for script in scripts)
+        for title, scripts in SCRIPTS.items():
+            click.echo(title)
+            for script, purpose in scripts.items():
+                click.echo(f"  python -m {script:{width}}  {purpose}")
+            click.echo()
+        click.echo("Add --help to a command for its options.")
 
 
 if __name__ == "__main__":

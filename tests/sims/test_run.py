@@ -445,8 +445,9 @@ def test_every_script_is_listed() -> None:
         "sims.partitioner.worker",
         "sims.peers.worker",
     }
-    assert scripts - subprocesses == {script.split()[0] for script in SCRIPTS}
-    assert invoke().stdout.count("python -m ") == len(SCRIPTS)
+    listed = [script for section in SCRIPTS.values() for script in section]
+    assert scripts - subprocesses == {script.split()[0] for script in listed}
+    assert invoke().stdout.count("python -m ") == len(listed)
 
 
 def test_help_has_every_option_and_valid_examples() -> None:
