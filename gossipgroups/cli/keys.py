@@ -10,7 +10,7 @@ import os
 from collections.abc import Callable, Sequence
 
 from gossipgroups.cli.options import Connection
-from gossipgroups.cli.query.sources import open_source
+from gossipgroups.cli.query.sources import choose_source
 from gossipgroups.discovery.key_source import KeyFile
 from gossipgroups.errors import name_list
 from gossipgroups.protocol.keys import PLAIN, Key, KeyRing
@@ -46,8 +46,8 @@ def list_keys(path: str, as_json: bool) -> int:
 
 def show_keys(connection: Connection, selector: str | None, as_json: bool) -> int:
     """Print which nodes have each key. Dead nodes are included, since a missing key may have cut them off."""
-    with open_source(connection, selector, with_dead=True) as source:
-        nodes = [row for row in source.read("nodes") if row["status"] != "left"]
+    source = choose_source(connection, selector, with_dead=True)
+    nodes = [row for row in source.read("nodes") if row["status"] != "left"]
     keys_of = {row["node_id"]: row["key_ids"] or [PLAIN.id] for row in nodes}
     rows = []
     for key_id in sorted({key_id for ids in keys_of.values() for key_id in ids}):

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import json
 import threading
-from contextlib import contextmanager, nullcontext
+from contextlib import contextmanager
 from dataclasses import replace
 from types import SimpleNamespace
 
@@ -193,7 +193,7 @@ def test_thousands_of_jobs_are_abridged_without_hiding_problems(monkeypatch):
     records = [claim(Job("workers", b"%d" % number), 1, running=1) for number in range(2000)]
     snapshot = snapshot_of(*records, claim(Job("zoo", b"stuck"), 1, stopping=1))
     source = SimpleNamespace(read=lambda show: list(job_rows(snapshot)[1]))
-    monkeypatch.setattr("gossipgroups.cli.query.show.open_source", lambda *_, **__: nullcontext(source))
+    monkeypatch.setattr("gossipgroups.cli.query.show.choose_source", lambda *_, **__: source)
 
     first, *others, last = table_lines(invoke("jobs"))
     assert (first, len(others)) == ("zoo stuck not running n1 stopping", MAX_JOBS - 1)
@@ -211,7 +211,7 @@ def test_table_shows_markup_and_control_characters_as_text(monkeypatch):
     snapshot = snapshot_of(claim(Job("[red]g", b"\x1b[2J\n\xff"), 1, running=1))
     snapshot.registers[an_id(1)] = replace(a_node(1), name="a\x07")
     source = SimpleNamespace(read=lambda show: list(job_rows(snapshot)[1]))
-    monkeypatch.setattr("gossipgroups.cli.query.show.open_source", lambda *_, **__: nullcontext(source))
+    monkeypatch.setattr("gossipgroups.cli.query.show.choose_source", lambda *_, **__: source)
     result = invoke("jobs")
     assert table_lines(result) == [r"[red]g \x1b[2J\n\xff running a\x07 running"]
     assert not CONTROL.search(result.stdout)

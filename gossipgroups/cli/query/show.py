@@ -8,7 +8,7 @@ from datetime import datetime, timedelta
 from typing import TYPE_CHECKING
 
 from gossipgroups.cli.options import Connection
-from gossipgroups.cli.query.sources import open_source
+from gossipgroups.cli.query.sources import choose_source
 from gossipgroups.errors import GossipError, GroupNotCreated, name_list
 from gossipgroups.formatting.job_text import MAX_JOBS, needs_attention, summarise
 from gossipgroups.formatting.text import printable
@@ -23,8 +23,7 @@ SIGHTING_COLUMNS = ("since", "heard", "round trip", "accused by")
 
 def show_groups(connection: Connection, selector: str | None, as_json: bool) -> int:
     """Print the groups of a cluster."""
-    with open_source(connection, selector) as source:
-        rows = source.read("groups")
+    rows = choose_source(connection, selector).read("groups")
     lines = [(row["group_id"], str(row["members"]), ", ".join(row["member_ids"])) for row in rows]
     print_rows(rows, as_json, ("group", "members", "who"), lines, numbers=("members",))
     return 0
@@ -32,12 +31,12 @@ def show_groups(connection: Connection, selector: str | None, as_json: bool) -> 
 
 def show_members(connection: Connection, selector: str | None, group: str, as_json: bool) -> int:
     """Print the members of a group. Raises `GossipError` if the group does not exist."""
-    with open_source(connection, selector) as source:
-        try:
-            rows = source.read("members", group)
-        except GroupNotCreated:
-            groups = tuple(row["group_id"] for row in source.read("groups"))
-            raise missing_group(group, source.cluster, groups) from None
+    source = choose_source(connection, selector)
+    try:
+        rows = source.read("members", group)
+    except GroupNotCreated:
+        groups = tuple(row["group_id"] for row in source.read("groups"))
+        raise missing_group(group, source.cluster, groups) from None
     lines = [
         (
             row["member_id"],
@@ -62,8 +61,8 @@ def show_jobs(
     connection: Connection, selector: str | None, group: str | None, *, show_all: bool, as_json: bool
 ) -> int:
     """Print which member runs each job, optionally for one group. `show_all` lifts the table's limits."""
-    with open_source(connection, selector, with_jobs=True) as source:
-        rows = [row for row in source.read("jobs") if group in (None, row["group_id"])]
+    source = choose_source(connection, selector, with_jobs=True)
+    rows = [row for row in source.read("jobs") if group in (None, row["group_id"])]
     shown = (
         [] if as_json else sorted(rows, key=needs_attention, reverse=True)[: None if show_all else MAX_JOBS]
     )
@@ -83,8 +82,7 @@ def show_jobs(
 
 def show_nodes(connection: Connection, selector: str | None, which: str, as_json: bool) -> int:
     """Print the nodes of a cluster. `which` is "live", "dead" (failed or left) or "all"."""
-    with open_source(connection, selector, with_dead=which != "live") as source:
-        rows = source.read("nodes")
+    rows = choose_source(connection, selector, with_dead=which != "live").read("nodes")
     columns, lines, chosen = node_table(rows, which)
     print_rows(chosen, as_json, columns, lines, numbers=("incarnation",))
     return 0

@@ -3,10 +3,8 @@
 from __future__ import annotations
 
 import sys
-from collections.abc import Iterator
-from contextlib import contextmanager
 from dataclasses import replace
-from typing import TYPE_CHECKING, Protocol
+from typing import TYPE_CHECKING
 
 from gossipgroups.cli.options import Connection
 from gossipgroups.cli.query.local import UNRESPONSIVE, LocalNode, find_nodes
@@ -14,26 +12,12 @@ from gossipgroups.discovery.per_user import trusted_directory
 from gossipgroups.errors import GossipError, name_list
 
 if TYPE_CHECKING:
-    from gossipgroups.formatting.rows import Fields
+    from gossipgroups.cli.query.remote import RemoteSource
 
 
-class Source(Protocol):
-    """A source of cluster state."""
-
-    @property
-    def cluster(self) -> str:
-        """The name of the cluster."""
-        ...
-
-    def read(self, show: str, group: str | None = None) -> list[Fields]:
-        """Return the "nodes", the "groups", the "jobs", or the "members" of a group. Raises `GossipError`."""
-        ...
-
-
-@contextmanager
-def open_source(
+def choose_source(
     connection: Connection, selector: str | None, *, with_dead: bool = False, with_jobs: bool = False
-) -> Iterator[Source]:
+) -> LocalNode | RemoteSource:
     """Choose the node to query, and identify it on standard error.
 
     `selector` is the name, node id or process id of a local node. `with_dead` also requests departed nodes.
@@ -43,15 +27,14 @@ def open_source(
         _require_safe_directory()
         running, silent = find_nodes()
         for pid in silent:
-            _print_stderr(f"process {pid} {UNRESPONSIVE}")
+            print(f"process {pid} {UNRESPONSIVE}", file=sys.stderr)
         connection = with_local_cluster(connection, running, selector)
         node = _choose(running, connection.cluster, selector, with_jobs)
         if node is not None:
-            yield node
-            return
+            return node
     from gossipgroups.cli.query.remote import RemoteSource  # noqa: PLC0415  (slow to import)
 
-    yield RemoteSource(connection, with_dead=with_dead)
+    return RemoteSource(connection, with_dead=with_dead)
 
 
 def _require_safe_directory() -> None:
@@ -91,9 +74,5 @@ def _choose(
     chosen = max(found, key=lambda node: (with_jobs and node.lists_jobs, node.seconds, node.node_id))
     others = len(local) - 1
     hint = f"; --ask NAME selects one of the {len(local)} local nodes" if others and selector is None else ""
-    _print_stderr(f"asked {chosen}{hint}")
+    print(f"asked {chosen}{hint}", file=sys.stderr)
     return chosen
-
-
-def _print_stderr(text: str) -> None:
-    print(text, file=sys.stderr)

@@ -17,7 +17,7 @@ from rich.text import Text
 from gossipgroups.cli.console import open_console, table
 from gossipgroups.cli.options import Connection
 from gossipgroups.cli.query.show import node_table, status_of
-from gossipgroups.cli.query.sources import open_source
+from gossipgroups.cli.query.sources import choose_source
 from gossipgroups.errors import GossipError
 from gossipgroups.formatting.text import printable
 
@@ -34,10 +34,8 @@ def watch_nodes(connection: Connection, selector: str | None, which: str) -> NoR
     is_live = console.is_terminal and not console.is_dumb_terminal
     rows: list[Fields] = []
     last: object = None
-    with (
-        open_source(connection, selector, with_dead=which != "live") as source,
-        Live(console=console, auto_refresh=False) if is_live else nullcontext(console) as screen,
-    ):
+    source = choose_source(connection, selector, with_dead=which != "live")
+    with Live(console=console, auto_refresh=False) if is_live else nullcontext(console) as screen:
         while True:
             fault = ""
             try:
