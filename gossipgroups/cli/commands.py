@@ -25,7 +25,7 @@ from gossipgroups.cli.options import (
     shared_flags,
 )
 from gossipgroups.cli.plan_command import plan
-from gossipgroups.cli.running import INTERRUPTED, run, run_async, usage_errors
+from gossipgroups.cli.running import INTERRUPTED, reported_errors, run_async, usage_errors
 from gossipgroups.cli.simulate_command import simulate
 from gossipgroups.discovery.environment import default_member_id
 from gossipgroups.discovery.key_source import LITERAL_KEY_ERROR
@@ -124,7 +124,7 @@ def demo(nodes: int, preset: str, http: str | None, as_json: bool) -> None:
     """  # noqa: D301  (click needs the literal \b)
     from gossipgroups.cli.demo.run import run_demo  # noqa: PLC0415
 
-    sys.exit(run_async(lambda: run_demo(nodes, preset, http, as_json)))
+    run_async(lambda: run_demo(nodes, preset, http, as_json))
 
 
 @gossipgroups.command()
@@ -240,7 +240,7 @@ def node(  # noqa: PLR0913  (one argument per option)
         min_nodes=min_nodes or 1,
         on_change=command,
     )
-    sys.exit(run_async(lambda: run_node(settings, connection, as_json)))
+    run_async(lambda: run_node(settings, connection, as_json))
 
 
 @gossipgroups.command()
@@ -251,7 +251,8 @@ def groups(selector: str | None, connection: Connection, as_json: bool) -> None:
     """List the groups in a cluster and their members."""
     from gossipgroups.cli.query.show import show_groups  # noqa: PLC0415
 
-    sys.exit(run(lambda: show_groups(connection, selector, as_json)))
+    with reported_errors():
+        show_groups(connection, selector, as_json)
 
 
 @gossipgroups.command()
@@ -263,7 +264,8 @@ def members(group: str, selector: str | None, connection: Connection, as_json: b
     """Print the members of GROUP, with their nodes and capabilities."""
     from gossipgroups.cli.query.show import show_members  # noqa: PLC0415
 
-    sys.exit(run(lambda: show_members(connection, selector, group, as_json)))
+    with reported_errors():
+        show_members(connection, selector, group, as_json)
 
 
 @gossipgroups.command()
@@ -283,10 +285,12 @@ def nodes(
             raise click.UsageError("--watch does not support --json; use 'gossipgroups node --json' instead")
         from gossipgroups.cli.query.watch import watch_nodes  # noqa: PLC0415
 
-        sys.exit(run(lambda: watch_nodes(connection, selector, which)))
+        with reported_errors():
+            watch_nodes(connection, selector, which)
     from gossipgroups.cli.query.show import show_nodes  # noqa: PLC0415
 
-    sys.exit(run(lambda: show_nodes(connection, selector, which, as_json)))
+    with reported_errors():
+        show_nodes(connection, selector, which, as_json)
 
 
 @gossipgroups.command()
@@ -304,7 +308,8 @@ def jobs(
     """
     from gossipgroups.cli.query.show import show_jobs  # noqa: PLC0415
 
-    sys.exit(run(lambda: show_jobs(connection, selector, group, show_all=show_all, as_json=as_json)))
+    with reported_errors():
+        show_jobs(connection, selector, group, show_all=show_all, as_json=as_json)
 
 
 @gossipgroups.command()
@@ -361,7 +366,7 @@ def ask(  # noqa: PLR0913  (one per flag)
         query = Query(
             group, topic, _parse_json(value, "VALUE"), to or None, seconds, first, shard, shard_key, job
         )
-    sys.exit(run_async(lambda: run_ask(query, connection, as_json)))
+    run_async(lambda: run_ask(query, connection, as_json))
 
 
 @gossipgroups.command()
@@ -381,7 +386,7 @@ def check(selector: str | None, connection: Connection, as_json: bool) -> None:
     """  # noqa: D301  (click needs the literal \b)
     from gossipgroups.cli.check import check  # noqa: PLC0415
 
-    sys.exit(run_async(lambda: check(connection, selector, as_json)))
+    run_async(lambda: check(connection, selector, as_json))
 
 
 for _command in (plan, simulate, keygen, keys):

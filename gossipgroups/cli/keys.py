@@ -10,13 +10,14 @@ import os
 from collections.abc import Callable, Sequence
 
 from gossipgroups.cli.options import Connection
+from gossipgroups.cli.query.show import print_rows
 from gossipgroups.cli.query.sources import choose_source
 from gossipgroups.discovery.key_source import KeyFile
 from gossipgroups.errors import name_list
 from gossipgroups.protocol.keys import PLAIN, Key, KeyRing
 
 
-def make_key(path: str | None, plain: bool = False) -> int:
+def make_key(path: str | None, plain: bool = False) -> None:
     """Print a new key. With `path`, write it to a new key file instead, and print its id.
 
     With `plain`, nodes that use the file do not encrypt with the key yet.
@@ -28,10 +29,9 @@ def make_key(path: str | None, plain: bool = False) -> int:
         print(key.id)
     else:
         print(ring.text if plain else key.text, end="" if plain else "\n")
-    return 0
 
 
-def list_keys(path: str, as_json: bool) -> int:
+def list_keys(path: str, as_json: bool) -> None:
     """Print the ids of the keys in a file. The first key is used for encryption."""
     ids = KeyFile(path).read().ids
     rows = [(key_id, _key_role(key_id, seals=index == 0)) for index, key_id in enumerate(ids)]
@@ -41,10 +41,9 @@ def list_keys(path: str, as_json: bool) -> int:
         from gossipgroups.cli.console import open_console, table  # noqa: PLC0415  (JSON needs no rich)
 
         open_console().print(table(("key", "use"), rows))
-    return 0
 
 
-def show_keys(connection: Connection, selector: str | None, as_json: bool) -> int:
+def show_keys(connection: Connection, selector: str | None, as_json: bool) -> None:
     """Print which nodes have each key. Dead nodes are included, since a missing key may have cut them off."""
     source = choose_source(connection, selector, with_dead=True)
     nodes = [row for row in source.read("nodes") if row["status"] != "left"]
@@ -55,11 +54,6 @@ def show_keys(connection: Connection, selector: str | None, as_json: bool) -> in
         accepted = [node_id for node_id, ids in keys_of.items() if key_id in ids]
         lacked = [node_id for node_id, ids in keys_of.items() if key_id not in ids]
         rows.append({"key_id": key_id, "used_by": used, "accepted_by": accepted, "lacked_by": lacked})
-    if as_json:
-        print(json.dumps(rows, indent=2))
-        return 0
-    from gossipgroups.cli.console import open_console, table  # noqa: PLC0415  (JSON needs no rich)
-
     names = {row["node_id"]: row["name"] + (" (dead)" if not row["live"] else "") for row in nodes}
     cells = [
         (
@@ -71,8 +65,7 @@ def show_keys(connection: Connection, selector: str | None, as_json: bool) -> in
         for row in rows
     ]
     columns = ("key", "used by", "accepted by", "lacked by")
-    open_console().print(table(columns, cells, columns[1:3]))
-    return 0
+    print_rows(rows, as_json, columns, cells, numbers=columns[1:3])
 
 
 def _key_role(key_id: str, *, seals: bool) -> str:
@@ -81,7 +74,7 @@ def _key_role(key_id: str, *, seals: bool) -> str:
     return "encrypts and decrypts" if seals else "decrypts"
 
 
-def add_key(path: str, source: str | None, plain: bool = False) -> int:
+def add_key(path: str, source: str | None, plain: bool = False) -> None:
     """Add a new key, or the keys in the file `source`, to a key file and print their ids.
 
     With `plain`, allow unencrypted datagrams instead.
@@ -95,11 +88,10 @@ def add_key(path: str, source: str | None, plain: bool = False) -> int:
         ring = ring.add(key)
     file.write(ring)
     print("\n".join(key.id for key in ring.keys if key not in old.keys) or "all keys are already present")
-    return 0
 
 
-def change_keys(path: str, change: Callable[[KeyRing], KeyRing]) -> int:
+def change_keys(path: str, change: Callable[[KeyRing], KeyRing]) -> None:
     """Apply `change` to a key file and print the resulting key ids."""
     file = KeyFile(path)
     file.write(change(file.read()))
-    return list_keys(path, as_json=False)
+    list_keys(path, as_json=False)

@@ -2,13 +2,12 @@
 
 from __future__ import annotations
 
-import sys
 from typing import Any
 
 import click
 
 from gossipgroups.cli.options import as_json_option, ask_option, read_connection, shared_flags
-from gossipgroups.cli.running import run
+from gossipgroups.cli.running import reported_errors
 
 
 @click.command()
@@ -30,7 +29,8 @@ def keygen(out: str | None, plain: bool) -> None:
     """  # noqa: D301  (click needs the literal \b)
     from gossipgroups.cli.keys import make_key  # noqa: PLC0415
 
-    sys.exit(run(lambda: make_key(out, plain)))
+    with reported_errors():
+        make_key(out, plain)
 
 
 @click.group()
@@ -67,10 +67,13 @@ def keys_list(file: str | None, selector: str | None, as_json: bool, **flags: An
 
     if file is None or file.strip().lower().startswith("gossip://"):
         connection = read_connection(file, flags, observes=True)
-        sys.exit(run(lambda: show_keys(connection, selector, as_json)))
-    if selector is not None or flags["seeds"]:
+        with reported_errors():
+            show_keys(connection, selector, as_json)
+    elif selector is not None or flags["seeds"]:
         raise click.UsageError("FILE cannot be combined with --ask or --seeds")
-    sys.exit(run(lambda: list_keys(file, as_json)))
+    else:
+        with reported_errors():
+            list_keys(file, as_json)
 
 
 @keys.command("add")
@@ -83,7 +86,8 @@ def keys_add(file: str, source: str | None, plain: bool) -> None:
     """Add a new key to FILE, which nodes accept but do not encrypt with yet."""
     from gossipgroups.cli.keys import add_key  # noqa: PLC0415
 
-    sys.exit(run(lambda: add_key(file, source, plain)))
+    with reported_errors():
+        add_key(file, source, plain)
 
 
 @keys.command("use")
@@ -96,7 +100,8 @@ def keys_use(file: str, key_id: str) -> None:
     """
     from gossipgroups.cli.keys import change_keys  # noqa: PLC0415
 
-    sys.exit(run(lambda: change_keys(file, lambda ring: ring.use(key_id))))
+    with reported_errors():
+        change_keys(file, lambda ring: ring.use(key_id))
 
 
 @keys.command("remove")
@@ -109,4 +114,5 @@ def keys_remove(file: str, key_id: str) -> None:
     """
     from gossipgroups.cli.keys import change_keys  # noqa: PLC0415
 
-    sys.exit(run(lambda: change_keys(file, lambda ring: ring.remove(key_id))))
+    with reported_errors():
+        change_keys(file, lambda ring: ring.remove(key_id))

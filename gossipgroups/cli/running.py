@@ -9,6 +9,7 @@ import os
 import sys
 from collections.abc import Awaitable, Callable, Iterator
 from contextlib import contextmanager
+from typing import NoReturn
 
 import click
 
@@ -18,27 +19,31 @@ INTERRUPTED = 130
 """Exit status after Ctrl-C: 128 + SIGINT, as in shells."""
 
 
-def run_async(main: Callable[[], Awaitable[int]]) -> int:
-    """Run an async function with trio. See `run`."""
+def run_async(main: Callable[[], Awaitable[int]]) -> NoReturn:
+    """Run an async function with trio, and exit with the status that it returns."""
     import trio  # noqa: PLC0415  (local queries do not need it)
 
-    return run(lambda: trio.run(main))
+    with reported_errors():
+        sys.exit(trio.run(main))
 
 
-def run(main: Callable[[], int]) -> int:
-    """Run `main` and return its exit status. `GossipError` and `OSError` become `click.ClickException`."""
+@contextmanager
+def reported_errors() -> Iterator[None]:
+    """Turn `GossipError` and `OSError` into `click.ClickException`, also inside exception groups."""
     failure: BaseException
     try:
-        return main()
+        yield
+        return
     except* (GossipError, OSError) as group:
         failure = first_exception(group)
     except* KeyboardInterrupt:
-        return_code = INTERRUPTED
-        failure = SystemExit(return_code)
-    if isinstance(failure, SystemExit):
-        raise failure
+        failure = KeyboardInterrupt()
+    if isinstance(failure, KeyboardInterrupt):
+        sys.exit(INTERRUPTED)
     if isinstance(failure, BrokenPipeError):
-        return discard_output()
+        # Otherwise Python prints an error when it flushes `sys.stdout` at exit.
+        os.dup2(os.open(os.devnull, os.O_WRONLY), sys.stdout.fileno())
+        sys.exit(1)
     raise click.ClickException(explain(failure))
 
 
@@ -62,12 +67,3 @@ def explain(error: BaseException) -> str:
     if isinstance(error, OSError) and error.strerror:
         return error.strerror if error.filename is None else f"{error.filename}: {error.strerror}"
     return str(error)
-
-
-def discard_output() -> int:
-    """Redirect standard output to the null device after a broken pipe, and return the exit status.
-
-    Otherwise Python prints an error when it flushes `sys.stdout` at exit.
-    """
-    os.dup2(os.open(os.devnull, os.O_WRONLY), sys.stdout.fileno())
-    return 1

@@ -21,15 +21,14 @@ SIGHTING_COLUMNS = ("since", "heard", "round trip", "accused by")
 """Columns based on the queried node's own observations."""
 
 
-def show_groups(connection: Connection, selector: str | None, as_json: bool) -> int:
+def show_groups(connection: Connection, selector: str | None, as_json: bool) -> None:
     """Print the groups of a cluster."""
     rows = choose_source(connection, selector).read("groups")
     lines = [(row["group_id"], str(row["members"]), ", ".join(row["member_ids"])) for row in rows]
     print_rows(rows, as_json, ("group", "members", "who"), lines, numbers=("members",))
-    return 0
 
 
-def show_members(connection: Connection, selector: str | None, group: str, as_json: bool) -> int:
+def show_members(connection: Connection, selector: str | None, group: str, as_json: bool) -> None:
     """Print the members of a group. Raises `GossipError` if the group does not exist."""
     source = choose_source(connection, selector)
     try:
@@ -48,7 +47,6 @@ def show_members(connection: Connection, selector: str | None, group: str, as_js
         for row in rows
     ]
     print_rows(rows, as_json, ("member", "address", "status", "node", "capabilities"), lines)
-    return 0
 
 
 def missing_group(group: str, cluster: str, groups: tuple[str, ...]) -> GossipError:
@@ -59,7 +57,7 @@ def missing_group(group: str, cluster: str, groups: tuple[str, ...]) -> GossipEr
 
 def show_jobs(
     connection: Connection, selector: str | None, group: str | None, *, show_all: bool, as_json: bool
-) -> int:
+) -> None:
     """Print which member runs each job, optionally for one group. `show_all` lifts the table's limits."""
     source = choose_source(connection, selector, with_jobs=True)
     rows = [row for row in source.read("jobs") if group in (None, row["group_id"])]
@@ -77,15 +75,13 @@ def show_jobs(
     if not as_json and len(shown) < len(rows):
         hidden = sum(map(needs_attention, rows)) - sum(map(needs_attention, shown))
         print(f"and {len(rows) - len(shown)} more ({hidden} needing attention); use --group, --all or --json")
-    return 0
 
 
-def show_nodes(connection: Connection, selector: str | None, which: str, as_json: bool) -> int:
+def show_nodes(connection: Connection, selector: str | None, which: str, as_json: bool) -> None:
     """Print the nodes of a cluster. `which` is "live", "dead" (failed or left) or "all"."""
     rows = choose_source(connection, selector, with_dead=which != "live").read("nodes")
     columns, lines, chosen = node_table(rows, which)
     print_rows(chosen, as_json, columns, lines, numbers=("incarnation",))
-    return 0
 
 
 def node_table(rows: list[Fields], which: str) -> tuple[tuple[str, ...], list[tuple[str, ...]], list[Fields]]:
