@@ -14,7 +14,7 @@ from typing import Any
 import click
 
 from gossipgroups import __version__
-from gossipgroups.cli.keys_commands import keygen, keys
+from gossipgroups.cli.keys import keygen, keys
 from gossipgroups.cli.options import (
     Connection,
     as_json_option,

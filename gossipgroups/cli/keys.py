@@ -1,4 +1,4 @@
-"""Implements `gossipgroups keygen` and `gossipgroups keys`.
+"""`gossipgroups keygen` and `gossipgroups keys`.
 
 Only `keygen` without a file prints a key. The other commands print key ids, which are not secret.
 """
@@ -8,30 +8,135 @@ from __future__ import annotations
 import json
 import os
 from collections.abc import Callable, Sequence
+from typing import Any
 
-from gossipgroups.cli.options import Connection
-from gossipgroups.cli.query.show import print_rows
-from gossipgroups.cli.query.sources import choose_source
+import click
+
+from gossipgroups.cli.options import Connection, as_json_option, ask_option, read_connection, shared_flags
+from gossipgroups.cli.running import reported_errors
 from gossipgroups.discovery.key_source import KeyFile
 from gossipgroups.errors import name_list
 from gossipgroups.protocol.keys import PLAIN, Key, KeyRing
 
 
-def make_key(path: str | None, plain: bool = False) -> None:
-    """Print a new key. With `path`, write it to a new key file instead, and print its id.
+@click.command()
+@click.option(
+    "--out", type=click.Path(), metavar="FILE", help="Write a new key file, and print the key's id."
+)
+@click.option(
+    "--plain", is_flag=True, help="Do not encrypt with the key yet (for migrating an unencrypted cluster)."
+)
+@reported_errors()
+def keygen(out: str | None, plain: bool) -> None:
+    """Generate a cluster key: 256 random bits, printed as a line of a key file.
 
-    With `plain`, nodes that use the file do not encrypt with the key yet.
-    """
+    All nodes need the same key file. Anyone who can read it can join the cluster and forge messages.
+
+    \b
+    Examples:
+      gossipgroups keygen --out cluster.keys
+      gossipgroups node --keys cluster.keys
+    """  # noqa: D301  (click needs the literal \b)
     key = Key.generate(os.urandom)
     ring = KeyRing([PLAIN, key] if plain else [key])
-    if path is not None:
-        KeyFile(path).write(ring, new=True)
+    if out is not None:
+        KeyFile(out).write(ring, new=True)
         print(key.id)
     else:
         print(ring.text if plain else key.text, end="" if plain else "\n")
 
 
-def list_keys(path: str, as_json: bool) -> None:
+@click.group()
+def keys() -> None:
+    """Inspect a key file and rotate its keys.
+
+    Nodes reload their key file when it changes. Rotation without downtime has three steps: add, use, remove.
+    Complete each step on all machines before the next; `gossipgroups keys list` shows the progress.
+
+    \b
+    Example, with the file copied to all machines after each step:
+      gossipgroups keys add cluster.keys
+      gossipgroups keys list
+      gossipgroups keys use cluster.keys 9c41
+      gossipgroups keys remove cluster.keys 07fe
+    """  # noqa: D301  (click needs the literal \b)
+
+
+_key_file = click.argument("file", type=click.Path())
+_key_id = click.argument("key_id")
+
+
+@keys.command("list")
+@click.argument("file", type=click.Path(), required=False, metavar="[FILE|URL]")
+@ask_option
+@shared_flags(observes=True)
+@as_json_option
+@reported_errors()
+def keys_list(file: str | None, selector: str | None, as_json: bool, **flags: Any) -> None:
+    """Print the ids of the keys in FILE.
+
+    Without FILE, or with a gossip:// URL, print which nodes of the running cluster have each key.
+    """
+    if file is None or file.strip().lower().startswith("gossip://"):
+        _show_keys(read_connection(file, flags, observes=True), selector, as_json)
+    elif selector is not None or flags["seeds"]:
+        raise click.UsageError("FILE cannot be combined with --ask or --seeds")
+    else:
+        _list_keys(file, as_json)
+
+
+@keys.command("add")
+@_key_file
+@click.option(
+    "--from", "source", type=click.Path(), metavar="FILE", help="Add the keys of this file instead."
+)
+@click.option("--plain", is_flag=True, help="Allow unencrypted datagrams instead.")
+@reported_errors()
+def keys_add(file: str, source: str | None, plain: bool) -> None:
+    """Add a new key to FILE, which nodes accept but do not encrypt with yet."""
+    added: Sequence[Key] = [PLAIN] if plain else [Key.generate(os.urandom)]
+    if source is not None:
+        added = KeyFile(source).read().keys
+    key_file = KeyFile(file)
+    ring = old = key_file.read()
+    for key in added:
+        ring = ring.add(key)
+    key_file.write(ring)
+    print("\n".join(key.id for key in ring.keys if key not in old.keys) or "all keys are already present")
+
+
+@keys.command("use")
+@_key_file
+@_key_id
+@reported_errors()
+def keys_use(file: str, key_id: str) -> None:
+    """Start encrypting with key KEY_ID in FILE. All nodes must already have the key.
+
+    Use "plain" as the id to stop encrypting.
+    """
+    _change_keys(file, lambda ring: ring.use(key_id))
+
+
+@keys.command("remove")
+@_key_file
+@_key_id
+@reported_errors()
+def keys_remove(file: str, key_id: str) -> None:
+    """Remove key KEY_ID from FILE. All nodes must have stopped encrypting with it.
+
+    Use "plain" as the id to stop accepting unencrypted datagrams.
+    """
+    _change_keys(file, lambda ring: ring.remove(key_id))
+
+
+def _change_keys(path: str, change: Callable[[KeyRing], KeyRing]) -> None:
+    """Apply `change` to a key file and print the resulting key ids."""
+    file = KeyFile(path)
+    file.write(change(file.read()))
+    _list_keys(path, as_json=False)
+
+
+def _list_keys(path: str, as_json: bool) -> None:
     """Print the ids of the keys in a file. The first key is used for encryption."""
     ids = KeyFile(path).read().ids
     rows = [(key_id, _key_role(key_id, seals=index == 0)) for index, key_id in enumerate(ids)]
@@ -43,8 +148,11 @@ def list_keys(path: str, as_json: bool) -> None:
         open_console().print(table(("key", "use"), rows))
 
 
-def show_keys(connection: Connection, selector: str | None, as_json: bool) -> None:
+def _show_keys(connection: Connection, selector: str | None, as_json: bool) -> None:
     """Print which nodes have each key. Dead nodes are included, since a missing key may have cut them off."""
+    from gossipgroups.cli.query.show import print_rows  # noqa: PLC0415
+    from gossipgroups.cli.query.sources import choose_source  # noqa: PLC0415
+
     source = choose_source(connection, selector, with_dead=True)
     nodes = [row for row in source.read("nodes") if row["status"] != "left"]
     keys_of = {row["node_id"]: row["key_ids"] or [PLAIN.id] for row in nodes}
@@ -72,26 +180,3 @@ def _key_role(key_id: str, *, seals: bool) -> str:
     if key_id == PLAIN.id:
         return "not encrypted: sent and accepted" if seals else "not encrypted: accepted"
     return "encrypts and decrypts" if seals else "decrypts"
-
-
-def add_key(path: str, source: str | None, plain: bool = False) -> None:
-    """Add a new key, or the keys in the file `source`, to a key file and print their ids.
-
-    With `plain`, allow unencrypted datagrams instead.
-    """
-    added: Sequence[Key] = [PLAIN] if plain else [Key.generate(os.urandom)]
-    if source is not None:
-        added = KeyFile(source).read().keys
-    file = KeyFile(path)
-    ring = old = file.read()
-    for key in added:
-        ring = ring.add(key)
-    file.write(ring)
-    print("\n".join(key.id for key in ring.keys if key not in old.keys) or "all keys are already present")
-
-
-def change_keys(path: str, change: Callable[[KeyRing], KeyRing]) -> None:
-    """Apply `change` to a key file and print the resulting key ids."""
-    file = KeyFile(path)
-    file.write(change(file.read()))
-    list_keys(path, as_json=False)
