@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Any
-
 import click
 
 from gossipgroups.cli.options import as_json_option, set_option
@@ -11,34 +9,21 @@ from gossipgroups.config import PRESETS
 from gossipgroups.errors import InvalidValue
 from gossipgroups.parsing import parse_duration
 
-if TYPE_CHECKING:
-    FractionType = click.ParamType[float]
-else:
-    FractionType = click.ParamType  # not generic before click 8.4
 
-
-class Fraction(FractionType):
-    """A fraction, written as 0.05 or 5%."""
-
-    name = "fraction"
-
-    def convert(self, value: Any, param: click.Parameter | None, context: click.Context | None) -> float:
-        """Parse the fraction. `gossipgroups.plan` checks its range."""
-        if isinstance(value, float):
-            return value
-        text = str(value)
-        try:
-            return float(text.removesuffix("%")) / (100 if text.endswith("%") else 1)
-        except ValueError:
-            self.fail(f"{text!r} is not a fraction such as 0.05 or 5%", param, context)
+def _parse_fraction(context: click.Context, option: click.Parameter, text: str) -> float:
+    """Parse 0.05 or 5%. `gossipgroups.plan` checks the range."""
+    try:
+        return float(text.removesuffix("%")) / (100 if text.endswith("%") else 1)
+    except ValueError:
+        raise click.BadParameter(f"{text!r} is not a fraction such as 0.05 or 5%") from None
 
 
 @click.command()
 @click.option("--nodes", type=int, required=True, metavar="N", help="Live nodes, 2 to 8,192.")
 @click.option(
     "--loss",
-    type=Fraction(),
-    default=0.0,
+    callback=_parse_fraction,
+    default="0",
     metavar="P",
     help="Packet loss rate, such as 0.05 or 5%; at most 50%.  [default: 0]",
 )
