@@ -9,7 +9,7 @@ from typing import Any
 
 from gossipgroups.cli.console import open_console, table
 from gossipgroups.config import PRESETS, Config
-from gossipgroups.parsing import apply_overrides, parse_assignments
+from gossipgroups.parsing import apply_overrides, parse_assignments, parse_duration
 from gossipgroups.plan import LATENCIES, Network, Plan, Rate, Times, plan
 
 Row = tuple[str, str, str]
@@ -21,21 +21,22 @@ def show_plan(
     *,
     nodes: int,
     loss: float,
-    latency: float | None,
+    latency: str | None,
     groups: int,
     members: int | None,
     as_json: bool,
-) -> int:
-    """Print the predictions and return the exit status.
+) -> None:
+    """Print the predictions for the flags of the command.
 
     `changes` are `field=value` config overrides. Raises `InvalidValue` for an unknown field or a bad value.
     """
+    seconds = LATENCIES[preset] if latency is None else parse_duration(latency, "--latency")
     config = apply_overrides(PRESETS[preset](), parse_assignments(changes))
-    network = Network(LATENCIES[preset] if latency is None else latency, loss)
+    network = Network(seconds, loss)
     prediction = plan(config, network, nodes, groups=groups, members=members)
     if as_json:
         print(json.dumps(_as_json(preset, config, network, prediction), indent=2))
-        return 0
+        return
     console = open_console()
     console.print(
         f"{nodes:,} nodes, preset {preset}, {100 * loss:.3g}% packet loss, "
@@ -47,7 +48,6 @@ def show_plan(
     console.print(table(("sent per node", "datagrams", "bytes"), _rates(prediction), ("datagrams", "bytes")))
     console.print()
     console.print(table(("other figures", "value"), _other_figures(prediction), numbers=("value",)))
-    return 0
 
 
 def _times(prediction: Plan) -> list[Row]:

@@ -2,12 +2,13 @@
 
 from __future__ import annotations
 
+from typing import Any
+
 import click
 
 from gossipgroups.cli.options import as_json_option, set_option
+from gossipgroups.cli.running import usage_errors
 from gossipgroups.config import PRESETS
-from gossipgroups.errors import InvalidValue
-from gossipgroups.parsing import parse_duration
 
 
 def _parse_fraction(context: click.Context, option: click.Parameter, text: str) -> float:
@@ -43,17 +44,7 @@ def _parse_fraction(context: click.Context, option: click.Parameter, text: str) 
 @click.option("--groups", type=int, default=1, show_default=True, metavar="N", help="Number of groups.")
 @click.option("--members", type=int, metavar="N", help="Members per group.  [default: one per node]")
 @as_json_option
-def plan(
-    *,
-    nodes: int,
-    loss: float,
-    latency: str | None,
-    preset: str,
-    changes: tuple[str, ...],
-    groups: int,
-    members: int | None,
-    as_json: bool,
-) -> None:
+def plan(**flags: Any) -> None:
     """Predict detection time, convergence time, bandwidth and memory use.
 
     Uses an analytical model and contacts no cluster. docs/configuration.md describes the config fields.
@@ -66,16 +57,5 @@ def plan(
     """  # noqa: D301  (click needs the literal \b)
     from gossipgroups.cli.plan import show_plan  # noqa: PLC0415
 
-    try:
-        show_plan(
-            preset,
-            changes,
-            nodes=nodes,
-            loss=loss,
-            latency=None if latency is None else parse_duration(latency, "--latency"),
-            groups=groups,
-            members=members,
-            as_json=as_json,
-        )
-    except InvalidValue as error:
-        raise click.UsageError(str(error)) from None
+    with usage_errors():
+        show_plan(**flags)
