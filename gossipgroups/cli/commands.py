@@ -9,6 +9,7 @@ from __future__ import annotations
 import json
 import logging
 import sys
+from dataclasses import replace
 from typing import Any
 
 import click
@@ -207,7 +208,9 @@ def node(  # noqa: PLR0913  (one argument per option)
       gossipgroups node gossip://192.0.2.7/blue --set listener_port=7946
     """  # noqa: D301  (click needs the literal \b)
     if alone:
-        connection = connection.starting_alone() if connection.seeds else connection.without_seeds()
+        connection = (
+            replace(connection, start_alone=True) if connection.seeds else replace(connection, seeds=())
+        )
     if capabilities is not None and not groups:
         raise click.UsageError("--capabilities requires --group")
     if min_nodes is not None and http is None:

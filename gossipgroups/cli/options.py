@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING, Any, TypeVar
 
 import click
 
+from gossipgroups.cli.running import usage_errors
 from gossipgroups.config import PRESETS, Config
 from gossipgroups.discovery.environment import (
     VARIABLES,
@@ -80,14 +81,6 @@ class Connection:
             keys=url.keys,
             start_alone=url.start_alone,
         )
-
-    def without_seeds(self) -> Connection:
-        """Return a copy that starts a new cluster."""
-        return replace(self, seeds=())
-
-    def starting_alone(self) -> Connection:
-        """Return a copy that starts a new cluster if no seed answers."""
-        return replace(self, start_alone=True)
 
     def open(self, member_id: str) -> AbstractAsyncContextManager[Coordinator]:
         """Call `open_coordinator` with these settings."""
@@ -197,7 +190,7 @@ def read_connection(url: str | None, flags: Mapping[str, Any], *, observes: bool
     """Combine the flags with the URL or, if there is none, with the environment. Flags take precedence."""
     context = click.get_current_context()
     runs_node = context.command.name == "node"
-    try:
+    with usage_errors():
         given = _read_flags(flags)
         skipped = set(given)
         if observes:  # queries often share the environment of a node that already has that port
@@ -206,8 +199,6 @@ def read_connection(url: str | None, flags: Mapping[str, Any], *, observes: bool
             skipped.add("seeds")
         if url is None:
             given |= read_environment(skip=skipped)
-    except GossipError as error:
-        raise click.UsageError(str(error)) from None
     try:
         parsed = parse_url("gossip://" if url is None else url, given)
         connection = Connection.from_url(parsed)

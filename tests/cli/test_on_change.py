@@ -167,8 +167,14 @@ SEEDS = "seed-1:7946", "seed-2:7946"
 async def first_runs(monkeypatch, *, seeds, backends, bind="0.0.0.0:7946", is_member=False):
     """Restart `seeds` while `backends` keep running. Return the delay and members of each first run."""
     connection = Connection(
-        seeds=SEEDS, bind=bind, advertise=None, cluster="default", config=Config.lan(), join_timeout=0.5
-    ).starting_alone()
+        seeds=SEEDS,
+        bind=bind,
+        advertise=None,
+        cluster="default",
+        config=Config.lan(),
+        join_timeout=0.5,
+        start_alone=True,
+    )
     found = {}
 
     async def run(command, data, reaper):
