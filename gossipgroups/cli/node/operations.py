@@ -77,8 +77,11 @@ async def run_operation(coordinator: Coordinator, operation: Operation, printer:
     printer.print_line("OperationDone", **fields, converged=converged, milliseconds=elapsed)
 
 
-async def run_operation_line(coordinator: Coordinator, line: str, printer: Printer) -> None:
-    """Parse and run an operation, printing any error."""
+async def run_operation_line(coordinator: Coordinator, data: bytes, printer: Printer) -> None:
+    """Parse and run an operation, printing any error. A blank line is ignored."""
+    if not data.strip():
+        return
+    line = data.decode("utf-8", "surrogateescape")
     try:
         await run_operation(coordinator, parse_operation(line), printer)
     except GossipError as error:
