@@ -28,7 +28,9 @@ def open_console() -> Console:
     )
 
 
-def table(columns: Sequence[str], rows: Iterable[Sequence[str]], numbers: Sequence[str] = ()) -> Table:
+def table(
+    columns: Sequence[str] = (), rows: Iterable[Sequence[str]] = (), numbers: Sequence[str] = ()
+) -> Table:
     """Return a table of text. The columns named in `numbers` are right-aligned."""
     result = Table(box=box.SIMPLE_HEAD, pad_edge=False, show_edge=False, header_style="bold")
     for column in columns:

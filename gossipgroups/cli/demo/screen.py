@@ -6,11 +6,9 @@ import json
 import sys
 import time
 from collections.abc import Mapping
-from types import TracebackType
 from typing import Self
 
 import trio
-from rich import box
 from rich.console import Group, RenderableType
 from rich.live import Live
 from rich.table import Table
@@ -66,9 +64,7 @@ class Screen:
     def __enter__(self) -> Self:
         return self
 
-    def __exit__(
-        self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
-    ) -> None:
+    def __exit__(self, *exc_info: object) -> None:
         pass
 
 
@@ -132,6 +128,7 @@ class LiveScreen(PlainScreen):
         super().__init__(log, children, size)
         self._action = ""
         self._url = ""
+        self._names = [f"node-{number}" for number in range(1, size + 1)]
         self._live = Live(console=self._console, auto_refresh=False, get_renderable=self._render)
 
     def show_action(self, text: str) -> None:
@@ -164,9 +161,7 @@ class LiveScreen(PlainScreen):
         self._live.start()
         return self
 
-    def __exit__(
-        self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
-    ) -> None:
+    def __exit__(self, *exc_info: object) -> None:
         self._action = ""
         self._live.stop()
 
@@ -180,17 +175,16 @@ class LiveScreen(PlainScreen):
         return Group(title, "", self._processes(), "", self._callbacks(), *action)
 
     def _processes(self) -> Table:
-        grid = _empty_table()
-        names = [f"node-{number}" for number in range(1, self._size + 1)]
+        grid = table()
         for column in ("process", "pid", "address", "state", "nodes", "members seen"):
             grid.add_column(column, justify="right" if column in ("pid", "nodes") else "left", no_wrap=True)
-        for name in names:
+        for name in self._names:
             child = self._children.get(name)
             if child is None:
                 grid.add_row(name, *[""] * 5, style="dim")
                 continue
             gone = child.state in ("killed", "ended", "stopped")
-            members = Text("") if gone else self._members(names, child)
+            members = Text("") if gone else self._members(self._names, child)
             grid.add_row(
                 name,
                 str(child.process.pid),
@@ -209,11 +203,10 @@ class LiveScreen(PlainScreen):
         return Text.assemble(*dots)
 
     def _callbacks(self) -> Table:
-        grid = _empty_table()
+        grid = table()
         grid.add_column("latency (ms)", no_wrap=True, min_width=24)
         wide = self._size > MAX_COLUMNS
-        names = [f"node-{number}" for number in range(1, self._size + 1)]
-        for column in ("received", "first", "last") if wide else names:
+        for column in ("received", "first", "last") if wide else self._names:
             grid.add_column(column, justify="right", no_wrap=True)
         for step in self._log.steps:
             latencies = step.latencies()
@@ -222,7 +215,7 @@ class LiveScreen(PlainScreen):
                 cells = [Text(f"{len(values)} of {len(step.observers)}")]
                 cells += [Text(_ms(value), "green") for value in (values[:1] + values[-1:])]
             else:
-                cells = [_cell(step, name, latencies) for name in names]
+                cells = [_cell(step, name, latencies) for name in self._names]
             grid.add_row(step.title, *cells)
         return grid
 
@@ -234,10 +227,6 @@ def open_screen(as_json: bool, log: StepLog, children: Mapping[str, Child], size
     console = open_console()
     live = console.is_terminal and not console.is_dumb_terminal
     return (LiveScreen if live else PlainScreen)(log, children, size)
-
-
-def _empty_table() -> Table:
-    return Table(box=box.SIMPLE_HEAD, pad_edge=False, show_edge=False, header_style="bold")
 
 
 def _cell(step: Step, name: str, latencies: Mapping[str, float]) -> Text:

@@ -98,7 +98,7 @@ class StepLog:
 
     def add_report(self, observer: str, report: Report, at: float, converged: bool = True) -> None:
         """Record a report, or a fault if it is not the one expected next."""
-        step = self._next_step(observer)
+        step = next((step for step in self.steps if observer in step.missing), None)
         if step is None or step.expected != report:
             due = "nothing" if step is None else f"'{step.expected}'"
             self.faults.append(f"{observer} received '{report}' but expected {due}")
@@ -113,9 +113,3 @@ class StepLog:
             f"not received by {', '.join(step.missing)}: {step.title}" for step in self.steps if step.missing
         ]
         return [*self.faults, *unreported]
-
-    def _next_step(self, observer: str) -> Step | None:
-        for step in self.steps:
-            if observer in step.observers and observer not in step.reported_at:
-                return step
-        return None
