@@ -8,13 +8,13 @@ from collections.abc import Awaitable, Callable
 from functools import partial
 from typing import Any, TypeVar
 
-from gossipgroups.api.base import Name, check_group, handle_of
+from gossipgroups.api.base import CoordinatorBase, Name, check_group, handle_of
 from gossipgroups.api.handlers import check_signature
 from gossipgroups.api.jobs.in_threads import BackgroundJob
 from gossipgroups.api.jobs.in_trio import run_in_trio
 from gossipgroups.api.jobs.key_set import K, KeySet
 from gossipgroups.api.jobs.key_supervisor import KeySupervisor
-from gossipgroups.api.jobs.supervisor import CreateSupervisor, Supervisor, current_token
+from gossipgroups.api.jobs.supervisor import Supervisor, current_token
 from gossipgroups.blocking import BlockingCoordinator
 from gossipgroups.claims.job import Job, Majority
 from gossipgroups.coordinator import Coordinator
@@ -221,11 +221,12 @@ async def _run(
     keys: KeySet[Any] | None = None,
 ) -> Any:
     check_signature(function, "job", *_first_argument(job, keys))
+    supervisor = _supervisor(coordinator, job, threading.get_ident(), retry, keys)
     if isinstance(coordinator, Coordinator):
-        return await run_in_trio(handle_of(coordinator), job, function, retry, _supervisor_for(keys))
+        return await run_in_trio(supervisor, function)
     from gossipgroups.api.jobs.in_asyncio import run_in_asyncio  # noqa: PLC0415 - only with asyncio
 
-    return await run_in_asyncio(handle_of(coordinator), job, function, retry, _supervisor_for(keys))
+    return await run_in_asyncio(supervisor, function)
 
 
 def _start(
@@ -238,11 +239,14 @@ def _start(
     if inspect.iscoroutinefunction(function):
         raise InvalidValue(f"job {function!r} is async; use run_in_one, run_shards or run_keys")
     check_signature(function, "job", *_first_argument(job, keys), "the stop event")
-    return BackgroundJob(handle_of(coordinator), job, function, retry=retry, create=_supervisor_for(keys))
+    return BackgroundJob(_supervisor(coordinator, job, None, retry, keys), function)
 
 
-def _supervisor_for(keys: KeySet[Any] | None) -> CreateSupervisor:
-    return Supervisor if keys is None else partial(KeySupervisor, keys)
+def _supervisor(
+    coordinator: CoordinatorBase, job: Job, thread: int | None, retry: bool, keys: KeySet[Any] | None
+) -> Supervisor:
+    create = Supervisor if keys is None else partial(KeySupervisor, keys)
+    return create(handle_of(coordinator), job, thread, retry)
 
 
 def _first_argument(job: Job, keys: KeySet[Any] | None) -> tuple[str, ...]:

@@ -3,33 +3,23 @@
 from __future__ import annotations
 
 import asyncio
-import threading
 from collections.abc import Awaitable, Callable
 from functools import partial
 from typing import Any
 
 from gossipgroups.api.asyncio_bridge import current_scheduler, wakeup_after
 from gossipgroups.api.asyncio_tasks import ManagedTask, Shield, wait_for_tasks
-from gossipgroups.api.jobs.supervisor import CreateSupervisor
-from gossipgroups.claims.job import Job
-from gossipgroups.runtime.handle import NodeHandle
+from gossipgroups.api.jobs.supervisor import Supervisor
 from gossipgroups.runtime.jobs.calls import Grant
 
 
-async def run_in_asyncio(
-    handle: NodeHandle,
-    job: Job,
-    function: Callable[..., Awaitable[Any]],
-    retry: bool,
-    create: CreateSupervisor,
-) -> Any:
+async def run_in_asyncio(supervisor: Supervisor, function: Callable[..., Awaitable[Any]]) -> Any:
     """Run a job whenever it is granted.
 
     Returns or raises only after all of its tasks have ended. If it is cancelled again while it waits for
     them, it gives up after `Config.drain_timeout`. Their shards stay claimed until they end in either case.
     """
-    schedule, drain_timeout = current_scheduler(), handle.settings.config.drain_timeout
-    supervisor = create(handle, job, threading.get_ident(), retry)
+    schedule, drain_timeout = current_scheduler(), supervisor.handle.settings.config.drain_timeout
     tasks: dict[Grant, ManagedTask] = {}
 
     async def run(grant: Grant) -> Any:

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import threading
 from collections.abc import Awaitable, Callable
 from functools import partial
 from math import inf
@@ -10,24 +9,15 @@ from typing import Any
 
 import trio
 
-from gossipgroups.api.jobs.supervisor import CreateSupervisor
-from gossipgroups.claims.job import Job
+from gossipgroups.api.jobs.supervisor import Supervisor
 from gossipgroups.errors import first_exception
 from gossipgroups.reactor.futures import wait_for
 from gossipgroups.reactor.loop import call_in
-from gossipgroups.runtime.handle import NodeHandle
 from gossipgroups.runtime.jobs.calls import Grant
 
 
-async def run_in_trio(
-    handle: NodeHandle,
-    job: Job,
-    function: Callable[..., Awaitable[Any]],
-    retry: bool,
-    create: CreateSupervisor,
-) -> Any:
+async def run_in_trio(supervisor: Supervisor, function: Callable[..., Awaitable[Any]]) -> Any:
     """Run a job whenever it is granted. Returns or raises only after all of its tasks have ended."""
-    supervisor = create(handle, job, threading.get_ident(), retry)
     token = trio.lowlevel.current_trio_token()
 
     async def run(grant: Grant) -> None:

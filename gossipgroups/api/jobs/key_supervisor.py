@@ -118,8 +118,8 @@ class KeySupervisor(Supervisor):
         if not is_retried:
             run.parent.outcome = "raised", error
             self._outcome.set_exception(error)
-        elif not self._handle.is_forked:
-            self._handle.send(KeyFailed(self._offer, run.parent.grant, run.token))
+        elif not self.handle.is_forked:
+            self.handle.send(KeyFailed(self._offer, run.parent.grant, run.token))
         self._end(run)
         if is_retried:
             self._call_soon(partial(self._back_off, run))
@@ -184,7 +184,7 @@ class KeySupervisor(Supervisor):
         run.on_request_end = partial(self._call_soon, partial(self._update, run.parent, run.name))
         run.is_retired = True
         if run.requests:
-            self._call_later(self._handle.settings.config.drain_timeout / 2, partial(self._revoke, run))
+            self._call_later(self.handle.settings.config.drain_timeout / 2, partial(self._revoke, run))
         else:
             self._revoke(run)
 
@@ -198,9 +198,9 @@ class KeySupervisor(Supervisor):
             logger.warning(
                 "coordinator %(coordinator)r: job %(job)r of group %(group_id)r needs attention: key "
                 "%(shard_key)r was cancelled but has not ended; check its cleanup",
-                coordinator=self._handle.settings.name,
-                job=decode_name(self._offer.job.key),
-                group_id=self._offer.job.group,
+                coordinator=self.handle.settings.name,
+                job=decode_name(self.job.key),
+                group_id=self.job.group,
                 shard_key=decode_name(run.name),
             )
             self._call_later(WARN_INTERVAL, partial(self._warn_if_active, run))

@@ -33,7 +33,8 @@ class Supervisor:
     def __init__(self, handle: NodeHandle, job: Job, thread: int | None, retry: bool) -> None:
         handle.check_running()
         self.changed: Future[None] = Future()
-        self._handle = handle
+        self.handle = handle
+        self.job = job
         self._retry = retry
         self._offer = Offer(job, self._wake, thread)
         self._running: dict[Grant, None] = {}
@@ -45,20 +46,20 @@ class Supervisor:
         """Offer to run the job."""
         self._outcome.call_when_done(self._wake)
         self._offer.refused.call_when_done(self._wake)
-        self._handle.stopped.call_when_done(self._wake)
-        self._handle.has_jobs = True
-        self._handle.send(self._offer)
+        self.handle.stopped.call_when_done(self._wake)
+        self.handle.has_jobs = True
+        self.handle.send(self._offer)
 
     @property
     def is_over(self) -> bool:
         """Whether the call must end."""
-        return self._is_closed or self._outcome.done() or self._offer.refused.done() or self._handle.is_closed
+        return self._is_closed or self._outcome.done() or self._offer.refused.done() or self.handle.is_closed
 
     def take_grants(self) -> Iterator[Grant]:
         """Reset `changed`, and yield the grants whose job must be started."""
         self.changed = Future()
         if self._offer.is_overdue:
-            self._handle.send(Respond(self._offer))
+            self.handle.send(Respond(self._offer))
         for grant in self._offer.take_grants():
             if self._offer.clock() >= grant.expires_at:
                 grant.revoked.set_result(None)
@@ -73,7 +74,7 @@ class Supervisor:
 
         The gossip loop does so too, but the guarantee must hold even if it is blocked, as by a finaliser.
         """
-        if self._offer.job.majority is None:
+        if self.job.majority is None:
             return None
         now, remaining = self._offer.clock(), []
         for grant in list(self._running):
@@ -88,12 +89,12 @@ class Supervisor:
         self._trace_start(grant)
         grant.is_open = True
         current_token.set(grant.token)  # each run has its own task or thread
-        return function(*(() if self._offer.job.shards is None else (grant.shard,)), *arguments)
+        return function(*(() if self.job.shards is None else (grant.shard,)), *arguments)
 
     def returned(self, grant: Grant, result: object) -> None:
         """Report that a job ran to completion."""
         self._release(grant, "returned")
-        if self._offer.job.shards is None:
+        if self.job.shards is None:
             self._outcome.set_result(result)
 
     def cancelled(self, grant: Grant) -> None:
@@ -117,9 +118,9 @@ class Supervisor:
         if self._is_closed:
             return
         self._is_closed = True
-        self._handle.stopped.remove_callback(self._wake)
-        if not self._handle.is_forked:
-            self._handle.send(Withdraw(self._offer))
+        self.handle.stopped.remove_callback(self._wake)
+        if not self.handle.is_forked:
+            self.handle.send(Withdraw(self._offer))
         for grant in list(self._running):
             grant.retire()  # a crashed coordinator revokes nothing
         self._wake()
@@ -153,14 +154,14 @@ class Supervisor:
     def _log_error(self, error: BaseException, is_lost: bool, shard: int, key: str | None = None) -> None:
         if isinstance(error, KeyboardInterrupt):
             return
-        job = self._offer.job
+        job = self.job
         if self._tracer is not None:
             self._tracer.job_raised(job, key, error)
         logger.warning(
             "coordinator %(coordinator)r: job %(job)r of group %(group_id)r raised %(error)s"
             + ("" if job.shards is None else " in shard %(shard)d")
             + ("" if key is None else ", for key %(shard_key)r"),
-            coordinator=self._handle.settings.name,
+            coordinator=self.handle.settings.name,
             job=decode_name(job.key),
             group_id=job.group,
             shard=shard,
@@ -173,7 +174,7 @@ class Supervisor:
 
     def _trace_start(self, grant: Grant) -> None:
         if self._tracer is not None:
-            self._tracer.run_started(self._offer.job, grant, partial(self._why_revoked, grant))
+            self._tracer.run_started(self.job, grant, partial(self._why_revoked, grant))
 
     def _why_revoked(self, grant: Grant) -> Revocation:
         if self._offer.clock() >= grant.expires_at:
@@ -183,13 +184,10 @@ class Supervisor:
     def _release(self, grant: Grant, outcome: Outcome, error: BaseException | None = None) -> None:
         if self._tracer is not None:
             self._tracer.run_ended(grant, outcome, error)
-        grant.is_open &= outcome == "returned" and self._offer.job.shards is not None
+        grant.is_open &= outcome == "returned" and self.job.shards is not None
         self._running.pop(grant, None)
-        if not self._handle.is_forked:
-            self._handle.send(Release(self._offer, grant, outcome))
+        if not self.handle.is_forked:
+            self.handle.send(Release(self._offer, grant, outcome))
 
     def _wake(self) -> None:
         self.changed.set_result(None)
-
-
-CreateSupervisor = Callable[[NodeHandle, Job, int | None, bool], Supervisor]
