@@ -16,7 +16,7 @@ from collections.abc import AsyncGenerator, Callable, Coroutine, Iterator
 from contextlib import contextmanager
 from contextvars import Context, copy_context
 from heapq import heappop, heappush
-from itertools import count
+from itertools import chain, count
 from math import inf
 from operator import is_
 from typing import Any, TypeVar, TypeVarTuple
@@ -172,9 +172,7 @@ class VirtualLoop(asyncio.BaseEventLoop):
                         context.run(_throw_until_finished, task.get_coro())
                     finally:
                         asyncio._leave_task(self, task)
-            for generator in list(self._generators):
-                _throw_until_finished(_close(generator), start=True)
-            for generator in self._take_dropped():
+            for generator in chain(list(self._generators), self._take_dropped()):
                 _throw_until_finished(_close(generator), start=True)
         self._ready.clear()
         self._timers.clear()
@@ -311,11 +309,6 @@ class VirtualLoop(asyncio.BaseEventLoop):
         self._sleep.deadline = min(self._sleep.deadline, when)
         return handle
 
-    def call_later(  # noqa: D102
-        self, delay: float, callback: Callable[[*Ts], object], *args: *Ts, context: Context | None = None
-    ) -> asyncio.TimerHandle:
-        return self.call_at(self.time() + delay, callback, *args, context=context)
-
     def add_signal_handler(self, sig: int, callback: Callable[[*Ts], object], *args: *Ts) -> None:
         """Register a handler. The only signal that a simulated program receives is SIGTERM."""
         self._signal_handlers[sig] = asyncio.Handle(callback, args, self, None)
@@ -332,9 +325,6 @@ class VirtualLoop(asyncio.BaseEventLoop):
         if not self._is_killed:
             self._ready.append(handle)
             self._sleep.cancel()
-
-    def _timer_handle_cancelled(self, handle: asyncio.TimerHandle) -> None:
-        """Do nothing: a cancelled timer is discarded when it expires."""
 
 
 def _is_call_of(handle: Any, callback: object, args: tuple[object, ...]) -> bool:
