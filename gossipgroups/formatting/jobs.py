@@ -85,9 +85,9 @@ def _limit_problem(job: ListedJob) -> str | None:
     return None
 
 
-def describe_shards(shards: int) -> str:
-    """Return a bitmap as text of bounded length, such as "shards 0-3, 6"."""
-    return f"shard{'s' if shards.bit_count() > 1 else ''} {format_ranges(_ranges(shards))}"
+def describe_shards(shards: int, is_complete: bool = False) -> str:
+    """Return a bitmap as text such as "shards 0-3, 6", abridged unless `is_complete`."""
+    return f"shard{'s' if shards.bit_count() > 1 else ''} {format_ranges(_ranges(shards), is_complete)}"
 
 
 def _ranges(shards: int) -> list[list[int]]:

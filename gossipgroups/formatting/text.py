@@ -1,4 +1,4 @@
-"""Escapes untrusted text. Has no imports, so that local queries start quickly."""
+"""Escapes untrusted text, and words counts. Has no imports, so that local queries start quickly."""
 
 
 def printable(text: str) -> str:
@@ -8,3 +8,8 @@ def printable(text: str) -> str:
     return "".join(
         char if char.isprintable() else char.encode("unicode_escape").decode("ascii") for char in text
     )
+
+
+def counted(count: int, noun: str) -> str:
+    """Return text such as "1 node" or "1,000 nodes"."""
+    return f"{count:,} {noun}{'s' * (count != 1)}"

@@ -9,7 +9,7 @@ from textwrap import fill, wrap
 from typing import Any
 
 from gossipgroups.config import PRESETS
-from gossipgroups.formatting.text import printable
+from gossipgroups.formatting.text import counted, printable
 from gossipgroups.parsing import is_duration
 from gossipgroups.simulator.figures import Figures
 from gossipgroups.simulator.jobs import JobFigures, JobSummary, Spans
@@ -66,10 +66,10 @@ def describe(scenario: Scenario) -> str:
     latency = f"latency {_milliseconds(scenario.latency)}"
     if scenario.zone_latency != scenario.latency:
         latency += f" ({_milliseconds(scenario.zone_latency)} between zones)"
-    size = _counted(scenario.nodes, "node") + zones
+    size = counted(scenario.nodes, "node") + zones
     settings = [size, f"{scenario.preset} preset", *overrides, latency, f"{100 * scenario.loss:g}% loss"]
     if (job := scenario.job) is not None:
-        settings.append(_counted(job.shards or 1, "shard"))
+        settings.append(counted(job.shards or 1, "shard"))
         settings += [] if job.majority is None else [f"majority of {job.majority.of}"]
         settings += [f"at least {job.min_members} members"] * (job.min_members > 1)
     return f"{', '.join(settings)}, {scenario.duration:g} s"
@@ -138,10 +138,6 @@ def _names(slots: Iterable[int]) -> list[str]:
     return [node_name(slot) for slot in sorted(slots)]
 
 
-def _counted(count: int, noun: str) -> str:
-    return f"{count:,} {noun}{'s' * (count != 1)}"
-
-
 def listed(items: Sequence[object]) -> str:
     """List the first few items."""
     return ", ".join(map(str, items[:MAX_LISTED])) + ", ..." * (len(items) > MAX_LISTED)
@@ -164,11 +160,11 @@ def _evictions(phase: Phase, sides: dict[str, Figures]) -> str:
     total = _total(sides)
     if not sides or not (total.leave_callbacks or _is_fault(phase)):
         return ""
-    leaves = _counted(total.leave_callbacks, "leave callback") + _late(total)
+    leaves = counted(total.leave_callbacks, "leave callback") + _late(total)
     if not total.evicted:
         return f"{leaves}; no node evicted"
     runs = max(figures.runs for figures in sides.values())
-    return f"{leaves}; {_counted(len(total.evicted), 'node')} evicted {_evicted(total, runs)}"
+    return f"{leaves}; {counted(len(total.evicted), 'node')} evicted {_evicted(total, runs)}"
 
 
 def _legend(summaries: Iterable[Summary]) -> str:
@@ -241,7 +237,7 @@ def report(scenario: Scenario, result: Result, source: str) -> str:
 
 
 def _exceptions_title(result: Result, count: int) -> str:
-    return _counted(result.exception_count, "exception") + f", the first {count}" * (
+    return counted(result.exception_count, "exception") + f", the first {count}" * (
         count < result.exception_count
     )
 

@@ -25,6 +25,7 @@ import click
 from rich.console import Console
 from rich.progress import BarColumn, Progress, TextColumn, TimeRemainingColumn
 
+from gossipgroups.formatting.text import counted
 from gossipgroups.testing.search_batch import (
     TEARDOWN_TIMEOUT,
     Batch,
@@ -128,7 +129,7 @@ def search(
 
     def record(message: Message) -> None:
         if found.add(message) and isinstance(message, CaseResult):
-            console.print(f"{message.location}, with {_counted(message.length, 'step')}")
+            console.print(f"{message.location}, with {counted(message.length, 'step')}")
 
     columns = TextColumn("{task.description}"), BarColumn(), TimeRemainingColumn()
     try:
@@ -194,17 +195,13 @@ def _unpack(received: Message | Outcome) -> list[Message]:
         return [Refused(f"cannot run pytest on a worker: {type(error).__name__}: {error}")]
 
 
-def _counted(count: int, noun: str) -> str:
-    return f"{count:,} {noun}{'s' * (count != 1)}"
-
-
 def _print_results(found: SearchResults) -> None:
     for test, reason in found.skipped.items():
         click.echo(f"{test}: {reason}")
     if found.played:
         click.echo(
-            f"{_counted(found.played, 'schedule')}; {_counted(found.failed, 'case')} failed, "
-            f"at {_counted(len(found.shortest), 'location')}"
+            f"{counted(found.played, 'schedule')}; {counted(found.failed, 'case')} failed, "
+            f"at {counted(len(found.shortest), 'location')}"
         )
         happened = ", ".join(f"{kind} {times:,}" for kind, times in found.happened.most_common())
         click.echo(f"steps applied: {happened or 'none'}")

@@ -7,7 +7,7 @@ from dataclasses import replace
 from itertools import groupby
 from typing import Any
 
-from gossipgroups.formatting.job_text import format_ranges
+from gossipgroups.formatting.jobs import describe_shards
 from gossipgroups.formatting.text import printable
 from gossipgroups.testing.history import (
     Entry,
@@ -210,10 +210,7 @@ class _Text:
         """Return text such as "shards 0-3, 6 ", or nothing for a single job."""
         if runs[0].job.shards is None:
             return ""
-        numbers = sorted({run.shard for run in runs})
-        blocks = [list(block) for _, block in groupby(enumerate(numbers), lambda pair: pair[1] - pair[0])]
-        ranges = format_ranges([(block[0][1], block[-1][1]) for block in blocks], self._is_complete)
-        return f"shard{'s' * (len(numbers) > 1)} {ranges} "
+        return describe_shards(sum({1 << run.shard for run in runs}), self._is_complete) + " "
 
     def _hosts(self, hosts: Iterable[str]) -> str:
         """List hosts, or members that may be named after them."""

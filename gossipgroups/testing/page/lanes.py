@@ -6,6 +6,7 @@ from collections import defaultdict
 from collections.abc import Callable, Sequence
 from typing import Any
 
+from gossipgroups.formatting.text import counted
 from gossipgroups.testing.history import Entry, JobChange, JobName, ProcessChange
 
 Workers = tuple[str, ...] | None
@@ -92,4 +93,4 @@ class Lanes:
 
 def label(job: JobName) -> str:
     """Name a job, with its shard count."""
-    return str(job) if job.shards is None else f"{job}, {job.shards:,} shard{'s' * (job.shards > 1)}"
+    return str(job) if job.shards is None else f"{job}, {counted(job.shards, 'shard')}"
