@@ -7,13 +7,13 @@ to every driver.
 from __future__ import annotations
 
 from collections.abc import Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import Any
 
 import tooz
 from tooz import utils
 
-from gossipgroups.blocking import BlockingCoordinator, make_coordinator
+from gossipgroups.blocking import BlockingCoordinator, settings_of
 from gossipgroups.discovery.url import OPTIONS, GossipUrl, parse_url
 from gossipgroups.errors import shortened
 from gossipgroups.parsing import parse_timeout, quoted
@@ -35,9 +35,8 @@ class Options:
 
     def coordinator(self, member_id: bytes) -> BlockingCoordinator:
         """Create a coordinator without starting it. Raises `InvalidValue`, `LimitExceeded`."""
-        return make_coordinator(
-            self.url, member_id, polled=True, lease=self.lease, should_rejoin=_should_rejoin
-        )
+        settings = replace(settings_of(self.url, member_id, self.lease), should_rejoin=_should_rejoin)
+        return BlockingCoordinator(settings, polled=True)
 
 
 def _should_rejoin(group: str) -> bool:
