@@ -45,14 +45,15 @@ async def call(host: str, function: Callable[..., Any], /, *args: Any, **kwargs:
     """
     network = _check_call(host, function)
     done: asyncio.Event | trio.Event = asyncio.Event() if in_asyncio.get() else trio.Event()
-    exchange = Exchange(network, host, partial(function, *args, **kwargs), done.set)
+    exchange = Exchange(network, host, partial(function, *args, **kwargs))
+    exchange.outcome.call_when_done(done.set)
     if isinstance(done, trio.Event):
         await trio.lowlevel.checkpoint_if_cancelled()
     exchange.send_request()
     await done.wait()
     if isinstance(done, trio.Event):
         await trio.lowlevel.checkpoint_if_cancelled()  # the caller may have been killed while it was paused
-    return exchange.outcome()
+    return exchange.outcome.result()
 
 
 def call_blocking(host: str, function: Callable[..., T], /, *args: Any, **kwargs: Any) -> T:
@@ -60,11 +61,9 @@ def call_blocking(host: str, function: Callable[..., T], /, *args: Any, **kwargs
     network, thread = _check_call(host, function), here.thread
     if thread is None:
         raise InvalidValue(f"cannot block on a call to host {host!r} outside a blocking program; use `call`")
-    done: Future[None] = Future()
-    exchange = Exchange(network, host, partial(function, *args, **kwargs), partial(done.set_result, None))
+    exchange = Exchange(network, host, partial(function, *args, **kwargs))
     thread.group.simulation.call_in_trio(exchange.send_request)
-    done.result()
-    result: T = exchange.outcome()
+    result: T = exchange.outcome.result()
     return result
 
 
@@ -82,17 +81,13 @@ def _check_call(host: str, function: object) -> SimulatedNetwork:
 
 
 class Exchange:
-    """One request and its reply. `on_done` is called when the caller's host has the outcome."""
+    """One request and its reply. `outcome` completes when it has reached the caller's host."""
 
-    def __init__(
-        self, network: SimulatedNetwork, host: str, function: Callable[[], Any], on_done: Callable[[], None]
-    ) -> None:
-        self._result: Any = None
-        self._error: Exception | None = None
+    def __init__(self, network: SimulatedNetwork, host: str, function: Callable[[], Any]) -> None:
+        self.outcome: Future[Any] = Future()
         self._network = network
         self._udp = network._udp
         self._function = function
-        self._on_done = on_done
         self._host = host
         self._caller = network._calling_process()
         self._source = Address(LOOPBACK if self._caller is None else self._caller.host, 0)
@@ -103,12 +98,6 @@ class Exchange:
         """Send the request, unless the caller is being killed."""
         if self._caller is None or self._caller.is_alive:
             self._send(self._source, self._target, self._on_request)
-
-    def outcome(self) -> Any:
-        """After `on_done`, return the result or raise the error."""
-        if self._error is not None:
-            raise self._error
-        return self._result
 
     def _on_request(self) -> None:
         if self._caller is not None and self._caller.is_silent:
@@ -144,13 +133,11 @@ class Exchange:
             self._reply(None, OSError(errno.ECONNRESET, f"the program on {self._host} ended during the call"))
 
     def _reply(self, result: Any, error: Exception | None) -> None:
-        self._send(self._target, self._source, partial(self._finish, result, error))
+        finish = self.outcome.set_result if error is None else self.outcome.set_exception
+        self._send(self._target, self._source, partial(finish, result if error is None else error))
 
     def _send(self, source: Address, target: Address, arrived: Callable[[], None]) -> None:
-        lost = partial(self._finish, None, OSError(errno.ETIMEDOUT, f"the call to {self._host} timed out"))
+        error = OSError(errno.ETIMEDOUT, f"the call to {self._host} timed out")
+        lost = partial(self.outcome.set_exception, error)
         self._udp.start()
         self._udp.tcp.send(source, target, self._udp.host_rng(source.host), arrived, lost)
-
-    def _finish(self, result: Any, error: Exception | None) -> None:
-        self._result, self._error = result, error
-        self._on_done()
