@@ -80,17 +80,15 @@ class KeyFile:
             descriptor = os.open(self.path, _READ_FLAGS)
             try:
                 status = os.fstat(descriptor)
-                if not stat.S_ISREG(status.st_mode):
-                    raise InvalidValue(f"key file {str(self.path)!r} is not a regular file")
-                with open(descriptor, "rb", closefd=False) as file:
-                    return status, file.read(FILE_BYTES + 1)
+                if stat.S_ISREG(status.st_mode):
+                    with open(descriptor, "rb", closefd=False) as file:
+                        return status, file.read(FILE_BYTES + 1)
             finally:
                 os.close(descriptor)
         except (OSError, ValueError) as error:
-            if isinstance(error, InvalidValue):
-                raise
             reason = getattr(error, "strerror", None) or "invalid file name"
             raise InvalidValue(f"cannot read key file {str(self.path)!r}: {reason}") from None
+        raise InvalidValue(f"key file {str(self.path)!r} is not a regular file")
 
     def write(self, ring: KeyRing, *, new: bool = False) -> None:
         """Atomically replace the file's contents with the keys in `ring`, discarding comments.
@@ -115,10 +113,8 @@ class KeyFile:
                     os.link(temp_path, target)
                 else:
                     os.replace(temp_path, target)
-                    temp_path = ""
             finally:
-                if temp_path:
-                    Path(temp_path).unlink(missing_ok=True)
+                Path(temp_path).unlink(missing_ok=True)
         except FileExistsError:
             raise InvalidValue(
                 f"key file {str(self.path)!r} already exists; remove it first, or choose another path"

@@ -78,10 +78,8 @@ def is_gone(pid: int) -> bool:
         return False
     try:
         os.kill(pid, 0)
-    except ProcessLookupError:
-        return True
-    except OSError:  # the process exists, and belongs to another user
-        return False
+    except OSError as error:  # other errors mean that the process belongs to another user
+        return isinstance(error, ProcessLookupError)
     return False
 
 
