@@ -16,7 +16,6 @@ import tooz
 from tooz import coordination, locking, partitioner
 from tooz.coordination import Characteristics, CoordAsyncResult
 
-from gossipgroups.blocking import BlockingCoordinator
 from gossipgroups.events import MemberJoinedGroup, MemberLeftGroup
 from gossipgroups.protocol.ids import check_name, encode_name
 from gossipgroups.protocol.snapshot import MemberInfo
@@ -125,13 +124,6 @@ class GossipDriver(Leaders):
         with translated():
             self._running.renew_lease()
         return self._options.lease or HEARTBEAT_SECONDS
-
-    @property
-    def _running(self) -> BlockingCoordinator:
-        # Not `_started`: tooz sets it only after it has started the heartbeat thread.
-        if not self._coordinator.is_started:
-            raise tooz.ToozError("the coordinator is not started; call start() first")
-        return self._coordinator
 
     # Groups and members.
 
