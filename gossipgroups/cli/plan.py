@@ -5,10 +5,9 @@ from __future__ import annotations
 import json
 from collections.abc import Sequence
 from dataclasses import asdict
-from typing import Any
 
 from gossipgroups.cli.console import open_console, table
-from gossipgroups.config import PRESETS, Config
+from gossipgroups.config import PRESETS
 from gossipgroups.parsing import apply_overrides, parse_assignments, parse_duration
 from gossipgroups.plan import LATENCIES, Network, Plan, Rate, Times, plan
 
@@ -35,7 +34,8 @@ def show_plan(
     network = Network(seconds, loss)
     prediction = plan(config, network, nodes, groups=groups, members=members)
     if as_json:
-        print(json.dumps(_as_json(preset, config, network, prediction), indent=2))
+        given = {"preset": preset, "loss": network.loss, "latency": network.latency, "config": asdict(config)}
+        print(json.dumps(given | asdict(prediction), indent=2))
         return
     console = open_console()
     console.print(
@@ -100,8 +100,3 @@ def _format_seconds(seconds: float) -> str:
     if seconds >= 100:
         return f"{seconds:,.0f} s"
     return f"{seconds:.3g} s" if seconds >= 1 else f"{1000 * seconds:.3g} ms"
-
-
-def _as_json(preset: str, config: Config, network: Network, prediction: Plan) -> dict[str, Any]:
-    given = {"preset": preset, "loss": network.loss, "latency": network.latency, "config": asdict(config)}
-    return {**given, **asdict(prediction)}

@@ -59,10 +59,8 @@ class Printer:
         return f"{self._line('EventsLost', {'count': count})}\n"
 
     def _line(self, event: str, values: Fields) -> str | None:
-        return self._json(event, values) if self._as_json else text_line(event, values)
-
-    @staticmethod
-    def _json(event: str, values: Fields) -> str:
+        if not self._as_json:
+            return text_line(event, values)
         stamps = {"time": datetime.now(UTC).isoformat(timespec="microseconds"), "monotonic": time.monotonic()}
         return json.dumps({"event": event, **stamps, **plain(values)})
 
