@@ -16,6 +16,7 @@ from gossipgroups.config import Config
 from gossipgroups.protocol.ids import Address
 from gossipgroups.protocol.swim.connections import Attempt, TcpEvent
 from gossipgroups.reactor.loop import host
+from gossipgroups.transport.tcp import proxy
 from gossipgroups.transport.tcp.binding import open_client
 from gossipgroups.transport.tcp.kernel import MAX_ACCEPTED, KernelConnections, open_connections
 from gossipgroups.transport.udp.binding import open_datagrams
@@ -270,3 +271,31 @@ def test_handshake_without_the_mark_is_a_proxys(bind, is_check):
         local.close()
 
     in_gossip_loop(test)
+
+
+class OldLinuxSocket(socket.socket):
+    """Announces the MSS that was set, but reports the default until it is connected."""
+
+    def getsockopt(self, level, option):
+        return super().getsockopt(level, option) if proxy._is_connected(self) else 536
+
+
+class SandboxedSocket(socket.socket):
+    """Stores the MSS that was set, and never announces it."""
+
+    stored = None
+
+    def setsockopt(self, level, option, value):
+        self.stored = value
+
+    def getsockopt(self, level, option):
+        return self.stored or super().getsockopt(level, option)
+
+
+@pytest.mark.skipif(sys.platform != "linux", reason="only Linux marks handshakes")
+@pytest.mark.parametrize(("kernel", "is_marked"), [(OldLinuxSocket, True), (SandboxedSocket, False)])
+def test_listener_counts_as_marked_only_if_its_kernel_announces_the_mark(kernel, is_marked, monkeypatch):
+    monkeypatch.setattr(proxy, "native_socket", kernel)
+    monkeypatch.setattr(proxy, "_announces_mark", proxy._announces_mark.__wrapped__)
+    with kernel(socket.AF_INET, socket.SOCK_STREAM) as listener:
+        assert proxy.mark(listener) is is_marked

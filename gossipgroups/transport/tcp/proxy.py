@@ -13,8 +13,10 @@ from __future__ import annotations
 
 import socket
 import sys
+from functools import cache
 from ipaddress import ip_address
 
+from gossipgroups.green_threads import native_socket
 from gossipgroups.protocol.ids import Address
 from gossipgroups.protocol.swim.connections import Attempt
 from gossipgroups.transport.tcp.binding import open_client
@@ -26,6 +28,10 @@ and some firewalls drop handshakes that announce less than 536."""
 UNUSED_PORT = 64_999
 """A TCP port that is practically always closed: it is above Linux's default ephemeral range. Port-scan
 detectors watch low ports, and may block a host that connects to one."""
+_DEFAULT_MSS = 536
+"""What a kernel reports if it does not know a connection's MSS."""
+_LOOPBACK_TIMEOUT = 0.05
+"""Seconds. The handshake completes within `connect` unless a firewall drops it."""
 
 
 def mark(listener: socket.socket) -> bool:
@@ -34,9 +40,26 @@ def mark(listener: socket.socket) -> bool:
         return False
     try:
         listener.setsockopt(socket.IPPROTO_TCP, socket.TCP_MAXSEG, MARK)
-        return listener.getsockopt(socket.IPPROTO_TCP, socket.TCP_MAXSEG) == MARK
-    except OSError:  # a sandbox may forbid it
+        return _announces_mark()
+    except OSError:  # a sandbox may forbid it, or loopback may be down
         return False
+
+
+@cache
+def _announces_mark() -> bool:
+    """Return whether a handshake over loopback carries the mark. Raises `OSError`.
+
+    Reading the option back proves nothing: a sandbox may store and ignore it, and Linux before 6.4 may
+    report the default although it announces the mark.
+    """
+    kind = socket.AF_INET, socket.SOCK_STREAM
+    with native_socket(*kind) as server, native_socket(*kind) as client:
+        server.setsockopt(socket.IPPROTO_TCP, socket.TCP_MAXSEG, MARK)
+        server.bind(("127.0.0.1", 0))
+        server.listen()
+        client.settimeout(_LOOPBACK_TIMEOUT)
+        client.connect(server.getsockname())
+        return _DEFAULT_MSS < client.getsockopt(socket.IPPROTO_TCP, socket.TCP_MAXSEG) <= MARK
 
 
 def lacks_mark(connection: socket.socket) -> bool:
