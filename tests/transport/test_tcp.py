@@ -255,7 +255,7 @@ def test_connection_fails_if_the_bound_address_has_another_family():
 @pytest.mark.skipif(sys.platform != "linux", reason="only Linux marks handshakes")
 @pytest.mark.parametrize("is_check", [False, True])
 @pytest.mark.parametrize("bind", HOSTS)
-def test_handshake_without_the_mark_is_a_proxys(bind, is_check):
+def test_handshake_without_the_mark_is_a_proxys(bind, is_check, caplog):
     async def test(process):
         local = process.open(bind=bind)
         assert local.is_marked
@@ -265,10 +265,12 @@ def test_handshake_without_the_mark_is_a_proxys(bind, is_check):
                 (Attempt(unmarked, 1, is_check, is_marked=True), TcpEvent.PROXIED),
                 (Attempt(unmarked, 2, is_check), TcpEvent.OPENED),  # an older release, or another platform
                 (Attempt(Address(bind, local.port), 3, is_check, is_marked=True), TcpEvent.OPENED),
+                (Attempt(unmarked, 4, is_check, is_marked=True), TcpEvent.PROXIED),
             ]:
                 local.maintain([attempt])
                 assert (await next_changes(local))[0] == (attempt.number, expected)
         local.close()
+        assert caplog.text.count(f"TCP connections to {unmarked} end at a proxy") == 1
 
     in_gossip_loop(test)
 

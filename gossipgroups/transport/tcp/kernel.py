@@ -40,6 +40,8 @@ class Listener:
     def __init__(self, loop: Loop, host: str, port: int) -> None:
         self.users = 0
         """Number of coordinators sharing this listener."""
+        self.has_met_proxy = False
+        """Whether a connection of one of these coordinators has ended at a proxy, which is logged once."""
         self._is_paused = False
         self._loop = loop
         self._accepted: dict[socket.socket, str] = {}
@@ -179,7 +181,19 @@ class KernelConnections:
             if attempt.is_check:
                 with suppress(OSError):  # `_read` reports a reset
                     sock.shutdown(socket.SHUT_WR)
+            if is_proxied:
+                self._warn_of_proxy(attempt.listener)
             self._report(attempt, TcpEvent.PROXIED if is_proxied else TcpEvent.OPENED)
+
+    def _warn_of_proxy(self, peer: Address) -> None:
+        listener = self._listeners[self._host]
+        if not listener.has_met_proxy:
+            listener.has_met_proxy = True
+            logger.warning(
+                "TCP connections to %(address)s end at a proxy, so a busy process there may be declared "
+                "dead; exclude its listener_port from the proxy, and run `gossipgroups check`",
+                address=peer,
+            )
 
     def _read(self, attempt: Attempt) -> None:
         sock = self._sockets.get(attempt)
