@@ -71,7 +71,6 @@ class Reconciler:
 
     __slots__ = (
         "_age",
-        "_changing_since",
         "_config",
         "_last_repair",
         "_listings",
@@ -110,28 +109,19 @@ class Reconciler:
         self._sent: dict[Peer, int] = {}
         self._total_sent = 0
         self._last_repair = now
-        self._changing_since = now
-        """When the replica last changed after having been quiescent."""
         self.quiescent_at: float = now + config.gossip_interval
         """The time by which gossip should have delivered the latest change to every node."""
         self.started: int = 0
         """Number of repairs started by this node."""
 
-    def postpone(self, until: float, now: float) -> None:
+    def postpone(self, until: float) -> None:
         """Record a change that gossip should have delivered to every node by time `until`."""
-        if now >= self.quiescent_at:
-            self._changing_since = now
         self.quiescent_at = max(self.quiescent_at, until)
 
-    def on_digest_mismatch(self, peer: Peer, now: float, *, is_overdue: bool = False) -> None:
-        """Handle a digest mismatch by starting a repair, unless rumours are still in flight.
-
-        Digests differ briefly during any change. That needs no repair unless the peer's convergence
-        `is_overdue`, or the changes continue for so long that they could hide a lost rumour.
-        """
+    def on_digest_mismatch(self, peer: Peer, now: float) -> None:
+        """Handle a digest mismatch by starting a repair, unless rumours are still in flight."""
         is_quiescent = now >= self.quiescent_at
-        since = self._last_repair if is_overdue else max(self._last_repair, self._changing_since)
-        due = now - since >= MIN_REPAIR_PERIODS * self._config.probe_period
+        due = now - self._last_repair >= MIN_REPAIR_PERIODS * self._config.probe_period
         if (is_quiescent or due) and self.start(peer, now):
             self._last_repair = now
 

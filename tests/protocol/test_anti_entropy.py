@@ -482,17 +482,9 @@ def test_register_requested_twice_is_sent_once() -> None:
     assert side.send() == [[Repair([a_node(1).packed], [])]]
 
 
-@pytest.mark.parametrize("is_overdue", [False, True])
-def test_mismatch_during_one_change_starts_a_repair_only_for_overdue_convergence(is_overdue: bool) -> None:
-    reconciler = Side(1, [a_node(1)]).reconciler
-    reconciler.postpone(10.2, 10.0)
-    reconciler.on_digest_mismatch(a_peer(2), 10.01, is_overdue=is_overdue)
-    assert reconciler.started == is_overdue
-
-
 def test_continuous_changes_do_not_prevent_repairs() -> None:
     reconciler = Side(1, [a_node(1)]).reconciler
     for step in range(100, 120):
-        reconciler.postpone(step / 10 + 0.2, step / 10)
+        reconciler.postpone(step / 10 + 0.2)
         reconciler.on_digest_mismatch(a_peer(2), step / 10)
-    assert reconciler.started == 6, "one in every third step"
+    assert reconciler.started == 7, "one in every third step"

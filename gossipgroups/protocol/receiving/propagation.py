@@ -36,7 +36,7 @@ class Propagation:
         if isinstance(new, MembershipRegister) and not repaired and _is_update(old, new):
             self.schedule.updated(new.group, new.member, now)
             if self.schedule.is_on(now) and self.schedule.is_spreading(now):
-                self.reconciler.postpone(now + self.schedule.spreading, now)
+                self.reconciler.postpone(now + self.schedule.spreading)
                 self.cancel(new)
                 if gossip:
                     self.spreader.add(new, sender)
@@ -47,7 +47,7 @@ class Propagation:
 
     def added(self, registers: Sequence[Register], now: float, *, gossip: bool, repaired: bool) -> None:
         """Postpone anti-entropy while the registers spread and, with `gossip`, queue them as rumours."""
-        self.reconciler.postpone(now + self.config.gossip_interval, now)
+        self.reconciler.postpone(now + self.config.gossip_interval)
         if gossip:
             # Most peers already have a repaired register, so transmit it only `fanout` times.
             transmissions = max(0, self.gossip.limit - self.config.fanout) if repaired else 0

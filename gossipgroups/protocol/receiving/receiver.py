@@ -378,8 +378,7 @@ class Receiver:
         begun = any(isinstance(section, Buckets) for section in message.sections)
         leaving = self._state.own.status is Status.LEFT
         if not begun and not leaving:
-            is_overdue = any(isinstance(section, AckRequest) for section in message.sections)
-            self._reconciler.on_digest_mismatch(peer, now, is_overdue=is_overdue)
+            self._reconciler.on_digest_mismatch(peer, now)
 
 
 def _is_from_writer(register: Register, sender: NodeId) -> bool:

@@ -171,10 +171,4 @@ MECHANISMS = {
         scenarios.turns_of_merge,
         "a member that ran alone finds the cluster",
     ),
-    "deferred-repair": _saving_turns(
-        "protocol.anti_entropy.Reconciler.on_digest_mismatch",
-        lambda original, *arguments, **_: original(*arguments, is_overdue=True),
-        scenarios.turns_of_join,
-        "a node starts and joins",
-    ),
 }
