@@ -102,10 +102,10 @@ MECHANISMS = {
     "shared-accusations": Mechanism(
         target="protocol.swim.sweep.Sweep._share_accusations",
         scenario=partial(scenarios.cut_off_quarter, preset="wan"),
-        nodes=12,
+        nodes=16,
         situation="a quarter are cut off, with the wan preset",
         cost="their last leave, s",
-        seeds=5,
+        seeds=8,
     ),
     "takeover-delay": Mechanism(
         target="claims.takeover.TakeoverDelay.ends_at",
@@ -165,10 +165,13 @@ MECHANISMS = {
         scenarios.turns_of_join,
         "a node starts and joins",
     ),
-    "first-hand-members": _saving_turns(
-        "protocol.receiving.propagation._is_first_hand",
-        returning(False),
-        scenarios.turns_of_merge,
-        "a member that ran alone finds the cluster",
+    "first-hand-members": Mechanism(
+        target="protocol.receiving.propagation._is_first_hand",
+        stub=returning(False),
+        scenario=scenarios.merge_repeatedly,
+        nodes=12,
+        situation=f"{scenarios.MERGES} members that ran alone find the cluster in turn",
+        cost="mean last join, ms",
+        seeds=5,
     ),
 }

@@ -21,6 +21,8 @@ from sims.measures.views import Views
 GROUP = "all"
 LIMIT = 300.0
 """Seconds after which a scenario that has not finished is an error."""
+MERGES = 10
+"""Merges per run, because only some of them deliver the member by repair."""
 TURN_WINDOW = 0.2
 """Seconds after a change in which turns are counted. An idle node takes about 0.6 turns in that time."""
 
@@ -166,16 +168,23 @@ def turns_of_join(nodes: int, seed: int) -> float:
     return _count_turns(nodes, seed, join)
 
 
-def turns_of_merge(nodes: int, seed: int) -> float:
-    """Return the mean turns of an observer after a node that has joined the group alone gets a seed."""
+def merge_repeatedly(nodes: int, seed: int) -> float:
+    """Return the mean milliseconds from giving a lone member a seed until the cluster has reported it."""
+    simulation, observers = _cluster(nodes, seed)
 
-    def merge(simulation: Simulation, contact: Process) -> None:
-        process = simulation.start(address_of(nodes))
+    def merge(number: int) -> float:
+        process = simulation.start(address_of(nodes + number))
         join_all(simulation, [process], GROUP)
         simulation.advance(0.1)
-        simulation.seek(process, [contact.address])
+        simulation.seek(process, [simulation.random.choice(observers).address])
+        began = simulation.now
+        _wait(simulation, lambda: all(process.host in one.node.reports.reported(GROUP) for one in observers))
+        seconds = simulation.now - began
+        simulation.stop(process)
+        simulation.advance(0.5)
+        return seconds
 
-    return _count_turns(nodes, seed, merge)
+    return 1000 * fmean(map(merge, range(MERGES)))
 
 
 def _count_turns(nodes: int, seed: int, change: Callable[[Simulation, Process], None]) -> float:
