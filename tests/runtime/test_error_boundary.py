@@ -43,7 +43,7 @@ def fail(*_):
         (Connection, "attempt"),
         (Connections, "_insert"),
         (Connections, "_update_wanted"),
-        (KernelConnections, "hold"),
+        (KernelConnections, "maintain"),
         (KernelConnections, "changes"),
         (KernelConnections, "_connected"),
         (Listener, "__init__"),

@@ -168,8 +168,8 @@ def reuse_past_convergence(patch: pytest.MonkeyPatch) -> None:
 
 def complete_settle_early(patch: pytest.MonkeyPatch) -> None:
     """Complete `Settle` without waiting for pending events (`outcome`)."""
-    original = Operations.pending
-    patch.setattr(Operations, "pending", lambda self, scopes: original(self, lambda _: set()))
+    original = Operations.assign_scopes
+    patch.setattr(Operations, "assign_scopes", lambda self, scopes: original(self, lambda _: set()))
 
 
 def ignore_rate_limits(patch: pytest.MonkeyPatch) -> None:

@@ -19,19 +19,18 @@ from hypothesis import strategies as st
 import gossipgroups
 from gossipgroups import CoordinatorClosed
 from gossipgroups.protocol.node import Node
-from gossipgroups.reactor import turns
 from gossipgroups.reactor.loop import (
     EMPTY_SOCKET_TTL,
     MAX_STALE_TIMERS,
     Loop,
-    SharedTurns,
     call_in,
     call_soon,
     current_loop,
     host,
     threadsafe_scheduler,
-    turns_of,
 )
+from gossipgroups.transport import turns
+from gossipgroups.transport.turns import SharedTurns, turns_of
 from gossipgroups.transport.udp.kernel import KernelDatagrams
 
 SLACK = 0.0125
@@ -134,8 +133,8 @@ def test_due_node_reads_datagrams_received_during_long_round() -> None:
             await trio.testing.wait_all_tasks_blocked()
             has_begun = True
             now = trio.current_time()
-            first.ask(now)
-            second.ask(now)
+            first.request(now)
+            second.request(now)
         one.close()
         other.close()
 
