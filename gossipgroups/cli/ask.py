@@ -21,8 +21,12 @@ from gossipgroups.cli.query.show import missing_group, print_rows
 from gossipgroups.cli.query.sources import with_local_cluster
 from gossipgroups.cli.signals import termination_signals
 from gossipgroups.discovery.environment import default_member_id
+from gossipgroups.discovery.local_directory import LocalDirectory
 from gossipgroups.errors import GossipError, GroupNotCreated, InvalidValue, name_list
 from gossipgroups.formatting.rows import plain
+
+MAX_LOCAL_SEEDS = 8
+"""Maximum number of local nodes used as seeds. One that replies is enough."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -53,9 +57,8 @@ class Query:
 
 async def run_ask(query: Query, connection: Connection, as_json: bool) -> int:
     """Print each member's outcome. Raises `GossipError` unless there are members and enough replied."""
-    # Listing the local nodes waits for hung processes, so skip it if the cluster is named.
-    if connection.seeds is None and not connection.has_cluster:
-        connection = with_local_cluster(connection, find_nodes()[0], None)
+    if connection.seeds is None:
+        connection = await _with_local_nodes(connection)
     replies, number = None, 0
     # Leave gracefully on a signal, or the cluster would report a failed node.
     with trio.open_signal_receiver(*termination_signals()) as signals:
@@ -88,6 +91,20 @@ async def run_ask(query: Query, connection: Connection, as_json: bool) -> int:
     if len(replies.values) < (query.first or 0):
         raise GossipError(f"group {query.group!r} gave {len(replies.values)} of {query.first} values")
     return 0
+
+
+async def _with_local_nodes(connection: Connection) -> Connection:
+    """Default the cluster to that of the local nodes, and use them as seeds if discovery would miss them."""
+    # Listing the local nodes waits for hung processes, so skip it if possible.
+    if connection.has_cluster and await LocalDirectory(connection.cluster).addresses():
+        return connection
+    running, _ = find_nodes()
+    connection = with_local_cluster(connection, running, None)
+    if await LocalDirectory(connection.cluster).addresses():
+        return connection
+    # Nodes that were started with seeds have a local socket, but no entry in the directory.
+    seeds = [node.address for node in running if node.cluster == connection.cluster]
+    return replace(connection, seeds=tuple(seeds[:MAX_LOCAL_SEEDS]) or None)
 
 
 async def _ask(node: Coordinator, query: Query, cluster: str) -> tuple[Replies, frozenset[str]]:

@@ -66,6 +66,17 @@ def test_named_cluster_does_not_wait_for_hung_local_processes(members, monkeypat
     assert [row["value"] for row in json.loads(result.stdout)] == [-1, -1]
 
 
+@pytest.mark.parametrize("options", [(), ("--cluster", "blue")])
+def test_local_node_that_has_seeds_is_found(options, tmp_path_factory, monkeypatch):
+    monkeypatch.setenv("XDG_RUNTIME_DIR", str(tmp_path_factory.mktemp("run")))
+    with gg.get_coordinator("gossip:///blue", "a", seeds=()) as node:
+        node.answer("workers", "echo", lambda sender, value: value)
+        node.join_group("workers", create=True).get()
+        result = ask("workers", "echo", "7", "--json", *options)
+    assert (result.exit_code, result.stderr) == (0, "")
+    assert json.loads(result.stdout) == [{"member_id": "a", "outcome": "answered", "value": 7}]
+
+
 def test_control_characters_and_bytes_in_replies_stay_text(members):
     members[0].answer("workers", "load", lambda sender, value: ["\x1b[2J\x9b\u202e[red]", b"\xff"])
     result = ask("workers", "load", "--to", "a")
