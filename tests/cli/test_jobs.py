@@ -217,6 +217,24 @@ def test_table_shows_markup_and_control_characters_as_text(monkeypatch):
     assert not CONTROL.search(result.stdout)
 
 
+@pytest.mark.parametrize(
+    ("record", "is_mentioned"),
+    [
+        (claim(SHARDS, 1, running=0xFF), True),
+        (claim(SINGLE, 1), True),
+        (claim(SHARDS, 1, running=0xFFFF), False),
+        (claim(SHARDS, 1, running=0xFF, waiting=0xF00, stopping=0xF000), False),
+        (claim(SHARDS, 1, running=0xFF, limit=8), False),
+        (claim(SHARDS, 1, stopping=0xFF, is_candidate=False), False),
+        (claim(Job("workers", b"", majority=gg.Majority(of=1)), 1), False),
+    ],
+)
+def test_takeover_delay_is_mentioned_if_it_could_explain_idle_work(record, is_mentioned, monkeypatch):
+    source = SimpleNamespace(read=lambda show: list(job_rows(snapshot_of(record))[1]))
+    monkeypatch.setattr("gossipgroups.cli.query.show.choose_source", lambda *_, **__: source)
+    assert ("takeovers wait for 20 probe periods" in invoke("jobs").stderr) == is_mentioned
+
+
 # Real nodes.
 
 

@@ -3,14 +3,16 @@
 from __future__ import annotations
 
 import json
+import sys
 from collections.abc import Sequence
 from datetime import datetime, timedelta
 from typing import TYPE_CHECKING
 
+from gossipgroups.claims.takeover import DELAY_PERIODS
 from gossipgroups.cli.options import Connection
 from gossipgroups.cli.query.sources import choose_source
 from gossipgroups.errors import GossipError, GroupNotCreated, name_list
-from gossipgroups.formatting.job_text import MAX_JOBS, needs_attention, summarise
+from gossipgroups.formatting.job_text import MAX_JOBS, awaits_takeover, needs_attention, summarise
 from gossipgroups.formatting.text import printable
 
 if TYPE_CHECKING:
@@ -75,6 +77,14 @@ def show_jobs(
     if not as_json and len(shown) < len(rows):
         hidden = sum(map(needs_attention, rows)) - sum(map(needs_attention, shown))
         print(f"and {len(rows) - len(shown)} more ({hidden} needing attention); use --group, --all or --json")
+    # The delay is local to each member, so the claims cannot confirm it.
+    if any(map(awaits_takeover, shown)):
+        sys.stdout.flush()
+        print(
+            f"some work is unclaimed. If most members were just lost, takeovers wait for {DELAY_PERIODS} "
+            "probe periods; see `gossipgroups nodes --all`",
+            file=sys.stderr,
+        )
 
 
 def show_nodes(connection: Connection, selector: str | None, which: str, as_json: bool) -> None:
