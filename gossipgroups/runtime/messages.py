@@ -1,4 +1,7 @@
-"""Executes `ask` calls, and passes received requests to the application's handlers with backpressure."""
+"""Executes `ask` calls, and passes received requests to the application's handlers with backpressure.
+
+Each handler has its own queue, so that one that hangs delays neither other handlers nor events.
+"""
 
 from __future__ import annotations
 

@@ -266,8 +266,10 @@ class GossipDriver(Leaders):
     def run_watchers(self, timeout: float | None = None) -> list[Any]:
         """Run the callbacks for all pending events, and return their results.
 
-        First waits up to min(`timeout`, `CONVERGENCE_SECONDS`) for pending changes to converge. A callback's
-        exception is re-raised after the remaining callbacks have run. No event is delivered twice.
+        First waits up to min(`timeout`, `CONVERGENCE_SECONDS`) for pending changes to converge, because
+        programs expect it to report members that `get_members` has shown. A callback's exception is re-raised
+        after the remaining callbacks have run. No event is delivered twice, and no short absence is missed,
+        as happens in drivers that compare member lists.
         """
         if not self._started:
             return []

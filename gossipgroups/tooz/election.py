@@ -1,8 +1,8 @@
 """Advisory leader election.
 
-The candidates for a group are the members of a second group. Each candidate has a term: one more than the
-highest term that it saw when it joined. The candidate with the lowest (term, member id) is the leader, so new
-candidates do not replace it.
+The candidates for a group are the members of a second group, because they need not belong to the first. Each
+has a term: one more than the highest term that it saw when it joined. The candidate with the lowest (term,
+member id) is the leader, so new candidates do not replace it.
 
 There can be two leaders at the same time: during a network partition, after a process has hung, after a lease
 has expired, or if two candidates join concurrently. Use a leader only to avoid duplicate work, never to

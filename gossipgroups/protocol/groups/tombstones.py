@@ -9,9 +9,10 @@ Tombstones prevent a partitioned node from resurrecting removed state. These reg
 Tombstones are excluded from the digest and from the initial state transfer, so that even thousands of them do
 not slow a restart. A peer that sends a stale register gets the tombstone in reply (`Reconciler.correct`).
 
-A tombstone expires `forget_after` seconds after its creation. It is transmitted with its age, so that
-forwarding neither extends its life nor restores it after expiry. Only the latest `MAX_DEAD_NODES` node
-tombstones are kept. If an older node is resurrected, the failure detector declares it dead again.
+A tombstone expires `forget_after` seconds after its creation. It is transmitted with its age, which needs no
+synchronised clocks, so that forwarding neither extends its life nor restores it after expiry. Only the latest
+`MAX_DEAD_NODES` node tombstones are kept. If an older node is resurrected, the failure detector declares it
+dead again. Group tombstones cannot be capped, because nothing would delete a resurrected group again.
 """
 
 from __future__ import annotations
