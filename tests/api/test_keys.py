@@ -148,7 +148,7 @@ async def test_keys_recover_from_the_higher_tokens_of_an_isolated_member(cluster
     for host in HOSTS:
         await cluster.start(host, call(cluster, keys, write), wait=3)
     cluster.network.partition({"a"})
-    await trio.sleep(15)
+    await trio.sleep(40)  # it waits before it takes over
     cluster.network.crash("a")  # so the others never see its tokens
     await trio.sleep(20)
     assert rejected

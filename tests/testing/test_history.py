@@ -184,7 +184,8 @@ def test_timeline_shows_an_overlap_and_its_cause():
         "job of 'g' ends (its call ended): shards",
         "alpha: program exits",
         "FAILED: AssertionError: <lambda> does not hold; running: beta, gamma",
-        "state at the end:\n  alpha: exited\n  beta: running; runs shards",
+        "state at the end:\n  alpha: exited\n  beta: running; sees beta, gamma",
+        "gamma: running; runs shards 0-5",
     ]
     for fragment in wanted:
         _, found, text = text.partition(fragment)
