@@ -129,6 +129,7 @@ async def test_busy_member_is_shown_in_views_nodes_and_stats(network, autojump_c
     async with open_on(0) as a, open_on(1) as b:
         await a.join_group("g", create=True)
         await b.join_group("g")
+        await a.settle()  # `b` may be the first to know that its join has converged
         views = a.views("g")
         assert (await anext(views)).busy == set()
 
