@@ -448,7 +448,7 @@ def test_size_table_matches_code() -> None:
             messages.Rumours([node.packed]),
         ],
         "ping with one membership record": [ping, messages.Rumours([record])],
-        "group and record, as rumours": [messages.Rumours([group, record])],
+        "group and membership record, as rumours": [messages.Rumours([group, record])],
         "one accusation": [messages.Accusations([accusation])],
         "settling, cluster view, 128 nodes": [messages.Acks(full, [entry])],
         "settling, cluster view and group, 128 nodes": [
