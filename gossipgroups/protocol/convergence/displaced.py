@@ -10,7 +10,7 @@ normally correct, because it needs the acknowledgement of the member's node, whi
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 
 from gossipgroups.protocol.groups.epochs import epoch_of
 from gossipgroups.protocol.registers import MembershipRegister
@@ -25,18 +25,21 @@ class DisplacedMembers:
         self._state = state
 
     def update(
-        self, group: str, previous: Mapping[str, MembershipRegister | None], *, has_stayed: bool
+        self, group: str, previous: Mapping[str, MembershipRegister | None], has_stayed: Callable[[str], bool]
     ) -> Mapping[str, MembershipRegister]:
         """Check the changed members, given their `previous` records. Return the group's displaced members.
 
-        `has_stayed` is whether a local member has never left, so that a new epoch ends no membership.
+        `has_stayed` tells whether a local member has never left, so that a new epoch ends no membership. It
+        reads all of them, so it is called only if the epoch has changed.
         """
         state = self._state
         displaced = state.displaced.pop(group, {})
-        for member, last_shown in previous.items():
-            record = displaced.pop(member, last_shown)
-            if record is not None and self._may_be_restored(record, has_stayed):
-                displaced[member] = record
+        records = [record for member, shown in previous.items() if (record := displaced.pop(member, shown))]
+        epoch = epoch_of(state.replica, group)
+        ignores_epoch = any(record.epoch != epoch for record in records) and has_stayed(group)
+        for record in records:
+            if self._may_be_restored(record, ignores_epoch or record.epoch == epoch):
+                displaced[record.member] = record
         if displaced:
             state.displaced[group] = displaced
         return displaced
@@ -63,7 +66,7 @@ class DisplacedMembers:
         if self._state.displaced.pop(group, None):
             self._state.changed_groups.add(group)
 
-    def _may_be_restored(self, record: MembershipRegister, has_stayed: bool) -> bool:
+    def _may_be_restored(self, record: MembershipRegister, is_current: bool) -> bool:
         state, group, member = self._state, record.group, record.member
         stored = state.replica.records.get(group, {}).get(member)
         if stored is None or record.node_id not in state.live:
@@ -72,4 +75,4 @@ class DisplacedMembers:
             return False  # it has left, or is in the view
         if record.node_id == state.me:
             return (group, member) in state.memberships
-        return stored.node_id != state.me and (has_stayed or record.epoch == epoch_of(state.replica, group))
+        return stored.node_id != state.me and is_current

@@ -81,7 +81,7 @@ class Reports:
         """
         view, reported = self._views[group], self.reported(group)
         touched = self._touched.setdefault(group, {})
-        displaced = self._displaced.update(group, members, has_stayed=self._has_stayed(group))
+        displaced = self._displaced.update(group, members, self._has_stayed)
         for member in members:
             touched[member] = None
             if member in view and member not in reported:
