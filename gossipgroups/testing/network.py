@@ -348,9 +348,9 @@ class SimulatedNetwork:
             else None
         )
 
-    def address_finder(self, datagrams: Datagrams, advertised: Address) -> AddressFinder:
+    def address_finder(self, datagrams: Datagrams, told: Address) -> AddressFinder:  # released in 0.2.0
         """Return an `AddressFinder` that detects changes to the host's address."""
-        return HostAddress(datagrams, advertised)
+        return HostAddress(datagrams, told)
 
     async def look_up(self, name: str) -> Sequence[str]:
         """Resolve a host name. The result is empty if the name is unknown."""
