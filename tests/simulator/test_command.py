@@ -136,7 +136,7 @@ def test_every_fault_has_its_effect_and_ends() -> None:
 
 # Shards.
 
-CUT = "--nodes 3 --shards 6 --cut 1:20s@1s --duration 26s"
+CUT = "--nodes 3 --shards 6 --cut 1:40s@1s --duration 46s"
 
 
 @pytest.mark.long
@@ -144,7 +144,7 @@ def test_both_sides_of_a_cut_run_every_shard() -> None:
     start_up, steady, cut = job_phases(CUT)
     assert (start_up["idle"]["shards"], steady["idle"]["shards"], steady["moves"]) == (6, 0, 0)
     assert cut["overlap"]["shards"] == 6
-    assert 10 < cut["overlap"]["max_seconds"] < 21
+    assert 30 < cut["overlap"]["max_seconds"] < 41
     assert cut["moves"] >= 6
     assert cut["overlap"]["unfinished"] == cut["idle"]["unfinished"] == 0
 

@@ -160,12 +160,12 @@ def lane_colours(browser, section: int, seconds: float) -> list[str]:
 
 
 def test_lanes_show_owners_and_overlap(browser, tmp_path) -> None:
-    flags = f"simulate --nodes 3 --shards 48 --cut 1:20s@1s --duration 25s --html {tmp_path}/run.html"
+    flags = f"simulate --nodes 3 --shards 48 --cut 1:40s@1s --duration 45s --html {tmp_path}/run.html"
     assert CliRunner().invoke(gossipgroups, flags.split()).exit_code == 0
     visit(browser, (tmp_path / "run.html").as_uri())
     assert len(set(lane_colours(browser, 0, -5))) == 3
-    assert set(lane_colours(browser, 0, 18)) == {browser.execute_script("return colour('overlap')")}
-    seek(browser, 18)
+    assert set(lane_colours(browser, 0, 38)) == {browser.execute_script("return colour('overlap')")}
+    seek(browser, 38)
     assert browser.find_element("css selector", ".job summary").text.endswith("0 idle, 48 overlapping")
     canvas = browser.find_element("css selector", ".job canvas")
     browser.execute_script("arguments[0].scrollIntoView()", canvas)
