@@ -364,7 +364,7 @@ def test_only_a_proxied_connection_is_followed_by_another(lab: Lab, peer, interc
     lab.start(remote, "--bind", "0.0.0.0:7946", "--alone", "--set", "listener_port=7946").wait_for("Started")
     local.nft(
         "table ip mesh { chain out { type nat hook output priority -100; "
-        f"tcp dport != 7946 counter; tcp {intercepted} redirect to :15001; }}; }}"
+        f"ip daddr != 127.0.0.1 tcp dport != 7946 counter; tcp {intercepted} redirect to :15001; }}; }}"
     )
 
     def run(*command: str) -> str:
