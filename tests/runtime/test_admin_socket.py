@@ -217,6 +217,7 @@ def test_hung_process_is_reported_and_skipped() -> None:
             ready(two)
             one.popen.send_signal(signal.SIGSTOP)
             try:
+                os.waitpid(hanging, os.WUNTRACED)  # its threads may answer until all have stopped
                 result = invoke("nodes", "--all")
                 assert f"process {hanging} did not respond within {REPLY_TIMEOUT:g} s" in result.stderr
                 assert "asked two (" in result.stderr
