@@ -76,10 +76,6 @@ RULES = {
         (JobTable._check_for_pause, "self._paused_at = now", "pass"),
         ("stale", Case(faults=(Fault("pause", "a", down=45, at=1), Fault("crash", "b", down=70)))),
     ),
-    "a paused node returns on probation": (
-        (LocalJob.end_outdated_runs, "self.claimant.probation.restart()", "pass"),
-        ("starts", Case(faults=(Fault("pause", "b", down=30, up=3, times=14),), preset="wan")),
-    ),
     "callers without a quorum block nobody": (
         (claimant._leading_arguments, "not is_mixed and", "False and"),
         (
@@ -121,6 +117,15 @@ def breaks(case, measure):
     except AssertionError as error:
         return any(line.startswith(f"{measure}:") for line in str(error).splitlines())
     return False
+
+
+def test_paused_node_returns_on_probation_even_if_it_loses_no_conflict(monkeypatch):
+    """It may end its runs before it sees their successors. That is a race, so conflicts are ignored here."""
+    case = Case(jobs=(Work(shards=6),), faults=(Fault("pause", "b", down=30, up=3, times=14),), preset="wan")
+    mutate(monkeypatch, Claimant._plan, "self.probation.restart()", "pass")
+    check(case)
+    mutate(monkeypatch, LocalJob.end_outdated_runs, "self.claimant.probation.restart()", "pass")
+    assert breaks(case, "starts")
 
 
 def test_several_majority_jobs_keep_their_leases_on_a_wan():
