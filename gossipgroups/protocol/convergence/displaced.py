@@ -30,16 +30,15 @@ class DisplacedMembers:
         """Check the changed members, given their `previous` records. Return the group's displaced members.
 
         `has_stayed` tells whether a local member has never left, so that a new epoch ends no membership. It
-        reads all of them, so it is called only if the epoch has changed.
+        reads all of them, so it is called only if the answer decides whether a member is displaced.
         """
         state = self._state
         displaced = state.displaced.pop(group, {})
         records = [record for member, shown in previous.items() if (record := displaced.pop(member, shown))]
-        epoch = epoch_of(state.replica, group)
-        ignores_epoch = any(record.epoch != epoch for record in records) and has_stayed(group)
-        for record in records:
-            if self._may_be_restored(record, ignores_epoch or record.epoch == epoch):
-                displaced[record.member] = record
+        records, epoch = list(filter(self._may_be_restored, records)), epoch_of(state.replica, group)
+        current = [record for record in records if record.epoch == epoch or record.node_id == state.me]
+        for record in records if len(current) < len(records) and has_stayed(group) else current:
+            displaced[record.member] = record
         if displaced:
             state.displaced[group] = displaced
         return displaced
@@ -66,7 +65,7 @@ class DisplacedMembers:
         if self._state.displaced.pop(group, None):
             self._state.changed_groups.add(group)
 
-    def _may_be_restored(self, record: MembershipRegister, is_current: bool) -> bool:
+    def _may_be_restored(self, record: MembershipRegister) -> bool:
         state, group, member = self._state, record.group, record.member
         stored = state.replica.records.get(group, {}).get(member)
         if stored is None or record.node_id not in state.live:
@@ -75,4 +74,4 @@ class DisplacedMembers:
             return False  # it has left, or is in the view
         if record.node_id == state.me:
             return (group, member) in state.memberships
-        return stored.node_id != state.me and is_current
+        return stored.node_id != state.me

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 from itertools import product
+from unittest.mock import Mock
 
 import pytest
 
@@ -160,3 +161,21 @@ def test_report_waits_while_a_suspect_holds_the_id_of_a_healthy_member() -> None
     assert reporter.reports.must_wait("g")
     reporter.merge(a_node(1, 0, Status.SUSPECT))
     assert not reporter.reports.must_wait("g")
+
+
+def test_local_members_are_read_once_per_new_epoch(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Reading them for each join or restored member would make a burst quadratic."""
+    local, remote = a_record("g", "local", 0), [f"m{number}" for number in range(20)]
+    reporter = Reporter(*NODES, GROUP, local, *(a_record("g", member, 1) for member in remote))
+    reporter.state.memberships.written(local)
+    reporter.report(ROOT)
+    reporter.report("g")
+    has_stayed = Mock(wraps=reporter.reports._has_stayed)
+    monkeypatch.setattr(reporter.reports, "_has_stayed", has_stayed)
+    reporter.merge(GroupRegister("g", 3))
+    assert reporter.state.displaced["g"].keys() == {"local", *remote}
+    for member in remote:
+        reporter.merge(a_record("g", f"new {member}", 2, epoch=3))
+        reporter.merge(a_record("g", member, 1, clock=2, epoch=3))
+    assert reporter.state.displaced["g"].keys() == {"local"}
+    assert has_stayed.call_count == 1
