@@ -108,7 +108,7 @@ class SocketNode:
         self._warn_if_plaintext()
         self.lease.renew()
         if self._connections is not None:
-            self._connections.set_listener(lambda: self._turns.request(trio.current_time()))
+            self._connections.call_on_change(lambda: self._turns.request(trio.current_time()))
         self._take_calls_soon = partial(threadsafe_scheduler(), self._take_calls)
         self._handle.opened(self._take_calls_soon)
         self._take_calls()

@@ -132,7 +132,7 @@ class SimulatedConnections:
         """Incoming busy checks, which the process closes when it next runs."""
         self._changes: list[tuple[Attempt, TcpEvent]] = []
 
-    def set_listener(self, changed: Callable[[], object]) -> None:
+    def call_on_change(self, changed: Callable[[], object]) -> None:
         """Register the callback for connection state changes."""
         self._changed = changed
 

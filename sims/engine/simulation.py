@@ -195,7 +195,7 @@ class Simulation(Scheduler):
         process = Process(self._started, node, address, clock, self.cost, buffer_bytes=buffer_bytes)
         if node.state.own.listener is not None:
             connections = self.tcp.open(address, random.Random(f"tcp {self.seed} {self._started}"))
-            connections.set_listener(lambda: self._wake(process, self.now))
+            connections.call_on_change(lambda: self._wake(process, self.now))
             process.connections = connections
         self._register(process)
         for watcher in self._watchers:

@@ -67,7 +67,7 @@ def test_open_close_and_refusal_are_reported() -> None:
         remote = process.open(bind="127.0.0.2")
         listener = Address("127.0.0.2", remote.port)
         woken = []
-        local.set_listener(lambda: woken.append(True))
+        local.call_on_change(lambda: woken.append(True))
         local.maintain([Attempt(listener, 1)])
         assert await next_changes(local) == [(1, TcpEvent.OPENED)]
         local.maintain([Attempt(listener, 1), Attempt(listener, 2)])

@@ -19,7 +19,7 @@ class TcpTransport(Protocol):
     is_marked: bool
     """Whether peers can distinguish the listener's handshake from a proxy's."""
 
-    def set_listener(self, changed: Callable[[], object]) -> None:
+    def call_on_change(self, changed: Callable[[], object]) -> None:
         """Register a callback that runs, in the coordinator's trio run, when `changes` has new entries."""
 
     def maintain(self, wanted: Sequence[Attempt]) -> None:

@@ -99,7 +99,7 @@ class Listener:
 
 
 class KernelConnections:
-    """The `Connections` implementation for kernel sockets."""
+    """The `TcpTransport` implementation for kernel sockets."""
 
     def __init__(self, loop: Loop, listeners: dict[str, Listener], host: str) -> None:
         self._loop = loop
@@ -113,7 +113,7 @@ class KernelConnections:
         self._changes: list[tuple[Attempt, TcpEvent]] = []
         self._changed: Callable[[], object] = _noop
 
-    def set_listener(self, changed: Callable[[], object]) -> None:  # noqa: D102
+    def call_on_change(self, changed: Callable[[], object]) -> None:  # noqa: D102
         self._changed = changed
 
     def maintain(self, wanted: Sequence[Attempt]) -> None:  # noqa: D102
@@ -274,4 +274,4 @@ def _change_of(error: int) -> TcpEvent:
 
 
 def _noop() -> None:
-    """The placeholder callback until `use` is called."""
+    """The placeholder callback until `call_on_change` is called."""
