@@ -130,7 +130,7 @@ class ConvergenceExchange:
         """Send the entries that are due, and notify leaving nodes once the root scope has converged."""
         if not self._convergence.quiet:
             self._send_due(Acks, self._convergence.pushes(now))
-            self._send_due(AckRequest, self._convergence.asks(now))
+            self._send_due(AckRequest, self._convergence.polls(now))
         if self._leavers and self._convergence.has_converged(ROOT):
             for peer in self._leavers:
                 self._send_entries(Acks, peer, [self._convergence.entry(ROOT)])

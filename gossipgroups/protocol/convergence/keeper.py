@@ -134,7 +134,7 @@ class MembershipKeeper:
             # An update superseded the leave, or a long-partitioned node resurrected the record.
             return Leave(group, member) if is_shown else None
         holder = None if is_shown else self._views[group].get(member)
-        is_alive = None if holder is None else self._holders.ask(holder.node_id, now)
+        is_alive = None if holder is None else self._holders.check(holder.node_id, now)
         if holder is not None and is_alive is None:
             return None  # the probe is still pending
         del self._unchecked[group, member]

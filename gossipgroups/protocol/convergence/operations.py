@@ -140,7 +140,7 @@ class Operations:
         while self._queue:
             number, command = self._queue[0]
             holder = self._rules.holder(command)
-            is_alive = False if holder is None else self._challenges.ask(holder, now)
+            is_alive = False if holder is None else self._challenges.check(holder, now)
             if is_alive is None:
                 break  # the probe is under way, and later operations must not overtake this one
             self._queue.popleft()

@@ -19,7 +19,7 @@ class HolderChecks:
         self._purpose = purpose
         self._results: dict[NodeId, bool | None] = {}
 
-    def ask(self, holder: NodeId, now: float) -> bool | None:
+    def check(self, holder: NodeId, now: float) -> bool | None:
         """Return whether the owner acked its probe, or `None` while the probe is pending."""
         if holder not in self._results:
             self._results[holder] = None
@@ -27,7 +27,7 @@ class HolderChecks:
         return self._results[holder]
 
     def answered(self, holder: NodeId, is_alive: bool) -> None:
-        """Record the result of a probe started by `ask`."""
+        """Record the result of a probe started by `check`."""
         if holder in self._results:
             self._results[holder] = is_alive
 

@@ -48,8 +48,8 @@ class Cluster:
     def pushes(self, index: int) -> list[Packet]:
         return self._packets(index, dict(self.nodes[index].pushes(self.now)))
 
-    def asks(self, index: int) -> list[Packet]:
-        return self._packets(index, dict(self.nodes[index].asks(self.now)))
+    def polls(self, index: int) -> list[Packet]:
+        return self._packets(index, dict(self.nodes[index].polls(self.now)))
 
     def _packets(self, index: int, by_target: dict[NodeId, list[Entry]]) -> list[Packet]:
         digest = self.live[index].digest
@@ -341,7 +341,7 @@ def test_silent_suspect_does_not_prevent_convergence(size: int) -> None:
     for _ in range(200):
         cluster.now += 0.05
         for index in range(1, size):
-            for packet in cluster.pushes(index) + cluster.asks(index):
+            for packet in cluster.pushes(index) + cluster.polls(index):
                 target = packet[0]
                 if target != 0 and cluster.deliver([packet]) == [True]:
                     cluster.deliver([(index, cluster.live[target].digest, cluster.nodes[target].entry(ROOT))])
@@ -368,14 +368,14 @@ def test_retries_poll_parent_then_random_peers() -> None:
     node = cluster.nodes[0]
     node.receive(cluster.live[0].digest, _entry(node, "g", 0, 0b011110), cluster.now)
     cluster.pushes(0)
-    assert cluster.asks(0) == []
+    assert cluster.polls(0) == []
     assert node.deadline == pytest.approx(cluster.now + CONFIG.settle_retry)
     cluster.now = node["g"].retry_at
-    assert [packet[0] for packet in cluster.asks(0)] == [1]
+    assert [packet[0] for packet in cluster.polls(0)] == [1]
     targets = set()
     for _ in range(30):
         cluster.now = node["g"].retry_at
-        asked = {packet[0] for packet in cluster.asks(0)}
+        asked = {packet[0] for packet in cluster.polls(0)}
         assert {1, 5} <= asked <= {1, 2, 3, 4, 5}
         assert len(asked) <= 3
         targets |= asked
@@ -391,7 +391,7 @@ def test_missing_descendants_are_polled_early() -> None:
     node.receive(cluster.live[0].digest, _entry(node, "g", 0, 0b00001111), cluster.now)
     assert node["g"].retry_at == pytest.approx(cluster.now + SUBTREE_RETRY_FACTOR * CONFIG.settle_retry)
     cluster.now = node["g"].retry_at
-    asked = {packet[0] for packet in cluster.asks(0)}
+    asked = {packet[0] for packet in cluster.polls(0)}
     assert len(asked) == POLL_FANOUT
     assert asked <= {4, 5, 6, 7}
 
@@ -404,7 +404,7 @@ def test_retry_backoff_is_capped_and_resets_on_progress() -> None:
     waits = []
     for _ in range(12):
         cluster.now = node["g"].retry_at
-        cluster.asks(0)
+        cluster.polls(0)
         waits.append((node["g"].retry_at - cluster.now) / CONFIG.settle_retry)
     for number, wait in enumerate(waits):
         limit = min(RETRY_GROWTH ** (number + 1), MAX_RETRY_FACTOR)
@@ -417,7 +417,7 @@ def test_lone_node_sends_no_polls() -> None:
     cluster = Cluster(1)
     cluster.update("g", 1)
     cluster.now = 100.0
-    assert cluster.asks(0) == []
+    assert cluster.polls(0) == []
 
 
 def test_polling_recovers_from_lost_pushes() -> None:
@@ -431,7 +431,7 @@ def test_polling_recovers_from_lost_pushes() -> None:
             break
         cluster.now += 0.05
         for index in range(9):
-            for packet in cluster.asks(index):
+            for packet in cluster.polls(index):
                 target = packet[0]
                 if cluster.deliver([packet]) == [True]:
                     cluster.deliver([(index, cluster.live[target].digest, cluster.nodes[target].entry("g"))])
@@ -466,7 +466,7 @@ def test_groups_in_a_combined_round_share_one_retry_timer() -> None:
     cluster.pushes(0)
     for _ in range(20):
         cluster.now = node.deadline
-        assert {entry.scope for _, _, entry in cluster.asks(0)} == {WHOLE}
+        assert {entry.scope for _, _, entry in cluster.polls(0)} == {WHOLE}
 
 
 def test_groups_converge_separately_below_the_combining_threshold() -> None:
@@ -520,7 +520,7 @@ def test_live_set_change_restarts_the_combined_convergence_round() -> None:
     node.live_changed((), cluster.now)
     packets = cluster.pushes(8)
     cluster.now += 10
-    packets += cluster.asks(8)
+    packets += cluster.polls(8)
     assert packets
     for _, _, entry in packets:
         assert int.from_bytes(entry.bits, "big") == 1 << 7
@@ -565,7 +565,7 @@ def test_converged_view_was_seen_by_every_live_node(seed: int, size: int, loss: 
                 live.add(other)
             node.live_changed((), cluster.now)
         elif action < 0.6:
-            in_flight += cluster.pushes(index) + cluster.asks(index)
+            in_flight += cluster.pushes(index) + cluster.polls(index)
         elif in_flight:
             packet = in_flight[rng.randrange(len(in_flight))]
             if rng.random() < 0.7:

@@ -23,7 +23,7 @@ from tests.support.rig import CONFIG, ME, PERIOD, SHORTEST, TARGET, TIMEOUT, Rig
 def test_member_id_challenge_reports_whether_the_owner_is_alive(alive: bool) -> None:
     rig = Rig(8)
     challenges = rig.detector.challenges
-    assert challenges.ask(an_id(TARGET), 0.0) is None
+    assert challenges.check(an_id(TARGET), 0.0) is None
     ((_, ping),) = rig.sent()
     assert isinstance(ping, Ping)
     if alive:
@@ -31,7 +31,7 @@ def test_member_id_challenge_reports_whether_the_owner_is_alive(alive: bool) -> 
     rig.detector.tick(TIMEOUT)
     rig.detector.tick(PERIOD)
     rig.detector.tick(5 * PERIOD)
-    assert challenges.ask(an_id(TARGET), 5 * PERIOD) is alive
+    assert challenges.check(an_id(TARGET), 5 * PERIOD) is alive
 
 
 # NotMe replies.
@@ -257,7 +257,7 @@ def test_closed_port_without_pending_ping_triggers_probe() -> None:
 
 def test_probes_with_same_target_and_purpose_are_coalesced() -> None:
     rig = Rig(8)
-    assert rig.detector.challenges.ask(an_id(TARGET), 0.0) is None
+    assert rig.detector.challenges.check(an_id(TARGET), 0.0) is None
     for purpose in (Purpose.CONFIRM, Purpose.CHALLENGE, Purpose.VERIFY_DEATH):
         for _ in range(5):
             rig.detector.probe(an_id(TARGET), purpose, 0.0)
@@ -265,7 +265,7 @@ def test_probes_with_same_target_and_purpose_are_coalesced() -> None:
     assert len(pings) == 3
     for ping in pings:
         rig.detector.on_ack(an_id(TARGET), Ack(ping.number, 0), 0.1)
-    assert rig.detector.challenges.ask(an_id(TARGET), 0.1) is True
+    assert rig.detector.challenges.check(an_id(TARGET), 0.1) is True
     rig.detector.probe(an_id(TARGET), Purpose.CHALLENGE, 0.2)
     assert len(rig.sent()) == 1, "a completed probe must not suppress the next one"
 
@@ -282,9 +282,9 @@ def test_no_ping_req_for_target_declared_dead_in_same_tick() -> None:
 
 def test_closed_port_fails_member_id_challenge_immediately() -> None:
     rig = Rig(4)
-    assert rig.detector.challenges.ask(an_id(TARGET), 0.0) is None
+    assert rig.detector.challenges.check(an_id(TARGET), 0.0) is None
     rig.detector.on_refused(an_address(TARGET), 0.0)
-    assert rig.detector.challenges.ask(an_id(TARGET), 0.0) is False
+    assert rig.detector.challenges.check(an_id(TARGET), 0.0) is False
     assert rig.status() is Status.SUSPECT
 
 
