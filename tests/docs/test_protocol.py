@@ -450,8 +450,8 @@ def test_size_table_matches_code() -> None:
         "ping with one membership record": [ping, messages.Rumours([record])],
         "group and membership record, as rumours": [messages.Rumours([group, record])],
         "one accusation": [messages.Accusations([accusation])],
-        "settling, cluster view, 128 nodes": [messages.Acks(full, [entry])],
-        "settling, cluster view and group, 128 nodes": [
+        "acks, cluster view, 128 nodes": [messages.Acks(full, [entry])],
+        "acks, cluster view and group, 128 nodes": [
             messages.Acks(full, [entry, messages.Entry("workers", 300, full, bytes(16))])
         ],
         "buckets, all 64 in use": [Buckets(full, bytes(512))],
@@ -477,7 +477,7 @@ def test_example_digests_match_example_registers() -> None:
     both = _replica("node register of A", "node register of B")
     for title in ("ping", "ack"):
         assert dict(EXAMPLES[title].stated)["digest"] == _hash(both.digest)
-    entries = dict(EXAMPLES["settling, cluster view"].stated)
+    entries = dict(EXAMPLES["acks, cluster view"].stated)
     assert entries["digest"] == _hash(_register_of(EXAMPLES["group register"].octets).hash)
     assert entries["live"] == _hash(_blake(A) ^ _blake(B))
 

@@ -6,7 +6,7 @@ validators, and `docs/internals/protocol.md` specifies the format.
     failure detection   A --Ping--> B --Ack--> A
                         A --PingReq--> C --Ping--> B --Ack--> C --Ack (A's number)--> A, or C --Nack--> A
                         A --Ping to another id--> B --NotMe--> A
-    handshake           A --Ping to anybody--> B --Cookie--> A --Proof, Ping--> B --Ack--> A
+    handshake           A --wildcard Ping--> B --Cookie--> A --Proof, Ping--> B --Ack--> A
     diagnostics         A --AskAddress--> B --YourAddress, Busy--> A;  A --AskGone--> B --Gone, Repair--> A
     rumours             Rumours, Accusations, Busy: piggybacked on datagrams to live nodes
     convergence         A --Acks--> B;  A --AckRequest--> B --Acks--> A
