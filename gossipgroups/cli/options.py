@@ -109,13 +109,10 @@ def _flags(*, observes: bool, joins: bool) -> tuple[Command, ...]:
     def variable(name: str) -> str:
         return f"  [env var: {VARIABLES[name]}]"
 
-    seeds_help = (
-        "Nodes to query over the network, separated by commas; repeatable. Default: one that this user runs "
-        "on this machine."
-        if not joins
-        else "Other coordinators to join, separated by commas; repeatable. Default: those that this user "
-        "runs on this machine."
-    )
+    purpose = "Other coordinators to join" if joins else "Nodes to query over the network"
+    which = "those" if joins else "one"
+    default = f"{which} that this user runs on this machine{'' if observes else ' without seeds'}"
+    seeds_help = f"{purpose}, separated by commas; repeatable. Default: {default}."
     return (
         click.option("--seeds", multiple=True, metavar="HOST:PORT,…", help=seeds_help + variable("seeds")),
         click.option(
