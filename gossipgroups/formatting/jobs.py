@@ -65,7 +65,7 @@ def problem_of(snapshot: Snapshot, job: ListedJob) -> str | None:
     if not any(claim.is_candidate or claim.claimed for claim in job.claims.values()):
         members = snapshot.views.get(job.group_id, {}).values()
         if not shards and any(snapshot.registers[member.node_id].ignores_claims for member in members):
-            return "a member of an older release may run it without a claim"
+            return "a member on a release before 0.3.0 may run it without a claim"
         if any(member.node_id in job.claims for member in members):
             return (
                 "its callers are not ready: they are fewer than min_members, "

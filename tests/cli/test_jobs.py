@@ -170,7 +170,7 @@ def test_job_deferred_to_an_older_release_mentions_it():
     views = ShardedViews().but({"workers": {"n2": a_record("workers", "n2", 2)}})
     snapshot = replace(snapshot_of(claim(SINGLE, 1, is_candidate=False)), views=views)
     snapshot.registers[an_id(2)] = replace(a_node(2), protocols=0x13)
-    assert "older release" in summaries(snapshot)[0]["warnings"][0]
+    assert "release before 0.3.0" in summaries(snapshot)[0]["warnings"][0]
 
 
 def test_invalid_claims_are_skipped():
@@ -303,7 +303,7 @@ def test_older_local_node_is_explained_and_avoided(tmp_path):
         wait_until(lambda: find_nodes()[0], "the local socket")
         result = invoke("jobs")
         assert result.exit_code == 1
-        assert "runs an older release, which cannot list jobs" in result.stderr
+        assert "runs a release before 0.3.0, which cannot list jobs" in result.stderr
         assert f"--seeds {seed}" in result.stderr
 
         with worker("new", seed) as new:

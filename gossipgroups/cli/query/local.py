@@ -51,7 +51,7 @@ class LocalNode:
         """Query the node. Raises `GossipError` on failure or timeout."""
         if show == "jobs" and not self.lists_jobs:
             raise GossipError(
-                f"{self} runs an older release, which cannot list jobs; query it over the network with "
+                f"{self} runs a release before 0.3.0, which cannot list jobs; query it over the network with "
                 f"--seeds {printable(self.address)}, and --keys if the cluster is encrypted"
             )
         try:

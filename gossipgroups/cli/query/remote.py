@@ -156,7 +156,7 @@ class RemoteSource:
 def _warn_if_incomplete(observation: Observation) -> None:
     reported = sum(not register.status.live for register in observation.snapshot.registers.values())
     if observation.gone is None and not reported:
-        print("the seed runs an older release, which may not report departed nodes", file=sys.stderr)
+        print("the seed runs release 0.1.0, which may not report departed nodes", file=sys.stderr)
     elif observation.gone is not None and reported < observation.gone:
         print(
             f"the seed reported only the last {reported} of {observation.gone} departed nodes",

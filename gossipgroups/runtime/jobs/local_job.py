@@ -283,8 +283,8 @@ class LocalJob:
             return f"fewer than min_members={self.job.min_members} members call for it; start more"
         if eligibility.legacy_owner is not None:
             return (
-                f"its owner {eligibility.legacy_owner!r} runs an older release, and may not offer the job; "
-                "upgrade that member"
+                f"its owner {eligibility.legacy_owner!r} runs a release before 0.3.0, and may not offer the "
+                "job; upgrade that member"
             )
         if self.claimant.tokens.highest / TOKENS_PER_SECOND > eligibility.node.wall_time + MAX_CLOCK_LAG:
             clock = "its fencing tokens are ahead of this machine's clock; check the clocks of all members"
