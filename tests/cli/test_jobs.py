@@ -230,9 +230,28 @@ def test_table_shows_markup_and_control_characters_as_text(monkeypatch):
     ],
 )
 def test_takeover_delay_is_mentioned_if_it_could_explain_idle_work(record, is_mentioned, monkeypatch):
-    source = SimpleNamespace(read=lambda show: list(job_rows(snapshot_of(record))[1]))
+    assert mentions_takeover(record, lambda: [{"status": "dead"}], monkeypatch) == is_mentioned
+
+
+@pytest.mark.parametrize("status", ["alive", "suspect", "left"])
+def test_takeover_delay_is_not_mentioned_unless_a_node_failed(status, monkeypatch):
+    assert not mentions_takeover(claim(SHARDS, 1), lambda: [{"status": status}], monkeypatch)
+
+
+def test_jobs_succeeds_if_the_node_stops_after_listing_them(monkeypatch):
+    def read_nodes():
+        raise gg.GossipError("no longer running")
+
+    assert not mentions_takeover(claim(SHARDS, 1), read_nodes, monkeypatch)
+
+
+def mentions_takeover(record, read_nodes, monkeypatch):
+    jobs = list(job_rows(snapshot_of(record))[1])
+    source = SimpleNamespace(read=lambda show: jobs if show == "jobs" else read_nodes())
     monkeypatch.setattr("gossipgroups.cli.query.show.choose_source", lambda *_, **__: source)
-    assert ("takeovers wait for 20 probe periods" in invoke("jobs").stderr) == is_mentioned
+    result = invoke("jobs")
+    assert table_lines(result)
+    return "takeovers wait for 20 probe periods" in result.stderr
 
 
 # Real nodes.

@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 import sys
 from collections.abc import Sequence
+from contextlib import suppress
 from datetime import datetime, timedelta
 from typing import TYPE_CHECKING
 
@@ -61,7 +62,7 @@ def show_jobs(
     connection: Connection, selector: str | None, group: str | None, *, show_all: bool, as_json: bool
 ) -> None:
     """Print which member runs each job, optionally for one group. `show_all` lifts the table's limits."""
-    source = choose_source(connection, selector, with_jobs=True)
+    source = choose_source(connection, selector, with_dead=True, with_jobs=True)
     rows = [row for row in source.read("jobs") if group in (None, row["group_id"])]
     shown = (
         [] if as_json else sorted(rows, key=needs_attention, reverse=True)[: None if show_all else MAX_JOBS]
@@ -77,14 +78,15 @@ def show_jobs(
     if not as_json and len(shown) < len(rows):
         hidden = sum(map(needs_attention, rows)) - sum(map(needs_attention, shown))
         print(f"and {len(rows) - len(shown)} more ({hidden} needing attention); use --group, --all or --json")
-    # The delay is local to each member, so the claims cannot confirm it.
-    if any(map(awaits_takeover, shown)):
-        sys.stdout.flush()
-        print(
-            f"some work is unclaimed. If most members were just lost, takeovers wait for {DELAY_PERIODS} "
-            "probe periods; see `gossipgroups nodes --all`",
-            file=sys.stderr,
-        )
+    # The delay is local to each member, so the claims cannot confirm it, but only failures start it.
+    with suppress(GossipError):  # the jobs are listed, even if the node has stopped since
+        if any(map(awaits_takeover, shown)) and any(row["status"] == "dead" for row in source.read("nodes")):
+            sys.stdout.flush()
+            print(
+                "some work is unclaimed, and nodes have failed. If most members just fell silent, takeovers "
+                f"wait for {DELAY_PERIODS} probe periods; see `gossipgroups nodes --dead`",
+                file=sys.stderr,
+            )
 
 
 def show_nodes(connection: Connection, selector: str | None, which: str, as_json: bool) -> None:
