@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import ast
+from functools import cache
 from pathlib import Path
 
 import pytest
@@ -111,6 +112,30 @@ def _forbidden(source: str) -> set[str]:
     return {name.partition(".")[0] for name in imports(source)} & FORBIDDEN
 
 
+@cache
+def _bound_names(module: str) -> set[str]:
+    """Return the names that a library module defines, assigns or imports."""
+    names: set[str] = set()
+    for node in ast.walk(ast.parse(MODULES[module].read_text("utf-8"))):
+        match node:
+            case ast.FunctionDef(name) | ast.AsyncFunctionDef(name) | ast.ClassDef(name):
+                names.add(name)
+            case ast.Name(name, ast.Store()) | ast.alias(name, None) | ast.alias(_, str(name)):
+                names.add(name)
+    return names
+
+
+def _missing(imported: set[str]) -> set[str]:
+    """Return the imported library modules and names that do not exist, which lazy imports would hide."""
+    return {
+        path
+        for path in imported - MODULES.keys()
+        if path.startswith("gossipgroups.")
+        for module, _, name in [path.rpartition(".")]
+        if module not in MODULES or name not in _bound_names(module)
+    }
+
+
 def _layer(module: str) -> int | None:
     """Return the layer index of the module's longest listed prefix; 0 is the top layer."""
     depths = {name: depth for depth, layer in enumerate(LAYERS) for name in layer}
@@ -131,9 +156,9 @@ def test_module_imports_respect_layers(module: str) -> None:
     folder = module if MODULES[module].name == "__init__.py" else module.rpartition(".")[0]
     if not folder.startswith("gossipgroups.protocol"):
         folder = ".".join(folder.split(".")[:2])
-    for other in imports(MODULES[module].read_text("utf-8")):
-        if other not in MODULES or other == module:
-            continue
+    imported = imports(MODULES[module].read_text("utf-8"))
+    assert _missing(imported) == set()
+    for other in (imported & MODULES.keys()) - {module}:
         same_folder = folder != "gossipgroups" and f"{other}.".startswith(f"{folder}.")
         assert other != "gossipgroups" or mine == 0, f"{module} imports the top-level package"
         theirs = _layer(other)
@@ -173,6 +198,19 @@ def test_no_import_cycles() -> None:
 )
 def test_forbidden_imports_are_detected(source: str) -> None:
     assert _forbidden(source)
+
+
+@pytest.mark.parametrize(
+    "source",
+    [
+        "import gossipgroups.absent",
+        "from gossipgroups.transport import absent",
+        "from gossipgroups.errors import Absent",
+        "def f():\n    from gossipgroups.transport.absent.loop import call_in",
+    ],
+)
+def test_missing_imports_are_detected(source: str) -> None:
+    assert _missing(imports(source))
 
 
 def test_allowed_imports_are_accepted() -> None:
