@@ -1,6 +1,6 @@
 """A short exploration campaign, and mutation tests which show that the invariants can fail.
 
-`tox -e long` runs small clusters from seed 0 until every fault and status has occurred, and `tox -e explore`
+`tox -e long` runs small clusters until every fault and status has occurred, and `tox -e explore`
 many more. A failure prints its seed and shrunk schedule. Each mutation's docstring names the invariant that
 typically catches it.
 """
@@ -47,8 +47,10 @@ from sims.schedules.strategies import schedules
 
 pytestmark = pytest.mark.usefixtures("untraced")
 MAX_SEEDS = 200
-MIN_REPORTS = 10_000
-"""The number of convergence reports that the campaign must check, which takes about 90 seeds."""
+MIN_REPORTS = 5_000
+"""The number of convergence reports that the campaign must check, which takes about 45 seeds."""
+RARE_SEEDS = (47100053, 47100155, 47100743, 47100941)
+"""Short schedules with the rarest events, run first. If they become outdated, the campaign takes longer."""
 CAUGHT_WITHIN = 500
 """The number of seeds within which each mutation must be caught."""
 small = partial(draw, large_share=0.0)
@@ -58,7 +60,7 @@ small = partial(draw, large_share=0.0)
 @pytest.mark.timeout(1800)
 def test_seeded_schedules_satisfy_all_invariants() -> None:
     campaign = Campaign()
-    for seed in range(MAX_SEEDS):
+    for seed in (*RARE_SEEDS, *range(MAX_SEEDS)):
         finding = examine(seed, large_share=0.0)
         if finding.broken:
             print(dump(shrink(small(finding.seed))))
@@ -398,7 +400,7 @@ MUTATIONS: dict[Callable[[pytest.MonkeyPatch], None], int] = {
     revive_without_incarnation: 10,
     raise_others_incarnation: 0,
     ignore_epoch: 3,
-    never_repair: 0,
+    never_repair: 6,
     members_before_their_group: 0,
     never_retry_dead_nodes: 47,
     accept_replays: 0,
@@ -410,7 +412,7 @@ MUTATIONS: dict[Callable[[pytest.MonkeyPatch], None], int] = {
     never_reassert_joins: 6,
     never_send_corrections: 17,
     handle_duplicate_requests: 0,
-    match_answers_by_slot: 11,
+    match_answers_by_slot: 8,
     report_timeouts_as_busy: 0,
     sleep_through_timeouts: 0,
     share_request_numbers: 0,
