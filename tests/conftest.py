@@ -34,8 +34,21 @@ if signal.getsignal(signal.SIGINT) is signal.SIG_IGN:
     signal.signal(signal.SIGINT, signal.default_int_handler)
 
 LONG_SUITES = ("tests/compat/", "tests/docs/", "tests/integration/", "tests/sims/")
-SMOKE_TESTS = ("README.md", "tests/integration/test_processes.py", "tests/sims/test_explore.py")
-"""Parts of the long suites that the quick run includes, except for their explicitly marked tests."""
+SMOKE_TESTS = {
+    "tests/docs/test_pages.py": "README.md",
+    "tests/integration/test_processes.py": "",
+    "tests/sims/test_explore.py": "",
+}
+"""Files of the long suites with quick tests: those that are not marked, and whose id contains the text."""
+
+
+def pytest_ignore_collect(collection_path, config):
+    """Spare every worker of a quick run the heavy imports of the long suites."""
+    if config.option.markexpr == "not long" and collection_path.is_file():
+        path = os.path.relpath(collection_path, config.rootpath).replace(os.sep, "/")
+        if path.startswith(LONG_SUITES) and path not in SMOKE_TESTS:
+            return True
+    return None
 
 
 @pytest.hookimpl(wrapper=True)
@@ -57,7 +70,8 @@ def pytest_collection_modifyitems(config, items):
 
 
 def pytest_itemcollected(item):
-    if item.nodeid.startswith(LONG_SUITES) and not any(name in item.nodeid for name in SMOKE_TESTS):
+    path, _, name = item.nodeid.partition("::")
+    if path.startswith(LONG_SUITES) and not (path in SMOKE_TESTS and SMOKE_TESTS[path] in name):
         item.add_marker(pytest.mark.long)
 
 
