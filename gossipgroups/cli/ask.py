@@ -24,6 +24,7 @@ from gossipgroups.discovery.environment import default_member_id
 from gossipgroups.discovery.local_directory import LocalDirectory
 from gossipgroups.errors import GossipError, GroupNotCreated, InvalidValue, name_list
 from gossipgroups.formatting.rows import plain
+from gossipgroups.protocol.keys import PLAIN
 
 MAX_LOCAL_SEEDS = 8
 """Maximum number of local nodes used as seeds. One that replies is enough."""
@@ -103,8 +104,11 @@ async def _with_local_nodes(connection: Connection) -> Connection:
     if await LocalDirectory(connection.cluster).addresses():
         return connection
     # Nodes that were started with seeds have a local socket, but no entry in the directory.
-    seeds = [node.address for node in running if node.cluster == connection.cluster]
-    return replace(connection, seeds=tuple(seeds[:MAX_LOCAL_SEEDS]) or None)
+    seeds = [node for node in running if node.cluster == connection.cluster][:MAX_LOCAL_SEEDS]
+    rows = seeds[0].read("nodes") if seeds and connection.keys is None else []
+    if rows and all(row["key_ids"] and PLAIN.id not in row["key_ids"] for row in rows if row["live"]):
+        raise GossipError(f"cannot join {seeds[0]} without its keys; pass --keys FILE")
+    return replace(connection, seeds=tuple(node.address for node in seeds) or None)
 
 
 async def _ask(node: Coordinator, query: Query, cluster: str) -> tuple[Replies, frozenset[str]]:

@@ -77,6 +77,21 @@ def test_local_node_that_has_seeds_is_found(options, tmp_path_factory, monkeypat
     assert json.loads(result.stdout) == [{"member_id": "a", "outcome": "answered", "value": 7}]
 
 
+@pytest.mark.parametrize("accepts_plain", [False, True])
+def test_missing_keys_of_a_local_seed_are_reported(accepts_plain, tmp_path_factory, monkeypatch):
+    folder = tmp_path_factory.mktemp("run")
+    monkeypatch.setenv("XDG_RUNTIME_DIR", str(folder))
+    keys = str(folder / "blue.keys")
+    invoke("keygen", "--out", keys, *["--plain"] * accepts_plain)
+    with gg.get_coordinator(f"gossip:///blue?keys={keys}", "a", seeds=()) as node:
+        node.answer("workers", "echo", lambda sender, value: value)
+        node.join_group("workers", create=True).get()
+        result = ask("workers", "echo")
+        assert result.exit_code == (0 if accepts_plain else 1)
+        assert ("without its keys; pass --keys" in result.stderr) != accepts_plain
+        assert ask("workers", "echo", "--keys", keys).exit_code == 0
+
+
 def test_control_characters_and_bytes_in_replies_stay_text(members):
     members[0].answer("workers", "load", lambda sender, value: ["\x1b[2J\x9b\u202e[red]", b"\xff"])
     result = ask("workers", "load", "--to", "a")
