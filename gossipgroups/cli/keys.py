@@ -63,7 +63,6 @@ def keys() -> None:
 
 
 _key_file = click.argument("file", type=click.Path())
-_key_id = click.argument("key_id")
 
 
 @keys.command("list")
@@ -107,7 +106,7 @@ def keys_add(file: str, source: str | None, plain: bool) -> None:
 
 @keys.command("use")
 @_key_file
-@_key_id
+@click.argument("key_id")
 @reported_errors()
 def keys_use(file: str, key_id: str) -> None:
     """Start encrypting with key KEY_ID in FILE. All nodes must already have the key.
@@ -119,7 +118,7 @@ def keys_use(file: str, key_id: str) -> None:
 
 @keys.command("remove")
 @_key_file
-@_key_id
+@click.argument("key_id")
 @reported_errors()
 def keys_remove(file: str, key_id: str) -> None:
     """Remove key KEY_ID from FILE. All nodes must have stopped encrypting with it.

@@ -142,14 +142,13 @@ class RemoteSource:
 
     def read(self, show: str, group: str | None = None) -> list[Fields]:
         """Fetch the requested rows from a seed. Raises `GossipError`."""
-        with_dead = self._with_dead and show == "nodes"
-        observation = trio.run(observe, self._connection, with_dead)
+        observation = trio.run(observe, self._connection, self._with_dead and show == "nodes")
         (node_id, address), registers = observation.node, observation.snapshot.registers
         if node_id != self._node_id:
             self._node_id = node_id
             name = registers[node_id].name if node_id in registers else node_id.hex()
             print(f"asked {printable(name)} ({address}) over the network", file=sys.stderr)
-            if with_dead:
+            if self._with_dead and show == "nodes":
                 _warn_if_incomplete(observation)
         return _rows(observation, show, group)
 

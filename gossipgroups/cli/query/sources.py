@@ -29,8 +29,7 @@ def choose_source(
         for pid in silent:
             print(f"process {pid} {UNRESPONSIVE}", file=sys.stderr)
         connection = with_local_cluster(connection, running, selector)
-        node = _choose(running, connection.cluster, selector, with_jobs)
-        if node is not None:
+        if (node := _choose(running, connection.cluster, selector, with_jobs)) is not None:
             return node
     from gossipgroups.cli.query.remote import RemoteSource  # noqa: PLC0415  (slow to import)
 
@@ -72,7 +71,6 @@ def _choose(
             f"--ask {selector}: no such local node in cluster {cluster!r}; available nodes: {names}"
         )
     chosen = max(found, key=lambda node: (with_jobs and node.lists_jobs, node.seconds, node.node_id))
-    others = len(local) - 1
-    hint = f"; --ask NAME selects one of the {len(local)} local nodes" if others and selector is None else ""
-    print(f"asked {chosen}{hint}", file=sys.stderr)
+    hint = f"; --ask NAME selects one of the {len(local)} local nodes"
+    print(f"asked {chosen}{hint if len(local) > 1 and selector is None else ''}", file=sys.stderr)
     return chosen
