@@ -13,6 +13,7 @@ from typing import Any
 
 import click
 
+from gossipgroups.formatting.text import counted
 from gossipgroups.simulator.tables import Table
 from sims.experiments import load
 from sims.experiments.experiment import PLOT, ROWS, RUN, Experiment, read_rows
@@ -80,4 +81,5 @@ def _facts(run: dict[str, Any]) -> str:
     seconds = run["seconds"]
     took = f"{seconds / 60:.0f} minutes" if seconds >= 120 else f"{seconds:.0f} seconds"
     commit = f", commit {run['commit']}" if run.get("commit") else ""
-    return f"gossipgroups {run['version']}{commit}, CPython {run['python']}, {run['cases']:,} cases, {took}"
+    cases = counted(run["cases"], "case")
+    return f"gossipgroups {run['version']}{commit}, CPython {run['python']}, {cases}, {took}"
