@@ -8,6 +8,7 @@ from __future__ import annotations
 import random
 import sys
 from pathlib import Path
+from unittest.mock import Mock
 
 import pytest
 
@@ -18,10 +19,13 @@ from gossipgroups.protocol.keys import Key, KeyRing
 from gossipgroups.protocol.wire.codec import unpack_payload
 from gossipgroups.protocol.wire.seal import TaggedSeal, make_seal
 from sims.loopback.figures import AttackResult, Churn, Figure, Skipped
+from sims.loopback.group import NAMES
 from sims.loopback.hostile import measure
 from sims.loopback.hostile.packets import PacketBuilder, flood_of
+from sims.loopback.hostile.recorder import Recorder
+from sims.loopback.hostile.replays import Replayer
 from sims.loopback.hostile.scene import Source
-from sims.loopback.hostile.wire import packet, udp
+from sims.loopback.hostile.wire import Recorded, packet, udp
 from sims.loopback.options import Options, parse
 from sims.loopback.report import rows
 from sims.processes.namespaces import unavailable_reason
@@ -203,3 +207,20 @@ def test_violated_limit_is_reported_as_a_failure() -> None:
 def test_hostile_options_set_duration_and_bound() -> None:
     options = parse(["--hostile", "--seconds", "5", "--bound", "2"])
     assert (options.phases, options.seconds, options.bound) == (("hostile",), 5, 2)
+
+
+def test_misdirected_datagram_is_not_replayed_to_its_intended_receiver() -> None:
+    """That would be its first delivery, and the run would report an accepted replay."""
+    addresses = {name: an_address(number) for number, name in enumerate(NAMES)}
+    sent_to = set()
+    scene = Mock(binds=addresses, address=addresses.get, rng=random.Random(0), network=None)
+    scene.cluster.worker_of = addresses
+    scene.send = lambda source, datagram, name, answered: sent_to.add(name)
+    recorder = Recorder(scene)
+    recorder.ids["node-2"] = an_id(2)
+    datagram = PacketBuilder("cluster", None, random.Random(0)).write(an_id(2), [])
+    recorder.take([Recorded(addresses["node-0"], addresses["node-1"], datagram)])
+    replayer = Replayer(scene, recorder)
+    for _ in range(100):
+        replayer.replay_sample()
+    assert sent_to == set(NAMES) - {"node-2"}
