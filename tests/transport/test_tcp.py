@@ -268,7 +268,12 @@ def test_handshake_without_the_mark_is_a_proxys(bind, is_check, caplog):
                 (Attempt(unmarked, 4, is_check, is_marked=True), TcpEvent.PROXIED),
             ]:
                 local.maintain([attempt])
-                assert (await next_changes(local))[0] == (attempt.number, expected)
+                events = []
+                while not events:  # the listener ends a busy check, and that may be reported first
+                    events = [
+                        event for number, event in await next_changes(local) if number == attempt.number
+                    ]
+                assert events[0] == expected
         local.close()
         assert caplog.text.count(f"TCP connections to {unmarked} end at a proxy") == 1
 
