@@ -35,9 +35,12 @@ class DisplacedMembers:
         state = self._state
         displaced = state.displaced.pop(group, {})
         records = [record for member, shown in previous.items() if (record := displaced.pop(member, shown))]
-        records, epoch = list(filter(self._may_be_restored, records)), epoch_of(state.replica, group)
-        current = [record for record in records if record.epoch == epoch or record.node_id == state.me]
-        for record in records if len(current) < len(records) and has_stayed(group) else current:
+        restorable = list(filter(self._may_be_restored, records))
+        epoch = epoch_of(state.replica, group)
+        kept = [record for record in restorable if record.epoch == epoch or record.node_id == state.me]
+        if len(kept) < len(restorable) and has_stayed(group):
+            kept = restorable
+        for record in kept:
             displaced[record.member] = record
         if displaced:
             state.displaced[group] = displaced
