@@ -15,7 +15,7 @@ import trio
 
 from gossipgroups import Coordinator, Replies
 from gossipgroups.cli.options import Connection
-from gossipgroups.cli.query.local import find_nodes
+from gossipgroups.cli.query.local import LocalNode, find_nodes
 from gossipgroups.cli.query.remote import not_found_message
 from gossipgroups.cli.query.show import missing_group, print_rows
 from gossipgroups.cli.query.sources import with_local_cluster
@@ -105,10 +105,18 @@ async def _with_local_nodes(connection: Connection) -> Connection:
         return connection
     # Nodes that were started with seeds have a local socket, but no entry in the directory.
     seeds = [node for node in running if node.cluster == connection.cluster][:MAX_LOCAL_SEEDS]
-    rows = seeds[0].read("nodes") if seeds and connection.keys is None else []
-    if rows and all(row["key_ids"] and PLAIN.id not in row["key_ids"] for row in rows if row["live"]):
+    if seeds and connection.keys is None and _requires_keys(seeds[0]):
         raise GossipError(f"cannot join {seeds[0]} without its keys; pass --keys FILE")
     return replace(connection, seeds=tuple(node.address for node in seeds) or None)
+
+
+def _requires_keys(node: LocalNode) -> bool:
+    """Return whether every live node of its cluster is known to reject unencrypted datagrams."""
+    try:
+        rows = node.read("nodes")
+    except GossipError:
+        return False  # it may have just stopped, and another seed can still reply
+    return all(row["key_ids"] and PLAIN.id not in row["key_ids"] for row in rows if row["live"])
 
 
 async def _ask(node: Coordinator, query: Query, cluster: str) -> tuple[Replies, frozenset[str]]:

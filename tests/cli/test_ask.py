@@ -92,6 +92,18 @@ def test_missing_keys_of_a_local_seed_are_reported(accepts_plain, tmp_path_facto
         assert ask("workers", "echo", "--keys", keys).exit_code == 0
 
 
+def test_local_seed_that_cannot_list_its_keys_is_still_used(tmp_path_factory, monkeypatch):
+    def read(*_):
+        raise gg.GossipError("no longer running")
+
+    monkeypatch.setenv("XDG_RUNTIME_DIR", str(tmp_path_factory.mktemp("run")))
+    monkeypatch.setattr("gossipgroups.cli.query.local.LocalNode.read", read)
+    with gg.get_coordinator("gossip:///blue", "a", seeds=()) as node:
+        node.answer("workers", "echo", lambda sender, value: value)
+        node.join_group("workers", create=True).get()
+        assert ask("workers", "echo").exit_code == 0
+
+
 def test_control_characters_and_bytes_in_replies_stay_text(members):
     members[0].answer("workers", "load", lambda sender, value: ["\x1b[2J\x9b\u202e[red]", b"\xff"])
     result = ask("workers", "load", "--to", "a")
