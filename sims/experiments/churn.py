@@ -128,7 +128,7 @@ def run(case: Case) -> list[Row]:
     simulation.advance(case.seconds)
     sent, size = simulation.sent - sent, simulation.sent_bytes - size
     simulation.advance(DRAIN)
-    delays = [change.told_at - change.wanted_at for change in changes.changes if not change.untold]
+    delays = [change.reported_at - change.wanted_at for change in changes.changes if not change.waiting_for]
     deferrals = [change.submitted_at - change.wanted_at for change in changes.changes]
     events = changes.converged + changes.unconverged
     return [
@@ -139,7 +139,7 @@ def run(case: Case) -> list[Row]:
             "hold_back": case.hold_back,
             "seed": case.seed,
             "changes": len(changes.changes),
-            "untold": sum(change.untold > 0 for change in changes.changes),
+            "untold": sum(change.waiting_for > 0 for change in changes.changes),
             "p50_s": quantile(delays, 0.50),
             "p99_s": quantile(delays, 0.99),
             "longest_s": quantile(delays, 1),

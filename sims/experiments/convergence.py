@@ -131,7 +131,8 @@ def _ended(change: Change, processes: Iterable[Process]) -> bool:
     """Return whether every process has reported the change, and every timer-based rule has fired on each."""
     others = [verdict.said for name, verdict in change.verdicts.items() if name != SETTLED]
     return all(
-        process in change.told and all(process in declared for declared in others) for process in processes
+        process in change.reported and all(process in declared for declared in others)
+        for process in processes
     )
 
 
@@ -140,7 +141,7 @@ def _rows(
 ) -> Iterable[Row]:
     for name, verdict in change.verdicts.items():
         ours = name == SETTLED
-        declared = change.told if ours else verdict.said
+        declared = change.reported if ours else verdict.said
         times = [seconds for process, seconds in declared.items() if process is not bad]
         yield {
             "nodes": case.nodes,

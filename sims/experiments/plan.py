@@ -161,10 +161,10 @@ class _Cluster:
             datagrams += sent - prediction.idle.datagrams * window
             size += bytes_sent - prediction.idle.bytes * window
             simulation.advance_until(
-                lambda change=change: len(change.told) == len(self.processes),  # type: ignore[misc]
+                lambda change=change: len(change.reported) == len(self.processes),  # type: ignore[misc]
                 within=LIMIT_PERIODS * period,
             )
-            times.append(max(change.told.values()))
+            times.append(max(change.reported.values()))
             simulation.submit(joiner, Leave(GROUP, change.member))
         yield from _quantiles("change", times, prediction.change)
         if simulation.medium.line.loss <= QUIET_LOSS:

@@ -145,10 +145,10 @@ class _Cluster:
             joiner = self.processes[simulation.random.randrange(len(self.processes))]
             change = self.settlings.join(joiner, f"member-{index}")
             simulation.advance_until(
-                lambda change=change: len(change.told) == len(self.processes),  # type: ignore[misc]
+                lambda change=change: len(change.reported) == len(self.processes),  # type: ignore[misc]
                 within=LIMIT,
             )
-            times.append(max(change.told.values()))
+            times.append(max(change.reported.values()))
             simulation.submit(joiner, Leave(GROUP, change.member))
         return quantile(times, 0.5)
 

@@ -92,7 +92,7 @@ def run(case: Case) -> list[Row]:
     seconds = simulation.now - began
     sent, size = simulation.sent - sent, simulation.sent_bytes - size
     simulation.advance(2.0)
-    delays = [change.told_at - change.wanted_at for change in changes.changes if not change.untold]
+    delays = [change.reported_at - change.wanted_at for change in changes.changes if not change.waiting_for]
     return [
         {
             "nodes": case.nodes,
@@ -100,7 +100,7 @@ def run(case: Case) -> list[Row]:
             "rate": case.rate,
             "seed": case.seed,
             "changes": len(changes.changes),
-            "untold": sum(change.untold > 0 for change in changes.changes),
+            "untold": sum(change.waiting_for > 0 for change in changes.changes),
             "p50_s": quantile(delays, 0.50),
             "p90_s": quantile(delays, 0.90),
             "age_p50_s": quantile(ages, 0.50) if ages else None,

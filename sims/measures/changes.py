@@ -24,8 +24,9 @@ class Change:
     clock: int
     """The logical clock of the membership record that carries the change."""
     submitted_at: float
-    told_at: float = 0.0
-    untold: int = 0
+    reported_at: float = 0.0
+    waiting_for: int = 0
+    """The number of processes that have not reported it yet."""
 
 
 class Changes(Watcher):
@@ -51,10 +52,12 @@ class Changes(Watcher):
         simulation = self._simulation
         simulation.submit(process, command)
         record = process.node.state.replica.records[self._group][command.member]
-        change = Change(command.member, wanted_at, record.clock, simulation.now, untold=len(self._unreported))
+        change = Change(
+            command.member, wanted_at, record.clock, simulation.now, waiting_for=len(self._unreported)
+        )
         self.changes.append(change)
-        for untold in self._unreported.values():
-            untold[change] = None
+        for unreported in self._unreported.values():
+            unreported[change] = None
         self.called(process, (), ())
         return change
 
@@ -65,13 +68,13 @@ class Changes(Watcher):
                     self.converged += 1
                 else:
                     self.unconverged += 1
-        untold = self._unreported[process]
-        if not untold or self._group in process.node._reports.pending:
+        unreported = self._unreported[process]
+        if not unreported or self._group in process.node._reports.pending:
             return
         stored = process.node.state.replica.records.get(self._group, {})
-        for change in list(untold):
+        for change in list(unreported):
             record = stored.get(change.member)
             if record is not None and record.clock >= change.clock:
-                del untold[change]
-                change.untold -= 1
-                change.told_at = self._simulation.now
+                del unreported[change]
+                change.waiting_for -= 1
+                change.reported_at = self._simulation.now

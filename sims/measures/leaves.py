@@ -16,7 +16,7 @@ class Leaves(Watcher):
     """The leaves reported by all processes."""
 
     def __init__(self) -> None:
-        self.told: dict[tuple[Process, str], float] = {}
+        self.reported_at: dict[tuple[Process, str], float] = {}
         """When each process reported that a member has left."""
         self.unconverged: set[tuple[Process, str]] = set()
         """Leaves that were reported before convergence."""
@@ -26,22 +26,24 @@ class Leaves(Watcher):
 
     def called(self, process: Process, events: Sequence[Event], outcomes: Sequence[Outcome]) -> None:
         for event in events:
-            if isinstance(event, MemberLeftGroup) and (process, event.member_id) not in self.told:
-                self.told[process, event.member_id] = self._simulation.now
+            if isinstance(event, MemberLeftGroup) and (process, event.member_id) not in self.reported_at:
+                self.reported_at[process, event.member_id] = self._simulation.now
                 if not event.converged:
                     self.unconverged.add((process, event.member_id))
 
     def restart(self) -> None:
         """Reset the counts."""
-        self.told.clear()
+        self.reported_at.clear()
         self.unconverged.clear()
 
     def times(self, observers: Iterable[Process], member: str) -> list[float]:
         """Return the sorted times at which these observers reported the member's leave."""
         return sorted(
-            self.told[observer, member] for observer in observers if (observer, member) in self.told
+            self.reported_at[observer, member]
+            for observer in observers
+            if (observer, member) in self.reported_at
         )
 
     def missed(self, observers: Iterable[Process], member: str) -> int:
         """Count the observers that have not reported the member's leave."""
-        return sum((observer, member) not in self.told for observer in observers)
+        return sum((observer, member) not in self.reported_at for observer in observers)

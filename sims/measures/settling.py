@@ -65,7 +65,7 @@ class Change:
     verdicts: dict[str, Verdict] = field(default_factory=lambda: {name: Verdict() for name in NAMES})
     learnt: dict[Process, float] = field(default_factory=dict)
     """Seconds from the change until each process received it."""
-    told: dict[Process, float] = field(default_factory=dict)
+    reported: dict[Process, float] = field(default_factory=dict)
     """When each process reported it, converged or not."""
     unconverged: int = 0
     """How many processes reported it before it had converged."""
@@ -126,7 +126,7 @@ class Settlings(Watcher):
         self._declare(rule.name, process, change)
 
     def _reported(self, process: Process, change: Change, converged: bool) -> None:
-        change.told.setdefault(process, self._simulation.now - change.at)
+        change.reported.setdefault(process, self._simulation.now - change.at)
         if converged:
             self._declare(SETTLED, process, change)
         else:

@@ -16,21 +16,21 @@
   const byNode = (notes) => film.nodes.map((_, node) => notes.filter((note) => note[1] === node));
   const conditions = byNode(film.conditions);
   const held = byNode(film.held);
-  const told = byNode(film.told.map(([time, node]) => [time, node]));
+  const reported = byNode(film.reported.map(([time, node]) => [time, node]));
 
   function stateAt(time) {
     return film.nodes.map((name, node) => {
       const condition = last(conditions[node], time);
       const process = condition ? condition[2] : "not started";
       const note = process === "down" || !condition ? undefined : last(held[node], time);
-      const mark = last(told[node], time);
+      const mark = last(reported[node], time);
       return {
         name, process,
         state: note ? note[2] : null,
         holds: note ? note[3] : "-".repeat(count),
         members: note ? note[4] : null,
         settled: note ? note[5] === 1 : false,
-        told: mark && time - mark[0] < HIGHLIGHT_MS ? 1 - (time - mark[0]) / HIGHLIGHT_MS : 0,
+        reported: mark && time - mark[0] < HIGHLIGHT_MS ? 1 - (time - mark[0]) / HIGHLIGHT_MS : 0,
       };
     });
   }
@@ -125,10 +125,10 @@
     const [x, y] = spot(index, size);
     const r = size * 0.036;
     const dim = node.state === null;
-    if (node.told) {
-      context.globalAlpha = node.told * 0.6;
+    if (node.reported) {
+      context.globalAlpha = node.reported * 0.6;
       context.fillStyle = colour("accent");
-      context.beginPath(); context.arc(x, y, r * (2.6 - node.told * 0.6), 0, 2 * Math.PI); context.fill();
+      context.beginPath(); context.arc(x, y, r * (2.6 - node.reported * 0.6), 0, 2 * Math.PI); context.fill();
       context.globalAlpha = 1;
     }
     context.fillStyle = colour("ground");

@@ -65,7 +65,7 @@ class Film:
     """Time, and each node's side of the partition. Without a partition, all sides are equal."""
     conditions: tuple[Condition, ...]
     held: tuple[Held, ...]
-    told: tuple[tuple[int, int], ...]
+    reported: tuple[tuple[int, int], ...]
     """Time and node of each converged group event."""
     datagrams: tuple[Datagram, ...]
 
@@ -88,7 +88,7 @@ class Recorder(Watcher):
         self._sides: list[tuple[int, str]] = []
         self._conditions: list[Condition] = []
         self._held: list[Held] = []
-        self._told: list[tuple[int, int]] = []
+        self._reported: list[tuple[int, int]] = []
         self._datagrams: list[Datagram] = []
         self._simulation: Simulation
 
@@ -103,7 +103,7 @@ class Recorder(Watcher):
     def called(self, process: Process, events: Sequence[Event], outcomes: Sequence[Outcome]) -> None:
         index = self._indices[process.address]
         if any(isinstance(event, GroupEvent) and event.converged for event in events):
-            self._told.append((self._now, index))
+            self._reported.append((self._now, index))
         node = process.node
         number = self._numbers.setdefault(node.state.replica.digest, len(self._numbers))
         statuses = [UNKNOWN] * len(self._indices)
@@ -155,7 +155,7 @@ class Recorder(Watcher):
             sides=tuple(self._sides),
             conditions=tuple(self._conditions),
             held=tuple(self._held),
-            told=tuple(self._told),
+            reported=tuple(self._reported),
             datagrams=tuple(sorted(self._datagrams)),
         )
 

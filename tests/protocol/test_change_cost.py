@@ -25,7 +25,7 @@ class Cluster(Watcher):
 
     def __init__(self) -> None:
         self.turns: Counter = Counter()
-        self.told: set = set()
+        self.reported: set = set()
         self.unjoined: set = set()
         self.simulation = Simulation(1, watchers=[self])
         self.members: list = []
@@ -53,14 +53,14 @@ class Cluster(Watcher):
         if any(
             isinstance(event, MemberJoinedGroup | MemberLeftGroup) and event.converged for event in events
         ):
-            self.told.add(process)
+            self.reported.add(process)
 
     def cost(self) -> float:
         """Return the mean turns of the members for the change that has just begun."""
         self.turns.clear()
-        self.told.clear()
+        self.reported.clear()
         self.simulation.advance(WINDOW)
-        assert self.told.issuperset(self.members)
+        assert self.reported.issuperset(self.members)
         turns = fmean(self.turns[process] for process in self.members)
         self.simulation.advance(0.5)
         return turns

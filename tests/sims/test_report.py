@@ -66,7 +66,7 @@ def chapter(film: Film, start: str) -> int:
 
 
 def test_recording_is_chronological(film: Film) -> None:
-    for track in (film.chapters, film.sides, film.conditions, film.held, film.told, film.datagrams):
+    for track in (film.chapters, film.sides, film.conditions, film.held, film.reported, film.datagrams):
         times = [note[0] for note in track]
         assert times, film.seed
         assert times == sorted(times), film.seed
@@ -113,7 +113,7 @@ def test_recording_shows_each_chapter(film: Film) -> None:
     assert {(note[1].replace("a", ""), note[2], note[3]) for note in final} == {("d", 7, 1)}
     assert len(final) == 1
     assert len(states_at(film, film.end)) == NODES - 1
-    assert film.told[-1][0] > heal, "no converged event was delivered after healing"
+    assert film.reported[-1][0] > heal, "no converged event was delivered after healing"
 
 
 def test_recording_tracks_pauses_and_crashes(film: Film) -> None:
@@ -442,7 +442,7 @@ def test_scrubber_shows_the_state_at_the_selected_time(player: Player, film: Fil
 
 
 def test_datagrams_move(player: Player, film: Film) -> None:
-    changes = [note[0] for track in (film.held, film.told, film.conditions, film.sides) for note in track]
+    changes = [note[0] for track in (film.held, film.reported, film.conditions, film.sides) for note in track]
     # Find a time with no recent state change and a datagram in flight that no node obscures.
     time = next(
         time

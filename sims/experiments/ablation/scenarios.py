@@ -52,8 +52,8 @@ def join_after_loss(nodes: int, seed: int) -> float:
     simulation, (*survivors, lost) = _cluster(nodes, seed, changes)
     simulation.crash(lost, silent=True)
     change = changes.submit(simulation.random.choice(survivors), Join(GROUP, "new", NOTHING), simulation.now)
-    _wait(simulation, lambda: change.untold == 1)  # the lost node never reports it
-    return change.told_at - change.wanted_at
+    _wait(simulation, lambda: change.waiting_for == 1)  # the lost node never reports it
+    return change.reported_at - change.wanted_at
 
 
 def kill_crowded_host(nodes: int, seed: int) -> float:
@@ -133,7 +133,7 @@ def restart_seeds(nodes: int, seed: int) -> float:
     for address in seeds:
         _join_when_ready(simulation, simulation.start(address, seeds=seeds))
     make_whole(simulation)
-    return len(leaves.told)
+    return len(leaves.reported_at)
 
 
 def lose_zone(nodes: int, seed: int) -> float:

@@ -148,11 +148,11 @@ def change(run: Run) -> Iterator[Row]:
 def _changed(run: Run, process: Process, command: Join | Leave) -> Row:
     unconverged = run.changes.unconverged
     change = run.changes.submit(process, command, run.simulation.now)
-    run.simulation.advance_until(lambda: not change.untold, CHANGE_LIMIT)
+    run.simulation.advance_until(lambda: not change.waiting_for, CHANGE_LIMIT)
     return {
-        "last_s": None if change.untold else change.told_at - change.submitted_at,
+        "last_s": None if change.waiting_for else change.reported_at - change.submitted_at,
         "soonest_s": soonest(run.world.region_of[process.host]),
-        "missed": change.untold,
+        "missed": change.waiting_for,
         "unconverged": run.changes.unconverged - unconverged,
     }
 
