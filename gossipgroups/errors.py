@@ -182,11 +182,11 @@ class UnknownKey(GossipError):
 
 
 class KeyInUse(GossipError):
-    """The key is still used for encryption by live `nodes`, or by this node if `nodes` is empty."""
+    """The key is still used for encryption by live `nodes`, or is the ring's first key if there are none."""
 
     def __init__(self, key_id: str, nodes: tuple[str, ...]) -> None:
-        users = f"live node(s) {name_list(nodes)}" if nodes else "this node"
-        super().__init__(f"cannot remove key {key_id!r}: in use by {users}; switch to another key first")
+        cause = f"in use by live node(s) {name_list(nodes)}" if nodes else "it is used for encryption"
+        super().__init__(f"cannot remove key {key_id!r}: {cause}; switch to another key first")
         self.key_id = key_id
         self.nodes = nodes
 

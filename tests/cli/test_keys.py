@@ -47,7 +47,8 @@ def test_add_use_and_remove_update_the_key_file(path: Path, tmp_path: Path) -> N
     assert ids(path) == [new, old]
     assert shown.splitlines()[2].split() == [new, "encrypts", "and", "decrypts"]
     refused = invoke("keys", "remove", str(path), new)
-    assert (refused.exit_code, "cannot remove key" in refused.stderr) == (1, True)
+    assert refused.exit_code == 1
+    assert f"cannot remove key '{new}': it is used for encryption" in refused.stderr
     assert invoke("keys", "remove", str(path), old).exit_code == 0
     assert ids(path) == [new]
     unknown = invoke("keys", "use", str(path), old)
