@@ -9,7 +9,8 @@ import pytest
 
 import gossipgroups as gg
 from tests.cli.test_commands import CONTROL, SECONDS, invoke, running
-from tests.support.waiting import free_port
+from tests.support.local_socket import wait_for_local_socket
+from tests.support.waiting import address_of, free_port
 
 
 @pytest.fixture
@@ -22,6 +23,7 @@ def members(tmp_path_factory, monkeypatch):
             node.join_group("workers", create=True).get()
             node.answer("workers", "echo", lambda sender, value: value)
         nodes[0].answer("workers", "load", lambda sender, value: 3)
+        wait_for_local_socket(address_of(nodes[0]))
         yield nodes
 
 
@@ -72,6 +74,7 @@ def test_local_node_that_has_seeds_is_found(options, tmp_path_factory, monkeypat
     with gg.get_coordinator("gossip:///blue", "a", seeds=()) as node:
         node.answer("workers", "echo", lambda sender, value: value)
         node.join_group("workers", create=True).get()
+        wait_for_local_socket(address_of(node))
         result = ask("workers", "echo", "7", "--json", *options)
     assert (result.exit_code, result.stderr) == (0, "")
     assert json.loads(result.stdout) == [{"member_id": "a", "outcome": "answered", "value": 7}]
@@ -86,8 +89,9 @@ def test_missing_keys_of_a_local_seed_are_reported(accepts_plain, tmp_path_facto
     with gg.get_coordinator(f"gossip:///blue?keys={keys}", "a", seeds=()) as node:
         node.answer("workers", "echo", lambda sender, value: value)
         node.join_group("workers", create=True).get()
+        wait_for_local_socket(address_of(node))
         result = ask("workers", "echo")
-        assert result.exit_code == (0 if accepts_plain else 1)
+        assert result.exit_code == (0 if accepts_plain else 1), result.stderr
         assert ("without its keys; pass --keys" in result.stderr) != accepts_plain
         assert ask("workers", "echo", "--keys", keys).exit_code == 0
 
@@ -101,6 +105,7 @@ def test_local_seed_that_cannot_list_its_keys_is_still_used(tmp_path_factory, mo
     with gg.get_coordinator("gossip:///blue", "a", seeds=()) as node:
         node.answer("workers", "echo", lambda sender, value: value)
         node.join_group("workers", create=True).get()
+        wait_for_local_socket(address_of(node))
         assert ask("workers", "echo").exit_code == 0
 
 

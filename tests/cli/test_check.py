@@ -20,8 +20,8 @@ import trio.testing
 from gossipgroups.diagnostics.findings import Cause
 from gossipgroups.diagnostics.machine import diagnose_machine
 from gossipgroups.diagnostics.reading import Clocks, read_machine
-from gossipgroups.runtime.admin.socket import list_sockets
-from tests.cli.test_commands import Process, invoke, running, wait_until
+from tests.cli.test_commands import Process, invoke, running
+from tests.support.local_socket import wait_for_local_socket
 from tests.support.waiting import eventually, free_port
 
 pytestmark = pytest.mark.skipif(not hasattr(socket, "AF_UNIX"), reason="this system has no Unix sockets")
@@ -50,10 +50,10 @@ def node(name: str, *options: str) -> Any:
     return running("node", "--json", "--member-id", name, *options)
 
 
-def ready(process: Process, nodes: int = 1) -> str:
+def ready(process: Process) -> str:
     """Wait for the node's admin socket and return its UDP address."""
     address: str = process.event("Started")["address"]
-    wait_until(lambda: len(list_sockets()) == nodes, "the admin socket")
+    wait_for_local_socket(address)
     return address
 
 
@@ -74,7 +74,7 @@ def test_healthy_cluster_passes_and_is_not_disturbed() -> None:
     with node("one") as one:
         address = ready(one)
         with node("two", "--seeds", address) as two:
-            ready(two, 2)
+            ready(two)
             one.event("NodeJoined", name="two")
             for options in ((), ("--ask", "two"), ("--seeds", address), (f"gossip://{address}",)):
                 found = check(*options)

@@ -16,7 +16,6 @@ import gossipgroups as gg
 from gossipgroups.claims.job import MAX_SHARDS, Job
 from gossipgroups.claims.listing import list_jobs
 from gossipgroups.claims.record import Claim, shards_in
-from gossipgroups.cli.query.local import find_nodes
 from gossipgroups.formatting.job_text import MAX_JOBS, MAX_OWNERS, summarise
 from gossipgroups.formatting.jobs import job_rows
 from gossipgroups.protocol.snapshot import ShardedViews, Snapshot
@@ -24,6 +23,7 @@ from gossipgroups.protocol.status import Status
 from gossipgroups.web.live import _jobs
 from tests.cli.test_commands import CONTROL, invoke, running
 from tests.runtime.test_admin_socket import home, rows  # noqa: F401 - isolates the per-user directory
+from tests.support.local_socket import wait_for_local_socket
 from tests.support.nodes import a_node, a_record, an_id
 from tests.support.releases import Release
 from tests.support.waiting import LIMIT, address_of, wait_until
@@ -319,7 +319,7 @@ def test_older_local_node_is_explained_and_avoided(tmp_path):
     arguments = ("node", "--json", "--alone", "--member-id", "old")
     with running(*arguments, PYTHONPATH=str(release.folder), PYTHONSAFEPATH="1") as old:
         seed = old.event("Started")["address"]
-        wait_until(lambda: find_nodes()[0], "the local socket")
+        wait_for_local_socket(seed)
         result = invoke("jobs")
         assert result.exit_code == 1
         assert "runs a release before 0.3.0, which cannot list jobs" in result.stderr
@@ -329,4 +329,5 @@ def test_older_local_node_is_explained_and_avoided(tmp_path):
             gg.start_in_one(new, "workers", lambda stop: stop.wait())
             expected = ["workers running new running"]
             wait_until(lambda: table_lines(invoke("jobs", "--seeds", seed)) == expected, "the claim")
+            wait_for_local_socket(address_of(new))
             assert "asked new" in invoke("jobs").stderr

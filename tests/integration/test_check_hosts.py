@@ -15,7 +15,8 @@ from typing import Any
 
 import pytest
 
-from tests.support.hosts import PROGRAM, Host, Lab
+from tests.support.hosts import PROGRAM, Host, Lab, Process
+from tests.support.local_socket import wait_for_local_socket
 from tests.support.waiting import wait_until
 
 pytestmark = pytest.mark.long
@@ -44,10 +45,17 @@ def check(host: Host, *options: str, level: str = "wrong") -> dict[str, str]:
     return {finding["cause"]: finding["text"] for finding in report["findings"] if finding["level"] == level}
 
 
+def start(lab: Lab, host: Host, *options: str) -> Process:
+    """Start a node, and wait until `check` can find it."""
+    process = lab.start(host, *options)
+    wait_for_local_socket(process.wait_for("Started")["address"])
+    return process
+
+
 def two_hosts(lab: Lab, *options: str) -> tuple[Host, Host]:
     """Create two hosts and start a seed on the first."""
     one, other = lab.hosts(2, "10.5.0.{}/24", "fd00::{}/64")
-    lab.start(one, "--member-id", "one", *BIND, "--alone", *options).wait_for("Started")
+    start(lab, one, "--member-id", "one", *BIND, "--alone", *options)
     return one, other
 
 
@@ -81,8 +89,7 @@ def test_wrong_missing_and_unexpected_keys_are_detected(lab: Lab, keys: tuple[st
     assert "lacks the key(s)" in check(other, *SEED, "--keys", keys[1])["keys"]
     assert "--keys" in check(other, *SEED)["keys"]
     assert "10.5.0.2" in check(one)["keys"], "the seed should identify the sender with the wrong key"
-    plain = lab.start(one, "--bind", "0.0.0.0:7947", "--alone", "--cluster", "plain")
-    plain.wait_for("Started")
+    start(lab, one, "--bind", "0.0.0.0:7947", "--alone", "--cluster", "plain")
     options = ("--seeds", "10.5.0.1:7947", "--cluster", "plain", "--keys", keys[0])
     assert "has no keys" in check(other, *options)["keys"]
 
@@ -103,7 +110,7 @@ def test_wrong_advertise_option_is_detected(lab: Lab, address: str) -> None:
 
 def test_running_node_with_wrong_advertised_address_is_detected(lab: Lab) -> None:
     _, other = two_hosts(lab)
-    lab.start(other, *BIND, *SEED, "--advertise", "10.5.0.2:9").wait_for("Started")
+    start(lab, other, *BIND, *SEED, "--advertise", "10.5.0.2:9")
     assert "10.5.0.2:9" in check(other)["advertise"]
 
 
@@ -136,14 +143,14 @@ def test_container_behind_nat_requires_advertise(lab: Lab, hairpin: bool) -> Non
     )
     assert "sees this machine at 10.5.0.2" in check(container, *SEED, *BIND)["advertise"]
     assert not check(container, *SEED, *BIND, "--advertise", "10.5.0.2:17946")
-    lab.start(container, *BIND, *SEED, "--advertise", "10.5.0.2:17946").wait_for("Started")
+    start(lab, container, *BIND, *SEED, "--advertise", "10.5.0.2:17946")
     assert not check(container)
 
 
 def test_ipv6_only_seed_requires_ipv6_connectivity(lab: Lab) -> None:
     one, other = lab.hosts(2, "10.5.0.{}/24", "fd00::{}/64")
     other.name_hosts("127.0.0.1 localhost\nfd00::1 one\n")
-    lab.start(one, "--bind", "[::]:7946", "--alone").wait_for("Started")
+    start(lab, one, "--bind", "[::]:7946", "--alone")
     assert not check(other, "--seeds", "one")
     assert "IPv6" in check(other, "--seeds", "one", "--bind", "10.5.0.2:7946")["family"]
     assert "IPv6" in check(other, "--seeds", "one,10.5.0.1")["family"]
@@ -186,7 +193,7 @@ def test_path_mtu_black_hole_is_detected(lab: Lab, drops_fragments: bool) -> Non
             "add chain ip f i { type filter hook prerouting priority -450; }\n"
             "add rule ip f i ip frag-off & 0x3fff != 0 drop"
         )
-    lab.start(one, *BIND, "--alone").wait_for("Started")
+    start(lab, one, *BIND, "--alone")
     text = check(other, *SEED)["mtu"]
     assert ("fragments are lost" in text) == drops_fragments
 
@@ -207,8 +214,7 @@ def test_unusable_bind_addresses_are_detected(lab: Lab) -> None:
 
 def test_stopped_member_is_reported_until_it_resumes(lab: Lab) -> None:
     one, other = two_hosts(lab)
-    member = lab.start(other, "--member-id", "two", *BIND, *SEED)
-    member.wait_for("Started")
+    member = start(lab, other, "--member-id", "two", *BIND, *SEED)
     group = os.getpgid(member._process.pid)
     os.killpg(group, signal.SIGSTOP)
 
@@ -223,7 +229,7 @@ def test_stopped_member_is_reported_until_it_resumes(lab: Lab) -> None:
 
 def test_firewall_between_running_node_and_seed_is_detected(lab: Lab) -> None:
     _, other = two_hosts(lab)
-    lab.start(other, "--member-id", "two", *BIND, *SEED).wait_for("Started")
+    start(lab, other, "--member-id", "two", *BIND, *SEED)
     other.nft("add table inet t\nadd chain inet t in { type filter hook input priority 0; }")
     other.nft("add rule inet t in ip saddr 10.5.0.1 meta l4proto udp drop")
     assert "a firewall drops UDP" in check(other)["hangs"]
@@ -234,7 +240,7 @@ def test_partition_between_seeds_is_detected(lab: Lab) -> None:
     two.nft("add table inet t\nadd chain inet t in { type filter hook input priority 0; }")
     two.nft("add rule inet t in ip saddr 10.5.0.1 drop")
     for host in (one, two):
-        lab.start(host, *BIND, "--alone").wait_for("Started")
+        start(lab, host, *BIND, "--alone")
     assert list(check(other, "--seeds", "10.5.0.1,10.5.0.2")) == ["split"]
 
 
@@ -256,9 +262,9 @@ def test_peer_that_only_udp_reaches_is_named(lab: Lab) -> None:
     """The check runs on the only seed. Every node binds a second address, which alone the peer admits."""
     seed, peer = lab.hosts(2, "10.5.0.{}/24", "10.5.0.1{}/24")
     peer.nft(DROP_ALL.format("input") + "\nadd rule inet t in ip saddr 10.5.0.11 accept")
-    lab.start(seed, "--bind", "10.5.0.11:7946", "--alone").wait_for("Started")
+    start(lab, seed, "--bind", "10.5.0.11:7946", "--alone")
     options = ("--bind", "10.5.0.12:7946", "--seeds", "10.5.0.11", "--set", "listener_port=7000")
-    lab.start(peer, "--member-id", "peer", *options).wait_for("Started")
+    start(lab, peer, "--member-id", "peer", *options)
     assert "the 1 process(es)" in check(seed, "--seeds", "10.5.0.12", level="ok")["tcp"]
     peer.nft("insert rule inet t in meta l4proto tcp drop")
     assert "'peer (10.5.0.12:7000)', but TCP from this machine times out" in check(seed, level="note")["tcp"]
