@@ -153,7 +153,11 @@ class ConvergenceExchange:
             self._outbox.open(peer)
 
     def request_leave_confirmation(self) -> None:
-        """Ask a few peers to confirm when this node's leave has converged."""
+        """Ask a few peers to confirm when this node's leave has converged, and tell the suspects directly."""
+        # Convergence ends the gossip without waiting for suspects, and a busy one would report a failure.
+        for node_id in sorted(self._state.live.suspects):
+            suspect = self._state.replica.nodes[node_id].peer
+            self._outbox.add(suspect, pack_section(Rumours([self._state.own.packed])))
         for peer in self._gossip.draw(self._config.fanout):
             self._send_entries(AckRequest, peer, [self._convergence.entry(ROOT)])
             self._outbox.open(peer)

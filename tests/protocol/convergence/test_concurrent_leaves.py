@@ -1,13 +1,13 @@
-"""Nodes that stop together finish before `leave_timeout`, and the remaining nodes see them leave."""
+"""Nodes that stop together or beside busy peers finish in time, and the remaining nodes see them leave."""
 
 import pytest
 import trio
 
-from gossipgroups import Config, open_coordinator
+from gossipgroups import Config, NodeFailed, open_coordinator
 from gossipgroups.protocol.status import Status
 from gossipgroups.testing import SimulatedNetwork
 from gossipgroups.testing.medium import Line
-from sims.engine import Simulation, address_of
+from sims.engine import Simulation, Watcher, address_of
 from tests.support.nodes import Wire
 
 
@@ -44,6 +44,31 @@ def test_leaves_of_isolated_nodes_are_not_acknowledged():
     simulation, _, leavers = stop_together(0, 5, 2, 1.0, reports_closed_ports=False)
     simulation.advance(simulation.config.leave_timeout + 0.1)
     assert simulation.tally["stopped, not told"] == len(leavers)
+
+
+@pytest.mark.parametrize("seed", range(4))
+@pytest.mark.parametrize(("size", "busy"), [(2, 1), (3, 2), (6, 4)])
+def test_busy_peers_do_not_report_a_leave_as_a_failure(seed, size, busy):
+    class Failures(Watcher):
+        def called(self, process, events, outcomes):
+            failed.extend(event.node_id for event in events if isinstance(event, NodeFailed))
+
+    failed = []
+    simulation = Simulation(seed, config=Config.lan().but(busy_timeout=600), watchers=[Failures()])
+    leaver, *peers = (simulation.start(address_of(number), seeds=[address_of(0)]) for number in range(size))
+    simulation.advance(5)
+    for peer in peers[:busy]:
+        simulation.pause(peer, busy=True)
+    # A node that few peers answer probes slowly.
+    simulation.advance_until(lambda: len(leaver.node.state.live.suspects) == busy, 300)
+    assert len(leaver.node.state.live.suspects) == busy
+    simulation.stop(leaver)
+    for peer in peers[:busy]:
+        simulation.advance(3)
+        simulation.resume(peer)
+    simulation.advance(3)
+    assert leaver.node.node_id not in failed
+    assert {peer.node.state.replica.nodes[leaver.node.node_id].status for peer in peers} == {Status.LEFT}
 
 
 @pytest.mark.parametrize(("leavers", "warns"), [(1, True), (2, False)])
