@@ -30,7 +30,7 @@ class DisplacedMembers:
         """Check the changed members, given their `previous` records. Return the group's displaced members.
 
         `has_stayed` tells whether a local member has never left, so that a new epoch ends no membership. It
-        reads all of them, so it is called only if the answer decides whether a member is displaced.
+        may read all of them, so it is called only if the answer decides whether a member is displaced.
         """
         state = self._state
         displaced = state.displaced.pop(group, {})

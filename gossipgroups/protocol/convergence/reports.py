@@ -207,9 +207,9 @@ class Reports:
     def _has_stayed(self, group: str) -> bool:
         """Return whether a reported local member has never left, so that the group was never empty."""
         reported = self.reported(group)
-        for member in self._memberships.members(group):
-            record, membership = reported.get(member), self._memberships.get(group, member)
-            if record and membership and record.node_id == self._me and record.clock >= membership.joined_at:
+        for member, membership in self._memberships.items(group):
+            record = reported.get(member)
+            if record and record.node_id == self._me and record.clock >= membership.joined_at:
                 return True
         return False
 

@@ -13,6 +13,7 @@ A node that removes a remote member must therefore identify the join. It writes 
 
 from __future__ import annotations
 
+from collections.abc import Iterable
 from dataclasses import dataclass, replace
 
 from gossipgroups.protocol.groups.replica import Replica
@@ -65,6 +66,10 @@ class Memberships:
     def members(self, group: str) -> list[str]:
         """Return the local members of a group."""
         return list(self._by_group.get(group, ()))
+
+    def items(self, group: str) -> Iterable[tuple[str, Membership]]:
+        """Return a group's local members and their states, without copying them."""
+        return self._by_group.get(group, {}).items()
 
     def groups(self, member: str) -> list[str]:
         """Return the groups that a local member has joined."""
