@@ -7,8 +7,9 @@ from __future__ import annotations
 
 import json
 import sys
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from dataclasses import dataclass, replace
+from itertools import islice
 from typing import Any
 
 import trio
@@ -72,7 +73,7 @@ async def run_ask(query: Query, connection: Connection, as_json: bool) -> int:
 
             nursery.start_soon(cancel_on_signal)
             async with replace(connection, start_alone=False).open(f"ask-{default_member_id()}") as node:
-                replies, members = await _ask(node, query, connection.cluster)
+                replies, members = await _ask(node, query, connection)
             nursery.cancel_scope.cancel()
     if replies is None:
         return 128 + number
@@ -104,22 +105,29 @@ async def _with_local_nodes(connection: Connection) -> Connection:
     if await LocalDirectory(connection.cluster).addresses():
         return connection
     # Nodes that were started with seeds have a local socket, but no entry in the directory.
-    seeds = [node for node in running if node.cluster == connection.cluster][:MAX_LOCAL_SEEDS]
-    if seeds and connection.keys is None and _requires_keys(seeds[0]):
-        raise GossipError(f"cannot join {seeds[0]} without its keys; pass --keys FILE")
-    return replace(connection, seeds=tuple(node.address for node in seeds) or None)
+    return replace(connection, seeds=_local_seeds(connection, running) or None)
+
+
+def _local_seeds(connection: Connection, running: Iterable[LocalNode]) -> tuple[str, ...]:
+    """Return the addresses of the cluster's local nodes. Raises `GossipError` if all need missing keys."""
+    nodes = [node for node in running if node.cluster == connection.cluster]
+    usable = (node.address for node in nodes if connection.keys is not None or not _requires_keys(node))
+    seeds = tuple(islice(usable, MAX_LOCAL_SEEDS))
+    if nodes and not seeds:
+        raise GossipError(f"cannot join {nodes[0]} without its keys; pass --keys FILE")
+    return seeds
 
 
 def _requires_keys(node: LocalNode) -> bool:
     """Return whether every live node of its cluster is known to reject unencrypted datagrams."""
     try:
-        rows = node.read("nodes")
+        live = [row["key_ids"] for row in node.read("nodes") if row["live"]]
     except GossipError:
         return False  # it may have just stopped, and another seed can still reply
-    return all(row["key_ids"] and PLAIN.id not in row["key_ids"] for row in rows if row["live"])
+    return bool(live) and all(key_ids and PLAIN.id not in key_ids for key_ids in live)
 
 
-async def _ask(node: Coordinator, query: Query, cluster: str) -> tuple[Replies, frozenset[str]]:
+async def _ask(node: Coordinator, query: Query, connection: Connection) -> tuple[Replies, frozenset[str]]:
     """Return the replies, and the group's members at the time of the call. An owner's id is empty."""
     try:
         members = node.get_members(query.group)
@@ -136,8 +144,10 @@ async def _ask(node: Coordinator, query: Query, cluster: str) -> tuple[Replies, 
         replies = await node.ask(*request, to=query.to, first=query.first, timeout=query.timeout)
     except GroupNotCreated:
         if len(node.nodes()) == 1:
-            raise GossipError(not_found_message(cluster)) from None
-        raise missing_group(query.group, cluster, tuple(sorted(node.get_groups()))) from None
+            # Report missing keys, if they are the cause.
+            _local_seeds(connection, (other for other in find_nodes()[0] if other.name != node.node.name))
+            raise GossipError(not_found_message(connection.cluster)) from None
+        raise missing_group(query.group, connection.cluster, tuple(sorted(node.get_groups()))) from None
     return replies, members
 
 

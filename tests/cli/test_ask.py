@@ -80,13 +80,13 @@ def test_local_node_that_has_seeds_is_found(options, tmp_path_factory, monkeypat
     assert json.loads(result.stdout) == [{"member_id": "a", "outcome": "answered", "value": 7}]
 
 
-@pytest.mark.parametrize("accepts_plain", [False, True])
-def test_missing_keys_of_a_local_seed_are_reported(accepts_plain, tmp_path_factory, monkeypatch):
+@pytest.mark.parametrize(("accepts_plain", "seeds"), [(False, ()), (True, ()), (False, None)])
+def test_missing_keys_of_a_local_node_are_reported(accepts_plain, seeds, tmp_path_factory, monkeypatch):
     folder = tmp_path_factory.mktemp("run")
     monkeypatch.setenv("XDG_RUNTIME_DIR", str(folder))
     keys = str(folder / "blue.keys")
     invoke("keygen", "--out", keys, *["--plain"] * accepts_plain)
-    with gg.get_coordinator(f"gossip:///blue?keys={keys}", "a", seeds=()) as node:
+    with gg.get_coordinator(f"gossip:///blue?keys={keys}", "a", seeds=seeds) as node:
         node.answer("workers", "echo", lambda sender, value: value)
         node.join_group("workers", create=True).get()
         wait_for_local_socket(address_of(node))
@@ -94,6 +94,19 @@ def test_missing_keys_of_a_local_seed_are_reported(accepts_plain, tmp_path_facto
         assert result.exit_code == (0 if accepts_plain else 1), result.stderr
         assert ("without its keys; pass --keys" in result.stderr) != accepts_plain
         assert ask("workers", "echo", "--keys", keys).exit_code == 0
+
+
+def test_plain_local_seed_is_used_beside_an_encrypted_one(tmp_path_factory, monkeypatch):
+    monkeypatch.setenv("XDG_RUNTIME_DIR", str(tmp_path_factory.mktemp("run")))
+    monkeypatch.setenv("SECRET", invoke("keygen").stdout)
+    with (
+        gg.get_coordinator("gossip:///blue?keys=env:SECRET", "encrypted", seeds=()),
+        gg.get_coordinator("gossip:///blue", "plain", seeds=()) as node,
+    ):
+        node.answer("workers", "echo", lambda sender, value: value)
+        node.join_group("workers", create=True).get()
+        wait_for_local_socket(address_of(node))
+        assert ask("workers", "echo").exit_code == 0
 
 
 def test_local_seed_that_cannot_list_its_keys_is_still_used(tmp_path_factory, monkeypatch):
