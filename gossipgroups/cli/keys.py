@@ -153,7 +153,15 @@ def _show_keys(connection: Connection, selector: str | None, as_json: bool) -> N
     from gossipgroups.cli.query.sources import choose_source  # noqa: PLC0415
 
     source = choose_source(connection, selector, with_dead=True)
-    nodes = [row for row in source.read("nodes") if row["status"] != "left"]
+    known = source.read("nodes")
+    nodes = [row for row in known if row["live"]]
+    # A dead node that has restarted would make every later rotation look incomplete.
+    live_names, live_addresses = {row["name"] for row in nodes}, {row["address"] for row in nodes}
+    nodes += [
+        row
+        for row in known
+        if row["status"] == "dead" and row["name"] not in live_names and row["address"] not in live_addresses
+    ]
     keys_of = {row["node_id"]: row["key_ids"] or [PLAIN.id] for row in nodes}
     rows = []
     for key_id in sorted({key_id for ids in keys_of.values() for key_id in ids}):

@@ -160,6 +160,23 @@ def test_keys_list_shows_node_cut_off_by_rotation(path: Path, tmp_path: Path) ->
     assert (both.exit_code, "FILE cannot be combined" in both.stderr) == (2, True)
 
 
+@pytest.mark.parametrize(
+    ("name", "address", "is_listed"), [("a", "host:2", False), ("b", "host:1", False), ("b", "host:2", True)]
+)
+def test_keys_list_omits_dead_nodes_that_have_restarted(name, address, is_listed, monkeypatch):
+    fields = ("node_id", "name", "address", "status", "live", "key_ids")
+    nodes = [
+        ("01", "a", "host:1", "alive", True, ["9c41"]),
+        ("02", name, address, "dead", False, ["07fe"]),
+        ("03", "c", "host:3", "left", False, ["07fe"]),
+    ]
+    rows = [dict(zip(fields, node, strict=True)) for node in nodes]
+    monkeypatch.setattr("gossipgroups.cli.query.remote.RemoteSource.read", lambda *_: rows)
+    result = invoke("keys", "list", "--seeds", "127.0.0.1", "--json")
+    lacking = {row["key_id"]: row["lacked_by"] for row in json.loads(result.stdout)}
+    assert lacking == ({"9c41": ["02"], "07fe": ["01"]} if is_listed else {"9c41": []})
+
+
 @pytest.mark.long
 def test_unencrypted_cluster_migrates_to_encryption_without_downtime(tmp_path: Path) -> None:
     path, names = tmp_path / "cluster.keys", ("one", "two", "three")
