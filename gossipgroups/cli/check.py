@@ -131,13 +131,13 @@ async def diagnose(connection: Connection, selector: str | None) -> list[Finding
     settings = ProbeSettings(
         cluster=connection.cluster, key_ids=start.key_ids, slow=connection.config.probe_timeout
     )
+    known = {address for address in contacts if node is not None and node.knows(address, start.key_ids)}
     for address, name in names.items():
         if address != advertised:
-            is_known = node is not None and node.knows(address)
-            findings += diagnose_contact(name, contacts[address], settings, is_known=is_known)
+            findings += diagnose_contact(name, contacts[address], settings, is_known=address in known)
     for address, name in lost.items():
         if address in contacts and address not in names:
-            findings += diagnose_lost(name, contacts[address], settings)
+            findings += diagnose_lost(name, contacts[address], settings, is_known=address in known)
     others = [peer for peer in names if _is_peer(contacts[peer], node)][:MAX_VIEWS]
     views = {names[peer]: await _fetch_view(connection, bound, peer) for peer in others}
     sources = list(views.values())

@@ -36,14 +36,16 @@ class View:
     """This machine's address as seen by the seed, if NAT changed it."""
 
 
-def diagnose_lost(name: str, contact: Contact, settings: ProbeSettings) -> Iterator[Finding]:
-    """Yield findings that explain why a member is dead or busy."""
+def diagnose_lost(
+    name: str, contact: Contact, settings: ProbeSettings, *, is_known: bool = True
+) -> Iterator[Finding]:
+    """Yield findings that explain why a member is dead or busy. See `diagnose_contact` for `is_known`."""
     if contact.error is DeliveryError.CLOSED:
         yield note(Cause.CLOSED, f"{name} exited: its port is closed")
     elif ProbeKind.ANY_CLUSTER in contact.replies and ProbeKind.OURS not in contact.replies:
         yield note(Cause.CLUSTER, f"{name} exited: a node of another cluster now uses its port")
     else:
-        findings = diagnose_contact(name, contact, settings, is_known=True)
+        findings = diagnose_contact(name, contact, settings, is_known=is_known)
         yield from (finding for finding in findings if finding.level is not Level.GOOD)
 
 

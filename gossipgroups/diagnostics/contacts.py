@@ -85,7 +85,8 @@ def diagnose_contact(
 ) -> Iterator[Finding]:
     """Yield the findings for one probed address.
 
-    `name` is a label such as "seed one:7946". `is_known` is true if the local node knows a peer there.
+    `name` is a label such as "seed one:7946". `is_known` is true if the local node knows a peer there that
+    shares a key with the probes.
     """
     reply = contact.replies.get(ProbeKind.OURS)
     if reply is None:

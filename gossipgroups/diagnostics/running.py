@@ -7,7 +7,7 @@ peers can reach it.
 from __future__ import annotations
 
 import math
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from ipaddress import ip_address
 from typing import Any
@@ -16,6 +16,7 @@ from gossipgroups.diagnostics.contacts import Contact, DeliveryError
 from gossipgroups.diagnostics.findings import Cause, Finding, error, good, note
 from gossipgroups.diagnostics.questions import ProbeKind
 from gossipgroups.protocol.ids import Address
+from gossipgroups.protocol.keys import PLAIN
 
 MAX_DROP_AGE = 600.0
 """Dropped datagrams older than this many seconds are ignored."""
@@ -62,9 +63,14 @@ class NodeReport:
         """The node's key ids."""
         return next((tuple(row["key_ids"]) for row in self.nodes if row["node_id"] == self.node_id), ())
 
-    def knows(self, address: Address) -> bool:
-        """Return whether a live or failed node is known at this address."""
-        return any(row["address"] == str(address) and row["status"] != "left" for row in self.nodes)
+    def knows(self, address: Address, key_ids: Collection[str] = ()) -> bool:
+        """Return whether a live or failed node at this address is known to have one of these keys."""
+        keys = set(key_ids or [PLAIN.id])
+        return any(
+            row["status"] != "left" and not keys.isdisjoint(row["key_ids"] or [PLAIN.id])
+            for row in self.nodes
+            if row["address"] == str(address)
+        )
 
     def seen_within(self, address: str, seconds: float) -> bool:
         """Return whether a live node at this address was seen within the last `seconds`."""

@@ -142,6 +142,23 @@ def test_key_mismatch_is_distinguished_from_cluster_mismatch(keys: Path, tmp_pat
     assert "keys" in check("--keys", str(tmp_path / "missing"))["wrong"]
 
 
+@pytest.mark.long
+def test_node_that_missed_a_rotation_is_not_reported_as_hung(keys: Path, tmp_path: Path) -> None:
+    stale = key_file(tmp_path / "stale", 1)
+    with node("one", "--alone", "--keys", str(keys)) as one:
+        with node("two", "--seeds", ready(one), "--keys", str(stale)) as two:
+            address = ready(two)
+            one.event("NodeJoined", name="two")
+            key_file(tmp_path / "new", 2).replace(keys)
+            one.event("NodeFailed", name="two")
+            for options in ((), ("--seeds", address)):
+                found = check("--ask", "one", *options)
+                assert "hangs" not in found["wrong"]
+                assert any(address in text and "probably lacks the key" in text for text in found["text"])
+            two.stop()
+        one.stop()
+
+
 def test_node_started_without_keys_is_reported(keys: Path) -> None:
     with node("one") as one:
         ready(one)

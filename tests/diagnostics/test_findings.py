@@ -382,6 +382,20 @@ def test_known_addresses_exclude_nodes_that_left() -> None:
     assert not node.knows(Address("192.0.2.3", 1)), "it may have restarted with keys"
 
 
+@pytest.mark.parametrize(
+    ("theirs", "ours", "is_known"),
+    [
+        (["07fe", "9c41"], ["9c41"], True),
+        ([], ["9c41", "plain"], True),
+        (["07fe"], ["9c41"], False),
+        (["07fe"], [], False),
+        ([], ["9c41"], False),
+    ],
+)
+def test_peer_is_known_only_with_a_shared_key(theirs, ours, is_known) -> None:
+    assert running(row(OTHER, key_ids=theirs)).knows(SEED, ours) is is_known
+
+
 def test_hung_process_is_reported_by_pid() -> None:
     [finding] = diagnose_silent([4711], 2.0)
     assert (finding.cause, "process 4711" in finding.text) == (Cause.HANGS, True)
