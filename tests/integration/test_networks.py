@@ -10,6 +10,7 @@ import subprocess
 import sys
 import time
 from base64 import b64encode
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 import pytest
@@ -301,15 +302,20 @@ def test_brief_firewall_rejection_causes_no_failures(lab: Lab) -> None:
     processes = [start(lab, host, f"m{number}", *seeds) for number, host in enumerate(hosts)]
     wait_for_convergence(processes)
     time.sleep(OBSERVATION_PERIOD)  # lets every node receive an ack from every peer
-    for _ in range(3):
-        for host in hosts:
-            host.nft("add table inet t")
-            host.nft("add chain inet t in { type filter hook input priority 0; }")
-            host.nft("add rule inet t in meta l4proto udp reject with icmp type port-unreachable")
+    for host in hosts:
+        host.nft("add table inet t\nadd chain inet t in { type filter hook input priority 0; }")
+    rule = "add rule inet t in meta l4proto udp reject with icmp type port-unreachable"
+
+    def reject_briefly(host: Host) -> None:
+        host.nft(rule)
         time.sleep(0.3)
-        for host in hosts:
-            host.nft("delete table inet t")
-        time.sleep(2)
+        host.nft("flush chain inet t in")
+
+    # Concurrently, because on a busy machine the commands for the other hosts would prolong each outage.
+    with ThreadPoolExecutor(len(hosts)) as pool:
+        for _ in range(3):
+            list(pool.map(reject_briefly, hosts))
+            time.sleep(2)
     assert [process.count("NodeFailed") for process in processes] == [0] * 4, errors(processes)
 
 
