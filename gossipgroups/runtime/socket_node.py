@@ -173,7 +173,10 @@ class SocketNode:
                         self._stop()
             except Exception as error:
                 # An internal error must terminate only this coordinator, not the shared loop.
-                call.fail(crash_error(self._settings.name, error))
+                # The call fails once it has stopped, so that the caller can start it again.
+                self._handle.stopped.call_when_done(
+                    partial(call.fail, crash_error(self._settings.name, error))
+                )
                 self._turns.end(error)
 
     def _submit(self, operation: Operation) -> None:

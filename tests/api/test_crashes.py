@@ -10,6 +10,7 @@ import trio
 
 from gossipgroups import CoordinatorClosed, SeedsUnreachable, get_coordinator, open_coordinator
 from gossipgroups.protocol.node import Node
+from gossipgroups.runtime.calls import Operation
 from tests.cli.test_commands import running
 from tests.support.waiting import LIMIT
 
@@ -39,6 +40,27 @@ async def test_wait_stopped_raises_the_cause_in_trio(isolation, kind, monkeypatc
             await coordinator.wait_stopped()
         assert raised.value.__cause__ is cause
         assert coordinator.phase == "stopped"
+
+
+@pytest.mark.parametrize("is_in_call", [False, True])
+def test_coordinator_has_stopped_when_a_crash_fails_its_requests(is_in_call, monkeypatch):
+    def fail(operation, error):
+        phases.append(coordinator.phase)
+        real_fail(operation, error)
+
+    def submit(*arguments):
+        if is_in_call:
+            raise OverflowError
+        crash(monkeypatch, OverflowError())  # in the turn that would complete the operation
+        return real_submit(*arguments)
+
+    phases, real_fail, real_submit = [], Operation.fail, Node.submit
+    with get_coordinator(URL, "one") as coordinator:
+        monkeypatch.setattr(Operation, "fail", fail)
+        monkeypatch.setattr(Node, "submit", submit)
+        with pytest.raises(CoordinatorClosed):
+            coordinator.create_group("workers").get(LIMIT)
+        assert phases == ["stopped"]
 
 
 def test_wait_stopped_raises_the_cause_in_asyncio(monkeypatch):
