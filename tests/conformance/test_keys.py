@@ -174,9 +174,12 @@ async def test_request_is_served_only_while_its_key_runs(host):
     keys.replace([17])
     assert await early.result() == 17
     await tenants.until_running(keys)
-    with pytest.raises(gg.AskFailed) as caught:
-        await a.ask_owner("g", "t", shard_key="acme", timeout=0.1)
-    assert caught.value.outcome in ("no owner", "timeout")  # a busy machine may not refuse in time
+    for timeout in (0.1, 1, 10):
+        with pytest.raises(gg.AskFailed) as caught:
+            await a.ask_owner("g", "t", shard_key="acme", timeout=timeout)
+        if caught.value.outcome not in ("timeout", "busy"):  # a busy machine may not refuse in time
+            break
+    assert caught.value.outcome == "no owner"
 
 
 @pytest.mark.parametrize("ending", ["remove", "cancel", "leave"])
