@@ -256,7 +256,11 @@ def test_ctrl_c_ends_the_drain_but_not_the_other_exit_handlers(peer):
         start(hung_job, member(options="&drain_timeout=1h"))
     """)
     assert process.stdout.readline() == "cleaning up\n"
-    process.send_signal(signal.SIGINT)
+    # CPython overlooks a signal that arrives just before a thread blocks on a lock.
+    for _ in range(3):
+        process.send_signal(signal.SIGINT)
+        if select([process.stdout, process.stderr], [], [], 5)[0]:
+            break
     assert process.communicate(timeout=LIMIT) == (
         "handler ran\n",
         "exiting without waiting for jobs or peers, because of KeyboardInterrupt\n",
