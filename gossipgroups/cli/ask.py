@@ -111,20 +111,27 @@ async def _with_local_nodes(connection: Connection) -> Connection:
 def _local_seeds(connection: Connection, running: Iterable[LocalNode]) -> tuple[str, ...]:
     """Return the addresses of the cluster's local nodes. Raises `GossipError` if all need missing keys."""
     nodes = [node for node in running if node.cluster == connection.cluster]
-    usable = (node.address for node in nodes if connection.keys is not None or not _requires_keys(node))
-    seeds = tuple(islice(usable, MAX_LOCAL_SEEDS))
+    usable = nodes if connection.keys is not None else _without_encrypted(nodes)
+    seeds = tuple(node.address for node in islice(usable, MAX_LOCAL_SEEDS))
     if nodes and not seeds:
         raise GossipError(f"cannot join {nodes[0]} without its keys; pass --keys FILE")
     return seeds
 
 
-def _requires_keys(node: LocalNode) -> bool:
-    """Return whether every live node of its cluster is known to reject unencrypted datagrams."""
-    try:
-        live = [row["key_ids"] for row in node.read("nodes") if row["live"]]
-    except GossipError:
-        return False  # it may have just stopped, and another seed can still reply
-    return bool(live) and all(key_ids and PLAIN.id not in key_ids for key_ids in live)
+def _without_encrypted(nodes: Iterable[LocalNode]) -> Iterator[LocalNode]:
+    """Omit the nodes of clusters that reject unencrypted datagrams. One query covers such a cluster."""
+    encrypted: set[str] = set()
+    for node in nodes:
+        if node.node_id in encrypted:
+            continue
+        try:
+            live = [row for row in node.read("nodes") if row["live"]]
+        except GossipError:
+            live = []  # its keys are unknown, so try it
+        if live and all(row["key_ids"] and PLAIN.id not in row["key_ids"] for row in live):
+            encrypted.update(row["node_id"] for row in live)
+        else:
+            yield node
 
 
 async def _ask(node: Coordinator, query: Query, connection: Connection) -> tuple[Replies, frozenset[str]]:

@@ -4,13 +4,15 @@ import json
 import signal
 import threading
 from contextlib import ExitStack
+from unittest.mock import patch
 
 import pytest
 
 import gossipgroups as gg
+from gossipgroups.cli.query.local import LocalNode
 from tests.cli.test_commands import CONTROL, SECONDS, invoke, running
 from tests.support.local_socket import wait_for_local_socket
-from tests.support.waiting import address_of, free_port
+from tests.support.waiting import address_of, free_port, wait_until
 
 
 @pytest.fixture
@@ -107,6 +109,20 @@ def test_plain_local_seed_is_used_beside_an_encrypted_one(tmp_path_factory, monk
         node.join_group("workers", create=True).get()
         wait_for_local_socket(address_of(node))
         assert ask("workers", "echo").exit_code == 0
+
+
+def test_encrypted_cluster_is_queried_once(tmp_path_factory, monkeypatch):
+    monkeypatch.setenv("XDG_RUNTIME_DIR", str(tmp_path_factory.mktemp("run")))
+    monkeypatch.setenv("SECRET", invoke("keygen").stdout)
+    with (
+        gg.get_coordinator("gossip:///blue?keys=env:SECRET", "a", seeds=()) as a,
+        gg.get_coordinator(f"gossip://{address_of(a)}/blue?keys=env:SECRET", "b") as b,
+        patch.object(LocalNode, "read", autospec=True, side_effect=LocalNode.read) as read,
+    ):
+        wait_for_local_socket(address_of(b))
+        wait_until(lambda: len(a.nodes()) == len(b.nodes()) == 2, "both nodes to know each other")
+        assert "without its keys" in ask("workers", "echo").stderr
+    assert read.call_count == 1
 
 
 def test_local_seed_that_cannot_list_its_keys_is_still_used(tmp_path_factory, monkeypatch):
