@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import json
 import os
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from typing import Any
 
 import click
@@ -154,14 +154,15 @@ def _show_keys(connection: Connection, selector: str | None, as_json: bool) -> N
 
     source = choose_source(connection, selector, with_dead=True)
     known = source.read("nodes")
-    nodes = [row for row in known if row["live"]]
-    # A dead node that has restarted would make every later rotation look incomplete.
-    live_names, live_addresses = {row["name"] for row in nodes}, {row["address"] for row in nodes}
-    nodes += [
-        row
-        for row in known
-        if row["status"] == "dead" and row["name"] not in live_names and row["address"] not in live_addresses
-    ]
+    live_names = {row["name"] for row in known if row["live"]}
+    live_addresses = {row["address"] for row in known if row["live"]}
+
+    def is_missing(row: Mapping[str, Any]) -> bool:
+        # A dead node that has restarted would make every later rotation look incomplete.
+        has_restarted = row["name"] in live_names or row["address"] in live_addresses
+        return row["status"] == "dead" and not has_restarted
+
+    nodes = [row for row in known if row["live"] or is_missing(row)]
     keys_of = {row["node_id"]: row["key_ids"] or [PLAIN.id] for row in nodes}
     rows = []
     for key_id in sorted({key_id for ids in keys_of.values() for key_id in ids}):
