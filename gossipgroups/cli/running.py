@@ -60,8 +60,8 @@ def explain(error: BaseException) -> str:
     """Return an error as one line for the user."""
     if isinstance(error, SeedsUnreachable):
         return (
-            f"no seed replied within {error.seconds:g} s (tried {', '.join(error.seeds)}); a seed ignores "
-            "a wrong or missing --cluster or --keys. Run 'gossipgroups check' with the same options to "
+            f"no seed replied within {error.seconds:g} s (tried {', '.join(error.seeds)}); seeds reply "
+            "only if --cluster and --keys match theirs. Run 'gossipgroups check' with the same options to "
             "diagnose, or 'gossipgroups node --alone' to start a new cluster"
         )
     if isinstance(error, OSError) and error.strerror:
