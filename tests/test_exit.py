@@ -252,15 +252,16 @@ def test_member_leaves_although_python_waits_for_a_hung_pool(peer):
 
 def test_ctrl_c_ends_the_drain_but_not_the_other_exit_handlers(peer):
     process = peer.start("""
+        import signal
+        signal.signal(signal.SIGWINCH, lambda *_: None)
         atexit.register(say, "handler ran")
         start(hung_job, member(options="&drain_timeout=1h"))
     """)
     assert process.stdout.readline() == "cleaning up\n"
-    # CPython overlooks a signal that arrives just before a thread blocks on a lock.
-    for _ in range(3):
-        process.send_signal(signal.SIGINT)
-        if select([process.stdout, process.stderr], [], [], 5)[0]:
-            break
+    process.send_signal(signal.SIGINT)
+    # If it arrives just before the thread blocks on a lock, CPython handles it only after another signal.
+    if not select([process.stdout, process.stderr], [], [], 3)[0]:
+        process.send_signal(signal.SIGWINCH)
     assert process.communicate(timeout=LIMIT) == (
         "handler ran\n",
         "exiting without waiting for jobs or peers, because of KeyboardInterrupt\n",
