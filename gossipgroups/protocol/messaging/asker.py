@@ -46,6 +46,8 @@ class GroupAsk:
     """Finish after this many values. The other requests continue."""
     subtopic: str = ""
     """Separates the queues of calls that share a topic on the wire."""
+    node_id: NodeId | None = None
+    """The node of the only recipient, which then need not be in the group."""
     values: dict[str, bytes] = field(default_factory=dict)
     failed: dict[str, str] = field(default_factory=dict)
     details: dict[str, bytes] = field(default_factory=dict)
@@ -166,14 +168,14 @@ class Asker:
 
     def _add_request(self, call: GroupAsk, member: str, now: float) -> str | None:
         """Queue the request to one member, or return the reason why it cannot be sent."""
-        record = self._state.views[call.group].get(member)
-        if record is None:
+        node_id = self._find_node(call, member)
+        if node_id is None:
             return "gone"
-        if not self._state.replica.nodes[record.node_id].answers_asks:
+        if not self._state.replica.nodes[node_id].answers_asks:
             return "unsupported"
-        link = self._links.get(record.node_id)
+        link = self._links.get(node_id)
         if link is None:
-            link = self._links[record.node_id] = Link(record.node_id, self._min_timeout())
+            link = self._links[node_id] = Link(node_id, self._min_timeout())
         queue = link.queues.setdefault(call.queue, {})
         if len(queue) == MAX_UNSENT:
             return "busy"
@@ -181,6 +183,12 @@ class Asker:
         queue[call.pending[member]] = next(self._positions)
         self._wake(link, now)
         return None
+
+    def _find_node(self, call: GroupAsk, member: str) -> NodeId | None:
+        if call.node_id is not None:
+            return call.node_id if call.node_id in self._state.live else None
+        record = self._state.views[call.group].get(member)
+        return None if record is None else record.node_id
 
     def on_answer(self, sender: NodeId, answer: Answer, now: float) -> None:
         """Handle an answer, which may be late or a duplicate."""
@@ -277,8 +285,7 @@ class Asker:
 
     def _refusal_to_send(self, request: MemberAsk, now: float) -> str | None:
         call, link = request.call, request.link
-        record = self._state.views[call.group].get(request.member)
-        if record is None or record.node_id != link.node_id:
+        if self._find_node(call, request.member) != link.node_id:
             return "gone"
         # Under overload, every request would otherwise be sent just too late for its reply.
         return "busy" if not link.retries and call.expires_at - now < link.round_trip else None

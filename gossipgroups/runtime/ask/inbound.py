@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import threading
 from collections.abc import Callable
+from contextvars import ContextVar
 from dataclasses import dataclass, field
 from typing import NamedTuple, Protocol
 
@@ -15,7 +16,7 @@ from gossipgroups.protocol.messaging.answerer import Incoming
 from gossipgroups.protocol.wire.messages import BUSY, GONE
 from gossipgroups.reactor.futures import Future
 from gossipgroups.replies import Target
-from gossipgroups.runtime.ask.routing import NOT_OWNER, STOPPING, Envelope
+from gossipgroups.runtime.ask.routing import NOT_OWNER, STOPPING, Envelope, Origin
 
 Result = tuple[int, bytes]
 """The status and the value of an `Answer`."""
@@ -44,6 +45,9 @@ class Hold(Protocol):
     def begin(self, accepted: InboundRequest, now: float) -> bool:
         """Return whether the handler may start. Called in its thread."""
 
+    def origin(self, accepted: InboundRequest) -> Origin:
+        """Return the origin of the requests that the handler sends now."""
+
     def end(self, accepted: InboundRequest) -> None:
         """Let the shard move."""
 
@@ -66,6 +70,8 @@ class InboundRequest:
     hold: Hold | None = None
     thread: int | None = None
     """The handler's thread, once it may have started."""
+    is_late: bool = False
+    """Whether its handler started during the handover of its shard."""
     cancelled: Future[None] = field(default_factory=Future)
 
     @property
@@ -87,3 +93,12 @@ class InboundRequest:
     def cancel(self) -> None:
         """Cancel the handler if it is async or has not started."""
         self.cancelled.set_result(None)
+
+
+current_request: ContextVar[InboundRequest | None] = ContextVar("gossipgroups.request", default=None)
+"""The request whose handler is the caller, or has started the calling task."""
+
+
+def origin_of(request: InboundRequest | None) -> Origin:
+    """Return the origin of a routed request that is sent from within this one."""
+    return Origin.APPLICATION if request is None or request.hold is None else request.hold.origin(request)

@@ -26,6 +26,7 @@ from gossipgroups.runtime.ask.inbound import InboundRequest, Topic
 from gossipgroups.runtime.ask.routing import (
     NOT_OWNER,
     ROUTED_TOPIC,
+    Origin,
     OwnerCall,
     Router,
     decode_detail,
@@ -157,7 +158,8 @@ class MessageTable:
         overdue_at = request.expires_at + self._handle.settings.config.drain_timeout
         accepted = InboundRequest(request, topic, envelope, refuse_at, overdue_at, self._clock)
         backlog = self._backlogs.setdefault(topic, _Backlog())
-        if self._drain_by < inf or self._handle.phase == "stopping":
+        is_nested = envelope is not None and envelope.origin > Origin.APPLICATION
+        if (self._drain_by < inf or self._handle.phase == "stopping") and not is_nested:
             self._messenger.reply(request, *accepted.refusal_at_stop)
         elif len(backlog.queued) < MAX_QUEUED:
             backlog.queued.append(accepted)

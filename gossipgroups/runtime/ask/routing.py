@@ -7,19 +7,22 @@ an envelope. Release 0.3.0 therefore answers "no handler", and needs no new mess
 from __future__ import annotations
 
 from collections.abc import Callable
+from contextlib import suppress
 from dataclasses import dataclass, field
+from enum import IntEnum
 from heapq import heappop, heappush
 from itertools import count
 from math import inf
 from typing import Any, NamedTuple
 
-from gossipgroups.errors import AskFailed, GroupNotCreated, shortened
+from gossipgroups.errors import AskFailed, GroupNotCreated, LimitExceeded, shortened
 from gossipgroups.ownership import shard_of
 from gossipgroups.protocol.backoff import backoff
-from gossipgroups.protocol.ids import decode_name
+from gossipgroups.protocol.ids import NodeId, decode_name, encode_name
 from gossipgroups.protocol.messaging import asker
 from gossipgroups.protocol.messaging.messenger import Messenger
-from gossipgroups.protocol.registers import decode_capabilities
+from gossipgroups.protocol.registers import decode_capabilities, encode_value
+from gossipgroups.protocol.wire.messages import MAX_MESSAGE
 from gossipgroups.reactor.futures import Future
 from gossipgroups.runtime.calls import Call
 
@@ -33,6 +36,16 @@ MAX_OPEN_CALLS = 4096
 MAX_DETAIL = 200
 
 
+class Origin(IntEnum):
+    """What sends a routed request. This decides whether a shard serves it during a handover."""
+
+    APPLICATION = 0
+    HANDLER = 1
+    """The handler of another routed request, for which a handover may be waiting without its knowledge."""
+    AWAITED_HANDLER = 2
+    """A handler for which a handover is known to wait, directly or through other handlers."""
+
+
 class Envelope(NamedTuple):
     """A routed request. Without a shard or a shard key, it is for a single job."""
 
@@ -41,6 +54,15 @@ class Envelope(NamedTuple):
     shard: int | None
     shard_key: str | bytes | int | None
     value: bytes
+    origin: Origin = Origin.APPLICATION
+
+    def pack(self, group: str) -> bytes:
+        """Encode it. The origin is left out if it does not fit. Raises `LimitExceeded`."""
+        limit = MAX_MESSAGE - len(encode_name(group))
+        with suppress(LimitExceeded):
+            if self.origin:
+                return encode_value([*self[:-1], int(self.origin)], "the request", limit)
+        return encode_value(self[:-1], "the request", limit)
 
     def shard_in(self, count: int | None) -> int:
         """Return its shard. Each side passes the count that it knows, so a stale one cannot misdirect it."""
@@ -50,9 +72,10 @@ class Envelope(NamedTuple):
 def open_envelope(packed_untrusted: bytes) -> Envelope | None:
     """Decode an envelope, or return `None` if it is invalid. Later releases may append fields."""
     match decode_capabilities(packed_untrusted):
-        case [bytes(topic), bytes(key), int() | None as shard, shard_key, bytes(value), *_]:
+        case [bytes(topic), bytes(key), int() | None as shard, shard_key, bytes(value), *added]:
             is_valid = shard_key is None or type(shard_key) in (str, bytes, int)
-            return Envelope(topic, key, shard, shard_key, value) if is_valid else None
+            origin = next((origin for origin in Origin if added[:1] == [origin]), Origin.APPLICATION)
+            return Envelope(topic, key, shard, shard_key, value, origin) if is_valid else None
     return None
 
 
@@ -62,14 +85,23 @@ def decode_detail(detail_untrusted: bytes) -> str:
     return "".join(character if character.isprintable() else " " for character in text)
 
 
+class Owner(NamedTuple):
+    """The member to ask about a shard."""
+
+    member: str
+    node_id: NodeId
+    is_settled: bool
+    """Whether it is known to run the shard, rather than to be starting or stopping it."""
+
+
 @dataclass(eq=False, slots=True)
 class OwnerCall(Call):
-    """Send an envelope to the member that `find` returns. Without one, `find` returns the reason."""
+    """Send an envelope to the owner that `find` returns. Without one, `find` returns the reason."""
 
     group: str
     envelope: Envelope
-    packed: bytes
-    find: Callable[[], tuple[str | None, str]]
+    find: Callable[[Envelope], Owner | str]
+    origin: Callable[[], Origin]
     timeout: float
     result: Future[Any] = field(default_factory=Future)
     expires_at: float = inf
@@ -82,7 +114,7 @@ class OwnerCall(Call):
 
     def give_up(self) -> None:
         """Fail with `failure`."""
-        topic, key, shard, shard_key, _ = self.envelope
+        topic, key, shard, shard_key, *_ = self.envelope
         part = f"shard {shard} of " if shard_key is None else f"key {shortened(shard_key)} of "
         part = "the single " if shard is None and shard_key is None else part + "the "
         job = f"job {shortened(decode_name(key))}" if key else "unnamed job"
@@ -141,15 +173,16 @@ class Router:
         if now >= call.expires_at:
             self._fail(call)
             return
-        member, obstacle = call.find()
-        if member is None:
-            call.failure = "no owner", call.failure[1], obstacle
+        envelope = call.envelope._replace(origin=call.origin())
+        owner = call.find(envelope)
+        if isinstance(owner, str):
+            call.failure = "no owner", call.failure[1], owner
             self._wait(call, now)
         else:
-            attempt = asker.GroupAsk(call.group, ROUTED_TOPIC, call.packed, call.expires_at)
-            attempt.subtopic = decode_name(call.envelope.topic)
+            attempt = asker.GroupAsk(call.group, ROUTED_TOPIC, envelope.pack(call.group), call.expires_at)
+            attempt.subtopic, attempt.node_id = decode_name(envelope.topic), owner.node_id
             try:
-                self._messenger.ask(attempt, [member], now)
+                self._messenger.ask(attempt, [owner.member], now)
                 self._asked[attempt] = call
             except GroupNotCreated:
                 self._wait(call, now)

@@ -1,0 +1,164 @@
+"""`ask_owner` in virtual time: nested requests, hung keys, refusals, and the causes of failures."""
+
+from __future__ import annotations
+
+from contextlib import asynccontextmanager
+from functools import partial
+from types import SimpleNamespace
+
+import pytest
+import trio
+
+import gossipgroups as gg
+from gossipgroups.runtime.ask.routing import Envelope, Origin, open_envelope
+from gossipgroups.testing import Constant, Line, SimulatedNetwork
+
+SHARDS = 4
+KEYS = [f"key-{number}" for number in range(40)]
+FIRST = KEYS[0]
+SAME_SHARD = [key for key in KEYS[1:] if gg.shard_of(key, SHARDS) == gg.shard_of(FIRST, SHARDS)]
+ELSEWHERE = [key for key in KEYS if gg.shard_of(key, SHARDS) != gg.shard_of(FIRST, SHARDS)]
+
+
+async def idle(part):
+    await trio.sleep_forever()
+
+
+class Service:
+    """A request's value is a list of seconds to wait, and of `[job, key]` to pass the rest on to."""
+
+    def __init__(self, network, nursery):
+        self.network, self.nursery, self.outcomes = network, nursery, []
+
+    async def start(self, name, job=idle, *, key="", keys=None, **options):
+        """Start a member that runs a job, or without one a client."""
+
+        async def program(task_status):
+            opening = gg.open_coordinator(name, bind="0.0.0.0:7946", seeds=["client"], start_alone=True)
+            with member.scope:
+                async with opening as member.coordinator:
+                    me = member.coordinator
+                    me.answer_owner("g", "t", partial(self.handle, me), **options)
+                    await me.join_group("g", create=True)
+                    task_status.started()
+                    if job is None:
+                        await trio.sleep_forever()
+                    run, parts = (gg.run_shards, SHARDS) if keys is None else (gg.run_keys, keys)
+                    await run(me, "g", parts, job, key=key, retry=True)
+            member.stopped.set()
+
+        member = SimpleNamespace(scope=trio.CancelScope(), stopped=trio.Event())
+        await self.nursery.start(lambda task_status: self.network.run(name, partial(program, task_status)))
+        await trio.sleep(2)
+        return member
+
+    async def handle(self, me, sender, steps, target):
+        for index, step in enumerate(steps):
+            if isinstance(step, list):
+                job, key = step
+                return await me.ask_owner("g", "t", steps[index + 1 :], key=job, shard_key=key, timeout=20)
+            await trio.sleep(step)
+        return me.member_id
+
+    async def ask(self, shard_key, steps=(), **options):
+        began = trio.current_time()
+        try:
+            result = await self.client.ask_owner("g", "t", steps, shard_key=shard_key, **options)
+        except gg.AskFailed as error:
+            result = error
+        return result, trio.current_time() - began
+
+    def send(self, shard_key, steps=(), **options):
+        async def ask():
+            self.outcomes.append((await self.ask(shard_key, steps, **options))[0])
+
+        self.nursery.start_soon(ask)
+
+    async def repeat(self, rate, keys, steps, **options):
+        for key in keys:
+            self.nursery.start_soon(partial(self.ask, key, steps, **options))
+            await trio.sleep(1 / rate)
+
+
+@asynccontextmanager
+async def open_service(latency=0.001):
+    hosts = ["client", "old", "new", "other"]
+    with SimulatedNetwork(1, hosts=hosts, line=Line(latency=Constant(latency))) as network:
+        async with trio.open_nursery() as nursery:
+            service = Service(network, nursery)
+            service.client = (await service.start("client", None)).coordinator
+            await trio.sleep(6)  # a seed's first job waits for peers
+            yield service
+            nursery.cancel_scope.cancel()
+
+
+async def stop(member):
+    began = trio.current_time()
+    member.scope.cancel()
+    await member.stopped.wait()
+    return trio.current_time() - began
+
+
+ROUTES = {
+    "own key": {FIRST: [1.5, ["", FIRST]]},
+    "own shard, twice": {FIRST: [1.5, ["", SAME_SHARD[0]], 0.2, ["", FIRST]]},
+    "each other": {FIRST: [1.5, ["", ELSEWHERE[0]], 0.2], ELSEWHERE[0]: [1.5, ["", FIRST], 0.2]},
+    "back from a member that was asked before the handover": {FIRST: [["other", FIRST], 1.5, ["", FIRST]]},
+}
+
+
+@pytest.mark.parametrize(
+    ("route", "ending"), [*((route, "stop") for route in ROUTES), ("own key", "leave"), ("own key", "remove")]
+)
+async def test_handover_serves_the_requests_of_the_handlers_that_it_waits_for(autojump_clock, route, ending):
+    async with open_service() as service:
+        old = await service.start("old", keys=(keys := gg.KeySet(KEYS, SHARDS)))
+        await service.start("other", key="other")
+        for key, steps in ROUTES[route].items():
+            service.send(key, steps, timeout=20)
+        await trio.sleep(0.2)
+        if ending == "stop":
+            old.scope.cancel()
+        elif ending == "leave":
+            await old.coordinator.leave_group("g")
+        else:
+            keys.replace([])
+        await trio.sleep(2)
+        assert service.outcomes == ["old"] * len(ROUTES[route])
+
+
+@pytest.mark.parametrize("route", [[0.5], [["", FIRST], 0.5]], ids=["direct", "from handlers"])
+async def test_other_traffic_cannot_hold_a_shard(autojump_clock, route):
+    async with open_service() as service:
+        old = await service.start("old")
+        await service.start("other", key="other")
+        job = "" if len(route) == 1 else "other"
+        service.nursery.start_soon(partial(service.repeat, 10, [FIRST] * 70, route, key=job))
+        await trio.sleep(1)
+        assert await stop(old) < 1.5
+
+
+async def test_task_that_outlives_its_handler_cannot_hold_the_shard(autojump_clock):
+    async def start_traffic(sender, value, target):
+        async def ask():
+            with pytest.raises((gg.AskFailed, gg.CoordinatorClosed)):
+                while True:
+                    await old.coordinator.ask_owner("g", "t", [0.5], shard_key=FIRST)
+
+        for _ in range(3):
+            service.nursery.start_soon(ask)
+            await trio.sleep(0.17)
+
+    async with open_service() as service:
+        old = await service.start("old")
+        old.coordinator.answer_owner("g", "start", start_traffic)
+        await service.client.ask_owner("g", "start", shard_key=FIRST)
+        assert await stop(old) < 1
+
+
+def test_origin_never_makes_a_request_too_large():
+    largest = Envelope(b"t", b"", None, "key", bytes(1009), Origin.AWAITED_HANDLER)
+    assert open_envelope(largest.pack("g")).origin is Origin.APPLICATION
+    assert open_envelope(largest._replace(value=bytes(1008)).pack("g")).origin is Origin.AWAITED_HANDLER
+    with pytest.raises(gg.LimitExceeded):
+        largest._replace(value=bytes(1010)).pack("g")
