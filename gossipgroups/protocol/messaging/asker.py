@@ -9,10 +9,10 @@ A request waits in the queue of its topic, and gets its number and slot when it 
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Hashable, Iterable, Iterator
 from dataclasses import dataclass, field
 from heapq import heappop, heappush
-from itertools import count
+from itertools import count, islice
 from math import inf
 
 from gossipgroups.errors import GroupNotCreated
@@ -27,9 +27,11 @@ from gossipgroups.protocol.wire.messages import ANSWERED, OUTCOMES, SLOTS, WORKI
 ASK_RATE, ASK_BURST = 1000.0, 32.0
 """Rate limit on the `Ask` sections that a node sends, including retransmissions."""
 SHARED_SLOTS = SLOTS - 8
-"""The other slots are for topics that hold none, so that a slow handler does not block the rest."""
+"""The others are for requests of a kind that holds none, so that a slow handler does not block the rest."""
+KEPT_FREE = (0, 4, 6)
+"""The slots that such a request must leave free if its topic, only its shard, or only its key holds none."""
 MAX_UNSENT = 256
-"""Requests of one topic that wait to be sent to one node."""
+"""Requests of one topic and shard that wait to be sent to one node."""
 FINAL_POLLS = 20
 """How often a node that is leaving the cluster is polled, within `max_timeout`, for its last replies."""
 
@@ -46,6 +48,9 @@ class GroupAsk:
     """Finish after this many values. The other requests continue."""
     subtopic: str = ""
     """Separates the queues of calls that share a topic on the wire."""
+    shard: Hashable = None
+    key: Hashable = None
+    """The parts of the recipient that it is for, each of which may hang by itself."""
     node_id: NodeId | None = None
     """The node of the only recipient, which then need not be in the group."""
     values: dict[str, bytes] = field(default_factory=dict)
@@ -58,9 +63,14 @@ class GroupAsk:
     is_finished: bool = False
 
     @property
-    def queue(self) -> tuple[str, ...]:
-        """Identifies the calls that compete for one handler."""
-        return self.group, self.topic, self.subtopic
+    def path(self) -> tuple[Hashable, ...]:
+        """Identifies its handler, shard and key."""
+        return (self.group, self.topic, self.subtopic), self.shard, self.key
+
+    @property
+    def queue(self) -> Hashable:
+        """Identifies the calls that are sent in order."""
+        return self.group, self.topic, self.subtopic, self.shard
 
 
 @dataclass(slots=True, eq=False)
@@ -89,7 +99,7 @@ class Link:
     timeout: float
     requests: dict[int, MemberAsk] = field(default_factory=dict)
     """Those that have been sent, by slot."""
-    queues: dict[tuple[str, ...], dict[MemberAsk, int]] = field(default_factory=dict)
+    queues: dict[Hashable, dict[MemberAsk, int]] = field(default_factory=dict)
     """The others by `GroupAsk.queue`, each with its position among all requests. The last to send is last."""
     closes_at: float = inf
     """When to stop polling a node that has left the cluster."""
@@ -104,16 +114,22 @@ class Link:
     def next_request(self) -> MemberAsk | None:
         """Return the request to send next, which may not be due yet."""
         poll = min(self.requests.values(), key=lambda request: request.due, default=None)
-        keys: Iterable[tuple[str, ...]] = self.queues
-        if len(self.requests) >= SHARED_SLOTS:
-            holders = {request.call.queue for request in self.requests.values()}
-            keys = [key for key in keys if key not in holders and len(self.requests) < SLOTS]
-        queues = [self.queues[key] for key in keys]
-        # First come, first served. Behind a long queue that would take too long, so the topics take turns.
-        if all(len(queue) <= SLOTS for queue in queues):
+        queues = list(self.queues.values())
+        # First come, first served. Behind a long queue that would take too long, so the queues take turns.
+        if sum(map(len, queues)) <= SLOTS:
             queues.sort(key=lambda queue: next(iter(queue.values())))
-        new = next(iter(queues[0])) if queues else None
+        new = next(self._eligible(queues), None)
         return poll if new is None or (poll is not None and poll.due <= new.due) else new
+
+    def _eligible(self, queues: list[dict[MemberAsk, int]]) -> Iterator[MemberAsk]:
+        """Yield the unsent requests that may take a slot."""
+        is_scarce = len(self.requests) >= SHARED_SLOTS
+        depth = sum(SLOTS - len(self.requests) > kept for kept in KEPT_FREE)
+        holders = {request.call.path[:depth] for request in self.requests.values()} if is_scarce else ()
+        for queue in queues:
+            for request in islice(queue, None if depth == len(KEPT_FREE) else 1):
+                if request.call.path[:depth] not in holders:
+                    yield request
 
     def dequeue(self, request: MemberAsk) -> None:
         """Remove an unsent request."""

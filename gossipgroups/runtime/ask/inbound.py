@@ -7,7 +7,7 @@ notices a race between the start of a handler and its cancellation, or the hando
 from __future__ import annotations
 
 import threading
-from collections.abc import Callable
+from collections.abc import Callable, Hashable
 from contextvars import ContextVar
 from dataclasses import dataclass, field
 from typing import NamedTuple, Protocol
@@ -57,7 +57,7 @@ class Hold(Protocol):
 
 @dataclass(eq=False, slots=True)
 class InboundRequest:
-    """A request for a handler. A routed one has an envelope, and gets a hold with its slot."""
+    """A request for a handler. A routed one has an envelope, and gets a hold on its shard."""
 
     request: Incoming
     topic: Topic
@@ -78,6 +78,14 @@ class InboundRequest:
     def refusal_at_stop(self) -> Result:
         """The reply of a stopping member that has not run the handler. An owner's asker then tries again."""
         return BUSY if self.topic.is_routed else GONE, STOPPING
+
+    @property
+    def parts(self) -> tuple[Hashable, ...]:
+        """Identifies the shard of a routed request, and its key."""
+        if self.hold is None:
+            return ()
+        target = self.hold.target
+        return (target.key, target.shard), (target.key, target.shard, target.shard_key)
 
     def start(self) -> Result | None:
         """Return a refusal, or `None` if the handler must be called now. Its shard then waits for it."""

@@ -6,7 +6,7 @@ Each handler has its own queue, so that one that hangs delays neither other hand
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Callable
+from collections.abc import Callable, Hashable
 from dataclasses import dataclass, field
 from math import inf
 
@@ -22,7 +22,7 @@ from gossipgroups.protocol.registers import decode_capabilities
 from gossipgroups.protocol.wire.messages import BUSY, GONE, NO_HANDLER
 from gossipgroups.reactor.futures import Future
 from gossipgroups.replies import Replies
-from gossipgroups.runtime.ask.inbound import InboundRequest, Topic
+from gossipgroups.runtime.ask.inbound import InboundRequest, Registration, Topic
 from gossipgroups.runtime.ask.routing import (
     NOT_OWNER,
     ROUTED_TOPIC,
@@ -79,6 +79,15 @@ class _Backlog:
     """A lower bound of their `refuse_at`."""
     running: dict[InboundRequest, None] = field(default_factory=dict)
     abandoned: set[InboundRequest] = field(default_factory=set)
+
+    def served_parts(self) -> set[Hashable]:
+        """Return the shards and keys that have a running call."""
+        return {part for accepted in self.running for part in accepted.parts}
+
+    def is_unserved(self, accepted: InboundRequest, served: set[Hashable]) -> bool:
+        """Return whether its key has no running call or, if threads are scarce, its whole shard."""
+        parts = accepted.parts if len(self.running) < MAX_RUNNING_WHILE_ASKING else accepted.parts[:1]
+        return not served.issuperset(parts)
 
 
 class MessageTable:
@@ -161,7 +170,11 @@ class MessageTable:
         is_nested = envelope is not None and envelope.origin > Origin.APPLICATION
         if (self._drain_by < inf or self._handle.phase == "stopping") and not is_nested:
             self._messenger.reply(request, *accepted.refusal_at_stop)
-        elif len(backlog.queued) < MAX_QUEUED:
+        elif not self._find_target(accepted):
+            self._messenger.reply(request, BUSY, NOT_OWNER)
+        elif len(backlog.queued) < MAX_QUEUED or (
+            len(backlog.queued) < 2 * MAX_QUEUED and backlog.is_unserved(accepted, backlog.served_parts())
+        ):
             backlog.queued.append(accepted)
             backlog.due = min(backlog.due, refuse_at)
         else:
@@ -173,13 +186,25 @@ class MessageTable:
         limit = (handler and handler.concurrency) or (MAX_QUEUED if self._handle.is_polled else limit)
         while backlog.queued and (handler is None or self._free_slot(backlog, limit, now)):
             accepted = backlog.queued.popleft()
-            if not self._find_target(accepted):
-                self._messenger.reply(accepted.request, BUSY, NOT_OWNER)
-            elif handler is None:
+            if handler is None:
                 self._messenger.reply(accepted.request, NO_HANDLER, self._explain_no_handler(topic))
             else:
-                backlog.running[accepted], self._handle.has_served = None, True
-                self._handle.run_handler(handler.function, accepted)
+                self._run(handler, backlog, accepted)
+        if backlog.queued and topic.is_routed and handler is not None and not handler.concurrency:
+            self._start_unserved(handler, backlog)
+
+    def _start_unserved(self, handler: Registration, backlog: _Backlog) -> None:
+        """Start one call for each shard and key without any, so that a hung one does not block the others."""
+        served = backlog.served_parts()
+        for accepted in list(backlog.queued):
+            if backlog.is_unserved(accepted, served):
+                served.update(accepted.parts)
+                backlog.queued.remove(accepted)
+                self._run(handler, backlog, accepted)
+
+    def _run(self, handler: Registration, backlog: _Backlog, accepted: InboundRequest) -> None:
+        backlog.running[accepted], self._handle.has_served = None, True
+        self._handle.run_handler(handler.function, accepted)
 
     def _free_slot(self, backlog: _Backlog, limit: int, now: float) -> bool:
         """Return whether there is a slot. An overdue call keeps its own until another request needs it."""

@@ -90,6 +90,7 @@ class Owner(NamedTuple):
 
     member: str
     node_id: NodeId
+    shard: int
     is_settled: bool
     """Whether it is known to run the shard, rather than to be starting or stopping it."""
 
@@ -181,6 +182,7 @@ class Router:
         else:
             attempt = asker.GroupAsk(call.group, ROUTED_TOPIC, envelope.pack(call.group), call.expires_at)
             attempt.subtopic, attempt.node_id = decode_name(envelope.topic), owner.node_id
+            attempt.shard, attempt.key = (envelope.key, owner.shard), envelope.shard_key
             try:
                 self._messenger.ask(attempt, [owner.member], now)
                 self._asked[attempt] = call
