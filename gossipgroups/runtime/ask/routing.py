@@ -31,6 +31,9 @@ NOT_OWNER = b"it does not run the job or shard, or the key is failing or not in 
 STOPPING = b"it is stopping, and has not run the handler"
 """Details of refusals. A "busy" without one means overload. Releases may word them differently."""
 RETRY_DELAY, MAX_RETRY_DELAY = 0.005, 0.25
+"""Seconds between lookups of the owner, which are local."""
+REPEAT_DELAY, MAX_REPEAT_DELAY = 0.02, 2.0
+"""Seconds before an owner that has refused is asked again, if the lookup has not changed."""
 MAX_OPEN_CALLS = 4096
 """Bounds the time that one turn spends on retries."""
 MAX_DETAIL = 200
@@ -107,6 +110,12 @@ class OwnerCall(Call):
     result: Future[Any] = field(default_factory=Future)
     expires_at: float = inf
     attempts: int = 0
+    owner: Owner | None = None
+    """The result of the last lookup."""
+    refusals: int = 0
+    """Those of `owner`, which is not asked again before `repeat_at`."""
+    repeat_at: float = -inf
+    asked_at: float = -inf
     failure: tuple[str, str | None, str] = "no owner", None, ""
     """The outcome, member and detail to report if the time runs out."""
 
@@ -155,10 +164,19 @@ class Router:
             call.failure = "unsupported", member, "its release predates ask_owner; upgrade it"
             self._fail(call)
         elif outcome == "busy" or member not in attempt.sent:
+            is_sent = member in attempt.sent
+            if is_sent and call.owner is not None and call.owner.is_settled:
+                delay = backoff(call.refusals, initial=REPEAT_DELAY, maximum=MAX_REPEAT_DELAY, factor=4)
+                call.refusals += 1
+                call.repeat_at = min(now + delay, call.expires_at - 2 * MAX_RETRY_DELAY)
             if outcome == "gone" or detail:
                 call.failure = "no owner", member, decode_detail(detail)
-            else:
-                call.failure = "busy", member, "its handler or the link to it is overloaded"
+            elif outcome == "timeout":
+                call.failure = "no owner", member, "it does not answer this node; check the link to it"
+            elif is_sent:
+                call.failure = "busy", member, "its handler hangs or is overloaded"
+            elif call.expires_at - call.asked_at > call.timeout / 4:  # a late attempt never had a chance
+                call.failure = "busy", member, "too many requests are waiting for the link to it"
             self._wait(call, now)
         else:
             call.failure = outcome, member, decode_detail(detail)
@@ -177,9 +195,14 @@ class Router:
         envelope = call.envelope._replace(origin=call.origin())
         owner = call.find(envelope)
         if isinstance(owner, str):
-            call.failure = "no owner", call.failure[1], owner
+            call.owner, call.failure = None, ("no owner", call.failure[1], owner)
+            self._wait(call, now)
+        elif owner == call.owner and now < call.repeat_at:
             self._wait(call, now)
         else:
+            if owner != call.owner:
+                call.owner, call.refusals, call.repeat_at = owner, 0, -inf
+            call.asked_at = now
             attempt = asker.GroupAsk(call.group, ROUTED_TOPIC, envelope.pack(call.group), call.expires_at)
             attempt.subtopic, attempt.node_id = decode_name(envelope.topic), owner.node_id
             attempt.shard, attempt.key = (envelope.key, owner.shard), envelope.shard_key

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from contextlib import asynccontextmanager
+from contextlib import asynccontextmanager, suppress
 from functools import partial
 from types import SimpleNamespace
 
@@ -10,6 +10,7 @@ import pytest
 import trio
 
 import gossipgroups as gg
+from gossipgroups.runtime.ask import messages
 from gossipgroups.runtime.ask.routing import Envelope, Origin, open_envelope
 from gossipgroups.testing import Constant, Line, SimulatedNetwork
 
@@ -141,7 +142,7 @@ async def test_other_traffic_cannot_hold_a_shard(autojump_clock, route):
 async def test_task_that_outlives_its_handler_cannot_hold_the_shard(autojump_clock):
     async def start_traffic(sender, value, target):
         async def ask():
-            with pytest.raises((gg.AskFailed, gg.CoordinatorClosed)):
+            with suppress(gg.AskFailed, gg.CoordinatorClosed):
                 while True:
                     await old.coordinator.ask_owner("g", "t", [0.5], shard_key=FIRST)
 
@@ -162,3 +163,81 @@ def test_origin_never_makes_a_request_too_large():
     assert open_envelope(largest._replace(value=bytes(1008)).pack("g")).origin is Origin.AWAITED_HANDLER
     with pytest.raises(gg.LimitExceeded):
         largest._replace(value=bytes(1010)).pack("g")
+
+
+@pytest.mark.parametrize(
+    ("hung", "healthy"),
+    [
+        ([FIRST] * 200, [SAME_SHARD[0], *ELSEWHERE[:4]]),
+        (
+            [key for key in range(1000) if gg.shard_of(key, SHARDS) == gg.shard_of(FIRST, SHARDS)],
+            ELSEWHERE[:5],
+        ),
+    ],
+    ids=["key", "shard"],
+)
+@pytest.mark.parametrize("threads", [256, 20])
+async def test_hung_part_spares_its_neighbours(autojump_clock, monkeypatch, hung, healthy, threads):
+    """The hung requests fill the handler's slots, and the asker's open requests to that member."""
+    monkeypatch.setattr(messages, "MAX_RUNNING_WHILE_ASKING", threads)
+    monkeypatch.setattr(messages, "MAX_QUEUED", 8 if threads == 20 else 1024)
+    async with open_service() as service:
+        await service.start("old")
+        service.nursery.start_soon(service.repeat, 100, hung, [1e6])
+        await trio.sleep(1.5)
+        for key in healthy:
+            member, seconds = await service.ask(key)
+            assert (member, seconds < 0.1) == ("old", True)
+
+
+async def test_explicit_concurrency_is_a_total_for_all_keys(autojump_clock):
+    async with open_service() as service:
+        await service.start("old", concurrency=2)
+        await service.repeat(100, [FIRST] * 2, [1e6])
+        error, _ = await service.ask(ELSEWHERE[0], timeout=1)
+        assert (error.outcome, error.may_have_run) == ("busy", False)
+
+
+async def test_unknown_key_is_rarely_repeated_but_is_found_when_it_is_added_late(autojump_clock):
+    async with open_service() as service:
+        old = await service.start("old", keys=(keys := gg.KeySet([], SHARDS)))
+        service.send(FIRST, timeout=5)
+        await trio.sleep(4.4)
+        assert old.coordinator.stats()["answers"]["busy"] <= 6
+        keys.replace([FIRST])
+        await trio.sleep(0.6)
+        assert service.outcomes == ["old"]
+
+
+async def test_request_that_was_refused_for_long_follows_a_handover_promptly(autojump_clock):
+    async with open_service() as service:
+        old = await service.start("old", keys=gg.KeySet([], 1))
+        await service.start("new", keys=gg.KeySet([FIRST], 1))
+        service.send(FIRST, timeout=20)
+        await trio.sleep(2.2)  # just after a refusal
+        await stop(old)
+        await trio.sleep(0.6)
+        assert service.outcomes == ["new"]
+
+
+async def test_cut_link_is_not_reported_as_overload(autojump_clock):
+    async with open_service() as service:
+        await service.start("old")
+        await service.start("other", None)  # its indirect pings prevent a suspicion
+        service.network.cut("client", "old")
+        for key in KEYS[:20]:
+            service.send(key)
+            await trio.sleep(0.1)
+        await trio.sleep(5)
+        unsent = [error for error in service.outcomes if error.outcome != "timeout"]
+        assert len(unsent) > 10
+        assert all("check the link" in error.detail and not error.may_have_run for error in unsent)
+
+
+async def test_attempt_that_is_too_late_to_be_sent_keeps_the_earlier_cause(autojump_clock):
+    async with open_service(latency=0.05) as service:
+        await service.start("old", keys=gg.KeySet([FIRST], SHARDS))
+        service.send(FIRST, [9], timeout=10)  # keeps the link, and so its round trip time
+        await trio.sleep(1)
+        errors = [(await service.ask("unknown", timeout=0.5 + step / 50))[0] for step in range(12)]
+        assert {error.outcome for error in errors} == {"no owner"}
