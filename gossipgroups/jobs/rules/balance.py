@@ -10,6 +10,9 @@ from itertools import islice
 from typing import NamedTuple
 
 
+MAX_SHARES = 2
+
+
 class Tier(IntEnum):
     """How eligible a candidate is. Only the best tier that has room gains shards."""
 
@@ -50,7 +53,9 @@ def resolve(candidates: Sequence[Candidate]) -> list[int]:
 
 
 @lru_cache(maxsize=64)  # most steps, such as lease renewals, change none of the arguments
-def assign(count: int, candidates: tuple[Candidate, ...], yielding: int | None = None) -> tuple[int, ...]:
+def assign(
+    count: int, candidates: tuple[Candidate, ...], yielding: int | None = None, *, caps_gains: bool = True
+) -> tuple[int, ...]:
     """Return a bitmap of shards for each candidate. The candidates are in order of preference.
 
     Each candidate offers one slot per shard up to its limit. Slot k costs k / weight, and the cheapest slots
@@ -59,17 +64,23 @@ def assign(count: int, candidates: tuple[Candidate, ...], yielding: int | None =
 
     A candidate outside the best tier keeps up to a fair share, but gains a shard only if no better one has
     room. A suspect keeps exactly what it holds, because it cannot be expected to act.
+
+    With `caps_gains`, a steady candidate gains shards beyond `MAX_SHARES` only as if it were new. A rollout
+    whose members are all on probation would otherwise pile every shard on the last old one.
     """
     held = resolve(candidates)
     best = min((candidate.tier for candidate in candidates), default=Tier.STEADY)
     assignment = [bits * (one.tier is Tier.SUSPECT) for one, bits in zip(candidates, held, strict=True)]
     free = (1 << count) - 1 & ~sum(assignment)
+    is_capped = caps_gains and any(one.tier is Tier.NEW for one in candidates)
+    weights = sum(one.weight for one in candidates if one.tier <= Tier.NEW)
 
     def slots(index: int, candidate: Candidate) -> Iterator[tuple[int, float, bool, int]]:
         holds = held[index].bit_count()
         for number in range(1, (candidate.limit or count) + 1):
             is_gain = number > holds
-            demotion = candidate.tier - best if is_gain else 0
+            is_crowded = is_capped and (number - 1) * weights >= MAX_SHARES * count * candidate.weight
+            demotion = max(candidate.tier, Tier.NEW * is_crowded) - best if is_gain else 0
             yield demotion, number / candidate.weight, is_gain or index == yielding, index
 
     shares = [0] * len(candidates)

@@ -111,6 +111,14 @@ def test_lower_tier_keeps_a_fair_share_and_gains_only_what_nobody_else_can_take(
     assert shares(8, Candidate(running=0b1, tier=tier), Candidate(limit=5)) == [3, 5]
 
 
+def test_steady_candidate_gains_at_most_twice_its_share_while_a_new_one_has_room():
+    new = [Candidate(tier=Tier.NEW)] * 5
+    assert shares(60, Candidate(), *new) == [20, 8, 8, 8, 8, 8]
+    assert shares(60, Candidate(running=2**30 - 1), *new) == [30, 6, 6, 6, 6, 6]
+    assert shares(60, Candidate(), *[Candidate(tier=Tier.NEW, limit=1)] * 5) == [55, 1, 1, 1, 1, 1]
+    assert shares(60, Candidate(), *[Candidate(tier=Tier.FAILED)] * 5) == [60, 0, 0, 0, 0, 0]
+
+
 def test_suspect_keeps_exactly_what_it_holds():
     assert shares(8, Candidate(running=0b111111, tier=Tier.SUSPECT), Candidate()) == [6, 2]
     assert shares(8, Candidate(running=0b1, tier=Tier.SUSPECT), Candidate(limit=1)) == [1, 1]

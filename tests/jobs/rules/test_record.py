@@ -54,6 +54,11 @@ def test_claim_survives_a_round_trip(claim):
 
 
 @given(claims())
+def test_record_of_release_0_4_0_is_recognised(claim):
+    assert decode_claim(msgpack.packb(fields_of(claim)[:18])) == claim._replace(caps_gains=False)
+
+
+@given(claims())
 def test_record_of_release_0_3_0_is_recognised(claim):
     assert decode_claim(msgpack.packb(fields_of(claim)[:11])) == Claim(*claim[:11], is_legacy=True)
 

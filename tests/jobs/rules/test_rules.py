@@ -122,6 +122,16 @@ def test_old_assignment_is_used_while_an_old_release_takes_part():
     assert "ignored while a member runs 0.3.0" in claimant.obstacle
 
 
+@pytest.mark.parametrize(("caps_gains", "gained"), [(True, 2), (False, 4)])
+def test_gains_are_capped_only_if_every_candidate_does_so(caps_gains, gained):
+    claimant = Claimant(SHARDS, b"own", 1.0, 1, 0.0)
+    others = [
+        peer(SHARDS, name, is_new=True, caps_gains=caps_gains or name != b"c") for name in (b"a", b"b", b"c")
+    ]
+    claimant.step(others, CANDIDATE, 1.0)
+    assert claimant.claim.waiting.bit_count() == gained
+
+
 @pytest.mark.parametrize(("limit", "waiting"), [(0, 0b0000), (3, 0b0001)])
 def test_shard_in_backoff_is_left_to_a_better_candidate_with_room(limit, waiting):
     claimant, failed = Claimant(SHARDS, b"own", 1.0, 1, 0.0), CANDIDATE._replace(penalty=1, resting=1)
