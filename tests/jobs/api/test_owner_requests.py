@@ -241,3 +241,29 @@ async def test_attempt_that_is_too_late_to_be_sent_keeps_the_earlier_cause(autoj
         await trio.sleep(1)
         errors = [(await service.ask("unknown", timeout=0.5 + step / 50))[0] for step in range(12)]
         assert {error.outcome for error in errors} == {"no owner"}
+
+
+@pytest.mark.parametrize("keys", [None, [FIRST]], ids=["shard", "key"])
+async def test_run_that_raises_cancels_its_handlers_and_is_retried_after_them(autojump_clock, keys):
+    async def job(part):
+        if part in (FIRST, gg.shard_of(FIRST, SHARDS)):
+            steps.append("run")
+            await (trio.sleep_forever() if fails.is_set() else fails.wait())
+            raise OSError
+
+    async def handle(sender, value, target):
+        fails.set()
+        try:
+            await trio.sleep_forever()
+        finally:
+            with trio.CancelScope(shield=True):
+                await trio.sleep(3)
+            steps.append("handler ends")
+
+    steps, fails = [], trio.Event()
+    async with open_service() as service:
+        old = await service.start("old", job, keys=keys and gg.KeySet(keys, SHARDS))
+        old.coordinator.answer_owner("g", "t", handle)
+        assert (await service.ask(FIRST))[0].outcome == "gone"
+        await trio.sleep(2)
+        assert steps == ["run", "handler ends", "run"]
