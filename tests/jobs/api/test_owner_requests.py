@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 from contextlib import asynccontextmanager, suppress
 from functools import partial
 from types import SimpleNamespace
@@ -267,3 +268,27 @@ async def test_run_that_raises_cancels_its_handlers_and_is_retried_after_them(au
         assert (await service.ask(FIRST))[0].outcome == "gone"
         await trio.sleep(2)
         assert steps == ["run", "handler ends", "run"]
+
+
+@pytest.mark.parametrize(("cleanup", "seconds", "has_ended"), [(0.5, 10.5, True), (30, 12, False)])
+async def test_stop_in_asyncio_has_one_deadline(autojump_clock, cleanup, seconds, has_ended):
+    async def handle(sender, value):
+        try:
+            await asyncio.sleep(50)
+        finally:
+            await asyncio.sleep(cleanup)
+            ended.append(True)
+
+    async def program():
+        clock = asyncio.get_running_loop().time
+        async with gg.get_coordinator("gossip://a?bind=0.0.0.0:7946", "a") as me:
+            me.answer("g", "t", handle)
+            await me.join_group("g", create=True)
+            me.ask("g", "t", timeout=60)
+            await asyncio.sleep(1)
+            began = clock()
+        return clock() - began, bool(ended)
+
+    ended = []
+    with SimulatedNetwork(1, hosts=["a"]) as network:
+        assert await network.run_asyncio("a", program) == (pytest.approx(seconds, abs=0.1), has_ended)
