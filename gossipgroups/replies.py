@@ -3,10 +3,20 @@
 from __future__ import annotations
 
 from dataclasses import dataclass, field
-from typing import TYPE_CHECKING, Any
+from types import GenericAlias
+from typing import TYPE_CHECKING, Any, Generic
 
-if TYPE_CHECKING:
-    from uuid import UUID
+from gossipgroups.errors import InvalidValue
+
+if TYPE_CHECKING:  # `typing` has defaults only from Python 3.13, and type checkers bundle this module
+    from typing_extensions import TypeVar
+
+    State = TypeVar("State", default=Any)
+    ShardKey = TypeVar("ShardKey", default=Any)
+else:
+    from typing import TypeVar
+
+    State, ShardKey = TypeVar("State"), TypeVar("ShardKey")
 
 
 @dataclass(frozen=True, slots=True)
@@ -24,14 +34,38 @@ class Replies:
 
 
 @dataclass(frozen=True, slots=True)
-class Target:
-    """The shard or single job that a request of `ask_owner` is for. It runs on this member."""
+class Target(Generic[State, ShardKey]):
+    """The shard or single job that a request of `ask_owner` is for. It runs on this member.
+
+    A handler may declare the types that it expects, as in `Target[Cart, str]`. Both default to `Any`.
+    """
 
     key: str
     """The job's key."""
     shard: int
     """0 for a single job."""
-    shard_key: str | bytes | int | UUID | None
+    shard_key: ShardKey
     """The key that selected the shard, if any, as it is in the `KeySet`. Without one, a UUID is text."""
     fencing_token: int
     """The token of the current run of the shard or named key."""
+
+    if not TYPE_CHECKING:
+        __class_getitem__ = classmethod(GenericAlias)  # accepts a subscript without the second type
+
+    @property
+    def state(self) -> State:
+        """What the current run has passed to `share_state`. The handler must have `needs_state`."""
+        raise InvalidValue(
+            "cannot read 'target.state' in this handler; pass needs_state=True to answer_owner"
+        )
+
+
+@dataclass(frozen=True, slots=True)
+class TargetWithState(Target[State, ShardKey]):
+    """The target of a handler that has waited for the state. Others must not depend on its timing."""
+
+    _state: State = field(repr=False, compare=False)
+
+    @property
+    def state(self) -> State:  # noqa: D102
+        return self._state

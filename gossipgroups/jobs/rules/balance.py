@@ -9,7 +9,6 @@ from heapq import merge
 from itertools import islice
 from typing import NamedTuple
 
-
 MAX_SHARES = 2
 
 

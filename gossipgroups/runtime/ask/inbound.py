@@ -35,12 +35,24 @@ class Registration(NamedTuple):
 
     function: Callable[..., object]
     concurrency: int | None
+    needs_state: bool = False
+
+    def waits_for_state(self, accepted: InboundRequest) -> bool:
+        """Return whether a request must stay in the queue until its run has shared its state."""
+        return self.needs_state and accepted.hold is not None and accepted.hold.is_loading
 
 
 class Hold(Protocol):
     """Keeps a shard on this member while the handler of a routed request runs."""
 
     target: Target
+
+    @property
+    def is_loading(self) -> bool:
+        """Whether the run has not shared its state yet, but still may."""
+
+    def add_state(self) -> bool:
+        """Add the run's state to `target`. Returns false if there is none."""
 
     def begin(self, accepted: InboundRequest, now: float) -> bool:
         """Return whether the handler may start. Called in its thread."""

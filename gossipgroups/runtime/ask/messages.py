@@ -24,6 +24,7 @@ from gossipgroups.reactor.futures import Future
 from gossipgroups.replies import Replies
 from gossipgroups.runtime.ask.inbound import InboundRequest, Registration, Topic
 from gossipgroups.runtime.ask.routing import (
+    NO_STATE,
     NOT_OWNER,
     ROUTED_TOPIC,
     Origin,
@@ -172,24 +173,33 @@ class MessageTable:
             self._messenger.reply(request, *accepted.refusal_at_stop)
         elif not self._find_target(accepted):
             self._messenger.reply(request, BUSY, NOT_OWNER)
-        elif len(backlog.queued) < MAX_QUEUED or (
-            len(backlog.queued) < 2 * MAX_QUEUED and backlog.is_unserved(accepted, backlog.served_parts())
-        ):
+        elif len(backlog.queued) < MAX_QUEUED or self._may_skip_queue(backlog, accepted):
             backlog.queued.append(accepted)
             backlog.due = min(backlog.due, refuse_at)
         else:
             self._refuse(accepted, now)
 
+    def _may_skip_queue(self, backlog: _Backlog, accepted: InboundRequest) -> bool:
+        """Return whether `_start_unserved` will take a request, so that a full queue must not refuse it."""
+        handler = self._handle.handlers.get(accepted.topic)
+        if handler is None or handler.concurrency or handler.waits_for_state(accepted):
+            return False
+        return len(backlog.queued) < 2 * MAX_QUEUED and backlog.is_unserved(accepted, backlog.served_parts())
+
     def _start_handlers(self, topic: Topic, backlog: _Backlog, now: float) -> None:
         handler = self._handle.handlers.get(topic)
         limit = min(MAX_RUNNING + len(self._calls) + len(self._router.calls), MAX_RUNNING_WHILE_ASKING)
         limit = (handler and handler.concurrency) or (MAX_QUEUED if self._handle.is_polled else limit)
+        passed: list[InboundRequest] = []
         while backlog.queued and (handler is None or self._free_slot(backlog, limit, now)):
             accepted = backlog.queued.popleft()
             if handler is None:
                 self._messenger.reply(accepted.request, NO_HANDLER, self._explain_no_handler(topic))
+            elif handler.waits_for_state(accepted):
+                passed.append(accepted)
             else:
                 self._run(handler, backlog, accepted)
+        backlog.queued.extendleft(reversed(passed))
         if backlog.queued and topic.is_routed and handler is not None and not handler.concurrency:
             self._start_unserved(handler, backlog)
 
@@ -197,14 +207,17 @@ class MessageTable:
         """Start one call for each shard and key without any, so that a hung one does not block the others."""
         served = backlog.served_parts()
         for accepted in list(backlog.queued):
-            if backlog.is_unserved(accepted, served):
+            if backlog.is_unserved(accepted, served) and not handler.waits_for_state(accepted):
                 served.update(accepted.parts)
                 backlog.queued.remove(accepted)
                 self._run(handler, backlog, accepted)
 
     def _run(self, handler: Registration, backlog: _Backlog, accepted: InboundRequest) -> None:
-        backlog.running[accepted], self._handle.has_served = None, True
-        self._handle.run_handler(handler.function, accepted)
+        if handler.needs_state and accepted.hold is not None and not accepted.hold.add_state():
+            self._messenger.reply(accepted.request, BUSY, NOT_OWNER)  # the run has ended without any
+        else:
+            backlog.running[accepted], self._handle.has_served = None, True
+            self._handle.run_handler(handler.function, accepted)
 
     def _free_slot(self, backlog: _Backlog, limit: int, now: float) -> bool:
         """Return whether there is a slot. An overdue call keeps its own until another request needs it."""
@@ -296,9 +309,10 @@ class MessageTable:
         return backlog.due
 
     def _refuse(self, accepted: InboundRequest, now: float) -> None:
-        self._messenger.reply(accepted.request, BUSY)
-        topic = accepted.topic
-        if topic not in self._handle.handlers:  # peers must not be able to grow the table
+        topic, handler = accepted.topic, self._handle.handlers.get(accepted.topic)
+        is_loading = handler is not None and handler.waits_for_state(accepted)
+        self._messenger.reply(accepted.request, BUSY, NO_STATE if is_loading else b"")
+        if handler is None or is_loading:  # without a handler, peers could grow the table
             return
         count, logged_at = self._refusals.get(topic, (0, now))
         count += 1

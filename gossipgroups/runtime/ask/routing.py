@@ -28,6 +28,7 @@ from gossipgroups.runtime.calls import Call
 
 ROUTED_TOPIC = ""
 NOT_OWNER = b"it does not run the job or shard, or the key is failing or not in its KeySet"
+NO_STATE = b"its job has not called share_state; it may still be loading"
 STOPPING = b"it is stopping, and has not run the handler"
 """Details of refusals. A "busy" without one means overload. Releases may word them differently."""
 RETRY_DELAY, MAX_RETRY_DELAY = 0.005, 0.25
@@ -165,7 +166,7 @@ class Router:
             self._fail(call)
         elif outcome == "busy" or member not in attempt.sent:
             is_sent = member in attempt.sent
-            if is_sent and call.owner is not None and call.owner.is_settled:
+            if is_sent and detail != NO_STATE and call.owner is not None and call.owner.is_settled:
                 delay = backoff(call.refusals, initial=REPEAT_DELAY, maximum=MAX_REPEAT_DELAY, factor=4)
                 call.refusals += 1
                 call.repeat_at = min(now + delay, call.expires_at - 2 * MAX_RETRY_DELAY)

@@ -249,7 +249,7 @@ async def test_run_that_raises_cancels_its_handlers_and_is_retried_after_them(au
     async def job(part):
         if part in (FIRST, gg.shard_of(FIRST, SHARDS)):
             steps.append("run")
-            await (trio.sleep_forever() if fails.is_set() else fails.wait())
+            await (trio.Event() if fails.is_set() else fails).wait()
             raise OSError
 
     async def handle(sender, value, target):
@@ -292,3 +292,55 @@ async def test_stop_in_asyncio_has_one_deadline(autojump_clock, cleanup, seconds
     ended = []
     with SimulatedNetwork(1, hosts=["a"]) as network:
         assert await network.run_asyncio("a", program) == (pytest.approx(seconds, abs=0.1), has_ended)
+
+
+def read_state(sender, value, target):
+    return target.state
+
+
+async def test_request_starts_as_soon_as_its_state_is_shared_and_blocks_no_other(autojump_clock, caplog):
+    async def job(shard):
+        if shard == gg.shard_of(FIRST, SHARDS):
+            await loaded.wait()
+        gg.share_state(shard)  # and the shard returns
+
+    loaded = trio.Event()
+    async with open_service() as service:
+        old = await service.start("old", job)
+        old.coordinator.answer_owner("g", "t", read_state, concurrency=1, needs_state=True)
+        error, _ = await service.ask(FIRST)
+        assert (error.outcome, error.may_have_run) == ("no owner", False)
+        assert "has not called share_state" in error.detail
+        service.send(FIRST)
+        await trio.sleep(0.123)
+        assert await service.ask(ELSEWHERE[0]) == (
+            gg.shard_of(ELSEWHERE[0], SHARDS),
+            pytest.approx(0, abs=0.01),
+        )
+        loaded.set()
+        await trio.sleep(0.002)
+        assert service.outcomes == [gg.shard_of(FIRST, SHARDS)]
+        assert "too slow" not in caplog.text
+
+
+async def test_request_that_waits_for_state_follows_a_handover(autojump_clock):
+    async def share(shard):
+        gg.share_state("new")
+
+    async with open_service() as service:
+        old = await service.start("old", keys=gg.KeySet([FIRST], 1))
+        new = await service.start("new", share, keys=gg.KeySet([FIRST], 1))
+        for member in (old, new):
+            member.coordinator.answer_owner("g", "t", read_state, needs_state=True)
+        service.send(FIRST, timeout=20)
+        await trio.sleep(0.1)
+        assert await stop(old) < 0.5
+        await trio.sleep(0.6)
+        assert service.outcomes == ["new"]
+
+
+def test_misuse_of_state_names_the_fix():
+    with pytest.raises(gg.InvalidValue, match="in the job's function"):
+        gg.share_state({})
+    with pytest.raises(gg.InvalidValue, match="pass needs_state=True"):
+        read_state("a", None, gg.Target[dict]("", 0, None, 1))
