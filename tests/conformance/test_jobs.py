@@ -10,8 +10,7 @@ from functools import partial
 import pytest
 
 import gossipgroups as gg
-from tests.conformance.hosts import Asyncio, Cancelled, Host, Threads, on
-from tests.docs.test_pages import ROOT, blocks_of
+from tests.conformance.hosts import Asyncio, Cancelled, EventLoop, Host, Threads, on
 from tests.support.waiting import LIMIT
 
 
@@ -167,15 +166,8 @@ async def test_job_that_leaks_a_cancellation_is_reported(host, caplog):
     await host.until(lambda: "raised CancelledError" in caplog.text)
 
 
-def documented_function(name):
-    """Return a function that a code block of docs/jobs.md defines."""
-    (code,) = [block.code for block in blocks_of(ROOT / "docs" / "jobs.md") if f"def {name}(" in block.code]
-    exec(code, namespace := {})  # noqa: S102
-    return namespace[name]
-
-
 @on(Asyncio)
-async def test_documented_use_of_threads_does_not_overlap_the_successor(host):
+async def test_thread_of_a_job_does_not_overlap_the_successor(host):
     def process_batch(name):
         steps.append(f"{name} began")
         if name == "a":
@@ -186,9 +178,8 @@ async def test_documented_use_of_threads_does_not_overlap_the_successor(host):
 
     async def job(name):
         tasks.append(asyncio.current_task())
-        return await to_thread_and_wait(process_batch, name)
+        return await gg.to_thread_and_wait(process_batch, name)
 
-    to_thread_and_wait = documented_function("to_thread_and_wait")
     steps, tasks, cancelled = [], [], threading.Event()
     a, b = await host.start("a", "b")
     for member in (a, b):
@@ -198,6 +189,23 @@ async def test_documented_use_of_threads_does_not_overlap_the_successor(host):
     successor = host.spawn(host.run_in_one, b, "g", partial(job, "b"))
     await a.leave_group("g")
     await host.until(tasks[0].cancelling)
+    tasks[0].cancel()  # nor does a second cancellation abandon it
     cancelled.set()
     assert await successor.result() == "b"
     assert steps == ["a began", "a ended", "b began", "b ended"]
+
+
+@on(EventLoop)
+async def test_thread_of_a_job_gets_its_arguments_and_context(host):
+    def work(first, *, function):
+        return first, function, gg.fencing_token(), threading.get_ident()
+
+    async def job():
+        with pytest.raises(gg.InvalidValue, match="await it instead"):
+            await gg.to_thread_and_wait(job)
+        *received, thread = await gg.to_thread_and_wait(work, 1, function=2)
+        return received == [1, 2, gg.fencing_token()] and thread != threading.get_ident()
+
+    (a,) = await host.start("a")
+    await a.join_group("g", create=True)
+    assert await host.run_in_one(a, "g", job)
