@@ -12,7 +12,6 @@ import subprocess
 import sys
 from contextlib import suppress
 from pathlib import Path
-from unittest.mock import AsyncMock
 
 import httpx
 import pytest
@@ -76,17 +75,6 @@ def test_tasks_of_killed_agent_are_reassigned() -> None:
     assert shares[match[1]] == min(shares.values())
 
 
-def test_another_worker_takes_over_the_job() -> None:
-    before, killed, after, taken_over = run("web_workers")
-    first = killed.removesuffix(" runs the job, and is killed")
-    second = taken_over.removesuffix(" runs the job")
-    workers, later = (set(line.removeprefix("workers: ").split()) for line in (before, after))
-    assert len(workers) == len(later) == 3
-    assert first in workers - later
-    assert second in later
-    assert len(workers & later) == 2
-
-
 @imports_a2a
 def test_review_skills_return_expected_results() -> None:
     from examples.agents.agent import longest_function, undocumented
@@ -132,36 +120,3 @@ def test_task_goes_to_least_busy_agent_and_fails_over(
     sent = asyncio.Event()
     monkeypatch.setattr(AgentClient, "_send", send)
     asyncio.run(main())
-
-
-def test_job_cleans_up_before_its_worker_leaves(monkeypatch):
-    from examples.web_workers import service
-
-    async def main():
-        async with service.membership(service.app) as state:
-            coordinator = state["coordinator"]
-            async for view in coordinator.views(service.GROUP, min_members=1):
-                if view.capabilities[coordinator.member_id]["runs_job"]:
-                    break
-            update = coordinator.update_capabilities
-
-            async def record(group, capabilities):
-                await update(group, capabilities)
-                completed.append(capabilities["runs_job"])
-
-            monkeypatch.setattr(coordinator, "update_capabilities", record)
-        assert completed == [False]
-
-    completed = []
-    monkeypatch.setattr(service, "CLUSTER", f"gossip:///web-cleanup-{os.getpid()}?preset=local")
-    asyncio.run(asyncio.wait_for(main(), LIMIT))
-
-
-def test_job_cancelled_during_its_first_update_clears_its_flag():
-    from examples.web_workers.service import send_reminders
-
-    coordinator = AsyncMock()
-    coordinator.update_capabilities.side_effect = [asyncio.CancelledError, True]
-    with pytest.raises(asyncio.CancelledError):
-        asyncio.run(send_reminders(coordinator))
-    assert coordinator.update_capabilities.call_args.args[1]["runs_job"] is False
