@@ -2,11 +2,13 @@
 
     python -m tests.testing.routed FIRST_SEED COUNT --jobs 2
 
-Three members run shards, and the permanent one also sends requests. Under any faults:
+Three members run shards, and the permanent one also sends requests. Some handlers send one of their own. In a
+quarter of the schedules, the handlers of one key hang. Under any faults:
 
 - `owner`: a handler starts only while its process runs the shard;
 - `once`: it runs at most once per call;
 - `outcome`: each call ends by its timeout, with its handler's value or with a truthful `may_have_run`;
+- `neighbours`: no request for another key fails because the handler's slots are taken;
 - `recovery`: every shard is served again after the faults.
 
 If members only stop, start, leave and join:
@@ -23,7 +25,7 @@ import logging
 import threading
 import time
 from collections import Counter, defaultdict
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from dataclasses import dataclass, field
 from functools import partial
 from itertools import count
@@ -54,6 +56,7 @@ HOSTS = ("a", "b", "c")
 SHARDS, TIMEOUT = 3, 8.0
 WORK = (0.0, 0.0, 0.05, 0.6, 1.5)
 """Seconds that a handler may take."""
+HUNG_KEY, HUNG_CALLERS, HANG = "hung", 20, 12.0
 
 
 @dataclass
@@ -78,6 +81,17 @@ class Ledger:
     @property
     def keeps_asking(self):
         return len(self.recovered) < SHARDS
+
+    @property
+    def has_hung_key(self):
+        return self.seed % 4 == 3
+
+    def nested_value(self, value, target):
+        """Return the value of the request that a handler sends after its work, if it sends one."""
+        if target is None or value[2] == 0 or value[1] > 1:
+            return None
+        self.tally["nested"] += 1
+        return [next(self._numbers), self.random.choice(WORK[:-1]), value[2] - 1]
 
     def require(self, rule, condition, text):
         if not condition:
@@ -115,17 +129,24 @@ class Ledger:
             serving.remove(process)
 
     @contextmanager
-    def call(self, work):
-        """Yield the value of a routed request, and a list for its reply."""
-        number, replies, was_calm, began = next(self._numbers), [], self.is_calm, now()
-        self.open_calls += 1
+    def judging(self, number):
+        """Check the failure of a routed request, and suppress it."""
         try:
-            yield [number, self.random.choice(work)], replies
+            yield
         except gg.AskFailed as error:
             self.tally[error.outcome] += 1
             self.require("lost", not self.is_graceful, f"request {number}: {error}")
+            self.require("neighbours", "handler hangs" not in error.detail, f"request {number}: {error}")
             self._check_refusal(number, not error.may_have_run)
-        else:
+
+    @contextmanager
+    def call(self, work):
+        """Yield the value of a routed request, and a list for its reply."""
+        number, replies, was_calm, began = next(self._numbers), [], self.is_calm, now()
+        depths = (0, 0, 1, 2) if any(work) else (0,)
+        self.open_calls += 1
+        with self.judging(number):
+            yield [number, self.random.choice(work), self.random.choice(depths)], replies
             self.tally["answered"] += 1
             self.require(
                 "outcome", replies == [[number, self._handled.get(number)]], f"{number} got {replies}"
@@ -149,9 +170,10 @@ class Ledger:
             self.require(rule, number not in self._handled, f"request {number} ran, but failed")
 
 
-def callers(ask_owners, ask_members):
+def callers(ledger, ask_owners, ask_members, ask_hung):
     """One caller's handlers never wait, so that it is not busy during the moment of a handover."""
-    return [ask_owners, ask_owners, partial(ask_owners, (0.0,)), ask_members]
+    hung = [ask_hung] * HUNG_CALLERS * ledger.has_hung_key
+    return [ask_owners, ask_owners, partial(ask_owners, (0.0,)), ask_members, *hung]
 
 
 def now():
@@ -164,9 +186,19 @@ async def run_async(ledger, library, host):
             await library.Event().wait()
 
     async def handle(sender, value, target=None):
+        if value == HUNG_KEY:
+            return await library.sleep(HANG)
         with ledger.handler(process, value[0], target):
             await library.sleep(value[1])
+            if nested := ledger.nested_value(value, target):
+                with ledger.judging(nested[0]):
+                    await me.ask_owner("g", "t", nested, shard_key=nested[0], timeout=TIMEOUT)
         return [value[0], process]
+
+    async def ask_hung():
+        while ledger.keeps_asking:
+            with suppress(gg.AskFailed):
+                await me.ask_owner("g", "t", HUNG_KEY, shard_key=HUNG_KEY, timeout=TIMEOUT)
 
     async def ask_owners(work=WORK):
         while ledger.keeps_asking:
@@ -195,7 +227,7 @@ async def run_async(ledger, library, host):
         me.answer_owner("g", "t", handle)
         me.answer("g", "t", handle)
         await me.join_group("g", create=True)
-        functions = callers(ask_owners, ask_members) if host == "a" else [follow_schedule]
+        functions = callers(ledger, ask_owners, ask_members, ask_hung) if host == "a" else [follow_schedule]
         async with trio.open_nursery() if library is trio else asyncio.TaskGroup() as tasks:
             for function in functions:
                 tasks.start_soon(function) if library is trio else tasks.create_task(function())
@@ -212,9 +244,18 @@ def run_threads(ledger, host):
             stop.wait()
 
     def handle(sender, value, target=None):
+        if value == HUNG_KEY:
+            return time.sleep(HANG)
         with ledger.handler(process, value[0], target):
             time.sleep(value[1])
+            if nested := ledger.nested_value(value, target):
+                with ledger.judging(nested[0]):
+                    me.ask_owner("g", "t", nested, shard_key=nested[0], timeout=TIMEOUT).get()
         return [value[0], process]
+
+    def ask_hung():
+        with suppress(gg.AskFailed):
+            me.ask_owner("g", "t", HUNG_KEY, shard_key=HUNG_KEY, timeout=TIMEOUT).get()
 
     def ask_owners(work=WORK):
         with ledger.call(work) as (value, replies):
@@ -235,7 +276,7 @@ def run_threads(ledger, host):
         me.answer_owner("g", "t", handle)
         me.answer("g", "t", handle)
         me.join_group("g", create=True).get()
-        for function in callers(ask_owners, ask_members) if host == "a" else []:
+        for function in callers(ledger, ask_owners, ask_members, ask_hung) if host == "a" else []:
             threading.Thread(target=repeat, args=[function], daemon=True).start()
         gg.start_shards(me, "g", SHARDS, job)
         while True:
