@@ -14,7 +14,7 @@ import pytest
 import gossipgroups as gg
 from tests.support.job_process import GROUP
 from tests.support.job_workers import Workers
-from tests.support.releases import CONFIG
+from tests.support.releases import CONFIG, PRESENT, Release
 from tests.support.waiting import LIMIT, wait_until
 
 NAMES, SHARDS, CLEANUP = "abcdefgh", 32, 0.05
@@ -102,3 +102,25 @@ def test_no_request_is_lost_or_served_twice(tmp_path):
     assert set(served.values()) == {1}
     assert served.keys() - {failure.number for failure in failures} == client.replies.keys()
     print(f"{len(client.replies)} replies, {len(failures)} failures in two kills")
+
+
+@pytest.mark.long
+@pytest.mark.skipif(sys.platform == "win32", reason="the workers fork")
+def test_upgrade_from_0_4_and_its_rollback_lose_no_request(tmp_path, tmp_path_factory):
+    released = Release.from_git("fbb1805", tmp_path_factory.mktemp("released"))
+    with Workers(tmp_path, SHARDS, CLEANUP, SETTINGS) as workers:
+        with Client(tmp_path.name) as client:
+            for release in (released, PRESENT, released):
+                for name in "abc":
+                    if name in workers.pids:
+                        workers.stop(name)
+                    workers.start(name, release, serves=True)
+                    client.wait_for_replies()
+                workers.wait_until_divided()
+        assert not workers.overlaps()
+        assert Counter(record["number"] for record in workers.select("request")) == Counter(
+            client.replies.keys()
+        )
+    assert not client.failures
+    assert all(client.replies.values()), "a handler outlived its shard's run, or preceded it"
+    print(f"{len(client.replies)} replies")
