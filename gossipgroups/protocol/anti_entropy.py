@@ -186,7 +186,7 @@ class Reconciler:
         }
         listings = {peer: request for peer, request in self._listings.items() if self._is_validated(peer)}
         self._listings = {}
-        if self._reply_limit.ready_at(1, now) > now:
+        if not self._can_reply(now):
             self._requests, listings = {}, {}  # rate limit reached: the peers must retry
         if not (self._requests or listings) or not self._scan_limit.spend(self._scan_cost(), now):
             return  # keep the requests, to process them together in a later turn
@@ -194,7 +194,7 @@ class Reconciler:
             self._compare(peer, intervals, now)
         self._serve_newcomers(now)
         while self._requests and self._total_sent < REPLIES_PER_TURN:
-            if self._reply_limit.ready_at(1, now) > now:
+            if not self._can_reply(now):
                 self._requests = {}
                 return
             peer = next(iter(self._requests))
@@ -211,7 +211,12 @@ class Reconciler:
             messages = list(islice(self._pack(registers), self._config.repair_datagrams))
             for peer in newcomers:
                 del self._requests[peer]
-                self._send(peer, messages, now)
+                if self._can_reply(now):
+                    self._send(peer, messages, now)
+
+    def _can_reply(self, now: float) -> bool:
+        """Return whether the limit allows a full reply. A new node would mistake a short one for the last."""
+        return self._reply_limit.has(min(self._config.repair_datagrams, REPLY_BURST), now)
 
     def _is_newcomer(self, peer: Peer, request: Buckets) -> bool:
         """Return whether a peer has only its own register, whose hash is then its only bucket digest."""

@@ -10,7 +10,8 @@ from collections.abc import Callable
 
 from gossipgroups.config import DATAGRAM_BYTES
 from gossipgroups.protocol.anti_entropy import MAX_QUEUED_REQUESTS
-from gossipgroups.protocol.contacts import MAX_CATCH_UP_ROUNDS, MAX_PENDING_PINGS
+from gossipgroups.protocol.catch_up import MAX_CATCH_UP_ROUNDS
+from gossipgroups.protocol.contacts import MAX_PENDING_PINGS
 from gossipgroups.protocol.convergence.exchange import MAX_TRACKED_LEAVERS
 from gossipgroups.protocol.node import Node
 from gossipgroups.protocol.receiving.hearsay import MAX_QUEUED
@@ -72,7 +73,7 @@ LIMITS: dict[str, tuple[Measure, Measure]] = {
     "contacts": (lambda node: len(node._contacts._pending), lambda node: MAX_PENDING_PINGS),
     "unverified nodes": (lambda node: len(node._hearsay._queue), lambda node: MAX_QUEUED),
     "hearsay checks": (lambda node: len(node._hearsay._checks), lambda node: MAX_RELAYS),
-    "catch-ups": (lambda node: node._contacts._catch_ups, lambda node: MAX_CATCH_UP_ROUNDS + 1),
+    "catch-ups": (lambda node: node._contacts._rounds._short_replies, lambda node: MAX_CATCH_UP_ROUNDS + 1),
     "repair requests": (lambda node: len(node._reconciler._requests), lambda node: MAX_QUEUED_REQUESTS),
     "scopes": (
         lambda node: len(node._convergence._scopes),

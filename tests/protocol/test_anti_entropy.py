@@ -324,6 +324,16 @@ def test_reply_rate_limit_is_shared_by_all_peers(monkeypatch: pytest.MonkeyPatch
     assert len(side.send()) == Config.lan().repair_datagrams
 
 
+@pytest.mark.parametrize("is_newcomer", [False, True])
+def test_reply_at_the_rate_limit_is_full_or_absent(is_newcomer: bool) -> None:
+    side, full = Side(1, [*_records(3000, 5), a_node(12), a_node(13)]), Config.lan().repair_datagrams
+    assert side.reconciler._reply_limit.spend(REPLY_BURST - 1.5 * full, 0.0)
+    for number in (12, 13):
+        own = side.replica.nodes[an_id(number)].hash
+        side.receive(a_peer(number), [Buckets(1, own.to_bytes(8, "big")) if is_newcomer else Buckets(0, b"")])
+    assert len(side.send()) == full
+
+
 class CountingDict(dict[int, Register]):
     """A register index that counts lookups."""
 

@@ -9,7 +9,8 @@ from math import inf
 import pytest
 
 from gossipgroups.config import Config
-from gossipgroups.protocol.contacts import MAX_CATCH_UP_ROUNDS, MAX_JOIN_BACKOFF, MAX_PENDING_PINGS, Contacts
+from gossipgroups.protocol.catch_up import MAX_CATCH_UP_ROUNDS
+from gossipgroups.protocol.contacts import MAX_JOIN_BACKOFF, MAX_PENDING_PINGS, Contacts
 from gossipgroups.protocol.ids import Address
 from gossipgroups.protocol.registers import NodeRegister
 from gossipgroups.protocol.state import State
@@ -46,8 +47,9 @@ class Rig:
         self.state.merge(a_node(number, 0, Status.DEAD), now)
         self.contacts.status_changed(an_id(number), Status.DEAD, now)
 
-    def answer(self, now: float, digest: int) -> None:
+    def answer(self, now: float, digest: int, served_by: int = 99) -> None:
         ((_, number, _),) = self.contacts.due(now)
+        self.contacts.on_reply(an_id(served_by))
         self.contacts.on_ack(an_id(99), Ack(number, digest))
 
     def times(self, until: float, now: float = 0.0) -> list[float]:
@@ -159,6 +161,18 @@ def test_digest_mismatch_triggers_bounded_immediate_retries() -> None:
     assert rig.contacts.joined
     assert rig.due(0.0) == []
     rig.contacts.turn_ended()
+
+
+def test_ack_without_a_reply_does_not_complete_the_join() -> None:
+    """A seed at its reply limit still acks, and other nodes may send registers meanwhile."""
+    rig, now = Rig(), 0.0
+    rig.contacts.seek((SEED,), 0.0)
+    for _ in range(2 * MAX_CATCH_UP_ROUNDS):
+        now = max(now, rig.contacts.deadline)
+        rig.answer(now, 12345, served_by=98)
+        rig.contacts.turn_ended()
+    assert not rig.contacts.joined
+    assert now > MAX_CATCH_UP_ROUNDS * CONFIG.join_retry
 
 
 def test_ack_from_any_node_counts_until_a_seed_replies() -> None:
