@@ -15,6 +15,7 @@ import trio
 import gossipgroups as gg
 from gossipgroups.jobs.rules.job import Job
 from gossipgroups.jobs.rules.record import Claim
+from gossipgroups.jobs.runtime import local_job
 from gossipgroups.jobs.runtime.job_log import WARN_INTERVAL
 from gossipgroups.jobs.runtime.local_job import RETENTION
 from gossipgroups.protocol.groups.rules import Join, Leave
@@ -435,3 +436,16 @@ async def test_hung_job_and_hung_callback_share_one_drain_timeout(cluster, autoj
     await cluster.start("a", body, config=gg.Config.lan().but(drain_timeout=10))
     await cluster.start("b", lambda coordinator: cluster.sleep(0), wait=30)
     assert seconds == [pytest.approx(10, abs=1)]
+
+
+async def test_paced_job_takes_over_after_its_pace_without_overlap(cluster, autojump_clock, monkeypatch):
+    monkeypatch.setattr(local_job, "UNPACED_CALLERS", 0)
+    monkeypatch.setattr(local_job, "PACE_PER_CALLER", 5.0)
+    for host in "ab":
+        await cluster.start(host, cluster.shards, wait=30)
+    assert cluster.shares() == {"a": 6, "b": 6}
+    cluster.scopes["b"].cancel()  # a steps at once, and b releases its shards after their cleanup
+    await trio.sleep(4)
+    assert cluster.shares() == {"a": 6}
+    await trio.sleep(1.5)
+    assert (cluster.shares(), cluster.overlaps) == ({"a": 12}, 0)
