@@ -31,7 +31,7 @@ SHARED_SLOTS = SLOTS - 8
 KEPT_FREE = (0, 4, 6)
 """The slots that such a request must leave free if its topic, only its shard, or only its key holds none."""
 MAX_UNSENT = 256
-"""Requests of one topic and shard that wait to be sent to one node."""
+"""Requests of one topic and shard that wait to be sent to one node. As many again may be for new keys."""
 FINAL_POLLS = 20
 """How often a node that is leaving the cluster is polled, within `max_timeout`, for its last replies."""
 
@@ -46,7 +46,7 @@ class GroupAsk:
     expires_at: float
     first: int | None = None
     """Finish after this many values. The other requests continue."""
-    subtopic: str = ""
+    subtopic: Hashable = ""
     """Separates the queues of calls that share a topic on the wire."""
     shard: Hashable = None
     key: Hashable = None
@@ -70,7 +70,7 @@ class GroupAsk:
     @property
     def queue(self) -> Hashable:
         """Identifies the calls that are sent in order."""
-        return self.group, self.topic, self.subtopic, self.shard
+        return self.path[:2]
 
 
 @dataclass(slots=True, eq=False)
@@ -101,6 +101,8 @@ class Link:
     """Those that have been sent, by slot."""
     queues: dict[Hashable, dict[MemberAsk, int]] = field(default_factory=dict)
     """The others by `GroupAsk.queue`, each with its position among all requests. The last to send is last."""
+    turns: dict[Hashable, int] = field(default_factory=dict)
+    """The number of each handler's latest request."""
     closes_at: float = inf
     """When to stop polling a node that has left the cluster."""
     due: float = inf
@@ -115,9 +117,12 @@ class Link:
         """Return the request to send next, which may not be due yet."""
         poll = min(self.requests.values(), key=lambda request: request.due, default=None)
         queues = list(self.queues.values())
-        # First come, first served. Behind a long queue that would take too long, so the queues take turns.
+        # First come, first served. Behind a long queue that would take too long, so the topics take turns,
+        # as do the shards of each.
         if sum(map(len, queues)) <= SLOTS:
             queues.sort(key=lambda queue: next(iter(queue.values())))
+        else:
+            queues.sort(key=lambda queue: self.turns.get(next(iter(queue)).call.path[0], 0))
         new = next(self._eligible(queues), None)
         return poll if new is None or (poll is not None and poll.due <= new.due) else new
 
@@ -193,7 +198,9 @@ class Asker:
         if link is None:
             link = self._links[node_id] = Link(node_id, self._min_timeout())
         queue = link.queues.setdefault(call.queue, {})
-        if len(queue) == MAX_UNSENT:
+        if len(queue) >= MAX_UNSENT and (
+            len(queue) == 2 * MAX_UNSENT or any(other.call.key == call.key for other in queue)
+        ):
             return "busy"
         call.pending[member] = MemberAsk(call, member, link, now, now)
         queue[call.pending[member]] = next(self._positions)
@@ -314,7 +321,7 @@ class Asker:
             link.queues[call.queue] = link.queues.pop(call.queue)  # it has had its turn
             link.dequeue(request)
             call.sent.add(request.member)
-            request.number = self._number = self._number + 1
+            request.number = link.turns[call.path[0]] = self._number = self._number + 1
             request.slot = next(slot for slot in range(SLOTS) if slot not in link.requests)
             link.requests[request.slot] = request
         request.due = -inf  # no higher number may overtake it

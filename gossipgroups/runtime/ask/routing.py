@@ -205,7 +205,8 @@ class Router:
                 call.owner, call.refusals, call.repeat_at = owner, 0, -inf
             call.asked_at = now
             attempt = asker.GroupAsk(call.group, ROUTED_TOPIC, envelope.pack(call.group), call.expires_at)
-            attempt.subtopic, attempt.node_id = decode_name(envelope.topic), owner.node_id
+            # A handler's request must not queue behind those that wait for it.
+            attempt.subtopic, attempt.node_id = (envelope.topic, envelope.origin), owner.node_id
             attempt.shard, attempt.key = (envelope.key, owner.shard), envelope.shard_key
             try:
                 self._messenger.ask(attempt, [owner.member], now)

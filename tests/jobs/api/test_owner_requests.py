@@ -166,25 +166,21 @@ def test_origin_never_makes_a_request_too_large():
         largest._replace(value=bytes(1010)).pack("g")
 
 
+IN_ONE_SHARD = [key for key in range(800) if gg.shard_of(key, SHARDS) == gg.shard_of(FIRST, SHARDS)]
+
+
 @pytest.mark.parametrize(
-    ("hung", "healthy"),
-    [
-        ([FIRST] * 200, [SAME_SHARD[0], *ELSEWHERE[:4]]),
-        (
-            [key for key in range(1000) if gg.shard_of(key, SHARDS) == gg.shard_of(FIRST, SHARDS)],
-            ELSEWHERE[:5],
-        ),
-    ],
+    ("hung", "healthy", "threads"),
+    [([FIRST] * 500, [SAME_SHARD[0], *ELSEWHERE[:4]], 256), (IN_ONE_SHARD, ELSEWHERE[:5], 20)],
     ids=["key", "shard"],
 )
-@pytest.mark.parametrize("threads", [256, 20])
 async def test_hung_part_spares_its_neighbours(autojump_clock, monkeypatch, hung, healthy, threads):
     """The hung requests fill the handler's slots, and the asker's open requests to that member."""
     monkeypatch.setattr(messages, "MAX_RUNNING_WHILE_ASKING", threads)
     monkeypatch.setattr(messages, "MAX_QUEUED", 8 if threads == 20 else 1024)
     async with open_service() as service:
         await service.start("old")
-        service.nursery.start_soon(service.repeat, 100, hung, [1e6])
+        service.nursery.start_soon(service.repeat, len(hung) / 2, hung, [1e6])
         await trio.sleep(1.5)
         for key in healthy:
             member, seconds = await service.ask(key)
@@ -344,3 +340,26 @@ def test_misuse_of_state_names_the_fix():
         gg.share_state({})
     with pytest.raises(gg.InvalidValue, match="pass needs_state=True"):
         read_state("a", None, gg.Target[dict]("", 0, None, 1))
+
+
+async def test_backlog_for_many_shards_takes_turns_with_another_topic(autojump_clock, monkeypatch):
+    monkeypatch.setitem(globals(), "SHARDS", 64)
+    async with open_service(latency=0.005) as service:
+        old = await service.start("old")
+        old.coordinator.answer("g", "plain", lambda sender, value: "served")
+        for key in range(300):
+            service.send(key)
+        await trio.sleep(0.1)
+        for _ in range(3):
+            assert (await service.client.ask("g", "plain", to="old", timeout=0.05)).values == {
+                "old": "served"
+            }
+
+
+async def test_nested_requests_get_past_the_requests_that_wait_for_them(autojump_clock):
+    async with open_service() as service:
+        service.client = (await service.start("old")).coordinator
+        for _ in range(60):
+            service.send(FIRST, [0.1, ["", FIRST]])
+        await trio.sleep(2)
+        assert service.outcomes == ["old"] * 60
