@@ -275,7 +275,7 @@ class NodeDriver:
 
     def _leave_cluster(self) -> None:
         now = trio.current_time()
-        self._stop_by = now + self._settings.config.leave_timeout
+        self._stop_by = now + self._handle.leave_timeout
         self._node.leave(now)
 
     @property
@@ -341,7 +341,7 @@ class NodeDriver:
         """Return when a node that is leaving may close its socket."""
         if not self._node.departed:
             return self._stop_by
-        left_at = self._stop_by - self._settings.config.leave_timeout
+        left_at = self._stop_by - self._handle.leave_timeout
         return -inf if self._messages is None else min(self._stop_by, self._messages.linger_until(left_at))
 
     def _step_jobs(self) -> float:

@@ -273,11 +273,12 @@ async def test_stop_in_asyncio_has_one_deadline(autojump_clock, cleanup, seconds
             await asyncio.sleep(50)
         finally:
             await asyncio.sleep(cleanup)
-            ended.append(True)
+            ended.append(await coordinators[0].update_capabilities("g", "cleaned"))
 
     async def program():
         clock = asyncio.get_running_loop().time
         async with gg.get_coordinator("gossip://a?bind=0.0.0.0:7946", "a") as me:
+            coordinators.append(me)
             me.answer("g", "t", handle)
             await me.join_group("g", create=True)
             me.ask("g", "t", timeout=60)
@@ -285,9 +286,10 @@ async def test_stop_in_asyncio_has_one_deadline(autojump_clock, cleanup, seconds
             began = clock()
         return clock() - began, bool(ended)
 
-    ended = []
+    ended, coordinators = [], []
     with SimulatedNetwork(1, hosts=["a"]) as network:
-        assert await network.run_asyncio("a", program) == (pytest.approx(seconds, abs=0.1), has_ended)
+        result = await network.run_asyncio("a", program)
+    assert result == (pytest.approx(seconds, abs=0.1), has_ended)
 
 
 def read_state(sender, value, target):
