@@ -27,15 +27,16 @@ async def on_post(sender: str, post: list[str], target: gg.Target[Shard, str]) -
     """Store a post before acknowledging it, and return its number. Repeating an id is harmless."""
     shard, room, (post_id, text) = target.state, target.state.rooms[target.shard_key], post
     async with shard.changed:
-        if post_id not in room:
-            try:
-                await gg.to_thread_and_wait(shard.store.append, target.shard_key, post_id, text)
-            except BaseException:
-                shard.failed.set()  # the store may now differ from memory, or have a later owner
-                raise
-            room[post_id] = text
-            shard.changed.notify_all()
-    return list(room).index(post_id) + 1
+        if post_id in room:
+            return list(room).index(post_id) + 1
+        try:
+            await gg.to_thread_and_wait(shard.store.append, target.shard_key, post_id, text)
+        except BaseException:
+            shard.failed.set()  # the store may now differ from memory, or have a later owner
+            raise
+        room[post_id] = text
+        shard.changed.notify_all()
+        return len(room)
 
 
 @asynccontextmanager

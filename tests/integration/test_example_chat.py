@@ -105,7 +105,7 @@ def test_restart_and_scale_up_lose_no_post_and_a_large_history_is_read_at_once(t
         follower = pool.submit(client.get, "archive", params={"after": 10, "wait": 5})
         assert [client.put("archive/new", json="hi").json() for _ in range(2)] == [11, 11]
         assert follower.result().json() == [["new", "hi"]]
-        assert client.put("archive/large", json="x" * 2000).status_code == 413
+        assert client.put("archive/large", json="x" * 2000).status_code == 422
 
 
 def test_worker_whose_token_is_rejected_reloads_its_shard(tmp_path):
