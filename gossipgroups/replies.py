@@ -6,8 +6,6 @@ from dataclasses import dataclass, field
 from types import GenericAlias
 from typing import TYPE_CHECKING, Any, Generic
 
-from gossipgroups.errors import InvalidValue
-
 if TYPE_CHECKING:  # `typing` has defaults only from Python 3.13, and type checkers bundle this module
     from typing_extensions import TypeVar
 
@@ -55,17 +53,21 @@ class Target(Generic[State, ShardKey]):
     @property
     def state(self) -> State:
         """What the current run has passed to `share_state`. The handler must have `needs_state`."""
-        raise InvalidValue(
+        raise AttributeError(
             "cannot read 'target.state' in this handler; pass needs_state=True to answer_owner"
         )
 
+    def with_state(self, state: State) -> Target[State, ShardKey]:
+        """Return a copy that has this state, as for a unit test of a handler."""
+        return _TargetWithState(self.key, self.shard, self.shard_key, self.fencing_token, state)
+
 
 @dataclass(frozen=True, slots=True)
-class TargetWithState(Target[State, ShardKey]):
+class _TargetWithState(Target[State, ShardKey]):
     """The target of a handler that has waited for the state. Others must not depend on its timing."""
 
     _state: State = field(repr=False, compare=False)
 
     @property
-    def state(self) -> State:  # noqa: D102
+    def state(self) -> State:
         return self._state

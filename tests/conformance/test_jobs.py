@@ -203,6 +203,8 @@ async def test_thread_of_a_job_gets_its_arguments_and_context(host):
     async def job():
         with pytest.raises(gg.InvalidValue, match="await it instead"):
             await gg.to_thread_and_wait(job)
+        with pytest.raises(RuntimeError, match="StopIteration"):
+            await gg.to_thread_and_wait(next, iter([]))
         *received, thread = await gg.to_thread_and_wait(work, 1, function=2)
         return received == [1, 2, gg.fencing_token()] and thread != threading.get_ident()
 

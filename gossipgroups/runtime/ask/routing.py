@@ -27,8 +27,8 @@ from gossipgroups.reactor.futures import Future
 from gossipgroups.runtime.calls import Call
 
 ROUTED_TOPIC = ""
-NOT_OWNER = b"it does not run the job or shard, or the key is failing or not in its KeySet"
-NO_STATE = b"its job has not called share_state; it may still be loading"
+NOT_OWNER = b"its job is starting, ending, failing or without a lease, or the key is not in its KeySet"
+NO_STATE = b"its job has not called share_state; it may be loading, or run keys and need a 'shard_key'"
 STOPPING = b"it is stopping, and has not run the handler"
 """Details of refusals. A "busy" without one means overload. Releases may word them differently."""
 RETRY_DELAY, MAX_RETRY_DELAY = 0.005, 0.25
@@ -126,7 +126,7 @@ class OwnerCall(Call):
     def give_up(self) -> None:
         """Fail with `failure`."""
         topic, key, shard, shard_key, *_ = self.envelope
-        part = f"shard {shard} of " if shard_key is None else f"key {shortened(shard_key)} of "
+        part = f"shard {shard} of " if shard_key is None else f"shard key {shortened(shard_key)} of "
         part = "the single " if shard is None and shard_key is None else part + "the "
         job = f"job {shortened(decode_name(key))}" if key else "unnamed job"
         what = f"the owner of {part}{job} in group {self.group!r} about {decode_name(topic)!r}"

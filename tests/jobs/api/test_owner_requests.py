@@ -340,8 +340,9 @@ async def test_request_that_waits_for_state_follows_a_handover(autojump_clock):
 def test_misuse_of_state_names_the_fix():
     with pytest.raises(gg.InvalidValue, match="in the job's function"):
         gg.share_state({})
-    with pytest.raises(gg.InvalidValue, match="pass needs_state=True"):
+    with pytest.raises(AttributeError, match="pass needs_state=True"):
         read_state("a", None, gg.Target[dict]("", 0, None, 1))
+    assert read_state("a", None, gg.Target("", 0, None, 1).with_state("state")) == "state"
 
 
 async def test_backlog_for_many_shards_takes_turns_with_another_topic(autojump_clock, monkeypatch):
