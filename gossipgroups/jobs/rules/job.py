@@ -58,6 +58,9 @@ class Majority:
                 )
 
 
+Majority.__module__ = "gossipgroups"  # so that every release can load its pickles
+
+
 @dataclass(frozen=True, slots=True)
 class Job:
     """The arguments of `run_in_one` (`shards` is `None`) or `run_shards`. Raises `InvalidValue`."""
