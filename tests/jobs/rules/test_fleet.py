@@ -11,6 +11,7 @@ from gossipgroups.protocol.lookups import Lookups
 from gossipgroups.protocol.node import Node
 from gossipgroups.protocol.receiving.hearsay import Hearsay
 from tests.jobs.rules.availability import breaks, check, main
+from tests.jobs.rules.availability_cases import Work
 from tests.jobs.rules.fleet_cases import SCENARIOS, SEEDS, FleetCase, Leave, Replace, Return, Wait, draw
 from tests.jobs.rules.mutation import mutate
 
@@ -45,6 +46,16 @@ RULES = {
         ("ghosts", absence("suspend")),
     ),
 }
+
+
+@pytest.mark.parametrize("kind", ["sleep", "suspend"])
+def test_machine_that_returns_does_not_evict_the_successors_of_its_peers(kind):
+    """It learns that its peers have left before it has verified the nodes that replaced them."""
+    steps = (Wait(10), Leave(kind, "b"), Wait(1), Replace(), Wait(20), Return())
+    for seed in range(2):
+        fleet = check(FleetCase(jobs=(Work("0", 12),), steps=steps, seed=seed))
+        returned = next(absence.ended for pod in fleet.pods.values() for absence in pod.absences)
+        assert sum(run.began >= returned for run in fleet.runs) <= 4  # its share
 
 
 @pytest.mark.parametrize("rule", RULES)
