@@ -13,7 +13,7 @@ import trio
 from gossipgroups.discovery.environment import simulated_member_id
 from gossipgroups.logs import error_hook
 from gossipgroups.testing.scheduler import ForcedCancellation, Suspension
-from gossipgroups.testing.threads.program import ThreadedProgram
+from gossipgroups.testing.threads.program import ThreadedProgram, is_clean_exit
 from gossipgroups.testing.threads.turns import here
 from gossipgroups.testing.virtual_loop import VirtualLoop
 from gossipgroups.transport.network import Network, current_network, in_asyncio
@@ -38,7 +38,7 @@ class Process:
         self.at_exit: dict[Callable[[], None], None] = {}
         """Functions to call when it has exited or crashed, as an ordered set."""
         self._member_id = member_id
-        self._has_exited = False
+        self._has_exited = self._was_stopped = False
         self._nursery: trio.Nursery
         self._context = copy_context()
         self._outer_hook = error_hook.get()
@@ -47,7 +47,7 @@ class Process:
         self._kill: ForcedCancellation | None = None
 
     async def run(self, main: Callable[[], Awaitable[T]], on_cancel: Callable[[], None]) -> T | None:
-        """Run the program, and return its result, or `None` after a crash or `sys.exit(0)`.
+        """Run the program, and return its result, or `None` after a crash or a clean `sys.exit`.
 
         `on_cancel` is called if the caller is cancelled while the process is paused.
         """
@@ -68,10 +68,8 @@ class Process:
                 if self._suspension is not None:
                     await trio.lowlevel.checkpoint()
                 result = await main()
-            except SystemExit as raised:
-                error = raised if raised.code else None
             except BaseException as raised:  # re-raised outside the nursery, to avoid an exception group
-                error = raised
+                error = self._without_clean_exit(raised)
             for token in tokens:
                 token.var.reset(token)
             self._exit()
@@ -123,6 +121,12 @@ class Process:
         self._kill = ForcedCancellation(self._nursery)
         self.resume()
 
+    def _without_clean_exit(self, error: BaseException) -> BaseException | None:
+        if isinstance(error, BaseExceptionGroup):  # the program called `sys.exit` inside a nursery
+            exits, rest = error.split(lambda inner: is_clean_exit(inner, was_stopped=self._was_stopped))
+            return error if exits is None else rest
+        return None if is_clean_exit(error, was_stopped=self._was_stopped) else error
+
     def _exit(self) -> None:
         self._has_exited = True
         self.resume()
@@ -139,7 +143,7 @@ class Process:
         def abort(raise_cancel: object) -> trio.lowlevel.Abort:
             # trio calls this during the cancellation, so a pause that directly follows it is not undone.
             nonlocal was_paused
-            was_paused = self._suspension is not None
+            was_paused, self._was_stopped = self._suspension is not None, True
             return trio.lowlevel.Abort.SUCCEEDED
 
         with suppress(trio.Cancelled):

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import gc
+import signal
 import sys
 from contextlib import suppress
 
@@ -174,8 +175,32 @@ def test_sys_exit_fails_the_run_only_with_an_error_status(backend):
 
     with pytest.warns(RuntimeWarning, match="exited by itself"):
         play(lambda host: exit_with(0), backend=backend, after_calm=lambda up: not up)
-    with pytest.raises(SystemExit, match="3"):
-        play(lambda host: exit_with(3), backend=backend)
+    with pytest.raises(SystemExit, match="143"):
+        play(lambda host: exit_with(143), backend=backend)
+
+
+@pytest.mark.parametrize("backend", ["trio", "asyncio", "threads"])
+def test_stopped_program_may_exit_with_the_status_of_its_signal(backend):
+    async def in_trio(status):
+        async with trio.open_nursery():
+            try:
+                await trio.sleep_forever()
+            finally:
+                sys.exit(status)
+
+    async def in_asyncio(status):
+        asyncio.get_running_loop().add_signal_handler(signal.SIGTERM, sys.exit, status)
+        await asyncio.Event().wait()
+
+    def in_threads(status):
+        signal.signal(signal.SIGTERM, lambda number, frame: sys.exit(status))
+        signal.pause()
+
+    program = {"trio": in_trio, "asyncio": in_asyncio, "threads": in_threads}[backend]
+    play(lambda host: program(143), Stop("alpha"), backend=backend)
+    play(lambda host: program(130), backend=backend)
+    with pytest.raises(SystemExit, match="137"):
+        play(lambda host: program(137), backend=backend)
 
 
 @pytest.mark.parametrize("cleanup", [0.01, 5])

@@ -50,7 +50,7 @@ class ThreadedProgram:
         self._simulation, self._seed, self._reports_errors = simulation, seed, reports_errors
         self._exit = process_exit.Exit()
         self._has_started = trio.Event()
-        self._has_reported_job = False
+        self._has_reported_job = self._was_stopped = False
         self._result: Any = None
         self._error: BaseException | None = None
 
@@ -103,6 +103,7 @@ class ThreadedProgram:
         return await wait_for(future)
 
     def _on_stop(self) -> None:
+        self._was_stopped = True
         for number in (signal.SIGTERM, signal.SIGINT):
             if callable(handler := self.signal_handlers.get(number)):
                 handler(number, current_frame())
@@ -142,7 +143,7 @@ class ThreadedProgram:
             except KeyboardInterrupt:
                 pass
             except SystemExit as error:
-                if error.code:
+                if not is_clean_exit(error, was_stopped=self._was_stopped):
                     raise
             if not self.group.is_killed:
                 self._run_exit()
@@ -168,6 +169,12 @@ class ThreadedProgram:
     def _join(self, is_selected: Callable[[threading.Thread], bool]) -> None:
         while (thread := next(filter(is_selected, self.group.threads), None)) is not None:
             thread.join()
+
+
+def is_clean_exit(error: BaseException, *, was_stopped: bool) -> bool:
+    """Return whether this is `sys.exit` with success, or with the shell's status for the stop signal."""
+    statuses = (128 + signal.SIGINT, 128 + signal.SIGTERM) if was_stopped else ()
+    return isinstance(error, SystemExit) and (not error.code or error.code in statuses)
 
 
 def _require_sync(result: object, advice: str) -> object:
