@@ -4,10 +4,13 @@ A thread keeps the network of its creator for life, so that one which outlives i
 cluster afterwards. A pool's thread serves many callers, so each function runs on its submitter's network.
 
 The wrappers stay until the last such thread or function has ended, because it may start other threads.
+
+The threads of an async program also get its clock, and the simulation waits for them.
 """
 
 from __future__ import annotations
 
+import queue
 import threading
 from collections.abc import Callable
 from concurrent.futures import Future, ThreadPoolExecutor
@@ -18,6 +21,8 @@ from typing import Any
 
 from gossipgroups.green_threads import replace_run
 from gossipgroups.testing.patches import Patches
+from gossipgroups.testing.scheduler import START_WORKER
+from gossipgroups.testing.threads.turns import Simulation, clock_offset, here, outside
 from gossipgroups.transport.network import KERNEL, Network, current_network
 
 _SUBMITTERS: list[tuple[type, str, str]] = [
@@ -34,14 +39,56 @@ def _wrap_start(start: Callable[[threading.Thread], None]) -> Any:
     def start_on_network(self: threading.Thread) -> None:
         if (network := current_network.get()) is not KERNEL and self.ident is None:
             inheritance.add_user(self)
-            replace_run(self, partial(_run, self, network, self.run))
+            replace_run(self, partial(_run, self, network, _with_clock(self.run)))
         try:
             start(self)
+            if (simulation := _simulation_of_program()) is not None:
+                simulation.real_threads.add(self)
         finally:
             if self.ident is None:  # it did not start
                 inheritance.remove_user(self)
 
     return start_on_network
+
+
+def _simulation_of_program() -> Simulation | None:
+    run = here.run
+    return run if run and run.skips_waits and not run.is_closed and clock_offset.get() else None
+
+
+def _with_clock(function: Callable[[], Any]) -> Callable[[], Any]:
+    simulation, offset = _simulation_of_program(), clock_offset.get()
+
+    def run_with_clock() -> Any:
+        here.run, token = simulation, clock_offset.set(offset)
+        simulation.real_threads.add(threading.current_thread())  # type: ignore[union-attr]
+        try:
+            return function()
+        finally:
+            here.run = None
+            clock_offset.reset(token)
+
+    return function if simulation is None else run_with_clock
+
+
+def _wrap_start_worker(start: Callable[..., None]) -> Any:
+    """Cover the worker threads that trio reuses, which `Thread.start` does not see."""
+
+    @wraps(start)
+    def start_worker(function: Callable[[], Any], *args: Any, **kwargs: Any) -> None:
+        if (simulation := _simulation_of_program()) is None:
+            return start(function, *args, **kwargs)
+        with outside():
+            workers: queue.SimpleQueue[threading.Thread] = queue.SimpleQueue()
+
+        def work() -> Any:
+            workers.put(threading.current_thread())
+            return function()
+
+        start(_with_clock(work), *args, **kwargs)
+        return simulation.real_threads.add(workers.get())
+
+    return start_worker
 
 
 def _run(thread: threading.Thread, network: Network, run: Callable[[], None]) -> None:
@@ -78,4 +125,5 @@ def _call_on(network: Network, function: Callable[..., Any], /, *args: Any, **kw
 inheritance = Patches(
     {(owner, "start"): _wrap_start for owner in (threading.Thread, threading.Timer)}
     | {(owner, name): partial(_wrap_submitter, keyword=keyword) for owner, name, keyword in _SUBMITTERS}
+    | {START_WORKER: _wrap_start_worker}
 )

@@ -35,6 +35,7 @@ from gossipgroups.errors import InvalidValue
 from gossipgroups.logs import error_hook
 from gossipgroups.protocol.ids import Address, Random, check_name
 from gossipgroups.protocol.keys import Entropy
+from gossipgroups.testing.clocks import WALL_TIME_AT_ZERO, use_virtual_clocks
 from gossipgroups.testing.connections import SimulatedConnections
 from gossipgroups.testing.directory import SharedDirectory
 from gossipgroups.testing.inheritance import inheritance
@@ -42,9 +43,9 @@ from gossipgroups.testing.medium import Line
 from gossipgroups.testing.process import Process, current_process
 from gossipgroups.testing.scheduler import seeded_scheduler
 from gossipgroups.testing.sockets import SimulatedDatagrams, SimulatedUdp
-from gossipgroups.testing.threads.patching import current_simulation
+from gossipgroups.testing.threads.patching import simulate_threads
 from gossipgroups.testing.threads.program import ThreadedProgram
-from gossipgroups.testing.threads.stand_ins import WALL_TIME_AT_ZERO
+from gossipgroups.testing.threads.turns import Simulation, here
 from gossipgroups.testing.virtual_loop import VirtualLoop
 from gossipgroups.transport.network import current_network
 from gossipgroups.transport.udp.advertise import AddressFinder
@@ -172,6 +173,9 @@ class SimulatedNetwork:
         address. Start it with `nursery.start_soon(network.run, "alpha", agent, …)` or `nursery.start`.
 
         Cancelling this call stops the program gracefully, and resumes its host if it is paused.
+
+        With a mock clock, `time` and `datetime` report virtual time to the program. Raises `NotSimulated` if
+        a program stops virtual time.
         """
         return await self._run(host, None, lambda: program(*args, **kwargs))
 
@@ -184,7 +188,8 @@ class SimulatedNetwork:
         Cancelling this call runs the loop's SIGTERM handler. Without one, it acts like Ctrl-C in
         `asyncio.run`: it cancels the main task, and the other tasks once that has finished.
         """
-        with closing(VirtualLoop()) as loop:
+        simulation = here.run or Simulation()
+        with closing(VirtualLoop(simulation.real_threads if simulation.skips_waits else None)) as loop:
             return await self._run(host, loop, lambda: loop.run(program(*args, **kwargs)))
 
     async def run_threads(self, host: str, program: Callable[..., T], *args: Any, **kwargs: Any) -> T | None:
@@ -196,14 +201,8 @@ class SimulatedNetwork:
         Raises `NotSimulated` if any blocking program of this trio run uses real I/O or stops virtual time,
         and `InvalidValue` on an unsupported Python.
         """
-
-        def clock_offset() -> float:
-            process = threads.group.context[current_process]
-            return self._clock_offsets.get(process.host, 0.0) if process else 0.0
-
-        threads = ThreadedProgram(
-            current_simulation(), self.seed, host, clock_offset, reports_errors=error_hook.get() is not None
-        )
+        simulate_threads(simulation := here.run or Simulation())
+        threads = ThreadedProgram(simulation, self.seed, host, reports_errors=error_hook.get() is not None)
         return await self._run(host, threads, partial(threads.run, partial(program, *args, **kwargs)))
 
     async def _run(
@@ -211,7 +210,14 @@ class SimulatedNetwork:
     ) -> T | None:
         address = self.address(host)
         self._starts[host] += 1
-        process = Process(self, address, loop, member_id=f"{host}-{self._starts[host]}")
+        process = Process(self, address, loop, f"{host}-{self._starts[host]}", self._clock_offsets)
+        simulation, kill = here.run or Simulation(), partial(process.crash, silent=False)
+        if simulation.has_mock_clock or here.simulation is not None:
+            use_virtual_clocks(simulation)
+        if not isinstance(loop, ThreadedProgram):
+            if simulation.error is not None:
+                raise simulation.error
+            simulation.async_programs[kill] = None
         self._processes.append(process)
         self._udp.silent.discard(process.host)
         if process.host in self._udp.paused:
@@ -221,6 +227,8 @@ class SimulatedNetwork:
                 return await process.run(main, on_cancel=lambda: self.resume(process.host))
         finally:
             self._processes.remove(process)
+            if not isinstance(loop, ThreadedProgram):
+                simulation.end_async_program(kill)
 
     # Faults.
 
@@ -316,7 +324,7 @@ class SimulatedNetwork:
                 self._udp.sockets[address].wake()
 
     def set_clock_offset(self, host: str, seconds: float) -> None:
-        """Set a host's wall clock ahead of the correct time, or behind it. Jobs and threads read it."""
+        """Set a host's wall clock ahead of the correct time, or behind it. Jobs and programs read it."""
         if isinstance(seconds, bool) or not isinstance(seconds, int | float) or not abs(seconds) <= 1e9:
             raise InvalidValue(f"a clock offset must be from -1e9 to 1e9 seconds, got {seconds!r}")
         self._clock_offsets.update(dict.fromkeys(self._addresses(host), seconds))

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable, Coroutine
+from collections.abc import Awaitable, Callable, Coroutine, Mapping
 from contextlib import suppress
 from contextvars import ContextVar, copy_context
 from functools import partial
@@ -14,7 +14,7 @@ from gossipgroups.discovery.environment import simulated_member_id
 from gossipgroups.logs import error_hook
 from gossipgroups.testing.scheduler import ForcedCancellation, Suspension
 from gossipgroups.testing.threads.program import ThreadedProgram, is_clean_exit
-from gossipgroups.testing.threads.turns import here
+from gossipgroups.testing.threads.turns import clock_offset, here
 from gossipgroups.testing.virtual_loop import VirtualLoop
 from gossipgroups.transport.network import Network, current_network, in_asyncio
 
@@ -27,7 +27,12 @@ class Process:
     """The tasks of one call of `SimulatedNetwork.run`. `loop` runs an asyncio or blocking program."""
 
     def __init__(
-        self, network: Network, host: str, loop: VirtualLoop | ThreadedProgram | None, member_id: str
+        self,
+        network: Network,
+        host: str,
+        loop: VirtualLoop | ThreadedProgram | None,
+        member_id: str,
+        offsets: Mapping[str, float],
     ) -> None:
         self.network = network
         self.host = host
@@ -37,7 +42,7 @@ class Process:
         """Whether its machine went down too, so that peers are not notified of the exit."""
         self.at_exit: dict[Callable[[], None], None] = {}
         """Functions to call when it has exited or crashed, as an ordered set."""
-        self._member_id = member_id
+        self._member_id, self._offsets = member_id, offsets
         self._has_exited = self._was_stopped = False
         self._nursery: trio.Nursery
         self._context = copy_context()
@@ -61,6 +66,7 @@ class Process:
                 in_asyncio: isinstance(self.loop, VirtualLoop),
                 simulated_member_id: self._member_id,
                 error_hook: self._report_error,
+                clock_offset: lambda: self._offsets.get(self.host, 0.0),
             }
             tokens = [variable.set(value) for variable, value in variables.items()]
             self._context = copy_context()

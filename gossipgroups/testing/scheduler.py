@@ -19,6 +19,8 @@ from gossipgroups.testing.patches import Patches
 
 _order_of_new_runs: ContextVar[Random | None] = ContextVar("gossipgroups.testing.order", default=None)
 _orders_of_run: RunVar[tuple[Random, ...]] = RunVar("gossipgroups.testing.orders", default=())
+START_WORKER = (trio._threads, "start_thread_soon")
+"""The owner and name of the function with which `trio.to_thread` passes work to a thread."""
 
 
 @contextmanager

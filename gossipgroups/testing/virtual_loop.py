@@ -26,6 +26,7 @@ import sniffio  # a dependency of trio
 import trio
 
 from gossipgroups.logs import error_hook, logger
+from gossipgroups.testing.real_threads import RealThreads
 
 T = TypeVar("T")
 Ts = TypeVarTuple("Ts")
@@ -76,10 +77,14 @@ class Repeat(asyncio.Handle):
 
 
 class VirtualLoop(asyncio.BaseEventLoop):
-    """The event loop of one program. It makes progress only during a call to `run`."""
+    """The event loop of one program. It makes progress only during a call to `run`.
 
-    def __init__(self) -> None:
+    It waits for `threads` after each callback.
+    """
+
+    def __init__(self, threads: RealThreads | None = None) -> None:
         super().__init__()
+        self._threads = threads
         self._trio = trio.lowlevel.current_trio_token()
         self._clock = trio.lowlevel.current_clock()
         self._thread = threading.get_ident()
@@ -174,6 +179,8 @@ class VirtualLoop(asyncio.BaseEventLoop):
                         asyncio._leave_task(self, task)
             for generator in chain(list(self._generators), self._take_dropped()):
                 _throw_until_finished(_close(generator), start=True)
+        if self._threads is not None:
+            self._threads.wait_until_idle()  # they may still use the loop, which is about to be closed
         self._ready.clear()
         self._timers.clear()
 
@@ -204,6 +211,8 @@ class VirtualLoop(asyncio.BaseEventLoop):
                     if not (handle := ready.popleft()).cancelled():
                         self._current = handle
                         handle._run()
+                        if self._threads is not None:
+                            self._threads.wait_until_idle()
             finally:
                 self._current = None
                 self._ready[:0] = ready  # after `SystemExit`, other tasks still need their wake-ups
@@ -296,6 +305,9 @@ class VirtualLoop(asyncio.BaseEventLoop):
         if threading.get_ident() == self._thread:
             return self.call_soon(callback, *args, context=context)
         self._check_open()
+        # The garbage collector drops generators in any thread.
+        if self._threads is not None and not self._is_killed and callback != self._close_dropped:
+            self._threads.check_wake_up(is_expected=self._current is not None)
         handle = asyncio.Handle(callback, args, self, context)
         self._trio.run_sync_soon(self._add, handle)
         return handle

@@ -92,8 +92,6 @@ def read_mark():
 """
 
 DURING_A_PLAY = """
-import warnings
-warnings.filterwarnings("ignore", "datetime.now returns real time", module="sentry_sdk")
 Schedule(("a",)).play(lambda host: (instrument(), in_threads(host)), backend="threads", within=10)
 assert ended == ["threads"]
 """
@@ -167,6 +165,21 @@ with time_machine.travel(1704067200, tick=False):
     play("trio", "asyncio", "threads")
     assert time.time() == 1704067200
 play("threads")
+""",
+    )
+
+
+def test_program_can_import_and_use_time_machine():
+    run(
+        "time_machine",
+        f"""{PLAYS}
+async def travel(host):
+    import time_machine
+    with time_machine.travel(1704067200, tick=False):
+        await trio.sleep(1)
+
+Schedule(("a",)).play(travel, within=1)
+play("trio", "threads")
 """,
     )
 

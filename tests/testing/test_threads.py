@@ -108,6 +108,7 @@ def wait_for_a_timer():
 WAITS = {
     "sleep": lambda: time.sleep(30),
     "imported sleep": lambda: sleep(30),
+    "saved sleep": lambda sleep=time.sleep: sleep(30),
     "event": lambda: threading.Event().wait(30),
     "condition": wait_for_a_condition,
     "lock": lambda: wait_for_a_held_lock(threading.Lock()),
@@ -561,7 +562,7 @@ REFUSED = {
     "kill": lambda: os.kill(os.getpid(), 0),
     "in the asyncio back end": run_event_loop,
     "system": lambda system=os.system: system(""),
-    "time.sleep": lambda sleep=time.sleep: sleep(0),
+    "time.sleep": lambda sleeps=[time.sleep]: sleeps[0](0),
     "SimpleQueue.get": lambda items=queue.SimpleQueue(): items.get(timeout=0),  # noqa: B008
     "executor": lambda pool=ThreadPoolExecutor(): pool.submit(int),  # noqa: B008
     "outside the simulation": lambda thread=threading.main_thread(): thread.join(0),  # noqa: B008
@@ -637,17 +638,20 @@ def test_real_thread_that_wakes_a_simulated_one_aborts_the_run():
         play(lambda host: events.append(threading.Event()) or events[0].wait(), after_calm=set_from_outside)
 
 
-@pytest.mark.parametrize("read", [lambda: datetime.now(UTC), lambda clock=time.monotonic: clock()])
-def test_real_clock_warns(read):
+REAL_CLOCKS = [datetime.now, time.monotonic]  # the items of a list are not replaced
+
+
+@pytest.mark.parametrize("index", [0, 1])
+def test_real_clock_warns(index):
     with pytest.warns(RuntimeWarning, match="returns real time"):
-        result_of(read)
+        result_of(lambda: REAL_CLOCKS[index]())  # noqa: PLW0108 - only a call from Python is noticed
 
 
 @pytest.mark.filterwarnings("error::RuntimeWarning")
 def test_warning_that_is_an_error_fails_the_run_even_if_it_is_caught():
     def program(host):
         with suppress(Exception):
-            datetime.now(UTC)
+            REAL_CLOCKS[0](UTC)
 
     with pytest.raises(RuntimeWarning, match=r"(?s)returns real time.*in program"):
         play(program)

@@ -64,7 +64,7 @@ _CLOCKS = {
 }
 _NAMES = {name.partition(".")[2] for name in _REFUSED | _CLOCKS} | {"acquire"}
 PACKAGE = "gossipgroups.testing.threads."
-_TRUSTED = (PACKAGE, "trio._core._mock_clock", "trio._core._wakeup_socketpair")
+_TRUSTED = (PACKAGE, "gossipgroups.testing.clocks", "trio._core._mock_clock", "trio._core._wakeup_socketpair")
 """The modules that connect the threads to the trio run."""
 
 

@@ -5,26 +5,22 @@ Each stand-in calls the original in threads outside the simulation, so it is har
 
 from __future__ import annotations
 
-import sys
 import threading
-import time
-from collections.abc import Callable, Mapping
+from collections.abc import Callable
 from functools import partial, wraps
-from types import BuiltinFunctionType, ModuleType
 from typing import Any
 
 import trio
 
+from gossipgroups.api.reentrancy import watch_collections
 from gossipgroups.errors import InvalidValue
 from gossipgroups.green_threads import patcher
 from gossipgroups.testing.patches import Patches
-from gossipgroups.testing.threads.guards import PACKAGE, guard
+from gossipgroups.testing.references import replace_globals
+from gossipgroups.testing.threads.guards import guard
 from gossipgroups.testing.threads.python_internals import check_python, current_frame, is_called_by_debugger
-from gossipgroups.testing.threads.stand_ins import ATTRIBUTES, CLOCKS, FUNCTIONS, SIMULATED_TYPES
+from gossipgroups.testing.threads.stand_ins import ATTRIBUTES, FUNCTIONS, SIMULATED_TYPES
 from gossipgroups.testing.threads.turns import Simulation, describe_mocked_clock, here, outside
-
-_UNPATCHED = ("_thread.", "_queue.", "trio.", PACKAGE)
-"""The packages that need the originals. The import system and `green_threads.native` use `_thread`."""
 
 
 class StandIn:
@@ -66,53 +62,32 @@ _stand_ins = {id(real): StandIn(real, simulated) for real, simulated in FUNCTION
 _lock = threading.Lock()
 
 
-def _add_clocks() -> None:
-    """Add the clocks that are not mocked now. Tried on import and for each simulation."""
-    for name, simulated in CLOCKS.items():
-        if isinstance(real := getattr(time, name), BuiltinFunctionType):
-            _stand_ins.setdefault(id(real), StandIn(real, simulated))
-
-
-_add_clocks()
-
-
-def current_simulation() -> Simulation:
-    """Return the simulation of this trio run, and start it if necessary. Raises `InvalidValue`."""
+def simulate_threads(simulation: Simulation) -> None:
+    """Prepare a simulation for blocking programs, unless that has been done. Raises `InvalidValue`."""
     if here.simulation is not None:
-        return here.simulation
+        return
     check_python()
     if (library := patcher()) is not None:
         raise InvalidValue(f"cannot simulate threads under {library}; run this test without its monkey patch")
     if reason := describe_mocked_clock():
         raise InvalidValue(reason)
-    simulation = Simulation(guard)
+    watch_collections()
+    simulation.guard, here.simulation = guard, simulation
     trio.lowlevel.spawn_system_task(_close_after_run, simulation)
     with _lock:
-        _add_clocks()
-        _replace_globals(_stand_ins)
+        replace_globals(_stand_ins)
         _attributes.add_user(simulation)
-    return simulation
 
 
 async def _close_after_run(simulation: Simulation) -> None:
     try:
         await trio.sleep_forever()
     finally:
-        simulation.close()
+        here.simulation = None
         with _lock:
             _attributes.remove_user(simulation)
             if not _attributes.users:
-                _replace_globals({id(stand_in): stand_in.__wrapped__ for stand_in in _stand_ins.values()})
-
-
-def _replace_globals(replacements: Mapping[int, object]) -> None:
-    """Replace values by id in every module, which also covers `from time import sleep` and other aliases."""
-    for module_name, module in sys.modules.copy().items():
-        if issubclass(type(module), ModuleType) and not f"{module_name}.".startswith(_UNPATCHED):
-            names = ModuleType.__getattribute__(module, "__dict__")  # without loading a lazy module
-            for name, value in names.copy().items():
-                if id(value) in replacements:
-                    names[name] = replacements[id(value)]
+                replace_globals({id(stand_in): stand_in.__wrapped__ for stand_in in _stand_ins.values()})
 
 
 def _as_method(simulated: Callable[..., Any], real: Any) -> Any:

@@ -27,21 +27,13 @@ __tracebackhide__ = True  # pytest shows the program's and the check's frames
 
 
 class ThreadedProgram:
-    """A blocking program on `host`. `clock_offset` returns its wall time less the virtual time.
+    """A blocking program on `host`.
 
     With `reports_errors`, a thread's exception goes to `report_error`, and otherwise to `excepthook`.
     """
 
-    def __init__(
-        self,
-        simulation: Simulation,
-        seed: int,
-        host: str,
-        clock_offset: Callable[[], float],
-        *,
-        reports_errors: bool,
-    ) -> None:
-        self.host, self.clock_offset = host, clock_offset
+    def __init__(self, simulation: Simulation, seed: int, host: str, *, reports_errors: bool) -> None:
+        self.host = host
         self.signal_handlers: dict[int, Any] = {signal.SIGINT: signal.default_int_handler}
         self.exit_handlers: list[partial[object]] = []
         self.executors: WeakKeyDictionary[ThreadPoolExecutor, None] = WeakKeyDictionary()

@@ -6,13 +6,18 @@ Nothing is looked up on import, so that the other back ends work on every Python
 from __future__ import annotations
 
 import _thread
+import gc
 import queue
 import sys
 import sysconfig
 import threading
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from concurrent.futures import thread as executors
-from types import FrameType
+from contextlib import contextmanager, suppress
+from functools import cache
+from importlib import import_module
+from importlib.util import find_spec
+from types import ClassMethodDescriptorType, FrameType
 from typing import Any
 
 from gossipgroups.errors import InvalidValue
@@ -68,6 +73,40 @@ def frame_of(ident: int | None) -> FrameType | None:
     return sys._current_frames().get(ident or 0)
 
 
+def is_in_timed_wait(thread: threading.Thread) -> bool:
+    """Return whether a thread is waiting for a condition, event or queue with a timeout."""
+    frame = frame_of(thread.ident)
+    if frame is None or frame.f_code is not threading.Condition.wait.__code__:
+        return False
+    return frame.f_locals.get("timeout") is not None
+
+
+@contextmanager
+def replace_builtin_method(owner: type, name: str, wrap: Callable[[Any], object]) -> Iterator[None]:
+    """Wrap a class method of a type that is written in C, which `setattr` refuses."""
+    if not isinstance(real := vars(owner)[name], ClassMethodDescriptorType) or find_spec("_ctypes") is None:
+        yield  # a method that is written in Python reads `time.time`
+        return
+    import ctypes  # noqa: PLC0415 - some builds lack it
+
+    def assign(value: object) -> None:
+        gc.get_referents(vars(owner))[0][name] = value
+        ctypes.pythonapi.PyType_Modified(ctypes.py_object(owner))
+
+    assign(wrapper := wrap(real))  # noqa: F841 - the type's cache borrows it until that is reset
+    try:
+        yield
+    finally:
+        assign(real)
+
+
+@cache
+def load_time_machine() -> None:
+    """Load time-machine's extension if it is installed. It would crash on finding a clock replaced."""
+    with suppress(ImportError):
+        import_module("_time_machine")
+
+
 def is_import(frame: FrameType) -> bool:
     """Return whether a frame belongs to the import system."""
     return frame.f_globals.get("__name__") == "importlib._bootstrap"
@@ -91,8 +130,8 @@ def package_of(frame: FrameType) -> str:
     return str(frame.f_globals.get("__name__")).partition(".")[0]
 
 
-def interrupt(thread: threading.Thread, error: type[BaseException]) -> None:
+def interrupt(ident: int, error: type[BaseException]) -> None:
     """Raise an exception in a thread, at its next bytecode."""
     import ctypes  # noqa: PLC0415 - some builds lack it, and it is rarely needed
 
-    ctypes.pythonapi.PyThreadState_SetAsyncExc(ctypes.c_ulong(thread.ident or 0), ctypes.py_object(error))
+    ctypes.pythonapi.PyThreadState_SetAsyncExc(ctypes.c_ulong(ident), ctypes.py_object(error))

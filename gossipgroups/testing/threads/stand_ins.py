@@ -1,4 +1,4 @@
-"""The simulated versions of the standard library's clocks, locks, threads, signals and exit handlers.
+"""The simulated versions of the standard library's locks, threads, signals and exit handlers.
 
 Only the lowest layer is replaced: events, conditions, timers, queues and executors are built on it. Each
 function here receives the original as its first argument. `patching` installs them.
@@ -14,7 +14,6 @@ import signal
 import socket
 import sys
 import threading
-import time
 import traceback
 from collections.abc import Callable
 from concurrent import futures
@@ -36,11 +35,6 @@ from gossipgroups.testing.threads.program import ThreadedProgram, current_progra
 from gossipgroups.testing.threads.python_internals import package_of
 from gossipgroups.testing.threads.turns import Lock, VirtualThread, here, outside, wait_until
 
-WALL_TIME_AT_ZERO = 1_700_000_000.0
-"""What a correct wall clock shows when trio's clock is at 0."""
-YIELD_TIME = 0.001
-"""The duration of `time.sleep(0)`, so that a polling loop lets time pass."""
-
 
 def _in_program(simulated: Callable[..., Any]) -> Callable[..., Any]:
     """Call a function with the program instead of the original, but only in a simulated thread."""
@@ -57,43 +51,13 @@ def _program() -> ThreadedProgram | None:
     return current_program.get() if here.thread is None else here.thread.group.context[current_program]
 
 
-# Time.
-
-
-def _monotonic(real: object = None) -> float:
-    return here.simulation.now()  # type: ignore[union-attr]
-
-
-def _time(real: object = None) -> float:
-    program = _program()
-    return WALL_TIME_AT_ZERO + _monotonic() + (0.0 if program is None else program.clock_offset())
-
-
-def _nanoseconds(clock: Callable[[], float], real: object) -> int:
-    return round(clock() * 1e9)
-
-
-def _convert_time(real: Any, seconds: float | None = None, /) -> Any:
-    return real(_time() if seconds is None else seconds)
-
-
-def _format_time(real: Any, pattern: str, moment: Any = None, /) -> Any:
-    return real(pattern, time.localtime() if moment is None else moment)
-
-
-def _sleep(real: object, seconds: float, /) -> None:
-    if not seconds >= 0:
-        raise ValueError("sleep length must be non-negative")
-    wait_until(lambda: False, seconds or YIELD_TIME, [])
+# Threads and executors.
 
 
 def _new_signal(real: object) -> Signal:
     lock = Lock()
     lock.acquire()
     return lock.release, lambda timeout: lock.acquire(timeout=-1 if timeout is None else timeout)
-
-
-# Threads and executors.
 
 
 def _start(real: Any, thread: threading.Thread) -> None:
@@ -214,17 +178,6 @@ SIMULATED_TYPES: dict[object, Callable[[], Any]] = {
     queue.SimpleQueue: python_internals.python_simple_queue,
 }
 """For each replaced class, a function that returns the simulated one."""
-
-CLOCKS: dict[str, Callable[..., Any]] = {
-    **dict.fromkeys(("monotonic", "perf_counter"), _monotonic),
-    **dict.fromkeys(("monotonic_ns", "perf_counter_ns"), partial(_nanoseconds, _monotonic)),
-    "time": _time,
-    "time_ns": partial(_nanoseconds, _time),
-    **dict.fromkeys(("ctime", "gmtime", "localtime"), _convert_time),
-    "strftime": _format_time,
-    "sleep": _sleep,
-}
-"""Like `FUNCTIONS`, but by their names in `time`, because they may be mocked while this is imported."""
 
 FUNCTIONS: dict[Any, Callable[..., Any]] = {
     new_signal: _new_signal,

@@ -11,10 +11,11 @@ import sys
 import threading
 import time
 import traceback
+import warnings
 from collections import deque
 from collections.abc import Callable, Iterator
-from contextlib import contextmanager
-from contextvars import copy_context
+from contextlib import ExitStack, contextmanager
+from contextvars import ContextVar, copy_context
 from functools import partial
 from heapq import heappop, heappush
 from itertools import count
@@ -25,11 +26,12 @@ from typing import Any
 
 import trio
 
-from gossipgroups.api.reentrancy import may_wait, watch_collections
+from gossipgroups.api.reentrancy import may_wait
 from gossipgroups.errors import InvalidValue
 from gossipgroups.green_threads import replace_run
 from gossipgroups.logs import error_hook
 from gossipgroups.reactor.thread import is_current as is_gossip_thread
+from gossipgroups.testing.real_threads import RealThreads
 from gossipgroups.testing.threads import python_internals
 from gossipgroups.testing.virtual_loop import Killed
 from gossipgroups.transport.network import in_simulated_thread
@@ -40,6 +42,12 @@ IDLE_LOAD = 0.005
 """The share of a CPU below which the process counts as blocked."""
 MIN_WAIT = 1e-6
 """The shortest timed wait in seconds. A shorter one could be rounded to nothing, and repeat forever."""
+FREE_READS = 1000
+"""Clock reads without a wait, after which each takes `MIN_WAIT`, so that a loop can pass its deadline."""
+FREE_ROUNDS, POLLING_ROUNDS = 10_000, 20
+"""Rounds of trio's scheduler at one instant after which a program is polling: at first, and from then on."""
+MIN_POLL_TIME, MAX_POLL_TIME, POLL_GROWTH = 0.001, 0.1, 1.05
+"""The seconds by which polling advances the clock. They grow while it continues, to save CPU time."""
 MAX_KILLED_WAITS = 1000
 """Limit on the waits of a killed thread, which might catch their exceptions in an endless loop."""
 FIRST_PID = 5_000_001
@@ -47,7 +55,7 @@ FIRST_PID = 5_000_001
 
 
 class NotSimulated(BaseException):
-    """A blocking program did something that virtual time cannot represent.
+    """A program did something that virtual time cannot represent.
 
     It is not an `Exception`, because it is no verdict on the schedule: hypothesis must not shrink it.
     """
@@ -57,22 +65,26 @@ class NotSimulated(BaseException):
 
 
 class _Here(threading.local):
+    run: Simulation | None = None
+    """Set in the thread of the trio run, and in all threads of its programs."""
     simulation: Simulation | None = None
-    """Set in simulated threads and in the thread of the trio run."""
+    """The same, but only if threads are simulated, and not in the real threads of async programs."""
     thread: VirtualThread | None = None
 
 
 here = _Here()
+clock_offset: ContextVar[Callable[[], float] | None] = ContextVar("gossipgroups.testing.offset", default=None)
+"""In a program, a function that returns how far its host's wall clock is ahead."""
 
 
 @contextmanager
 def outside() -> Iterator[None]:
     """Let this thread use the real clock, locks and threads."""
-    before, here.simulation = here.simulation, None
+    before, here.run, here.simulation = (here.run, here.simulation), None, None
     try:
         yield
     finally:
-        here.simulation = before
+        here.run, here.simulation = before
 
 
 def describe_mocked_clock() -> str | None:
@@ -84,14 +96,24 @@ def describe_mocked_clock() -> str | None:
     )
 
 
-class Simulation:
-    """The simulated threads of one trio run, and a watchdog. `guard` is their profile function."""
+class Simulation(trio.abc.Instrument):
+    """The virtual time of one trio run, its threads, and a watchdog.
 
-    def __init__(self, guard: Any) -> None:
-        watch_collections()
-        self.guard = guard
+    It uses no task, because one more task would change the order that a seed gives to the others.
+    """
+
+    def __init__(self) -> None:
+        self.guard: Any = None
+        """The profile function of simulated threads."""
+        self._clock: Any = trio.lowlevel.current_clock()
+        self.has_mock_clock = hasattr(self._clock, "autojump_threshold")
+        self.real_threads = RealThreads(self.abort)
+        self.async_programs: dict[Callable[[], None], None] = {}
+        """The function that kills each of them, as an ordered set."""
+        self.on_close = ExitStack()
+        self.is_closed = False
         # A clock that was created during another simulation reads a stand-in, which would call this again.
-        self.now = outside()(trio.lowlevel.current_clock().current_time)
+        self.now = outside()(self._clock.current_time)
         self.groups: dict[ThreadGroup, None] = {}
         self.threads: dict[threading.Thread, VirtualThread] = {}
         self.turn_ended: SimpleQueue[None] = SimpleQueue()
@@ -102,25 +124,63 @@ class Simulation:
         self._error_hook = error_hook.get()
         self._token = trio.lowlevel.current_trio_token()
         self._running: VirtualThread | None = None
-        self._turns = 0
+        self._turns = self._rounds = self._reads = self._idle_rounds = 0
+        self._instant, self._free_rounds, self._poll_time = -inf, FREE_ROUNDS, MIN_POLL_TIME
         self._deferred: deque[Callable[[], object]] = deque()
         self._closed = threading.Event()
         self._watchdog = threading.Thread(
             target=self._watch, args=[threading.get_ident()], name="gossipgroups-watchdog", daemon=True
         )
         self._watchdog.start()
-        here.simulation = self
+        here.run = self
+        trio.lowlevel.add_instrument(self)
 
-    def close(self) -> None:
+    @property
+    def skips_waits(self) -> bool:
+        """Whether the clock jumps as soon as all tasks wait, and not before."""
+        return self.has_mock_clock and self._clock.autojump_threshold == 0 and self._clock.rate == 0
+
+    def after_run(self) -> None:
         """End the simulation, after all of its programs."""
-        here.simulation = None
-        self._closed.set()
-        self._watchdog.join()
+        here.run, self.is_closed = None, True
+        with self.on_close:
+            self._closed.set()
+            self._watchdog.join()
+
+    def before_io_wait(self, timeout: float) -> None:
+        """Advance the clock if a task is polling, because trio does so only when all tasks wait."""
+        self._rounds += 1
+        self._reads = 0
+        if (now := self._clock.current_time()) != self._instant:
+            self._instant, self._idle_rounds, self._poll_time = now, 0, MIN_POLL_TIME
+        self._idle_rounds += 1
+        if self._idle_rounds > self._free_rounds and self.skips_waits:
+            remaining = trio.lowlevel.current_statistics().seconds_to_next_deadline
+            self._clock.jump(min(remaining, self._poll_time) if remaining > 0 else self._poll_time)
+            self._instant, self._idle_rounds, self._free_rounds = self.now(), 0, POLLING_ROUNDS
+            self._poll_time = min(self._poll_time * POLL_GROWTH, MAX_POLL_TIME)
+
+    def end_async_program(self, kill: Callable[[], None]) -> None:
+        """Forget a program that has exited, and report what could not be simulated."""
+        self.real_threads.wait_until_idle()
+        del self.async_programs[kill]
+        if self.error is not None:
+            raise self.error
+        warning, self.real_threads.warning = self.real_threads.warning, None
+        if warning is not None:
+            warnings.warn(warning, RuntimeWarning, stacklevel=1)
+
+    def on_clock_read(self) -> None:
+        """Advance the clock if a program keeps reading it without a wait."""
+        self._reads += 1
+        if self._reads > FREE_READS and self.skips_waits:
+            self._clock.jump(MIN_WAIT)
 
     def give_turn(self, thread: VirtualThread) -> None:
         """Let a thread run until it waits or ends."""
         self._running = thread
         self._turns += 1
+        self._reads = 0
         try:
             thread.turn.put(None)
             self.turn_ended.get()
@@ -153,7 +213,7 @@ class Simulation:
         if self.is_aborted:
             return
         self.error = None if reason is None else NotSimulated(reason)
-        self.is_aborted = True
+        self.is_aborted = self.real_threads.has_given_up = True
         self._token.run_sync_soon(self._on_abort)
         for thread in list(self.threads.values()):
             thread.turn.put(None)
@@ -164,26 +224,51 @@ class Simulation:
             self._error_hook(self.error)  # the programs may be paused, or crash before they can raise it
         for group in self.groups:
             group.wake()
+        for kill in list(self.async_programs) if self.error else ():
+            kill()
 
     def _watch(self, trio_thread: int) -> None:
-        now, turns, cpu, stalled = self.now(), self._turns, time.process_time(), 0.0
+        now, step, cpu, stalled = self.now(), None, time.process_time(), 0.0
         while not self._closed.wait(interval := STALL_TIMEOUT / 10):
-            running, used = self._running, time.process_time() - cpu
-            if self.groups and (self.now() == now or (running is not None and self._turns == turns)):
+            running, used, previous = self._running, time.process_time() - cpu, step
+            frame = python_internals.frame_of(running.real.ident if running else trio_thread)
+            awaited = self.real_threads.awaited
+            task = _task_of(frame) if self.async_programs and self.skips_waits and not running else None
+            step = (self._rounds, self._turns, task) if running or task or awaited else None
+            if (self.groups and self.now() == now) or (step is not None and step == previous):
                 # Count CPU time unless the process is blocked, so that a loaded machine changes nothing.
                 stalled += used if used > IDLE_LOAD * interval else interval
             else:
                 stalled = 0.0
-            now, turns, cpu = self.now(), self._turns, cpu + used
-            ident = running.real.ident if running else trio_thread
-            if stalled and _is_stopped_in_debugger(python_internals.frame_of(ident)):
+            now, cpu = self.now(), cpu + used
+            if awaited is not None:
+                frame = python_internals.frame_of(awaited.ident)
+            if stalled and _is_stopped_in_debugger(frame):
                 stalled = 0.0
             elif stalled >= STALL_TIMEOUT:
-                stack = "".join(traceback.format_stack(python_internals.frame_of(ident)))
+                stalled, is_first = stalled if self.groups else 0.0, not self.is_aborted
                 self.abort(
                     f"virtual time stood still for {STALL_TIMEOUT:g} s: a loop never waits, or something "
-                    f"waits for I/O or for a lock that was created before the simulation:\n{stack}"
+                    "waits for I/O or for a lock that was created before the simulation:\n"
+                    + "".join(traceback.format_stack(frame))
                 )
+                if task and not awaited and (error := self.error) and not (is_first and self.groups):
+                    python_internals.interrupt(trio_thread, _class_raising(error))
+
+
+def _class_raising(error: NotSimulated) -> type[NotSimulated]:
+    """Return a class that stands for this error, because only a class can be raised in another thread."""
+    return type(
+        "NotSimulated", (NotSimulated,), {"__init__": lambda self: NotSimulated.__init__(self, str(error))}
+    )
+
+
+def _task_of(frame: FrameType | None) -> int | None:
+    """Return a number that identifies the trio task on this stack, if one is running."""
+    task = None
+    while frame and frame.f_code is not trio.run.__code__:
+        task, frame = id(frame) if frame.f_code.co_flags & inspect.CO_COROUTINE else task, frame.f_back
+    return task
 
 
 def _is_stopped_in_debugger(frame: FrameType | None) -> bool:
@@ -339,14 +424,15 @@ class VirtualThread:
         with outside():
             self.real.join(STALL_TIMEOUT / 10)
             if not self.has_ended:  # a last resort, because the exception can skip the release of a lock
-                python_internals.interrupt(self.real, Killed)
+                python_internals.interrupt(self.real.ident or 0, Killed)
                 self.real.join(STALL_TIMEOUT / 10)
 
     def _run(self, run: Callable[[], None], began: threading.Event) -> None:
         try:
             began.set()
             self.turn.get()
-            here.simulation, here.thread = self._simulation, self
+            here.run = here.simulation = self._simulation
+            here.thread = self
             in_simulated_thread.set(True)
             sys.setprofile(self._simulation.guard)
             if not self.group.is_killed:
@@ -361,7 +447,7 @@ class VirtualThread:
             vars(self.real).pop("run", None)
             del self.group.threads[self.real], self._simulation.threads[self.real]
             self.release_joiners()
-            here.simulation = None
+            here.run = here.simulation = None
             self._simulation.turn_ended.put(None)
 
 

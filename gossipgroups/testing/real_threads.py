@@ -1,0 +1,93 @@
+"""Waits for the threads of async programs, so that virtual time does not pass while they work.
+
+These threads, such as aiosqlite's, are not simulated. After each step of a program, the trio run blocks until
+Linux reports all of them asleep. Their work therefore takes no virtual time, and ends in a repeatable order.
+"""
+
+from __future__ import annotations
+
+import re
+import threading
+from collections.abc import Callable
+from pathlib import Path
+
+import trio
+
+from gossipgroups.testing.threads import python_internals
+from gossipgroups.transport.network import in_asyncio
+
+TASKS = Path("/proc/self/task")
+POLL_INTERVAL = 0.0001
+"""Real seconds between checks of a thread that is working."""
+ADVICE = 'mock it, or run the program with backend="threads"'
+
+
+class RealThreads(trio.abc.Instrument):
+    """The threads that the async programs of one trio run use. `abort` fails that run with a reason."""
+
+    def __init__(self, abort: Callable[[str], None]) -> None:
+        self.warning: str | None = None
+        self.awaited: threading.Thread | None = None
+        """The thread that is keeping the run waiting."""
+        self.has_given_up = False
+        self._abort = abort
+        self._held = python_internals.new_lock()  # for sleeping, because `time.sleep` may be simulated
+        self._held.acquire()
+        self._threads: dict[threading.Thread, None] = {}
+        self._states: dict[threading.Thread, list[bytes]] = {}
+
+    def add(self, thread: threading.Thread) -> None:
+        """Wait for a thread from now on."""
+        if TASKS.exists():
+            self._threads[thread] = None
+            if trio.lowlevel.in_trio_run():
+                trio.lowlevel.add_instrument(self)
+
+    def after_task_step(self, task: trio.lowlevel.Task) -> None:
+        """Wait after the step of a trio program. `VirtualLoop` does so after each callback."""
+        if task.context.get(in_asyncio) is False:
+            self.wait_until_idle()
+
+    def wait_until_idle(self) -> None:
+        """Block until all threads have ended or are asleep."""
+        while self._threads and not self.has_given_up:
+            before, self._states = self._states, {each: _state_of(each) for each in list(self._threads)}
+            busy = [thread for thread, state in self._states.items() if state and state[0] != b"S"]
+            if busy:
+                self.awaited = busy[0]
+                self._held.acquire(timeout=POLL_INTERVAL)
+            # A thread that waits for the GIL is asleep too, but each reading releases the GIL and wakes it.
+            elif self._states == before and len(before) == len(self._threads):
+                break
+            else:
+                self._on_change()
+        self.awaited = None
+
+    def on_timed_wait(self, thread: threading.Thread) -> None:
+        """Note that a thread's timer runs in real time, so that its work may never be done."""
+        if thread in self._threads:
+            self.warning = f"thread {thread.name!r} of an async program waits in real time; {ADVICE}"
+
+    def check_wake_up(self, *, is_expected: bool) -> None:
+        """Abort the run if the calling thread, which wakes a program, has raced the virtual clock."""
+        if not is_expected or threading.current_thread() not in self._threads:
+            self._abort(
+                f"cannot wait for thread {threading.current_thread().name!r}, which woke an asyncio program: "
+                f"it waited in real time, was started outside the program, or is not on Linux; {ADVICE}"
+            )
+
+    def _on_change(self) -> None:
+        for thread, state in self._states.items():
+            if not state:
+                del self._threads[thread]
+            elif python_internals.is_in_timed_wait(thread):
+                self.on_timed_wait(thread)
+
+
+def _state_of(thread: threading.Thread) -> list[bytes]:
+    """Return a thread's scheduling state and its numbers of context switches, or nothing if it has ended."""
+    try:
+        status = (TASKS / f"{thread.native_id}/status").read_bytes()
+    except (FileNotFoundError, ProcessLookupError):
+        return []
+    return re.findall(rb"(?:\nState|switches):\s+(\w+)", status)

@@ -1,0 +1,289 @@
+"""Programs see one virtual time in every back end, and can neither stop it nor race it unnoticed."""
+
+# A lambda looks its function up during the simulation.
+# ruff: noqa: PLW0108
+
+from __future__ import annotations
+
+import asyncio
+import gc
+import queue
+import threading
+import time
+from contextlib import suppress
+from dataclasses import dataclass, field
+from datetime import UTC, date, datetime
+from types import SimpleNamespace
+
+import pytest
+import trio
+
+from gossipgroups.testing import NotSimulated, Schedule, SimulatedNetwork
+from gossipgroups.testing.real_threads import TASKS
+from gossipgroups.testing.threads import turns
+
+SLEEPS = {"trio": trio.sleep, "asyncio": asyncio.sleep}
+EPOCH = 1_700_000_000
+async_backends = pytest.mark.parametrize("backend", SLEEPS)
+all_backends = pytest.mark.parametrize("backend", [*SLEEPS, "threads"])
+linux_only = pytest.mark.skipif(not TASKS.exists(), reason="needs the thread states of Linux")
+
+
+def play(program, backend, hosts=("alpha",), within=100, seed=0, **checks):
+    Schedule(hosts, seed=seed).play(program, backend=backend, within=within, **checks)
+
+
+def result_after(seconds, function, backend):
+    results = []
+
+    async def program(host):
+        await SLEEPS[backend](seconds)
+        results.append(function())
+
+    def blocking(host):
+        time.sleep(seconds)
+        results.append(function())
+
+    play(blocking if backend == "threads" else program, backend)
+    return results[0]
+
+
+# Clocks.
+
+
+@dataclass
+class Record:
+    created: float = field(default_factory=time.time)
+    day: datetime = field(default_factory=datetime.now)
+
+
+class Slotted:
+    __slots__ = ("clock",)
+    shared = time.time
+
+    def __init__(self):
+        self.clock = time.time
+
+
+SLOTTED = Slotted()
+WALL_CLOCKS = {
+    "time": lambda: time.time_ns() / 1e9,
+    "monotonic": lambda: EPOCH + time.monotonic(),
+    "by id": lambda: time.clock_gettime(time.CLOCK_REALTIME),
+    "now": lambda: datetime.now(tz=UTC).timestamp(),
+    "today": lambda: datetime.today().timestamp(),
+    "default": lambda clock=time.time: clock(),
+    "keyword default": lambda *, clock=time.time: clock(),
+    "factory": lambda: Record().created,
+    "method as factory": lambda: Record().day.timestamp(),
+    "class attribute": lambda: Slotted.shared(),
+    "slot": lambda: SLOTTED.clock(),
+}
+
+
+def read_clocks():
+    return {name: read() for name, read in WALL_CLOCKS.items()}
+
+
+@all_backends
+def test_every_clock_is_virtual_in_a_program_and_real_afterwards(backend):
+    assert result_after(30, read_clocks, backend) == dict.fromkeys(WALL_CLOCKS, EPOCH + 30)
+    assert result_after(30, date.today, backend) == date.fromtimestamp(EPOCH + 30)
+    assert result_after(30, lambda: type(datetime.now()), backend) is datetime
+    assert WALL_CLOCKS["default"].__defaults__ == (time.time,) == (SLOTTED.clock,) == (Slotted.shared,)
+    assert type(datetime.now) is type(time.time) is type(len)
+
+
+@pytest.mark.parametrize("generation", [None, 1])
+def test_clock_that_is_saved_between_plays_is_virtual(generation):
+    result_after(0, int, "trio")
+    cache = SimpleNamespace(clock=time.monotonic)
+    if generation is not None:
+        gc.collect(generation)
+    assert result_after(30, lambda: cache.clock(), "trio") == 30
+
+
+@all_backends
+def test_repeated_play_does_not_search_the_heap_again(backend, monkeypatch):
+    for _ in range(2):
+        result_after(0, int, backend)
+    monkeypatch.delattr(gc, "get_referrers")
+    assert result_after(30, WALL_CLOCKS["default"], backend) == EPOCH + 30
+
+
+@async_backends
+def test_check_reads_the_programs_time(backend):
+    play(lambda host: SLEEPS[backend](1000), backend, after_calm=lambda up: time.time() == EPOCH + 105)
+
+
+async def test_program_has_its_hosts_clock_and_the_test_has_the_real_one(autojump_clock):
+    async def program():
+        await trio.sleep(5)
+        return datetime.now(UTC).timestamp()
+
+    began = time.time()
+    with SimulatedNetwork(hosts=["alpha"]) as network:
+        network.set_clock_offset("alpha", 100)
+        assert await network.run("alpha", program) == EPOCH + 105
+        assert began <= datetime.now(UTC).timestamp() + 0.001 < began + 600
+
+
+def test_real_wait_in_an_async_program_still_times_out():
+    with pytest.raises(queue.Empty):
+        result_after(0, lambda: queue.Queue().get(timeout=0.001), "asyncio")
+
+
+# Loops.
+
+
+@all_backends
+def test_loop_that_runs_until_a_deadline_is_exceeded_ends(backend):
+    def wait():
+        while not time.monotonic() > 2:
+            with suppress(queue.Empty):
+                queue.Queue().get(timeout=0)
+        return time.monotonic()
+
+    assert result_after(2, wait, backend) == pytest.approx(2, abs=0.001)
+
+
+@async_backends
+def test_polling_lets_time_pass(backend, monkeypatch):
+    monkeypatch.setattr(turns, "FREE_ROUNDS", 100)
+    ended_at = []
+
+    async def program(host):
+        while time.monotonic() < 3:
+            await SLEEPS[backend](0)
+        ended_at.append(time.monotonic())
+
+    play(program, backend)
+    assert ended_at == [pytest.approx(3, abs=0.1)]
+
+
+def test_timer_that_rearms_itself_for_now_lets_time_pass(monkeypatch):
+    monkeypatch.setattr(turns, "FREE_ROUNDS", 100)
+
+    def rearm():
+        asyncio.get_running_loop().call_later(0, rearm)
+
+    async def program(host):
+        rearm()
+        await asyncio.sleep(1000)
+
+    play(program, "asyncio", within=0, after_calm=lambda up: up)
+
+
+def spin():
+    while True:
+        pass
+
+
+@async_backends
+def test_loop_that_never_waits_aborts_the_run_even_if_it_is_caught(backend, monkeypatch):
+    monkeypatch.setattr(turns, "STALL_TIMEOUT", 0.2)
+
+    async def program(host):
+        with suppress(BaseException):
+            spin()
+
+    with pytest.raises(NotSimulated, match=r"(?s)stood still.*in spin"):
+        play(program, backend, hosts=("alpha", "beta"))
+
+
+async def test_without_a_schedule_a_stall_ends_every_program(autojump_clock, monkeypatch):
+    monkeypatch.setattr(turns, "STALL_TIMEOUT", 0.2)
+
+    async def expect_abort(program):
+        with pytest.raises(NotSimulated, match="in spin"):
+            await network.run("alpha", program)
+
+    async def stall():
+        await trio.sleep(1)
+        spin()
+
+    with SimulatedNetwork(hosts=["alpha"]) as network:
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(expect_abort, trio.sleep_forever)
+            nursery.start_soon(expect_abort, stall)
+
+
+# The threads of async programs.
+
+
+def work():
+    sum(range(200_000))
+    return time.monotonic()
+
+
+async def in_thread(function):
+    loop = asyncio.get_running_loop()
+    future = loop.create_future()
+    threading.Thread(target=lambda: loop.call_soon_threadsafe(future.set_result, function())).start()
+    return await future
+
+
+@linux_only
+@async_backends
+def test_work_in_a_thread_takes_no_virtual_time(backend):
+    times = []
+
+    async def program(host):
+        for _ in range(3):
+            times.append(await (trio.to_thread.run_sync if backend == "trio" else in_thread)(work))
+            await SLEEPS[backend](1)
+
+    for _ in range(2):  # trio reuses its thread
+        play(program, backend)
+    assert times == [0, 1, 2] * 2
+
+
+@linux_only
+def test_thread_that_never_waits_aborts_the_run(monkeypatch):
+    monkeypatch.setattr(turns, "STALL_TIMEOUT", 0.2)
+    ended = threading.Event()
+
+    def keep_busy():
+        while not ended.is_set():
+            pass
+
+    thread = threading.Thread(target=keep_busy)
+    try:
+        with pytest.raises(NotSimulated, match=r"(?s)stood still.*in keep_busy"):
+            result_after(0, lambda: thread.start(), "asyncio")
+    finally:
+        ended.set()
+        thread.join()
+
+
+@linux_only
+@pytest.mark.parametrize("wait", [lambda ended: ended.wait(600), lambda ended: time.sleep(0.001)])
+def test_thread_with_a_real_timer_is_named(wait):
+    ended = threading.Event()
+    thread = threading.Thread(target=wait, args=[ended], name="ticker")
+    with pytest.warns(RuntimeWarning, match="thread 'ticker' of an async program waits in real time"):
+        result_after(0, lambda: thread.start(), "trio")
+    ended.set()
+    thread.join()
+
+
+@pytest.mark.parametrize("is_the_programs", [True, False])
+def test_thread_that_wakes_a_program_by_itself_is_refused(is_the_programs):
+    loops, released = [], threading.Event()
+    thread = threading.Thread(
+        target=lambda: released.wait() and loops[0].call_soon_threadsafe(int), name="late"
+    )
+
+    def release(up=None):
+        released.set()
+        thread.join()
+
+    async def program(host):
+        loops.append(asyncio.get_running_loop())
+        (thread.start if is_the_programs else release)()
+        await asyncio.sleep(1000)
+
+    if not is_the_programs:
+        thread.start()
+    with pytest.raises(NotSimulated, match="cannot wait for thread 'late'"):
+        play(program, "asyncio", ready=release)
