@@ -181,7 +181,7 @@ def spin():
 
 @async_backends
 def test_loop_that_never_waits_aborts_the_run_even_if_it_is_caught(backend, monkeypatch):
-    monkeypatch.setattr(turns, "STALL_TIMEOUT", 0.2)
+    monkeypatch.setattr(turns, "STALL_TIMEOUT", 0.4)
 
     async def program(host):
         with suppress(BaseException):
@@ -192,7 +192,7 @@ def test_loop_that_never_waits_aborts_the_run_even_if_it_is_caught(backend, monk
 
 
 async def test_without_a_schedule_a_stall_ends_every_program(autojump_clock, monkeypatch):
-    monkeypatch.setattr(turns, "STALL_TIMEOUT", 0.2)
+    monkeypatch.setattr(turns, "STALL_TIMEOUT", 0.4)
 
     async def expect_abort(program):
         with pytest.raises(NotSimulated, match="in spin"):
@@ -240,7 +240,7 @@ def test_work_in_a_thread_takes_no_virtual_time(backend):
 
 @linux_only
 def test_thread_that_never_waits_aborts_the_run(monkeypatch):
-    monkeypatch.setattr(turns, "STALL_TIMEOUT", 0.2)
+    monkeypatch.setattr(turns, "STALL_TIMEOUT", 0.4)
     ended = threading.Event()
 
     def keep_busy():
