@@ -13,6 +13,7 @@ from __future__ import annotations
 
 from collections.abc import Collection, Sequence
 from dataclasses import dataclass
+from functools import cache
 from itertools import product
 
 from hypothesis import Phase, settings
@@ -35,8 +36,11 @@ from gossipgroups.testing.steps import (
     Wait,
 )
 
-WAITS = (0.0, 1.0, 0.1, 5.0, 20.0)
-"""Delays after a step, in seconds: within a probe period, within a suspicion timeout, and past removal."""
+WAITS = ((0, 0), (1, 1), (0.1, 1), (5, 1), (20, 1), (0, 0.1), (10, 1), (0, 10))
+"""Ranges of the delay after a step, each as its start and width in seconds. They fall within a handover, a
+probe period and a suspicion timeout, and past removal."""
+FIRST_WAITS = ((0, 1), (0, 10))
+"""Ranges of the delay before the first step, which would otherwise meet the program's timers in one phase."""
 FAULTS: tuple[type[Step], ...] = (Crash, Stop, Partition, Cut, Pause, BadLines)
 """The default fault types for `schedules`."""
 ALL_FAULTS: tuple[type[Step], ...] = (*FAULTS, Busy)
@@ -86,13 +90,31 @@ def schedules(
     kinds = [_steps_of(kind, targets, hosts) for kind in ALL_FAULTS if kind in faults]
     step = st.one_of([*kinds, *([] if also is None else [also])])
     # Built once, because hypothesis validates every new strategy recursively before drawing from it.
-    return _schedules(tuple(hosts), st.tuples(step, st.booleans(), st.sampled_from(WAITS)), most)
+    return _schedules(tuple(hosts), st.tuples(step, st.booleans(), _delays(WAITS)), most)
+
+
+@cache
+def _delays(ranges: tuple[tuple[float, float], ...]) -> st.SearchStrategy[float]:
+    """Return a strategy that draws a range and three decimal digits of a position in it, as one choice.
+
+    Hypothesis shrinks an integer by clearing its high bits. These hold the last digits, so that 5.437 shrinks
+    to 5.43, 5.4 and 5. The number of ranges must therefore be a power of two.
+    """
+
+    def decode(choice: int) -> float:
+        digits, index = divmod(choice, len(ranges))
+        start, width = ranges[index]
+        fraction = sum((digits >> 4 * place & 15) * 10 // 16 / 10 ** (place + 1) for place in range(3))
+        return float(round(start + width * fraction, 4))
+
+    return st.integers(0, len(ranges) * 16**3 - 1).map(decode)
 
 
 @st.composite
 def _schedules(
     draw: st.DrawFn, hosts: tuple[str, ...], entries: st.SearchStrategy[tuple[Step, bool, float]], most: int
 ) -> Schedule:
+    delay = draw(_delays(FIRST_WAITS))
     steps: list[Step] = []
     recoveries: list[Step] = []
     for step, should_recover, seconds in draw(st.lists(entries, max_size=min(most, drawing.most))):
@@ -101,7 +123,7 @@ def _schedules(
             recoveries.append(recovery)
         if should_recover and recoveries:  # the oldest first, so that faults overlap
             steps += [recoveries.pop(0), *_wait(seconds)]
-    return Schedule(hosts, tuple(steps), draw(st.integers(0, 2**16)))
+    return Schedule(hosts, (*_wait(delay), *steps) if steps else (), draw(st.integers(0, 2**16)))
 
 
 def _validate(hosts: object, faults: object, spare: Collection[str], also: object) -> None:

@@ -6,6 +6,7 @@ import asyncio
 import logging
 import os
 import random
+import re
 import subprocess
 import sys
 from collections.abc import Callable
@@ -218,6 +219,20 @@ def test_single_fault_schedules_can_include_a_restart() -> None:
         schedules(HOSTS, most=1), lambda schedule: any(isinstance(step, Start) for step in schedule.steps)
     )
     assert found.steps[1:] == (Start("one"),)
+
+
+@pytest.mark.usefixtures("untraced_test")
+@pytest.mark.parametrize("index", [0, 1])
+def test_steps_fall_between_round_times_and_shrink_to_the_fewest_digits(index: int) -> None:
+    def delay(schedule: Schedule) -> float:
+        """Return the wait before the first fault, or before the second."""
+        text = repr(schedule).split("Stop")
+        waits = re.findall(r"Wait\((.*)\)", text[index]) if len(text) > index + 1 else []
+        return float(waits[0]) if waits else 0
+
+    strategy = schedules(HOSTS, faults=[Stop], most=2)
+    found = find(strategy, lambda schedule: 0.02 < delay(schedule) % 0.1 < 0.08, random=random.Random(0))
+    assert delay(found) == round(delay(found), 2)
 
 
 @pytest.mark.parametrize(
