@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import logging
-import random
 import sys
 import traceback
 from collections.abc import Callable, Iterator
@@ -37,7 +36,7 @@ def simulate(
     on_second: Callable[[], None] | None = None,
 ) -> Result:
     """Run a scenario with `program`, or the built-in workload. `on_second` is called every virtual second."""
-    with _isolated(seed), ScenarioNetwork(scenario, seed) as network:
+    with _silenced(), ScenarioNetwork(scenario, seed) as network:
         function, backend = (partial(workload, scenario), "trio") if program is None else program.load()
         observer = Observer(scenario, seed, network.traffic, is_custom=program is not None, record=record)
         run = runner_of(network, backend)
@@ -74,17 +73,15 @@ def _format_traceback(error: BaseException) -> str:
 
 
 @contextmanager
-def _isolated(seed: int) -> Iterator[None]:
-    """Seed the global RNG, and keep a program's output and the expected warnings out of the summary."""
-    logger, handler, state = logging.getLogger("gossipgroups"), logging.NullHandler(), random.getstate()
+def _silenced() -> Iterator[None]:
+    """Keep a program's output and the expected warnings out of the summary."""
+    logger, handler = logging.getLogger("gossipgroups"), logging.NullHandler()
     propagated, logger.propagate = logger.propagate, False
     logger.addHandler(handler)
-    random.seed(seed)
     try:
         with redirect_stdout(sys.stderr):
             yield
     finally:
-        random.setstate(state)
         logger.removeHandler(handler)
         logger.propagate = propagated
 

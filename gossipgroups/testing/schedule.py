@@ -7,10 +7,12 @@ from __future__ import annotations
 
 import asyncio
 import os
+import random
 import threading
 import warnings
 from collections import Counter
 from collections.abc import Awaitable, Callable
+from contextlib import ExitStack
 from contextvars import copy_context
 from dataclasses import dataclass, field
 from functools import partial
@@ -183,11 +185,13 @@ def runner_of(network: SimulatedNetwork, backend: str) -> Callable[..., Awaitabl
 
 
 def run_in_virtual_time(seed: int, main: Callable[[], Awaitable[None]]) -> None:
-    """Run `main` in a new trio run, whose clock starts at 0 and whose task order follows from `seed`."""
+    """Run `main` in a new trio run, whose clock starts at 0. `seed` fixes the task order and `random`."""
     # Imported lazily because it imports pytest, which simulations do not need.
     from trio.testing import MockClock  # noqa: PLC0415
 
-    with seeded_scheduler(seed):
+    with seeded_scheduler(seed), ExitStack() as cleanup:
+        cleanup.callback(random.setstate, random.getstate())
+        random.seed(seed)
         # Created lazily, because in trio 0.29 a new clock reconfigures the caller's run.
         _outside_event_loop(lambda: trio.run(main, clock=MockClock(autojump_threshold=0)))
 

@@ -442,3 +442,17 @@ def test_ready_check_that_never_passes_fails_before_any_step() -> None:
 def test_wait_for_readiness_must_be_bounded(seconds: float) -> None:
     with pytest.raises(InvalidValue, match="'ready_within' must be a finite number"):
         Schedule(HOSTS).play(Group("trio").program, ready=lambda up: False, ready_within=seconds)
+
+
+def test_seed_determines_the_random_module_only_during_play() -> None:
+    drawn = []
+
+    async def program(host: str) -> None:
+        drawn.append(random.random())
+
+    for seed in (1, 1, 2):
+        random.random()
+        state = random.getstate()
+        Schedule(("one",), seed=seed).play(program, within=0)
+        assert random.getstate() == state
+    assert drawn[0] == drawn[1] != drawn[2]
