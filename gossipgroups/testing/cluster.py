@@ -180,6 +180,7 @@ class Cluster:
         always: Check | None,
         after_calm: Check | None,
         within: float,
+        final: Check | None = None,
         ready: Check | None = None,
         ready_within: float = READY_TIMEOUT,
     ) -> None:
@@ -187,6 +188,7 @@ class Cluster:
 
         A number in `actions` is a delay in seconds.
         """
+        survivors: set[str] = set()
 
         async def script() -> None:
             for host in self._hosts:
@@ -207,8 +209,15 @@ class Cluster:
             if after_calm is not None and self._finished.issuperset(self._hosts):
                 self.unchecked = self._hosts
             self.note("end of the schedule")
+            survivors.update(self.up)
 
         await self.run(script)
+        if final is not None:
+            try:
+                self._check(final, frozenset(survivors))
+            except BaseException as error:
+                self.recorder.failure(None, error)
+                raise
 
     async def run(self, script: Callable[[], Awaitable[object]]) -> None:
         """Run `script`, which starts programs and applies faults, and then stop all programs."""
@@ -372,14 +381,15 @@ class Cluster:
                 error.add_note(f"the check still failed {within:g} s after the faults were cleared")
                 raise
 
-    def _check(self, check: Check) -> None:
-        result = check(self.up)
+    def _check(self, check: Check, up: frozenset[str] | None = None) -> None:
+        up = self.up if up is None else up
+        result = check(up)
         if inspect.iscoroutine(result):
             result.close()
             raise InvalidValue(f"the check {_name(check)} is async; make it a synchronous function")
         if result is not None and not result:
-            up = ", ".join(sorted(self.up)) or "none"
-            raise AssertionError(f"{_name(check)} does not hold; running: {up}")
+            hosts = ", ".join(sorted(up)) or "none"
+            raise AssertionError(f"{_name(check)} does not hold; running: {hosts}")
 
 
 def _reached_no_seed(error: Exception) -> bool:

@@ -43,12 +43,13 @@ class Schedule:
     steps: tuple[Step, ...] = ()
     seed: int = 0
 
-    def play(
+    def play(  # noqa: PLR0913  (keyword options)
         self,
         program: Program,
         *,
         always: Check | None = None,
         after_calm: Check | None = None,
+        final: Check | None = None,
         within: float | None = None,
         backend: Literal["trio", "asyncio", "threads"] = "trio",
         ready: Check | None = None,
@@ -63,12 +64,14 @@ class Schedule:
         - `always`: an invariant, checked every 0.1 s from the first step onwards.
         - `after_calm`: a check that must pass `within` seconds after the faults were cleared and all stopped
           programs exited. The run then ends. The default is the worst-case recovery time with `Config.lan()`.
+        - `final`: a check of the whole run, called after all programs have exited. It receives the hosts
+          that were running until then.
         - `backend`: the library that an async program uses, or "threads" for a blocking function.
         - `ready`: a check that must pass before the first step. It is tried from 5 s after the start, for up
           to `ready_within` seconds.
         - `html`: a file to which a failure writes its whole history as a page.
 
-        All checks receive the set of running hosts. A check fails by raising `AssertionError` or by
+        The other checks receive the set of running hosts. A check fails by raising `AssertionError` or by
         returning a falsy value other than `None`. A `RuntimeWarning` reports programs that exited too early
         to be checked.
 
@@ -85,7 +88,7 @@ class Schedule:
             played.count += 1
             played.latest = self
             actions = [step.seconds if isinstance(step, Wait) else step for step in self.steps]
-            checks = {"always": always, "after_calm": after_calm, "ready": ready}
+            checks = {"always": always, "after_calm": after_calm, "final": final, "ready": ready}
             play = partial(cluster.play, actions, **checks, within=within, ready_within=ready_within)
             try:
                 run_in_virtual_time(self.seed, play)
