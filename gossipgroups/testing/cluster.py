@@ -18,6 +18,7 @@ from gossipgroups.testing.history import Fault, Note
 from gossipgroups.testing.medium import Line
 from gossipgroups.testing.network import SimulatedNetwork
 from gossipgroups.testing.recorder import ProcessRecorder, Recorder
+from gossipgroups.testing.stacks import describe_waits
 from gossipgroups.testing.timeline import timeline
 
 __tracebackhide__ = True  # pytest shows the program's and the check's frames
@@ -79,6 +80,8 @@ class Cluster:
         """Set once a host's latest program has exited, which is shortly after it is stopped."""
         self._stopped: dict[str, trio.Event] = {}
         """The exit event of each host's last stopped program, unless a crash cut its cleanup short."""
+        self._tasks: dict[str, trio.lowlevel.Task] = {}
+        """The task that runs each host's latest process."""
         self._finished: set[str] = set()
         """The hosts whose latest program has exited without being stopped."""
         self.unchecked: tuple[str, ...] = ()
@@ -316,6 +319,7 @@ class Cluster:
     def _trace(self, host: str) -> ProcessRecorder:
         """Record the process that the current task is about to start."""
         process = self.recorder.start(host)
+        self._tasks[host] = trio.lowlevel.current_task()
         if host in self._paused:
             process.change(self._paused[host])
         current_tracer.set(process)
@@ -336,7 +340,9 @@ class Cluster:
             was_paused = host in self._paused or self._resumed_at.get(host, since) > since
             if not ended.is_set() and not was_paused:
                 message = f"the program on {host} did not exit within {STOP_TIMEOUT:g} s of being cancelled"
-                self._fail_on(host, AssertionError(message))
+                error = AssertionError(message)
+                error.__notes__ = describe_waits(self._tasks[host])
+                self._fail_on(host, error)
                 self.crash(host)
                 return
 

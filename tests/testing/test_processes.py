@@ -6,7 +6,7 @@ import asyncio
 import gc
 import signal
 import sys
-from contextlib import suppress
+from contextlib import asynccontextmanager, suppress
 
 import anyio
 import pytest
@@ -104,8 +104,37 @@ def test_crash_clears_the_pause_of_a_cleanup(after_crash):
 
 @both_backends
 def test_cleanup_that_hangs_fails_the_run(backend):
-    with pytest.raises(AssertionError, match="the program on alpha did not exit within 600 s"):
+    with pytest.raises(AssertionError, match="the program on alpha did not exit within 600 s") as caught:
         play(saving_program(backend, [], 1e9), Stop("alpha"), backend=backend)
+    assert "in save\n    await library.sleep(seconds)" in "".join(caught.value.__notes__)
+
+
+@both_backends
+def test_hung_exit_shows_each_distinct_stack_of_its_host_once(backend):
+    @asynccontextmanager
+    async def connection():
+        try:
+            yield
+        finally:
+            with anyio.CancelScope(shield=True):
+                await anyio.sleep(1000)
+
+    async def work():
+        async with connection():
+            await anyio.sleep_forever()
+
+    async def program(host):
+        async with anyio.create_task_group() as tasks:
+            for _ in range(3 if host == "alpha" else 0):
+                tasks.start_soon(work)
+            await anyio.sleep_forever()
+
+    with pytest.raises(AssertionError, match="on alpha did not exit") as caught:
+        Schedule(("alpha", "beta"), (Stop("alpha"),)).play(program, backend=backend)
+    _, workers = (note for note in caught.value.__notes__ if "waits at" in note)
+    assert workers.startswith("a task (and 2 more) waits at:")
+    assert "in connection\n    await anyio.sleep(1000)" in workers
+    assert "contextlib" not in workers
 
 
 @both_backends

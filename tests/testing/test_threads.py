@@ -287,6 +287,25 @@ def test_program_that_ignores_a_stop_fails():
         play(program)
 
 
+def test_deadlocked_exit_shows_where_the_threads_wait():
+    def transfer(source, target):
+        with source:
+            time.sleep(0.1)
+            target.acquire()
+
+    def program(host):
+        locks = threading.Lock(), threading.Lock()
+        threading.Thread(target=transfer, args=locks, name="debit").start()
+        threading.Thread(target=transfer, args=locks[::-1], name="credit").start()
+        forever()
+
+    with pytest.raises(AssertionError, match="did not exit") as caught:
+        play(program)
+    stacks = caught.value.__notes__[0]
+    assert stacks.startswith("thread 'debit' (and 1 more) waits at:")
+    assert stacks.endswith("in transfer\n    target.acquire()")
+
+
 def test_exit_waits_for_threads_then_runs_handlers_in_reverse_order():
     records = []
 
