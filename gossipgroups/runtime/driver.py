@@ -178,6 +178,8 @@ class NodeDriver:
                     case JobCall():
                         self._execute_job_call(call)
                     case AskCall() | OwnerCall() | Reply():
+                        if self._publisher.tracer is not None and not isinstance(call, Reply):
+                            self._publisher.tracer.asked(call)
                         self._message_table().execute(call, trio.current_time())
                         self._turns.request(trio.current_time())
                     case Stop():

@@ -44,6 +44,15 @@ class KeyFailure(Note):
 
 
 @dataclass(frozen=True, slots=True)
+class AskFailure(Note):
+    """A call of `ask` or `ask_owner` on `host` raised, or a member that it asked returned no value."""
+
+    group: str = ""
+    outcome: str = ""
+    """One of the outcomes of `Replies.failed` and `AskFailed`, or the name of another exception."""
+
+
+@dataclass(frozen=True, slots=True)
 class ProcessChange:
     """A host's program changed its status. An exit or a crash also empties the host's views."""
 
