@@ -43,7 +43,7 @@ Does a 3 s pause evict a node with this setting, in any of 20 runs?
 For how long are shards idle, or run twice, during a partition?
   {command} --nodes 12 --shards 64 --cut 4:60s --html run.html
 What does a rolling restart do to my own program?
-  {command} --restart all --program my_agent:main --backend asyncio
+  {command} --restart all --program my_agent:main
 
 \b
 A FAULT is TARGET[:DURATION][@TIME], such as zone3:60s or 10%@2m.
@@ -92,7 +92,7 @@ def make_command(name: str, invocation: str, simulate: Simulate) -> click.Comman
     @click.option(
         "--backend",
         type=click.Choice(["trio", "asyncio", "threads"], case_sensitive=False),
-        help="What --program uses.  [default: trio if it is async, otherwise threads]",
+        help="What --program uses.  [default: detected]",
     )
     @click.option(
         "--runs",

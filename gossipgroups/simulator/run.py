@@ -7,7 +7,7 @@ import sys
 import traceback
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, redirect_stdout
-from dataclasses import asdict
+from dataclasses import asdict, replace
 from functools import partial
 
 import trio
@@ -23,7 +23,7 @@ from gossipgroups.testing import NotSimulated
 from gossipgroups.testing.cluster import Cluster
 from gossipgroups.testing.schedule import run_in_virtual_time, runner_of
 
-WRONG_BACKEND = ("no running event loop", "requires trio", "awaited in asyncio")
+WRONG_BACKEND = ("no running event loop", "requires trio", "awaited in asyncio", "unrecognized yield")
 """Parts of the errors that a program raises in the wrong async library."""
 
 
@@ -54,6 +54,10 @@ def simulate(
         and any(text in result.traceback for text in WRONG_BACKEND)
     ):
         other = "asyncio" if backend == "trio" else "trio"
+        if program is not None and program.backend is None:  # the guess was wrong
+            return simulate(
+                scenario, seed, replace(program, backend=other), record=record, on_second=on_second
+            )
         raise NotSimulated(f"it seems to use {other}; pass --backend {other}\n{result.traceback.rstrip()}")
     if program is not None:
         result.warnings = list(_warnings(scenario, network, observer, result))

@@ -251,12 +251,24 @@ def test_misleading_runs_are_flagged(flags: str, warning: str) -> None:
 
 
 @pytest.mark.parametrize(
-    ("flags", "backend"), [("in_asyncio", "asyncio"), ("in_trio --backend asyncio", "trio")]
+    ("flags", "backend"), [("in_asyncio --backend trio", "asyncio"), ("in_trio --backend asyncio", "trio")]
 )
 def test_wrong_back_end_gives_advice_instead_of_figures(flags: str, backend: str) -> None:
     result = invoke(f"--nodes 2 --duration 1s --program {AGENTS}:{flags}")
     assert (result.exit_code, result.stdout) == (1, "")
     assert f"pass --backend {backend}\n" in result.stderr
+
+
+def test_asyncio_program_is_recognised_by_its_failure_in_trio() -> None:
+    found = report(f"--nodes 2 --duration 1s --program {AGENTS}:in_asyncio")
+    assert (found["group"], found["exceptions"]) == ("readers", [])
+
+
+def test_asyncio_program_is_recognised_by_its_imports_and_runs_once(tmp_path: Path) -> None:
+    file = tmp_path / "asyncio_agent.py"
+    file.write_text("import asyncio\nasync def main():\n    print('starting')\n    await asyncio.sleep(99)")
+    result = invoke(f"--nodes 1 --duration 1s --program {file}:main")
+    assert (result.exit_code, result.stderr.count("starting")) == (0, 1)
 
 
 def test_program_file_that_starts_on_import_is_refused(tmp_path: Path) -> None:
