@@ -226,6 +226,32 @@ def test_vote_for_a_ticket_does_not_cover_a_shard_that_was_claimed_later():
     assert "fewer than 2 processes vote" in claimant.obstacle
 
 
+def step_with_votes(claimant, *fences):
+    """Step with one voter for each fence, which repeats the current ticket. Return the running shards."""
+    for _ in range(3):
+        vote = Claim(claimant.claim.arguments, votes=claimant.claim.ticket)
+        votes = [Participant(b"%d" % n, 0.0, vote._replace(fence=fence)) for n, fence in enumerate(fences)]
+        claimant.step(votes, CANDIDATE._replace(busy=claimant.claim.running), 20.0)
+    return claimant.claim.running
+
+
+@pytest.mark.parametrize(("size", "quorum"), [(2, 2), (3, 2), (4, 3)])
+def test_lease_needs_more_than_half_of_the_votes(size, quorum):
+    job = Job("g", b"", None, Majority(of=size))
+    claimant = MajorityClaimant(job, job.majority, b"own", 1.0, 1, 0.0)
+    for others in range(quorum):
+        step_with_votes(claimant, *[0] * others)
+        assert step_with_votes(claimant, *[claimant.claim.fence] * others) == (1 + others == quorum)
+
+
+def test_shard_starts_only_once_a_majority_knows_its_token():
+    claimant = voter()
+    assert step_with_votes(claimant, 0, 0) == 0
+    token = claimant.tokens[0].value
+    assert step_with_votes(claimant, token - 1, token - 1) == 0
+    assert step_with_votes(claimant, token - 1, token) == 0b11
+
+
 def test_too_many_participants_are_reported():
     claimant = voter()
     claimant.step([peer(VOTED, name) for name in (b"a", b"b", b"c")], CANDIDATE, 20.0)

@@ -150,6 +150,29 @@ def test_losing_concurrent_join_is_refused() -> None:
     assert isinstance(refused.error, MemberAlreadyJoined)
 
 
+def test_join_is_unconverged_if_its_id_was_contested_by_a_dead_node() -> None:
+    queue = Queue(EXISTS)
+    number = queue.operations.submit(Join("g", "a", NOTHING))
+    assert queue.run() == [Applied(number)]
+    queue.merge(a_record("g", "a", OTHER, clock=9))
+    queue.operations.reported("g", True)
+    assert queue.run() == []
+    queue.merge(a_node(OTHER, 0, Status.DEAD))
+    assert queue.run() == [Done(number, False)], "the view that converged did not have this member"
+    assert queue.state.views["g"]["a"].node_id == an_id(ME)
+
+
+@pytest.mark.parametrize("leave", [Leave("g", "a", own=True), LeaveAll("a")])
+def test_own_leave_keeps_the_member_that_took_over_its_id(leave: Leave | LeaveAll) -> None:
+    queue = Queue(EXISTS)
+    queue.operations.submit(Join("g", "a", NOTHING))
+    queue.run()
+    queue.merge(successor := a_record("g", "a", OTHER, clock=9))
+    number = queue.operations.submit(leave)
+    assert Applied(number) in queue.run()
+    assert queue.state.views["g"] == {"a": successor}
+
+
 def test_withdrawn_join_does_not_conflict_with_later_owner() -> None:
     queue = Queue(EXISTS)
     queue.operations.submit(Join("g", "a", NOTHING))

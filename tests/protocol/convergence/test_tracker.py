@@ -140,6 +140,22 @@ def test_live_set_change_restarts_convergence_of_groups_with_pending_events() ->
     assert not node.has_converged("g")
 
 
+def test_acks_from_an_older_live_set_do_not_count() -> None:
+    """Bits are positions in the live set, so node 2 would inherit the acknowledgement of node 1."""
+    cluster = Cluster(3)
+    cluster.update("g", 5)
+    node, live = cluster.nodes[0], cluster.live[0]
+    old = live.digest
+    node.receive(old, _entry(node, "g", 0, 0b010), 0.0)
+    live.remove(an_id(1))
+    assert "g" not in node.close_converged()
+    node.live_changed((), 0.0)
+    node.receive(old, _entry(node, "g", 0, 0b010), 0.0)
+    assert "g" not in node.close_converged()
+    node.receive(live.digest, _entry(node, "g", 0, 0b10), 0.0)
+    assert "g" in node.close_converged()
+
+
 def _entry(node: ConvergenceTracker, scope: Scope, stamp: int, bits: int) -> Entry:
     return Entry(scope, node[scope].stamp + stamp, node[scope].digest, bytes((bits,)))
 
