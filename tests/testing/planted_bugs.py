@@ -18,9 +18,11 @@ from gossipgroups import (
     MemberJoinedGroup,
     MemberLeftGroup,
     NodeSuspected,
+    fencing_token,
     get_coordinator,
     open_coordinator,
     owner,
+    run_in_one,
     start_shards,
 )
 
@@ -297,3 +299,58 @@ def callback_race(schedule, buggy):
                             polls[peer] += 1
 
     schedule.play(monitor, backend="threads", within=10)
+
+
+def _play_single_job(schedule, job, final):
+    async def program(host):
+        async with get_coordinator(URL, host) as coordinator:
+            await coordinator.join_group(GROUP, create=True)
+            await run_in_one(coordinator, GROUP, job, retry=True)
+
+    schedule.play(program, backend="asyncio", final=final, within=5)
+
+
+def lost_update(schedule, buggy):
+    """A job copies a log to a table. The bug commits its offset first, so a handover skips an update."""
+    offset, table = 0, set()
+
+    async def copy():
+        nonlocal offset
+        while True:
+            update = offset
+            if buggy:
+                offset = update + 1
+            await asyncio.sleep(0.05)  # the write is in flight
+            table.add(update)
+            offset = max(offset, update + 1)
+            await asyncio.sleep(0.2)
+
+    def no_update_is_skipped(up):
+        return table == set(range(max(table) + 1))
+
+    _play_single_job(schedule, copy, no_update_is_skipped)
+
+
+def missing_fence(schedule, buggy):
+    """A job numbers invoices. The bug lets the store accept the write of an owner that was replaced."""
+    invoices, highest = [], 0
+
+    def check_token():
+        nonlocal highest
+        if fencing_token() < highest and not buggy:
+            raise PermissionError("a later owner has used the store")
+        highest = max(highest, fencing_token())
+
+    async def issue():
+        while True:
+            check_token()
+            number = len(invoices)
+            await asyncio.sleep(0.05)
+            check_token()
+            invoices.append(number)
+            await asyncio.sleep(0.2)
+
+    def numbers_are_unique(up):
+        return 0 < len(invoices) == len(set(invoices))
+
+    _play_single_job(schedule, issue, numbers_are_unique)

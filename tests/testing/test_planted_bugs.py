@@ -1,4 +1,4 @@
-"""The search finds nine planted application bugs, and the correct applications survive it.
+"""The search finds eleven planted application bugs, and the correct applications survive it.
 
 The test replays one short schedule for each bug. To run the searches themselves:
 
@@ -30,7 +30,15 @@ STRATEGIES = {
     "unjoined_thread": schedules(HOSTS, faults=[Crash, Stop]),
     "daemon_writer": schedules(HOSTS, faults=[Stop, Pause, Partition]),  # a crash may lose the queue
     "callback_race": schedules(HOSTS),
+    "lost_update": schedules(HOSTS),
+    "missing_fence": schedules(HOSTS),
 }
+ROLLING_RESTARTS = [
+    step
+    for delay in (0.53, 0.57, 0.61)
+    for host in HOSTS
+    for step in (Stop(host), Wait(delay), Start(host), Wait(1.2))
+]
 
 
 @pytest.mark.parametrize("name", STRATEGIES)
@@ -57,6 +65,9 @@ def search_correct(name, data):
         ("unhandled_failure", [Crash("b")], "every_job_has_a_live_worker"),
         ("expired_lease", [Pause("a"), Wait(5.0)], "all_workers_are_members"),
         ("lost_write", [Crash("a"), Crash("b"), Crash("c")], "acknowledged_orders_survive"),
+        # The stop must fall within a write, so the schedule repeats it at different phases.
+        ("lost_update", ROLLING_RESTARTS, "no_update_is_skipped"),
+        ("missing_fence", [Partition({"a"}), Partition({"b"}), Wait(20.0)], "numbers_are_unique"),
         pytest.param(
             "unjoined_thread",
             [Stop("a"), Wait(3.0), Start("a")],
