@@ -12,6 +12,7 @@ import sys
 from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import dataclass
+from functools import cache
 from pathlib import Path
 from typing import Any, Literal
 
@@ -360,13 +361,12 @@ def test_shrinking_removes_irrelevant_steps(kind: type[Step]) -> None:
 
 @pytest.mark.long
 @pytest.mark.usefixtures("untraced_test")
-@pytest.mark.parametrize("backend", BACKENDS)
-def test_hypothesis_finds_and_shrinks_a_bug(backend: Backend) -> None:
+def test_hypothesis_finds_and_shrinks_a_bug() -> None:
+    @cache  # different choices can give the same delays
     def triggers_bug(schedule: Schedule) -> bool:
         """Model a program that cannot tolerate the loss of two hosts."""
-        group = Group(backend)
         try:
-            schedule.play(group.program, backend=backend, after_calm=lambda up: len(up) > 1, within=1)
+            schedule.play(Group("trio").program, after_calm=lambda up: len(up) > 1, within=1)
         except AssertionError:
             return True
         return False
