@@ -366,3 +366,8 @@ async def test_nested_requests_get_past_the_requests_that_wait_for_them(autojump
             service.send(FIRST, [0.1, ["", FIRST]])
         await trio.sleep(2)
         assert service.outcomes == ["old"] * 60
+
+
+async def test_to_thread_and_wait_works_in_a_simulated_asyncio_program(autojump_clock):
+    with SimulatedNetwork(1, hosts=["a"]) as network:
+        assert await network.run_asyncio("a", gg.to_thread_and_wait, len, "four") == 4
