@@ -11,6 +11,7 @@ import time
 from collections.abc import Callable
 from contextlib import ExitStack
 from functools import partial
+from pkgutil import resolve_name
 from types import BuiltinFunctionType
 from typing import Any
 
@@ -56,6 +57,10 @@ class Clock(StandIn):
                 with outside():  # `date.today` reads another clock
                     return self.__wrapped__(*args, **kwargs)
         return self.__wrapped__(*args, **kwargs)
+
+    def __reduce__(self) -> tuple[Any, ...]:
+        owner, name = self.__wrapped__.__self__, self.__wrapped__.__name__
+        return (getattr, (owner, name)) if isinstance(owner, type) else (resolve_name, (f"time:{name}",))
 
 
 def _monotonic(real: object = None) -> float:
@@ -106,6 +111,7 @@ _FUNCTIONS: dict[str, Callable[..., Any]] = {
     "clock_gettime_ns": partial(_read_by_id, lambda seconds: round(seconds * 1e9)),
     **dict.fromkeys(("ctime", "gmtime", "localtime"), _convert_time),
     "strftime": _format_time,
+    "asctime": lambda real, *moment: real(*moment or [time.localtime()]),
     "sleep": _sleep,
 }
 """By their names in `time`, because they may be mocked while this is imported."""

@@ -393,6 +393,10 @@ class Cluster:
         if inspect.iscoroutine(result):
             result.close()
             raise InvalidValue(f"the check {_name(check)} is async; make it a synchronous function")
+        if inspect.isgenerator(result):
+            raise InvalidValue(
+                f"the check {_name(check)} returns a generator, which is always true; use all(…)"
+            )
         if result is not None and not result:
             hosts = ", ".join(sorted(up)) or "none"
             raise AssertionError(f"{_name(check)} does not hold; running: {hosts}")

@@ -22,6 +22,7 @@ from typing import Any
 from gossipgroups.green_threads import replace_run
 from gossipgroups.testing.patches import Patches
 from gossipgroups.testing.scheduler import START_WORKER
+from gossipgroups.testing.threads.python_internals import threads_of
 from gossipgroups.testing.threads.turns import Simulation, clock_offset, here, outside
 from gossipgroups.transport.network import KERNEL, Network, current_network
 
@@ -60,12 +61,12 @@ def _with_clock(function: Callable[[], Any]) -> Callable[[], Any]:
     simulation, offset = _simulation_of_program(), clock_offset.get()
 
     def run_with_clock() -> Any:
-        here.run, token = simulation, clock_offset.set(offset)
+        before, here.run, token = here.run, simulation, clock_offset.set(offset)
         simulation.real_threads.add(threading.current_thread())  # type: ignore[union-attr]
         try:
             return function()
         finally:
-            here.run = None
+            here.run = before
             clock_offset.reset(token)
 
     return function if simulation is None else run_with_clock
@@ -103,6 +104,13 @@ def _run(thread: threading.Thread, network: Network, run: Callable[[], None]) ->
 def _wrap_submitter(submit: Callable[..., Any], keyword: str) -> Any:
     @wraps(submit)
     def submit_on_network(self: object, /, *args: Any, **kwargs: Any) -> Any:
+        if isinstance(self, ThreadPoolExecutor) and args and (simulation := _simulation_of_program()):
+            args = (
+                _with_clock(partial(args[0], *args[1:], **kwargs)),
+            )  # its threads may be from an earlier simulation
+            kwargs = {}
+            for thread in threads_of(self):
+                simulation.real_threads.add(thread)
         if (network := current_network.get()) is not KERNEL or inheritance.users:
             if args:
                 args = (partial(_call_on, network, args[0]), *args[1:])

@@ -45,8 +45,11 @@ class RealThreads(trio.abc.Instrument):
 
     def after_task_step(self, task: trio.lowlevel.Task) -> None:
         """Wait after the step of a trio program. `VirtualLoop` does so after each callback."""
-        if task.context.get(in_asyncio) is False:
-            self.wait_until_idle()
+        try:
+            if task.context.get(in_asyncio) is False:
+                self.wait_until_idle()
+        except BaseException as error:  # such as a test's timeout; trio would discard it, and this instrument
+            self._abort(f"the simulation was interrupted by {error!r}")
 
     def wait_until_idle(self) -> None:
         """Block until all threads have ended or are asleep."""
@@ -67,6 +70,10 @@ class RealThreads(trio.abc.Instrument):
         """Note that a thread's timer runs in real time, so that its work may never be done."""
         if thread in self._threads:
             self.warning = f"thread {thread.name!r} of an async program waits in real time; {ADVICE}"
+        elif trio.lowlevel.in_trio_run():
+            self.warning = (
+                "time.sleep blocks an async program, and takes no virtual time; await a sleep instead"
+            )
 
     def check_wake_up(self, *, is_expected: bool) -> None:
         """Abort the run if the calling thread, which wakes a program, has raced the virtual clock."""

@@ -13,7 +13,8 @@ import sys
 import threading
 from collections import deque
 from collections.abc import AsyncGenerator, Callable, Coroutine, Iterator
-from contextlib import contextmanager
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import contextmanager, nullcontext
 from contextvars import Context, copy_context
 from heapq import heappop, heappush
 from itertools import chain, count
@@ -36,7 +37,7 @@ STOP_GRACE = 660.0
 It exceeds the time after which a `Stop` step fails.
 """
 NEED_REAL_TIME = (
-    *("run_in_executor", "getaddrinfo", "getnameinfo", "add_reader", "add_writer"),
+    *("getaddrinfo", "getnameinfo", "add_reader", "add_writer"),
     *("create_connection", "create_server", "create_datagram_endpoint", "create_unix_connection"),
     *("create_unix_server", "connect_read_pipe", "connect_write_pipe", "subprocess_exec", "subprocess_shell"),
     *("sock_connect", "sock_accept", "sock_recv", "sock_recv_into", "sock_recvfrom", "sock_sendall"),
@@ -142,6 +143,11 @@ class VirtualLoop(asyncio.BaseEventLoop):
                     await self._shut_down()
             finally:
                 self._unwind()
+
+    def run_in_executor(self, executor: Any, func: Callable[..., T], *args: Any) -> asyncio.Future[T]:  # type: ignore[override]
+        """Call a function in a real thread, for which the simulation waits."""
+        with nullcontext(executor) if executor else _one_thread() as pool:
+            return asyncio.wrap_future(pool.submit(func, *args), loop=self)
 
     def kill(self) -> None:
         """Run no further callbacks. `run` unwinds the tasks when it is cancelled."""
@@ -364,6 +370,15 @@ def _throw_until_finished(coroutine: Any, *, start: bool = False) -> None:
         raise
     except BaseException:  # noqa: S110 - a dead process reports nothing
         pass
+
+
+@contextmanager
+def _one_thread() -> Iterator[ThreadPoolExecutor]:
+    pool = ThreadPoolExecutor(1, "asyncio")
+    try:
+        yield pool
+    finally:
+        pool.shutdown(wait=False)
 
 
 def _refuse(name: str) -> Callable[..., Any]:

@@ -7,9 +7,11 @@ from __future__ import annotations
 
 import asyncio
 import gc
+import pickle
 import queue
 import threading
 import time
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from dataclasses import dataclass, field
 from datetime import UTC, date, datetime
@@ -18,6 +20,7 @@ from types import SimpleNamespace
 import pytest
 import trio
 
+from gossipgroups import InvalidValue
 from gossipgroups.testing import NotSimulated, Schedule, SimulatedNetwork
 from gossipgroups.testing.real_threads import TASKS
 from gossipgroups.testing.threads import turns
@@ -77,6 +80,9 @@ WALL_CLOCKS = {
     "factory": lambda: Record().created,
     "method as factory": lambda: Record().day.timestamp(),
     "class attribute": lambda: Slotted.shared(),
+    "pickled": lambda: pickle.loads(pickle.dumps(time.time))(),  # noqa: S301
+    "pickled method": lambda: pickle.loads(pickle.dumps(datetime.now))().timestamp(),  # noqa: S301
+    "text": lambda: time.mktime(time.strptime(time.asctime())),
     "slot": lambda: SLOTTED.clock(),
 }
 
@@ -287,3 +293,56 @@ def test_thread_that_wakes_a_program_by_itself_is_refused(is_the_programs):
         thread.start()
     with pytest.raises(NotSimulated, match="cannot wait for thread 'late'"):
         play(program, "asyncio", ready=release)
+
+
+@linux_only
+@pytest.mark.parametrize("is_default", [True, False])
+def test_executor_is_awaited_in_every_play(is_default):
+    async def program(host):
+        await asyncio.sleep(1)
+        times.append(await asyncio.get_running_loop().run_in_executor(None if is_default else pool, work))
+
+    times = []
+    with ThreadPoolExecutor(1) as pool:
+        for _ in range(2):
+            play(program, "asyncio")
+    assert times == [1, 1]
+
+
+# Mistakes.
+
+
+@async_backends
+def test_blocking_sleep_in_a_task_warns(backend):
+    with pytest.warns(RuntimeWarning, match="time.sleep blocks an async program"):
+        result_after(0, lambda: time.sleep(0.001), backend)
+
+
+def test_check_that_returns_a_generator_is_refused():
+    with pytest.raises(InvalidValue, match="use all"):
+        play(lambda host: SLEEPS["trio"](1000), "trio", final=lambda up: (False for _ in up))
+
+
+def test_work_after_a_spell_of_polling_takes_no_time(monkeypatch):
+    monkeypatch.setattr(turns, "FREE_ROUNDS", 200)
+
+    async def program(host):
+        while time.monotonic() < 1:
+            await trio.lowlevel.checkpoint()
+        await trio.sleep_until(2)
+        for _ in range(100):
+            await trio.lowlevel.checkpoint()
+        ended_at.append(time.monotonic())
+
+    ended_at = []
+    play(program, "trio")
+    assert ended_at == [2]
+
+
+async def test_watchdog_ignores_the_tests_own_code(autojump_clock, monkeypatch):
+    monkeypatch.setattr(turns, "STALL_TIMEOUT", 0.2)
+    with SimulatedNetwork(hosts=["alpha"]) as network:
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(network.run, "alpha", trio.sleep, 2)
+            await trio.sleep(1)
+            assert not threading.Event().wait(0.5)

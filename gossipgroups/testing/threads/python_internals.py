@@ -73,6 +73,11 @@ def frame_of(ident: int | None) -> FrameType | None:
     return sys._current_frames().get(ident or 0)
 
 
+def threads_of(executor: executors.ThreadPoolExecutor) -> list[threading.Thread]:
+    """Return the threads that an executor has started."""
+    return list(getattr(executor, "_threads", ()))
+
+
 def is_in_timed_wait(thread: threading.Thread) -> bool:
     """Return whether a thread is waiting for a condition, event or queue with a timeout."""
     frame = frame_of(thread.ident)

@@ -7,6 +7,7 @@ at the same time as each other or as the test. `stand_ins` redirects the standar
 from __future__ import annotations
 
 import inspect
+import signal
 import sys
 import threading
 import time
@@ -29,7 +30,7 @@ import trio
 from gossipgroups.api.reentrancy import may_wait
 from gossipgroups.errors import InvalidValue
 from gossipgroups.green_threads import replace_run
-from gossipgroups.logs import error_hook
+from gossipgroups.logs import error_hook, logger
 from gossipgroups.reactor.thread import is_current as is_gossip_thread
 from gossipgroups.testing.real_threads import RealThreads
 from gossipgroups.testing.threads import python_internals
@@ -44,8 +45,8 @@ MIN_WAIT = 1e-6
 """The shortest timed wait in seconds. A shorter one could be rounded to nothing, and repeat forever."""
 FREE_READS = 1000
 """Clock reads without a wait, after which each takes `MIN_WAIT`, so that a loop can pass its deadline."""
-FREE_ROUNDS, POLLING_ROUNDS = 10_000, 20
-"""Rounds of trio's scheduler at one instant after which a program is polling: at first, and from then on."""
+FREE_ROUNDS, POLLING_ROUNDS = 100_000, 20
+"""Rounds of trio's scheduler at one instant that count as polling: at first, and while it continues."""
 MIN_POLL_TIME, MAX_POLL_TIME, POLL_GROWTH = 0.001, 0.1, 1.05
 """The seconds by which polling advances the clock. They grow while it continues, to save CPU time."""
 MAX_KILLED_WAITS = 1000
@@ -149,16 +150,28 @@ class Simulation(trio.abc.Instrument):
 
     def before_io_wait(self, timeout: float) -> None:
         """Advance the clock if a task is polling, because trio does so only when all tasks wait."""
-        self._rounds += 1
-        self._reads = 0
-        if (now := self._clock.current_time()) != self._instant:
-            self._instant, self._idle_rounds, self._poll_time = now, 0, MIN_POLL_TIME
-        self._idle_rounds += 1
-        if self._idle_rounds > self._free_rounds and self.skips_waits:
-            remaining = trio.lowlevel.current_statistics().seconds_to_next_deadline
-            self._clock.jump(min(remaining, self._poll_time) if remaining > 0 else self._poll_time)
-            self._instant, self._idle_rounds, self._free_rounds = self.now(), 0, POLLING_ROUNDS
-            self._poll_time = min(self._poll_time * POLL_GROWTH, MAX_POLL_TIME)
+        try:
+            self._rounds += 1
+            self._reads = 0
+            if (now := self._clock.current_time()) != self._instant:
+                self._instant, self._idle_rounds = now, 0
+                self._free_rounds, self._poll_time = FREE_ROUNDS, MIN_POLL_TIME
+            self._idle_rounds += 1
+            if self._idle_rounds > self._free_rounds and self.skips_waits:
+                self._let_time_pass()
+        except BaseException as error:  # such as a test's timeout; trio would discard it, and this instrument
+            self.abort(f"the simulation was interrupted by {error!r}")
+
+    def _let_time_pass(self) -> None:
+        if self._free_rounds == FREE_ROUNDS:
+            logger.warning(
+                "a program is polling or has %(count)d steps of work, so virtual time passes",
+                count=FREE_ROUNDS,
+            )
+        remaining = trio.lowlevel.current_statistics().seconds_to_next_deadline
+        self._clock.jump(min(remaining, self._poll_time) if remaining > 0 else self._poll_time)
+        self._instant, self._idle_rounds, self._free_rounds = self.now(), 0, POLLING_ROUNDS
+        self._poll_time = min(self._poll_time * POLL_GROWTH, MAX_POLL_TIME)
 
     def end_async_program(self, kill: Callable[[], None]) -> None:
         """Forget a program that has exited, and report what could not be simulated."""
@@ -254,6 +267,14 @@ class Simulation(trio.abc.Instrument):
                 )
                 if task and not awaited and (error := self.error) and not (is_first and self.groups):
                     python_internals.interrupt(trio_thread, _class_raising(error))
+                    if not is_first and used <= IDLE_LOAD * interval:
+                        _end_wait_in_c(trio_thread)
+
+
+def _end_wait_in_c(ident: int) -> None:
+    """Wake the main thread with a signal, so that it notices a pending exception."""
+    if ident == threading.main_thread().ident and hasattr(signal, "pthread_kill"):
+        signal.pthread_kill(ident, signal.SIGINT)
 
 
 def _class_raising(error: NotSimulated) -> type[NotSimulated]:
@@ -264,11 +285,16 @@ def _class_raising(error: NotSimulated) -> type[NotSimulated]:
 
 
 def _task_of(frame: FrameType | None) -> int | None:
-    """Return a number that identifies the trio task on this stack, if one is running."""
-    task = None
+    """Return a number that identifies the trio task on this stack, unless it is the test's own."""
+    outermost = None
     while frame and frame.f_code is not trio.run.__code__:
-        task, frame = id(frame) if frame.f_code.co_flags & inspect.CO_COROUTINE else task, frame.f_back
-    return task
+        outermost, frame = frame if frame.f_code.co_flags & inspect.CO_COROUTINE else outermost, frame.f_back
+    if outermost is None or outermost.f_back is None:
+        return None
+    for task in list(outermost.f_back.f_locals.values()):  # those of trio's scheduler
+        if isinstance(task, trio.lowlevel.Task) and task.coro.cr_frame is outermost:
+            return id(outermost) if task.context.get(clock_offset) or task.context.get(error_hook) else None
+    return id(outermost)
 
 
 def _is_stopped_in_debugger(frame: FrameType | None) -> bool:
