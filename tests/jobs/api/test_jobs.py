@@ -421,7 +421,7 @@ async def test_waiting_for_new_voters_causes_no_warning(cluster, autojump_clock,
 
 
 @pytest.mark.parametrize("cluster", ["asyncio"], indirect=True)
-async def test_hung_job_and_hung_callback_share_one_drain_timeout(cluster, autojump_clock):
+async def test_hung_job_and_hung_callback_share_one_deadline(cluster, autojump_clock):
     async def body(coordinator):
         coordinator.watch_join_group("g", lambda event: cluster.work("a", "callback", cleanup=100))
         call = asyncio.create_task(cluster.one(coordinator, cleanup=100))
@@ -435,7 +435,7 @@ async def test_hung_job_and_hung_callback_share_one_drain_timeout(cluster, autoj
     seconds = []
     await cluster.start("a", body, config=gg.Config.lan().but(drain_timeout=10))
     await cluster.start("b", lambda coordinator: cluster.sleep(0), wait=30)
-    assert seconds == [pytest.approx(10, abs=1)]
+    assert seconds == [pytest.approx(10 + gg.Config.lan().leave_timeout, abs=0.1)]
 
 
 async def test_paced_job_takes_over_after_its_pace_without_overlap(cluster, autojump_clock, monkeypatch):
