@@ -14,7 +14,7 @@ import queue
 import threading
 from collections.abc import Callable
 from concurrent.futures import Future, ThreadPoolExecutor
-from contextlib import nullcontext
+from contextlib import nullcontext, suppress
 from functools import partial, wraps
 from multiprocessing.pool import ThreadPool
 from typing import Any
@@ -24,6 +24,7 @@ from gossipgroups.testing.patches import Patches
 from gossipgroups.testing.scheduler import START_WORKER
 from gossipgroups.testing.threads.python_internals import threads_of
 from gossipgroups.testing.threads.turns import Simulation, clock_offset, here, outside
+from gossipgroups.testing.virtual_loop import Killed
 from gossipgroups.transport.network import KERNEL, Network, current_network
 
 _SUBMITTERS: list[tuple[type, str, str]] = [
@@ -40,7 +41,13 @@ def _wrap_start(start: Callable[[threading.Thread], None]) -> Any:
     def start_on_network(self: threading.Thread) -> None:
         if (network := current_network.get()) is not KERNEL and self.ident is None:
             inheritance.add_user(self)
-            replace_run(self, partial(_run, self, network, _with_clock(self.run)))
+            run: Callable[[], Any] = self.run
+            if (simulation := _simulation_of_program()) is not None:
+                if self.daemon:
+                    simulation.real_threads.daemons.add(self)
+                # A crashed program cannot end it, and the test's process must still exit.
+                self.daemon, run = True, _with_clock(simulation, run, is_call=False)
+            replace_run(self, partial(_run, self, network, run))
         try:
             start(self)
             if (simulation := _simulation_of_program()) is not None:
@@ -57,19 +64,24 @@ def _simulation_of_program() -> Simulation | None:
     return run if run and run.skips_waits and not run.is_closed and clock_offset.get() else None
 
 
-def _with_clock(function: Callable[[], Any]) -> Callable[[], Any]:
-    simulation, offset = _simulation_of_program(), clock_offset.get()
+def _with_clock(simulation: Simulation, function: Callable[[], Any], *, is_call: bool) -> Callable[[], Any]:
+    """Wrap the body of a thread, or with `is_call` a function that a pool runs."""
+    offset, threads = clock_offset.get(), simulation.real_threads
 
     def run_with_clock() -> Any:
         before, here.run, token = here.run, simulation, clock_offset.set(offset)
-        simulation.real_threads.add(threading.current_thread())  # type: ignore[union-attr]
+        threads.add(thread := threading.current_thread())
+        if is_call:
+            threads.calls.add(thread)
         try:
-            return function()
+            with suppress(Killed):
+                return function()
         finally:
+            threads.calls.discard(thread)
             here.run = before
             clock_offset.reset(token)
 
-    return function if simulation is None else run_with_clock
+    return run_with_clock
 
 
 def _wrap_start_worker(start: Callable[..., None]) -> Any:
@@ -86,7 +98,7 @@ def _wrap_start_worker(start: Callable[..., None]) -> Any:
             workers.put(threading.current_thread())
             return function()
 
-        start(_with_clock(work), *args, **kwargs)
+        start(_with_clock(simulation, work, is_call=True), *args, **kwargs)
         return simulation.real_threads.add(workers.get())
 
     return start_worker
@@ -106,7 +118,7 @@ def _wrap_submitter(submit: Callable[..., Any], keyword: str) -> Any:
     def submit_on_network(self: object, /, *args: Any, **kwargs: Any) -> Any:
         if isinstance(self, ThreadPoolExecutor) and args and (simulation := _simulation_of_program()):
             args = (
-                _with_clock(partial(args[0], *args[1:], **kwargs)),
+                _with_clock(simulation, partial(args[0], *args[1:], **kwargs), is_call=True),
             )  # its threads may be from an earlier simulation
             kwargs = {}
             for thread in threads_of(self):

@@ -34,6 +34,10 @@ class RealThreads(trio.abc.Instrument):
         self._held = python_internals.new_lock()  # for sleeping, because `time.sleep` may be simulated
         self._held.acquire()
         self._threads: dict[threading.Thread, None] = {}
+        self.calls: set[threading.Thread] = set()
+        """The pool threads that are running a function. Its I/O is awaited too."""
+        self.daemons: set[threading.Thread] = set()
+        self._timers: set[threading.Thread] = set()
         self._states: dict[threading.Thread, list[bytes]] = {}
 
     def add(self, thread: threading.Thread) -> None:
@@ -55,7 +59,9 @@ class RealThreads(trio.abc.Instrument):
         """Block until all threads have ended or are asleep."""
         while self._threads and not self.has_given_up:
             before, self._states = self._states, {each: _state_of(each) for each in list(self._threads)}
-            busy = [thread for thread, state in self._states.items() if state and state[0] != b"S"]
+            busy = [
+                thread for thread, state in self._states.items() if state and self._is_busy(thread, state[0])
+            ]
             if busy:
                 self.awaited = busy[0]
                 self._held.acquire(timeout=POLL_INTERVAL)
@@ -66,9 +72,19 @@ class RealThreads(trio.abc.Instrument):
                 self._on_change()
         self.awaited = None
 
+    def _is_busy(self, thread: threading.Thread, state: bytes) -> bool:
+        return state != b"S" or (thread in self.calls and not python_internals.is_waiting_for_thread(thread))
+
+    def end_timers(self, error: type[BaseException]) -> None:
+        """End the daemon threads that have timers, which would otherwise catch up on years of real time."""
+        for thread in self._timers & self.daemons:
+            if thread.is_alive():
+                python_internals.interrupt(thread.ident or 0, error)
+
     def on_timed_wait(self, thread: threading.Thread) -> None:
         """Note that a thread's timer runs in real time, so that its work may never be done."""
         if thread in self._threads:
+            self._timers.add(thread)
             self.warning = f"thread {thread.name!r} of an async program waits in real time; {ADVICE}"
         elif trio.lowlevel.in_trio_run():
             self.warning = (

@@ -9,6 +9,7 @@ import asyncio
 import gc
 import pickle
 import queue
+import select
 import threading
 import time
 from concurrent.futures import ThreadPoolExecutor
@@ -307,6 +308,47 @@ def test_executor_is_awaited_in_every_play(is_default):
         for _ in range(2):
             play(program, "asyncio")
     assert times == [1, 1]
+
+
+@linux_only
+@async_backends
+def test_function_in_a_pool_is_awaited_during_its_io(backend):
+    async def program(host):
+        to_thread = trio.to_thread.run_sync if backend == "trio" else asyncio.to_thread
+        await to_thread(select.select, [], [], [], 0.05)
+        times.append(time.monotonic())
+
+    times = []
+    play(program, backend)
+    assert times == [0]
+
+
+@linux_only
+def test_worker_thread_may_wait_for_its_program():
+    async def program(host):
+        await trio.to_thread.run_sync(trio.from_thread.run, trio.sleep, 2)
+        times.append(time.monotonic())
+
+    times = []
+    play(program, "trio")
+    assert times == [2]
+
+
+@linux_only
+def test_threads_of_a_program_neither_keep_their_timers_nor_block_the_exit():
+    def tick():
+        while not ended.wait(0.05):
+            pass
+
+    ended = threading.Event()
+    ticker, idler = threading.Thread(target=tick, daemon=True), threading.Thread(target=ended.wait)
+    try:
+        with pytest.warns(RuntimeWarning, match="waits in real time"):
+            result_after(0, lambda: (ticker.start(), idler.start()), "trio")
+        ticker.join(10)
+        assert (ticker.is_alive(), idler.is_alive(), idler.daemon) == (False, True, True)
+    finally:
+        ended.set()
 
 
 # Mistakes.

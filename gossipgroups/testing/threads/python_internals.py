@@ -11,6 +11,7 @@ import queue
 import sys
 import sysconfig
 import threading
+import traceback
 from collections.abc import Callable, Iterator
 from concurrent.futures import thread as executors
 from contextlib import contextmanager, suppress
@@ -19,6 +20,8 @@ from importlib import import_module
 from importlib.util import find_spec
 from types import ClassMethodDescriptorType, FrameType
 from typing import Any
+
+import trio
 
 from gossipgroups.errors import InvalidValue
 
@@ -76,6 +79,15 @@ def frame_of(ident: int | None) -> FrameType | None:
 def threads_of(executor: executors.ThreadPoolExecutor) -> list[threading.Thread]:
     """Return the threads that an executor has started."""
     return list(getattr(executor, "_threads", ()))
+
+
+def is_waiting_for_thread(thread: threading.Thread) -> bool:
+    """Return whether a sleeping thread waits for an event, a queue or trio, rather than for I/O."""
+    frame = frame_of(thread.ident)
+    if frame is None or package_of(frame) in ("threading", "queue"):
+        return True
+    into_trio = trio.from_thread.run.__code__, trio.from_thread.run_sync.__code__
+    return any(caller.f_code in into_trio for caller, _ in traceback.walk_stack(frame))
 
 
 def is_in_timed_wait(thread: threading.Thread) -> bool:

@@ -145,6 +145,7 @@ class Simulation(trio.abc.Instrument):
         """End the simulation, after all of its programs."""
         here.run, self.is_closed = None, True
         with self.on_close:
+            self.real_threads.end_timers(Killed)
             self._closed.set()
             self._watchdog.join()
 
