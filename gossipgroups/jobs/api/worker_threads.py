@@ -1,0 +1,51 @@
+"""Runs blocking code for an async job, without letting it outlast the job."""
+
+from __future__ import annotations
+
+import inspect
+from collections.abc import Callable
+from contextvars import copy_context
+from functools import partial
+from typing import ParamSpec, TypeVar
+
+import trio
+
+from gossipgroups.errors import InvalidValue
+from gossipgroups.transport.network import in_asyncio
+
+P = ParamSpec("P")
+T = TypeVar("T")
+
+
+async def to_thread_and_wait(function: Callable[P, T], /, *args: P.args, **kwargs: P.kwargs) -> T:
+    """Call a function in a worker thread, with the caller's context variables, in asyncio or trio.
+
+    A cancellation takes effect only when the function has ended. `asyncio.to_thread` would abandon it, and
+    its work would then overlap the job's successor.
+    """
+    import asyncio  # noqa: PLC0415 - other jobs need no asyncio
+
+    from gossipgroups.api.asyncio_tasks import Shield  # noqa: PLC0415
+
+    if inspect.iscoroutinefunction(function):
+        raise InvalidValue(f"cannot run {function!r} in a thread: it is async; await it instead")
+
+    def call() -> T:
+        try:
+            return function(*args, **kwargs)
+        except StopIteration as error:  # a future cannot hold one, and would never complete
+            raise RuntimeError(f"{function!r} raised StopIteration") from error
+
+    try:
+        task = asyncio.current_task()
+    except RuntimeError:
+        task = None
+    if task is None:
+        return await trio.to_thread.run_sync(call)
+    if in_asyncio.get():  # a simulated loop has no executor
+        await asyncio.sleep(0)
+        return call()
+    work = task.get_loop().run_in_executor(None, copy_context().run, call)
+    with Shield() as shield:
+        await shield.wait(partial(asyncio.wait, [work]))
+    return work.result()
