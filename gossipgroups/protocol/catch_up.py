@@ -7,6 +7,7 @@ from gossipgroups.protocol.ids import NodeId
 MAX_CATCH_UP_ROUNDS = 8
 """Consecutive near-empty replies after which a join is complete, apart from changes still in flight."""
 MAX_SERVERS = 1024
+"""Bounds the senders of replies that are remembered between two acks."""
 
 
 class CatchUp:

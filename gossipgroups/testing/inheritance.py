@@ -117,9 +117,8 @@ def _wrap_submitter(submit: Callable[..., Any], keyword: str) -> Any:
     @wraps(submit)
     def submit_on_network(self: object, /, *args: Any, **kwargs: Any) -> Any:
         if isinstance(self, ThreadPoolExecutor) and args and (simulation := _simulation_of_program()):
-            args = (
-                _with_clock(simulation, partial(args[0], *args[1:], **kwargs), is_call=True),
-            )  # its threads may be from an earlier simulation
+            # The pool's threads may be from an earlier simulation.
+            args = (_with_clock(simulation, partial(args[0], *args[1:], **kwargs), is_call=True),)
             kwargs = {}
             for thread in threads_of(self):
                 simulation.real_threads.add(thread)

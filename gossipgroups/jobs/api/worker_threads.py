@@ -42,7 +42,7 @@ async def to_thread_and_wait(function: Callable[P, T], /, *args: P.args, **kwarg
         task = None
     if task is None:
         return await trio.to_thread.run_sync(call)
-    if in_asyncio.get():  # a simulated loop has no executor
+    if in_asyncio.get():  # a simulation can wait for threads only on Linux
         await asyncio.sleep(0)
         return call()
     work = task.get_loop().run_in_executor(None, copy_context().run, call)

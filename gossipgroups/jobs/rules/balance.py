@@ -10,6 +10,7 @@ from itertools import islice
 from typing import NamedTuple
 
 MAX_SHARES = 2
+"""The multiple of its fair share up to which a steady candidate gains shards before a new one does."""
 
 
 class Tier(IntEnum):

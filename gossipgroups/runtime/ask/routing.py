@@ -114,7 +114,7 @@ class OwnerCall(Call):
     owner: Owner | None = None
     """The result of the last lookup."""
     refusals: int = 0
-    """Those of `owner`, which is not asked again before `repeat_at`."""
+    """How often `owner` has refused. It is not asked again before `repeat_at`."""
     repeat_at: float = -inf
     asked_at: float = -inf
     failure: tuple[str, str | None, str] = "no owner", None, ""
