@@ -5,12 +5,15 @@ from __future__ import annotations
 import asyncio
 from contextlib import asynccontextmanager, suppress
 from functools import partial
+from itertools import chain
 from types import SimpleNamespace
 
 import pytest
 import trio
 
 import gossipgroups as gg
+from gossipgroups.jobs.runtime.calls import Grant
+from gossipgroups.jobs.runtime.table import JobTable
 from gossipgroups.runtime.ask import messages
 from gossipgroups.runtime.ask.routing import Envelope, Origin, open_envelope
 from gossipgroups.testing import Constant, Line, SimulatedNetwork
@@ -371,3 +374,27 @@ async def test_nested_requests_get_past_the_requests_that_wait_for_them(autojump
 async def test_to_thread_and_wait_works_in_a_simulated_asyncio_program(autojump_clock):
     with SimulatedNetwork(1, hosts=["a"]) as network:
         assert await network.run_asyncio("a", gg.to_thread_and_wait, len, "four") == 4
+
+
+async def test_request_holds_its_key_if_the_shard_opens_during_the_lookup(autojump_clock, monkeypatch):
+    """In a real process, the application's thread can open a shard at any point of the gossip loop."""
+
+    def open_late(grant, *arguments):
+        if grant in unopened:
+            grant.keys = unopened.pop(grant)
+        return admits(grant, *arguments)
+
+    def find_before_opening(table, group, envelope):
+        for local in table._jobs.values():
+            for grant in chain.from_iterable(grants.values() for grants in local.offers.values()):
+                unopened[grant], grant.keys = unopened.get(grant, grant.keys), None
+        found.append(find_grants(table, group, envelope))
+        return found[-1]
+
+    admits, find_grants, unopened, found = Grant.admits, JobTable.find_grants, {}, []
+    async with open_service() as service:
+        await service.start("old", keys=gg.KeySet([FIRST], count=1))
+        monkeypatch.setattr(Grant, "admits", open_late)
+        monkeypatch.setattr(JobTable, "find_grants", find_before_opening)
+        assert (await service.ask(FIRST))[0] == "old"
+    assert [grant.key for grant in found[-1]] == [None, FIRST]
