@@ -23,6 +23,10 @@ class Cost:
     """Cost per datagram received."""
     sent: float = 0.0
     """Cost per datagram sent."""
+    merged: float = 0.0
+    """Cost per register merged."""
+    published: float = 0.0
+    """Cost per live node in a turn that has changed the state, for which a coordinator takes a snapshot."""
 
 
 @dataclass(eq=False, slots=True)

@@ -430,6 +430,7 @@ class Simulation(Scheduler):
         node, now = process.node, process.clock.read(self.now)
         process.turn_at = float("inf")
         node.note_wall_time(self.now, now)
+        changes = node.state.replica.changes
         inbox, refusals = process.read(), process.refusals
         for datagram, source in inbox:
             for watcher in self._on_received:
@@ -459,6 +460,8 @@ class Simulation(Scheduler):
             process.connections.maintain(node.connections)
         cost = process.cost
         spent = cost.turn + len(inbox) * cost.received + len(datagrams) * cost.sent
+        if merged := node.state.replica.changes - changes:
+            spent += merged * cost.merged + len(node.state.live) * cost.published
         done = process.busy_until = self.now + spent / process.share
         if process.blocked:
             process.held += datagrams
