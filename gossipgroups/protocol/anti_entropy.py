@@ -21,6 +21,7 @@ from itertools import chain, islice
 from math import inf
 
 from gossipgroups.config import Config
+from gossipgroups.protocol.catch_up import fills
 from gossipgroups.protocol.groups.digest import (
     buckets_of,
     interval,
@@ -29,8 +30,8 @@ from gossipgroups.protocol.groups.digest import (
     unpack_hashes,
 )
 from gossipgroups.protocol.groups.replica import Replica
-from gossipgroups.protocol.ids import Peer, Random
-from gossipgroups.protocol.registers import MembershipRegister, Register
+from gossipgroups.protocol.ids import NodeId, Peer, Random
+from gossipgroups.protocol.registers import MembershipRegister, NodeRegister, Register
 from gossipgroups.protocol.token_bucket import TokenBucket
 from gossipgroups.protocol.wire.codec import pack_section
 from gossipgroups.protocol.wire.messages import MAX_ENTRIES, Buckets, Hashes, Interval, Repair, Want
@@ -54,11 +55,12 @@ REPLIES_PER_TURN = 8192
 
 The remaining requests wait for the next turn, so that acks are not starved. New nodes are exempt.
 """
-REPLY_RATE, REPLY_BURST = 640.0, 65_536.0
+REPLY_RATE, REPLY_BURST = 1920.0, 65_536.0
 """Rate limit on reply datagrams across all peers.
 
-The rate allows full replies to four nodes. The burst allows two full replies per queued request, for a large
-cluster that starts from one seed, where more nodes arrive while the first replies are being sent.
+The rate allows 60 full replies a second, and a start usually takes one from each seed. The burst allows two
+full replies per queued request, for a large cluster that starts from one seed, where more nodes arrive while
+the first replies are being sent.
 """
 LISTINGS_PER_TURN = 64
 """Maximum number of peers whose `Hashes` are compared per turn."""
@@ -83,6 +85,8 @@ class Reconciler:
         "_scan_limit",
         "_sent",
         "_total_sent",
+        "_unannounced",
+        "hidden",
         "quiescent_at",
         "started",
     )
@@ -106,11 +110,15 @@ class Reconciler:
         self._rate_limit = TokenBucket(config.repair_rate, max(1.0, 2 * config.repair_rate))
         self._requests: dict[Peer, Buckets] = {}
         self._listings: dict[Peer, list[Interval]] = {}
+        self._unannounced: dict[NodeId, NodeRegister] = {}
+        """The new nodes of this turn whose registers were not merged."""
         self._sent: dict[Peer, int] = {}
         self._total_sent = 0
         self._last_repair = now
         self.quiescent_at: float = now + config.gossip_interval
         """The time by which gossip should have delivered the latest change to every node."""
+        self.hidden: Register | None = None
+        """A register that no reply may contain. Set by the caller."""
         self.started: int = 0
         """Number of repairs started by this node."""
 
@@ -154,11 +162,19 @@ class Reconciler:
         if peer in self._listings or len(self._listings) < LISTINGS_PER_TURN:
             self._listings.setdefault(peer, []).extend(section_untrusted.intervals)
 
+    def begins_long_download(self, request_untrusted: Buckets, register: NodeRegister) -> bool:
+        """Return whether a request comes from a node that has only `register`, and needs several replies."""
+        is_first = request_untrusted.digests == pack_hashes([register.hash])
+        if is_long := is_first and fills(self._replica, self._config.repair_datagrams):
+            self._unannounced[register.node_id] = register
+        return is_long
+
     def flush(self, now: float) -> None:
         """Reply to the requests and `Hashes` queued during this turn."""
         if self._requests or self._listings:
             self._serve_requests(now)
         self._sent.clear()
+        self._unannounced.clear()
         self._total_sent = 0
 
     def on_want(self, peer: Peer, section_untrusted: Want, now: float) -> None:
@@ -220,7 +236,7 @@ class Reconciler:
 
     def _is_newcomer(self, peer: Peer, request: Buckets) -> bool:
         """Return whether a peer has only its own register, whose hash is then its only bucket digest."""
-        register = self._replica.nodes.get(peer.node_id)
+        register = self._replica.nodes.get(peer.node_id) or self._unannounced.get(peer.node_id)
         return register is not None and request.digests == pack_hashes([register.hash])
 
     def deadline(self, now: float) -> float:
@@ -288,6 +304,8 @@ class Reconciler:
         ages: list[int] = []
         capacity = REPAIR_CAPACITY
         for register in registers:
+            if register is self.hidden:
+                continue
             size, age = len(register.packed), self._age(register)
             size += _MAX_REGISTER_OVERHEAD if age > 0x7F or size > 0xFF else _MIN_REGISTER_OVERHEAD
             if packed and (size > capacity or len(packed) >= MAX_ENTRIES):

@@ -1,21 +1,66 @@
-"""Decides when a joining node has caught up although its digest never matches, as under constant churn."""
+"""Follows a joining node's download of the state, and decides when it has caught up.
+
+Under constant churn its digest never matches, so a series of nearly empty replies counts too.
+
+Every round of convergence waits for every live node, so a node with a long download announces itself only
+afterwards. Until then it is *hidden*: it neither probes nor gossips, and withholds its register. Its first
+request does carry the register, which saves a round trip if the state is small. Otherwise, the seed ignores
+that register.
+"""
 
 from __future__ import annotations
 
-from gossipgroups.protocol.ids import NodeId
+from itertools import accumulate
+
+from gossipgroups.protocol.groups.replica import Replica
+from gossipgroups.protocol.ids import WILDCARD_ID, Address, NodeId, Peer
+from gossipgroups.protocol.wire.outbox import ROOM
 
 MAX_CATCH_UP_ROUNDS = 8
 """Consecutive near-empty replies after which a join is complete, apart from changes still in flight."""
+ROUNDS_AFTER_ANNOUNCING = 3
+"""Near-empty replies that fetch the changes made while a peer held the announcement."""
+MAX_SOURCES = 3
+"""Peers that a download tries before it stays with the seeds, which may be the only reachable nodes."""
 MAX_SERVERS = 1024
 """Bounds the senders of replies that are remembered between two acks."""
+
+
+def fills(replica: Replica, datagrams: float) -> bool:
+    """Return whether the registers that a new node downloads take more than this many datagrams."""
+    sizes = (len(register.packed) for bucket in replica.compared for register in bucket.values())
+    return any(size > datagrams * ROOM for size in accumulate(sizes))
+
+
+class Sources:
+    """The random peer that takes over a long download, because the seeds cannot serve a whole deployment."""
+
+    def __init__(self) -> None:
+        self.current: Address | None = None
+        """The caller resets this when it returns to the seeds."""
+        self._tried = 0
+
+    @property
+    def needs_another(self) -> bool:
+        """Whether the caller should `choose` a peer."""
+        return self.current is None and self._tried < MAX_SOURCES
+
+    def choose(self, address: Address) -> Peer:
+        """Continue with this address, and return the destination of the ping that fetches a cookie."""
+        self.current = address
+        self._tried += 1
+        return Peer(WILDCARD_ID, address)
 
 
 class CatchUp:
     """Counts the rounds of a join. A full reply has `repair_datagrams` datagrams."""
 
-    def __init__(self, repair_datagrams: int) -> None:
+    def __init__(self, replica: Replica, repair_datagrams: int) -> None:
         self.unserved: int = 0
         """Consecutive acks that came without a reply."""
+        self.is_hidden: bool = False
+        self._is_announcing = False
+        self._replica = replica
         self._repair_datagrams = repair_datagrams
         self._served_by: set[NodeId] = set()
         self._short_replies = 0
@@ -26,6 +71,20 @@ class CatchUp:
         """Whether the replica has nearly stopped changing."""
         return self._short_replies > MAX_CATCH_UP_ROUNDS
 
+    @property
+    def is_downloading(self) -> bool:
+        """Whether a download is under way, whose requests must not carry this node's register."""
+        return self.is_hidden and not self._is_announcing and len(self._replica.by_hash) > 1
+
+    @property
+    def is_long(self) -> bool:
+        """Whether the download is incomplete, and has been too large for one reply."""
+        return self.is_downloading and fills(self._replica, self._repair_datagrams / 2)
+
+    def on_greeting(self) -> None:
+        """Hide this node if it is about to send its first request."""
+        self.is_hidden |= len(self._replica.by_hash) == 1
+
     def on_reply(self, sender: NodeId) -> None:
         """Record that a node has sent registers or hashes, which may answer this node's request."""
         if len(self._served_by) < MAX_SERVERS:
@@ -35,9 +94,16 @@ class CatchUp:
         """End a round. A node at its reply limit still acks, which is no sign of having caught up."""
         self.unserved = 0 if sender in self._served_by else self.unserved + 1
         self._served_by = set()
+        self.is_hidden &= not self._is_announcing
 
-    def count_reply(self, changes: int) -> None:
-        """Count a served round, after which the replica has had this many changes in all."""
-        added, self._changes = changes - self._changes, changes
+    def count_reply(self, digest: int) -> None:
+        """Count a served round with a peer whose state has this digest."""
+        replica = self._replica
+        added, self._changes = replica.changes - self._changes, replica.changes
         # A truncated reply has at least one register per datagram.
         self._short_replies = 0 if added >= self._repair_datagrams / 2 else self._short_replies + 1
+        if self.is_hidden and (
+            self.is_complete or digest == replica.digest ^ replica.nodes[replica.own_id].hash
+        ):
+            self._is_announcing = True
+            self._short_replies = MAX_CATCH_UP_ROUNDS + 1 - ROUNDS_AFTER_ANNOUNCING

@@ -120,7 +120,7 @@ def test_only_a_new_seed_is_contacted_ahead_of_the_schedule() -> None:
     rig.answer(0.0, rig.state.replica.digest)
     assert rig.contacts.answered
     assert not rig.contacts.joined
-    rig.contacts.turn_ended()
+    rig.contacts.turn_ended(0.0)
     assert rig.contacts.joined
     due = rig.contacts.deadline
     rig.contacts.seek((SEED,), 0.1)
@@ -153,14 +153,14 @@ def test_digest_mismatch_triggers_bounded_immediate_retries() -> None:
     rig.contacts.seek((SEED,), 0.0)
     for _ in range(MAX_CATCH_UP_ROUNDS):
         rig.answer(0.0, 12345)
-        rig.contacts.turn_ended()
+        rig.contacts.turn_ended(0.0)
         assert not rig.contacts.joined
         assert rig.contacts.deadline == 0.0
     rig.answer(0.0, 12345)
-    rig.contacts.turn_ended()
+    rig.contacts.turn_ended(0.0)
     assert rig.contacts.joined
     assert rig.due(0.0) == []
-    rig.contacts.turn_ended()
+    rig.contacts.turn_ended(0.0)
 
 
 def test_ack_without_a_reply_does_not_complete_the_join() -> None:
@@ -170,7 +170,7 @@ def test_ack_without_a_reply_does_not_complete_the_join() -> None:
     for _ in range(2 * MAX_CATCH_UP_ROUNDS):
         now = max(now, rig.contacts.deadline)
         rig.answer(now, 12345, served_by=98)
-        rig.contacts.turn_ended()
+        rig.contacts.turn_ended(0.0)
     assert not rig.contacts.joined
     assert now > MAX_CATCH_UP_ROUNDS * CONFIG.join_retry
 
@@ -182,7 +182,7 @@ def test_ack_from_any_node_counts_until_a_seed_replies() -> None:
     rig.due(0.0)
     rig.contacts.on_cookie(an_id(99), Cookie(0, bytes(8)), 0.0)
     rig.answer(0.0, rig.state.replica.digest)
-    rig.contacts.turn_ended()
+    rig.contacts.turn_ended(0.0)
     assert rig.contacts.joined
 
 
@@ -190,7 +190,7 @@ def test_seeds_are_contacted_as_soon_as_the_last_is_suspected() -> None:
     rig, seeds = Rig(3), (an_address(1), an_address(2))
     rig.contacts.seek((SEED,), 0.0)
     rig.answer(0.0, rig.state.replica.digest)
-    rig.contacts.turn_ended()
+    rig.contacts.turn_ended(0.0)
     rig.contacts.seek(seeds, 0.0)
     assert rig.due(1.0) == []
     for number, expected in ((1, []), (2, list(seeds))):
@@ -207,7 +207,7 @@ def test_joined_node_pings_seeds_more_often_while_none_is_live(nodes, seeds, int
     rig = Rig(nodes)
     rig.contacts.seek((SEED,), 0.0)
     rig.answer(0.0, rig.state.replica.digest)
-    rig.contacts.turn_ended()
+    rig.contacts.turn_ended(0.0)
     rig.contacts.seek(seeds, 0.0)
     gaps = [second - first for first, second in pairwise(rig.times(100.0))]
     assert all(0.75 * interval <= gap <= 1.25 * interval for gap in gaps)
