@@ -75,6 +75,7 @@ LIMITS: dict[str, tuple[Measure, Measure]] = {
     "hearsay checks": (lambda node: len(node._hearsay._checks), lambda node: MAX_RELAYS),
     "catch-ups": (lambda node: node._contacts.rounds._short_replies, lambda node: MAX_CATCH_UP_ROUNDS + 1),
     "repair requests": (lambda node: len(node._reconciler._requests), lambda node: MAX_QUEUED_REQUESTS),
+    "held announcements": (lambda node: len(node._receiver.held), lambda node: MAX_QUEUED_REQUESTS),
     "scopes": (
         lambda node: len(node._convergence._scopes),
         lambda node: 2 * len(node.state.replica.groups.keys() | node.state.replica.records.keys()) + 2,

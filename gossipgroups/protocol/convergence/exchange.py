@@ -56,9 +56,9 @@ class ConvergenceExchange:
         self._leavers: dict[Peer, None] = {}
         """Leaving nodes that are waiting for the root scope to converge."""
 
-    def end_turn(self, now: float) -> None:
-        """Execute operations, and report the scopes that have converged or are overdue."""
-        self._operations.run(now)
+    def end_turn(self, now: float, *, is_held: bool = False) -> None:
+        """Execute operations unless held, and report the scopes that have converged or are overdue."""
+        self._operations.run(now, is_held=is_held)
         self.compare_views(now)
         if self._convergence.is_separated:
             self._separate_epochs(now)

@@ -110,6 +110,8 @@ class Operations:
         self._settling: list[tuple[int, Settle]] = []
         """Accepted `Settle` operations whose scopes have not been determined yet."""
         self._last = 0
+        self._urgent = 0
+        """The latest update that a lease depends on. The operations before it are not held."""
         self.outcomes: list[Outcome] = []
 
     @property
@@ -131,10 +133,12 @@ class Operations:
         """Queue an operation, and return the number that identifies its outcomes."""
         self._last += 1
         self._queue.append((self._last, command))
+        if isinstance(command, Update) and command.max_deferral is not None:
+            self._urgent = self._last
         return self._last
 
-    def run(self, now: float) -> None:
-        """Execute queued operations until one blocks."""
+    def run(self, now: float, *, is_held: bool = False) -> None:
+        """Execute queued operations until one blocks. `is_held` blocks changes of members and groups."""
         self.keeper.run(now)
         self._write_delayed(now)
         undecided, self._undecided = self._undecided, []
@@ -142,6 +146,8 @@ class Operations:
             self._finish(number)
         while self._queue:
             number, command = self._queue[0]
+            if is_held and number > self._urgent and not isinstance(command, Update | Settle):
+                break
             holder = self._rules.holder(command)
             is_alive = False if holder is None else self._challenges.check(holder, now)
             if is_alive is None:

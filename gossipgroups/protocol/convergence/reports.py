@@ -163,10 +163,15 @@ class Reports:
     @property
     def deadline(self) -> float:
         """The earliest convergence deadline, or infinity."""
+        return self.unreported_since + self._deadline
+
+    @property
+    def unreported_since(self) -> float:
+        """The time of the oldest unreported change, or infinity."""
         while self._queue:
             since, _, scope = self._queue[0]
             if self._since.get(scope) == since:
-                return since + self._deadline
+                return since
             heappop(self._queue)
         return inf
 

@@ -1,0 +1,65 @@
+"""Decides when joins, leaves, starts and stops wait, so that they spread in batches.
+
+Every change of the live set restarts every round of convergence, so a steady stream of them would let none
+finish. The first change opens a short *window*, in which others may follow. After that, nodes hold their own
+changes until those of the window have converged, and then release them together, which opens the next window.
+A batch thus lasts as long as a round, whatever the size and latency of the cluster.
+
+The gate affects only timing. Failures, and nodes of older releases, ignore it and merely restart the round.
+"""
+
+from __future__ import annotations
+
+from math import inf
+
+from gossipgroups.config import Config
+from gossipgroups.protocol.swim.live import LiveSet
+from gossipgroups.protocol.token_bucket import TokenBucket
+
+UNGATED_RATE, UNGATED_BURST = 10.0, 20
+"""Cluster-wide rate (per second) and burst of changes to the live set at which nothing is held."""
+COOLDOWN_CHANGES = 20
+"""Changes beyond the burst that are remembered, so that the gate stays in use between two batches."""
+MAX_HOLD = 0.4
+"""The longest hold, as a fraction of `leave_timeout`. A stop has at least half of that to be announced."""
+GRACE = 2
+"""Delay before a release, as a multiple of `settle_pace`, in which all nodes learn of the convergence."""
+
+
+class ChangeGate:
+    """Tracks the windows. Times are in seconds on the node's clock."""
+
+    __slots__ = ("_closes_at", "_config", "_free", "_is_starting", "_live", "_opens_at", "_version")
+
+    def __init__(self, live: LiveSet, config: Config) -> None:
+        self._live = live
+        self._config = config
+        self._free = TokenBucket(UNGATED_RATE, UNGATED_BURST + COOLDOWN_CHANGES)
+        self._version = live.version
+        self._closes_at = self._opens_at = -inf
+        self._is_starting = False
+
+    def holds(self, now: float) -> bool:
+        """Return whether a change must wait."""
+        return self._closes_at <= now < self._opens_at and self._is_on(now)
+
+    def _is_on(self, now: float) -> bool:
+        return not (self._is_starting or self._free.has(COOLDOWN_CHANGES, now))
+
+    @property
+    def opens_at(self) -> float:
+        """When the changes that are being held are due at the latest."""
+        return self._opens_at
+
+    def turn_ended(self, unreported_since: float, now: float, *, is_starting: bool) -> None:
+        """Start or end a batch. `unreported_since` is the time of the oldest unreported change."""
+        config = self._config
+        changes, self._version = self._live.version - self._version, self._live.version
+        for _ in range(min(changes, UNGATED_BURST + COOLDOWN_CHANGES)):
+            self._free.spend(1, now)
+        was_starting, self._is_starting = self._is_starting, is_starting
+        if was_starting or (changes and now >= self._opens_at):
+            self._closes_at = now + config.settle_retry
+            self._opens_at = self._closes_at + MAX_HOLD * config.leave_timeout
+        if unreported_since > self._closes_at:
+            self._opens_at = min(self._opens_at, now + GRACE * config.settle_pace)

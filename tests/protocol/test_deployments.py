@@ -1,0 +1,169 @@
+"""Hidden downloads and the gate, in small clusters that have the costs of large ones."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+import pytest
+
+from gossipgroups.config import Config
+from gossipgroups.protocol.anti_entropy import Reconciler
+from gossipgroups.protocol.batching.gate import MAX_HOLD, UNGATED_BURST
+from gossipgroups.protocol.groups.rules import Join, Update
+from gossipgroups.protocol.status import Status
+from sims.engine import Cost, Simulation
+from sims.measures.cluster import NOTHING, is_whole, make_whole
+from sims.measures.preformed import GROUP, preform, start_worker
+
+NODES = 24
+CONFIG = Config.lan().but(repair_datagrams=1)
+LONGEST_HOLD = CONFIG.settle_retry + MAX_HOLD * CONFIG.leave_timeout
+
+
+class Cluster(Simulation):
+    def __init__(self, seed=1, config=CONFIG):
+        super().__init__(seed, config)
+        self.old, self.count = preform(self, NODES), NODES
+        self.advance(config.probe_period)
+
+    def add(self, merge_seconds=0.0):
+        process = start_worker(self, self.count)
+        process.cost, self.count = replace(Cost(), merged=merge_seconds), self.count + 1
+        return process
+
+    def who_knows(self, process):
+        return [old for old in self.old if old.running and process.node.node_id in old.node.state.live]
+
+    def until(self, condition, within):
+        return self.advance_until(condition, within, every=0.002)
+
+    def join(self, process, member):
+        self.submit(process, Join(GROUP, member, NOTHING))
+
+    def has_reported(self, member):
+        return all(member in old.node.reports.reported(GROUP) for old in self.old)
+
+
+def has_all_members(process):
+    return len(process.node.state.views[GROUP]) >= NODES
+
+
+def test_preformed_cluster_is_converged_and_idle():
+    cluster = Cluster()
+    assert is_whole(cluster.old)
+    sent = cluster.sent
+    cluster.advance(2 * CONFIG.probe_period)
+    assert cluster.sent - sent == pytest.approx(2 * 2 * NODES, abs=NODES)  # pings and acks
+    cluster.join(cluster.old[3], "member")
+    assert cluster.until(lambda: cluster.has_reported("member"), CONFIG.settle_retry)
+
+
+@pytest.mark.parametrize("seed", range(3))
+def test_callbacks_do_not_wait_for_a_download(seed):
+    cluster = Cluster(seed)
+    new = cluster.add(merge_seconds=0.004)
+    cluster.advance(0.02)
+    cluster.join(cluster.old[3], "member")
+    assert cluster.until(lambda: cluster.has_reported("member"), CONFIG.settle_retry)
+    assert not has_all_members(new)
+    assert cluster.until(lambda: cluster.who_knows(new), 1.0)
+    assert has_all_members(new)
+    assert cluster.until(lambda: new.node.joined, 0.1)
+    make_whole(cluster)
+
+
+def test_download_moves_from_the_seed_to_a_peer():
+    cluster = Cluster()
+    seed = cluster.old[0].node.stats
+    before, joiners = seed.sent_bytes, [cluster.add() for _ in range(4)]
+    assert cluster.until(lambda: all(new.node.joined for new in joiners), 1.0)
+    assert all(map(has_all_members, joiners))
+    assert seed.sent_bytes - before < sum(new.node.stats.received_bytes for new in joiners) / 2
+
+
+def test_download_returns_to_the_seed_if_no_peer_is_reachable():
+    cluster = Cluster()
+    new = cluster.add()
+    for old in cluster.old[1:]:
+        cluster.medium.cut(new.host, old.host, both=True)
+    assert cluster.until(lambda: new.node.joined, 1.5)
+    assert has_all_members(new)
+
+
+@pytest.mark.parametrize("after", [0.01, 0.05, 0.12, 0.18])
+@pytest.mark.parametrize("ending", ["stop", "crash"])
+def test_node_that_ends_in_its_download_leaves_nothing_behind(ending, after):
+    cluster = Cluster()
+    new = cluster.add(merge_seconds=0.005)
+    cluster.advance(after)
+    assert new.node._contacts.is_hidden
+    getattr(cluster, ending)(new)
+    assert not cluster.until(lambda: cluster.who_knows(new), 0.6)
+    assert not new.running
+    assert is_whole(cluster.old)
+
+
+def test_node_that_a_seed_has_announced_stops_hiding(monkeypatch):
+    """Seeds of 0.4.0 merge the register in the first request."""
+    monkeypatch.setattr(Reconciler, "begins_long_download", lambda *_: False)
+    cluster = Cluster()
+    new = cluster.add(merge_seconds=0.005)
+    assert cluster.until(lambda: len(cluster.who_knows(new)) == NODES, 0.05)
+    assert cluster.until(lambda: not new.node._contacts.is_hidden, 0.15)
+    assert not has_all_members(new)
+
+
+def stuck_round(starts):
+    """Return a cluster whose round for some new nodes waits for a stalled one."""
+    cluster = Cluster(config=Config.lan())
+    for _ in range(starts):
+        cluster.add()
+    cluster.advance(1.5 * CONFIG.settle_pace)
+    cluster.pause(cluster.old[-1], busy=True)
+    cluster.advance(2 * CONFIG.settle_retry)
+    return cluster
+
+
+def make_changes(cluster):
+    """Start, stop and join. Return a function that tells which of them have begun to spread."""
+    new, leaver, member = cluster.add(), cluster.old[1], cluster.old[2]
+    cluster.stop(leaver)
+    cluster.join(member, "member")
+    return lambda: [
+        bool(cluster.who_knows(new)),
+        leaver.node.state.own.status is Status.LEFT,
+        "member" in member.node.state.views[GROUP],
+    ]
+
+
+def test_changes_are_not_held_below_the_rate():
+    cluster = stuck_round(UNGATED_BURST // 2)
+    have_begun = make_changes(cluster)
+    assert cluster.until(lambda: all(have_begun()), 0.02)
+
+
+def test_held_changes_are_released_together_when_the_round_converges():
+    cluster = stuck_round(2 * UNGATED_BURST)
+    have_begun = make_changes(cluster)
+    assert not cluster.until(lambda: any(have_begun()), 0.1)
+    cluster.resume(cluster.old[-1])
+    assert cluster.until(lambda: any(have_begun()), 0.3)
+    assert cluster.until(lambda: all(have_begun()), CONFIG.settle_retry)
+
+
+def test_hold_ends_although_the_round_never_converges(monkeypatch):
+    monkeypatch.setattr("gossipgroups.protocol.swim.live.LiveSet.suspect_mask", lambda _: 0)
+    cluster = stuck_round(2 * UNGATED_BURST)
+    have_begun = make_changes(cluster)
+    assert not cluster.until(lambda: any(have_begun()), LONGEST_HOLD / 2)
+    assert cluster.until(lambda: all(have_begun()), LONGEST_HOLD / 2)
+    assert CONFIG.leave_timeout / 2 > LONGEST_HOLD
+
+
+def test_update_that_renews_a_lease_is_not_held_behind_a_join():
+    cluster = stuck_round(2 * UNGATED_BURST)
+    process = cluster.old[2]
+    cluster.join(process, "member")
+    assert not process.node.idle
+    cluster.submit(process, Update(GROUP, process.node.state.own.name, NOTHING, max_deferral=0.0))
+    assert process.node.idle
