@@ -18,6 +18,7 @@ NAMES = (
     "rapid_crash",
     "convergence",
     "churn",
+    "deployment",
     "updates",
     "detection",
     "crashes",
