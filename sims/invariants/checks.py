@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Iterable, Sequence
+from math import inf
 
 from gossipgroups.events import Event
 from gossipgroups.protocol.convergence.operations import Applied, Outcome
@@ -114,6 +115,13 @@ class Checks(Watcher):
         self._calls += 1
         if self._calls % LIMIT_CHECK_INTERVAL == 0:
             check_limits(process, len(self._histories))
+
+    def turned(self, process: Process) -> None:
+        self.tally["turn with held changes"] += process.node._held_until(process.node._clock.now) < inf
+
+    def did(self, what: str, process: Process | None, detail: str = "") -> None:
+        if process is not None and what in ("stop", "crash") and process.node._contacts.is_hidden:
+            self.tally[f"{what} in download"] += 1
 
     def sent(self, process: Process, datagram: bytes, target: Address, arrivals: Sequence[float]) -> None:
         check_datagram(process, datagram)

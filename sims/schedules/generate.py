@@ -78,6 +78,8 @@ QUEUE = 4_000
 """Queue capacity of a bandwidth-limited link, in bytes."""
 ASKING_FRACTION = 0.75
 """Fraction of schedules that call `ask`."""
+DEPLOYING_FRACTION = 0.15
+"""Fraction of small schedules with a rolling deployment, and replies so short that downloads are long."""
 ASK_TIMEOUTS = (0.003, 0.05, 0.25, 2.0, 8.0)
 
 Steps = tuple[Step, ...]
@@ -201,6 +203,14 @@ class StepGenerator:
         """Keep a process busy, for less or more than its grace period, while the group changes."""
         slot, wait = self.slot, Wait(self.rng.choice((1.0, 3.0, 8.0)))
         return (self._fault("busy", slot), wait, *self._work(), wait, self._fault("resume", slot))
+
+    def replacement(self) -> Steps:
+        """Replace a process within milliseconds. Some successors end during their download."""
+        slot, choose = self.slot, self.rng.choice
+        end = self._fault(choose(("stop", "stop", "stop", "crash", "crash silent")), slot)
+        start = self._fault(choose(("start", "start elsewhere")), slot)
+        last = end if self.rng.random() < 0.25 else Operate("join or create", slot, self.group, apt=False)
+        return (end, Wait(choose((0.001, 0.02, 0.05))), start, Wait(choose((0.004, 0.008, 0.03))), last)
 
     def ask(self) -> Ask:
         """Make one call, a burst or a series. A few bursts exceed the limit on open requests to one node."""
@@ -356,7 +366,7 @@ def draw(seed: int, large_share: float = LARGE_SHARE) -> Schedule:
         threads=rng.random() < 0.5,
         connections=rng.random() < 0.7,
     )
-    return _add_asks(_add_busy_processes(schedule, generator), generator)
+    return _add_deployment(_add_asks(_add_busy_processes(schedule, generator), generator), generator)
 
 
 def _add_busy_processes(schedule: Schedule, generator: StepGenerator) -> Schedule:
@@ -379,8 +389,18 @@ def _add_busy_processes(schedule: Schedule, generator: StepGenerator) -> Schedul
     return replace(schedule, steps=tuple(steps), grace=True)
 
 
+def _add_deployment(schedule: Schedule, generator: StepGenerator) -> Schedule:
+    """Insert a burst of replacements. It is drawn last, so the other schedules are unchanged."""
+    rng, steps = generator.rng, list(schedule.steps)
+    if schedule.nodes > MAX_NODES or rng.random() >= DEPLOYING_FRACTION:
+        return schedule
+    position = rng.randrange(len(steps))
+    steps[position:position] = [step for _ in range(rng.randint(15, 30)) for step in generator.replacement()]
+    return replace(schedule, steps=tuple(steps), config=CONFIG.but(repair_datagrams=rng.choice((1, 1, 2))))
+
+
 def _add_asks(schedule: Schedule, generator: StepGenerator) -> Schedule:
-    """Insert calls of `ask`. They are drawn last, and take no time, so the other steps are unchanged."""
+    """Insert calls of `ask`. They are drawn late, and take no time, so the other steps are unchanged."""
     rng, steps = generator.rng, list(schedule.steps)
     if rng.random() < ASKING_FRACTION:
         for _ in range(rng.randint(4, 12) if schedule.nodes <= MAX_NODES else 3):
