@@ -811,6 +811,22 @@ def test_verified_death_report_is_gossiped() -> None:
     assert targets & {witness.state.own.address, other.state.own.address}
 
 
+@pytest.mark.parametrize("is_verifying", [False, True])
+def test_poll_for_another_view_starts_a_repair_unless_a_death_is_being_verified(is_verifying: bool) -> None:
+    wire = _cluster(4)
+    wire.run(1)
+    receiver, witness, _, victim = wire.nodes
+    wire.crash(victim)
+    death = [Rumours([victim.state.own.become(Status.DEAD).packed])] if is_verifying else []
+    poll = AckRequest(receiver.state.live.digest ^ 1, [Entry(ROOT, 1, 0, b"\x01")])
+    header = Header(witness.node_id, receiver.node_id, 10**6)
+    wire.sent.clear()
+    receiver.receive(sealed_as(header, *death, poll), witness.state.own.address, wire.now)
+    wire.turn(receiver)
+    sections = [section for _, _, datagram, _ in wire.sent for section in opened(datagram).sections]
+    assert any(isinstance(section, Buckets) for section in sections) != is_verifying
+
+
 def test_ping_for_another_node_gets_not_me_reply() -> None:
     wire = _cluster(2)
     node = wire.nodes[0]
