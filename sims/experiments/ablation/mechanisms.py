@@ -153,6 +153,23 @@ MECHANISMS = {
         situation="a third of the machines are lost",
         cost="most views at a node",
     ),
+    "skipped-polls": Mechanism(
+        target="protocol.convergence.tracker.ConvergenceTracker._expects_losses",
+        stub=returning(False),
+        scenario=scenarios.peak_after_losses,
+        nodes=110,
+        situation="ten machines are lost",
+        cost="peak received, KB/s",
+        seeds=2,
+    ),
+    "skipped-repairs": Mechanism(
+        target="protocol.swim.detector.Detector.is_verifying_death",
+        stub=returning(False),
+        scenario=scenarios.peak_after_losses,
+        nodes=48,
+        situation="ten machines are lost",
+        cost="peak received, KB/s",
+    ),
     "shared-group-tree": _saving_turns(
         "protocol.convergence.tracker.ConvergenceTracker._is_departure",
         returning(False),

@@ -18,6 +18,7 @@ from sims.measures.cluster import NOTHING, join_all, make_whole, start_nodes
 from sims.measures.durations import Durations
 from sims.measures.ghosts import Ghosts
 from sims.measures.leaves import Leaves
+from sims.measures.traffic import Traffic
 from sims.measures.turns import Turns
 from sims.measures.views import Views
 
@@ -151,6 +152,18 @@ def lose_zone(nodes: int, seed: int) -> float:
     _time_leaves(simulation, leaves, survivors, lost)
     make_whole(simulation)
     return max(len(views.times[process]) for process in survivors)
+
+
+def peak_after_losses(nodes: int, seed: int) -> float:
+    """Return the most kilobytes that a survivor receives in one second after ten machines are lost."""
+    leaves, traffic = Leaves(), Traffic()
+    simulation, processes = _cluster(nodes, seed, leaves, traffic)
+    lost, survivors, began = processes[-10:], processes[:-10], int(simulation.now)
+    for process in lost:
+        simulation.crash(process, silent=True)
+    _time_leaves(simulation, leaves, survivors, lost)
+    received, _ = traffic.rates(began, int(simulation.now) + 1, [process.address for process in lost])
+    return received.highest
 
 
 def turns_of_stop(nodes: int, seed: int) -> float:

@@ -12,6 +12,7 @@ from hypothesis import strategies as st
 from gossipgroups.config import Config
 from gossipgroups.protocol.convergence.tracker import (
     MAX_RETRY_FACTOR,
+    MIN_NODES_TO_SKIP_POLLS,
     POLL_FANOUT,
     RETRY_GROWTH,
     SUBTREE_RETRY_FACTOR,
@@ -454,6 +455,79 @@ def test_polling_recovers_from_lost_pushes() -> None:
                     cluster.deliver([(index, cluster.live[target].digest, cluster.nodes[target].entry("g"))])
             cluster.nodes[index].close_converged()
     assert not any(node.open for node in cluster.nodes)
+
+
+# Machines that are lost together.
+
+ROOT_NODE, LEAF_NODE, SUSPECT = 0, 50, 60
+
+
+def _after_loss(size: int = MIN_NODES_TO_SKIP_POLLS, *, is_lost: bool = True) -> Cluster:
+    """Return a cluster whose last node is gone from a group, while another node is a silent suspect."""
+    cluster = Cluster(size + 1)
+    cluster.now = 1.0
+    for index in (ROOT_NODE, LEAF_NODE):
+        live = cluster.live[index]
+        live.suspects.add(an_id(SUSPECT))
+        live.lost.update([an_id(size)] if is_lost else [])
+        live.remove(an_id(size))
+        cluster.nodes[index].live_changed((), cluster.now)
+        cluster.update("g", 1, index)
+    return cluster
+
+
+def _polled_within(cluster: Cluster, index: int, seconds: float) -> set[Scope]:
+    """Run one node without delivering its entries, and return the scopes for which it polled."""
+    scopes, end = set(), cluster.now + seconds
+    cluster.pushes(index)
+    while cluster.nodes[index].deadline < end:
+        cluster.now = cluster.nodes[index].deadline
+        cluster.pushes(index)
+        scopes.update(entry.scope for _, _, entry in cluster.polls(index))
+    cluster.now = end
+    return scopes
+
+
+@pytest.mark.parametrize("index", [ROOT_NODE, LEAF_NODE])
+def test_large_cluster_skips_polls_until_the_other_suspects_should_be_dead(index: int) -> None:
+    cluster = _after_loss()
+    assert not _polled_within(cluster, index, CONFIG.silent_timeout)
+    assert _polled_within(cluster, index, 1.25 * MAX_RETRY_FACTOR * CONFIG.settle_retry) == {ROOT, "g"}
+
+
+def test_silent_children_but_no_parents_are_probed_while_polls_are_skipped() -> None:
+    cluster = _after_loss()
+    for index in (ROOT_NODE, LEAF_NODE):
+        cluster.now = 1.0
+        _polled_within(cluster, index, 2 * CONFIG.settle_retry)
+        overdue = cluster.nodes[index].overdue_neighbours(cluster.now + 4 * CONFIG.settle_retry)
+        assert len(overdue) == (POLL_FANOUT if index == ROOT_NODE else 0)
+
+
+@pytest.mark.parametrize(
+    "reason", ["small cluster", "no loss", "refuted", "busy", "node joins", "node stops"]
+)
+def test_polls_are_skipped_only_between_losses_in_a_large_cluster(reason: str) -> None:
+    cluster = _after_loss(
+        MIN_NODES_TO_SKIP_POLLS + (-1 if reason == "small cluster" else 1), is_lost=reason != "no loss"
+    )
+    live = cluster.live[ROOT_NODE]
+    if reason == "refuted":
+        live.suspects.clear()
+    elif reason == "busy":
+        live.busy = frozenset(live.suspects)
+    elif reason.startswith("node"):
+        live.add(an_id(200)) if reason == "node joins" else live.remove(an_id(70))
+        cluster.now += 0.001
+        cluster.nodes[ROOT_NODE].live_changed((), cluster.now)
+    assert _polled_within(cluster, ROOT_NODE, 1.5 * CONFIG.settle_retry) == {ROOT, "g"}
+
+
+def test_group_that_changes_between_losses_is_polled() -> None:
+    cluster = _after_loss()
+    cluster.now += 0.001
+    cluster.update("g", 2, ROOT_NODE)
+    assert _polled_within(cluster, ROOT_NODE, 1.5 * CONFIG.settle_retry) == {"g"}
 
 
 # Many scopes.
