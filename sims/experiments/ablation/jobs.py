@@ -1,4 +1,4 @@
-"""The scenario for jobs, which needs whole coordinators on a `SimulatedNetwork`."""
+"""The scenarios for jobs, which need whole coordinators on a `SimulatedNetwork`."""
 
 from __future__ import annotations
 
@@ -11,6 +11,7 @@ import trio
 import trio.testing
 
 import gossipgroups
+from gossipgroups.jobs.runtime import local_job
 from gossipgroups.testing import SimulatedNetwork
 
 GROUP = "workers"
@@ -60,3 +61,34 @@ def split_briefly(nodes: int, seed: int) -> float:
         for intervals in runs.values()
         for one, other in combinations(intervals, 2)
     )
+
+
+def steps_in_scale_up(nodes: int, seed: int) -> float:
+    """Return the job steps per node when callers start in quick succession, at the pace of 2,000 callers."""
+    hosts = [f"host{index}" for index in range(nodes)]
+
+    async def work(shard: int) -> None:
+        await trio.sleep_forever()
+
+    async def member(host: str) -> None:
+        async with gossipgroups.open_coordinator(host, bind="0.0.0.0:7946", seeds=hosts[:1]) as coordinator:
+            await coordinator.join_group(GROUP, create=True)
+            await gossipgroups.run_shards(coordinator, GROUP, SHARDS, work)
+
+    async def main() -> None:
+        with SimulatedNetwork(seed=seed, hosts=hosts) as network:
+            async with trio.open_nursery() as nursery:
+                for host in hosts:
+                    nursery.start_soon(network.run, host, member, host)
+                    await trio.sleep(CALM if host == hosts[0] else 0.05)
+                await trio.sleep(CALM)
+                nursery.cancel_scope.cancel()
+
+    with (
+        mock.patch.object(local_job, "UNPACED_CALLERS", local_job.UNPACED_CALLERS - 2000),
+        mock.patch.object(
+            local_job.LocalJob, "step", autospec=True, side_effect=local_job.LocalJob.step
+        ) as step,
+    ):
+        trio.run(main, clock=trio.testing.MockClock(autojump_threshold=0))
+    return int(step.call_count) / nodes

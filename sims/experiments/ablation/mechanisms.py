@@ -11,7 +11,7 @@ from gossipgroups.protocol.gossip import EXTRA_COPY_PROBABILITY
 from gossipgroups.protocol.ids import NodeId
 from gossipgroups.protocol.spanning import tree_of
 from gossipgroups.protocol.swim.sweep import Sweep
-from sims.experiments.ablation import jobs, scenarios
+from sims.experiments.ablation import deployments, jobs, scenarios
 from sims.experiments.ablation.stubs import do_nothing, returning
 
 
@@ -210,6 +210,46 @@ MECHANISMS = {
         nodes=12,
         situation="a machine wakes after all others were replaced",
         cost="joins of stopped members",
+    ),
+    "hidden-downloads": Mechanism(
+        target="protocol.anti_entropy.Reconciler.begins_long_download",
+        stub=returning(False),
+        scenario=deployments.with_long_downloads,
+        nodes=40,
+        situation="10 replacements a second, with downloads of 0.3 s",
+        cost="median callback, s",
+    ),
+    "download-sources": Mechanism(
+        target="protocol.catch_up.Sources.needs_another",
+        stub=returning(False),
+        scenario=deployments.load_on_seeds,
+        nodes=40,
+        situation="10 replacements a second, with downloads of 0.3 s",
+        cost="kB from the seeds",
+    ),
+    "change-gate": Mechanism(
+        target="protocol.batching.gate.ChangeGate.holds",
+        stub=returning(False),
+        scenario=deployments.with_slow_rounds,
+        nodes=90,
+        situation="25 replacements a second, with slow rounds",
+        cost="median callback, s",
+    ),
+    "children-first": Mechanism(
+        target="protocol.convergence.tracker._children",
+        stub=returning(0),
+        scenario=deployments.join_with_loss,
+        nodes=400,
+        situation="ten members join in turn, at 3% loss",
+        cost="mean last join, ms",
+    ),
+    "paced-jobs": Mechanism(
+        target="jobs.runtime.table.JobTable._schedule",
+        stub=lambda _, table, job_ids, now: table._dirty.update(dict.fromkeys(job_ids)),
+        scenario=jobs.steps_in_scale_up,
+        nodes=12,
+        situation="20 callers start per second, paced as among 2,000",
+        cost="job steps per node",
     ),
     "separate-rounds": _separating(scenarios.slowest_new_group, "slowest join, s", 10, 12),
     "separate-rounds-burst": _separating(scenarios.slowest_new_group, "slowest join, s", 1000, 3),
