@@ -60,11 +60,17 @@ def follow_readme(python: str, wheel: Path, folder: Path) -> None:
     readme = (ROOT / "README.md").read_text("utf-8")
     (folder / "examples").mkdir(parents=True)
     shutil.copy(ROOT / "examples/property_test.py", folder / "examples")
-    (folder / "embedded.py").write_text(re.findall(r"```python\n(.*?)```", readme, re.DOTALL)[0], "utf-8")
+    (folder / "worker.py").write_text(re.findall(r"```python\n(.*?)```", readme, re.DOTALL)[0], "utf-8")
     uses = readme.partition("## Three ways to use it")[2].partition("\n## ")[0]
     simulation, property_test = re.findall(r"```sh\n(.*?)```", uses, re.DOTALL)
     run(python, "-m", "venv", folder / ".venv")
-    for script in (".venv/bin/pip install '.'\n.venv/bin/python embedded.py", simulation, property_test):
+    # The worker runs until it is stopped, so timeout's own status is expected.
+    embedded = (
+        ".venv/bin/pip install '.'\n"
+        "timeout 10 .venv/bin/python -u worker.py alice > worker.log || test $? = 124\n"
+        "grep serving worker.log"
+    )
+    for script in (embedded, simulation, property_test):
         run(
             "sh", "-exc", script.replace("install '.", f"install --quiet '{wheel}"), cwd=folder, PYTHONPATH=""
         )
