@@ -61,6 +61,8 @@ OTHER_WORDS = {
     *("asyncio", "gossipgroups", "inf", "os", "random", "Random", "testing", "trio", "urandom", "web"),
     *("default", "env", "host", "lan", "local", "NAME", "no", "port", "wan", "yes"),  # in values
     *("get_", "unwatch_"),  # name prefixes
+    *("Any", "ShardKey", "State"),  # type parameters of `Target`
+    "wait",  # only in trio
     *("__cause__", "CancelledError", "create_task", "gather", "TaskGroup"),
     *("app", "mount"),  # from Starlette
     *("max_examples", "settings"),  # from hypothesis
@@ -146,14 +148,14 @@ def methods_of(name: str) -> dict[str, Call]:
 
 
 def calls() -> Iterator[Call]:
-    """Yield every call that must be documented. Shared methods use their `Coordinator` signature."""
+    """Yield every call that must be documented. Shared methods use their blocking signature."""
     for name, value in PUBLIC.items():
         if inspect.isfunction(value) or (
             name in CLASSES and name not in {*NOT_CONSTRUCTED, *WITH_TABLE, *ERRORS}
         ):
             yield call_of(name, value)
     for name in CLASSES.keys() - ERRORS.keys():
-        shared = members_of("Coordinator") if name == "BlockingCoordinator" else set()
+        shared = members_of("BlockingCoordinator") if name == "Coordinator" else set()
         yield from (call for method, call in methods_of(name).items() if method not in shared)
 
 
@@ -260,7 +262,7 @@ def test_stats_keys_are_documented() -> None:
 
 
 def test_blocking_signatures_mirror_trio_signatures() -> None:
-    """Async and `get_…` methods return a `Request` in the blocking API, and take no `wait` argument."""
+    """The page shows the blocking signatures. Its section on trio relies on this rule for the others."""
     assert members_of("Coordinator") <= members_of("BlockingCoordinator")
     for name in methods_of("Coordinator").keys() - {"events"}:
         method = getattr(Coordinator, name)
