@@ -5,12 +5,13 @@ import shutil
 from sphinx.application import Sphinx
 
 SECTIONS = {
-    "Start": "docs/tutorial docs/concepts docs/comparison",
+    "Start": "docs/install docs/tutorial docs/concepts docs/comparison",
     "Build": "docs/jobs docs/messages docs/servers docs/tooz",
     "Test": "docs/testing docs/testing-threads docs/simulation",
     "Operate": "docs/deployment docs/kubernetes docs/configuration docs/security docs/troubleshooting",
     "Reference": "docs/api docs/cli docs/performance docs/results CHANGELOG",
-    "Internals": "docs/internals/* CONTRIBUTING SECURITY",
+    "Internals": "docs/internals/design docs/internals/protocol docs/internals/jobs docs/internals/attacks "
+    "docs/internals/testing docs/internals/simulation CONTRIBUTING SECURITY",
 }
 """The pages under each caption. A page that is missing here fails the build."""
 
@@ -19,7 +20,7 @@ def append_contents(app: Sphinx, page: str, source: list[str]) -> None:
     """Append a hidden table of contents for each section to the front page."""
     if page == app.config.root_doc:
         for caption, pages in SECTIONS.items():
-            lines = ["```{toctree}", ":hidden:", ":glob:", f":caption: {caption}", *pages.split(), "```"]
+            lines = ["```{toctree}", ":hidden:", f":caption: {caption}", *pages.split(), "```"]
             source[0] += "\n\n" + "\n".join(lines)
 
 
