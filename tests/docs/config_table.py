@@ -26,7 +26,7 @@ def descriptions() -> dict[str, str]:
     """Return each field's docstring as one line. Python keeps these only in the source."""
     (definition,) = ast.parse(inspect.getsource(Config)).body
     return {
-        field.target.id: " ".join(docstring.value.value.split()).removesuffix(".")
+        field.target.id: " ".join(re.sub(r"-\n *", "-", docstring.value.value).split()).removesuffix(".")
         for field, docstring in pairwise(definition.body)
         if isinstance(field, ast.AnnAssign) and isinstance(docstring, ast.Expr)
     }

@@ -9,6 +9,7 @@ import re
 import shlex
 import subprocess
 import sys
+from collections.abc import Iterable
 from dataclasses import dataclass
 from functools import cache
 from importlib.util import find_spec
@@ -20,6 +21,9 @@ from tests.support.waiting import LIMIT
 
 ROOT = Path(__file__).parents[2]
 DOCUMENTS = sorted([ROOT / "README.md", ROOT / "CONTRIBUTING.md", *(ROOT / "docs").rglob("*.md")])
+MANUAL = set(DOCUMENTS) - {ROOT / "CONTRIBUTING.md", ROOT / "docs" / "results.md"}
+"""The README and docs/, without the generated appendix."""
+USER_PAGES = {page for page in MANUAL if page.parent.name != "internals"}
 
 _NOT_RUN = re.compile(r"<!-- not run: (?P<reason>\S.*?) *-->")
 _LINK = re.compile(r"\[[^\]]*\]\((?P<target>[^)\s]+)\)")
@@ -90,7 +94,7 @@ def commands_of(block: Block) -> list[list[str]]:
     return commands
 
 
-COMMANDS = [(block, command) for block in SHELL for command in commands_of(block)]
+COMMANDS = [(block, command) for block in SHELL if not block.skipped for command in commands_of(block)]
 
 
 def is_ours(command: list[str]) -> bool:
@@ -172,6 +176,20 @@ def check_help(program: list[str], words: list[str], where: str) -> None:
     assert not unknown, f"{where}: {sorted(unknown)} is not in --help"
 
 
+def test_testing_page_shows_the_real_failure(tmp_path: Path) -> None:
+    """Break the page's first example as it says, and compare the report with the block that follows."""
+    blocks = blocks_of(ROOT / "docs" / "testing.md")
+    example = next(block for block in blocks if block.language == "python")
+    shown = blocks[blocks.index(example) + 1].code
+    code = re.sub(r".*watch_leave_group.*\n", "", example.code)
+    script = tmp_path / "block.py"
+    script.write_text(f"{code}\ntest_all_workers_see_each_other()\n", encoding="utf-8")
+    result = subprocess.run(
+        [sys.executable, script], cwd=tmp_path, capture_output=True, text=True, timeout=5 * LIMIT, check=False
+    )
+    assert shown in result.stderr
+
+
 def test_skipped_blocks_give_a_reason() -> None:
     for document in DOCUMENTS:
         for number, line in enumerate(document.read_text(encoding="utf-8").splitlines(), 1):
@@ -199,11 +217,32 @@ def test_relative_links_resolve() -> None:
     assert missing == []
 
 
+def count_words(pages: Iterable[Path]) -> dict[str, int]:
+    """Count each page's words, as `wc -w` does."""
+    return {str(page.relative_to(ROOT)): len(page.read_text("utf-8").split()) for page in sorted(pages)}
+
+
 def test_manual_stays_within_its_word_limit() -> None:
-    """New topics must displace detail. Words are counted as by `wc -w`, without the generated appendix."""
-    pages = set(DOCUMENTS) - {ROOT / "CONTRIBUTING.md", ROOT / "docs" / "results.md"}
-    words = {str(page.relative_to(ROOT)): len(page.read_text("utf-8").split()) for page in sorted(pages)}
+    """New topics must displace detail."""
+    words = count_words(MANUAL)
     assert sum(words.values()) <= 46_000, words
+
+
+def test_user_pages_stay_within_their_word_limit() -> None:
+    words = count_words(USER_PAGES)
+    assert sum(words.values()) <= 28_500, words
+
+
+def test_every_example_is_linked_from_a_user_page() -> None:
+    """A link to any file of a directory counts for the directory."""
+    linked = {
+        (page.parent / match["target"].partition("#")[0]).resolve()
+        for page in USER_PAGES
+        for match in _LINK.finditer(page.read_text("utf-8"))
+    }
+    linked |= {path.parent for path in linked}
+    examples = (ROOT / "examples").resolve().glob("[a-z]*")
+    assert [example.name for example in examples if example not in linked] == []
 
 
 def test_parser_finds_known_blocks() -> None:
