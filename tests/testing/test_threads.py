@@ -660,9 +660,9 @@ def test_real_thread_that_wakes_a_simulated_one_aborts_the_run():
 REAL_CLOCKS = [datetime.now, time.monotonic]  # the items of a list are not replaced
 
 
-@pytest.mark.parametrize("index", [0, 1])
-def test_real_clock_warns(index):
-    with pytest.warns(RuntimeWarning, match="returns real time"):
+@pytest.mark.parametrize(("index", "name"), [(0, "datetime.now"), (1, "time.monotonic")])
+def test_real_clock_warns(index, name):
+    with pytest.warns(RuntimeWarning, match=rf"returns real time.*saved reference.*call {name}\(\) directly"):
         result_of(lambda: REAL_CLOCKS[index]())  # noqa: PLW0108 - only a call from Python is noticed
 
 

@@ -107,7 +107,10 @@ def guard(frame: FrameType, event: str, function: Any) -> None:
     if name in _REFUSED:
         refuse(f"{name} cannot be simulated here; mock it, or create its object inside the program")
     elif name in _CLOCKS:
-        _warn(f"{name} returns real time here; call time.time() or time.monotonic() for virtual time")
+        _warn(
+            f"{name} returns real time here, because it is called through a saved reference that cannot be "
+            f"replaced, such as an item of a list; call {name}() directly for virtual time"
+        )
     elif isinstance(lock := function.__self__, LockType) and lock.locked() and not _is_standard(frame):
         _warn("a lock that was created before the simulation waits in real time; create it in the program")
 
