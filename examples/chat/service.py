@@ -7,25 +7,46 @@ curl 'localhost:8000/rooms/lobby?after=0&wait=5'
 
 import asyncio
 import os
+import signal
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
 from typing import Annotated
 
 from fastapi import Body, FastAPI, HTTPException, Query, Response
 from pydantic import NonNegativeInt
 
 import gossipgroups as gg
-from examples.chat import rooms
+
+from . import reads, rooms
 
 coordinator = gg.get_coordinator(os.environ.get("GOSSIP_URL", "gossip:///chat"))
-app = FastAPI(lifespan=lambda app: rooms.serve(coordinator, os.environ.get("CHAT_DATABASE", "chat.db")))
+
+
+@asynccontextmanager
+async def lifespan(app: FastAPI) -> AsyncIterator[None]:
+    """Serve this worker's rooms. If their job fails, exit, because uvicorn would only log the error."""
+    path = os.environ.get("CHAT_DATABASE", "chat.db")
+    async with rooms.serve(coordinator, path) as shards, reads.serve(coordinator, shards):
+        try:
+            yield
+        except asyncio.CancelledError:  # the job has failed
+            signal.raise_signal(signal.SIGTERM)  # uvicorn replaces this worker
+            raise
+
+
+app = FastAPI(lifespan=lifespan)
 
 
 @app.put("/rooms/{room}/{post_id}")
 async def post(room: str, post_id: str, text: Annotated[str, Body()]) -> int:
     """Add a post, and return its number. After status 503, repeat it with the same id."""
     try:
-        return int(await coordinator.ask_owner(rooms.GROUP, "post", [post_id, text], shard_key=room))
+        number = await coordinator.ask_owner(rooms.GROUP, "post", [post_id, text], shard_key=room)
     except (gg.AskFailed, gg.InvalidValue, gg.LimitExceeded) as error:
         raise HTTPException(503 if isinstance(error, gg.AskFailed) else 422, str(error)) from error
+    if number is None:
+        raise HTTPException(503, "the room is reloading; try again")
+    return int(number)
 
 
 @app.get("/rooms/{room}")
@@ -35,6 +56,6 @@ async def read(
     """Return the id and text of the posts after a number. Waits up to `wait` seconds for the next one."""
     try:
         async with asyncio.timeout(wait + 5):
-            return Response(await rooms.read(coordinator, room, after, wait), media_type="application/json")
+            return Response(await reads.read(coordinator, room, after, wait), media_type="application/json")
     except TimeoutError as error:
         raise HTTPException(503, "the room has no owner; try again") from error

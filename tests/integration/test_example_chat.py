@@ -15,7 +15,6 @@ from itertools import count
 from pathlib import Path
 
 import httpx
-import pytest
 
 import gossipgroups as gg
 from examples.chat import rooms
@@ -120,9 +119,46 @@ def test_worker_whose_token_is_rejected_reloads_its_shard(tmp_path):
             coordinator.answer_owner(rooms.GROUP, "token", lambda sender, value, target: target.fencing_token)
             token = await coordinator.ask_owner(rooms.GROUP, "token", shard_key="r")
             Store(path, gg.shard_of("r", rooms.SHARDS), token + 1).append("r", "of a successor", "")
-            with pytest.raises(gg.AskFailed, match="PermissionError"):
-                await post("third")
+            assert await post("third") is None
             assert await post("third") == 3
 
     path = str(tmp_path / "chat.db")
     asyncio.run(main())
+
+
+FAILING_WORKER = """
+import asyncio, sys, uvicorn, gossipgroups
+from examples.chat.service import app
+
+async def run_shards(*args, **kwargs):
+    await failure.wait()
+    raise RuntimeError("injected failure")
+
+@app.post("/fail")
+async def fail():
+    failure.set()
+
+failure, gossipgroups.run_shards = asyncio.Event(), run_shards
+uvicorn.run(app, fd=int(sys.argv[1]))
+"""
+
+
+def test_worker_exits_if_its_job_fails():
+    with (
+        socket.create_server(("127.0.0.1", 0)) as listener,
+        subprocess.Popen(
+            [sys.executable, "-c", FAILING_WORKER, str(listener.fileno())],
+            cwd=ROOT,
+            env={**os.environ, "GOSSIP_URL": f"{URL}-failing"},
+            pass_fds=[listener.fileno()],
+            stderr=subprocess.PIPE,
+            text=True,
+        ) as worker,
+    ):
+        try:
+            httpx.post(f"http://127.0.0.1:{listener.getsockname()[1]}/fail", timeout=LIMIT, trust_env=False)
+            _, log = worker.communicate(timeout=LIMIT)
+        finally:
+            worker.kill()
+    assert worker.returncode == -signal.SIGTERM
+    assert "RuntimeError: injected failure" in log

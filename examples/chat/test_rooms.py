@@ -1,0 +1,50 @@
+"""A property test of the rooms under stops, crashes, pauses and partitions. Run it with pytest."""
+
+import asyncio
+from contextlib import suppress
+from itertools import count
+from tempfile import NamedTemporaryFile
+
+from hypothesis import example, given, settings
+
+import gossipgroups as gg
+from gossipgroups.testing import Partition, Schedule, Wait
+from gossipgroups.testing.strategies import PATIENT, schedules
+
+from . import rooms
+from .store import Store
+
+HOSTS = ("alpha", "beta", "gamma")
+
+
+@settings(PATIENT, max_examples=10)
+@given(schedules(HOSTS, most=4))
+@example(Schedule(HOSTS, (Partition(frozenset({"alpha"})), Wait(30))))
+def test_acknowledged_posts_keep_their_numbers(schedule: Schedule) -> None:
+    ids = map(str, count())
+    acknowledged: dict[str, int] = {}
+
+    async def worker(host: str) -> None:
+        coordinator = gg.get_coordinator("gossip:///chat", host)
+        async with rooms.serve(coordinator, database.name):
+            for post_id in ids:
+                number = None
+                while number is None:
+                    await asyncio.sleep(1)
+                    with suppress(gg.AskFailed):
+                        number = await coordinator.ask_owner("chat", "post", [post_id, ""], shard_key="lobby")
+                acknowledged[post_id] = number
+
+    def no_post_is_lost_or_reordered(up: frozenset[str]) -> bool:
+        posts = Store(database.name, gg.shard_of("lobby", rooms.SHARDS), token=2**53).load()
+        stored = {post_id: number for number, (_, post_id, _) in enumerate(posts, 1)}
+        return len(stored) == len(posts) and acknowledged.items() <= stored.items()
+
+    with NamedTemporaryFile() as database:
+        schedule.play(
+            worker,
+            backend="asyncio",
+            ready=lambda up: bool(acknowledged),
+            final=no_post_is_lost_or_reordered,
+            within=5,
+        )
