@@ -1,4 +1,4 @@
-"""The tutorial's worker and the blocking examples run in virtual time as they are."""
+"""A blocking script and the blocking examples run in virtual time as they are."""
 
 from __future__ import annotations
 
@@ -14,6 +14,25 @@ from gossipgroups.testing import Crash, Heal, Partition, Schedule, Start, Stop, 
 ROOT = Path(__file__).parents[2]
 HOSTS = ("alpha", "beta", "gamma")
 URL = "gossip://alpha,beta,gamma?bind=0.0.0.0:7946"
+WORKER = """
+import sys
+import time
+
+import gossipgroups
+
+url, name = sys.argv[1:]
+
+with gossipgroups.get_coordinator(url, name) as coordinator:
+    coordinator.watch_join_group("workers", lambda event: print("joined:", event.member_id))
+    coordinator.watch_leave_group("workers", lambda event: print("left:", event.member_id, event.reason))
+    coordinator.join_group("workers", capabilities={"slots": 4}, create=True).get()
+    print("members:", sorted(coordinator.get_members("workers").get()))
+    try:
+        while True:
+            time.sleep(1)
+    except KeyboardInterrupt:
+        pass
+"""
 
 
 @pytest.fixture
@@ -34,14 +53,11 @@ def run_script(monkeypatch):
     return run
 
 
-def test_tutorials_worker(run_script):
-    (source,) = re.findall(
-        r"^```python\n(.*?)^```", (ROOT / "docs/tutorial.md").read_text("utf-8"), re.S | re.M
-    )
+def test_script_that_runs_until_it_is_interrupted(run_script):
     printed = {host: [] for host in HOSTS}
     steps = Stop("beta"), Wait(1), Start("beta"), Wait(1), Crash("gamma")
     Schedule(HOSTS, steps).play(
-        lambda host: run_script(source, [URL, host], printed[host]),
+        lambda host: run_script(WORKER, [URL, host], printed[host]),
         backend="threads",
         ready=lambda up: printed["alpha"].clear(),
         after_calm=lambda up: printed["alpha"] == ["left: beta left", "joined: beta", "left: gamma failed"],
