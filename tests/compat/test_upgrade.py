@@ -17,7 +17,17 @@ import pytest
 from sims.run.document import build, read
 from sims.schedules import load
 from tests.cli.test_commands import invoke
-from tests.support.releases import COMMITS, GROUP, PRESENT, SINCE_0_3, SINCE_0_4, Cluster, Release, cluster
+from tests.support.releases import (
+    COMMITS,
+    CONFIG,
+    GROUP,
+    PRESENT,
+    SINCE_0_3,
+    SINCE_0_4,
+    Cluster,
+    Release,
+    cluster,
+)
 from tests.support.waiting import LIMIT, wait_until
 
 linux_only = pytest.mark.skipif(sys.platform != "linux", reason="only Linux reports closed ports to nodes")
@@ -69,6 +79,18 @@ def test_rolling_upgrade_and_rollback(released: Release, tmp_path: Path, has_key
         group.restart("e", PRESENT)
         for member_id in "abcde":
             group.restart(member_id, released)
+
+
+def test_long_downloads_work_between_releases(releases, tmp_path: Path) -> None:
+    """Each release starts through a seed of the other, with a table that takes several replies."""
+    old = releases[COMMITS[-1]]
+    with cluster(tmp_path.name, config=CONFIG | {"repair_datagrams": 2}) as group:
+        group.start("old", old)
+        for number in range(20):
+            group.create("old", f"{number:0250}")
+        for member_id, release, seed in (("a", PRESENT, "old"), ("b", old, "a"), ("c", PRESENT, "a")):
+            group.start(member_id, release, seeds=[group.running[seed].address])
+            group.check()
 
 
 def change_groups(group: Cluster, one: str, other: str) -> None:
