@@ -58,6 +58,7 @@ class Goal:
     """The key in `Samples` and the system."""
 
 
+RATIOS = "A ratio below 1 means that gossipgroups is worse. None is given where the ranges overlap."
 GOALS = (
     Goal("a broadcast is at least 20 times faster than Serf's", "broadcast", 1 / 20, ("broadcast", "serf")),
     Goal("a query after a kill takes at most twice the kill latency", "query", 2, ("kill", SUBJECT)),
@@ -81,11 +82,12 @@ class Report:
         peers = [system.name for system in self.systems if system.name != SUBJECT]
         rows: list[tuple[Cell, ...]] = []
         for metric in self._metrics():
-            values, ratios = self._values(metric), self._ratios(metric)
+            ratios = self._ratios(metric)
             label = metric.label.format(count=len(self.samples[metric.samples][SUBJECT]))
-            cells = [values.get(system.name) for system in self.systems]
+            cells = [self._cell(metric, system.name) for system in self.systems]
+            overlapping = self._overlapping(metric)
             rows.append(
-                (label, *("missed" if cell == inf else cell for cell in cells), *map(ratios.get, peers))
+                (label, *cells, *(None if peer in overlapping else ratios.get(peer) for peer in peers))
             )
         columns = (
             "metric",
@@ -127,6 +129,24 @@ class Report:
         names = [system.name for system in self.systems if system.name in samples]
         return {name: metric.scale * metric.summarise(samples[name]) for name in names}
 
+    def _cell(self, metric: Metric, name: str) -> Cell:
+        """Return a system's value, and after a median also the range of its samples."""
+        value = self._values(metric).get(name)
+        if value is None or value == inf or metric.summarise is not median:
+            return "missed" if value == inf else value
+        samples = [metric.scale * sample for sample in self.samples[metric.samples][name]]
+        highest = "missed" if inf in samples else shown(max(samples))
+        return f"{shown(value)} ({shown(min(samples))} to {highest})"
+
+    def _overlapping(self, metric: Metric) -> set[str]:
+        """Return the systems whose range overlaps ours, so that a ratio of medians could be chance."""
+        samples = self.samples[metric.samples] if metric.summarise is median else {}
+        return {
+            name
+            for name, theirs in samples.items()
+            if min(theirs) <= max(samples[SUBJECT]) and min(samples[SUBJECT]) <= max(theirs)
+        }
+
     def _goals(self) -> dict[Goal, bool]:
         """Return whether each goal is met, omitting those whose samples or baseline are missing."""
         medians = {
@@ -147,7 +167,7 @@ class Report:
         return {peer: _finite(value / ours) if has_ratio else None for peer, value in values.items()}
 
     def _notes(self, has_peers: bool) -> list[str]:
-        notes = ["A ratio below 1 means that gossipgroups is worse."] if has_peers else []
+        notes = [RATIOS] if has_peers else []
         notes += [
             f"Goal {'met' if is_met else 'missed'}: {goal.description}."
             for goal, is_met in self._goals().items()

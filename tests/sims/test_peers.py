@@ -49,16 +49,21 @@ def test_table_shows_wins_and_losses_as_ratios() -> None:
         .table()
         .markdown()
     )
-    assert "| killed process, median of 3, ms | 20 | 8,000 | 400 |" in text
+    assert "| killed process, median of 3, ms | 20 (10 to 900) | 8,000 (7,000 to 9,000) | 400 |" in text
     assert "| memory, RSS, MiB | 30 | 15 | 0.5 |" in text
     assert "| GIL holds with a false leave, of 3 | 2 | 0 | – |" in text
     assert "Skipped kinship: not installed." in text
 
 
+def test_overlapping_ranges_have_no_ratio() -> None:
+    report = _report(leave={SUBJECT: [0.02, 0.03, 0.04], "serf": [0.004, 0.01, 0.047]})
+    assert "| 30 (20 to 40) | 10 (4 to 47) | – |" in report.table().markdown()
+
+
 def test_missed_changes_count_against_the_median() -> None:
     report = _report(join={SUBJECT: [0.1, 0.2, inf], "serf": [0.1, inf, inf]})
     text = report.table().markdown()
-    assert "| 200 | missed | – |" in text
+    assert "| 200 (100 to missed) | missed | – |" in text
     assert "gossipgroups missed 1 of 3 changes (join)" in text
     join = json.loads(json.dumps(report.as_object(), allow_nan=False))["metrics"]["join_ms"]
     assert join["values"] == {SUBJECT: 200, "serf": None}
@@ -82,7 +87,7 @@ def test_goal_without_a_baseline_has_no_verdict() -> None:
 
 
 def test_peer_without_a_feature_has_empty_cells() -> None:
-    assert "median of 1, ms | 10 | – | – |" in _report(query={SUBJECT: [0.01]}).table().markdown()
+    assert "median of 1, ms | 10 (10 to 10) | – | – |" in _report(query={SUBJECT: [0.01]}).table().markdown()
 
 
 def test_missing_peers_are_skipped_with_a_remedy(monkeypatch, tmp_path) -> None:
