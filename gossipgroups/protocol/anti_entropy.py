@@ -21,7 +21,7 @@ from itertools import chain, islice
 from math import inf
 
 from gossipgroups.config import Config
-from gossipgroups.protocol.catch_up import fills
+from gossipgroups.protocol.catch_up import exceeds_datagrams
 from gossipgroups.protocol.groups.digest import (
     buckets_of,
     interval,
@@ -162,10 +162,10 @@ class Reconciler:
         if peer in self._listings or len(self._listings) < LISTINGS_PER_TURN:
             self._listings.setdefault(peer, []).extend(section_untrusted.intervals)
 
-    def begins_long_download(self, request_untrusted: Buckets, register: NodeRegister) -> bool:
-        """Return whether a request comes from a node that has only `register`, and needs several replies."""
+    def admit_unannounced(self, request_untrusted: Buckets, register: NodeRegister) -> bool:
+        """Serve a new node's long download without merging `register`. Return false for other requests."""
         is_first = request_untrusted.digests == pack_hashes([register.hash])
-        if is_long := is_first and fills(self._replica, self._config.repair_datagrams):
+        if is_long := is_first and exceeds_datagrams(self._replica, self._config.repair_datagrams):
             self._unannounced[register.node_id] = register
         return is_long
 

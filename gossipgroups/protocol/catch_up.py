@@ -18,26 +18,31 @@ from gossipgroups.protocol.wire.outbox import ROOM
 
 MAX_CATCH_UP_ROUNDS = 8
 """Consecutive near-empty replies after which a join is complete, apart from changes still in flight."""
-ROUNDS_AFTER_ANNOUNCING = 3
-"""Near-empty replies that fetch the changes made while a peer held the announcement."""
+HIDDEN_ROUNDS = 3
+"""How many of these pass before a hidden node announces itself. The first may bring only hashes."""
 MAX_SOURCES = 3
 """Peers that a download tries before it stays with the seeds, which may be the only reachable nodes."""
 MAX_SERVERS = 1024
 """Bounds the senders of replies that are remembered between two acks."""
 
 
-def fills(replica: Replica, datagrams: float) -> bool:
+def exceeds_datagrams(replica: Replica, datagrams: float) -> bool:
     """Return whether the registers that a new node downloads take more than this many datagrams."""
     sizes = (len(register.packed) for bucket in replica.compared for register in bucket.values())
     return any(size > datagrams * ROOM for size in accumulate(sizes))
 
 
 class Sources:
-    """The random peer that takes over a long download, because the seeds cannot serve a whole deployment."""
+    """The random peer that supplies the bulk of a long download, because the seeds cannot serve a deployment.
+
+    It never completes the join. It may lack part of the state, or be another process at a known address.
+    """
 
     def __init__(self) -> None:
         self.current: Address | None = None
         """The caller resets this when it returns to the seeds."""
+        self.seeds: dict[Peer, None] = {}
+        """The nodes to return to."""
         self._tried = 0
 
     @property
@@ -45,11 +50,11 @@ class Sources:
         """Whether the caller should `choose` a peer."""
         return self.current is None and self._tried < MAX_SOURCES
 
-    def choose(self, address: Address) -> Peer:
-        """Continue with this address, and return the destination of the ping that fetches a cookie."""
-        self.current = address
+    def choose(self, address: Address, seeds: dict[Peer, None]) -> dict[Peer, None]:
+        """Continue with this address instead of `seeds`. Returns the next contact, which fetches a cookie."""
+        self.current, self.seeds = address, seeds
         self._tried += 1
-        return Peer(WILDCARD_ID, address)
+        return {Peer(WILDCARD_ID, address): None}
 
 
 class CatchUp:
@@ -78,8 +83,8 @@ class CatchUp:
 
     @property
     def is_long(self) -> bool:
-        """Whether the download is incomplete, and has been too large for one reply."""
-        return self.is_downloading and fills(self._replica, self._repair_datagrams / 2)
+        """Whether so much has arrived that the state may not fit into one reply."""
+        return exceeds_datagrams(self._replica, self._repair_datagrams / 2)
 
     def on_greeting(self) -> None:
         """Hide this node if it is about to send its first request."""
@@ -97,13 +102,11 @@ class CatchUp:
         self.is_hidden &= not self._is_announcing
 
     def count_reply(self, digest: int) -> None:
-        """Count a served round with a peer whose state has this digest."""
+        """Count a served round with a peer that has this digest, which may end a hidden node's download."""
         replica = self._replica
         added, self._changes = replica.changes - self._changes, replica.changes
         # A truncated reply has at least one register per datagram.
         self._short_replies = 0 if added >= self._repair_datagrams / 2 else self._short_replies + 1
-        if self.is_hidden and (
-            self.is_complete or digest == replica.digest ^ replica.nodes[replica.own_id].hash
-        ):
-            self._is_announcing = True
-            self._short_replies = MAX_CATCH_UP_ROUNDS + 1 - ROUNDS_AFTER_ANNOUNCING
+        is_equal = digest == replica.digest ^ replica.nodes[replica.own_id].hash
+        if self.is_downloading and (is_equal or self._short_replies >= HIDDEN_ROUNDS):
+            self._is_announcing, self._short_replies = True, HIDDEN_ROUNDS

@@ -73,7 +73,7 @@ LIMITS: dict[str, tuple[Measure, Measure]] = {
     "contacts": (lambda node: len(node._contacts._pending), lambda node: MAX_PENDING_PINGS),
     "unverified nodes": (lambda node: len(node._hearsay._queue), lambda node: MAX_QUEUED),
     "hearsay checks": (lambda node: len(node._hearsay._checks), lambda node: MAX_RELAYS),
-    "catch-ups": (lambda node: node._contacts.rounds._short_replies, lambda node: MAX_CATCH_UP_ROUNDS + 1),
+    "catch-ups": (lambda node: node._contacts._download._short_replies, lambda node: MAX_CATCH_UP_ROUNDS + 1),
     "repair requests": (lambda node: len(node._reconciler._requests), lambda node: MAX_QUEUED_REQUESTS),
     "held announcements": (lambda node: len(node._receiver.held), lambda node: MAX_QUEUED_REQUESTS),
     "scopes": (

@@ -212,7 +212,7 @@ MECHANISMS = {
         cost="joins of stopped members",
     ),
     "hidden-downloads": Mechanism(
-        target="protocol.anti_entropy.Reconciler.begins_long_download",
+        target="protocol.anti_entropy.Reconciler.admit_unannounced",
         stub=returning(False),
         scenario=deployments.with_long_downloads,
         nodes=40,
