@@ -6,6 +6,7 @@ changes until those of the window have converged, and then release them together
 A batch thus lasts as long as a round, whatever the size and latency of the cluster.
 
 The gate affects only timing. Failures, and nodes of older releases, ignore it and merely restart the round.
+A new node has not seen the rate of change, so it counts the nodes that it downloads.
 """
 
 from __future__ import annotations
@@ -21,7 +22,7 @@ UNGATED_RATE, UNGATED_BURST = 10.0, 20
 COOLDOWN_CHANGES = 20
 """Changes beyond the burst that are remembered, so that the gate stays in use between two batches."""
 MAX_HOLD = 0.4
-"""The longest hold, as a fraction of `leave_timeout`. A stop has at least half of that to be announced."""
+"""The longest hold, as a fraction of `leave_timeout`. A stop may get only half of that timeout."""
 GRACE = 2
 """Delay before a release, as a multiple of `settle_pace`, in which all nodes learn of the convergence."""
 
@@ -29,7 +30,16 @@ GRACE = 2
 class ChangeGate:
     """Tracks the windows. Times are in seconds on the node's clock."""
 
-    __slots__ = ("_closes_at", "_config", "_free", "_is_starting", "_live", "_opens_at", "_version")
+    __slots__ = (
+        "_closes_at",
+        "_config",
+        "_free",
+        "_is_starting",
+        "_live",
+        "_opens_at",
+        "_version",
+        "max_hold",
+    )
 
     def __init__(self, live: LiveSet, config: Config) -> None:
         self._live = live
@@ -38,6 +48,7 @@ class ChangeGate:
         self._version = live.version
         self._closes_at = self._opens_at = -inf
         self._is_starting = False
+        self.max_hold: float = MAX_HOLD * config.leave_timeout
 
     def holds(self, now: float) -> bool:
         """Return whether a change must wait."""
@@ -60,6 +71,6 @@ class ChangeGate:
         was_starting, self._is_starting = self._is_starting, is_starting
         if was_starting or (changes and now >= self._opens_at):
             self._closes_at = now + config.settle_retry
-            self._opens_at = self._closes_at + MAX_HOLD * config.leave_timeout
+            self._opens_at = self._closes_at + self.max_hold
         if unreported_since > self._closes_at:
             self._opens_at = min(self._opens_at, now + GRACE * config.settle_pace)
