@@ -3,13 +3,16 @@
 from __future__ import annotations
 
 from dataclasses import replace
+from math import inf
 
 import pytest
 
 from gossipgroups.config import Config
 from gossipgroups.protocol.anti_entropy import Reconciler
 from gossipgroups.protocol.batching.gate import MAX_HOLD, UNGATED_BURST
-from gossipgroups.protocol.groups.rules import Join, Update
+from gossipgroups.protocol.catch_up import Sources
+from gossipgroups.protocol.groups.rules import Create, Join, Update
+from gossipgroups.protocol.messaging.asker import GroupAsk
 from gossipgroups.protocol.status import Status
 from sims.engine import Cost, Simulation
 from sims.measures.cluster import NOTHING, is_whole, make_whole
@@ -81,6 +84,19 @@ def test_download_moves_from_the_seed_to_a_peer():
     assert seed.sent_bytes - before < sum(new.node.stats.received_bytes for new in joiners) / 2
 
 
+def test_source_with_part_of_the_state_cannot_complete_the_join(monkeypatch):
+    cluster = Cluster()
+    stranger = start_worker(cluster, 1000, seeds=())
+    choose = Sources.choose
+    monkeypatch.setattr(Sources, "choose", lambda self, _, seeds: choose(self, stranger.address, seeds))
+    for old in cluster.old:
+        cluster.medium.cut(stranger.host, old.host, both=True)
+    new = cluster.add()
+    assert cluster.until(lambda: new.node.joined, 2.0)
+    assert stranger.node.stats.received
+    assert has_all_members(new)
+
+
 def test_download_returns_to_the_seed_if_no_peer_is_reachable():
     cluster = Cluster()
     new = cluster.add()
@@ -92,7 +108,7 @@ def test_download_returns_to_the_seed_if_no_peer_is_reachable():
 
 @pytest.mark.parametrize("after", [0.01, 0.05, 0.12, 0.18])
 @pytest.mark.parametrize("ending", ["stop", "crash"])
-def test_node_that_ends_in_its_download_leaves_nothing_behind(ending, after):
+def test_node_that_ends_in_its_download_never_becomes_live(ending, after):
     cluster = Cluster()
     new = cluster.add(merge_seconds=0.005)
     cluster.advance(after)
@@ -105,7 +121,7 @@ def test_node_that_ends_in_its_download_leaves_nothing_behind(ending, after):
 
 def test_node_that_a_seed_has_announced_stops_hiding(monkeypatch):
     """Seeds of 0.4.0 merge the register in the first request."""
-    monkeypatch.setattr(Reconciler, "begins_long_download", lambda *_: False)
+    monkeypatch.setattr(Reconciler, "admit_unannounced", lambda *_: False)
     cluster = Cluster()
     new = cluster.add(merge_seconds=0.005)
     assert cluster.until(lambda: len(cluster.who_knows(new)) == NODES, 0.05)
@@ -167,3 +183,34 @@ def test_update_that_renews_a_lease_is_not_held_behind_a_join():
     assert not process.node.idle
     cluster.submit(process, Update(GROUP, process.node.state.own.name, NOTHING, max_deferral=0.0))
     assert process.node.idle
+
+
+def test_held_stop_applies_the_operations_before_it():
+    cluster = stuck_round(2 * UNGATED_BURST)
+    cluster.submit(cluster.old[2], Create("last"))
+    cluster.stop(cluster.old[2])
+    assert not cluster.old[2].node.idle
+    assert cluster.until(lambda: "last" in cluster.old[0].node.state.replica.groups, LONGEST_HOLD)
+
+
+def test_held_stop_is_announced_after_a_stall_beyond_its_timeout():
+    cluster = stuck_round(2 * UNGATED_BURST)
+    leaver = cluster.old[2]
+    cluster.stop(leaver)
+    cluster.advance(0.02)
+    assert leaver.node.state.own.status is Status.ALIVE
+    cluster.pause(leaver, busy=True)
+    cluster.advance(CONFIG.leave_timeout)
+    cluster.resume(leaver)
+    cluster.advance(0.3)
+    assert cluster.old[0].node.state.replica.nodes[leaver.node.node_id].status is Status.LEFT
+
+
+def test_first_request_gets_through_if_both_nodes_demand_a_proof():
+    """They do once any sender has expired, as happens a day after a deployment."""
+    cluster = Cluster()
+    asker = cluster.old[1]
+    peer = next(old for old in cluster.old[2:] if old.node.node_id not in asker.node._filter._senders)
+    asker.node._filter._has_dropped = peer.node._filter._has_dropped = True
+    cluster.ask(asker, GroupAsk(GROUP, "topic", NOTHING, inf), [peer.node.state.own.name])
+    assert cluster.until(lambda: asker.node.node_id in peer.node._filter._senders, 0.02)

@@ -146,6 +146,8 @@ class DatagramFilter:
         validated = self._validated_by_cookie(message, (new_address, registered, source), now)
         if sender is None and validated is None and self._needs_proof(message):
             self._send_cookie(Peer(message.sender, source), message, size, now)
+            if self._has_dropped and not _ping_number(message):
+                self._return_cookie(message, registered, now)  # the sender may be demanding a proof too
             raise BadPacket(UNPROVED)
         is_original = self._is_original(sender, message, source, registered, validated)
         if not is_original and not self._has_moved(message, new_address, validated, size, now):
