@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from dataclasses import replace
-from math import inf
 
 import pytest
 
@@ -212,5 +211,9 @@ def test_first_request_gets_through_if_both_nodes_demand_a_proof():
     asker = cluster.old[1]
     peer = next(old for old in cluster.old[2:] if old.node.node_id not in asker.node._filter._senders)
     asker.node._filter._has_dropped = peer.node._filter._has_dropped = True
-    cluster.ask(asker, GroupAsk(GROUP, "topic", NOTHING, inf), [peer.node.state.own.name])
+    cluster.ask(
+        asker,
+        GroupAsk(GROUP, "topic", NOTHING, asker.clock.read(cluster.now) + 5),
+        [peer.node.state.own.name],
+    )
     assert cluster.until(lambda: asker.node.node_id in peer.node._filter._senders, 0.02)
