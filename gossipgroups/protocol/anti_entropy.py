@@ -284,7 +284,9 @@ class Reconciler:
         listed = [bucket for bucket in differing if remote[bucket]]
         missing = _records_last(local[bucket] for bucket in empty)
         # Leave space for the hashes, which reveal the nodes in the other buckets.
-        reserved = self._config.repair_datagrams // 4 if listed else 0
+        reserved = max(1, self._config.repair_datagrams // 4) if listed else 0
+        if reserved == self._config.repair_datagrams:
+            listed = differing  # no space is left for registers, so the peer must request them
         self._send(peer, islice(self._pack(missing), self._config.repair_datagrams - reserved), now)
         capacity = HASHES_PER_MESSAGE * (self._config.repair_datagrams - self._sent.get(peer, 0))
         # Start a truncated reply at a random bucket, so that no bucket is starved.

@@ -498,3 +498,13 @@ def test_continuous_changes_do_not_prevent_repairs() -> None:
         reconciler.postpone(step / 10 + 0.2)
         reconciler.on_digest_mismatch(a_peer(2), step / 10)
     assert reconciler.started == 7, "one in every third step"
+
+
+@pytest.mark.parametrize("datagrams", [1, 2, 3, 4])
+def test_truncated_reply_always_has_hashes(datagrams: int) -> None:
+    """Records of unknown nodes leave their buckets empty, so a reply with only these is repeated for ever."""
+    nodes = [a_node(number) for number in range(10, 500)]
+    asker, other = Side(1, nodes[:2]), Side(2, nodes, Config.lan().but(repair_datagrams=datagrams))
+    asker.reconciler.start(other.peer, 1.0)
+    other.receive(asker.peer, *asker.send())
+    assert any(isinstance(section, Hashes) for sections in other.send() for section in sections)
