@@ -10,14 +10,12 @@ import sys
 from types import BuiltinFunctionType, FunctionType, ModuleType
 from typing import Any
 
-from gossipgroups.protocol.node import Node
-
 CODE = (type, ModuleType, FunctionType, BuiltinFunctionType)
 """Types whose instances exist independently of any node."""
 
 
-def held_bytes(node: Node) -> int:
-    """Return the total size in bytes of the objects reachable from a node."""
+def held_bytes(node: object) -> int:
+    """Return the total size in bytes of the objects reachable from a node, or from a part of one."""
     seen: set[int] = set()
     waiting: list[Any] = [node]
     total = 0
