@@ -145,9 +145,7 @@ class DatagramFilter:
 
         validated = self._validated_by_cookie(message, (new_address, registered, source), now)
         if sender is None and validated is None and self._needs_proof(message):
-            self._send_cookie(Peer(message.sender, source), message, size, now)
-            if self._has_dropped and not _ping_number(message):
-                self._return_cookie(message, registered, now)  # the sender may be demanding a proof too
+            self._demand_proof(message, source, size, now)
             raise BadPacket(UNPROVED)
         is_original = self._is_original(sender, message, source, registered, validated)
         if not is_original and not self._has_moved(message, new_address, validated, size, now):
@@ -259,6 +257,12 @@ class DatagramFilter:
             sender = self._add(message.sender)
         if not sender.accept(message.number):
             raise BadPacket(REPLAYED)
+
+    def _demand_proof(self, message: Message, source: Address, size: int, now: float) -> None:
+        """Challenge a new sender, or echo its cookie if it is demanding a proof too."""
+        self._send_cookie(Peer(message.sender, source), message, size, now)
+        if self._has_dropped and not _ping_number(message):
+            self._return_cookie(message, self._registered_address(message.sender), now)
 
     def _send_cookie(self, peer: Peer, message: Message, size: int, now: float) -> None:
         """Reply with a cookie unless it is larger than the request, to prevent amplification attacks."""
