@@ -164,10 +164,13 @@ class DurabilityCheck:
     def ended(self, process: Process, pairs: list[Pair], outcomes: Sequence[Outcome]) -> None:
         """Record operation outcomes. `pairs` lists the registers that changed in this call."""
         applied = sum(isinstance(outcome, Applied) for outcome in outcomes)
-        visible = _previous_records(pairs) if applied else {}
+        previous = _previous_records(pairs) if applied else {}
+        visible = dict(previous)
         for outcome in outcomes:
             command = process.operations.get(outcome.number)
             if isinstance(outcome, Applied):
+                if isinstance(command, Join) and visible.get(key := (command.group, command.member)) is None:
+                    visible[key] = previous.get(key)  # a leave in the same call has not reset the clock
                 self._applied(process, command, outcome.number, visible, is_only=applied == 1)
             elif isinstance(outcome, Done) and isinstance(command, Create):
                 self._creating[command.group].pop((process.node.node_id, outcome.number), None)
