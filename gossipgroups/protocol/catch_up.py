@@ -63,6 +63,8 @@ class CatchUp:
     def __init__(self, replica: Replica, repair_datagrams: int) -> None:
         self.unserved: int = 0
         """Consecutive acks that came without a reply."""
+        self.requested_digest: int | None = None
+        """The local digest in the latest request. A peer that had the same one had nothing to reply."""
         self.is_hidden: bool = False
         self._is_announcing = False
         self._replica = replica

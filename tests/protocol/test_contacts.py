@@ -163,6 +163,16 @@ def test_digest_mismatch_triggers_bounded_immediate_retries() -> None:
     rig.contacts.turn_ended(0.0)
 
 
+def test_join_is_complete_if_the_seed_matched_the_request() -> None:
+    """The seed then has nothing to reply, and gossip may change the local digest before its ack arrives."""
+    rig = Rig()
+    rig.contacts.seek((SEED,), 0.0)
+    rig.answer(0.0, rig.state.replica.digest, served_by=98)
+    rig.state.merge(a_node(5), 0.0)
+    rig.contacts.turn_ended(0.0)
+    assert rig.contacts.joined
+
+
 def test_ack_without_a_reply_does_not_complete_the_join() -> None:
     """A seed at its reply limit still acks, and other nodes may send registers meanwhile."""
     rig, now = Rig(), 0.0
