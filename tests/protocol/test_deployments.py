@@ -10,7 +10,7 @@ from gossipgroups.config import Config
 from gossipgroups.protocol.anti_entropy import Reconciler
 from gossipgroups.protocol.batching.gate import MAX_HOLD, UNGATED_BURST
 from gossipgroups.protocol.catch_up import Sources
-from gossipgroups.protocol.groups.rules import Create, Join, Update
+from gossipgroups.protocol.groups.rules import Create, Join, Leave, Update
 from gossipgroups.protocol.messaging.asker import GroupAsk
 from gossipgroups.protocol.status import Status
 from sims.engine import Cost, Simulation
@@ -217,3 +217,13 @@ def test_first_request_gets_through_if_both_nodes_demand_a_proof():
         [peer.node.state.own.name],
     )
     assert cluster.until(lambda: asker.node.node_id in peer.node._filter._senders, 0.02)
+
+
+def test_join_and_leave_in_one_batch_complete_only_once_new_nodes_have_the_view():
+    cluster = Cluster(config=Config.lan())
+    new, seed = cluster.add(merge_seconds=0.001), cluster.old[0]
+    assert cluster.until(lambda: seed in cluster.who_knows(new), 0.02)
+    seed.node._operations.submit(Join(GROUP, "member", NOTHING))  # as if the gate had held it
+    cluster.submit(seed, Leave(GROUP, "member"))
+    assert seed.node._operations.waiting
+    assert cluster.until(lambda: not seed.node._operations.waiting, 0.3)

@@ -80,8 +80,12 @@ class ConvergenceExchange:
             if scope == ROOT:
                 self._convergence.recheck_open()
         for scope in sorted(self._operations.newly_awaited(), key=str):
-            if scope not in self._reports.pending:
-                # The change was reverted within the turn, so there is nothing to report.
+            if scope in self._reports.pending:
+                continue
+            # The change was reverted within the turn, so there is nothing to report, except to new nodes.
+            if self._convergence.reopen_for_new_nodes(scope, now):
+                self._reports.changed(scope, now)
+            else:
                 self._operations.reported(scope, converged=True)
 
     def _close(self) -> list[Scope]:
