@@ -43,8 +43,8 @@ def tables(rows: Sequence[Row]) -> list[Table]:
         ("nodes", *FIGURES.values()),
         ((rows[0]["nodes"], *cells),),
         "The ten nodes and the seed are members of a group that all nodes watch. Views are those of "
-        "`Coordinator.views`; Rapid needs one. Leave callbacks are not held for the other suspects, so they "
-        "can arrive in more batches. A removal is a declaration of death.",
+        "`Coordinator.views`; Rapid needs one. Leave callbacks do not wait for the other suspects, but "
+        "their rounds are not polled meanwhile. A removal is a declaration of death.",
     )
     return [views, rapid.traffic_table(rows)]
 
