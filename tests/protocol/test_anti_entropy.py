@@ -14,6 +14,7 @@ from gossipgroups.config import DATAGRAM_BYTES, Config
 from gossipgroups.protocol import anti_entropy
 from gossipgroups.protocol.anti_entropy import (
     HASH_SCAN_BURST,
+    HASH_SCAN_RATE,
     MAX_QUEUED_REQUESTS,
     REPLY_BURST,
     REPLY_RATE,
@@ -403,7 +404,9 @@ def test_request_flood_is_served_at_the_rate_limit(stored: int, turns: int) -> N
         for number in range(1000 // turns):
             side.receive(a_peer(2 + number), [Buckets(0, b"")])
         sent += len(side.send())
-    assert 0.9 * REPLY_RATE <= sent <= REPLY_RATE
+    # Each scan of the replica serves the peers that are waiting, which may be a single one.
+    per_scan = 1000 // turns * Config.lan().repair_datagrams
+    assert 0.9 * min(REPLY_RATE, HASH_SCAN_RATE / stored * per_scan) <= sent <= REPLY_RATE
 
 
 def test_outgoing_repairs_are_rate_limited() -> None:
