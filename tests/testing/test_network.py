@@ -654,8 +654,10 @@ def test_seeded_run_is_reproducible_across_processes() -> None:
             timeout=4 * LIMIT,
             check=False,
         )
-        assert (result.returncode, "Traceback" in result.stderr) == (0, False), result.stderr
-        return result.stdout + result.stderr  # these faults can make a change miss its deadline
+        # These faults can make a change miss its deadline. Nothing else may be logged.
+        unexpected = [line for line in result.stderr.splitlines() if "before they converged" not in line]
+        assert (result.returncode, unexpected) == (0, [])
+        return result.stdout + result.stderr
 
     first = run(seed=1, hash_seed=0)
     assert "MemberLeftGroup" in first
