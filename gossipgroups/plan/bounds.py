@@ -5,7 +5,7 @@ from __future__ import annotations
 from math import log, log10
 
 from gossipgroups.config import Config
-from gossipgroups.protocol.convergence.tracker import MAX_RETRY_FACTOR
+from gossipgroups.protocol.convergence.polls import MAX_RETRY_FACTOR
 
 
 def rest_seconds(config: Config, nodes: int) -> float:

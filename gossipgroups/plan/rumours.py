@@ -12,7 +12,7 @@ from math import ceil, exp, log1p
 from gossipgroups.config import Config
 from gossipgroups.plan.curve import Curve
 from gossipgroups.plan.network import Network
-from gossipgroups.protocol.convergence.tracker import (
+from gossipgroups.protocol.convergence.polls import (
     MAX_RETRY_FACTOR,
     POLL_FANOUT,
     RETRY_GROWTH,

@@ -14,7 +14,7 @@ from gossipgroups.config import Config
 from gossipgroups.plan.curve import Curve
 from gossipgroups.plan.network import Distribution, Network
 from gossipgroups.plan.rumours import GRID_STEPS, level_sizes, retry_times, rumour_arrival
-from gossipgroups.protocol.convergence.tracker import SUBTREE_RETRY_FACTOR
+from gossipgroups.protocol.convergence.polls import SUBTREE_RETRY_FACTOR
 from gossipgroups.protocol.spanning import BRANCHES
 
 COMPLETE = 0.9995

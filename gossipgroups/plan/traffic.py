@@ -13,7 +13,7 @@ from gossipgroups.config import Config
 from gossipgroups.plan.network import Network
 from gossipgroups.plan.rumours import CHILD_HOPS, retry_times
 from gossipgroups.plan.spreading import Convergence
-from gossipgroups.protocol.convergence.tracker import POLL_FANOUT, SUBTREE_RETRY_FACTOR
+from gossipgroups.protocol.convergence.polls import POLL_FANOUT, SUBTREE_RETRY_FACTOR
 from gossipgroups.protocol.gossip import extra_copies, has_trees
 from gossipgroups.protocol.ids import Address, NodeId
 from gossipgroups.protocol.registers import MembershipRegister, NodeRegister

@@ -13,7 +13,7 @@ from math import inf
 from gossipgroups.config import Config
 from gossipgroups.events import Event
 from gossipgroups.protocol.convergence.operations import Applied, Done, Outcome
-from gossipgroups.protocol.convergence.tracker import MAX_RETRY_FACTOR
+from gossipgroups.protocol.convergence.polls import MAX_RETRY_FACTOR
 from gossipgroups.protocol.groups.epochs import epoch_of, exists
 from sims.engine import Process, Simulation, Watcher
 from sims.invariants.broken import Broken

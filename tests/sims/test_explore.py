@@ -117,7 +117,7 @@ def keep_stale_acks(patch: pytest.MonkeyPatch) -> None:
     def mutant(self: ConvergenceTracker, scope: Scope, now: float, reopen: bool = True) -> None:
         bits = self._scopes[scope].bits
         original(self, scope, now, reopen)
-        self._scopes[scope].bits |= bits & self._all()
+        self._scopes[scope].bits |= bits & self._rounds.all_bits()
 
     patch.setattr(ConvergenceTracker, "_restart", mutant)
 

@@ -154,7 +154,7 @@ class ConvergenceExchange:
         """Send the entries that are due, and notify leaving nodes once the root scope has converged."""
         if not self._convergence.quiet:
             self._send_due(Acks, self._convergence.pushes(now))
-            if laggards := self._convergence.laggards(now):
+            if laggards := self._convergence.poller.laggards(now):
                 nodes = self._state.replica.nodes
                 self._reports.times.note_awaited([nodes[node_id].name for node_id in laggards], now)
             self._send_due(AckRequest, self._convergence.polls(now))

@@ -154,7 +154,7 @@ MECHANISMS = {
         cost="most views at a node",
     ),
     "skipped-polls": Mechanism(
-        target="protocol.convergence.tracker.ConvergenceTracker._expects_losses",
+        target="protocol.convergence.polls.Poller._expects_losses",
         stub=returning(False),
         scenario=scenarios.peak_after_losses,
         nodes=110,
@@ -236,7 +236,7 @@ MECHANISMS = {
         cost="median callback, s",
     ),
     "children-first": Mechanism(
-        target="protocol.convergence.tracker._children",
+        target="protocol.convergence.polls._children",
         stub=returning(0),
         scenario=deployments.join_with_loss,
         nodes=400,

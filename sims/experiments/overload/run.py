@@ -11,7 +11,7 @@ from dataclasses import asdict, dataclass
 from math import log
 
 from gossipgroups.config import Config
-from gossipgroups.protocol.convergence.tracker import MAX_RETRY_FACTOR
+from gossipgroups.protocol.convergence.polls import MAX_RETRY_FACTOR
 from sims.engine import Cost, Process, address_of
 from sims.experiments.experiment import Row
 from sims.experiments.overload.machines import CrowdedSimulation, Machine

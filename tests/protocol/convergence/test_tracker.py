@@ -10,14 +10,13 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from gossipgroups.config import Config
-from gossipgroups.protocol.convergence.tracker import (
+from gossipgroups.protocol.convergence.polls import (
     MAX_RETRY_FACTOR,
-    MIN_NODES_TO_SKIP_POLLS,
     POLL_FANOUT,
     RETRY_GROWTH,
     SUBTREE_RETRY_FACTOR,
-    ConvergenceTracker,
 )
+from gossipgroups.protocol.convergence.tracker import MIN_NODES_TO_SKIP_POLLS, ConvergenceTracker
 from gossipgroups.protocol.ids import NodeId
 from gossipgroups.protocol.registers import MAX_COUNTER, hash_bytes
 from gossipgroups.protocol.spanning import BRANCHES
@@ -500,7 +499,7 @@ def test_silent_children_but_no_parents_are_probed_while_polls_are_skipped() -> 
     for index in (ROOT_NODE, LEAF_NODE):
         cluster.now = 1.0
         _polled_within(cluster, index, 2 * CONFIG.settle_retry)
-        overdue = cluster.nodes[index].overdue_neighbours(cluster.now + 4 * CONFIG.settle_retry)
+        overdue = cluster.nodes[index].poller.overdue_neighbours(cluster.now + 4 * CONFIG.settle_retry)
         assert len(overdue) == (POLL_FANOUT if index == ROOT_NODE else 0)
 
 
