@@ -7,8 +7,8 @@ from dataclasses import replace
 
 import pytest
 
+from gossipgroups.protocol.absences import Absences
 from gossipgroups.protocol.lookups import Lookups
-from gossipgroups.protocol.node import Node
 from gossipgroups.protocol.receiving.hearsay import Hearsay
 from tests.jobs.rules.availability import breaks, check, main
 from tests.jobs.rules.availability_cases import Work
@@ -42,7 +42,7 @@ RULES = {
         ("ghosts", absence("sleep")),
     ),
     "a suspension ages all news": (
-        (Node.note_wall_time, "self._wall_offset - before >", "0 >"),
+        (Absences.note_wall_time, "self._wall_offset - before >", "0 >"),
         ("ghosts", absence("suspend")),
     ),
 }
