@@ -6,7 +6,7 @@ changes until those of the window have converged, and then release them together
 A batch thus lasts as long as a round, whatever the size and latency of the cluster.
 
 The gate affects only timing. Failures, and nodes of older releases, ignore it and merely restart the round.
-A new node has not seen the rate of change, so it counts the nodes that it downloads.
+The nodes that a new node downloads are not changes.
 """
 
 from __future__ import annotations
@@ -30,16 +30,7 @@ GRACE = 2
 class ChangeGate:
     """Tracks the windows. Times are in seconds on the node's clock."""
 
-    __slots__ = (
-        "_closes_at",
-        "_config",
-        "_free",
-        "_is_starting",
-        "_live",
-        "_opens_at",
-        "_version",
-        "max_hold",
-    )
+    __slots__ = ("_closes_at", "_config", "_free", "_live", "_opens_at", "_version", "max_hold")
 
     def __init__(self, live: LiveSet, config: Config) -> None:
         self._live = live
@@ -47,15 +38,11 @@ class ChangeGate:
         self._free = TokenBucket(UNGATED_RATE, UNGATED_BURST + COOLDOWN_CHANGES)
         self._version = live.version
         self._closes_at = self._opens_at = -inf
-        self._is_starting = False
         self.max_hold: float = MAX_HOLD * config.leave_timeout
 
     def holds(self, now: float) -> bool:
         """Return whether a change must wait."""
-        return self._closes_at <= now < self._opens_at and self._is_on(now)
-
-    def _is_on(self, now: float) -> bool:
-        return not (self._is_starting or self._free.has(COOLDOWN_CHANGES, now))
+        return self._closes_at <= now < self._opens_at and not self._free.has(COOLDOWN_CHANGES, now)
 
     @property
     def opens_at(self) -> float:
@@ -66,10 +53,11 @@ class ChangeGate:
         """Start or end a batch. `unreported_since` is the time of the oldest unreported change."""
         config = self._config
         changes, self._version = self._live.version - self._version, self._live.version
+        if is_starting:
+            return
         for _ in range(min(changes, UNGATED_BURST + COOLDOWN_CHANGES)):
             self._free.spend(1, now)
-        was_starting, self._is_starting = self._is_starting, is_starting
-        if was_starting or (changes and now >= self._opens_at):
+        if changes and now >= self._opens_at:
             self._closes_at = now + config.settle_retry
             self._opens_at = self._closes_at + self.max_hold
         if unreported_since > self._closes_at:
