@@ -157,6 +157,31 @@ def test_busy_node_is_adopted_and_not_reported_dead():
     assert not cluster.observers(NodeFailed, busy)
 
 
+@pytest.mark.parametrize("config", [CONFIG, Config.wan()], ids=["lan", "wan"])
+def test_lost_node_that_only_one_peer_knows_is_soon_removed(config):
+    cluster = Cluster(config)
+    peer = cluster.start()
+    lost = cluster.start(peer)
+    cluster.simulation.advance(config.convergence_deadline + 1)
+    cluster.crash(lost)
+    cluster.meet(peer, cluster.processes[0], within=12 * config.probe_period)
+    assert cluster.observers(NodeJoined, lost) == {peer}
+
+
+def test_busy_suspect_survives_although_its_last_report_is_old():
+    cluster = Cluster(CONFIG.but(busy_timeout=600))  # which makes the reports rare
+    simulation, (seed, _, busy) = cluster.simulation, cluster.processes
+    stranger = cluster.start()
+    cluster.start(stranger)
+    simulation.advance(OLD)
+    simulation.pause(busy, busy=True)
+    simulation.advance(2 * OLD)
+    assert seed.node._hearsay.age(seed.node.state.replica.nodes[busy.node.node_id]) == 1
+    simulation.seek(stranger, [seed.address])
+    simulation.advance(OLD)
+    assert not cluster.observers(NodeFailed, busy)
+
+
 def test_sleeper_does_not_vouch_for_a_node_that_was_busy():
     cluster = Cluster()
     simulation, (sleeper, other, busy) = cluster.simulation, cluster.processes
