@@ -232,7 +232,9 @@ class State:
             self.live.remove(node_id)
             for group, displaced in self.displaced.items():  # it may have been about to restore a member
                 self.views.touched[group] = dict.fromkeys(displaced) | self.views.touched.get(group, {})
-            self._emit(NodeLeft if new is Status.LEFT else NodeFailed, register)
+            # A node that has left receives no gossip, so it cannot tell a graceful stop from a failure.
+            if new is Status.LEFT or self.own.status is not Status.LEFT:
+                self._emit(NodeLeft if new is Status.LEFT else NodeFailed, register)
 
     def emit_local_event(self, event: type[AddressUnreachable | Isolated | Reconnected]) -> None:
         """Emit an event about the local node."""

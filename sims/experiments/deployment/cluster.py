@@ -88,7 +88,7 @@ class Deployment(Watcher):
 
     def called(self, process: Process, events: Sequence[Event], outcomes: Sequence[Outcome]) -> None:
         for event in events:
-            if isinstance(event, NodeFailed) and process.is_up:  # a node that has left receives no gossip
+            if isinstance(event, NodeFailed):
                 self.failed.add(event.name)
             elif process in self._observers and isinstance(event, MemberJoinedGroup | MemberLeftGroup):
                 self.delays.append(self._simulation.now - self._called_at[type(event), event.member_id])

@@ -40,6 +40,24 @@ def test_concurrent_leaves_are_confirmed_promptly(seed, staying, loss, reports_c
         assert {nodes[leaver.node.node_id].status for leaver in leavers} == {Status.LEFT}
 
 
+def test_node_that_has_left_reports_no_failure():
+    """It may have missed the other node's leave, so a closed port proves nothing."""
+
+    class Failures(Watcher):
+        def called(self, process, events, outcomes):
+            reporters.update(process for event in events if isinstance(event, NodeFailed))
+
+    reporters = set()
+    simulation = Simulation(1, watchers=[Failures()])
+    stayer, leaver, gone = (simulation.start(address_of(n), seeds=[address_of(0)]) for n in range(3))
+    simulation.advance(5)
+    simulation.crash(gone)
+    simulation.stop(leaver)
+    simulation.advance(2)
+    assert leaver.node.state.replica.nodes[gone.node.node_id].status is Status.DEAD
+    assert reporters == {stayer}
+
+
 def test_leaves_of_isolated_nodes_are_not_acknowledged():
     simulation, _, leavers = stop_together(0, 5, 2, 1.0, reports_closed_ports=False)
     simulation.advance(simulation.config.leave_timeout + 0.1)
