@@ -10,6 +10,9 @@ from hypothesis import strategies as st
 
 from gossipgroups.protocol.groups.rules import Create
 from gossipgroups.protocol.node import Node
+from gossipgroups.protocol.status import Status
+from gossipgroups.testing import Line, Uniform
+from sims.engine import Simulation, address_of
 from tests.support.nodes import Wire
 
 GROUPS = 600
@@ -83,3 +86,16 @@ def test_join_completes_through_peers_if_seed_crashes_mid_reply(
     wire.run(3.5 * wire.delay)  # the reply is in flight
     wire.crash(wire.nodes[0])
     assert wire.run_until(lambda: have_joined(nodes), within)
+
+
+def test_stop_at_any_moment_of_the_start_is_no_failure():
+    simulation = Simulation(1)
+    simulation.medium.line = Line(latency=Uniform(0.04, 0.06))
+    seed = simulation.start(address_of(0))
+    for step in range(1, 30):
+        new = simulation.start(address_of(step), seeds=[seed.address])
+        simulation.advance(0.01 * step)
+        simulation.stop(new)
+        simulation.advance(1.0)
+    others = [node for node in seed.node.state.replica.nodes.values() if node != seed.node.state.own]
+    assert {node.status for node in others} == {Status.LEFT}
