@@ -135,3 +135,18 @@ def test_simulated_process_with_a_dead_seed_does_not_delay_joiners_forever(seed)
     joiner = simulation.start(address_of(1), seeds=[address_of(0)])
     simulation.advance(0.1)
     assert joiner.node.joined
+
+
+@pytest.mark.parametrize("emptied", [0, 1])
+def test_empty_seed_list_does_not_end_a_start(seed, emptied):
+    wire = Wire(1, seed=seed)
+    running = wire.nodes[0]
+    wire.submit(running, Create("g"))
+    wire.cut = lambda source, target: source is running and wire.now < 1.5
+    chain = start(wire, [[0], [1], [2]])
+    wire.run(0.1)
+    chain[emptied].seek((), wire.now)
+    wire.turn(chain[emptied])
+    assert not wire.run_until(lambda: any(node.joined for node in chain), 1.3)
+    assert all_join(wire, chain, 5)
+    assert all("g" in node.state.replica.groups for node in chain)
