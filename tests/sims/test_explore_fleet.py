@@ -41,7 +41,7 @@ def test_fleet_schedules_can_be_saved():
 
 
 def believe_hearsay(patch):
-    patch.setattr(Hearsay, "screen", lambda self, updates, now, is_starting: (list(updates), []))
+    patch.setattr(Hearsay, "screen", lambda self, updates, now, is_fetching: (list(updates), []))
 
 
 def ignore_suspension(patch):

@@ -49,11 +49,11 @@ class ChangeGate:
         """When the changes that are being held are due at the latest."""
         return self._opens_at
 
-    def turn_ended(self, unreported_since: float, now: float, *, is_starting: bool) -> None:
+    def turn_ended(self, unreported_since: float, now: float, *, is_fetching: bool) -> None:
         """Start or end a batch. `unreported_since` is the time of the oldest unreported change."""
         config = self._config
         changes, self._version = self._live.version - self._version, self._live.version
-        if is_starting:
+        if is_fetching:
             return
         for _ in range(min(changes, UNGATED_BURST + COOLDOWN_CHANGES)):
             self._free.spend(1, now)

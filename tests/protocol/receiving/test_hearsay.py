@@ -93,7 +93,8 @@ def test_sleeper_does_not_adopt_nodes_from_the_datagrams_in_its_socket():
 
 
 @pytest.mark.parametrize("leave", [Simulation.suspend, go_offline])
-def test_node_that_joins_through_a_returning_one_adopts_no_ghosts_and_opens_soon(leave):
+@pytest.mark.parametrize("ran_alone", [False, True])
+def test_node_that_joins_through_a_returning_one_adopts_no_ghosts_and_opens_soon(leave, ran_alone):
     cluster = Cluster()
     simulation, (sleeper, *old) = cluster.simulation, cluster.processes
     leave(simulation, sleeper)
@@ -103,6 +104,8 @@ def test_node_that_joins_through_a_returning_one_adopts_no_ghosts_and_opens_soon
     simulation.resume(sleeper)
     simulation.medium.mend()
     joiner = cluster.start(sleeper)
+    if ran_alone:
+        joiner.node.finish_startup()
     assert simulation.advance_until(lambda: joiner.node.joined, within=CONFIG.probe_period)
     cluster.meet(joiner, new, within=10.0)
     assert cluster.observers(NodeJoined, *old) - set(cluster.processes) == set()
@@ -144,6 +147,21 @@ def test_old_clusters_merge_without_a_death(round_trip):
     assert not cluster.observers(NodeFailed, *simulation.processes.values())
 
 
+@pytest.mark.parametrize("has_peer", [False, True])
+def test_only_a_node_that_has_always_run_alone_believes_its_seed(has_peer):
+    cluster = Cluster()
+    simulation, (seed, _, lost) = cluster.simulation, cluster.processes
+    running = cluster.start()
+    running.node.finish_startup()
+    if has_peer:
+        cluster.start(running)
+    simulation.advance(OLD)
+    cluster.crash(lost)
+    cluster.meet(running, seed, within=10.0)
+    assert (running in cluster.observers(NodeJoined, lost)) is not has_peer
+    assert simulation.advance_until(lambda: running.node.joined, within=2.0)
+
+
 def test_busy_node_is_adopted_and_not_reported_dead():
     cluster = Cluster()
     simulation, (seed, _, busy) = cluster.simulation, cluster.processes
@@ -172,6 +190,7 @@ def test_busy_suspect_survives_although_its_last_report_is_old():
     cluster = Cluster(CONFIG.but(busy_timeout=600))  # which makes the reports rare
     simulation, (seed, _, busy) = cluster.simulation, cluster.processes
     stranger = cluster.start()
+    stranger.node.finish_startup()
     cluster.start(stranger)
     simulation.advance(OLD)
     simulation.pause(busy, busy=True)
