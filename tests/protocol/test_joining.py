@@ -8,11 +8,12 @@ import pytest
 from hypothesis import example, given, settings
 from hypothesis import strategies as st
 
-from gossipgroups.protocol.groups.rules import Create
+from gossipgroups.protocol.groups.rules import Create, Join
 from gossipgroups.protocol.node import Node
 from gossipgroups.protocol.status import Status
 from gossipgroups.testing import Line, Uniform
 from sims.engine import Simulation, address_of
+from sims.measures.cluster import NOTHING, make_whole, start_nodes
 from tests.support.nodes import Wire
 
 GROUPS = 600
@@ -99,3 +100,19 @@ def test_stop_at_any_moment_of_the_start_is_no_failure():
         simulation.advance(1.0)
     others = [node for node in seed.node.state.replica.nodes.values() if node != seed.node.state.own]
     assert {node.status for node in others} == {Status.LEFT}
+
+
+def test_sole_seed_spreads_a_member_that_ran_alone_without_a_retry():
+    simulation = Simulation(1)
+    seed, *_ = processes = start_nodes(simulation, 12)
+    simulation.submit(seed, Create("g"))
+    make_whole(simulation)
+    assert not seed.node.joined
+    for number in range(20, 24):
+        alone = simulation.start(address_of(number))
+        alone.node.finish_startup()
+        simulation.submit(alone, Join("g", str(number), NOTHING, create=True))
+        simulation.advance(1.0)
+        simulation.seek(alone, [seed.address])
+        simulation.advance(simulation.config.settle_retry / 2)
+        assert all(str(number) in process.node.state.views["g"] for process in processes)

@@ -84,9 +84,10 @@ class StateUpdater:
                 return
             if register.node_id != sender:
                 self.detector.on_move_reported(register)
-        if self.merge(
-            register, now, age=age, gossip=self._should_gossip(repaired), repaired=repaired, sender=sender
-        ):
+        # A sole seed never joins, but may be the only node to hear of a member that ran alone.
+        is_first_hand = isinstance(register, MembershipRegister) and register.node_id == sender
+        gossip = self._should_gossip(repaired) or (is_first_hand and not self.contacts.start.is_fetching)
+        if self.merge(register, now, age=age, gossip=gossip, repaired=repaired, sender=sender):
             self.propagation.gossip.update_received(sender)
             if isinstance(register, MembershipRegister) and register.node_id == self.state.me:
                 self.groups.removal_received(register, now)
