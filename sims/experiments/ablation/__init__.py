@@ -2,6 +2,7 @@
 
 mechanisms.py  the rows: what to disable, and in which scenario
 scenarios.py   the scenarios of the protocol
+overlaps.py    those of mechanisms with similar purposes
 jobs.py        the scenario of jobs
 stubs.py       disables a mechanism
 """

@@ -7,11 +7,13 @@ from dataclasses import dataclass
 from functools import partial
 from math import inf
 
+from gossipgroups.protocol.catch_up import CatchUp
+from gossipgroups.protocol.convergence.tracker import ConvergenceTracker
 from gossipgroups.protocol.gossip import EXTRA_COPY_PROBABILITY
 from gossipgroups.protocol.ids import NodeId
 from gossipgroups.protocol.spanning import tree_of
 from gossipgroups.protocol.swim.sweep import Sweep
-from sims.experiments.ablation import deployments, jobs, scenarios
+from sims.experiments.ablation import deployments, jobs, overlaps, scenarios
 from sims.experiments.ablation.stubs import do_nothing, returning
 
 
@@ -34,6 +36,16 @@ class Mechanism:
 def _never_sweep(_: object, sweep: Sweep, *__: object) -> list[NodeId]:
     sweep.is_enabled = False  # or its deadline would remain due
     return []
+
+
+def _never_pace(pushes: Callable[..., object], tracker: ConvergenceTracker, now: float) -> object:
+    tracker._paced_until = [0.0, 0.0]
+    return pushes(tracker, now)
+
+
+def _forget_request(on_ack: Callable[..., object], download: CatchUp, sender: NodeId) -> None:
+    download.requested_digest = None
+    on_ack(download, sender)
 
 
 def _saving_turns(
@@ -234,6 +246,45 @@ MECHANISMS = {
         nodes=90,
         situation="25 replacements a second, with slow rounds",
         cost="median callback, s",
+    ),
+    "paced-rounds": Mechanism(
+        target="protocol.convergence.tracker.ConvergenceTracker.pushes",
+        stub=_never_pace,
+        scenario=overlaps.traffic_of_burst,
+        nodes=24,
+        situation="every node adds a member within 50 ms",
+        cost="datagrams per node",
+    ),
+    "update-batches": Mechanism(
+        target="protocol.batching.schedule.BatchSchedule.is_on",
+        stub=returning(False),
+        scenario=overlaps.traffic_of_updates,
+        nodes=20,
+        situation="five updates per member and second",
+        cost="datagrams/s per node",
+    ),
+    "paused-rounds": Mechanism(
+        target="protocol.convergence.tracker.ConvergenceTracker.pause",
+        scenario=overlaps.traffic_of_updates,
+        nodes=20,
+        situation="five updates per member and second",
+        cost="datagrams/s per node",
+    ),
+    "requested-digest": Mechanism(
+        target="protocol.catch_up.CatchUp.on_ack",
+        stub=_forget_request,
+        scenario=overlaps.cold_start,
+        nodes=4,
+        situation="all nodes start together, and join a group",
+        cost="mean last start, ms",
+    ),
+    "short-replies": Mechanism(
+        target="protocol.catch_up.CatchUp.is_complete",
+        stub=returning(False),
+        scenario=overlaps.start_under_updates,
+        nodes=5,
+        situation="a distant node starts during 200 updates a second",
+        cost="start, s",
     ),
     "children-first": Mechanism(
         target="protocol.convergence.polls._children",
