@@ -186,6 +186,19 @@ def test_lost_node_that_only_one_peer_knows_is_soon_removed(config):
     assert cluster.observers(NodeJoined, lost) == {peer}
 
 
+def test_start_does_not_wait_for_a_lasting_suspect():
+    cluster = Cluster()
+    simulation, seed = cluster.simulation, cluster.start()
+    lost = cluster.start(seed)
+    simulation.advance(OLD)
+    cluster.crash(lost)
+    nodes = seed.node.state.replica.nodes
+    assert simulation.advance_until(lambda: seed.node._hearsay.age(nodes[lost.node.node_id]) == 3, 5.0)
+    assert lost.node.node_id in seed.node.state.live
+    new = cluster.start(seed)
+    assert simulation.advance_until(lambda: new.node.joined, within=CONFIG.probe_timeout_min)
+
+
 def test_busy_suspect_survives_although_its_last_report_is_old():
     cluster = Cluster(CONFIG.but(busy_timeout=600))  # which makes the reports rare
     simulation, (seed, _, busy) = cluster.simulation, cluster.processes
