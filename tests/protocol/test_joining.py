@@ -8,12 +8,14 @@ import pytest
 from hypothesis import example, given, settings
 from hypothesis import strategies as st
 
-from gossipgroups.protocol.groups.rules import Create, Join
+from gossipgroups.protocol.groups.rules import Create
 from gossipgroups.protocol.node import Node
+from gossipgroups.protocol.registers import GroupRegister
 from gossipgroups.protocol.status import Status
+from gossipgroups.protocol.swim.dissemination import RumourQueue
 from gossipgroups.testing import Line, Uniform
 from sims.engine import Simulation, address_of
-from sims.measures.cluster import NOTHING, make_whole, start_nodes
+from sims.measures.cluster import start_nodes
 from tests.support.nodes import Wire
 
 GROUPS = 600
@@ -102,17 +104,17 @@ def test_stop_at_any_moment_of_the_start_is_no_failure():
     assert {node.status for node in others} == {Status.LEFT}
 
 
-def test_sole_seed_spreads_a_member_that_ran_alone_without_a_retry():
+@pytest.mark.parametrize("is_restarted", [False, True])
+def test_sole_seed_gossips_repairs_except_for_its_own_download(is_restarted, monkeypatch):
     simulation = Simulation(1)
-    seed, *_ = processes = start_nodes(simulation, 12)
-    simulation.submit(seed, Create("g"))
-    make_whole(simulation)
+    seed, peer = start_nodes(simulation, 2)
+    simulation.advance(3.0)
+    if is_restarted:
+        simulation.crash(seed)
+        seed = simulation.start(seed.address)
+    group, gossiped, add = GroupRegister("g", 1), [], RumourQueue.add
+    peer.node._merge(group, peer.node._clock.now, gossip=False)
+    monkeypatch.setattr(RumourQueue, "add", lambda *given: (gossiped.append(given[1]), add(*given)))
+    assert simulation.advance_until(lambda: "g" in seed.node.state.replica.groups, 10.0)
     assert not seed.node.joined
-    for number in range(20, 24):
-        alone = simulation.start(address_of(number))
-        alone.node.finish_startup()
-        simulation.submit(alone, Join("g", str(number), NOTHING, create=True))
-        simulation.advance(1.0)
-        simulation.seek(alone, [seed.address])
-        simulation.advance(simulation.config.settle_retry / 2)
-        assert all(str(number) in process.node.state.views["g"] for process in processes)
+    assert (group in gossiped) is not is_restarted

@@ -44,6 +44,8 @@ class StateUpdater:
     propagation: Propagation
     died_at: int = -1
     """The latest incarnation at which peers declared this node dead."""
+    has_matched: bool = False
+    """Whether an ack has had the local digest. A sole seed never joins, but has then caught up too."""
 
     def receive_all(self, updates: Iterable[ReceivedRegister], sender: NodeId, now: float) -> None:
         """Handle a datagram's new registers in order. Their keys must be distinct."""
@@ -63,7 +65,8 @@ class StateUpdater:
 
     def _should_gossip(self, repaired: bool) -> bool:
         """Return whether to gossip a received register. Peers already have a joiner's initial state."""
-        return not repaired or self.contacts.joined
+        start = self.contacts.start
+        return not repaired or start.has_joined or (self.has_matched and not start.is_fetching)
 
     def receive(self, register: Register, sender: NodeId, age: float, repaired: bool, now: float) -> None:
         """Merge or refute a received register, or first verify the death that it reports.
@@ -84,9 +87,7 @@ class StateUpdater:
                 return
             if register.node_id != sender:
                 self.detector.on_move_reported(register)
-        # A sole seed never joins, but may be the only node to hear of a member that ran alone.
-        is_first_hand = isinstance(register, MembershipRegister) and register.node_id == sender
-        gossip = self._should_gossip(repaired) or (is_first_hand and not self.contacts.start.is_fetching)
+        gossip = self._should_gossip(repaired)
         if self.merge(register, now, age=age, gossip=gossip, repaired=repaired, sender=sender):
             self.propagation.gossip.update_received(sender)
             if isinstance(register, MembershipRegister) and register.node_id == self.state.me:
