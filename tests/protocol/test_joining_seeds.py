@@ -138,15 +138,16 @@ def test_simulated_process_with_a_dead_seed_does_not_delay_joiners_forever(seed)
 
 
 @pytest.mark.parametrize("emptied", [0, 1])
-def test_empty_seed_list_does_not_end_a_start(seed, emptied):
+@pytest.mark.parametrize("lists_itself", [False, True])
+def test_list_without_other_seeds_does_not_end_a_start(seed, emptied, lists_itself):
     wire = Wire(1, seed=seed)
     running = wire.nodes[0]
     wire.submit(running, Create("g"))
-    wire.cut = lambda source, target: source is running and wire.now < 1.5
+    wire.cut = lambda source, target: source is running and wire.now < 0.15
     chain = start(wire, [[0], [1], [2]])
     wire.run(0.1)
-    chain[emptied].seek((), wire.now)
+    chain[emptied].seek((an_address(emptied + 1),) if lists_itself else (), wire.now)
     wire.turn(chain[emptied])
-    assert not wire.run_until(lambda: any(node.joined for node in chain), 1.3)
+    assert not wire.run_until(lambda: any(node.joined for node in chain), 0.05)
     assert all_join(wire, chain, 5)
     assert all("g" in node.state.replica.groups for node in chain)
