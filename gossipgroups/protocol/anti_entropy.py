@@ -71,26 +71,6 @@ HASH_SCAN_RATE, HASH_SCAN_BURST = 400_000.0, 4_000_000.0
 class Reconciler:
     """Starts repairs and replies to repair requests at the end of each turn, within rate limits."""
 
-    __slots__ = (
-        "_age",
-        "_config",
-        "_last_repair",
-        "_listings",
-        "_outbox",
-        "_random",
-        "_rate_limit",
-        "_replica",
-        "_reply_limit",
-        "_requests",
-        "_scan_limit",
-        "_sent",
-        "_total_sent",
-        "_unannounced",
-        "hidden",
-        "quiescent_at",
-        "started",
-    )
-
     def __init__(
         self,
         replica: Replica,

@@ -21,8 +21,6 @@ NO_REQUEST = (nan, 0.0)
 class StallClock:
     """Derives node time (`now`) from caller time and the requested wake-ups. Times are in seconds."""
 
-    __slots__ = ("_awaited", "_last_request", "_stalled", "_tolerance", "now", "read_at")
-
     def __init__(self, now: float, tolerance: float) -> None:
         self.now: float = now
         self.read_at: float = now

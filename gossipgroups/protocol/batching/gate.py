@@ -30,8 +30,6 @@ GRACE = 2
 class ChangeGate:
     """Tracks the windows. Times are in seconds on the node's clock."""
 
-    __slots__ = ("_closes_at", "_config", "_free", "_live", "_opens_at", "_version", "max_hold")
-
     def __init__(self, live: LiveSet, config: Config) -> None:
         self._live = live
         self._config = config

@@ -38,8 +38,6 @@ ROUNDING = 0.01
 class BatchSchedule:
     """Computes batch times from the cluster-wide probe clock in `order`."""
 
-    __slots__ = ("_config", "_free", "_last", "_live", "_max_delay", "_order", "_throttled_until", "level")
-
     def __init__(self, order: ProbeOrder | ShuffledOrder, live: LiveSet, config: Config) -> None:
         self._order = order
         self._live = live

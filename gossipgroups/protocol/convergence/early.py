@@ -25,8 +25,6 @@ def merge_acks(stamp: int, bits: int, other_stamp: int, other_bits: int) -> tupl
 class EarlyAcks:
     """Buffers bitmaps for views that differ from the local one, for up to `seconds`."""
 
-    __slots__ = ("_buffered", "_seconds")
-
     def __init__(self, seconds: float) -> None:
         self._seconds = seconds
         self._buffered: dict[View, tuple[float, int, int]] = {}

@@ -17,8 +17,6 @@ BUCKET_SHIFT = 58
 class DigestTree:
     """The root and bucket digests. An update costs two XORs."""
 
-    __slots__ = ("buckets", "root")
-
     def __init__(self) -> None:
         self.root: int = 0
         self.buckets: list[int] = [0] * BUCKETS

@@ -44,8 +44,6 @@ class Membership:
 class Memberships:
     """The memberships of one node. They are kept in memory only, so they end with the process."""
 
-    __slots__ = ("_by_group", "_highest_clock", "_me", "_replaced", "updated")
-
     def __init__(self, me: NodeId) -> None:
         self._me = me
         self._by_group: dict[str, dict[str, Membership]] = {}

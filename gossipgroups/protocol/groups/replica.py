@@ -43,25 +43,6 @@ class ReachedLimit(NamedTuple):
 class Replica:
     """The registers stored by one node. `own` is that node's id."""
 
-    __slots__ = (
-        "_group_heaps",
-        "_heaps",
-        "_record_count",
-        "aside",
-        "by_hash",
-        "changes",
-        "compared",
-        "groups",
-        "last_over_limit",
-        "limits",
-        "members_by_node",
-        "nodes",
-        "over_limit",
-        "own_id",
-        "records",
-        "tree",
-    )
-
     def __init__(self, limits: Limits = LIMITS, own: NodeId = WILDCARD_ID) -> None:
         self.nodes: dict[NodeId, NodeRegister] = {}
         self.groups: dict[str, GroupRegister] = {}

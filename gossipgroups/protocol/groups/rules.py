@@ -104,8 +104,6 @@ Command = Create | Delete | Join | Leave | LeaveAll | Update | Settle
 class Rules:
     """Validates one node's operations. `crowded` returns the limit that a register would exceed."""
 
-    __slots__ = ("_exceeded_limit", "_me", "_memberships", "_replica", "_views")
-
     def __init__(
         self,
         me: NodeId,

@@ -61,8 +61,6 @@ def capabilities_of(record: MembershipRegister) -> Any:
 class Views:
     """The views of all groups, and their digests. `apply` keeps them up to date."""
 
-    __slots__ = ("_replica", "_views", "digests", "touched")
-
     def __init__(self, replica: Replica) -> None:
         self._replica = replica
         self._views: dict[str, dict[str, MembershipRegister]] = {}

@@ -31,8 +31,6 @@ EXPIRY_CHECKS = 2
 class HostLimits:
     """Token buckets by source host. Times are in seconds on the node's clock."""
 
-    __slots__ = ("_all", "_hosts", "_members", "_state", "_version")
-
     def __init__(self, state: State) -> None:
         self._state = state
         self._hosts: dict[str | bytes, TokenBucket] = {}

@@ -32,8 +32,6 @@ INSPECTION_RATE = 20.0
 class OtherClusters:
     """Detects diagnostic probes among rejected datagrams. Times are in seconds on the node's clock."""
 
-    __slots__ = ("_outbox", "_rate_limit")
-
     def __init__(self, outbox: Outbox) -> None:
         self._outbox = outbox
         self._rate_limit = TokenBucket(INSPECTION_RATE, INSPECTION_RATE)

@@ -16,8 +16,6 @@ from gossipgroups.protocol.wire.messages import Ack, Cookie, Nack, NotMe
 class PendingPings:
     """Matches datagrams to the outstanding pings of the prober and of `Contacts`."""
 
-    __slots__ = ("_contacts", "_prober")
-
     def __init__(self, prober: Prober, contacts: Contacts) -> None:
         self._prober = prober
         self._contacts = contacts

@@ -30,8 +30,6 @@ UNQUOTED, TOO_MANY = "unquoted", "too many"
 class ClosedPorts:
     """Filters one node's closed-port reports. Times are in seconds on the node's clock."""
 
-    __slots__ = ("_me", "_outbox", "_rate_limit", "_replica", "_reported", "_seen_this_turn", "_stats")
-
     def __init__(self, me: NodeId, replica: Replica, outbox: Outbox, stats: Stats) -> None:
         self._me = me
         self._replica = replica

@@ -17,8 +17,6 @@ STALLED = 1
 class Awareness:
     """The local health score of one node."""
 
-    __slots__ = ("_limit", "score")
-
     def __init__(self, limit: int) -> None:
         self.score: int = 0
         self._limit = limit

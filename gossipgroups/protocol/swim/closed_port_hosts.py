@@ -17,8 +17,6 @@ REPORT_LIFETIME = 10.0
 class ClosedPortHosts:
     """Recently reported closed ports, by host. Times are in seconds on the node's clock."""
 
-    __slots__ = ("_ports",)
-
     def __init__(self) -> None:
         self._ports: dict[str, dict[int, float]] = {}
 

@@ -30,8 +30,6 @@ class _Detour:
 class Detours:
     """Relay preferences by target. Times are in seconds on the node's clock."""
 
-    __slots__ = ("_detours",)
-
     def __init__(self) -> None:
         self._detours: dict[NodeId, _Detour] = {}
 

@@ -20,8 +20,6 @@ class StatusFinding(NamedTuple):
 class Findings:
     """A buffer of findings waiting to be logged."""
 
-    __slots__ = ("are_wanted", "found")
-
     def __init__(self) -> None:
         self.are_wanted: Callable[[], bool] = _never
         self.found: list[StatusFinding] = []

@@ -19,8 +19,6 @@ _hash_of = lru_cache(maxsize=REGISTER_CACHE)(hash_bytes)
 class LiveSet:
     """The sorted ids of the live nodes, suspects included. `version` counts modifications."""
 
-    __slots__ = ("busy", "digest", "ids", "lost", "suspects", "version")
-
     def __init__(self) -> None:
         self.ids: list[NodeId] = []
         self.suspects: set[NodeId] = set()

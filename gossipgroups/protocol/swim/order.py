@@ -57,8 +57,6 @@ def phase(target: NodeId) -> float:
 class ProbeOrder:
     """The probe clock of one node, in periods, and its next probe."""
 
-    __slots__ = ("_ahead", "_begun", "_even_at", "_latest", "_me", "_next", "_period", "_round", "_version")
-
     def __init__(self, me: NodeId, period: float) -> None:
         self._me = me
         self._period = period

@@ -120,8 +120,6 @@ class Relay:
 class Numbers:
     """Generates random 32-bit ping numbers, so that an off-path attacker cannot forge acks."""
 
-    __slots__ = ("_random",)
-
     def __init__(self, random: Random) -> None:
         self._random = random
 

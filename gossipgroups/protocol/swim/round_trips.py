@@ -19,8 +19,6 @@ DEVIATIONS = 6.0
 class RoundTrips:
     """RTT estimator for one node's probes, in seconds."""
 
-    __slots__ = ("_deviation", "_longest", "_mean", "_shortest", "timeout")
-
     def __init__(self, config: Config) -> None:
         self._shortest, self._longest = config.probe_timeout_min, config.probe_timeout
         self._mean: float | None = None

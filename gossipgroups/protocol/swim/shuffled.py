@@ -12,8 +12,6 @@ from gossipgroups.protocol.swim.live import LiveSet
 class ShuffledOrder:
     """One node's round-robin probe schedule."""
 
-    __slots__ = ("_due", "_me", "_pass", "_period", "_random")
-
     def __init__(self, me: NodeId, period: float, random: Random) -> None:
         self._me = me
         self._period = period

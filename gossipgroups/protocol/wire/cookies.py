@@ -17,8 +17,6 @@ COOKIE_SECONDS = 30.0
 class Cookies:
     """Issues and verifies cookies. Times are in seconds on the node's clock."""
 
-    __slots__ = ("_keyed", "_random")
-
     def __init__(self, random: Random) -> None:
         self._random = random
         self.renew()

@@ -48,8 +48,6 @@ class _Packet:
 class Outbox:
     """Collects a turn's sections and builds sealed datagrams, numbered from 1."""
 
-    __slots__ = ("_limits", "_members", "_number", "_over_limit", "_parcels", "_seal", "_sealed", "_sender")
-
     def __init__(self, sender: NodeId, seal: Seal) -> None:
         self._sender = sender
         self._seal = seal
