@@ -12,6 +12,7 @@ SCRIPTS = {
         "sims run": "simulate your own scenario; start here",
         "sims.explore": "search fault schedules for protocol bugs",
         "sims.replay": "trace a schedule and check all invariants",
+        "sims.scorecard": "compare everyday situations with releases",
         "sims.endurance": "run coordinators under faults for days",
         "sims.fuzz": "feed malformed datagrams to nodes",
         "sims.fuzz.guided": "fuzz with coverage guidance",

@@ -1,0 +1,119 @@
+"""Play everyday situations in virtual time, and compare their figures with those of releases.
+
+Plays the named clusters, or all of them. Exits with status 1 if a row is missing, or is worse than in a
+baseline without a reason in sims/scorecard/baselines/reasons.toml.
+
+A figure is worse if its mean has lost more than both its tolerance and four standard errors.
+"""
+
+from __future__ import annotations
+
+import sys
+from collections.abc import Mapping, Sequence
+from pathlib import Path
+
+import click
+from rich.console import Console
+
+from gossipgroups.testing.sweep import Where, options
+from sims.scorecard.archive import CommitUnavailable
+from sims.scorecard.clusters import CLUSTERS
+from sims.scorecard.commit import play_commit
+from sims.scorecard.play import list_cases, play_cases
+from sims.scorecard.reasons import Reason, Subject, load_reasons
+from sims.scorecard.report import describe, tabulate
+from sims.scorecard.scores import Scores, cluster_of, load_baselines, load_scores, save_scores
+from sims.scorecard.verdicts import find_differences, find_missing_rows
+
+
+@click.command(help=__doc__, epilog=f"Clusters: {', '.join(CLUSTERS)}.")
+@click.argument("clusters", nargs=-1, type=click.Choice(list(CLUSTERS)), metavar="[CLUSTER]...")
+@click.option("--rounds", type=click.IntRange(1), default=1, show_default=True, help="Each has 2 to 5 seeds.")
+@click.option("--first-seed", type=click.IntRange(0), default=1, show_default=True)
+@click.option("--commit", help="Play the library of this commit instead of the working tree's.")
+@click.option(
+    "--against",
+    multiple=True,
+    metavar="RELEASE|FILE",
+    help="Compare with this baseline or saved run, instead of all baselines. Repeatable.",
+)
+@click.option(
+    "--load",
+    multiple=True,
+    type=click.Path(exists=True, dir_okay=False, path_type=Path),
+    help="Read a saved run instead of playing. If repeated, each cluster comes from its last file.",
+)
+@click.option("--save", type=click.Path(dir_okay=False, writable=True, path_type=Path), help="Save the run.")
+@click.option("--verbose", is_flag=True, help="Print false failures, warnings and errors.")
+@options
+def main(  # noqa: PLR0913  (one per option)
+    *,
+    clusters: tuple[str, ...],
+    rounds: int,
+    first_seed: int,
+    commit: str | None,
+    against: tuple[str, ...],
+    load: tuple[Path, ...],
+    save: Path | None,
+    verbose: bool,
+    where: Where,
+) -> None:
+    if commit and (load or where.dask):
+        raise click.UsageError(f"cannot play commit {commit} with --load or --dask; omit one of the options")
+    if save and not save.parent.is_dir():
+        raise click.UsageError(f"cannot save to {save}: its directory is missing; create it first")
+    cases = list_cases(dict.fromkeys(clusters or CLUSTERS), first_seed, rounds)
+    try:
+        stored = load_baselines()
+        reasons = load_reasons(stored)
+        baselines = {name: _find_baseline(name, stored) for name in against or stored}
+        if load:
+            scores = _merge_runs(load, clusters)
+        elif commit:
+            scores = play_commit(commit, cases, where.jobs, verbose=verbose)
+        else:
+            scores = play_cases(cases, where, verbose=verbose)
+    except (ChildProcessError, CommitUnavailable, ValueError) as error:
+        raise click.UsageError(str(error)) from None
+    if save:
+        save_scores(scores, save)
+    sys.exit(0 if _report(scores, baselines, reasons) else 1)
+
+
+def _find_baseline(name: str, stored: Mapping[str, Scores]) -> Scores:
+    if name in stored:
+        return stored[name]
+    if not Path(name).is_file():
+        raise ValueError(f"cannot find the baseline {name!r}; name a saved run or one of {', '.join(stored)}")
+    return load_scores(Path(name))
+
+
+def _merge_runs(paths: Sequence[Path], clusters: Sequence[str]) -> Scores:
+    """Return the rows of each cluster from the last file that has any."""
+    runs = {cluster_of(row): run for run in map(load_scores, paths) for row in run}
+    if missing := set(clusters) - runs.keys():
+        raise ValueError(f"cannot load cluster {min(missing)}: no file has it; play it without --load")
+    return {
+        row: runs[name][row] for name in clusters or runs for row in runs[name] if cluster_of(row) == name
+    }
+
+
+def _report(scores: Scores, baselines: Mapping[str, Scores], reasons: Mapping[Subject, Reason]) -> bool:
+    """Print the comparison with the failures last, and return whether there are none."""
+    Console(width=160).print(tabulate(scores).rich())
+    differences = sorted(
+        find_differences(scores, baselines, reasons), key=lambda each: (each.is_worse, each.fails)
+    )
+    failed = {difference.subject.row for difference in differences if difference.fails}
+    excused = {difference.subject.row for difference in differences if difference.is_worse} - failed
+    missing = list(find_missing_rows(scores, baselines))
+    summary = (
+        f"{len(scores)} rows against {', '.join(baselines)}: "
+        f"{len(failed)} worse without a reason, {len(excused)} with one"
+    )
+    click.echo("\n".join([*map(describe, differences), summary, *missing]))
+    return not (failed or missing)
+
+
+if __name__ == "__main__":
+    main()

@@ -1,0 +1,89 @@
+"""The clusters, and the situations that each goes through. After changing one, record its baselines again."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+
+from gossipgroups import Config, Majority
+from gossipgroups.testing import Line, Uniform
+from sims.scorecard.situations import (
+    add_beside_lost,
+    add_one,
+    add_one_under_updates,
+    add_one_with_dead_seed,
+    add_one_with_three_groups,
+    all_update,
+    join_and_leave,
+    join_many_groups,
+    kill_one,
+    lose_one,
+    merge_running_node,
+    partition_and_heal,
+    replace_a_quarter,
+    requests_during_restart,
+    rolling_restart,
+    short_lived,
+    start_together,
+    stop_one,
+    stop_together,
+)
+from sims.scorecard.world import Setup, Situation
+
+
+@dataclass(frozen=True)
+class Cluster:
+    setup: Setup
+    changes: list[Situation]
+    window: float = 3
+    """Seconds for which each situation is observed."""
+    seeds: int = 3
+    """Random seeds per round. A variance needs at least two."""
+
+    @property
+    def situations(self) -> list[Situation]:
+        return [start_together, *self.changes, stop_together]
+
+
+def _distant(round_trip: float, loss: float = 0.0) -> Line:
+    """Return a link with this mean round-trip time, and 10 % of jitter."""
+    return Line(latency=Uniform(0.45 * round_trip, 0.55 * round_trip), loss=loss)
+
+
+_SINGLE_CHANGES: list[Situation] = [add_one, join_and_leave, stop_one, kill_one]
+_STARTS: list[Situation] = [add_one_with_three_groups, short_lived, add_one_with_dead_seed, add_beside_lost]
+CLUSTERS = {
+    "lan3": Cluster(
+        Setup(3), [*_SINGLE_CHANGES, *_STARTS, lose_one, rolling_restart, partition_and_heal], seeds=5
+    ),
+    "lan16": Cluster(
+        Setup(16),
+        [*_SINGLE_CHANGES, *_STARTS, merge_running_node, rolling_restart, all_update, partition_and_heal],
+    ),
+    "lan32": Cluster(Setup(32, Line(loss=0.02)), [add_beside_lost, short_lived, replace_a_quarter]),
+    "lan64": Cluster(Setup(64), _SINGLE_CHANGES, window=2, seeds=2),
+    "wan24": Cluster(
+        Setup(24, _distant(0.15, loss=0.02), Config.wan()),
+        [add_one, stop_one, add_one_with_three_groups, short_lived],
+        window=10,
+    ),
+    "wan6-large": Cluster(
+        Setup(6, _distant(0.3), Config.wan(), padding=400),
+        [join_many_groups, add_one, add_one_under_updates],
+        window=8,
+    ),
+    "job6": Cluster(Setup(6, has_job=True), [add_one, stop_one, kill_one, rolling_restart]),
+    "job16": Cluster(Setup(16, has_job=True), [kill_one, rolling_restart], seeds=2),
+    # The window outlasts a promise of 10 s, for which new voters and the shards of a killed member wait.
+    "majority3": Cluster(
+        Setup(3, has_job=True, majority=Majority(of=3)),
+        [stop_one, add_one, partition_and_heal, kill_one],
+        window=14,
+        seeds=2,
+    ),
+    "routed6": Cluster(Setup(6, has_job=True), [requests_during_restart]),
+}
+
+
+def rows_of(cluster: str) -> list[str]:
+    """Return the names of a cluster's rows."""
+    return [f"{cluster} {situation.__name__}" for situation in CLUSTERS[cluster].situations]

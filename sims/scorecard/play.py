@@ -1,0 +1,98 @@
+"""Plays clusters in virtual time. This module and its imports must also work with release 0.4.0."""
+
+from __future__ import annotations
+
+import gc
+import logging
+import sys
+from collections.abc import Iterable, Iterator, Sequence
+from contextlib import contextmanager
+from typing import NamedTuple
+
+import trio
+import trio.testing
+
+from gossipgroups.testing import SimulatedNetwork
+from gossipgroups.testing.sweep import Where, sweep
+from sims.scorecard.clusters import CLUSTERS, Cluster, rows_of
+from sims.scorecard.meter import Meter
+from sims.scorecard.scores import Scores
+from sims.scorecard.world import World
+
+ROUND_STRIDE = 20
+"""The distance between the first seeds of two rounds, so that a round starts alike in all clusters."""
+SPACING = 4.0
+"""The shortest time between the starts of two situations, in seconds, so that the first one's gossip ends."""
+
+
+class Case(NamedTuple):
+    cluster: str
+    seed: int
+
+
+def list_cases(clusters: Iterable[str], first_seed: int, rounds: int) -> list[Case]:
+    return [
+        Case(name, first_seed + ROUND_STRIDE * number + index)
+        for name in clusters
+        for number in range(rounds)
+        for index in range(CLUSTERS[name].seeds)
+    ]
+
+
+def play_cases(cases: Sequence[Case], where: Where = Where(), *, verbose: bool = False) -> Scores:
+    """Return the figures of all cases. With `verbose`, print each row's first complaints to stderr."""
+    scores: Scores = {}
+    for case, meters in zip(cases, sweep(_play_case, cases, where, label="clusters"), strict=True):
+        for row, meter in zip(rows_of(case.cluster), meters, strict=True):
+            for figure, value in meter.figures().items():
+                scores.setdefault(row, {}).setdefault(figure, []).append(value)
+            if verbose:
+                for line in (meter.failed + meter.warnings + meter.errors)[:3]:
+                    print(f"{row}, seed {case.seed}: {line}", file=sys.stderr)
+    return scores
+
+
+def play(cluster: Cluster, seed: int) -> list[Meter]:
+    """Take a cluster through its situations, and return a meter for each."""
+    meters = []
+
+    async def main() -> None:
+        with SimulatedNetwork(seed=seed, line=cluster.setup.line) as network:
+            async with trio.open_nursery() as nursery:
+                world = World(network, nursery, cluster.setup)
+                with _divert_log(world):
+                    for situation in cluster.situations:
+                        meters.append(await world.measure(situation, cluster.window))
+                        # The random part varies the phase of the nodes' timers.
+                        await trio.sleep(max(0, SPACING - cluster.window) + world.random.random())
+
+    trio.run(main, clock=trio.testing.MockClock(autojump_threshold=0))
+    return meters
+
+
+def _play_case(case: Case) -> list[Meter]:
+    thresholds = gc.get_threshold()
+    gc.set_threshold(100_000)  # saves a tenth of the time
+    try:
+        return play(CLUSTERS[case.cluster], case.seed)
+    finally:
+        gc.set_threshold(*thresholds)
+
+
+@contextmanager
+def _divert_log(world: World) -> Iterator[None]:
+    class Handler(logging.Handler):
+        def emit(self, record: logging.LogRecord) -> None:
+            world.on_log(record)
+
+    logger, handler = logging.getLogger("gossipgroups"), Handler()
+    level, propagates = logger.level, logger.propagate
+    logger.addHandler(handler)
+    logger.setLevel(logging.INFO)
+    logger.propagate = False
+    try:
+        yield
+    finally:
+        logger.removeHandler(handler)
+        logger.setLevel(level)
+        logger.propagate = propagates

@@ -1,0 +1,41 @@
+"""The file format of saved runs and baselines."""
+
+from __future__ import annotations
+
+import json
+from math import isfinite
+from pathlib import Path
+
+from sims.scorecard.figures import TOLERANCES
+
+BASELINES = Path(__file__).with_name("baselines")
+
+Scores = dict[str, dict[str, list[float]]]
+"""The value of each seed, by row and figure. A row is named "CLUSTER SITUATION"."""
+
+
+def cluster_of(row: str) -> str:
+    return row.partition(" ")[0]
+
+
+def save_scores(scores: Scores, path: Path) -> None:
+    """Write JSON with one line per row, so that a diff shows which rows were recorded again."""
+    lines = (f"{json.dumps(row)}: {json.dumps(scores[row], separators=(',', ':'))}" for row in scores)
+    path.write_text("{\n" + ",\n".join(lines) + "\n}\n", "utf-8")
+
+
+def load_scores(path: Path) -> Scores:
+    """Read a saved run. Raises `ValueError` if it is malformed."""
+    try:
+        scores: Scores = json.loads(path.read_text("utf-8"))
+        samples = [figures[figure] for figures in scores.values() for figure in TOLERANCES]
+        if not samples or not all(len(values) > 1 and all(map(isfinite, values)) for values in samples):
+            raise ValueError("expected rows with at least two numbers per figure")
+    except (AttributeError, KeyError, TypeError, ValueError) as error:
+        raise ValueError(f"cannot load {path}: {error!r}; use a file that --save wrote") from None
+    return scores
+
+
+def load_baselines() -> dict[str, Scores]:
+    """Return the stored baselines by release."""
+    return {path.stem: load_scores(path) for path in sorted(BASELINES.glob("*.json"))}
