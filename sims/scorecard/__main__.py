@@ -3,7 +3,14 @@
 Plays the named clusters, or all of them. Exits with status 1 if a row is missing, or is worse than in a
 baseline without a reason in sims/scorecard/baselines/reasons.toml.
 
-A figure is worse if its mean has lost more than both its tolerance and four standard errors.
+A figure is worse if its mean has lost more than both its tolerance and four standard errors, or if
+every seed is worse than every seed of the baseline by more than the tolerance.
+
+A seed always gives the same figures, but any change to the traffic acts like new seeds, and one lost
+datagram can multiply a figure. In 200 random splits of the baselines, a single round of unchanged code looked
+worse in 18 %. A cluster that looks worse therefore plays on, and fails only if it still does after two and
+three rounds. That leaves false alarms in 1 % of the splits (4 % with --rounds 3), and finds five or six of
+the seven rows that are worse in 0.5.0 than in 0.4.0.
 """
 
 from __future__ import annotations
@@ -22,6 +29,7 @@ from sims.scorecard.commit import play_commit
 from sims.scorecard.play import list_cases, play_cases
 from sims.scorecard.reasons import Reason, Subject, load_reasons
 from sims.scorecard.report import describe, tabulate
+from sims.scorecard.rounds import play_and_confirm
 from sims.scorecard.scores import Scores, cluster_of, load_baselines, load_scores, save_scores
 from sims.scorecard.verdicts import find_differences, find_missing_rows
 
@@ -62,17 +70,21 @@ def main(  # noqa: PLR0913  (one per option)
         raise click.UsageError(f"cannot play commit {commit} with --load or --dask; omit one of the options")
     if save and not save.parent.is_dir():
         raise click.UsageError(f"cannot save to {save}: its directory is missing; create it first")
-    cases = list_cases(dict.fromkeys(clusters or CLUSTERS), first_seed, rounds)
+
+    def play(names: Sequence[str], numbers: range) -> Scores:
+        cases = list_cases(dict.fromkeys(names), first_seed, numbers)
+        if commit:
+            return play_commit(commit, cases, where.jobs, verbose=verbose)
+        return play_cases(cases, where, verbose=verbose)
+
     try:
         stored = load_baselines()
         reasons = load_reasons(stored)
         baselines = {name: _find_baseline(name, stored) for name in against or stored}
         if load:
             scores = _merge_runs(load, clusters)
-        elif commit:
-            scores = play_commit(commit, cases, where.jobs, verbose=verbose)
         else:
-            scores = play_cases(cases, where, verbose=verbose)
+            scores = play_and_confirm(play, clusters or list(CLUSTERS), rounds, baselines, reasons)
     except (ChildProcessError, CommitUnavailable, ValueError) as error:
         raise click.UsageError(str(error)) from None
     if save:

@@ -34,6 +34,9 @@ def significant_loss(figure: str, old: Sequence[float], new: Sequence[float]) ->
     tolerance = relative * min(fmean(old), fmean(new)) + absolute
     if abs(change) <= tolerance:
         return 0.0
+    # A fault that varies between seeds would otherwise hide in its own variance.
+    if all(loss(figure, before, after) > tolerance for before in old for after in new):
+        return change
     # The few seeds of one round can agree by chance, so assume at least the baseline's variance.
     error = sqrt(variance(old) / len(old) + max(variance(old), variance(new)) / len(new))
     return change if abs(change) > STANDARD_ERRORS * error else 0.0

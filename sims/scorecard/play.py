@@ -30,11 +30,11 @@ class Case(NamedTuple):
     seed: int
 
 
-def list_cases(clusters: Iterable[str], first_seed: int, rounds: int) -> list[Case]:
+def list_cases(clusters: Iterable[str], first_seed: int, rounds: range) -> list[Case]:
     return [
         Case(name, first_seed + ROUND_STRIDE * number + index)
         for name in clusters
-        for number in range(rounds)
+        for number in rounds
         for index in range(CLUSTERS[name].seeds)
     ]
 
