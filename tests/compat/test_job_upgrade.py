@@ -15,6 +15,8 @@ BY_RANK = next(
     order for order in permutations(NAMES) if all(owner(order[i:], "") == order[i] for i in range(len(order)))
 )
 """The members in the order in which the released code prefers them."""
+OLDEST_AND_NEWEST = (SINCE_0_3[0], SINCE_0_3[-1])
+"""The releases for the slowest test. Those in between run only in the shorter ones."""
 
 
 @pytest.mark.skipif(sys.platform == "win32", reason="the workers fork")
@@ -74,7 +76,7 @@ def test_single_job_is_handed_over_between_releases(commit, tmp_path, tmp_path_f
 
 @pytest.mark.skipif(sys.platform != "linux", reason="only Linux reports closed ports to nodes")
 @pytest.mark.parametrize("has_majority", [False, True], ids=["claims", "majority"])
-@pytest.mark.parametrize("commit", SINCE_0_3)
+@pytest.mark.parametrize("commit", OLDEST_AND_NEWEST)
 def test_shards_are_divided_between_releases(commit, has_majority, tmp_path, tmp_path_factory):
     released = Release.from_git(commit, tmp_path_factory.mktemp("released"))
     majority = {"majority": {"of": 3, "lease": 1.5, "cleanup": 0.5}} if has_majority else {}

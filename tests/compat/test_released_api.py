@@ -24,6 +24,7 @@ ROOT = Path(__file__).parents[2]
 
 PACKAGES = (
     "gossipgroups",
+    "gossipgroups.jobs",
     "gossipgroups.plan",
     "gossipgroups.testing",
     "gossipgroups.tooz",
@@ -94,7 +95,9 @@ def find_breakages(old: griffe.ModulesCollection, new: griffe.ModulesCollection)
             old[owner].all_members[method].final_target.public = False
     # Collect the public names in one module, so that griffe compares nothing else.
     before, after = griffe.Module("before"), griffe.Module("after")
-    exported = [f"{package}.{name}" for package in existing(old, PACKAGES) for name in old[package].exports]
+    exported = [
+        f"{package}.{name}" for package in existing(old, PACKAGES) for name in old[package].exports or ()
+    ]
     for path in (*exported, *existing(old, NAMES)):
         before.members[path] = griffe.Alias(path, old[path], parent=before)
         before.members[path].public = True

@@ -81,14 +81,14 @@ def test_rolling_upgrade_and_rollback(released: Release, tmp_path: Path, has_key
             group.restart(member_id, released)
 
 
-def test_long_downloads_work_between_releases(releases, tmp_path: Path) -> None:
+@pytest.mark.parametrize("released", SINCE_0_4, indirect=True)  # 0.4.0 does not hide a downloading node
+def test_long_downloads_work_between_releases(released: Release, tmp_path: Path) -> None:
     """Each release starts through a seed of the other, with a table that takes several replies."""
-    old = releases[COMMITS[-1]]
     with cluster(tmp_path.name, config=CONFIG | {"repair_datagrams": 2}) as group:
-        group.start("old", old)
+        group.start("old", released)
         for number in range(20):
             group.create("old", f"{number:0250}")
-        for member_id, release, seed in (("a", PRESENT, "old"), ("b", old, "a"), ("c", PRESENT, "a")):
+        for member_id, release, seed in (("a", PRESENT, "old"), ("b", released, "a"), ("c", PRESENT, "a")):
             group.start(member_id, release, seeds=[group.running[seed].address])
             group.check()
 

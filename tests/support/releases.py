@@ -5,10 +5,8 @@ A failing test shows a timestamped log of every process's commands and output.
 
 from __future__ import annotations
 
-import io
 import json
 import os
-import shutil
 import signal
 import socket
 import subprocess
@@ -20,15 +18,15 @@ from contextlib import contextmanager, suppress
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
-from zipfile import ZipFile
 
 import pytest
 
 import gossipgroups
+from sims.scorecard.archive import CommitUnavailable, extract
 from tests.support.waiting import LIMIT, wait_until
 
-COMMITS = ("d0d57af", "1eb9aff", "853ebcc", "fbb1805")
-"""The released commits, oldest first: 0.1.0, 0.2.0, 0.3.0 and 0.4.0."""
+COMMITS = ("d0d57af", "1eb9aff", "853ebcc", "fbb1805", "3148efe")
+"""The released commits, oldest first: 0.1.0 to 0.5.0."""
 SINCE_0_3 = COMMITS[2:]
 """Those that have `ask`, `run_shards`, `Majority` and scenario files."""
 SINCE_0_4 = COMMITS[3:]
@@ -64,18 +62,10 @@ class Release:
         Skips the test if the commit is unavailable, or fails it with GOSSIPGROUPS_RELEASED=required.
         """
         unavailable = pytest.fail if os.environ.get("GOSSIPGROUPS_RELEASED") == "required" else pytest.skip
-        git = shutil.which("git")
-        if git is None:
-            unavailable("needs git and a checkout")
-        command = [git, "archive", "--format=zip", commit, "gossipgroups", "sims"]
-        archive = subprocess.run(command, cwd=PROGRAM.parents[2], capture_output=True, check=False)
-        if archive.returncode != 0:
-            unavailable(
-                f"needs a git checkout with commit {commit}: in a shallow one, run `git fetch --unshallow` "
-                f"({archive.stderr.decode(errors='replace').strip()})"
-            )
-        with ZipFile(io.BytesIO(archive.stdout)) as files:
-            files.extractall(folder)
+        try:
+            extract(commit, folder, "gossipgroups", "sims")
+        except CommitUnavailable as error:
+            unavailable(str(error))
         return cls(commit, folder)
 
     @property
