@@ -36,6 +36,7 @@ from sims.scorecard.verdicts import find_differences, find_missing_rows
 
 @click.command(help=__doc__, epilog=f"Clusters: {', '.join(CLUSTERS)}.")
 @click.argument("clusters", nargs=-1, type=click.Choice(list(CLUSTERS)), metavar="[CLUSTER]...")
+@click.option("--max-nodes", type=click.IntRange(3), help="Unless clusters are named, play none larger.")
 @click.option("--rounds", type=click.IntRange(1), default=1, show_default=True, help="Each has 2 to 5 seeds.")
 @click.option("--first-seed", type=click.IntRange(0), default=1, show_default=True)
 @click.option("--commit", help="Play the library of this commit instead of the working tree's.")
@@ -57,6 +58,7 @@ from sims.scorecard.verdicts import find_differences, find_missing_rows
 def main(  # noqa: PLR0913  (one per option)
     *,
     clusters: tuple[str, ...],
+    max_nodes: int | None,
     rounds: int,
     first_seed: int,
     commit: str | None,
@@ -84,7 +86,8 @@ def main(  # noqa: PLR0913  (one per option)
         if load:
             scores = _merge_runs(load, clusters)
         else:
-            scores = play_and_confirm(play, clusters or list(CLUSTERS), rounds, baselines, reasons)
+            fitting = [name for name in CLUSTERS if not max_nodes or CLUSTERS[name].setup.size <= max_nodes]
+            scores = play_and_confirm(play, clusters or fitting, rounds, baselines, reasons)
     except (ChildProcessError, CommitUnavailable, ValueError) as error:
         raise click.UsageError(str(error)) from None
     if save:

@@ -4,15 +4,17 @@ from __future__ import annotations
 
 from statistics import fmean
 
-from gossipgroups.simulator.tables import Table, shown
+from gossipgroups.simulator.tables import Cell, Table, shown
 from sims.scorecard.figures import TOLERANCES
 from sims.scorecard.scores import Scores
 from sims.scorecard.verdicts import Difference
 
 
 def tabulate(scores: Scores) -> Table:
-    rows = tuple((row, *(fmean(scores[row][figure]) for figure in TOLERANCES)) for row in scores)
-    return Table("Means over seeds; times in virtual seconds", ("row", *TOLERANCES), rows)
+    rows: list[tuple[Cell, ...]] = [
+        (row, *(fmean(scores[row][figure]) for figure in TOLERANCES)) for row in scores
+    ]
+    return Table("Means over seeds; times in virtual seconds", ("row", *TOLERANCES), tuple(rows))
 
 
 def describe(difference: Difference) -> str:
