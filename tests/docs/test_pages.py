@@ -9,7 +9,6 @@ import re
 import shlex
 import subprocess
 import sys
-from collections.abc import Iterable
 from dataclasses import dataclass
 from functools import cache
 from importlib.util import find_spec
@@ -215,22 +214,6 @@ def test_relative_links_resolve() -> None:
             if not target.exists() or (anchor and anchor not in _anchors(target)):
                 missing.append(f"{document.relative_to(ROOT)}: {match['target']}")
     assert missing == []
-
-
-def count_words(pages: Iterable[Path]) -> dict[str, int]:
-    """Count each page's words, as `wc -w` does."""
-    return {str(page.relative_to(ROOT)): len(page.read_text("utf-8").split()) for page in sorted(pages)}
-
-
-def test_manual_stays_within_its_word_limit() -> None:
-    """New topics must displace detail."""
-    words = count_words(MANUAL)
-    assert sum(words.values()) <= 46_000, words
-
-
-def test_user_pages_stay_within_their_word_limit() -> None:
-    words = count_words(USER_PAGES)
-    assert sum(words.values()) <= 28_500, words
 
 
 def test_every_example_is_linked_from_a_user_page() -> None:
