@@ -51,6 +51,27 @@ def test_application_code_runs_in_green_threads(run, patch, before):
     run(patch, program, before=before)
 
 
+@green_threads
+def test_wait_runs_the_handler_of_a_signal_that_a_native_thread_received(run, patch):
+    program = """
+        import signal
+        from gossipgroups.green_threads import native
+        from gossipgroups.reactor.futures import Future
+
+        def send():
+            for _ in range(3):  # the first could arrive before the wait
+                signal.pthread_kill(native_ident(), signal.SIGUSR1)
+                handled.get()
+            done.set_result(None)
+
+        done, handled = Future(), native("queue").SimpleQueue()
+        signal.signal(signal.SIGUSR1, lambda *_: handled.put(None))
+        native("_thread").start_new_thread(send, ())
+        done.result(30)
+    """
+    run(patch, program)
+
+
 @every_patch
 def test_get_blocks_only_its_own_green_thread(run, patch):
     program = """
