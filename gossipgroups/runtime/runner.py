@@ -24,7 +24,13 @@ from gossipgroups.reactor.loop import threadsafe_scheduler
 from gossipgroups.runtime.admin.server import local_socket_boundary, serve_queries
 from gossipgroups.runtime.driver import NodeDriver
 from gossipgroups.runtime.handle import NodeHandle, crash_error
-from gossipgroups.runtime.joining import first_addresses, join, refresh_seeds
+from gossipgroups.runtime.joining import (
+    first_addresses,
+    join,
+    refresh_seeds,
+    release_start,
+    warn_while_waiting,
+)
 from gossipgroups.runtime.key_file_watch import follow_keys
 from gossipgroups.runtime.publisher import Publisher
 from gossipgroups.transport.network import Network
@@ -58,6 +64,7 @@ class NodeRunner:
         self._discovery_errors = ErrorBoundary(
             "seed discovery", "new seed addresses may be missed", strict=self._is_simulated
         )
+        self._found = trio.Event()
         self._join_by = inf
         """The startup deadline, on trio's clock."""
 
@@ -73,11 +80,17 @@ class NodeRunner:
         try:
             async with AsyncExitStack() as cleanup, trio.open_nursery() as nursery:
                 cleanup.push_async_callback(self._withdraw)
+                opened = trio.Event()
+                if settings.on_ready is not None:
+                    nursery.start_soon(release_start, handle, self._seeds, opened)
+                if settings.waits_for_seeds:
+                    nursery.start_soon(warn_while_waiting, handle, self._seeds, self._found)
                 with opening:
                     driver = await self._open(cleanup)
                 if opening.cancelled_caught:
                     nursery.cancel_scope.cancel()
                     return
+                opened.set()
                 self._start_tasks(nursery, driver)
                 has_left = await driver.run()
                 is_unconfirmed = not (has_left or driver.node.is_leaving_with_others)
@@ -104,11 +117,11 @@ class NodeRunner:
 
     def _start_tasks(self, nursery: trio.Nursery, driver: NodeDriver) -> None:
         handle, settings = self._handle, self._settings
-        nursery.start_soon(join, handle, driver, self._seeds, self._join_by)
+        nursery.start_soon(self._join, driver)
         nursery.start_soon(_supervise, self._discovery_errors, partial(refresh_seeds, driver, self._seeds))
         if settings.config.local_socket and not self._is_simulated:
             nursery.start_soon(_supervise, local_socket_boundary(), partial(serve_queries, handle))
-        if settings.lease is not None:
+        if settings.lease is not None and settings.on_ready is None:
             nursery.start_soon(driver.lease.keep)
         if isinstance(settings.keys, KeyFile):
             nursery.start_soon(
@@ -119,6 +132,12 @@ class NodeRunner:
                 driver.use_keys,
                 lambda: handle.snapshot,
             )
+
+    async def _join(self, driver: NodeDriver) -> None:
+        await join(self._handle, driver, self._seeds, self._join_by, self._found)
+        if self._settings.on_ready is not None:
+            driver.lease.reset()
+            await driver.lease.keep()
 
     async def _withdraw(self) -> None:
         with self._discovery_errors:
@@ -137,6 +156,8 @@ class NodeRunner:
                 f"cannot resolve bind address {settings.bind!r}; specify an address of this machine"
             )
         known = await first_addresses(settings, seeds, bind[0], self._join_by)
+        if settings.waits_for_seeds:  # the lookup may have taken days
+            self._join_by = trio.current_time() + settings.join_timeout
         datagrams = await network.bind(wildcard_for(bind[0], known))
         cleanup.callback(datagrams.close)
         bound = datagrams.address

@@ -64,6 +64,7 @@ OTHER_WORDS = {
     *("Any", "ShardKey", "State"),  # type parameters of `Target`
     "wait",  # only in trio
     *("__cause__", "CancelledError", "create_task", "gather", "TaskGroup"),
+    *("add_signal_handler", "loop", "threading"),
     *("app", "mount"),  # from Starlette
     *("max_examples", "settings"),  # from hypothesis
     *("PATIENT", "schedules", "strategies"),

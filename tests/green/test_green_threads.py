@@ -73,6 +73,26 @@ def test_wait_runs_the_handler_of_a_signal_that_a_native_thread_received(run, pa
 
 
 @every_patch
+def test_fork_and_exit_while_a_start_waits_for_its_seed(run, patch):
+    program = """
+        warnings.filterwarnings("ignore", ".*multi-threaded")
+        silent = socket.socket(type=socket.SOCK_DGRAM)
+        silent.bind(("127.0.0.1", 0))
+        seeds = [f"127.0.0.1:{silent.getsockname()[1]}"]
+        waiting = gg.get_coordinator(f"{URL}&join_timeout=600", seeds=seeds, on_ready=print)
+        waiting.start()
+        if (child := os.fork()) == 0:
+            try:
+                waiting.get_groups()
+            except gg.CoordinatorClosed as error:
+                sys.exit("does not run in its fork" not in str(error))
+        assert os.waitpid(child, 0)[1] == 0
+        assert waiting.phase == "starting"
+    """
+    assert run(patch, program).stdout == ""
+
+
+@every_patch
 def test_get_blocks_only_its_own_green_thread(run, patch):
     program = """
         a, asked, released, replies = member("a"), [], [], []

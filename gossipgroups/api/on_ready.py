@@ -1,0 +1,59 @@
+"""Runs the application's `on_ready` function once a start has finished, possibly in the background."""
+
+from __future__ import annotations
+
+import inspect
+from collections.abc import Callable, Iterator
+from concurrent.futures import CancelledError
+from contextlib import contextmanager
+
+from gossipgroups.api.callables import needs_event_loop
+from gossipgroups.api.exit import draining
+from gossipgroups.errors import CoordinatorClosed, InvalidValue
+from gossipgroups.logs import logger, report_error
+from gossipgroups.runtime.handle import NodeHandle
+
+
+def run_in_thread(handle: NodeHandle, call: Callable[[], object]) -> None:
+    """Block until the run is ready, and make the call."""
+    with _stop_on_error(handle):
+        handle.ready.result()
+        if needs_event_loop(result := call()):
+            result.close()
+            raise InvalidValue(f"on_ready {result!r} is async; enter the coordinator with 'async with'")
+
+
+async def run_in_asyncio(handle: NodeHandle, call: Callable[[], object]) -> None:
+    """Wait until the run is ready, make the call and await its result."""
+    import asyncio  # noqa: PLC0415 - threads need no asyncio
+
+    from gossipgroups.api.asyncio_bridge import result_of  # noqa: PLC0415
+
+    with _stop_on_error(handle):
+        await result_of(handle.ready)
+        if inspect.isawaitable(result := call()):
+            try:
+                await result
+            except asyncio.CancelledError as error:
+                if (task := asyncio.current_task()) is not None and task.cancelling():
+                    raise
+                raise CancelledError("on_ready awaited a cancelled task") from error
+
+
+@contextmanager
+def _stop_on_error(handle: NodeHandle) -> Iterator[None]:
+    """No caller can receive the error, and a member without its work must not pass its health checks."""
+    try:
+        yield
+    except Exception as error:
+        is_ending = handle.is_draining or draining(handle).done() or handle.phase != "running"
+        # A stop interrupts calls and jobs by design, and a crash has already been logged.
+        if is_ending and ExceptionGroup("", [error]).split((CoordinatorClosed, CancelledError))[1] is None:
+            return
+        logger.exception(
+            "coordinator %(coordinator)r is stopping because its start or its on_ready function failed",
+            coordinator=handle.settings.name,
+        )
+        report_error(error)
+        if not handle.is_forked:
+            handle.fail(error)

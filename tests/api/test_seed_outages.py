@@ -1,0 +1,148 @@
+"""Workers with `on_ready` through outages of their seeds, in virtual time."""
+
+import asyncio
+import signal
+import sys
+from collections import Counter
+from contextlib import asynccontextmanager
+
+import pytest
+import trio
+
+import gossipgroups as gg
+from gossipgroups.testing import SimulatedNetwork
+
+WORKERS = ("a", "b", "c", "d")
+
+
+class Site:
+    def __init__(self, network, nursery):
+        self.network, self.nursery = network, nursery
+        self.ready, self.starts = set(), []
+
+    def start_seed(self):
+        async def main():
+            async with gg.open_coordinator("seed", bind="0.0.0.0:7946", seeds=()):
+                await trio.sleep_forever()
+
+        self.nursery.start_soon(self.network.run, "seed", main)
+
+    def start_worker(self, host, url="gossip://seed", **options):
+        async def job():
+            self.starts.append(host)
+            await asyncio.Event().wait()
+
+        async def work(coordinator):
+            self.ready.add(host)
+            await coordinator.join_group("g", create=True)
+            async with asyncio.TaskGroup() as tasks:
+                tasks.create_task(gg.run_in_one(coordinator, "g", job))
+
+        async def main():
+            async with gg.get_coordinator(url, host, on_ready=work, **options):
+                await asyncio.Event().wait()
+
+        self.nursery.start_soon(self.network.run_asyncio, host, main)
+
+
+@asynccontextmanager
+async def open_site(seed=0):
+    with SimulatedNetwork(seed, hosts=("seed", *WORKERS)) as network:
+        async with trio.open_nursery() as nursery:
+            yield Site(network, nursery)
+            nursery.cancel_scope.cancel()
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("seed", range(3, 6))
+async def test_returning_seed_does_not_double_the_job_of_an_old_worker(autojump_clock, seed):
+    async with open_site(seed) as site:
+        site.start_seed()
+        site.start_worker("a")
+        await trio.sleep(5)
+        site.network.crash("seed")
+        site.start_worker("b")
+        site.start_worker("c")
+        await trio.sleep(10)
+        assert site.ready == {"a"}
+        site.start_seed()
+        site.start_worker("d")
+        site.network.cut("a", "seed")  # loses its first attempt
+        await trio.sleep(1)
+        site.network.heal()
+        await trio.sleep(5)
+        assert (site.ready, site.starts) == (set(WORKERS), ["a"])
+
+
+async def test_waiting_worker_does_not_complete_the_joins_of_others(autojump_clock):
+    async def join_through_a():
+        async with gg.open_coordinator("c", seeds=["a"], join_timeout=30):
+            pass
+
+    async with open_site() as site:
+        site.start_worker("a", "gossip://seed?bind=0.0.0.0:7946")
+        site.start_worker("b", "gossip://seed,a")
+        with pytest.raises(gg.SeedsUnreachable):
+            await site.network.run("c", join_through_a)
+        assert not site.ready
+        site.start_seed()
+        await trio.sleep(15)
+        assert (site.ready, len(site.starts)) == ({"a", "b"}, 1)
+
+
+@pytest.mark.parametrize("before", [(), ("10.9.9.9",)], ids=["no record", "stale record"])
+@pytest.mark.parametrize("after", ["seed", "a"])
+async def test_worker_follows_a_name_that_resolves_late(autojump_clock, before, after):
+    async with open_site() as site:
+        site.network.name("gossip", *before)
+        site.start_seed()
+        site.start_worker("a", "gossip://gossip?bind=0.0.0.0:7946&advertise=a")
+        await trio.sleep(60)
+        assert not site.ready
+        site.network.name("gossip", site.network.address(after))
+        await trio.sleep(15)
+        assert site.starts == ["a"]
+
+
+async def test_long_outage_is_logged_hourly(autojump_clock, caplog):
+    async with open_site() as site:
+        site.start_worker("a", "gossip://missing?seed_interval=600")
+        await trio.sleep(24 * 3600)
+    counts = Counter("still waiting for a seed (missing:7946)" in message for message in caplog.messages)
+    assert counts == {True: 29, False: 1}  # six more in the first hour, and the failed lookup
+
+
+async def test_lease_begins_when_the_worker_is_ready(autojump_clock, caplog):
+    async with open_site() as site:
+        site.start_worker("a", lease=10)
+        await trio.sleep(20)
+        site.start_seed()
+        await trio.sleep(9)
+        assert site.starts == ["a"]
+        assert "its lease" not in caplog.text
+        await trio.sleep(9)
+        assert "its lease" in caplog.text
+
+
+async def test_start_alone_ends_the_wait(autojump_clock):
+    async with open_site() as site:
+        site.start_worker("a", "gossip://seed?start_alone=yes")
+        await trio.sleep(10)
+        assert site.starts == ["a"]
+
+
+async def test_blocking_start_returns_after_a_second(autojump_clock):
+    def main():
+        signal.signal(signal.SIGTERM, lambda *_: sys.exit())
+        with gg.get_coordinator("gossip://seed", on_ready=lambda _: notes.append("ready")) as coordinator:
+            notes.append("returned")
+            coordinator.wait_stopped().get()
+
+    notes = []
+    async with open_site() as site:
+        site.nursery.start_soon(site.network.run_threads, "a", main)
+        await trio.sleep(1.1)
+        assert notes == ["returned"]
+        site.start_seed()
+        await trio.sleep(5)
+        assert notes == ["returned", "ready"]

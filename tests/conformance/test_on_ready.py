@@ -1,0 +1,137 @@
+"""`on_ready`: a start that continues in the background, and the function that follows it."""
+
+import asyncio
+
+import pytest
+
+import gossipgroups as gg
+from tests.conformance.hosts import CONFIG, Asyncio, Threads, on
+from tests.support.waiting import LIMIT, free_port
+
+QUICK = CONFIG.but(join_retry=0.01, seed_interval=0.05)
+
+
+@pytest.fixture(autouse=True)
+def _starts_return_promptly(monkeypatch):
+    monkeypatch.setattr("gossipgroups.runtime.joining.FOREGROUND_WAIT", 0.01)
+
+
+def worker(host, work, seeds, options=""):
+    url, polled = f"gossip://?join_timeout=0.05{options}", getattr(host, "polled", False)
+    return host.enter(
+        gg.get_coordinator(url, "w", seeds=seeds, config=QUICK, polled=polled, on_ready=host.native(work))
+    )
+
+
+async def never(coordinator):
+    raise AssertionError("on_ready was called")
+
+
+@on(Asyncio, Threads)
+async def test_start_outlasts_join_timeout_and_then_runs_the_job(host, caplog):
+    async def job():
+        notes.append("started")
+        try:
+            await host.forever()
+        finally:
+            notes.append("cleaned")
+
+    async def work(coordinator):
+        await host.result(coordinator.join_group("g", create=True))
+        await host.run_in_one(w, "g", job)
+
+    (seed,) = await host.start("seed")
+    notes, joins, seeds = [], [], [f"127.0.0.1:{free_port()}"]
+    async with worker(host, work, lambda: seeds) as w:
+        w.watch_join_group("g", joins.append)
+        await host.until(lambda: "still waiting for a seed" in caplog.text)
+        assert (w.phase, w.is_started) == ("starting", False)
+        with pytest.raises(gg.CoordinatorClosed, match="has not joined its cluster yet"):
+            await w.get_groups()
+        seeds.append(seed.node.address)
+        await host.until(lambda: notes and joins)
+        assert await seed.get_members("g") == {"w"}
+    assert notes == ["started", "cleaned"]
+    await w.wait_stopped()
+
+
+@on(Asyncio, Threads)
+async def test_prompt_start_is_complete_when_it_returns(host, monkeypatch):
+    async def work(coordinator):
+        calls.append(coordinator)
+
+    monkeypatch.setattr("gossipgroups.runtime.joining.FOREGROUND_WAIT", LIMIT)
+    calls = []
+    async with worker(host, work, ()) as w:
+        assert w.is_started
+        await host.until(lambda: calls == [w.coordinator])
+
+
+@on(Asyncio, Threads)
+async def test_stop_ends_the_wait_for_a_reply_or_a_lookup(host):
+    for seeds in ([f"127.0.0.1:{free_port()}"], list):
+        async with worker(host, never, seeds) as w:
+            assert w.phase == "starting"
+        assert w.phase == "stopped"
+
+
+@on(Asyncio, Threads)
+async def test_error_in_on_ready_is_logged_and_stops_the_coordinator(host):
+    async def work(coordinator):
+        raise error
+
+    for error in (KeyError("bug"), gg.CoordinatorClosed("another coordinator")):
+        async with worker(host, work, ()) as w:
+            assert await host.failures(1) == [error]
+            with pytest.raises(gg.CoordinatorClosed) as raised:
+                await w.wait_stopped()
+            assert raised.value.__cause__ is error
+
+
+@on(Asyncio, Threads)
+async def test_failure_to_bind_is_raised_or_after_a_late_lookup_logged(host):
+    (seed,) = await host.start("seed")
+    taken, seeds = seed.node.address, []
+    with pytest.raises(OSError, match="in use"):
+        async with worker(host, never, [taken], f"&bind={taken}"):
+            pass
+    async with worker(host, never, lambda: seeds, f"&bind={taken}") as w:
+        seeds.append(taken)
+        (error,) = await host.failures(1)
+        assert isinstance(error, OSError)
+        assert w.phase == "stopped"
+
+
+@on(Asyncio)
+async def test_stop_cancels_on_ready_while_it_can_still_use_the_coordinator(host):
+    async def work(coordinator):
+        notes.append("started")
+        try:
+            await host.forever()
+        finally:
+            with host.shield():
+                notes.append(await coordinator.create_group("g"))
+
+    notes = []
+    async with worker(host, work, ()):
+        await host.until(lambda: notes)
+    assert notes == ["started", True]
+
+
+@on(Threads)
+async def test_on_ready_that_cannot_run_is_refused(host):
+    with pytest.raises(gg.InvalidValue, match="must take the coordinator"):
+        gg.get_coordinator("gossip://", on_ready=lambda: None)
+    with pytest.raises(gg.InvalidValue, match="is async"):
+        gg.get_coordinator("gossip://", on_ready=never).start()
+    with gg.get_coordinator("gossip://", seeds=(), on_ready=lambda _: never(None)):
+        assert "is async" in str(await host.failures(1))
+
+
+@on(Asyncio)
+async def test_cancellation_that_leaks_from_on_ready_is_an_error(host):
+    async def work(coordinator):
+        raise asyncio.CancelledError
+
+    async with worker(host, work, ()):
+        assert "awaited a cancelled task" in str(await host.failures(1))
