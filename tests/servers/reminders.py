@@ -13,15 +13,22 @@ def note(word):
         notes.write(f"{word} {os.getpid()}\n")
 
 
-def send_reminders(stop):
+def begin():
+    if os.path.exists("fail-once"):
+        os.remove("fail-once")
+        raise ConnectionError("the database is restarting")
     note("started")
+
+
+def send_reminders(stop):
+    begin()
     stop.wait()
     time.sleep(CLEANUP_SECONDS)
     note("cleaned")
 
 
 async def send_reminders_async():
-    note("started")
+    begin()
     try:
         await asyncio.Event().wait()
     finally:

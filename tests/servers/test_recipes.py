@@ -1,15 +1,18 @@
 """Runs the code of docs/servers.md in the real servers, through a restart of their workers and a shutdown.
 
 A test is skipped if its packages are missing, unless GOSSIPGROUPS_SERVERS=required. GOSSIPGROUPS_UWSGI
-is the command of another uWSGI to test, such as `uwsgi_python3`.
+is the command of another uWSGI to test, such as `uwsgi_python3`. GOSSIPGROUPS_OUTAGE=60 keeps the seed down
+for that many seconds, replaces the workers throughout, and checks how soon the job runs again.
 """
 
 import os
+import re
 import shutil
 import signal
 import socket
 import subprocess
 import sys
+import time
 from contextlib import ExitStack, suppress
 from importlib.util import find_spec
 from pathlib import Path
@@ -28,6 +31,8 @@ RECIPES = {
     if block.language in ("python", "ini")
 }
 """The page's files, by the name in their first line."""
+OUTAGE = float(os.environ.get("GOSSIPGROUPS_OUTAGE", "0"))
+RECOVERY_SECONDS = 15
 
 DJANGO_SETTINGS = """
 SECRET_KEY, DEBUG, ROOT_URLCONF, WSGI_APPLICATION = "test", True, "settings", "wsgi.application"
@@ -63,11 +68,12 @@ def needs(*packages):
 
 
 class Site:
-    """A server in a project directory, and a peer that watches its workers."""
+    """A server in a project directory, its seed, and a peer that watches its workers."""
 
-    def __init__(self, peer, directory):
+    def __init__(self, seed, peer, directory):
+        self.seed, self.port = seed, free_port()
         self.peer, self.directory, self.server = peer, directory, None
-        self.joined, self.reasons = set(), {}
+        self.joined, self.reasons, self.tracebacks = set(), {}, 0
         peer.create_group("workers").get(LIMIT)
         peer.watch_join_group("workers", lambda event: self.joined.add(pid_of(event)))
         peer.watch_leave_group("workers", lambda event: self.reasons.update({pid_of(event): event.reason}))
@@ -79,7 +85,7 @@ class Site:
                 for name, value in os.environ.items()
                 if not name.startswith(("GOSSIPGROUPS_", "CELERY_"))
             },
-            "GOSSIPGROUPS_SEEDS": str(address_of(peer)),
+            "GOSSIPGROUPS_SEEDS": str(address_of(seed)),
             "GOSSIPGROUPS_BIND": "127.0.0.1:0",
             "PYTHONPATH": os.pathsep.join([str(directory), str(ROOT)]),
             "DJANGO_SETTINGS_MODULE": "settings",
@@ -136,8 +142,43 @@ class Site:
             lambda: len(self.workers) == len(self.workers - old) == len(old) and self.owner in self.workers
         )
 
+    def hang_up(self):
+        self.server.send_signal(signal.SIGHUP)
+
     def reload(self):
-        self.replace_workers(lambda: self.server.send_signal(signal.SIGHUP))
+        self.replace_workers(self.hang_up)
+
+    def request(self):
+        with socket.create_connection(("127.0.0.1", self.port), LIMIT) as client:
+            client.sendall(b"GET /missing HTTP/1.0\r\nHost: localhost\r\n\r\n")
+            with client.makefile("rb") as response:
+                assert re.match(rb"HTTP/1.. (204|404)", response.read()), self.log
+
+    @property
+    def warned(self):
+        """The workers that have waited for longer than `join_timeout`."""
+        return set(map(int, re.findall(r"-(\d+)' is still waiting for a seed", self.log)))
+
+    def replace_workers_without_seed(self, replace, serve):
+        """Check that new workers serve but run no job during an outage, and join after it."""
+        count, until = len(self.workers), time.monotonic() + OUTAGE
+        self.seed.stop()
+        while not self.warned or time.monotonic() < until:
+            self._replace_with_waiting(count, replace)
+            serve()
+        assert self.warned.isdisjoint(pid for _, pid in self.notes)
+        self.seed.start()
+        returned_at = time.monotonic()
+        self.wait(lambda: len(self.workers) == count and self.owner in self.workers)
+        if OUTAGE:
+            seconds = time.monotonic() - returned_at
+            print(f"{len(self.warned)} workers waited; the job ran {seconds:.1f} s after the seed's return")
+            assert seconds < RECOVERY_SECONDS
+
+    def _replace_with_waiting(self, count, replace):
+        old = self.joined.copy() | self.warned
+        replace()
+        self.wait(lambda: sum(map(exists, self.warned - old)) == count and not any(map(exists, old)))
 
     def shut_down_and_check(self, pid=None):
         os.kill(pid or self.server.pid, signal.SIGTERM)
@@ -150,7 +191,15 @@ class Site:
         expected = [(word, pid) for pid in owners for word in ("started", "cleaned")]
         assert self.notes == (expected[:-1] if self.workers else expected), self.log
         assert set(self.reasons.values()) == {"left"}, self.log
-        assert "Traceback" not in self.log
+        assert self.log.count("Traceback") == self.tracebacks, self.log
+
+
+def exists(pid):
+    try:
+        os.kill(pid, 0)
+    except ProcessLookupError:
+        return False
+    return True
 
 
 def pid_of(event):
@@ -159,8 +208,11 @@ def pid_of(event):
 
 @pytest.fixture
 def site(tmp_path):
-    with gg.get_coordinator("gossip://", "peer", seeds=()) as peer:
-        site = Site(peer, tmp_path)
+    with (
+        gg.get_coordinator(f"gossip://?bind=127.0.0.1:{free_port()}", "seed", seeds=()) as seed,
+        gg.get_coordinator("gossip://", "peer", seeds=[address_of(seed)]) as peer,
+    ):
+        site = Site(seed, peer, tmp_path)
         yield site
         if site.server is not None:
             with site.server, suppress(ProcessLookupError, PermissionError):
@@ -169,7 +221,7 @@ def site(tmp_path):
 
 def gunicorn(site, options):
     site.env["HOME"] = str(site.directory)  # for its control socket
-    return f"gunicorn --bind 127.0.0.1:0 --workers 2 {options}"
+    return f"gunicorn --bind 127.0.0.1:{site.port} --workers 2 {options}"
 
 
 @pytest.mark.parametrize("worker_class", ["sync", "gthread --preload", "gevent"])
@@ -177,7 +229,10 @@ def test_gunicorn(site, worker_class):
     needs("gunicorn", *(["gevent"] if "gevent" in worker_class else []))
     command = gunicorn(site, f"--worker-class {worker_class} reminders:application")
     site.start(command, ["background.py", "gunicorn.conf.py"], workers=2)
-    site.reload()
+    if OUTAGE or worker_class == "gevent":
+        site.replace_workers_without_seed(site.hang_up, site.request)
+    else:
+        site.reload()
     site.shut_down_and_check()
 
 
@@ -203,6 +258,18 @@ def test_django_runserver(site):
     site.shut_down_and_check(site.owner)
 
 
+def test_flask_reloader(site):
+    needs("flask")
+    site.start(f"flask run --debug --port {site.port}", ["background.py", "app.py"], workers=1)
+
+    def edit():  # as for Django
+        site.wait(lambda: "reloading" in site.log or (site.directory / "reminders.py").touch())
+
+    site.replace_workers(edit)
+    assert site.server.pid not in site.joined
+    site.shut_down_and_check(site.owner)
+
+
 def uwsgi(options, port=0):
     command = os.environ.get("GOSSIPGROUPS_UWSGI", "").split()
     if not command:
@@ -217,15 +284,14 @@ def test_django_in_uwsgi(site):
     needs("django")
     site.write("settings.py", DJANGO_SETTINGS + 'ROOT_URLCONF = "urls"')
     site.write("urls.py", SLOW_VIEW)
-    port = free_port()
-    command = uwsgi("--ini uwsgi.ini --workers 2 --hook-accepting print:ready", port)
+    command = uwsgi("--ini uwsgi.ini --workers 2 --hook-accepting print:ready", site.port)
     site.start(command, ["background.py", "wsgi.py", "uwsgi.ini"], 2)
     # A worker joins while it loads the application, and misses a reload until it has signal handlers.
     site.wait(lambda: site.log.count("(accepting)") == 2)
-    site.reload()
+    site.replace_workers_without_seed(site.hang_up, site.request)
     with ExitStack() as clients:
         for _ in site.workers:
-            client = clients.enter_context(socket.create_connection(("127.0.0.1", port), LIMIT))
+            client = clients.enter_context(socket.create_connection(("127.0.0.1", site.port), LIMIT))
             client.sendall(b"GET / HTTP/1.0\r\nHost: localhost\r\n\r\n")
         site.wait(lambda: len(list(site.directory.glob("busy-*"))) == 2)
         site.shut_down_and_check()
@@ -272,10 +338,19 @@ def celery(site):
     del site.env["DJANGO_SETTINGS_MODULE"]
     # In the environment, so that Celery cannot fall back to its default broker, a local AMQP server.
     site.env.update(CELERY_BROKER_URL="filesystem://", CELERY_CONFIG_MODULE="celeryconfig")
-    site.start("celery --app tasks worker --concurrency 1", ["background.py", "tasks.py"], workers=1)
+    return "celery --app tasks worker --concurrency 1", ["background.py", "tasks.py"]
+
+
+def test_celery_fails_to_boot_without_its_key_file(site, celery):
+    site.env["GOSSIPGROUPS_KEYS"] = str(site.directory / "missing.keys")
+    site.launch(*celery)
+    site.wait(lambda: site.server.poll() is not None)
+    assert site.server.returncode != 0
+    assert "missing.keys" in site.log
 
 
 def test_celery_shutdown(site, celery):
+    site.start(*celery, workers=1)
     site.shut_down_and_check()
 
 
@@ -286,7 +361,13 @@ def test_celery_restart(site, celery):
         command = [sys.executable, "-m", "celery", "--app", "tasks", "call", "celery.accumulate"]
         subprocess.run(command, cwd=site.directory, env=site.env, timeout=LIMIT, check=True)
 
-    site.replace_workers(run_task)
+    def serve():
+        waiting = site.warned
+        run_task()
+        site.wait(lambda: not any(map(exists, waiting)))
+
+    site.start(*celery, workers=1)
+    site.replace_workers_without_seed(run_task, serve)
     site.check()
 
 
@@ -315,8 +396,11 @@ def test_billiard_process(site):
 @pytest.mark.parametrize("workers", [1, 2])
 def test_uvicorn(site, workers):
     needs("uvicorn", "fastapi")
-    command = f"uvicorn service:app --port 0 --workers {workers} --timeout-worker-healthcheck {LIMIT:g}"
-    site.start(command, ["service.py"], workers)
+    command = f"uvicorn service:app --port {site.port} --timeout-worker-healthcheck {LIMIT:g}"
+    if workers == 1:
+        site.write("fail-once", "")
+        site.tracebacks = 1
+    site.start(f"{command} --workers {workers}", ["service.py"], workers)
     if workers > 1:  # a lone process has no supervisor to restart it
-        site.reload()
+        site.replace_workers_without_seed(site.hang_up, site.request)
     site.shut_down_and_check()
