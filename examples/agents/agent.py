@@ -114,14 +114,15 @@ def serve(cluster: str, name: str, skills: list[str]) -> None:
     )
     reviewer = Reviewer()
 
+    async def advertise(coordinator: BlockingCoordinator) -> None:
+        capabilities = {"url": url, "skills": skills, "tasks": 0}
+        await coordinator.join_group(GROUP, capabilities, create=True)
+        await report_tasks(coordinator, reviewer, capabilities)
+
     @asynccontextmanager
     async def membership(app: Starlette) -> AsyncIterator[None]:
-        capabilities = {"url": url, "skills": skills, "tasks": 0}
-        async with get_coordinator(cluster, name) as coordinator:
-            await coordinator.join_group(GROUP, capabilities, create=True)
-            report = asyncio.create_task(report_tasks(coordinator, reviewer, capabilities))
+        async with get_coordinator(cluster, name, on_ready=advertise):
             yield
-            report.cancel()
 
     handler = DefaultRequestHandler(reviewer, InMemoryTaskStore(), card)
     routes = [*create_agent_card_routes(card), *create_jsonrpc_routes(handler, "/")]

@@ -26,6 +26,8 @@ spec:
     metadata:
       labels: {app: gossip}
     spec:
+      # As PID 1, the program would lose a SIGTERM that arrives before it has installed its handler.
+      shareProcessNamespace: true
       automountServiceAccountToken: false
       # fsGroup makes the key file readable without root.
       securityContext: {runAsUser: 7946, runAsGroup: 7946, fsGroup: 7946}
@@ -89,14 +91,17 @@ spec:
     metadata:
       labels: {app: worker}
     spec:
+      # As PID 1, the program would lose a SIGTERM that arrives before it has installed its handler.
+      shareProcessNamespace: true
       automountServiceAccountToken: false
       securityContext: {runAsUser: 7946, runAsGroup: 7946, fsGroup: 7946}
-      # Longer than drain_timeout plus leave_timeout.
+      # Longer than --timeout-graceful-shutdown plus drain_timeout plus leave_timeout.
       terminationGracePeriodSeconds: 30
       containers:
         - name: worker
           image: registry.example/worker
-          command: [uvicorn, "worker:app", --host=0.0.0.0, --port=8080, --no-access-log, --workers=2]
+          # Without the timeout, one open request would delay the cleanup of the shards until SIGKILL.
+          command: [uvicorn, "worker:app", --host=0.0.0.0, --port=8080, --no-access-log, --timeout-graceful-shutdown=15, --workers=2]
           env:
             # join_timeout outlasts the start of the seeds and a DNS cache that holds stale addresses for 30 s.
             - name: GOSSIP_URL

@@ -14,7 +14,7 @@ from contextlib import asynccontextmanager
 from starlette.applications import Starlette
 from starlette.routing import Mount
 
-from gossipgroups import MemberLeftGroup, get_coordinator, run_shards
+from gossipgroups import BlockingCoordinator, MemberLeftGroup, get_coordinator, run_shards
 from gossipgroups.web import make_app
 
 GROUP = "workers"
@@ -22,7 +22,6 @@ SHARDS = 16
 
 logging.basicConfig(level=logging.INFO, format="%(asctime)s %(process)d %(name)s %(levelname)s %(message)s")
 logger = logging.getLogger("worker")
-coordinator = get_coordinator(os.environ.get("GOSSIP_URL", "gossip:///kubernetes-example"))
 
 
 async def consume(shard: int) -> None:
@@ -38,16 +37,22 @@ def log_leave(event: MemberLeftGroup) -> None:
     logger.info("lost member %s (%s)", event.member_id, event.reason)
 
 
+async def work(coordinator: BlockingCoordinator) -> None:
+    """Run this worker's shards. If this raises, the coordinator stops and the liveness probe fails."""
+    coordinator.watch_leave_group(GROUP, log_leave)
+    await coordinator.join_group(GROUP, create=True)
+    logger.info("joined as %s", coordinator.member_id)
+    await run_shards(coordinator, GROUP, SHARDS, consume, retry=True)
+
+
+coordinator = get_coordinator(os.environ.get("GOSSIP_URL", "gossip:///kubernetes-example"), on_ready=work)
+
+
 @asynccontextmanager
 async def lifespan(app: Starlette) -> AsyncIterator[None]:
-    """Join before uvicorn accepts connections, and hand the shards over when it receives SIGTERM."""
+    """Join as soon as a seed replies, and hand the shards over when uvicorn receives SIGTERM."""
     async with coordinator:
-        coordinator.watch_leave_group(GROUP, log_leave)
-        await coordinator.join_group(GROUP, create=True)
-        logger.info("joined as %s", coordinator.member_id)
-        shards = asyncio.create_task(run_shards(coordinator, GROUP, SHARDS, consume, retry=True))
         yield
-        shards.cancel()  # the coordinator waits for their cleanup before it leaves
 
 
 app = Starlette(routes=[Mount("/", make_app(coordinator))], lifespan=lifespan)

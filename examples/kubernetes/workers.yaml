@@ -27,20 +27,23 @@ spec:
     metadata:
       labels: {app: worker}
     spec:
+      # As PID 1, the program would lose a SIGTERM that arrives before it has installed its handler.
+      shareProcessNamespace: true
       automountServiceAccountToken: false
       # fsGroup makes the key file readable without root.
       securityContext: {runAsUser: 7946, runAsGroup: 7946, fsGroup: 7946}
-      # Longer than drain_timeout plus leave_timeout.
+      # Longer than --timeout-graceful-shutdown plus drain_timeout plus leave_timeout.
       terminationGracePeriodSeconds: 30
       containers:
         - name: worker
           image: registry.example/worker
-          command: [uvicorn, "worker:app", --host=0.0.0.0, --port=8080, --no-access-log]
+          # Without the timeout, one open request would delay the cleanup of the shards until SIGKILL.
+          command: [uvicorn, "worker:app", --host=0.0.0.0, --port=8080, --no-access-log, --timeout-graceful-shutdown=15]
           env:
             # join_timeout outlasts a DNS cache that holds stale addresses for 30 s.
             - name: GOSSIP_URL
               value: gossip://gossip:7946/prod?bind=0.0.0.0:7946&listener_port=7946&join_timeout=45&keys=/etc/gossip/prod.keys
-          # Suspends the liveness probe for longer than join_timeout.
+          # Suspends the liveness probe while the program starts.
           startupProbe:
             httpGet: {path: /live, port: 8080}
             periodSeconds: 2

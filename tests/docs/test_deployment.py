@@ -7,6 +7,7 @@ from pathlib import Path
 
 import pytest
 
+from gossipgroups import Config
 from gossipgroups.discovery.url import parse_url
 
 ROOT = Path(__file__).parents[2]
@@ -63,3 +64,13 @@ def test_join_timeout_outlasts_a_dns_cache_but_not_the_startup_probe(name):
         join_timeout = int(re.search(r"join.timeout=(\d+)", pod)[1])
         probe = re.search(r"startupProbe:\n.*\n +periodSeconds: (\d+)\n +failureThreshold: (\d+)", pod)
         assert 30 < join_timeout < int(probe[1]) * int(probe[2])
+
+
+@pytest.mark.parametrize("name", MANIFESTS)
+def test_pods_receive_sigterm_and_have_time_for_their_cleanup(name):
+    pods, config = MANIFESTS[name].split("template:")[1:], Config.lan()
+    assert all("shareProcessNamespace: true" in pod for pod in pods)
+    (worker,) = (pod for pod in pods if "[uvicorn" in pod)
+    requests = int(re.search(r"--timeout-graceful-shutdown=(\d+)", worker)[1])
+    grace = int(re.search(r"terminationGracePeriodSeconds: (\d+)", worker)[1])
+    assert requests + config.drain_timeout + config.leave_timeout < grace

@@ -10,7 +10,9 @@ from pathlib import Path
 SHARDS = 16
 
 _WORKER_LINE = re.compile(r"^(\S+ \S+) (\d+) worker INFO (\w+ \w+) (\S+).*\n", re.MULTILINE)
-_PROCESS_FAILURE = re.compile(r"Application startup failed|Child process \[\d+\] died")
+_PROCESS_FAILURE = re.compile(
+    r"Application startup failed|on_ready function failed|Child process \[\d+\] died"
+)
 """uvicorn replaces a failed worker process, so its container need not exit."""
 
 
