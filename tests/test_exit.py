@@ -404,7 +404,10 @@ ASYNC_JOB = """
 @pytest.mark.long
 def test_event_loop_in_a_daemon_thread_is_drained(peer, run):
     output = peer.run(f"""{ASYNC_JOB}
-        threading.Thread(target=lambda: {run}, daemon=True).start()
+        import atexit
+        thread = threading.Thread(target=lambda: {run}, daemon=True)
+        thread.start()
+        atexit.register(thread.join)  # so that it ends between the drain and the leave
         running.acquire()
     """)
     assert output == ["cleaned up"]
