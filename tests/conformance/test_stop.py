@@ -118,7 +118,8 @@ async def test_callback_that_uses_the_stopping_coordinator_is_not_reported(host,
         await a.join_group("g", create=True)
         await host.until(lambda: calls)
     await host.until(lambda: "ended" in calls)
-    assert "callback" not in caplog.text
+    # On a busy machine, asyncio reports slow steps, with the paths of their modules.
+    assert not [text for name, _, text in caplog.record_tuples if name != "asyncio" and "callback" in text]
 
 
 @on(EventLoop)
