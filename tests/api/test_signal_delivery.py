@@ -61,9 +61,10 @@ def signalled(finish):
     assert len(handled) == SIGNALS
 
 
-def wait_for_job(coordinator):
-    with pytest.raises(gg.CoordinatorClosed):
-        gg.start_in_one(coordinator, "g", lambda stop: stop.wait()).get()
+def test_wait_for_a_job_runs_signal_handlers(coordinator):
+    job = gg.start_in_one(coordinator, "g", lambda stop: stop.wait())
+    with signalled(coordinator.stop), pytest.raises(gg.CoordinatorClosed):
+        job.get()
 
 
 WAITS = {
@@ -71,7 +72,6 @@ WAITS = {
     "result with timeout": lambda coordinator: coordinator.wait_stopped().get(2 * LIMIT),
     "events": lambda coordinator: list(coordinator.events()),
     "views": lambda coordinator: list(coordinator.views("g")),
-    "job": wait_for_job,
 }
 
 
