@@ -70,6 +70,18 @@ def make_busy(node: Node, now: float) -> None:
         node._updater.propagation.schedule.updated("g", f"another {number}", now)
 
 
+def test_unbatched_burst_follows_the_size_of_the_cluster() -> None:
+    live = a_live_set(0)
+    schedule = BatchSchedule(None, live, Config.lan())
+    for minute, (size, burst) in enumerate([(3, 30), (8, 20), (16, 10), (50, 10)], 1):
+        live.add(*map(an_id, range(len(live), size)))
+        schedule.updated("g", "earlier", 60.0 * minute - 30)
+        for number in range(burst + 1):
+            assert not schedule.is_on(60.0 * minute)
+            schedule.updated("g", str(number), 60.0 * minute)
+        assert schedule.is_on(60.0 * minute)
+
+
 def test_single_update_is_written_immediately() -> None:
     wire = a_group(3)
     assert seconds_until_done(wire, wire.nodes[0], Update("g", "m0", b"\x01")) < 0.05

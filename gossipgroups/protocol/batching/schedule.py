@@ -21,6 +21,8 @@ from gossipgroups.protocol.token_bucket import TokenBucket
 
 UNBATCHED_RATE, UNBATCHED_BURST = 10.0, 10.0
 """Cluster-wide rate (per second) and burst of updates that are written without batching."""
+SMALL_CLUSTER_BURST, BURST_DELIVERIES = 30.0, 160
+"""The burst may grow to this many updates within this many deliveries, so that handovers are not batched."""
 COOLDOWN = 2.0
 """Maximum seconds for which batching continues after a burst, while the token bucket refills."""
 UPDATE_RATE = 300.0
@@ -42,7 +44,7 @@ class BatchSchedule:
         self._order = order
         self._live = live
         self._config = config
-        self._free = TokenBucket(UNBATCHED_RATE, UNBATCHED_BURST + COOLDOWN * UNBATCHED_RATE)
+        self._free = TokenBucket(UNBATCHED_RATE, SMALL_CLUSTER_BURST + COOLDOWN * UNBATCHED_RATE)
         self._last: tuple[str, str] | None = None
         """The group and member of the latest update."""
         self._throttled_until = 0.0
@@ -70,6 +72,8 @@ class BatchSchedule:
         """
         if self._last != (group, member):
             self._last = group, member
+            burst = min(SMALL_CLUSTER_BURST, BURST_DELIVERIES / max(1, len(self._live)))
+            self._free.burst = max(UNBATCHED_BURST, burst) + COOLDOWN * UNBATCHED_RATE
             self._free.spend(1, now)
         self._throttled_until = min(max(self._throttled_until, now) + 1 / UPDATE_RATE, now + self._max_delay)
 
