@@ -14,7 +14,7 @@ from gossipgroups.api.base import CoordinatorBase
 from gossipgroups.discovery.url import format_endpoint, parse_endpoint
 from gossipgroups.error_boundary import ErrorBoundary
 from gossipgroups.errors import InvalidValue
-from gossipgroups.green_threads import thread_patcher
+from gossipgroups.green_threads import SIGNAL_INTERVAL, thread_patcher
 from gossipgroups.logs import logger
 from gossipgroups.reactor import thread
 from gossipgroups.web.app import app_of
@@ -71,7 +71,8 @@ class Server:
         """Stop the server and wait for its thread to exit."""
         self._source.is_closing = True
         self._server.should_exit = True
-        self._thread.join(2 * SHUTDOWN_TIMEOUT + 1)
+        for _ in range(round((2 * SHUTDOWN_TIMEOUT + 1) / SIGNAL_INTERVAL)):
+            self._thread.join(SIGNAL_INTERVAL)
 
     def _run(self) -> None:
         # Closing the socket makes probes fail immediately instead of hanging.
