@@ -134,7 +134,9 @@ class State:
             self.live.add(*node_ids)
             self.sightings.changed_at.update(dict.fromkeys(node_ids, self.tombstones.now))
             self.nodes_changed = True
-            self.events += [_event_of(NodeJoined, register) for register in new]
+            self.events += [
+                _event_of(NodeJoined, register) for register in new if self._is_reported(register)
+            ]
         return new
 
     def exceeded_limit(self, register: Register) -> ReachedLimit | None:
@@ -232,21 +234,23 @@ class State:
             self.live.remove(node_id)
             for group, displaced in self.displaced.items():  # it may have been about to restore a member
                 self.views.touched[group] = dict.fromkeys(displaced) | self.views.touched.get(group, {})
-            # A node that has left receives no gossip, so it cannot tell a graceful stop from a failure.
-            if new is Status.LEFT or self.own.status is not Status.LEFT:
-                self._emit(NodeLeft if new is Status.LEFT else NodeFailed, register)
+            self._emit(NodeLeft if new is Status.LEFT else NodeFailed, register)
 
     def emit_local_event(self, event: type[AddressUnreachable | Isolated | Reconnected]) -> None:
         """Emit an event about the local node."""
         self.events.append(event(self.me, self.own.name, self.own.address))
 
+    def _is_reported(self, register: NodeRegister) -> bool:
+        # A node that has left receives no gossip, so it cannot tell a graceful stop from a failure.
+        return register.node_id != self.me and (self.me not in self.replica.nodes or self.own.status.live)
+
     def _emit_suspected(self, register: NodeRegister, accuser: NodeId | None) -> None:
-        if register.node_id != self.me:
+        if self._is_reported(register):
             event = NodeSuspected(register.node_id, register.name, register.address, self.name_of(accuser))
             self.events.append(event)
 
     def _emit(self, event: Callable[[NodeId, str, Address], Event], register: NodeRegister) -> None:
-        if register.node_id != self.me:
+        if self._is_reported(register):
             self.events.append(_event_of(event, register))
 
 

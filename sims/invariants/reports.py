@@ -156,9 +156,7 @@ class Reports:
     def _check_live_set(self, process: Process, reported: Reported) -> None:
         nodes = process.node.state.replica.nodes
         live = {node_id for node_id, node in nodes.items() if is_live(node)} - {process.node.node_id}
-        if not is_live(process.node.state.own):  # it no longer reports failures
-            reported.nodes &= live
-        if reported.nodes != live:
+        if reported.nodes != live and is_live(process.node.state.own):  # its leave ends these events
             raise Broken("sum", f"{process.name}: node events do not match its live set")
 
 

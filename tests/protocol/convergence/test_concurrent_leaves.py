@@ -3,7 +3,7 @@
 import pytest
 import trio
 
-from gossipgroups import Config, NodeFailed, open_coordinator
+from gossipgroups import Config, NodeFailed, NodeSuspected, open_coordinator
 from gossipgroups.protocol.status import Status
 from gossipgroups.testing import SimulatedNetwork
 from gossipgroups.testing.medium import Line
@@ -45,7 +45,7 @@ def test_node_that_has_left_reports_no_failure():
 
     class Failures(Watcher):
         def called(self, process, events, outcomes):
-            reporters.update(process for event in events if isinstance(event, NodeFailed))
+            reporters.update(process for event in events if isinstance(event, NodeFailed | NodeSuspected))
 
     reporters = set()
     simulation = Simulation(1, watchers=[Failures()])
