@@ -6,6 +6,7 @@ an incoming datagram can cause, and the node handles it internally.
 
 from __future__ import annotations
 
+import re
 from reprlib import Repr
 from typing import Any
 
@@ -26,7 +27,10 @@ class _BoundedRepr(Repr):
     def repr1(self, x: Any, level: int) -> str:
         if isinstance(x, int) and x.bit_length() > 128:  # repr() raises ValueError beyond 4,300 digits
             return f"<int of {x.bit_length()} bits>"
+        if isinstance(x, str):
+            x = without_password(x)
         if isinstance(x, bytes | bytearray):
+            x = x[:0] + without_password(x.decode("latin-1")).encode("latin-1")
             x = x[: self.maxother] + x[max(self.maxother, len(x) - self.maxother) :]
         # reprlib dispatches on the type's name, so it would expand a defaultdict or a named tuple in full.
         if isinstance(x, dict):
@@ -42,6 +46,11 @@ def name_list(names: tuple[str, ...]) -> str:
     """Format a truncated list of names, quoted to prevent log injection."""
     more = len(names) - MAX_NAMES_SHOWN
     return ", ".join(map(repr, names[:MAX_NAMES_SHOWN])) + (f" and {more} more" if more > 0 else "")
+
+
+def without_password(text: str) -> str:
+    """Hide the rest of a text from where a URL is assigned to an option, as in `locks=mysql://…`."""
+    return re.sub(r"(?is)(=|%3D)[\w+ '\"]{1,32}(%2B\w{1,32})?(:|%3A)(/|%2F).*", r"\1<hidden>", text)
 
 
 def shortened(value: object) -> str:

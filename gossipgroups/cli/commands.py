@@ -30,6 +30,7 @@ from gossipgroups.cli.running import INTERRUPTED, reported_errors, run_async, us
 from gossipgroups.cli.simulate_command import simulate
 from gossipgroups.discovery.environment import default_member_id
 from gossipgroups.discovery.key_source import LITERAL_KEY_ERROR
+from gossipgroups.errors import without_password
 from gossipgroups.parsing import parse_duration, parse_timeout
 from gossipgroups.protocol.keys import looks_like_key
 
@@ -37,18 +38,20 @@ _CONTEXT_SETTINGS = {"help_option_names": ["-h", "--help"], "max_content_width":
 
 
 class KeyHidingGroup(click.Group):
-    """A group of commands whose error messages never contain a cluster key."""
+    """A group of commands whose error messages never contain a cluster key or a password."""
 
     def invoke(self, ctx: click.Context) -> Any:
-        """Run the command, replacing any error message that contains a key."""
+        """Run the command, replacing any error message that contains one."""
         try:
             return super().invoke(ctx)
         except KeyboardInterrupt:  # click would exit with status 1
             sys.exit(INTERRUPTED)
         except click.ClickException as error:
-            if looks_like_key(error.message):
+            message = without_password(error.message)
+            message = LITERAL_KEY_ERROR if looks_like_key(message) else message
+            if message != error.message:
                 kind = click.UsageError if isinstance(error, click.UsageError) else click.ClickException
-                raise kind(LITERAL_KEY_ERROR) from None
+                raise kind(message) from None
             raise
 
 

@@ -16,7 +16,7 @@ from typing import Any
 from urllib.parse import parse_qsl, quote, unquote, urlencode
 
 from gossipgroups.config import PRESETS, Config
-from gossipgroups.errors import InvalidValue, LimitExceeded
+from gossipgroups.errors import InvalidValue, LimitExceeded, without_password
 from gossipgroups.parsing import (
     CONFIG_FIELDS,
     parse_boolean,
@@ -39,6 +39,7 @@ _NAME = re.compile(r"(?=.{1,253}\Z)[\w-]{1,63}(\.[\w-]{1,63})*\.?")
 _LITERAL_KEY_ERROR = (
     "the URL appears to contain a literal key, which would expose it; set keys= to the path of a key file"
 )
+_LOCKS = re.compile(r"(?i)((?:^|&)locks?=)([^&#]+)")  # also when it is misspelt
 _FORM = "gossip://host:port,host:port/cluster?bind=host:port&advertise=host:port&preset=lan&keys=file"
 
 Endpoint = str | Address
@@ -57,7 +58,7 @@ def parse_endpoint(text: str, *, default_port: int | None = None, what: str = "e
         raise InvalidValue(
             f"{what} address must be a string such as '127.0.0.1:{DEFAULT_PORT}', got {quoted(text)}"
         )
-    text = text.strip()
+    text = without_password(text.strip())
     try:
         host, port_text = _split_endpoint(text)
         host = _parse_host(host, ipv6=text.startswith("[") or ":" in host)
@@ -246,8 +247,9 @@ def parse_url(text: str, overrides: Mapping[str, object] = MappingProxyType({}))
     """Parse a `gossip://` URL. `overrides` replace its "seeds", its "cluster" or any of the `OPTIONS`.
 
     If an option is repeated, the last value wins. Raises `InvalidValue`, or `LimitExceeded` if the cluster
-    name is too long. Error messages never reveal a key.
+    name is too long. Error messages never reveal a key, or the value of the tooz driver's option `locks`.
     """
+    text = hide_locks(text) if isinstance(text, str) else text
     try:
         return _parse_url(text, overrides)
     except (InvalidValue, LimitExceeded):
@@ -256,8 +258,30 @@ def parse_url(text: str, overrides: Mapping[str, object] = MappingProxyType({}))
         raise
 
 
+def hide_locks(url: str) -> str:
+    """Replace the value of the tooz driver's option `locks`, which may contain a password.
+
+    Raises `InvalidValue` if part of that value could be taken for a seed, the cluster or another option.
+    """
+    base, mark, query = url.partition("?")
+    hidden = base + mark + _LOCKS.sub(r"\1hidden", query)
+    is_ambiguous = any(
+        "+" in value or "@" in rest or (rest and "?" in value)
+        for match in _LOCKS.finditer(query)
+        for value, rest in [(match[2], query[match.end() :])]
+        if ":" in value
+    )
+    if is_ambiguous or re.search(r"(?i)\blocks=[\w+]+:/", unquote(hidden)):
+        raise InvalidValue(
+            "cannot tell where the URL option 'locks' begins and ends (hidden, because it may contain a "
+            "password); percent-encode its value, as in ?preset=lan&locks=mysql%3A%2F%2Fhost%2Fdatabase"
+        )
+    return hidden
+
+
 def _parse_url(text: str, overrides: Mapping[str, object]) -> GossipUrl:
     authority, path, query = _split_url(text)
+    text = without_password(text)
     in_url = _parse_query(text, query)
     if any(map(looks_like_key, (query, *in_url.values()))):
         raise InvalidValue(_LITERAL_KEY_ERROR)
@@ -289,6 +313,7 @@ def _split_url(text: str) -> tuple[str, str, str]:
         raise InvalidValue(f"URL must be a string, got {quoted(text)}; expected {_FORM}")
     text = text.strip()
     scheme, separator, rest = text.partition("://")
+    text = without_password(text)
     if not separator or scheme.lower() != "gossip":
         raise InvalidValue(f"URL {text!r} does not begin with 'gossip://'; expected {_FORM}")
     # urlsplit rejects multiple bracketed addresses in an authority, so parse that part by hand.
