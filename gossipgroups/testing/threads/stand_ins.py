@@ -33,7 +33,7 @@ from gossipgroups.testing.threads.guards import (
 )
 from gossipgroups.testing.threads.program import ThreadedProgram, current_program
 from gossipgroups.testing.threads.python_internals import package_of
-from gossipgroups.testing.threads.turns import Lock, VirtualThread, here, outside, wait_until
+from gossipgroups.testing.threads.turns import VirtualThread, here, outside, wait_until
 
 
 def _in_program(simulated: Callable[..., Any]) -> Callable[..., Any]:
@@ -51,7 +51,45 @@ def _program() -> ThreadedProgram | None:
     return current_program.get() if here.thread is None else here.thread.group.context[current_program]
 
 
-# Threads and executors.
+# Locks, threads and executors.
+
+
+class Lock:
+    """A fair lock that waits in virtual time. Outside the simulation, it is an ordinary lock."""
+
+    def __init__(self) -> None:
+        self._real = python_internals.new_lock()
+        self._waiters: list[VirtualThread] = []
+
+    def acquire(self, blocking: bool = True, timeout: float = -1) -> bool:  # noqa: D102
+        if here.simulation is None or not blocking or timeout == 0:
+            return self._real.acquire(blocking, timeout)
+        if (not self._waiters or here.thread is None) and self._real.acquire(False):
+            return True
+        try:
+            return wait_until(self._take, None if timeout < 0 else timeout, self._waiters)
+        finally:
+            self._wake_next()
+
+    def release(self) -> None:  # noqa: D102
+        self._real.release()
+        self._wake_next()
+
+    def _take(self) -> bool:
+        return self._waiters[0] is here.thread and self._real.acquire(False)
+
+    def _wake_next(self) -> None:
+        if not self._real.locked():
+            for waiter in self._waiters[:1]:
+                waiter.wake()
+
+    def __getattr__(self, name: str) -> Any:
+        return getattr(object.__getattribute__(self, "_real"), name)
+
+    __enter__ = acquire
+
+    def __exit__(self, *exc_info: object) -> None:
+        self.release()
 
 
 def _new_signal(real: object) -> Signal:

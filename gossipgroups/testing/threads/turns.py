@@ -7,7 +7,6 @@ at the same time as each other or as the test. `stand_ins` redirects the standar
 from __future__ import annotations
 
 import inspect
-import signal
 import sys
 import threading
 import time
@@ -21,8 +20,8 @@ from functools import partial
 from heapq import heappop, heappush
 from itertools import count
 from math import inf
+from pkgutil import resolve_name
 from queue import SimpleQueue
-from types import FrameType
 from typing import Any
 
 import trio
@@ -39,8 +38,6 @@ from gossipgroups.transport.network import in_simulated_thread
 
 STALL_TIMEOUT = 10.0
 """Real seconds without progress in virtual time, after which a run is aborted."""
-IDLE_LOAD = 0.005
-"""The share of a CPU below which the process counts as blocked."""
 MIN_WAIT = 1e-6
 """The shortest timed wait in seconds. A shorter one could be rounded to nothing, and repeat forever."""
 FREE_READS = 1000
@@ -101,9 +98,10 @@ class Simulation(trio.abc.Instrument):
     """The virtual time of one trio run, its threads, and a watchdog.
 
     It uses no task, because one more task would change the order that a seed gives to the others.
+    The watchdog's thread calls `watch` with the simulation and the id of trio's thread.
     """
 
-    def __init__(self) -> None:
+    def __init__(self, watch: Callable[[Simulation, int], None]) -> None:
         self.guard: Any = None
         """The profile function of simulated threads."""
         self._clock: Any = trio.lowlevel.current_clock()
@@ -124,13 +122,13 @@ class Simulation(trio.abc.Instrument):
         self.error: NotSimulated | None = None
         self._error_hook = error_hook.get()
         self._token = trio.lowlevel.current_trio_token()
-        self._running: VirtualThread | None = None
-        self._turns = self._rounds = self._reads = self._idle_rounds = 0
+        self.running: VirtualThread | None = None
+        self.turns = self.rounds = self._reads = self._idle_rounds = 0
         self._instant, self._free_rounds, self._poll_time = -inf, FREE_ROUNDS, MIN_POLL_TIME
         self._deferred: deque[Callable[[], object]] = deque()
-        self._closed = threading.Event()
+        self.closed = threading.Event()
         self._watchdog = threading.Thread(
-            target=self._watch, args=[threading.get_ident()], name="gossipgroups-watchdog", daemon=True
+            target=watch, args=[self, threading.get_ident()], name="gossipgroups-watchdog", daemon=True
         )
         self._watchdog.start()
         here.run = self
@@ -146,13 +144,13 @@ class Simulation(trio.abc.Instrument):
         here.run, self.is_closed = None, True
         with self.on_close:
             self.real_threads.end_timers(Killed)
-            self._closed.set()
+            self.closed.set()
             self._watchdog.join()
 
     def before_io_wait(self, timeout: float) -> None:
         """Advance the clock if a task is polling, because trio does so only when all tasks wait."""
         try:
-            self._rounds += 1
+            self.rounds += 1
             self._reads = 0
             if (now := self._clock.current_time()) != self._instant:
                 self._instant, self._idle_rounds = now, 0
@@ -192,8 +190,8 @@ class Simulation(trio.abc.Instrument):
 
     def give_turn(self, thread: VirtualThread) -> None:
         """Let a thread run until it waits or ends."""
-        self._running = thread
-        self._turns += 1
+        self.running = thread
+        self.turns += 1
         self._reads = 0
         try:
             thread.turn.put(None)
@@ -201,7 +199,7 @@ class Simulation(trio.abc.Instrument):
         except BaseException:  # Ctrl-C, or the time limit of the test
             self.abort(None)
             raise
-        self._running = None
+        self.running = None
         if reason := describe_mocked_clock():
             self.abort(reason)
         if thread.has_ended and not self.is_aborted:
@@ -216,7 +214,7 @@ class Simulation(trio.abc.Instrument):
             function()
         elif here.thread is not None or not (may_wait() or is_gossip_thread()):  # a finaliser runs anywhere
             self._deferred.append(function)
-        elif not self._closed.is_set():
+        elif not self.closed.is_set():
             self.abort(
                 f"thread {threading.current_thread().name!r}, which was started outside the simulation, woke "
                 "a simulated one; start it inside the program"
@@ -240,71 +238,6 @@ class Simulation(trio.abc.Instrument):
             group.wake()
         for kill in list(self.async_programs) if self.error else ():
             kill()
-
-    def _watch(self, trio_thread: int) -> None:
-        now, step, cpu, stalled = self.now(), None, time.process_time(), 0.0
-        while not self._closed.wait(interval := STALL_TIMEOUT / 10):
-            running, used, previous = self._running, time.process_time() - cpu, step
-            frame = python_internals.frame_of(running.real.ident if running else trio_thread)
-            awaited = self.real_threads.awaited
-            task = _task_of(frame) if self.async_programs and self.skips_waits and not running else None
-            step = (self._rounds, self._turns, task) if running or task or awaited else None
-            if (self.groups and self.now() == now) or (step is not None and step == previous):
-                # Count CPU time unless the process is blocked, so that a loaded machine changes nothing.
-                stalled += used if used > IDLE_LOAD * interval else interval
-            else:
-                stalled = 0.0
-            now, cpu = self.now(), cpu + used
-            if awaited is not None:
-                frame = python_internals.frame_of(awaited.ident)
-            if stalled and _is_stopped_in_debugger(frame):
-                stalled = 0.0
-            elif stalled >= STALL_TIMEOUT:
-                stalled, is_first = stalled if self.groups else 0.0, not self.is_aborted
-                self.abort(
-                    f"virtual time stood still for {STALL_TIMEOUT:g} s: a loop never waits, or something "
-                    "waits for I/O or for a lock that was created before the simulation:\n"
-                    + "".join(traceback.format_stack(frame))
-                )
-                if task and not awaited and (error := self.error) and not (is_first and self.groups):
-                    python_internals.interrupt(trio_thread, _class_raising(error))
-                    if not is_first and used <= IDLE_LOAD * interval:
-                        _end_wait_in_c(trio_thread)
-
-
-def _end_wait_in_c(ident: int) -> None:
-    """Wake the main thread with a signal, so that it notices a pending exception."""
-    if ident == threading.main_thread().ident and hasattr(signal, "pthread_kill"):
-        signal.pthread_kill(ident, signal.SIGINT)
-
-
-def _class_raising(error: NotSimulated) -> type[NotSimulated]:
-    """Return a class that stands for this error, because only a class can be raised in another thread."""
-    return type(
-        "NotSimulated", (NotSimulated,), {"__init__": lambda self: NotSimulated.__init__(self, str(error))}
-    )
-
-
-def _task_of(frame: FrameType | None) -> int | None:
-    """Return a number that identifies the trio task on this stack, unless it is the test's own."""
-    outermost = None
-    while frame and frame.f_code is not trio.run.__code__:
-        outermost, frame = frame if frame.f_code.co_flags & inspect.CO_COROUTINE else outermost, frame.f_back
-    if outermost is None or outermost.f_back is None:
-        return None
-    for task in list(outermost.f_back.f_locals.values()):  # those of trio's scheduler
-        if isinstance(task, trio.lowlevel.Task) and task.coro.cr_frame is outermost:
-            return id(outermost) if task.context.get(clock_offset) or task.context.get(error_hook) else None
-    return id(outermost)
-
-
-def _is_stopped_in_debugger(frame: FrameType | None) -> bool:
-    """Search only inside the turn or the trio run, because a debugger may also have started the thread."""
-    while frame and frame.f_code not in (VirtualThread._run.__code__, trio.run.__code__):
-        if python_internals.is_debugger(frame):
-            return True
-        frame = frame.f_back
-    return False
 
 
 class ThreadGroup:
@@ -499,39 +432,8 @@ def wait_until(condition: Callable[[], bool], timeout: float | None, waiters: li
         waiters.remove(thread)
 
 
-class Lock:
-    """A fair lock that waits in virtual time. Outside the simulation, it is an ordinary lock."""
-
-    def __init__(self) -> None:
-        self._real = python_internals.new_lock()
-        self._waiters: list[VirtualThread] = []
-
-    def acquire(self, blocking: bool = True, timeout: float = -1) -> bool:  # noqa: D102
-        if here.simulation is None or not blocking or timeout == 0:
-            return self._real.acquire(blocking, timeout)
-        if (not self._waiters or here.thread is None) and self._real.acquire(False):
-            return True
-        try:
-            return wait_until(self._take, None if timeout < 0 else timeout, self._waiters)
-        finally:
-            self._wake_next()
-
-    def release(self) -> None:  # noqa: D102
-        self._real.release()
-        self._wake_next()
-
-    def _take(self) -> bool:
-        return self._waiters[0] is here.thread and self._real.acquire(False)
-
-    def _wake_next(self) -> None:
-        if not self._real.locked():
-            for waiter in self._waiters[:1]:
-                waiter.wake()
-
-    def __getattr__(self, name: str) -> Any:
-        return getattr(object.__getattribute__(self, "_real"), name)
-
-    __enter__ = acquire
-
-    def __exit__(self, *exc_info: object) -> None:
-        self.release()
+def __getattr__(name: str) -> Any:  # released in 0.4.0
+    # Resolved on use, because their modules import this one.
+    if module := {"IDLE_LOAD": "watchdog", "Lock": "stand_ins"}.get(name):
+        return resolve_name(f"gossipgroups.testing.threads.{module}:{name}")
+    raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
