@@ -19,6 +19,7 @@ from gossipgroups.logs import error_hook
 from gossipgroups.testing.references import SavedReferences, replace_globals
 from gossipgroups.testing.threads.patching import StandIn
 from gossipgroups.testing.threads.python_internals import (
+    check_clocks,
     current_frame,
     is_called_by_debugger,
     load_time_machine,
@@ -161,6 +162,7 @@ def use_virtual_clocks(simulation: Simulation) -> None:
     with _lock:
         if simulation in _users:
             return
+        check_clocks(_DATETIME)
         if isinstance(time.time, BuiltinFunctionType):
             load_time_machine()
         _add_clocks()

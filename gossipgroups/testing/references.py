@@ -7,6 +7,8 @@ import sys
 from collections.abc import Callable, Collection, Iterator, Mapping
 from contextlib import contextmanager, suppress
 from functools import partial
+from itertools import chain, compress
+from operator import call, is_not
 from types import BuiltinFunctionType, CellType, FunctionType, MemberDescriptorType, ModuleType
 from typing import Any
 
@@ -87,20 +89,35 @@ class SavedReferences:
 
     def _search(self) -> None:
         """Search the whole heap only if necessary, because that takes as long as a short simulation."""
-        young = gc.get_objects(0) + gc.get_objects(1)
-        if id(self._marker) not in map(id, young) or self._find(partial(_referrers_among, young)):
-            self._places = self._find(gc.get_referrers)
+        young = _without_tuples(gc.get_objects, 0) + _without_tuples(gc.get_objects, 1)
+        if id(self._marker) not in map(id, young) or self._find(young, partial(_referrers_among, young)):
+            self._places = self._find(
+                _without_tuples(gc.get_objects), partial(_without_tuples, gc.get_referrers)
+            )
 
-    def _find(self, referrers: Callable[..., list[Any]]) -> list[Place]:
+    def _find(self, objects: list[Any], referrers: Callable[..., list[Any]]) -> list[Place]:
         targets = [function.__wrapped__ for function in self._functions.values()]
         targets += filter(self._is_method, referrers(*{owner for owner, _ in self._methods}))
         ids, holders = set(map(id, targets)), referrers(*targets)
         # Default arguments and class attributes can be changed only through their owners.
-        owned = [
-            each for each in holders if type(each) is tuple or (type(each) is dict and "__module__" in each)
-        ]
-        owners = [each for each in referrers(*owned) if issubclass(type(each), FunctionType | type)]
+        owned = [each for each in holders if type(each) is dict and "__module__" in each]
+        owners = [each for each in referrers(*owned) if issubclass(type(each), type)]
+        functions = [each for each in objects if type(each) is FunctionType and each.__defaults__]
+        owners += [each for each in functions if not ids.isdisjoint(map(id, each.__defaults__ or ()))]
         return [place for holder in holders + owners for place in _places_in(holder, ids)]
+
+
+def _without_tuples(search: Callable[..., list[Any]], *args: object) -> list[Any]:
+    """Return the results of a search of the heap, except for tuples.
+
+    A reference to a tuple that another thread is still building makes that thread raise `SystemError`. These
+    lazy steps therefore run in one call of C code, which keeps the GIL. None of them may run Python code, as
+    `isinstance` does for a proxy, or allocate a container, which can start a collection.
+    """
+    found: list[Any] = []
+    fill = map(found.extend, map(call, [partial(search, *args)]))
+    select = compress(found, map(partial(is_not, tuple), map(type, found)))
+    return list(chain(filter(None, fill), select, iter(found.clear, None)))
 
 
 def _referrers_among(objects: list[Any], *targets: object) -> list[Any]:

@@ -10,6 +10,8 @@ import gc
 import pickle
 import queue
 import select
+import sys
+import sysconfig
 import threading
 import time
 from concurrent.futures import ThreadPoolExecutor
@@ -22,7 +24,7 @@ import pytest
 import trio
 
 from gossipgroups import InvalidValue
-from gossipgroups.testing import NotSimulated, Schedule, SimulatedNetwork
+from gossipgroups.testing import NotSimulated, Schedule, SimulatedNetwork, clocks
 from gossipgroups.testing.real_threads import TASKS
 from gossipgroups.testing.threads import turns
 
@@ -116,6 +118,53 @@ def test_repeated_play_does_not_search_the_heap_again(backend, monkeypatch):
         result_after(0, int, backend)
     monkeypatch.delattr(gc, "get_referrers")
     assert result_after(30, WALL_CLOCKS["default"], backend) == EPOCH + 30
+
+
+def test_default_argument_that_is_saved_between_plays_is_virtual():
+    result_after(0, int, "trio")
+    assert result_after(30, lambda clock=time.monotonic: clock(), "trio") == 30
+
+
+@pytest.mark.parametrize("item", [[], time.time, datetime], ids=["other", "clock", "class"])
+def test_search_holds_no_tuple_while_another_thread_could_run(item):
+    """A thread that was building the tuple would raise SystemError. Threads switch only in Python code."""
+    counts = set()
+
+    class Proxy:
+        @property
+        def __class__(self):
+            counts.add("the search ran a proxy's code")
+            return Proxy
+
+    def count_references(frame, event, argument):
+        counts.add(sys.getrefcount(watched))
+
+    gc.collect(1)  # the whole heap is searched, and the next objects stay young
+    watched, profile = (item, Proxy()), sys.getprofile()
+    sys.setprofile(count_references)
+    try:
+        clocks._saved._search()
+    finally:
+        sys.setprofile(profile)
+    assert counts == {sys.getrefcount(watched)}
+
+
+@async_backends
+@pytest.mark.parametrize(
+    ("settings", "build"),
+    [
+        ({"Py_GIL_DISABLED": 1}, "free-threaded"),
+        ({"Py_DEBUG": 1}, "debug"),
+        ({"CONFIG_ARGS": "'--with-assertions'"}, "debug"),
+    ],
+)
+def test_build_is_refused_by_name_if_its_clocks_cannot_be_replaced(backend, settings, build, monkeypatch):
+    monkeypatch.setattr(sysconfig, "get_config_var", (sysconfig.get_config_vars() | settings).get)
+    if build == "debug" and sys.version_info < (3, 13):
+        assert result_after(1, WALL_CLOCKS["now"], backend) == EPOCH + 1
+    else:
+        with pytest.raises(InvalidValue, match=f"cannot simulate time on a {build} build of Python 3"):
+            result_after(1, int, backend)
 
 
 @async_backends

@@ -27,6 +27,8 @@ from gossipgroups.errors import InvalidValue
 
 VERSIONS = ((3, 11), (3, 12), (3, 13), (3, 14), (3, 15))
 """The releases that pass `tests/testing/test_threads.py`."""
+STATIC_BUILTIN = 1 << 1
+"""The flag of the types that `PyType_Modified` asserts it never sees. `datetime` has it from Python 3.13."""
 
 new_lock, RLock, start_new_thread = _thread.allocate_lock, _thread.RLock, _thread.start_new_thread
 LockType = _thread.LockType
@@ -43,6 +45,22 @@ def check_python() -> None:
             f"cannot simulate threads on {found}, because that depends on the interpreter's internals; run "
             f"this test on CPython {supported} with the GIL, or upgrade gossipgroups"
         )
+
+
+def check_clocks(datetime: type) -> None:
+    """Raise `InvalidValue` unless the clocks, including those of this class, can be replaced safely."""
+    setting = sysconfig.get_config_var
+    has_assertions = setting("Py_DEBUG") or "--with-assertions" in (setting("CONFIG_ARGS") or "")
+    if setting("Py_GIL_DISABLED"):
+        build, reason = "free-threaded", "only the GIL protects other threads from the search for clocks"
+    elif has_assertions and datetime.__flags__ & STATIC_BUILTIN:
+        build, reason = "debug", "replacing datetime.now would fail one of its assertions"
+    else:
+        return
+    raise InvalidValue(
+        f"cannot simulate time on a {build} build of Python {sysconfig.get_python_version()}, because "
+        f"{reason}; run this test on a standard build"
+    )
 
 
 def python_rlock() -> Any:
