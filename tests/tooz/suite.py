@@ -1,6 +1,7 @@
 """Run the installed tooz's unmodified tests against this driver: `python -m tests.tooz.suite`.
 
 Fails unless exactly the expected tests are skipped and all others pass. Each run starts its own seed node.
+With --locks, only the lock tests run, and one may be skipped only if the other driver alone skips it too.
 """
 
 from __future__ import annotations
@@ -10,17 +11,22 @@ import subprocess
 import sys
 import tempfile
 import time
+from contextlib import ExitStack
 from importlib.metadata import version
 from pathlib import Path
+from urllib.parse import quote
 from xml.etree import ElementTree
 
 import click
 
 from sims.partitioner.seed import running_seed
+from tests.tooz.postgresql import running_postgresql
 
 MODULES = ("tooz.tests.test_coordination", "tooz.tests.test_partitioner")
 TESTS = {"6.3": 81, "9.1": 88}
 """The number of tests in the versions of tooz that tox.ini pins."""
+LOCK_TESTS = {"9.1": 28}
+"""Not 6.3, where one of them misuses a mock and fails with the other driver alone too."""
 TEST_SECONDS = 60
 """Per-test timeout, because five of the tests can wait forever."""
 
@@ -46,7 +52,7 @@ LOCKS = {
         )
     ),
 }
-"""Skipped because the driver has no locks."""
+"""Skipped without the option `locks`."""
 LEADERS = {
     *("test_get_leader", "test_run_for_election", "test_run_for_election_multiple_clients"),
     "test_run_for_election_multiple_clients_stand_down",
@@ -61,14 +67,20 @@ OTHERS = {"test_watch_join_group_disappear"}
 @click.option("--runs", type=click.IntRange(1), default=1, show_default=True, help="Number of runs.")
 @click.option("-n", "processes", type=click.IntRange(0), default=0, help="Number of parallel workers.")
 @click.option("--leader", is_flag=True, help="Enable advisory leaders.")
-def main(runs: int, processes: int, leader: bool) -> None:
+@click.option("--locks", type=click.Choice(["file", "postgresql"]), help="Test the locks of this driver.")
+def main(runs: int, processes: int, leader: bool, locks: str | None) -> None:
     """Run tooz's tests."""
     skips = LOCKS | OTHERS | (set() if leader else LEADERS)
     failed_runs = 0
     for number in range(1, runs + 1):
         start = time.monotonic()
-        outcomes = _run(processes, "?leader=advisory" if leader else "")
-        faults = _faults(outcomes, skips)
+        with running_seed() as seed:
+            url = f"gossip://{seed}" + ("?leader=advisory" if leader else "")
+            if locks:
+                outcomes, skips = _run_locks(processes, url, locks)
+            else:
+                outcomes = _run(processes, url)
+        faults = _faults(outcomes, skips, LOCK_TESTS if locks else TESTS)
         skipped = sum(outcome == "skipped" for _, outcome in outcomes)
         click.echo(
             f"run {number} of {runs}: {len(outcomes) - skipped} not skipped, {skipped} skipped, "
@@ -80,19 +92,35 @@ def main(runs: int, processes: int, leader: bool) -> None:
     sys.exit(bool(failed_runs))
 
 
-def _run(processes: int, query: str) -> list[tuple[str, str]]:
-    """Run the suite, and return each test's name and outcome: passed, skipped or failed."""
-    with running_seed() as seed, tempfile.TemporaryDirectory() as directory:
+def _run_locks(processes: int, url: str, driver: str) -> tuple[list[tuple[str, str]], set[str]]:
+    """Run the lock tests. Return their outcomes, and the skipped ones that the driver alone skips too."""
+    with ExitStack() as stack:
+        if driver == "postgresql":
+            locks = stack.enter_context(running_postgresql())
+        else:  # the default executor takes a second to stop, and locks do not use it
+            locks = f"file://{stack.enter_context(tempfile.TemporaryDirectory())}?executor=sync"
+        outcomes = _run(processes, f"{url}{'&' if '?' in url else '?'}locks={quote(locks, safe='')}", LOCKS)
+        skipped = _skipped(outcomes)
+        return outcomes, skipped and _skipped(_run(0, locks, skipped))
+
+
+def _skipped(outcomes: list[tuple[str, str]]) -> set[str]:
+    return {name for name, outcome in outcomes if outcome == "skipped"}
+
+
+def _run(processes: int, url: str, names: set[str] | None = None) -> list[tuple[str, str]]:
+    """Run the suite or the named tests, and return each name and outcome: passed, skipped or failed."""
+    with tempfile.TemporaryDirectory() as directory:
         report = Path(directory) / "report.xml"
         command = [sys.executable, "-m", "pytest", "--quiet", "--pyargs", *MODULES]
         command += ["--timeout", str(TEST_SECONDS), "-p", "no:cacheprovider", "--junitxml", str(report)]
         # These test classes hard-code the URL of another driver.
-        command += ["-k", "not (ZakeTest or IPCTest or FileTest)"]
+        command += ["-k", " or ".join(names) if names else "not (ZakeTest or IPCTest or FileTest)"]
         command += ["-n", str(processes)] if processes else []
         result = subprocess.run(
             command,
             cwd=directory,
-            env=os.environ | {"TOOZ_TEST_URL": f"gossip://{seed}{query}"},
+            env=os.environ | {"TOOZ_TEST_URL": url},
             capture_output=True,
             text=True,
             check=False,
@@ -113,14 +141,14 @@ def _outcome(case: ElementTree.Element) -> str:
     return "passed" if case.find("skipped") is None else "skipped"
 
 
-def _faults(outcomes: list[tuple[str, str]], skips: set[str]) -> list[str]:
+def _faults(outcomes: list[tuple[str, str]], skips: set[str], counts: dict[str, int]) -> list[str]:
     """Describe the unexpected outcomes."""
     faults = [
         f"{name}: {outcome}"
         for name, outcome in outcomes
         if outcome != ("skipped" if name in skips else "passed")
     ]
-    expected = TESTS.get(version("tooz").rpartition(".")[0])
+    expected = counts.get(version("tooz").rpartition(".")[0])
     if len(outcomes) != expected:
         faults.append(f"{len(outcomes)} tests ran, not {expected}: another version of tooz?")
     return faults
