@@ -8,7 +8,7 @@ from collections.abc import Callable, Collection, Iterator, Mapping
 from contextlib import contextmanager, suppress
 from functools import partial
 from itertools import chain, compress
-from operator import call, is_not
+from operator import call, is_, is_not
 from types import BuiltinFunctionType, CellType, FunctionType, MemberDescriptorType, ModuleType
 from typing import Any
 
@@ -91,9 +91,8 @@ class SavedReferences:
         """Search the whole heap only if necessary, because that takes as long as a short simulation."""
         young = _without_tuples(gc.get_objects, 0) + _without_tuples(gc.get_objects, 1)
         if id(self._marker) not in map(id, young) or self._find(young, partial(_referrers_among, young)):
-            self._places = self._find(
-                _without_tuples(gc.get_objects), partial(_without_tuples, gc.get_referrers)
-            )
+            functions = _select_by_type(partial(is_, FunctionType), gc.get_objects)
+            self._places = self._find(functions, partial(_without_tuples, gc.get_referrers))
 
     def _find(self, objects: list[Any], referrers: Callable[..., list[Any]]) -> list[Place]:
         targets = [function.__wrapped__ for function in self._functions.values()]
@@ -107,8 +106,10 @@ class SavedReferences:
         return [place for holder in holders + owners for place in _places_in(holder, ids)]
 
 
-def _without_tuples(search: Callable[..., list[Any]], *args: object) -> list[Any]:
-    """Return the results of a search of the heap, except for tuples.
+def _select_by_type(
+    accept: Callable[[type], bool], search: Callable[..., list[Any]], *args: object
+) -> list[Any]:
+    """Return the results of a search of the heap whose types are accepted.
 
     A reference to a tuple that another thread is still building makes that thread raise `SystemError`. These
     lazy steps therefore run in one call of C code, which keeps the GIL. None of them may run Python code, as
@@ -116,8 +117,11 @@ def _without_tuples(search: Callable[..., list[Any]], *args: object) -> list[Any
     """
     found: list[Any] = []
     fill = map(found.extend, map(call, [partial(search, *args)]))
-    select = compress(found, map(partial(is_not, tuple), map(type, found)))
+    select = compress(found, map(accept, map(type, found)))
     return list(chain(filter(None, fill), select, iter(found.clear, None)))
+
+
+_without_tuples = partial(_select_by_type, partial(is_not, tuple))
 
 
 def _referrers_among(objects: list[Any], *targets: object) -> list[Any]:
