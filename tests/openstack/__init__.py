@@ -1,0 +1,1 @@
+"""Unmodified OpenStack services on the tooz driver: `tox -e openstack`."""
