@@ -11,6 +11,8 @@ from urllib.parse import unquote, unquote_plus
 import tooz
 from tooz import coordination
 
+from gossipgroups.green_threads import SIGNAL_INTERVAL
+
 T = TypeVar("T")
 
 _HOST = r"(\[[\w:.%]+\]|[\w.%-]*)(:\d+)?"
@@ -46,7 +48,7 @@ class LockProvider:
         # tooz would wait without a timeout, for a heartbeat that retries until its server returns.
         self.driver.heart.stop()
         while self.driver.heart.is_alive():
-            self.driver.heart.wait(0.5)
+            self.driver.heart.wait(SIGNAL_INTERVAL)
         try:
             if self.driver.is_started:
                 self._call("stop", self.driver.stop)

@@ -23,9 +23,8 @@ from tests.support.waiting import LIMIT, free_port, wait_until
 from tests.tooz.postgresql import running_postgresql
 from tests.tooz.site import GROUP
 
-pytestmark = pytest.mark.filterwarnings(
-    "ignore:PostgreSQL driver is deprecated", "ignore:raise_with_cause is deprecated"
-)
+# tooz's own deprecations.
+pytestmark = pytest.mark.filterwarnings("ignore:.*(PostgreSQL driver|raise_with_cause|md5).* is deprecated")
 SECRET = "sesame"  # noqa: S105
 
 
@@ -217,6 +216,20 @@ def test_stop_runs_signal_handlers_while_the_lock_server_hangs(site, files, monk
     assert entered.wait(LIMIT)
     coordinator._coordinator.stop()  # leaves only the wait that is tested
     assert_runs_signal_handlers(coordinator.stop, released)
+
+
+@pytest.mark.parametrize("method", ["start", "stop"])
+def test_wait_for_another_threads_transition_runs_signal_handlers(site, files, method, monkeypatch):
+    entered, released = threading.Event(), threading.Event()
+    coordinator, other = site.started(b"a", locks=files), "stop" if method == "start" else "start"
+    if other == "start":
+        coordinator.stop()
+    monkeypatch.setattr(FileDriver, f"_{other}", lambda _: entered.set() or released.wait())
+    thread = threading.Thread(target=getattr(coordinator, other))
+    thread.start()
+    assert entered.wait(LIMIT)
+    assert_runs_signal_handlers(getattr(coordinator, method), released)
+    thread.join()
 
 
 # The password.
