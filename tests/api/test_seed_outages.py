@@ -20,12 +20,12 @@ class Site:
         self.network, self.nursery = network, nursery
         self.ready, self.starts = set(), []
 
-    def start_seed(self):
+    def start_seed(self, host="seed"):
         async def main():
             async with gg.open_coordinator("seed", bind="0.0.0.0:7946", seeds=()):
                 await trio.sleep_forever()
 
-        self.nursery.start_soon(self.network.run, "seed", main)
+        self.nursery.start_soon(self.network.run, host, main)
 
     def start_worker(self, host, url="gossip://seed", **options):
         async def job():
@@ -72,6 +72,26 @@ async def test_returning_seed_does_not_double_the_job_of_an_old_worker(autojump_
         site.network.heal()
         await trio.sleep(5)
         assert (site.ready, site.starts) == (set(WORKERS), ["a"])
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("between", [(), ("10.9.9.9",)], ids=["no record", "stale record"])
+@pytest.mark.parametrize("offset", [0, 1.7, 3.4])
+async def test_moved_seed_does_not_double_the_job_after_a_long_outage(autojump_clock, between, offset):
+    async with open_site() as site:
+        site.network.name("gossip", site.network.address("seed"))
+        site.start_seed()
+        site.start_worker("a", "gossip://gossip")
+        await trio.sleep(5)
+        site.network.crash("seed")
+        site.network.name("gossip", *between)
+        await trio.sleep(450 + offset)  # the lookups of "a" back off to one in 5 s
+        site.start_worker("b", "gossip://gossip")
+        await trio.sleep(4.9)
+        site.start_seed("d")
+        site.network.name("gossip", site.network.address("d"))
+        await trio.sleep(15)
+        assert (site.ready, site.starts) == ({"a", "b"}, ["a"])
 
 
 async def test_waiting_worker_does_not_complete_the_joins_of_others(autojump_clock):
