@@ -135,3 +135,12 @@ async def test_cancellation_that_leaks_from_on_ready_is_an_error(host):
 
     async with worker(host, work, ()):
         assert "awaited a cancelled task" in str(await host.failures(1))
+
+
+def test_main_loop_can_poll_and_renew_until_the_stop_while_the_start_waits():
+    with gg.get_coordinator("gossip://", seeds=list, polled=True, lease=1, on_ready=print) as coordinator:
+        assert coordinator.run_callbacks() == []
+        coordinator.renew_lease()
+    for call in (coordinator.run_callbacks, coordinator.renew_lease):
+        with pytest.raises(gg.CoordinatorClosed):
+            call()
