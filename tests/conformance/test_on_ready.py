@@ -144,3 +144,14 @@ def test_main_loop_can_poll_and_renew_until_the_stop_while_the_start_waits():
     for call in (coordinator.run_callbacks, coordinator.renew_lease):
         with pytest.raises(gg.CoordinatorClosed):
             call()
+
+
+def test_blocking_start_refuses_async_functions_while_it_waits():
+    async def function(*_):
+        pass
+
+    with gg.get_coordinator("gossip://", seeds=list, on_ready=print) as coordinator:
+        with pytest.raises(gg.InvalidValue, match="is async"):
+            coordinator.watch_join_group("g", function)
+        with pytest.raises(gg.InvalidValue, match="is async"):
+            coordinator.answer("g", "topic", function)
