@@ -30,11 +30,6 @@ class Lease:
             self.is_expired = False
             self._renewed.set()
 
-    def reset(self) -> None:
-        """Restart the lease without noticing an expiry, because the application could not renew it yet."""
-        self._until = float("inf")
-        self.renew()
-
     async def keep(self) -> None:
         """Call `on_expiry` each time the lease expires."""
         while True:

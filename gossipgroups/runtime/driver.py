@@ -117,7 +117,8 @@ class NodeDriver:
             cluster=self._settings.cluster,
         )
         self._warn_if_plaintext()
-        self.lease.renew()
+        if self._settings.on_ready is None:  # otherwise the lease begins at the join
+            self.lease.renew()
         if self._connections is not None:
             self._connections.call_on_change(lambda: self._turns.request(trio.current_time()))
         self._take_calls_soon = partial(threadsafe_scheduler(), self._take_calls)

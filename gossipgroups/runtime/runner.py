@@ -117,11 +117,11 @@ class NodeRunner:
 
     def _start_tasks(self, nursery: trio.Nursery, driver: NodeDriver) -> None:
         handle, settings = self._handle, self._settings
-        nursery.start_soon(self._join, driver)
+        nursery.start_soon(join, handle, driver, self._seeds, self._join_by, self._found)
         nursery.start_soon(_supervise, self._discovery_errors, partial(refresh_seeds, driver, self._seeds))
         if settings.config.local_socket and not self._is_simulated:
             nursery.start_soon(_supervise, local_socket_boundary(), partial(serve_queries, handle))
-        if settings.lease is not None and settings.on_ready is None:
+        if settings.lease is not None:
             nursery.start_soon(driver.lease.keep)
         if isinstance(settings.keys, KeyFile):
             nursery.start_soon(
@@ -132,12 +132,6 @@ class NodeRunner:
                 driver.use_keys,
                 lambda: handle.snapshot,
             )
-
-    async def _join(self, driver: NodeDriver) -> None:
-        await join(self._handle, driver, self._seeds, self._join_by, self._found)
-        if self._settings.on_ready is not None:
-            driver.lease.reset()
-            await driver.lease.keep()
 
     async def _withdraw(self) -> None:
         with self._discovery_errors:
