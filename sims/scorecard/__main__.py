@@ -4,7 +4,8 @@ Plays the named clusters, or all of them. Exits with status 1 if a row is missin
 baseline without a reason in sims/scorecard/baselines/reasons.toml.
 
 A figure is worse if its mean has lost more than both its tolerance and four standard errors, or if
-every seed is worse than every seed of the baseline by more than the tolerance.
+every seed is worse than every seed of the baseline by more than the tolerance. One error or doubled shard is
+worse than a baseline without any.
 
 A seed always gives the same figures, but any change to the traffic acts like new seeds, and one lost
 datagram can multiply a figure. In 200 random splits of the baselines, a single round of unchanged code looked

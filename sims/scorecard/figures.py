@@ -32,6 +32,8 @@ def significant_loss(figure: str, old: Sequence[float], new: Sequence[float]) ->
     relative, absolute = TOLERANCES[figure]
     change = loss(figure, fmean(old), fmean(new))
     tolerance = relative * min(fmean(old), fmean(new)) + absolute
+    if figure in ("errors", "doubled") and not any(old):
+        return change  # a wrong result is no noise, however rare
     if abs(change) <= tolerance:
         return 0.0
     # A fault that varies between seeds would otherwise hide in its own variance.

@@ -83,7 +83,8 @@ def test_only_failing_clusters_play_more_rounds():
 
 
 def test_erratic_fault_does_not_hide_in_its_variance():
-    assert significant_loss("errors", [0] * 18, [1, 2, 90]) > 0
+    assert significant_loss("warnings", [0] * 18, [1, 2, 90]) > 0
+    assert significant_loss("doubled", [0] * 18, [0, 0, 0.02]) > 0
 
 
 @pytest.mark.parametrize(
