@@ -42,7 +42,7 @@ def list_cases(clusters: Iterable[str], first_seed: int, rounds: range) -> list[
 def play_cases(cases: Sequence[Case], where: Where = Where(), *, verbose: bool = False) -> Scores:
     """Return the figures of all cases. With `verbose`, print each row's first complaints to stderr."""
     scores: Scores = {}
-    for case, meters in zip(cases, sweep(_play_case, cases, where, label="clusters"), strict=True):
+    for case, meters in zip(cases, sweep(_play_case, cases, where, label="runs"), strict=True):
         for row, meter in zip(rows_of(case.cluster), meters, strict=True):
             for figure, value in meter.figures().items():
                 scores.setdefault(row, {}).setdefault(figure, []).append(value)
