@@ -16,6 +16,7 @@ import pytest
 import trio
 import trio.testing
 
+from gossipgroups import get_coordinator
 from gossipgroups.cli.check.findings import Cause
 from gossipgroups.cli.check.machine import diagnose_machine
 from gossipgroups.cli.check.reading import Clocks, read_machine
@@ -64,6 +65,16 @@ def check(*arguments: str) -> dict[str, list[str]]:
     assert report["ok"] == (not found["wrong"])
     assert result.exit_code == (not report["ok"]), result.output
     return found
+
+
+@pytest.mark.long
+def test_node_that_waits_for_its_seed_is_not_taken_for_a_firewall() -> None:
+    address = f"127.0.0.1:{free_port()}"
+    with get_coordinator(f"gossip://127.0.0.1:{free_port()}?bind={address}", "a", on_ready=print):
+        wait_for_local_socket(address)
+        found = check()
+    assert found["wrong"]
+    assert not any("local firewall drops" in text for text in found["text"])
 
 
 def test_healthy_cluster_passes_and_is_not_disturbed() -> None:

@@ -123,7 +123,9 @@ async def diagnose(connection: Connection, selector: str | None) -> list[Finding
     shares_keys = (
         node is None or node.key_ids == start.key_ids or not {*node.key_ids}.isdisjoint(start.key_ids)
     )
-    if advertised in contacts and shares_keys:
+    # A node that waits for a seed in the background answers nobody else.
+    is_starting = own is not None and own.state.get("phase") == "starting"
+    if advertised in contacts and shares_keys and not (is_starting and _is_silent(contacts[advertised])):
         node_id = None if own is None else own.node_id
         findings.append(
             diagnose_advertised(contacts[advertised], node_id, is_local=has_address(advertised.host))
@@ -305,3 +307,7 @@ async def _fetch_view(connection: Connection, bound: Address, seed: Address) -> 
         observation.snapshot,
         nat_address=observation.seen_at if is_behind_nat else None,
     )
+
+
+def _is_silent(contact: Contact) -> bool:
+    return not contact.replies and contact.problem is None
