@@ -150,6 +150,8 @@ def _as_text(value: object) -> Any:
 
 def _split_endpoint(text: str) -> tuple[str, str | None]:
     """Split an endpoint into host and port. Raises `ValueError` if it is malformed."""
+    if "://" in text:
+        raise ValueError("this is a URL")
     if text.startswith("["):
         host, closed, rest = text[1:].partition("]")
         if not closed or (rest and not rest.startswith(":")):

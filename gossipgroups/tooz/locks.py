@@ -28,8 +28,9 @@ class LockProvider:
             raise tooz.ToozError("cannot take locks from gossip://; set 'locks' to the URL of another driver")
         if (match := _URL.fullmatch(url)) is None:
             raise tooz.ToozError(
-                "cannot parse 'locks' (hidden, as it may contain a password); expected a percent-encoded "
-                "driver://user:password@host:port/path, with none of / ? # [ ] in the password"
+                "cannot parse 'locks' (hidden, as it may contain a password); expected file:///directory or "
+                "driver://user:password@host:port/path, with none of / ? # [ ] in the password. "
+                "Percent-encode it once inside a URL, but not as a keyword"
             )
         self._scheme = url.partition(":")[0]
         passwords = [(match["login"] or "").split(":", 1)[-1], *re.findall("password=([^&]*)", url)]
