@@ -273,7 +273,7 @@ def hide_locks(url: str) -> str:
         for value, rest in [(match[2], query[match.end() :])]
         if ":" in value
     )
-    if is_ambiguous or re.search(r"(?i)\blocks=[\w+]+:/", unquote(hidden)):
+    if is_ambiguous or re.search(r"(?i)\blocks[=: ]?[\w+]+:/", unquote(hidden)):
         raise InvalidValue(
             "cannot tell where the URL option 'locks' begins and ends (hidden, because it may contain a "
             "password); percent-encode its value, as in ?preset=lan&locks=mysql%3A%2F%2Fhost%2Fdatabase"

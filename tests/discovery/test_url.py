@@ -349,3 +349,10 @@ def test_keys_option_accepts_path_or_environment_variable() -> None:
             parse_url(f"gossip://a:1/c?keys={wrong}")
         assert len(wrong) < 9 or wrong not in str(caught.value)
     assert parse_url("gossip://a:1/c").keys is None
+
+
+@pytest.mark.parametrize("separator", [":", " ", ""])
+def test_password_is_hidden_if_the_option_locks_lacks_its_equals_sign(separator):
+    with pytest.raises(InvalidValue, match="locks") as raised:
+        parse_url(f"gossip://seed?locks{separator}mysql://user:hunter2@db/app")
+    assert "hunter2" not in str(raised.value)
