@@ -181,6 +181,7 @@ def test_testing_page_shows_the_real_failure(tmp_path: Path) -> None:
     example = next(block for block in blocks if block.language == "python")
     shown = blocks[blocks.index(example) + 1].code
     code = re.sub(r".*watch_leave_group.*\n", "", example.code)
+    code = code.replace("@settings(PATIENT,", "@settings(PATIENT, derandomize=True,")
     script = tmp_path / "block.py"
     script.write_text(f"{code}\ntest_all_workers_see_each_other()\n", encoding="utf-8")
     result = subprocess.run(
