@@ -14,6 +14,8 @@ MAX_NAMES_SHOWN = 8
 """Maximum number of names listed in a message."""
 MAX_REPR_LENGTH = 200
 """Maximum length of a value that is quoted in a message."""
+MAX_SCANNED = 65_536
+"""Longer texts are cut off before they are searched for a password."""
 
 
 class _BoundedRepr(Repr):
@@ -27,11 +29,12 @@ class _BoundedRepr(Repr):
     def repr1(self, x: Any, level: int) -> str:
         if isinstance(x, int) and x.bit_length() > 128:  # repr() raises ValueError beyond 4,300 digits
             return f"<int of {x.bit_length()} bits>"
+        if isinstance(x, str | bytes | bytearray) and len(x) > MAX_SCANNED:
+            x = x[:MAX_SCANNED]  # its end could be part of a password
         if isinstance(x, str):
             x = without_password(x)
         if isinstance(x, bytes | bytearray):
             x = x[:0] + without_password(x.decode("latin-1")).encode("latin-1")
-            x = x[: self.maxother] + x[max(self.maxother, len(x) - self.maxother) :]
         # reprlib dispatches on the type's name, so it would expand a defaultdict or a named tuple in full.
         if isinstance(x, dict):
             return self.repr_dict(x, level)
