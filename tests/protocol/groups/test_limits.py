@@ -269,10 +269,11 @@ def test_derived_state_matches_stored_registers(steps: list[tuple[Register, int]
     state = State(an_id(0), 20.0, limits)
     state.merge(a_node(0), 0.0)
     joined: set[bytes] = set()
-    now = 0.0
+    now, has_left = 0.0, False
     for register, wait in steps:
         now += wait
         state.merge(register, now)
+        has_left |= not state.own.status.live  # which ends the events
         for expired in state.tombstones.expired(now):
             if expired.key != state.own.key:
                 state.forget(expired)
@@ -290,7 +291,7 @@ def test_derived_state_matches_stored_registers(steps: list[tuple[Register, int]
             entry for entry in everything if is_tombstone(replica, entry) and entry.key != state.own.key
         }
         assert len(state.tombstones) - (state.own.hash in state.tombstones._since) == len(tombstones)
-        for event in state.events:
+        for event in () if has_left else state.events:
             match event:
                 case NodeJoined(node_id):
                     assert node_id not in joined
@@ -298,7 +299,7 @@ def test_derived_state_matches_stored_registers(steps: list[tuple[Register, int]
                 case NodeFailed(node_id) | NodeLeft(node_id):
                     joined.remove(node_id)
         state.events.clear()
-    assert joined - {an_id(0)} == set(state.live.ids) - {an_id(0)}
+    assert has_left or joined - {an_id(0)} == set(state.live.ids) - {an_id(0)}
 
 
 # Application commands.
