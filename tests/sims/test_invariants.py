@@ -7,7 +7,6 @@ from collections.abc import Callable, Sequence
 from dataclasses import replace
 from functools import partial
 from typing import Any, get_args
-from unittest.mock import ANY
 
 import pytest
 
@@ -23,7 +22,7 @@ from gossipgroups.events import (
     NodeJoined,
 )
 from gossipgroups.plan.bounds import rest_seconds
-from gossipgroups.protocol import node
+from gossipgroups.protocol import contacts
 from gossipgroups.protocol.convergence.exchange import MAX_TRACKED_LEAVERS
 from gossipgroups.protocol.convergence.operations import Applied, Done
 from gossipgroups.protocol.groups.rules import Command, Create, Delete, Join, Leave
@@ -645,7 +644,11 @@ advertised address.
 
 
 def test_node_and_its_clone_may_acknowledge_different_views(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(node, "NO_COOKIE", ANY)  # make every cookie compare equal to "no cookie"
+    class AnyCookie(bytes):
+        def __ne__(self, other):
+            return False  # so that an echoed cookie does not bring the sender's register
+
+    monkeypatch.setattr(contacts, "NO_COOKIE", AnyCookie(contacts.NO_COOKIE))
     schedule = load(DIVERGENT_CLONE)
     finish(schedule, begin(schedule, []))
     monkeypatch.setattr(ConvergenceCheck, "_has_uncloned_witness", lambda self, nodes: bool(nodes))
