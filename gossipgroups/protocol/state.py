@@ -134,9 +134,8 @@ class State:
             self.live.add(*node_ids)
             self.sightings.changed_at.update(dict.fromkeys(node_ids, self.tombstones.now))
             self.nodes_changed = True
-            self.events += [
-                _event_of(NodeJoined, register) for register in new if self._is_reported(register)
-            ]
+            if self._is_reported(new[0]):
+                self.events += [_event_of(NodeJoined, register) for register in new]
         return new
 
     def exceeded_limit(self, register: Register) -> ReachedLimit | None:
