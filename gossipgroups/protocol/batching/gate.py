@@ -6,7 +6,7 @@ changes until those of the window have converged, and then release them together
 A batch thus lasts as long as a round, whatever the size and latency of the cluster.
 
 The gate affects only timing. Failures, and nodes of older releases, ignore it and merely restart the round.
-The nodes that a new node downloads are not changes.
+A node's first download does not count as changes.
 """
 
 from __future__ import annotations

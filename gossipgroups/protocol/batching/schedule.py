@@ -22,7 +22,7 @@ from gossipgroups.protocol.token_bucket import TokenBucket
 UNBATCHED_RATE, UNBATCHED_BURST = 10.0, 10.0
 """Cluster-wide rate (per second) and burst of updates that are written without batching."""
 SMALL_CLUSTER_BURST, BURST_DELIVERIES = 30.0, 160
-"""The burst may grow to this many updates within this many deliveries, so that handovers are not batched."""
+"""The largest burst, and the limit on updates times nodes. A small cluster rarely batches a handover."""
 COOLDOWN = 2.0
 """Maximum seconds for which batching continues after a burst, while the token bucket refills."""
 UPDATE_RATE = 300.0

@@ -1,4 +1,4 @@
-"""Aborts a simulation whose virtual time stands still, and reports the stack that holds it up."""
+"""Aborts a simulation whose virtual time stands still, and reports the stack that blocks it."""
 
 from __future__ import annotations
 
