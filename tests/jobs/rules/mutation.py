@@ -13,4 +13,7 @@ def mutate(monkeypatch, method, old, new):
     defined = {}
     exec(source.replace(old, new), vars(module), defined)  # noqa: S102
     *owner, name = method.__qualname__.split(".")
-    monkeypatch.setattr(getattr(module, owner[0]) if owner else module, name, defined[name])
+    if owner:
+        monkeypatch.setattr(getattr(module, owner[0]), name, defined[name])
+    else:  # other modules may have imported the function
+        monkeypatch.setattr(method, "__code__", defined[name].__code__)
