@@ -89,6 +89,19 @@ async def test_ready_follows_the_number_of_live_nodes(coordinator):
         assert (await client.get("/ready")).status_code == 503
 
 
+@pytest.mark.parametrize(("is_ready", "status"), [(False, 503), (True, 200)])
+async def test_ready_asks_the_application(coordinator, is_ready, status):
+    async with client_of(make_app(coordinator, ready=lambda: is_ready)) as client:
+        assert (await client.get("/ready")).status_code == status
+        assert (await client.get("/live")).status_code == 200
+
+
+@pytest.mark.parametrize("value", [False, eventually])
+def test_ready_must_be_a_plain_function(value):
+    with pytest.raises(gg.InvalidValue, match="'ready'"):
+        make_app(a_coordinator("a"), ready=value)
+
+
 @pytest.mark.parametrize("value", [0, True, 1.5, "2"])
 def test_bad_min_nodes_is_refused(value):
     with pytest.raises(gg.InvalidValue, match="min_nodes"):
