@@ -1,4 +1,4 @@
-"""The error of a `Request` is logged if, and only if, the application never receives it."""
+"""The error of a `Request` is logged if, and only if, the application never waits for it."""
 
 from __future__ import annotations
 
@@ -37,14 +37,36 @@ def test_failed_request_is_logged_only_once_it_is_discarded(caplog):
     assert logged(caplog) == [error]
 
 
-def test_failure_after_an_abandoned_wait_is_logged(caplog):
-    future, error = Future(), gg.GroupNotCreated("workers")
+def test_failure_after_a_timed_out_wait_is_not_logged(caplog):
+    future = Future()
     with pytest.raises(TimeoutError):
         gg.Request(future).get(0)
     with pytest.raises(TimeoutError):
         asyncio.run(asyncio.wait_for(gg.Request(future), 0.001))
+    future.set_exception(gg.GroupNotCreated("workers"))
+    assert logged(caplog) == []
+
+
+@pytest.mark.parametrize("fails_first", [False, True])
+@pytest.mark.parametrize("how", ["awaited", "task", "unstarted task"])
+def test_failure_of_a_cancelled_wait_is_not_logged(caplog, how, fails_first):
+    async def wait():
+        await gg.Request(future)
+
+    async def main():
+        task = asyncio.create_task(wait() if how == "awaited" else gg.Request(future))
+        if how != "unstarted task":
+            await asyncio.sleep(0)
+        if fails_first:
+            future.set_exception(error)
+        task.cancel()
+        await asyncio.wait([task])
+        assert task.cancelled()
+
+    future, error = Future(), gg.AskFailed("the owner", "no owner", None, "")
+    asyncio.run(main())
     future.set_exception(error)
-    assert logged(caplog) == [error, error]
+    assert logged(caplog) == []
 
 
 def test_awaited_error_is_not_logged(caplog):
