@@ -48,6 +48,9 @@ MAX_ABANDONED = 256
 """Calls of one handler that have lost their slot but do not end. Each may occupy a thread."""
 LINGER, LINGER_IF_ASKED_WITHIN = 0.25, 5.0
 """Probe periods for which a node that has left still answers, in case its last replies were lost."""
+TOO_SLOW = "is too slow or hangs"
+BLOCKED = "was not started in time, because the application was blocked or the request was late"
+NOT_POLLED = "was not started in time, because run_callbacks is called too rarely or takes too long"
 
 
 @dataclass(frozen=True, slots=True)
@@ -80,6 +83,13 @@ class _Backlog:
     """A lower bound of their `refuse_at`."""
     running: dict[InboundRequest, None] = field(default_factory=dict)
     abandoned: set[InboundRequest] = field(default_factory=set)
+    has_served: bool = False
+    """Whether a call has run and ended since the backlog was last empty."""
+
+    @property
+    def is_caused_by_handler(self) -> bool:
+        """Whether the handler has been called at all, so that it can be to blame for the queue."""
+        return self.has_served or any(accepted.thread is not None for accepted in self.running)
 
     def served_parts(self) -> set[Hashable]:
         """Return the shards and keys that have a running call."""
@@ -177,7 +187,7 @@ class MessageTable:
             backlog.queued.append(accepted)
             backlog.due = min(backlog.due, refuse_at)
         else:
-            self._refuse(accepted, now)
+            self._refuse(accepted, now, is_slow=backlog.is_caused_by_handler)
 
     def _may_skip_queue(self, backlog: _Backlog, accepted: InboundRequest) -> bool:
         """Return whether `_start_unserved` will take a request, so that a full queue must not refuse it."""
@@ -257,8 +267,9 @@ class MessageTable:
             return
         del backlog.running[accepted]
         if reply.status == BUSY and not reply.value:
-            self._refuse(accepted, now)
+            self._refuse(accepted, now, is_slow=False)  # it had a slot
         else:
+            backlog.has_served = True
             self._messenger.reply(accepted.request, reply.status, reply.value)
 
     def _release_shard(self, accepted: InboundRequest) -> None:
@@ -303,12 +314,12 @@ class MessageTable:
         if now >= backlog.due:
             for accepted in backlog.queued:
                 if accepted.refuse_at <= now:
-                    self._refuse(accepted, now)
+                    self._refuse(accepted, now, is_slow=backlog.is_caused_by_handler)
             backlog.queued = deque(accepted for accepted in backlog.queued if accepted.refuse_at > now)
             backlog.due = min((accepted.refuse_at for accepted in backlog.queued), default=inf)
         return backlog.due
 
-    def _refuse(self, accepted: InboundRequest, now: float) -> None:
+    def _refuse(self, accepted: InboundRequest, now: float, *, is_slow: bool) -> None:
         topic, handler = accepted.topic, self._handle.handlers.get(accepted.topic)
         is_loading = handler is not None and handler.waits_for_state(accepted)
         self._messenger.reply(accepted.request, BUSY, NO_STATE if is_loading else b"")
@@ -321,11 +332,12 @@ class MessageTable:
         self._refusals[topic] = count, now if is_due else logged_at
         if is_due:
             logger.warning(
-                "the handler for %(topic)r in group %(group_id)r is too slow or hangs: %(count)d request(s) "
+                "the handler for %(topic)r in group %(group_id)r %(why)s: %(count)d request(s) "
                 "refused as busy so far",
                 coordinator=self._handle.settings.name,
                 topic=topic.name,
                 group_id=topic.group,
+                why=TOO_SLOW if is_slow else NOT_POLLED if self._handle.is_polled else BLOCKED,
                 count=count,
             )
 

@@ -29,8 +29,10 @@ from gossipgroups.runtime.calls import Call
 ROUTED_TOPIC = ""
 NOT_OWNER = b"its job is starting, ending, failing or without a lease, or the key is not in its KeySet"
 NO_STATE = b"its job has not called share_state; it may be loading, or run keys and need a 'shard_key'"
+NO_THREAD = b"it cannot start a thread for the handler"
 STOPPING = b"it is stopping, and has not run the handler"
 """Details of refusals. A "busy" without one means overload. Releases may word them differently."""
+OVERLOADED = b"its handler hangs, or its process is blocked or is overloaded"
 RETRY_DELAY, MAX_RETRY_DELAY = 0.005, 0.25
 """Seconds between lookups of the owner, which are local."""
 REPEAT_DELAY, MAX_REPEAT_DELAY = 0.02, 2.0
@@ -170,12 +172,12 @@ class Router:
                 delay = backoff(call.refusals, initial=REPEAT_DELAY, maximum=MAX_REPEAT_DELAY, factor=4)
                 call.refusals += 1
                 call.repeat_at = min(now + delay, call.expires_at - 2 * MAX_RETRY_DELAY)
-            if outcome == "gone" or detail:
+            if outcome == "gone" or detail not in (b"", NO_THREAD):
                 call.failure = "no owner", member, decode_detail(detail)
             elif outcome == "timeout":
                 call.failure = "no owner", member, "it does not answer this node; check the link to it"
             elif is_sent:
-                call.failure = "busy", member, "its handler hangs or is overloaded"
+                call.failure = "busy", member, decode_detail(detail or OVERLOADED)
             elif call.expires_at - call.asked_at > call.timeout / 4:  # a late attempt never had a chance
                 call.failure = "busy", member, "too many requests are waiting for the link to it"
             self._wait(call, now)

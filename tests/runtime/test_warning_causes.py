@@ -1,0 +1,73 @@
+"""Warnings and errors name what has happened, and not a cause with similar effects."""
+
+import asyncio
+import threading
+
+import gossipgroups as gg
+from tests.support.waiting import LIMIT, wait_until
+
+
+def lone_coordinator(**options):
+    return gg.get_coordinator("gossip://?local_socket=0", "a", seeds=(), **options)
+
+
+def refusals(caplog):
+    return [message for message in caplog.messages if "refused as busy" in message]
+
+
+def ask_until_refused(coordinator):
+    def is_refused():
+        coordinator.ask("g", "t", timeout=0.02).get(LIMIT)
+        return coordinator.stats()["answers"].get("busy")
+
+    wait_until(is_refused, "no request was refused")
+
+
+def test_blocked_loop_does_not_blame_the_handler(caplog):
+    async def main():
+        async with lone_coordinator() as coordinator:
+            coordinator.answer("g", "t", lambda sender, value: None, concurrency=1)
+            await coordinator.join_group("g", create=True)
+            ask_until_refused(coordinator)  # blocks the loop, while one request has a slot and one is queued
+            await coordinator.ask("g", "t", timeout=LIMIT)
+
+    asyncio.run(main())
+    assert {"the application was blocked" in line for line in refusals(caplog)} == {True}
+
+
+def test_missing_poll_does_not_blame_the_handler(caplog):
+    with lone_coordinator(polled=True) as coordinator:
+        coordinator.answer("g", "t", lambda sender, value: None, concurrency=1)
+        coordinator.join_group("g", create=True).get(LIMIT)
+        ask_until_refused(coordinator)
+    assert {"run_callbacks" in line for line in refusals(caplog)} == {True}
+
+
+def test_hung_handler_is_blamed(caplog):
+    def hang(sender, value):
+        started.set()
+        released.wait(LIMIT)
+
+    started, released = threading.Event(), threading.Event()
+    with lone_coordinator() as coordinator:
+        coordinator.answer("g", "t", hang, concurrency=1)
+        coordinator.join_group("g", create=True).get(LIMIT)
+        coordinator.ask("g", "t", timeout=LIMIT)
+        assert started.wait(LIMIT)
+        ask_until_refused(coordinator)
+        released.set()
+    assert "is too slow or hangs" in refusals(caplog)[0]
+
+
+def test_lack_of_threads_does_not_blame_the_handler(caplog, monkeypatch):
+    def fail(*arguments):
+        raise OSError("cannot start a thread")
+
+    with lone_coordinator() as coordinator, monkeypatch.context() as patch:
+        coordinator.answer("g", "t", lambda sender, value: None)
+        coordinator.join_group("g", create=True).get(LIMIT)
+        patch.setattr("gossipgroups.reactor.thread.start", fail)
+        replies = coordinator.ask("g", "t", timeout=LIMIT).get(LIMIT)
+    assert replies.failed == {"a": "busy"}
+    assert "cannot start a thread" in replies.details["a"]
+    assert not refusals(caplog)
