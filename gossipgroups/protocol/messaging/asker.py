@@ -61,6 +61,8 @@ class GroupAsk:
     """The handlers of all other members have not run."""
     pending: dict[str, MemberAsk] = field(default_factory=dict)
     is_finished: bool = False
+    is_crowded_out: bool = False
+    """Whether it was queued behind more requests than its link has slots."""
 
     @property
     def path(self) -> tuple[Hashable, ...]:
@@ -198,6 +200,7 @@ class Asker:
         if link is None:
             link = self._links[node_id] = Link(node_id, self._min_timeout())
         queue = link.queues.setdefault(call.queue, {})
+        call.is_crowded_out |= len(link.requests) + sum(map(len, link.queues.values())) >= SHARED_SLOTS
         if len(queue) >= MAX_UNSENT and (
             len(queue) == 2 * MAX_UNSENT or any(other.call.key == call.key for other in queue)
         ):

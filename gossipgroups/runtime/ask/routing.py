@@ -33,6 +33,8 @@ NO_THREAD = b"it cannot start a thread for the handler"
 STOPPING = b"it is stopping, and has not run the handler"
 """Details of refusals. A "busy" without one means overload. Releases may word them differently."""
 OVERLOADED = b"its handler hangs, or its process is blocked or is overloaded"
+CROWDED = "too many requests are waiting to be sent to it"
+UNSENT = "nothing was sent in time: this process was paused or overloaded, or the timeout is too short"
 RETRY_DELAY, MAX_RETRY_DELAY = 0.005, 0.25
 """Seconds between lookups of the owner, which are local."""
 REPEAT_DELAY, MAX_REPEAT_DELAY = 0.02, 2.0
@@ -173,13 +175,18 @@ class Router:
                 call.refusals += 1
                 call.repeat_at = min(now + delay, call.expires_at - 2 * MAX_RETRY_DELAY)
             if outcome == "gone" or detail not in (b"", NO_THREAD):
-                call.failure = "no owner", member, decode_detail(detail)
+                # `AskFailed` itself says that the handler has not run.
+                call.failure = (
+                    "no owner",
+                    member,
+                    "it is stopping" if detail == STOPPING else decode_detail(detail),
+                )
             elif outcome == "timeout":
                 call.failure = "no owner", member, "it does not answer this node; check the link to it"
             elif is_sent:
                 call.failure = "busy", member, decode_detail(detail or OVERLOADED)
             elif call.expires_at - call.asked_at > call.timeout / 4:  # a late attempt never had a chance
-                call.failure = "busy", member, "too many requests are waiting for the link to it"
+                call.failure = "busy", member, CROWDED if attempt.is_crowded_out else UNSENT
             self._wait(call, now)
         else:
             call.failure = outcome, member, decode_detail(detail)

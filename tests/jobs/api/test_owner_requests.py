@@ -398,3 +398,35 @@ async def test_request_holds_its_key_if_the_shard_opens_during_the_lookup(autoju
         monkeypatch.setattr(JobTable, "find_grants", find_before_opening)
         assert (await service.ask(FIRST))[0] == "old"
     assert [grant.key for grant in found[-1]] == [None, FIRST]
+
+
+async def test_requests_that_expire_during_a_pause_do_not_blame_the_queue(autojump_clock):
+    async with open_service() as service:
+        service.client = (await service.start("old")).coordinator
+        for _ in range(4):
+            service.send(FIRST, [0.1], timeout=1)
+        await trio.sleep(0.001)  # the others wait until the first is acknowledged
+        service.network.pause("old", busy=True)
+        await trio.sleep(2)
+        service.network.resume("old")
+        await trio.sleep(0.1)
+    details = [error.detail for error in service.outcomes if not error.may_have_run]
+    assert ["this process was paused" in detail for detail in details] == [True] * 3
+
+
+async def test_request_behind_a_full_link_blames_the_queue(autojump_clock):
+    async with open_service() as service:
+        await service.start("old", concurrency=64)
+        for _ in range(64):
+            service.send(FIRST, [1])
+        await trio.sleep(0.1)
+        error, _ = await service.ask(FIRST, timeout=0.5)
+    assert "too many requests" in error.detail
+
+
+async def test_refusal_of_a_stopping_owner_says_once_that_nothing_ran(autojump_clock):
+    async with open_service() as service:
+        old = await service.start("old")
+        old.scope.cancel()
+        error, _ = await service.ask(FIRST, timeout=0.005)  # too short for a second attempt
+    assert str(error).endswith(": it is stopping; the handler has not run")
