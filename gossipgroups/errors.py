@@ -117,11 +117,9 @@ class GroupNotEmpty(GossipError):
 class MemberAlreadyJoined(GossipError):
     """A live node has already joined the group with this member id."""
 
-    def __init__(self, group_id: str, member_id: str) -> None:
-        super().__init__(
-            f"member {member_id!r} is already in group {group_id!r} on a live node; use another member id, "
-            "or wait for it to leave"
-        )
+    def __init__(self, group_id: str, member_id: str, *, where: str = "") -> None:
+        where = where or "on a live node; use another member id, or wait for it to leave"
+        super().__init__(f"member {member_id!r} is already in group {group_id!r} {where}")
         self.group_id = group_id
         self.member_id = member_id
 

@@ -151,8 +151,8 @@ LINES: dict[type[Event], tuple[int, str]] = {
     ),
     MemberLeftGroup: (
         logging.WARNING,
-        "no longer a member of group %(group_id)r: another live process joined under the same member id. "
-        "Give each process a unique member id",
+        "no longer a member of group %(group_id)r: another coordinator joined under the same member id. "
+        "Give each coordinator a unique member id",
     ),
 }
 """The level and message for each logged event type."""

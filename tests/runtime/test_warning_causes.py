@@ -3,7 +3,10 @@
 import asyncio
 import threading
 
+import pytest
+
 import gossipgroups as gg
+from gossipgroups.testing import SimulatedNetwork
 from tests.support.waiting import LIMIT, wait_until
 
 
@@ -71,3 +74,26 @@ def test_lack_of_threads_does_not_blame_the_handler(caplog, monkeypatch):
     assert replies.failed == {"a": "busy"}
     assert "cannot start a thread" in replies.details["a"]
     assert not refusals(caplog)
+
+
+def test_holder_of_a_member_id_in_this_process_is_named(own_runtime_directory):
+    with gg.get_coordinator("gossip://", "me") as first, gg.get_coordinator("gossip://", "me") as second:
+        first.join_group("g", create=True).get(LIMIT)
+        with pytest.raises(gg.MemberAlreadyJoined, match="through this coordinator"):
+            first.join_group("g").get(LIMIT)
+        with pytest.raises(gg.MemberAlreadyJoined, match="another coordinator in this process"):
+            second.join_group("g").get(LIMIT)
+
+
+def open_on(host, member_id, **settings):
+    config = gg.Config.lan().but(**settings)
+    return gg.open_coordinator(member_id, bind=f"{host}:7946", seeds=["a"], config=config)
+
+
+@pytest.mark.parametrize("settings", [{}, {"connections": 0}])
+async def test_holder_on_another_host_is_not_taken_for_this_process(autojump_clock, settings):
+    with SimulatedNetwork(1, hosts=["a", "b"]):
+        async with open_on("a", "me", **settings) as first, open_on("b", "me", **settings) as second:
+            await first.join_group("g", create=True)
+            with pytest.raises(gg.MemberAlreadyJoined, match="on a live node"):
+                await second.join_group("g")

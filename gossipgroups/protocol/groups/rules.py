@@ -175,7 +175,7 @@ class Rules:
         if not self._exists(group) and not create:
             raise GroupNotCreated(group)
         if member in self._views[group] and not took_over:
-            raise MemberAlreadyJoined(group, member)
+            raise MemberAlreadyJoined(group, member, where=self._locate(self._views[group][member].node_id))
         known = epoch_of(self._replica, group)
         stored = self._replica.records.get(group, {}).get(member)
         # The stored record may belong to a later epoch whose group register has not arrived.
@@ -184,6 +184,15 @@ class Rules:
             epoch = successor(epoch, f"the epoch of group {group!r}")
         created = [GroupRegister(group, epoch)] if epoch > known else []
         return [*created, self._record(group, member, capabilities, epoch)]
+
+    def _locate(self, holder: NodeId) -> str:
+        """Describe the holder of a member id if it is in this process, whose nodes share a TCP listener."""
+        if holder == self._me:
+            return "through this coordinator; join only once, or call update_capabilities"
+        listener = self._replica.nodes[self._me].listener
+        if listener is not None and listener == self._replica.nodes[holder].listener:
+            return "through another coordinator in this process; stop that one, or use another member id"
+        return ""
 
     def _leave(self, group: str, member: str, own: bool) -> list[Register]:
         shown = self._views[group].get(member)
