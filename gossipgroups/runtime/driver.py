@@ -84,7 +84,7 @@ class NodeDriver:
         self._drop_log = DropLog(settings.name, node.state, node.stats)
         self._limit_log = LimitLog(settings.name)
         self._late_log = LateLog(settings.name)
-        self._stall_log = StallLog(settings.name)
+        self._stall_log = StallLog(settings.name, settings.config)
         node.findings.are_wanted = are_findings_wanted
         self._stop_by = inf
         """The deadline for peers to acknowledge the leave; infinity until a stop is requested."""
@@ -325,7 +325,7 @@ class NodeDriver:
                 self._connections.maintain(node.connections)
             except Exception as error:
                 node.tcp.disable(error)
-        self._stall_log.report(node.stats)
+        self._stall_log.report(node.stats, now)
         self._late_log.report(node.stats.convergence, now)
         if node.stats.over_limit:
             self._limit_log.report(node.state.replica, now)
