@@ -65,6 +65,7 @@ class NodeRunner:
             "seed discovery", "new seed addresses may be missed", strict=self._is_simulated
         )
         self._found = trio.Event()
+        self._node: Node | None = None
         self._join_by = inf
         """The startup deadline, on trio's clock."""
 
@@ -84,7 +85,7 @@ class NodeRunner:
                 if settings.on_ready is not None:
                     nursery.start_soon(release_start, handle, self._seeds, opened)
                 if settings.waits_for_seeds:
-                    nursery.start_soon(warn_while_waiting, handle, self._seeds, self._found)
+                    nursery.start_soon(warn_while_waiting, handle, self._seeds, self._found, self._has_answer)
                 with opening:
                     driver = await self._open(cleanup)
                 if opening.cancelled_caught:
@@ -114,6 +115,9 @@ class NodeRunner:
         """Fail all calls because the event loop has exited."""
         self._publisher.fail_unfinished()
         self._handle.closed(crash_error(self._settings.name, error), has_left=False)
+
+    def _has_answer(self) -> bool:
+        return self._node is not None and self._node.has_seed_replied
 
     def _start_tasks(self, nursery: trio.Nursery, driver: NodeDriver) -> None:
         handle, settings = self._handle, self._settings
@@ -162,7 +166,7 @@ class NodeRunner:
             cleanup.callback(self._close_connections, connections)
         address = await first_address(bound, settings.advertise, known, self._look_up)
         now = trio.current_time()
-        node = Node(
+        node = self._node = Node(
             name=settings.name,
             address=address,
             seal=make_seal(settings.cluster, self._keys, network.entropy(bound)),

@@ -166,3 +166,17 @@ async def test_blocking_start_returns_after_a_second(autojump_clock):
         site.start_seed()
         await trio.sleep(5)
         assert notes == ["returned", "ready"]
+
+
+async def test_unfinished_download_is_not_reported_as_a_missing_seed(autojump_clock, caplog):
+    async with open_site() as site, gg.open_coordinator("seed", bind="seed:7946", seeds=()) as seed:
+        await seed.join_group("large", bytes(500), create=True)
+        site.network.line = site.network.line.but(mtu=500)
+        site.start_worker("a")
+        with pytest.raises(gg.SeedsUnreachable):
+            async with gg.open_coordinator("b", bind="b:7946", seeds=["seed"], join_timeout=6):
+                pass
+        assert not site.ready
+    assert "'b' reached a seed" in caplog.text
+    assert "still waiting for the cluster's state" in caplog.text
+    assert "still waiting for a seed" not in caplog.text
