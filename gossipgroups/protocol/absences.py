@@ -9,7 +9,8 @@ from gossipgroups.config import Config
 from gossipgroups.protocol.clock import StallClock
 from gossipgroups.protocol.groups.tombstones import Tombstones
 from gossipgroups.protocol.lookups import Lookups
-from gossipgroups.protocol.receiving.hearsay import Hearsay
+from gossipgroups.protocol.messaging.asker import Asker
+from gossipgroups.protocol.receiving.hearsay import DOUBT_DEADLINES, Hearsay
 from gossipgroups.protocol.stats import Stats
 from gossipgroups.protocol.swim.awareness import STALLED, Awareness
 
@@ -24,6 +25,7 @@ class Absences:
     awareness: Awareness
     hearsay: Hearsay
     lookups: Lookups
+    asker: Asker
     config: Config
     _wall_offset: float = inf
     """Wall time minus the caller's time."""
@@ -49,6 +51,8 @@ class Absences:
             self._note_absence(self._wall_offset - before, self.read_clock(now))
 
     def _note_absence(self, seconds: float, node_time: float) -> None:
+        if seconds > self.config.probe_timeout:
+            self.asker.doubt_peers(self.clock.read_at + DOUBT_DEADLINES * self.config.convergence_deadline)
         if self.hearsay.note_absence(seconds, node_time):
             self.stats.absences += 1
             if look_up := self.lookups.on_due:

@@ -34,6 +34,10 @@ MAX_UNSENT = 256
 """Requests of one topic and shard that wait to be sent to one node. As many again may be for new keys."""
 FINAL_POLLS = 20
 """How often a node that is leaving the cluster is polled, within `max_timeout`, for its last replies."""
+PROBE = Ask(0, 0, 0, b"", b"", b"")
+"""Requests are numbered from 1, so every release answers this as an old duplicate, and calls no handler."""
+PROBING = -1
+"""`Link.in_flight` while a `PROBE` is unanswered."""
 
 
 @dataclass(slots=True, eq=False)
@@ -174,6 +178,15 @@ class Asker:
         self._timers: list[tuple[float, NodeId]] = []
         """A heap of `Link.due`. Outdated entries are skipped."""
         self._rate_limit = TokenBucket(ASK_RATE, ASK_BURST)
+        self._doubted: set[NodeId] = set()
+        self._doubt_until = -inf
+
+    def doubt_peers(self, until: float) -> None:
+        """Probe each owner before its next request, because it may have stopped while this node was paused.
+
+        A request that has not been sent can still go to the successor.
+        """
+        self._doubted, self._doubt_until = set(self._state.live.ids) - {self._state.me}, until
 
     def start(self, call: GroupAsk, to: Iterable[str] | None, now: float) -> None:
         """Address a call to members of its group, by default all. Raises `GroupNotCreated`."""
@@ -221,7 +234,9 @@ class Asker:
         link = self._links.get(sender)
         if link is None:
             return
-        if link.in_flight and answer.number == link.in_flight:
+        if link.in_flight == (answer.number or PROBING):
+            if link.in_flight == PROBING:
+                self._doubted.discard(sender)
             # The RTT of a retransmission is ambiguous (Karn), and one beyond the timeout is our own stall.
             if not link.retries and now - link.sent_at <= link.timeout:
                 link.round_trip = now - link.sent_at
@@ -294,6 +309,8 @@ class Asker:
         elif not request.is_sent and (refusal := self._refusal_to_send(request, now)) is not None:
             self._end(request, refusal)
             self._schedule(link, now)
+        elif not request.is_sent and now < self._doubt_until and request.call.node_id in self._doubted:
+            self._put_in_flight(link, PROBE, now)
         else:
             self._send(request, now)
 
@@ -318,7 +335,6 @@ class Asker:
 
     def _send(self, request: MemberAsk, now: float) -> None:
         call, link = request.call, request.link
-        self._rate_limit.spend(1, now)
         self._stats.ask_retries += request.is_sent
         if not request.is_sent:
             link.queues[call.queue] = link.queues.pop(call.queue)  # it has had its turn
@@ -328,12 +344,15 @@ class Asker:
             request.slot = next(slot for slot in range(SLOTS) if slot not in link.requests)
             link.requests[request.slot] = request
         request.due = -inf  # no higher number may overtake it
-        link.in_flight, link.sent_at = request.number, now
-        self._schedule(link, now + link.timeout)
         names = encode_name(call.group), encode_name(call.topic)
         remaining = min(int(1000 * (call.expires_at - now)), 2**32 - 1)
-        peer = self._state.replica.nodes[link.node_id].peer
-        self._transmit(peer, Ask(request.number, request.slot, remaining, *names, call.value))
+        self._put_in_flight(link, Ask(request.number, request.slot, remaining, *names, call.value), now)
+
+    def _put_in_flight(self, link: Link, ask: Ask, now: float) -> None:
+        self._rate_limit.spend(1, now)
+        link.in_flight, link.sent_at = ask.number or PROBING, now
+        self._schedule(link, now + link.timeout)
+        self._transmit(self._state.replica.nodes[link.node_id].peer, ask)
 
     def _wake(self, link: Link, due: float) -> None:
         if not link.in_flight and link.due > due:  # a link that is already due keeps its turn

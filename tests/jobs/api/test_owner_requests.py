@@ -430,3 +430,29 @@ async def test_refusal_of_a_stopping_owner_says_once_that_nothing_ran(autojump_c
         old.scope.cancel()
         error, _ = await service.ask(FIRST, timeout=0.005)  # too short for a second attempt
     assert str(error).endswith(": it is stopping; the handler has not run")
+
+
+@pytest.mark.parametrize(("seconds", "busy"), [(3, False), (3, True), (20, False)])
+async def test_first_request_after_a_pause_reaches_the_successor(autojump_clock, seconds, busy):
+    async with open_service() as service:
+        old = await service.start("old", keys=gg.KeySet([FIRST], 1))
+        await service.start("new", keys=gg.KeySet([FIRST], 1))
+        assert (await service.ask(FIRST))[0] == "old"
+        service.network.pause("client", busy=busy)
+        await trio.sleep(seconds)
+        await stop(old)
+        service.network.resume("client")
+        assert (await service.ask(FIRST, timeout=10))[0] == "new"
+
+
+@pytest.mark.parametrize(("pause", "since", "first"), [(0.4, 0, 2), (2, 0, 4), (2, 60, 2)])
+async def test_only_a_recent_long_pause_costs_a_round_trip(autojump_clock, pause, since, first):
+    async with open_service(latency=0.001) as service:
+        old = await service.start("old")
+        service.network.pause("client", busy=True)
+        await trio.sleep(pause)
+        service.network.resume("client")
+        await trio.sleep(since)
+        for milliseconds in (first, 2):
+            assert await service.ask(FIRST) == ("old", pytest.approx(milliseconds / 1000, abs=0.0005))
+        assert sum(old.coordinator.stats()["answers"].values()) == 2

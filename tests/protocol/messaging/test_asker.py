@@ -27,7 +27,7 @@ from gossipgroups.protocol.wire.messages import (
     Proof,
 )
 from tests.protocol.messaging.support import MAX_TIMEOUT, MIN_TIMEOUT, Rig
-from tests.support.nodes import a_node, a_record
+from tests.support.nodes import a_node, a_record, an_id
 
 
 def nobody(number):
@@ -289,3 +289,33 @@ def test_work_per_call_is_linear_in_the_members(silent):
         return lines
 
     assert 5 < work(1000) / work(100) < 15
+
+
+def ask_doubted_owner(rig, until):
+    rig.messenger.asker.doubt_peers(until)
+    call = GroupAsk("g", "", b"value", 5.0, node_id=an_id(1))
+    rig.messenger.ask(call, ["m1"], rig.now)
+    return call
+
+
+def test_silent_owner_is_probed_only_while_it_is_doubted():
+    rig = Rig()
+    ask_doubted_owner(rig, until=2.0)
+    assert {(at < 2.0, ask.number) for at, _, ask in rig.run(answering=nobody)} == {(True, 0), (False, 1)}
+
+
+def test_pause_in_every_turn_does_not_starve_a_request():
+    rig = Rig()
+    call = ask_doubted_owner(rig, until=inf)
+    rig.step()
+    assert not call.sent
+    rig.messenger.asker.doubt_peers(inf)
+    rig.receive(1, Answer(0, 0, EXPIRED, b""))
+    assert call.sent
+
+
+def test_plain_request_is_not_delayed_after_a_pause():
+    rig = Rig()
+    rig.messenger.asker.doubt_peers(inf)
+    rig.ask()
+    assert [ask.number for _, _, ask in rig.run()] == [1]
