@@ -47,6 +47,8 @@ class Limits:
     groups: int = MAX_GROUPS
     members: int = MAX_MEMBERS
     presences: int = MAX_RECORDS
+    reserve_from: int = MAX_GROUPS // 2
+    """The number of groups from which the claim groups are created in advance."""
 
 
 LIMITS = Limits()

@@ -24,7 +24,7 @@ from gossipgroups.protocol.groups.epochs import epoch_of, exists, flipped
 from gossipgroups.protocol.groups.memberships import Memberships, removal_registers
 from gossipgroups.protocol.groups.replica import ReachedLimit, Replica
 from gossipgroups.protocol.groups.view import Views
-from gossipgroups.protocol.ids import NodeId
+from gossipgroups.protocol.ids import CLAIM_GROUPS, NodeId
 from gossipgroups.protocol.registers import GroupRegister, MembershipRegister, Register, successor
 
 
@@ -130,7 +130,21 @@ class Rules:
         registers = self._build(command, took_over)
         for register in registers:
             self._check_capacity(register)
+        if isinstance(command, Create | Join):
+            return self._reserve_claim_groups(command.group) + registers
         return registers
+
+    def _reserve_claim_groups(self, written: str) -> list[Register]:
+        """Create the groups that jobs need before applications reach the limit, leaving room for `written`.
+
+        A lower limit for applications would bind neither older releases nor concurrent creations.
+        """
+        groups, limits = self._replica.groups, self._replica.limits
+        if len(groups) < limits.reserve_from:
+            return []
+        room = max(0, limits.groups - len(groups) - (written not in groups))
+        missing = [group for group in CLAIM_GROUPS if group not in groups and group != written]
+        return [flipped(self._replica, group) for group in missing[:room]]
 
     def _check_capacity(self, register: Register) -> None:
         replica = self._replica

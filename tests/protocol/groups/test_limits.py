@@ -27,7 +27,7 @@ from gossipgroups.protocol.groups.replica import ReachedLimit, Replica
 from gossipgroups.protocol.groups.rules import Command, Create, Delete, Join, Leave, Rules, Settle, Update
 from gossipgroups.protocol.groups.tombstones import MIN_EVICTION_AGE, is_tombstone
 from gossipgroups.protocol.groups.view import Views, view_of
-from gossipgroups.protocol.ids import NodeId
+from gossipgroups.protocol.ids import CLAIM_GROUPS, NodeId
 from gossipgroups.protocol.node import Node
 from gossipgroups.protocol.registers import GroupRegister, MembershipRegister, NodeRegister, Register
 from gossipgroups.protocol.state import State
@@ -594,3 +594,31 @@ def test_limit_warning_is_logged_at_powers_of_ten_and_names_top_writer(
 def test_deletion_is_allowed_at_limit() -> None:
     rules = make_rules(FULL, [GroupRegister("g", 1), GroupRegister("h", 1)])
     assert rules.registers(Delete("g")) == [GroupRegister("g", 2)]
+
+
+def test_applications_cannot_use_up_the_claim_groups() -> None:
+    wire = Wire(2, limits=Limits(groups=40, reserve_from=20))
+    assert wire.run_until(wire.agree, 10)
+    new, old = wire.nodes
+    old.state.replica.limits = Limits(groups=40)  # like a release that reserves nothing
+    for node, numbers, total in ((new, range(20), 20), (new, [20], 37), (old, range(21, 50), 40)):
+        for number in numbers:
+            wire.submit(node, Create(f"g{number}"))
+        wire.run(3)
+        assert len(old.state.replica.groups) == total
+    joins = [wire.submit(new, Join(group, "claim", NOTHING, create=True)) for group in CLAIM_GROUPS]
+    wire.run(3)
+    assert all(Done(number, converged=True) in wire.outcomes[new] for number in joins)
+    assert not any(isinstance(outcome, Refused) for outcome in wire.outcomes[new])
+
+
+@pytest.mark.parametrize("group", ["g", "new", CLAIM_GROUPS[0]])
+def test_late_reservation_evicts_nothing(group: str) -> None:
+    wire = Wire(1, limits=Limits(groups=5, reserve_from=1))
+    (node,) = wire.nodes
+    wire.submit(node, Create("g"))
+    number = wire.submit(node, Join(group, "a", NOTHING, create=True))
+    wire.run(1)
+    assert Done(number, converged=True) in wire.outcomes[node]
+    assert len(node.state.replica.groups) == 5
+    assert not node.stats.over_limit
