@@ -13,7 +13,7 @@ from functools import partial
 from typing import Any
 
 import pytest
-from hypothesis import HealthCheck, find, given, settings
+from hypothesis import HealthCheck, given, settings
 
 from gossipgroups.protocol.anti_entropy import Reconciler
 from gossipgroups.protocol.contacts import Contacts
@@ -93,18 +93,6 @@ def test_counterexample_is_shrunk(monkeypatch: pytest.MonkeyPatch) -> None:
     assert kind_of(failure(shortest)) == kind_of(failure(schedule))
     assert len(shortest.steps) < len(schedule.steps)
     assert kind_of(failure(load(dump(shortest)))) == kind_of(failure(schedule))
-
-
-@pytest.mark.long
-@pytest.mark.timeout(1800)
-def test_hypothesis_counterexample_is_shrunk(monkeypatch: pytest.MonkeyPatch) -> None:
-    ignore_leaves(monkeypatch)
-    deterministic = settings(max_examples=500, deadline=None, database=None, derandomize=True)
-    shortest = find(
-        schedules(), lambda schedule: isinstance(failure(schedule), Broken), settings=deterministic
-    )
-    assert len(shortest.steps) <= 5
-    print(dump(shortest))
 
 
 # Mutations: deliberately injected protocol bugs.

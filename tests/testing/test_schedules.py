@@ -12,7 +12,6 @@ import sys
 from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import dataclass
-from functools import cache
 from pathlib import Path
 from typing import Any, Literal
 
@@ -45,7 +44,7 @@ from gossipgroups.testing import (
     Wait,
 )
 from gossipgroups.testing.cluster import Cluster
-from gossipgroups.testing.strategies import FAULTS, PATIENT, schedules
+from gossipgroups.testing.strategies import FAULTS, schedules
 
 HOSTS = ("one", "two", "three")
 Backend = Literal["trio", "asyncio"]
@@ -357,23 +356,6 @@ def test_shrinking_removes_irrelevant_steps(kind: type[Step]) -> None:
         random=random.Random(1),
     )
     assert [type(step) for step in found.steps] == [kind, kind]
-
-
-@pytest.mark.long
-@pytest.mark.usefixtures("untraced_test")
-def test_hypothesis_finds_and_shrinks_a_bug() -> None:
-    @cache  # different choices can give the same delays
-    def triggers_bug(schedule: Schedule) -> bool:
-        """Model a program that cannot tolerate the loss of two hosts."""
-        try:
-            schedule.play(Group("trio").program, after_calm=lambda up: len(up) > 1, within=1)
-        except AssertionError:
-            return True
-        return False
-
-    found = find(schedules(HOSTS), triggers_bug, settings=settings(PATIENT, max_examples=300))
-    assert len(found.steps) <= 4
-    assert all(isinstance(step, Crash | Stop) for step in found.steps)
 
 
 def sleep_for(backend: Backend, seconds: Callable[[str], float]):

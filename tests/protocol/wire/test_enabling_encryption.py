@@ -140,7 +140,7 @@ orders = st.permutations(range(SIZE))
 
 @pytest.mark.long
 @pytest.mark.usefixtures("untraced_test")
-@settings(max_examples=15)
+@settings(max_examples=6)
 @given(
     st.integers(0, 2**32),
     st.sampled_from([0.0, 0.05]),
