@@ -1,6 +1,8 @@
 """Jobs and shards during a rolling upgrade and a rollback, in real processes."""
 
 import sys
+import time
+from functools import partial
 from itertools import permutations, product
 
 import pytest
@@ -95,6 +97,34 @@ def test_shards_are_divided_between_releases(commit, has_majority, tmp_path, tmp
             wait_until(lambda: not workers.runs(), "the minority cancels its shards")
         else:
             workers.wait_until_divided()
+        assert not workers.overlaps()
+
+
+@pytest.mark.skipif(sys.platform == "win32", reason="the workers fork")
+def test_upgrade_to_a_share_and_rollback_by_drains(tmp_path, tmp_path_factory):
+    released = Release.from_git("3148efe", tmp_path_factory.mktemp("released"))
+    with Workers(tmp_path, 4, 0.1, CONFIG) as workers:
+        for slot in "ab":
+            workers.start(f"old-{slot}", released)
+        workers.wait_until_divided()
+
+        for slot in "ab":
+            workers.stop(f"old-{slot}")
+            # The wait outlasts the test, so only a replacement can end a drain.
+            workers.start(f"new-{slot}", drain={"wait": "1h"})
+            wait_until(partial(workers.select, "loaded", name=f"new-{slot}"), "the share is ready")
+            workers.wait_until_divided()
+
+        # The first drain has a bystander of this release, and the second one of the old release.
+        for slot in "ab":
+            began = time.monotonic()
+            with workers.draining(f"new-{slot}"):
+                workers.start(f"restored-{slot}", released)
+            workers.wait_until_divided()
+            starts, cancels = workers.select("start", began), workers.select("cancel", began)
+            assert [record["name"] for record in starts] == [f"restored-{slot}"] * 2
+            assert starts[0]["time"] < cancels[1]["time"], "max_moves=1 allows one move at a time"
+
         assert not workers.overlaps()
 
 

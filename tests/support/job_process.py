@@ -10,6 +10,9 @@ With `store`, a job instead advances an offset in the store of `examples/fenced_
 the worker stop itself with SIGSTOP just before its next write.
 
 With `serves`, a worker also answers routed requests, and records whether it ran their shard throughout.
+
+With `drain`, which holds the arguments of `Share.drain`, shards take time to load and move one at a time, and
+SIGTERM drains the worker before it stops.
 """
 
 from __future__ import annotations
@@ -33,6 +36,7 @@ import gossipgroups as gg
 GROUP = "workers"
 WRITE_INTERVAL = 0.5
 SERVICE_TIME = 0.2
+LOAD_TIME = 0.1
 
 
 class WarningRecorder(logging.Handler):
@@ -85,15 +89,26 @@ def make_handler(running, record):
     return handler
 
 
+async def drain_on_signal(share, arguments, signals, record):
+    while not share.is_ready:
+        await trio.sleep(0.02)
+    record("loaded")
+    await anext(signals)
+    share.drain(**arguments)
+    record("draining")
+
+
 async def work(folder, name, shards, cleanup, config, **options):
     """`config` holds fields of `Config`, and may hold those of a `Majority` under "majority".
 
-    `options` may hold `store`, `serves`, `bind` and `seeds`. The others are options of the job.
+    `options` may hold `store`, `serves`, `drain`, `bind` and `seeds`. The others are options of the job.
     """
     store, serves, running = options.pop("store", None), options.pop("serves", False), {}
     network = {key: options.pop(key) for key in ("bind", "seeds") if key in options}
     if "majority" in config:
         options["majority"] = gg.Majority(**config.pop("majority"))
+    if drain := options.pop("drain", None):
+        options["share"] = gg.Share(needs_state=True, max_moves=1)
     log = os.open(folder / "log", os.O_WRONLY | os.O_APPEND)
 
     def record(event, **fields):
@@ -117,6 +132,9 @@ async def work(folder, name, shards, cleanup, config, **options):
                 record("overlap", shard=shard, holder=int(os.pread(file, 20, 0) or 0))
                 while not try_lock(file):
                     await trio.sleep(0.01)
+            if drain:
+                await trio.sleep(LOAD_TIME)
+                gg.share_state(shard)
             await trio.sleep_forever()
         finally:
             del running[shard]
@@ -144,8 +162,11 @@ async def work(folder, name, shards, cleanup, config, **options):
             else:
                 nursery.start_soon(partial(gg.run_shards, **options), own, GROUP, shards, job)
             record("ready", code=str(Path(gg.__file__).parents[1]), address=str(own.node.address))
-            await anext(signals)
-            nursery.cancel_scope.cancel()
+            if drain:
+                await drain_on_signal(options["share"], drain, signals, record)
+            else:
+                await anext(signals)
+                nursery.cancel_scope.cancel()
     record("stopped")
 
 

@@ -9,7 +9,7 @@ import subprocess
 import sys
 import time
 from collections import Counter
-from contextlib import ExitStack
+from contextlib import ExitStack, contextmanager
 from pathlib import Path
 
 from tests.support.releases import PRESENT
@@ -50,6 +50,15 @@ class Workers(ExitStack):
     def stop(self, name):
         pid = self.pids.pop(name)
         os.kill(pid, signal.SIGTERM)
+        wait_until(lambda: self.select("stopped", pid=pid), f"{name} stops")
+
+    @contextmanager
+    def draining(self, name):
+        """Drain a worker during the block, and then wait until it has stopped."""
+        pid = self.pids.pop(name)
+        os.kill(pid, signal.SIGTERM)
+        wait_until(lambda: self.select("draining", pid=pid), f"{name} drains")
+        yield
         wait_until(lambda: self.select("stopped", pid=pid), f"{name} stops")
 
     def kill(self, name):
