@@ -1,9 +1,10 @@
 """Searches for fault schedules under which jobs are unsafe, idle, unbalanced or keep moving.
 
-    python -m tests.jobs.rules.availability FIRST_SEED COUNT [--fleet] [--majority] [--jobs 2]
+    python -m tests.jobs.rules.availability FIRST_SEED COUNT [--fleet | --share] [--majority] [--jobs 2]
 
 prints each violation with its case, which `check` replays, and then the worst use of each bound.
 With `--fleet`, machines and seeds are replaced at new addresses, and it also searches for ghosts and splits.
+With `--share`, shards load slowly within `max_moves`, while members drain and change their weights.
 """
 
 from __future__ import annotations
@@ -19,23 +20,28 @@ from concurrent.futures import ProcessPoolExecutor
 from contextlib import ExitStack
 from functools import partial
 
-from tests.jobs.rules import availability_cases, fleet_cases, fleet_measures
+from tests.jobs.rules import availability_cases, fleet_cases, fleet_measures, share_cases, share_measures
 from tests.jobs.rules.availability_cases import Case, Fault, Work, draw
 from tests.jobs.rules.availability_cluster import Cluster
 from tests.jobs.rules.availability_measures import Reading, measure
 from tests.jobs.rules.fleet import Fleet
+from tests.jobs.rules.share_cases import Drain, Reweigh, ShareCase
+from tests.jobs.rules.share_cluster import ShareCluster
 
-__all__ = ["Case", "Fault", "Work", "breaks", "check", "draw"]
+__all__ = ["Case", "Drain", "Fault", "Reweigh", "ShareCase", "Work", "breaks", "check", "draw"]
 
 MAX_SECONDS = 300
 """Real time after which a case counts as a livelock, and ends the search."""
 
 
 def play(case):
-    """Play a case of either world, and return its history and its readings."""
+    """Play a case of any world, and return its history and its readings."""
     if isinstance(case, fleet_cases.FleetCase):
         fleet = Fleet(case).play()
         return fleet, fleet_measures.measure(fleet)
+    if isinstance(case, ShareCase):
+        cluster = ShareCluster(case).play()
+        return cluster, share_measures.measure(cluster)
     cluster = Cluster(case).play()
     return cluster, measure(cluster)
 
@@ -80,7 +86,9 @@ def main(arguments=None):
     parser = argparse.ArgumentParser(description=__doc__.splitlines()[0])
     parser.add_argument("first_seed", type=int)
     parser.add_argument("count", type=int)
-    parser.add_argument("--fleet", action="store_true", help="search fleets that replace their machines")
+    world = parser.add_mutually_exclusive_group()
+    world.add_argument("--share", action="store_true", help="search drains, slow loads and changing weights")
+    world.add_argument("--fleet", action="store_true", help="search fleets that replace their machines")
     parser.add_argument("--majority", action="store_true", help="search jobs with a majority lease")
     parser.add_argument("--jobs", type=int, default=1, help="the number of worker processes")
     options = parser.parse_args(arguments)
@@ -88,7 +96,7 @@ def main(arguments=None):
         parser.error("COUNT and --jobs must be at least 1")
     seeds = range(options.first_seed, options.first_seed + options.count)
     worst, seconds, broken, failed = defaultdict(dict), defaultdict(list), Counter(), set()
-    cases = fleet_cases if options.fleet else availability_cases
+    cases = fleet_cases if options.fleet else share_cases if options.share else availability_cases
     try_seed = partial(_try_seed, draw=partial(cases.draw, has_majority=options.majority))
     with ExitStack() as stack:
         apply = map if options.jobs == 1 else stack.enter_context(ProcessPoolExecutor(options.jobs)).map

@@ -117,8 +117,7 @@ class Cluster:
                 self.formed = await self._settle(bounds.formation, watch=0)
                 self.began, self.first_balanced = now(), inf
                 async with trio.open_nursery() as faults:
-                    for fault in case.faults:
-                        faults.start_soon(self._repeat, fault)
+                    self._disturb(faults)
                 self.calm = now()
                 self.balanced = await self._settle(bounds.balance, case.watch)
                 self.ended = now()
@@ -131,9 +130,9 @@ class Cluster:
     def _running(self, work):
         return [run for run in self.runs if run.work == work and run.ended == inf]
 
-    def _is_balanced(self, work):
+    def _is_balanced(self, case, work):
         """Return whether each shard runs once, and no move would bring the shares closer to the weights."""
-        case, runs = self.case, self._running(work)
+        runs = self._running(work)
         if sorted(run.shard for run in runs) != list(range(work.count)):
             return False
         if any(run.cancelled < inf or run.broken.is_set() for run in runs):
@@ -153,7 +152,7 @@ class Cluster:
         quiet = bounds.handover(case)
         deadline = began + max(watch, *(bound(case, work) for work in case.jobs)) + quiet
         while True:
-            since = {work: since.get(work, now()) for work in case.jobs if self._is_balanced(work)}
+            since = {work: since.get(work, now()) for work in case.jobs if self._is_balanced(case, work)}
             until = deadline
             if len(since) == len(case.jobs):
                 self.first_balanced = min(self.first_balanced, now())
@@ -208,7 +207,7 @@ class Cluster:
                     coordinator.renew_lease()
                 await trio.sleep(lease / 4)
 
-    async def _call(self, member, coordinator, work):
+    async def _call(self, member, coordinator, work, share=None):
         calling_host.set(member.host)
         case, job = self.case, partial(self._job, member, coordinator, work)
         shards, majority = work.shards, work.majority
@@ -224,7 +223,7 @@ class Cluster:
             await gg.run_in_one(coordinator, GROUP, job, **options)
         else:
             options |= {"weight": case.weight(member.host), "limit": (case.limits or {}).get(member.host)}
-            await gg.run_shards(coordinator, GROUP, shards, job, **options)
+            await gg.run_shards(coordinator, GROUP, shards, job, share=share, **options)
 
     async def _job(self, member, coordinator, work, shard=0):
         if member.has_crashed:  # a simulated crash lets a task run until it first waits
@@ -235,7 +234,7 @@ class Cluster:
         run.is_doomed = self._break(run)
         self._notify()
         try:
-            await run.broken.wait()
+            await self._run_until_broken(run)
             await trio.sleep(0.05)
             raise JobError
         except trio.Cancelled:
@@ -248,6 +247,9 @@ class Cluster:
             run.ended = now()
             self._notify()
 
+    async def _run_until_broken(self, run):
+        await run.broken.wait()
+
     def _break(self, run):
         is_poisoned = self._affected("poison") and (run.work, run.shard) == (self.case.jobs[0], 0)
         if is_poisoned or run.host in self._affected("raise"):
@@ -255,6 +257,10 @@ class Cluster:
         return run.broken.is_set()
 
     # Faults.
+
+    def _disturb(self, nursery):
+        for fault in self.case.faults:
+            nursery.start_soon(self._repeat, fault)
 
     def _affected(self, kind):
         return [one.host for one in self.episodes if one.kind == kind and one.ended == inf]

@@ -1,0 +1,57 @@
+"""The search with `--share` passes, and each of its measures fails without the rule that it checks."""
+
+from dataclasses import replace
+
+import pytest
+
+from gossipgroups.jobs.rules.claimant import Claimant
+from gossipgroups.jobs.rules.moves import allowed_moves
+from gossipgroups.jobs.runtime.local_job import LocalJob
+from tests.jobs.rules.availability import Drain, Fault, Reweigh, ShareCase, Work, breaks, check, main
+from tests.jobs.rules.mutation import mutate
+
+pytestmark = [pytest.mark.long, pytest.mark.usefixtures("untraced")]
+
+PAIR = ShareCase("ab", (Work(shards=4),))
+CASES = {
+    "replaced": replace(PAIR, hosts="abx", cleanup=0.5, drains=(Drain("a", 40, replacement="x", delay=3),)),
+    "paced": replace(PAIR, max_moves=1, drains=(Drain("a"),)),
+    "deadline": replace(PAIR, load=4, max_moves=1, drains=(Drain("a", deadline=2),)),
+    "reweighed": replace(PAIR, reweighs=(Reweigh("a", 3),)),
+    "takeover": replace(PAIR, load=8, max_moves=1, faults=(Fault("crash", "a", down=9),)),
+}
+MUTATIONS = {
+    "overlap": ("replaced", Claimant.step, "& local.busy", "& local.busy * (not own.drain)"),
+    "early moves": ("replaced", Claimant._plan, ">= self._full_size", ">= 0"),
+    "late moves": ("replaced", Claimant._plan, ">= self._full_size", ">= inf"),
+    "early ready": ("replaced", Claimant._is_ready, " or self.missing", ""),
+    "moves": ("paced", allowed_moves, "other.claim.loading", "0"),
+    "drain": ("deadline", LocalJob._follow_drain, "now + seconds.deadline", "inf"),
+    "ready": ("reweighed", LocalJob.step, "|= self.claimant.is_ready", "= False"),
+    "balance": ("reweighed", Claimant._describe, "local.weight or ", ""),
+    # One shard at a time, as if `max_moves` applied to takeovers.
+    "idle": (
+        "takeover",
+        Claimant._claimable,
+        "return free if",
+        "return free & -free if not self.claim.claimed & ~local.loaded and",
+    ),
+}
+
+
+@pytest.mark.parametrize("name", CASES)
+def test_bounds_hold(name):
+    check(CASES[name])
+
+
+@pytest.mark.parametrize("measure", MUTATIONS)
+def test_measure_fails_without_its_rule(measure, monkeypatch):
+    name, *mutation = MUTATIONS[measure]
+    mutate(monkeypatch, *mutation)
+    assert breaks(CASES[name], measure)
+
+
+def test_command_searches_with_a_share(capsys, monkeypatch):
+    monkeypatch.setattr("logging.disable", lambda level: None)
+    assert main(["0", "1", "--share"]) == 0
+    assert "ready" in capsys.readouterr().out
