@@ -115,7 +115,7 @@ class Schedule:
 
     def __repr__(self) -> str:
         steps = "".join(f"\n    {step!r}," for step in self.steps)
-        arguments = [repr(self.hosts), *([f"({steps}\n)"] if steps else [])]
+        arguments = [repr(tuple(self.hosts)), *([f"({steps}\n)"] if steps else [])]
         return f"Schedule({', '.join(arguments)}{f', seed={self.seed}' if self.seed else ''})"
 
     def _repr_pretty_(self, printer: Any, cycle: bool) -> None:

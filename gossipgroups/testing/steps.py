@@ -6,8 +6,10 @@ Any subsequence of a schedule is therefore valid, which makes shrinking possible
 
 from __future__ import annotations
 
+from collections.abc import Iterable
 from dataclasses import MISSING, dataclass, fields, replace
 
+from gossipgroups.errors import InvalidValue
 from gossipgroups.testing.cluster import Cluster
 from gossipgroups.testing.latency import Exponential
 from gossipgroups.testing.medium import Line
@@ -108,11 +110,16 @@ class Resume(Step):
         return cluster.resume(self.host)
 
 
-@dataclass(frozen=True, repr=False)
+@dataclass(frozen=True, init=False, repr=False)
 class Partition(Step):
     """Drop all datagrams between these hosts and all others."""
 
     hosts: frozenset[str]
+
+    def __init__(self, hosts: Iterable[str]) -> None:
+        if isinstance(hosts, str):
+            raise InvalidValue(f"'hosts' must be a set of hosts, got {hosts!r}; put it in {{}}")
+        object.__setattr__(self, "hosts", frozenset(hosts))
 
     def take(self, cluster: Cluster) -> bool:  # noqa: D102
         cluster.network.partition(self.hosts)

@@ -102,6 +102,17 @@ STEPS = (
 )
 
 
+@pytest.mark.parametrize("steps", [STEPS, (Partition(frozenset()),)], ids=["all", "empty partition"])
+def test_pasted_schedule_is_equal_and_hashable(steps):
+    pasted = eval(repr(Schedule(list(HOSTS), list(steps))), dict(vars(gossipgroups.testing)))  # noqa: S307
+    assert {pasted} == {Schedule(HOSTS, steps)}
+
+
+def test_partition_rejects_a_bare_host_name():
+    with pytest.raises(InvalidValue, match="must be a set of hosts, got 'one'"):
+        Partition("one")
+
+
 @pytest.mark.long
 @pytest.mark.parametrize("backend", BACKENDS)
 def test_cluster_recovers_from_every_step_type(backend: Backend) -> None:
