@@ -68,7 +68,7 @@ def follow_readme(python: str, wheel: Path, folder: Path) -> None:
     embedded = (
         ".venv/bin/pip install '.'\n"
         "timeout 10 .venv/bin/python -u worker.py alice > worker.log || test $? = 124\n"
-        "grep serving worker.log"
+        "grep 'alice joined' worker.log"
     )
     for script in (embedded, simulation, property_test):
         run(

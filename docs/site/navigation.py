@@ -5,11 +5,11 @@ import shutil
 from sphinx.application import Sphinx
 
 SECTIONS = {
-    "Start": "docs/install docs/tutorial docs/concepts docs/comparison",
+    "Start": "docs/install docs/groups docs/tutorial docs/concepts docs/comparison",
     "Build": "docs/jobs docs/messages docs/servers docs/tooz",
     "Test": "docs/testing docs/testing-threads docs/simulation",
     "Operate": "docs/deployment docs/kubernetes docs/configuration docs/security docs/troubleshooting",
-    "Reference": "docs/api docs/cli docs/performance docs/results CHANGELOG",
+    "Reference": "docs/api docs/cli docs/performance docs/results docs/compatibility CHANGELOG",
     "Internals": "docs/internals/design docs/internals/protocol docs/internals/jobs docs/internals/attacks "
     "docs/internals/testing docs/internals/simulation CONTRIBUTING SECURITY",
 }

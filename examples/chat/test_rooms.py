@@ -19,7 +19,7 @@ HOSTS = ("alpha", "beta", "gamma")
 
 @settings(PATIENT, max_examples=10)
 @given(schedules(HOSTS, most=4))
-@example(Schedule(HOSTS, (Partition(frozenset({"alpha"})), Wait(30))))
+@example(Schedule(HOSTS, (Partition({"alpha"}), Wait(30))))
 def test_acknowledged_posts_keep_their_numbers(schedule: Schedule) -> None:
     ids = map(str, count())
     acknowledged: dict[str, int] = {}

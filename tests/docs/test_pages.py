@@ -23,6 +23,8 @@ DOCUMENTS = sorted([ROOT / "README.md", ROOT / "CONTRIBUTING.md", *(ROOT / "docs
 MANUAL = set(DOCUMENTS) - {ROOT / "CONTRIBUTING.md", ROOT / "docs" / "results.md"}
 """The README and docs/, without the generated appendix."""
 USER_PAGES = {page for page in MANUAL if page.parent.name != "internals"}
+WALKTHROUGHS = {ROOT / "README.md", ROOT / "docs" / "groups.md", ROOT / "docs" / "tutorial.md"}
+"""Pages whose listings and console sessions depend on each other. Each has a test file that runs them."""
 
 _NOT_RUN = re.compile(r"<!-- not run: (?P<reason>\S.*?) *-->")
 _LINK = re.compile(r"\[[^\]]*\]\((?P<target>[^)\s]+)\)")
@@ -68,7 +70,12 @@ def blocks_of(document: Path) -> list[Block]:
     return blocks
 
 
-BLOCKS = [block for document in DOCUMENTS for block in blocks_of(document)]
+BLOCKS = [
+    block
+    for document in DOCUMENTS
+    for block in blocks_of(document)
+    if not (document in WALKTHROUGHS and block.language in ("python", "console"))
+]
 PYTHON = [block for block in BLOCKS if block.language == "python"]
 SHELL = [block for block in BLOCKS if block.language in ("console", "sh", "shell", "bash")]
 
@@ -91,6 +98,11 @@ def commands_of(block: Block) -> list[list[str]]:
             elif words or not re.fullmatch(r"[A-Z_]+=\S*", word):
                 words.append(word)
     return commands
+
+
+def exchanges_of(block: Block) -> list[tuple[str, str]]:
+    """Return each command of a console block, with the output that follows it."""
+    return re.findall(r"^\$ (.*)((?:\n(?!\$ ).*)*)", block.code, re.M)
 
 
 COMMANDS = [(block, command) for block in SHELL if not block.skipped for command in commands_of(block)]
@@ -230,5 +242,5 @@ def test_every_example_is_linked_from_a_user_page() -> None:
 
 
 def test_parser_finds_known_blocks() -> None:
-    assert any(block.document.name == "README.md" for block in PYTHON)
+    assert any(block.document.name == "testing.md" for block in PYTHON)
     assert any(command[:2] == ["gossipgroups", "demo"] for _, command in COMMANDS)

@@ -3,9 +3,11 @@
 import os
 import re
 import shlex
+import signal
 import subprocess
 import sys
 from contextlib import contextmanager
+from textwrap import indent
 
 import pytest
 
@@ -15,6 +17,7 @@ from tests.support.waiting import LIMIT, wait_until
 pytestmark = pytest.mark.usefixtures("own_runtime_directory")
 
 README = blocks_of(ROOT / "README.md")
+PROGRAM, SHARDS = [block.code for block in README if block.language == "python"]
 
 
 def sessions_of(blocks):
@@ -43,6 +46,10 @@ def terminal(command, folder):
             process.kill()
 
 
+def wait_for_lines(lines, expected):
+    wait_until(lambda: lines() == expected, lines)
+
+
 def without_random_values(lines):
     """Mask ports and node ids, and ignore the widths of columns, which depend on them."""
     return [re.sub(r"(?<=:)\d+|\b[0-9a-f]{16}\b|─+", "*", line).split() for line in lines]
@@ -64,20 +71,36 @@ def check_command(command, shown):
     wait_until(prints_sample, printed)
 
 
-def test_two_workers_print_what_the_manual_shows(tmp_path):
-    [program] = [block.code for block in README if block.language == "python"]
+def test_two_workers_print_what_the_readme_shows(tmp_path):
+    (tmp_path / "worker.py").write_text(PROGRAM, encoding="utf-8")
+    (alice_command, alice_shown), (bob_command, bob_shown) = sessions_of(README)
+
+    with terminal(alice_command, tmp_path) as (_, alice_lines):
+        wait_until(alice_lines)
+        after_ctrl_c = [*alice_shown, "bob joined", "bob left"]
+        for stop, shown in ((signal.SIGKILL, alice_shown), (signal.SIGINT, after_ctrl_c)):
+            with terminal(bob_command, tmp_path) as (bob, bob_lines):
+                wait_for_lines(bob_lines, bob_shown)
+                wait_for_lines(alice_lines, shown[:-1])
+                bob.send_signal(stop)
+                wait_for_lines(alice_lines, shown)
+
+
+def test_two_workers_share_the_shards_as_the_command_line_page_shows(tmp_path):
+    program = PROGRAM.replace("        await coordinator.wait_stopped()", indent(SHARDS, 8 * " "))
     (tmp_path / "worker.py").write_text(program, encoding="utf-8")
-    (first_command, first_shown), (second_command, second_shown) = sessions_of(README)
+    (alice_command, _), (bob_command, _) = sessions_of(README)
     queries = sessions_of(blocks_of(ROOT / "docs" / "cli.md"))
     assert queries
 
-    with terminal(first_command, tmp_path) as (_, first_lines):
-        wait_until(lambda: len(first_lines()) >= 2, first_lines)
-        with terminal(second_command, tmp_path) as (second, second_lines):
-            wait_until(second_lines, first_lines)
-            assert first_lines() == first_shown[:-1], "the handover must precede the successor's start"
+    def wait_for_shards(lines, shards):
+        wait_until(lambda: re.findall(r"serving shard (\d)", str(lines())) == shards, lines)
+
+    with terminal(alice_command, tmp_path) as (_, alice_lines):
+        wait_for_shards(alice_lines, ["0", "1"])
+        with terminal(bob_command, tmp_path) as (bob, bob_lines):
+            wait_for_shards(bob_lines, ["1"])
             for command, shown in queries:
                 check_command(command, shown)
-            second.kill()
-            wait_until(lambda: len(first_lines()) >= len(first_shown), first_lines)
-            assert (first_lines(), second_lines()) == (first_shown, second_shown)
+            bob.kill()
+            wait_for_shards(alice_lines, ["0", "1", "1"])
