@@ -76,9 +76,9 @@ class Reports:
     def mark_visible(self, group: str, members: Mapping[str, MembershipRegister | None]) -> None:
         """Record changes that the application can now observe in a snapshot, given the previous records.
 
-        A member that disappears before being reported produces an unconverged join and leave, because an
-        application that saw it would otherwise keep it forever. Likewise, a reported member that is
-        temporarily absent produces a leave and a join, unless it is merely displaced.
+        A member that disappears or restarts before being reported produces an unconverged join and leave,
+        because an application that saw it would otherwise keep it forever. Likewise, a reported member that
+        is temporarily absent produces a leave and a join, unless it is merely displaced.
         """
         view, reported = self._views[group], self.reported(group)
         touched = self._touched.setdefault(group, {})
@@ -86,7 +86,9 @@ class Reports:
         for member in members:
             touched[member] = None
             if member in view and member not in reported:
-                self._shown.setdefault(group, {})[member] = view[member]
+                shown = self._shown.setdefault(group, {})
+                if member not in shown or not self._has_restarted(shown[member], view[member]):
+                    shown[member] = view[member]
             elif member in reported and member not in view and member not in displaced:
                 self._hidden.setdefault(group, {}).setdefault(member, self._reason(reported[member]))
 
@@ -235,6 +237,13 @@ class Reports:
                 return True
         return False
 
+    def _has_restarted(self, old: MembershipRegister, new: MembershipRegister) -> bool:
+        """Return whether a member's process was succeeded by another, rather than outdone by a live rival."""
+        if old.node_id == new.node_id or old.epoch != new.epoch:
+            return False
+        node = self._replica.nodes.get(old.node_id)
+        return node is None or node.status is not Status.ALIVE
+
     def _wait(self, scope: Scope, since: float) -> None:
         self._since[scope] = since
         heappush(self._queue, (since, next(self._number), scope))
@@ -293,7 +302,7 @@ class Reports:
         for member, record in sorted(self._shown.pop(group, {}).items()):
             if record.epoch > epoch:
                 self._shown.setdefault(group, {})[member] = record  # its group is not reported yet
-            elif member not in before and member not in view:
+            elif member not in before and (member not in view or self._has_restarted(record, view[member])):
                 self._emit_transient(record)
         # If either is empty, all members of the other differ.
         differing = touched if before and view else {**before, **view}
