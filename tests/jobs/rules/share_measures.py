@@ -17,6 +17,9 @@ from tests.jobs.rules.availability_measures import (
     _without,
 )
 
+ROUNDING = 1e-6
+"""Seconds by which two sums for the same instant may differ."""
+
 
 def measure(cluster):
     """Return the worst reading of each measure."""
@@ -74,7 +77,9 @@ def _waits(cluster, runs):
     for drain, wait in zip(case.drains, waits, strict=True):
         times = [run.cancelled - cluster.began for run in runs if run.host == drain.host]
         # A cancellation that was decided just before the drain may still be on its way.
-        early = [t for t in times if drain.at + case.config.gossip_interval < t < min(wait, *arrivals)]
+        early = [
+            t for t in times if drain.at + case.config.gossip_interval < t < min(wait, *arrivals) - ROUNDING
+        ]
         yield Reading("early moves", len(early), 0, drain)
         due = min(max(waits), max(arrivals))  # it may have to queue behind the other drains
         yield Reading("late moves", max(times, default=due) - due, bounds.settled(case), drain)
