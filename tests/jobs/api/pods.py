@@ -18,6 +18,7 @@ class Pod:
     share: gg.Share | None
     load: float
     cleanup: float
+    coordinator: gg.Coordinator | None = None
     exited: float = inf
 
 
@@ -51,8 +52,10 @@ class Pods:
         async def main():
             async with gg.open_coordinator(pod.name, bind="0.0.0.0:7946", seeds=["service"]) as coordinator:
                 await coordinator.join_group("g", create=True)
+                pod.coordinator = coordinator
                 joined.set()
-                await gg.run_shards(coordinator, "g", count, partial(self._serve, pod), **options)
+                run = gg.run_keys if isinstance(count, gg.KeySet) else gg.run_shards
+                await run(coordinator, "g", count, partial(self._serve, pod), **options)
                 pod.exited = now()
 
         self._nursery.start_soon(self.network.run, pod.name, main)

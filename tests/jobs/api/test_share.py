@@ -133,6 +133,22 @@ async def test_weights_that_change_together_move_nothing(pods, autojump_clock):
     assert len(pods.runs) == 12
 
 
+async def test_shards_without_keys_move_without_a_limit(pods, autojump_clock):
+    keys = gg.KeySet(range(6))
+    old, new = await pods.start_ready(2, keys, max_moves=1)
+    old.share.drain()
+    await until(lambda: pods.serving(new) == [6] and old.exited < inf, limit=25)
+    assert pods.fewest_served() == 5
+
+
+async def test_request_names_the_last_owners_cleanup(pods, autojump_clock):
+    (pod,) = await pods.start_ready(1, cleanup=5)
+    pod.share.drain()
+    await trio.sleep(1)
+    with pytest.raises(gg.AskFailed, match="still cleaning up"):
+        await pod.coordinator.ask_owner("g", "get", shard=0, timeout=1)
+
+
 async def test_deadline_ends_a_drain_that_hung_loads_block(pods, autojump_clock, caplog):
     old, other = await pods.start_ready(2, max_moves=1, cleanup=1)
     other.load, began = inf, now()
