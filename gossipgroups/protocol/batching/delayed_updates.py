@@ -42,6 +42,8 @@ class DelayedUpdates:
         """Queue an update for the next batch."""
         if not self._numbers:
             self.deadline = self._schedule.next(now)
+        if max_deferral and not self._schedule.may_defer_renewal(max_deferral, now):
+            max_deferral = 0.0
         seconds = min(
             MAX_DEFERRED_BATCHES * self._schedule.interval, inf if max_deferral is None else max_deferral
         )

@@ -9,6 +9,7 @@ The schedule affects only timing: clock skew costs extra datagrams, but not corr
 
 from __future__ import annotations
 
+from functools import lru_cache
 from hashlib import blake2b
 from math import floor
 
@@ -33,6 +34,12 @@ LEVEL_TIME_FRACTION = 0.2
 """Time allowed for a batch to cross one tree level, as a fraction of `settle_retry`."""
 SMALL_CLUSTER_SPEEDUP = 3
 """Batch frequency multiplier for a cluster whose tree has a single level below the root."""
+TRANSIT_ALLOWANCE, MAX_EARLIER_BATCHES = 2, 16
+"""How long a batch is recognised: a multiple of its typical time in flight, and a limit in intervals."""
+RENEWALS_PER_DEFERRAL = 4.3
+"""At least four, so that a ticket and its votes are not both deferred. The fraction shifts the phase, so
+that clock skew cannot divide the nodes every time.
+"""
 ROUNDING = 0.01
 """Minimum lead time of the next batch, as a fraction of the interval, to absorb rounding errors."""
 
@@ -50,6 +57,8 @@ class BatchSchedule:
         self._throttled_until = 0.0
         """The earliest time for the next batch under `UPDATE_RATE`."""
         self._max_delay = min(MAX_BATCH_DELAY, config.convergence_deadline / 4)
+        self._is_overlapping = config.settle_retry > config.gossip_interval / SMALL_CLUSTER_SPEEDUP
+        """Whether a batch may outlast its interval, as with `wan`."""
         self.level: float = LEVEL_TIME_FRACTION * config.settle_retry
         """Time allowed for a batch to cross one tree level, which is also the tolerated clock skew."""
 
@@ -91,7 +100,32 @@ class BatchSchedule:
         """Return whether `now` falls within the propagation window of a batch."""
         return (self._order.seconds(now) + self.level) % self.interval < self.level + self.spreading
 
+    def may_defer_renewal(self, period: float, now: float) -> bool:
+        """Return whether a lease's update, which recurs every `period` seconds, may wait for convergence.
+
+        Where batches overlap, a group rarely converges between two renewals. Deferring them all would use up
+        the lease, and deferring none would starve the group, so all nodes defer the same few.
+        """
+        return (
+            not self._is_overlapping or self._order.seconds(now) % (RENEWALS_PER_DEFERRAL * period) < period
+        )
+
     def root(self, now: float) -> int:
         """Return the digest that selects the tree root for the current batch."""
-        number = floor((self._order.seconds(now) + 2 * self.level) / self.interval)
-        return int.from_bytes(blake2b(number.to_bytes(8, "big"), digest_size=8).digest(), "big")
+        return _digest(self._number(now))
+
+    def recent_roots(self, levels: int, now: float) -> list[int]:
+        """Return the digests of all batches that may be in flight, or none if batches do not overlap."""
+        if not self._is_overlapping:
+            return []
+        number, transit = self._number(now), levels * self._config.settle_retry / self.interval
+        oldest = number - min(number, floor(TRANSIT_ALLOWANCE * transit), MAX_EARLIER_BATCHES)
+        return [_digest(recent) for recent in range(oldest, number + 1)]
+
+    def _number(self, now: float) -> int:
+        return floor((self._order.seconds(now) + 2 * self.level) / self.interval)
+
+
+@lru_cache(maxsize=2 * MAX_EARLIER_BATCHES)
+def _digest(number: int) -> int:
+    return int.from_bytes(blake2b(number.to_bytes(8, "big"), digest_size=8).digest(), "big")

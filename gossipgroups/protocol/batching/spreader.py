@@ -3,10 +3,14 @@
 Each node sends upwards once it has its subtree's updates or times out. Updates from the parent are forwarded
 immediately, together with the local ones, and no update is echoed to its sender. Anti-entropy repairs any
 losses, because retransmitting this many updates would be too expensive.
+
+Each batch has its own tree, and datagrams do not name it. On a slow network, several batches are in flight at
+once, so a node forwards an update along each recent tree that explains who sent it.
 """
 
 from __future__ import annotations
 
+from collections import defaultdict
 from collections.abc import Collection
 from math import inf
 from typing import Protocol
@@ -14,7 +18,7 @@ from typing import Protocol
 from gossipgroups.protocol.batching.schedule import BatchSchedule
 from gossipgroups.protocol.ids import NodeId
 from gossipgroups.protocol.registers import MembershipRegister
-from gossipgroups.protocol.spanning import tree_of
+from gossipgroups.protocol.spanning import SpanningTree, tree_of
 from gossipgroups.protocol.state import State
 from gossipgroups.protocol.wire.codec import pack_registers
 from gossipgroups.protocol.wire.outbox import Outbox
@@ -31,6 +35,67 @@ class Pause(Protocol):
 
 
 class BatchSpreader:
+    """Assigns updates to the batches in flight."""
+
+    def __init__(self, state: State, schedule: BatchSchedule, pause: Pause, outbox: Outbox) -> None:
+        self._state = state
+        self._schedule = schedule
+        self._new: list[tuple[MembershipRegister, NodeId]] = []
+        """The updates since the last `send`, with their senders."""
+        self._batches: dict[int, _Batch] = defaultdict(lambda: _Batch(state, schedule, pause, outbox))
+        """The batches with unsent updates, by the digest that selects their root."""
+        self.deadline: float = inf
+        """The time of the next timeout in `send`."""
+
+    def add(self, update: MembershipRegister, sender: NodeId) -> None:
+        """Queue a local or received update for forwarding."""
+        self._new.append((update, sender))
+
+    def send(self, now: float) -> None:
+        """Send the updates that are due, and pause convergence until their batch should be complete."""
+        if not self._new and self.deadline > now:
+            return
+        live = self._state.live
+        index = live.index(self._state.me)
+        if index is None:  # this node has left
+            self._batches.clear()
+        else:
+            self._assign(index, now)
+            for root, batch in list(self._batches.items()):
+                batch.send(tree_of(live, root), index, now)
+                if batch.deadline == inf:
+                    del self._batches[root]
+        self._new = []
+        self.deadline = min((batch.deadline for batch in self._batches.values()), default=inf)
+
+    def _assign(self, index: int, now: float) -> None:
+        live, current = self._state.live, self._schedule.root(now)
+        tree = tree_of(live, current)
+        recent = self._schedule.recent_roots(tree.height(tree.root), now)
+        distinct = {root % len(live): root for root in recent}.values()
+        owners = {
+            sender: {
+                root: _owners_behind(tree_of(live, root), live.index(sender), index) for root in distinct
+            }
+            for sender in {sender for _, sender in self._new}
+        }
+        for update, sender in self._new:
+            owner = live.index(update.node_id)
+            roots = [root for root, bits in owners[sender].items() if owner is not None and bits >> owner & 1]
+            for root in roots or [current]:
+                self._batches[root].add(update, sender)
+
+
+def _owners_behind(tree: SpanningTree, sender: int | None, receiver: int) -> int:
+    """Return a bitmap of the nodes whose updates the tree carries from `sender` to `receiver`."""
+    if sender is None:
+        return 0
+    if tree.parent(receiver) == sender:
+        return ~tree.below(receiver)
+    return tree.below(sender) if tree.parent(sender) == receiver else 0
+
+
+class _Batch:
     """Buffers and forwards one node's part of a batch."""
 
     def __init__(self, state: State, schedule: BatchSchedule, pause: Pause, outbox: Outbox) -> None:
@@ -57,17 +122,11 @@ class BatchSpreader:
         """The time of the next timeout in `send`."""
         return min(self._send_up_at, self._send_down_at)
 
-    def send(self, now: float) -> None:
-        """Send the updates that are due, and pause convergence until the batch should be complete."""
+    def send(self, tree: SpanningTree, index: int, now: float) -> None:
+        """Send the updates that are due. `index` is this node's."""
         if not self._new and self.deadline > now:
             return
-        index = self._state.live.index(self._state.me)
-        if index is None:  # this node has left
-            self._new = {}
-            self._end_batch()
-            return
         ids = self._state.live.ids
-        tree = tree_of(self._state.live, self._schedule.root(now))
         above = [ids[neighbour] for neighbour in tree.next_above(index)]
         below = [ids[neighbour] for neighbour in tree.next_below(index)]
         level, levels = self._schedule.level, tree.height(tree.root)
@@ -98,10 +157,6 @@ class BatchSpreader:
                 for key, (update, sender) in self._to_send_up.items()
                 if self._send_up_at < inf and sender not in above
             }
-
-    def _end_batch(self) -> None:
-        self._to_send_up, self._to_send_down = {}, {}
-        self._send_up_at = self._send_down_at = inf
 
     def _send(self, targets: Collection[NodeId], updates: Updates) -> None:
         """Send each target the updates that did not come from it."""
