@@ -19,6 +19,7 @@ NAMES = (
     "convergence",
     "churn",
     "deployment",
+    "rollout",
     "updates",
     "detection",
     "crashes",
