@@ -14,6 +14,7 @@ SCRIPTS = {
         "sims.replay": "trace a schedule and check all invariants",
         "sims.scorecard": "compare everyday situations with releases",
         "sims.endurance": "run coordinators under faults for days",
+        "sims.leases": "check that majority leases hold on a network",
         "sims.fuzz": "feed malformed datagrams to nodes",
         "sims.fuzz.guided": "fuzz with coverage guidance",
         "sims.fuzz.corpus": "record the fuzzer's corpus",
