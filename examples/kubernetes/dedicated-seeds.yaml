@@ -83,7 +83,7 @@ metadata:
 spec:
   replicas: 3
   strategy:
-    # An old pod stops only when its replacement has joined.
+    # An old pod starts to drain only when a new one has loaded its shards.
     rollingUpdate: {maxSurge: 25%, maxUnavailable: 0}
   selector:
     matchLabels: {app: worker}
@@ -95,23 +95,28 @@ spec:
       shareProcessNamespace: true
       automountServiceAccountToken: false
       securityContext: {runAsUser: 7946, runAsGroup: 7946, fsGroup: 7946}
-      # Longer than --timeout-graceful-shutdown plus drain_timeout plus leave_timeout.
-      terminationGracePeriodSeconds: 30
+      # Longer than DRAIN_DEADLINE + a shard's cleanup + --timeout-graceful-shutdown + drain_timeout + leave_timeout.
+      terminationGracePeriodSeconds: 120
       containers:
         - name: worker
           image: registry.example/worker
-          # Without the timeout, one open request would delay the cleanup of the shards until SIGKILL.
+          # Without the timeout, one open request would keep the pod running until SIGKILL.
           command: [uvicorn, "worker:app", --host=0.0.0.0, --port=8080, --no-access-log, --timeout-graceful-shutdown=15, --workers=2]
           env:
             # join_timeout outlasts the start of the seeds and a DNS cache that holds stale addresses for 30 s.
             - name: GOSSIP_URL
               value: gossip://gossip-0.gossip:7946,gossip-1.gossip:7946/prod?join_timeout=60&keys=/etc/gossip/prod.keys
+            # Longer than a new pod needs to start and join. Use 0 in a StatefulSet, or with the Recreate strategy.
+            - {name: DRAIN_WAIT, value: "20"}
+            # Longer than DRAIN_WAIT plus the time to move the shards. Those that remain are then all cancelled.
+            - {name: DRAIN_DEADLINE, value: "90"}
           startupProbe:
             httpGet: {path: /live, port: 8080}
             periodSeconds: 2
             failureThreshold: 45
           readinessProbe:
             httpGet: {path: /ready, port: 8080}
+            periodSeconds: 2
             timeoutSeconds: 5
           livenessProbe:
             httpGet: {path: /live, port: 8080}
@@ -121,3 +126,13 @@ spec:
       volumes:
         - name: keys
           secret: {secretName: gossip-keys, defaultMode: 0440}
+---
+# Draining a machine evicts the next worker only when the previous one's replacement is ready.
+apiVersion: policy/v1
+kind: PodDisruptionBudget
+metadata:
+  name: worker
+spec:
+  maxUnavailable: 1
+  selector:
+    matchLabels: {app: worker}

@@ -19,7 +19,7 @@ metadata:
 spec:
   replicas: 3
   strategy:
-    # An old pod stops only when its replacement has joined.
+    # An old pod starts to drain only when a new one has loaded its shards.
     rollingUpdate: {maxSurge: 25%, maxUnavailable: 0}
   selector:
     matchLabels: {app: worker}
@@ -32,17 +32,21 @@ spec:
       automountServiceAccountToken: false
       # fsGroup makes the key file readable without root.
       securityContext: {runAsUser: 7946, runAsGroup: 7946, fsGroup: 7946}
-      # Longer than --timeout-graceful-shutdown plus drain_timeout plus leave_timeout.
-      terminationGracePeriodSeconds: 30
+      # Longer than DRAIN_DEADLINE + a shard's cleanup + --timeout-graceful-shutdown + drain_timeout + leave_timeout.
+      terminationGracePeriodSeconds: 120
       containers:
         - name: worker
           image: registry.example/worker
-          # Without the timeout, one open request would delay the cleanup of the shards until SIGKILL.
+          # Without the timeout, one open request would keep the pod running until SIGKILL.
           command: [uvicorn, "worker:app", --host=0.0.0.0, --port=8080, --no-access-log, --timeout-graceful-shutdown=15]
           env:
             # join_timeout outlasts a DNS cache that holds stale addresses for 30 s.
             - name: GOSSIP_URL
               value: gossip://gossip:7946/prod?bind=0.0.0.0:7946&listener_port=7946&join_timeout=45&keys=/etc/gossip/prod.keys
+            # Longer than a new pod needs to start and join. Use 0 in a StatefulSet, or with the Recreate strategy.
+            - {name: DRAIN_WAIT, value: "20"}
+            # Longer than DRAIN_WAIT plus the time to move the shards. Those that remain are then all cancelled.
+            - {name: DRAIN_DEADLINE, value: "90"}
           # Suspends the liveness probe while the program starts.
           startupProbe:
             httpGet: {path: /live, port: 8080}
@@ -50,6 +54,7 @@ spec:
             failureThreshold: 45
           readinessProbe:
             httpGet: {path: /ready, port: 8080}
+            periodSeconds: 2
             timeoutSeconds: 5
           livenessProbe:
             httpGet: {path: /live, port: 8080}
@@ -59,3 +64,13 @@ spec:
       volumes:
         - name: keys
           secret: {secretName: gossip-keys, defaultMode: 0440}
+---
+# Draining a machine evicts the next worker only when the previous one's replacement is ready.
+apiVersion: policy/v1
+kind: PodDisruptionBudget
+metadata:
+  name: worker
+spec:
+  maxUnavailable: 1
+  selector:
+    matchLabels: {app: worker}

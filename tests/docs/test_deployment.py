@@ -73,4 +73,8 @@ def test_pods_receive_sigterm_and_have_time_for_their_cleanup(name):
     (worker,) = (pod for pod in pods if "[uvicorn" in pod)
     requests = int(re.search(r"--timeout-graceful-shutdown=(\d+)", worker)[1])
     grace = int(re.search(r"terminationGracePeriodSeconds: (\d+)", worker)[1])
-    assert requests + config.drain_timeout + config.leave_timeout < grace
+    wait, deadline = (
+        int(re.search(rf'DRAIN_{time}, value: "(\d+)"', worker)[1]) for time in ("WAIT", "DEADLINE")
+    )
+    assert wait < deadline
+    assert deadline + requests + config.drain_timeout + config.leave_timeout < grace

@@ -1,4 +1,4 @@
-"""Run manifests on a real control plane, and fail on an overlap, a false leave or a failed container.
+"""Run manifests on a real control plane, and fail on any fault or missed goal of verdict.py.
 
 Needs Linux, root, iproute2 and util-linux. Everything runs in private network, mount and PID namespaces
 without a route out, so all processes, interfaces and files except the logs end with this command.
@@ -17,7 +17,7 @@ from pathlib import Path
 from tests.kubernetes import control_plane, image
 from tests.kubernetes.control_plane import CACHE_ADDRESS, CONTROL_ADDRESS, run
 from tests.kubernetes.image import EXAMPLES, ROOT
-from tests.kubernetes.scenarios import Installation
+from tests.kubernetes.scenarios import PLANNED_MOVES, SCENARIOS, Installation, ScenarioFailed
 
 PROGRAMS = (
     "etcd",
@@ -41,6 +41,12 @@ def parse_arguments():
     )
     parser.add_argument("--rollouts", type=int, default=1, help="rollouts for each manifest and name server")
     parser.add_argument("--dns", choices=NAME_SERVERS, help="use only this name server")
+    parser.add_argument(
+        "--scenario",
+        action="append",
+        choices=SCENARIOS,
+        help="play only this one after the first start; repeatable",
+    )
     return parser.parse_args()
 
 
@@ -61,13 +67,22 @@ def main():
     run("mount", "-t", "tmpfs", "-o", "mode=755", "tmpfs", "/run")  # for all state, and for `ip netns`
     image.compile_bytecode()
     control_plane.start(logs)
-    outcomes = [
-        play(manifest, dns, arguments.rollouts, logs)
+    scenarios = ["first_start"]
+    for scenario in arguments.scenario or SCENARIOS:
+        scenarios += [scenario] * (arguments.rollouts if scenario == "rollout" else 1)
+    # The installations run side by side, because they spend their time waiting for loads and drains.
+    faults = []
+    threads = [
+        threading.Thread(target=play, args=(manifest, dns, scenarios, logs, faults), daemon=True)
         for manifest in arguments.manifests or sorted(EXAMPLES.glob("*.yaml"), reverse=True)
         for dns in ([arguments.dns] if arguments.dns else NAME_SERVERS)
     ]
-    report("no overlap, false leave or failed container" if all(outcomes) else "FAILED")
-    sys.exit(not all(outcomes))
+    for thread in threads:
+        thread.start()
+    for thread in threads:
+        thread.join()
+    report("\n".join([*faults, "FAILED"]) if faults else "no fault or missed goal")
+    sys.exit(bool(faults))
 
 
 def run_in_namespaces():
@@ -83,32 +98,32 @@ def exit_on_thread_error(error):
     os._exit(1)
 
 
-def play(manifest, dns, rollouts, logs):
-    """Play the scenarios in order until one has a fault, and return whether all passed."""
+def play(manifest, dns, scenarios, logs, faults):
+    """Play the scenarios in order until one has a fault. Add that, and each missed goal, to `faults`."""
     name = f"{manifest.stem}-{dns}"
     installation = Installation(manifest, name, NAME_SERVERS[dns], logs / name)
-    faults = []
-    for scenario in ["first_start", *["rollout"] * rollouts, "scale_up", "zero_and_back", "key_rotation"]:
+    for scenario in scenarios:
         start = time.time()
         try:
             getattr(installation, scenario)()
             installation.wait_until_settled()
-        except TimeoutError as error:
-            faults.append(f"timeout: {error}")
+        except (ScenarioFailed, TimeoutError) as error:
+            faults.append(f"{name} {scenario}: {error}")
+            report(f"{name} {scenario}: failed")
+            break
         history, end = installation.history(), time.time()
-        idle = history.longest_idle(start, end)
-        report(f"{name} {scenario}: {end - start:.0f} s, longest idle shard {idle:.1f} s")
-        if faults or history.faults():
+        cost = history.cost(start, end)
+        report(f"{name} {scenario}: {end - start:.0f} s, {cost}")
+        if scenario in PLANNED_MOVES:
+            faults.extend(f"{name} {scenario}: {goal}" for goal in cost.missed_goals())
+        if history.faults():
             break
     installation.scale_to_zero()
-    faults += installation.history().faults()
-    for fault in faults:
-        report(f"{name}: {fault}")
-    return not faults
+    faults.extend(f"{name}: {fault}" for fault in installation.history().faults())
 
 
 def report(line):
-    print(line, flush=True)
+    print(f"{line}\n", end="", flush=True)  # one write, so that the threads' lines do not mix
 
 
 main()

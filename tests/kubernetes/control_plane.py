@@ -25,7 +25,7 @@ NODE = "node"
 _SERVER = f"https://{CONTROL_ADDRESS}:6443"
 _TOKEN = secrets.token_hex()
 _CERTIFICATE = STATE / "certificates/apiserver.crt"
-_CONTROLLERS = "deployment,replicaset,statefulset,endpointslice,serviceaccount,garbagecollector"
+_CONTROLLERS = "deployment,replicaset,statefulset,disruption,endpointslice,serviceaccount,garbagecollector"
 _ZONES = """
 cluster.local {{
     bind {address}
@@ -91,6 +91,18 @@ def exists(path):
 
 def list_workloads(namespace, kind):
     return api().get(f"{_SERVER}/apis/apps/v1/namespaces/{namespace}/{kind}").json()["items"]
+
+
+def evict(namespace, pod):
+    """Request an eviction as `kubectl drain` does, and return whether the disruption budget allowed it."""
+    eviction = {"apiVersion": "policy/v1", "kind": "Eviction", "metadata": {"name": pod}}
+    try:
+        api().post(f"/namespaces/{namespace}/pods/{pod}/eviction", json=eviction)
+    except httpx.HTTPStatusError as error:
+        if error.response.status_code != httpx.codes.TOO_MANY_REQUESTS:
+            raise
+        return False
+    return True
 
 
 def start(logs):

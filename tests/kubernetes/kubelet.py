@@ -9,7 +9,7 @@ import time
 from contextlib import suppress
 
 from tests.kubernetes.control_plane import NODE, api
-from tests.kubernetes.probes import Probes
+from tests.kubernetes.probes import Probe, Probes
 from tests.kubernetes.sandbox import Sandbox
 from tests.kubernetes.verdict import PodRecord
 
@@ -21,7 +21,7 @@ class Pod(threading.Thread):
     """The life of one pod. A container that fails is not restarted, because that already fails the test."""
 
     def __init__(self, pod, name_server, logs):
-        super().__init__(daemon=True)
+        super().__init__(name=pod["metadata"]["name"], daemon=True)
         self._metadata, self._spec = pod["metadata"], pod["spec"]
         self._path = "/namespaces/{namespace}/pods/{name}".format(**self._metadata)
         self._sandbox = Sandbox(pod, name_server)
@@ -29,6 +29,7 @@ class Pod(threading.Thread):
         self.record = PodRecord(logs / f"{self._metadata['name']}.{self._sandbox.id}.log")
         self.record.log.touch()
         self.deleted = threading.Event()
+        self.has_been_ready = False
 
     def run(self):
         self._sandbox.start(self.record.log)
@@ -52,6 +53,7 @@ class Pod(threading.Thread):
                 return "failed its startup or liveness probe"
             if probes.is_ready != reported:
                 reported = probes.is_ready
+                self.has_been_ready |= reported
                 self._report(is_ready=reported)
             if time.monotonic() > sync_at:
                 sync_at = time.monotonic() + random.uniform(*SECRET_SYNC_SECONDS)
@@ -70,8 +72,10 @@ class Pod(threading.Thread):
         api().patch(f"{self._path}/status", json={"status": status}, headers=headers)
 
     def _terminate(self):
+        """Send SIGTERM, and SIGKILL at the end of the grace period."""
         self.record.stopping_at = time.time()
         self._sandbox.send_signal(signal.SIGTERM)
+        threading.Thread(target=self._watch_server, daemon=True).start()
         with suppress(subprocess.TimeoutExpired):
             self._sandbox.process.wait(self._spec["terminationGracePeriodSeconds"])
         self._sandbox.send_signal(signal.SIGKILL)
@@ -79,6 +83,12 @@ class Pod(threading.Thread):
         self.record.ended_at = time.time()
         if status not in (0, 128 + signal.SIGTERM) and not self.record.failure:
             self.record.failure = f"stopped with status {status}"
+
+    def _watch_server(self):
+        probe = Probe(self._spec["containers"][0]["readinessProbe"], self.address)
+        while probe.is_answered():
+            time.sleep(0.5)
+        self.record.silent_at = time.time()
 
 
 class Kubelet(threading.Thread):

@@ -33,6 +33,14 @@ class Probe:
         else:
             self._failures, self.result = 0, True
 
+    def is_answered(self):
+        """Return whether the server responds now, with any status."""
+        try:
+            _client.get(self._url, timeout=self._spec["timeoutSeconds"])
+        except httpx.HTTPError:
+            return False
+        return True
+
 
 class Probes:
     """The three probes of a container. A missing one counts as successful."""

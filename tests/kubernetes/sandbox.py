@@ -91,6 +91,7 @@ class Sandbox:
                 stdin=subprocess.DEVNULL,
                 stdout=output,
                 stderr=output,
+                start_new_session=True,  # like a container, it then has its own share of the CPU
             )
 
     def _value_of(self, variable):

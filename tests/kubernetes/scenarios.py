@@ -13,6 +13,26 @@ from tests.kubernetes.verdict import History
 WORKLOADS = "deployments,statefulsets"
 OBSERVATION_SECONDS = 5
 """How long a result must last. It exceeds the time in which a silent member is declared dead."""
+STALL_SECONDS = 40
+"""How long a bad revision is watched from its first load. It exceeds the worker's LOAD_TIMEOUT."""
+
+SCENARIOS = (
+    "rollout",
+    "eviction",
+    "load_raises",
+    "load_hangs",
+    "blocked_drain",
+    "scale_up",
+    "zero_and_back",
+    "key_rotation",
+)
+"""The methods of `Installation` that can follow `first_start`."""
+PLANNED_MOVES = {"rollout", "eviction", "scale_up"}
+"""The scenarios that must meet the goals for starts per shard and for shards down at once."""
+
+
+class ScenarioFailed(Exception):
+    """Kubernetes did something that the manifest should have prevented."""
 
 
 def gossipgroups(*arguments):
@@ -41,6 +61,31 @@ class Installation:
     def rollout(self):
         """Replace the seeds and the workers together, as a new image does."""
         self._kubectl("rollout", "restart", WORKLOADS)
+
+    def eviction(self):
+        """Try to evict all workers at once, as the drain of their machine does."""
+        evicted = [pod.name for pod in self._workers() if control_plane.evict(self._namespace, pod.name)]
+        if len(evicted) != 1:
+            raise ScenarioFailed(f"the disruption budget must allow one eviction, but allowed {evicted}")
+
+    def load_raises(self):
+        self._expect_stalled_rollout("LOAD_SECONDS=corrupt")
+        self._roll_back()
+
+    def load_hangs(self):
+        self._expect_stalled_rollout("LOAD_SECONDS=inf")
+        self._roll_back()
+
+    def blocked_drain(self):
+        """Delete a pod while hung loads use up `max_moves`, so that only its deadline can end the drain.
+
+        The loads time out just after it. Until then, the pod's replacement cannot get its full share.
+        """
+        pod = self._workers()[0]
+        self._deploy("LOAD_SECONDS=inf", "LOAD_TIMEOUT=100")
+        self._kubectl("delete", "pod", pod.name, "--wait=false")
+        wait_until(lambda: not pod.is_alive(), f"{pod.name} to end")
+        self._roll_back()
 
     def scale_up(self):
         self._kubectl("scale", "deployment/worker", "--replicas=5")
@@ -100,6 +145,27 @@ class Installation:
 
     def _running_pods(self):
         return [pod for pod in self._kubelet.pods if pod.is_alive()]
+
+    def _workers(self):
+        return [pod for pod in self._running_pods() if pod.name.startswith("worker-")]
+
+    def _deploy(self, *variables):
+        """Start the rollout of a revision with these environment variables, and wait for its first load."""
+        start = time.time()
+        self._kubectl("set", "env", "deployment/worker", *variables)
+        wait_until(lambda: self.history().count_starts(start), f"a pod with {variables} to start a shard")
+
+    def _expect_stalled_rollout(self, variable):
+        old = self._workers()
+        self._deploy(variable)
+        time.sleep(STALL_SECONDS)
+        ready = [pod.name for pod in self._workers() if pod not in old and pod.has_been_ready]
+        deleted = [pod.name for pod in old if pod.deleted.is_set()]
+        if ready or deleted:
+            raise ScenarioFailed(f"the rollout of {variable} continued: ready {ready}, deleted {deleted}")
+
+    def _roll_back(self):
+        self._kubectl("rollout", "undo", "deployment/worker")
 
     def _kubectl(self, *arguments, stdin=None):
         return control_plane.kubectl("--namespace", self._namespace, *arguments, stdin=stdin)

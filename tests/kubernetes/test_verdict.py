@@ -2,7 +2,7 @@
 
 import pytest
 
-from tests.kubernetes.verdict import SHARDS, History, PodRecord
+from tests.kubernetes.verdict import SHARDS, Cost, History, PodRecord
 
 
 @pytest.fixture
@@ -43,11 +43,39 @@ def test_failed_start_counts_even_if_the_container_survives(pod):
     ]
 
 
-def test_shards_of_a_killed_pod_are_idle_until_they_start_elsewhere(pod):
-    killed = pod("killed", [(0, f"started shard {shard}") for shard in range(SHARDS)], ended_at=2)
-    successor = pod("successor", [(9, f"started shard {shard}") for shard in range(SHARDS)])
-    assert not History([killed]).is_balanced(processes=1)
-    history = History([killed, successor])
+def log_shards(shards, **times):
+    return [(at, f"{event} shard {shard}") for event, at in times.items() for shard in shards]
+
+
+def test_kill_during_a_cleanup_is_a_fault(pod):
+    killed = pod("killed", log_shards([3], started=0, loaded=1, stopping=5), ended_at=6)
+    assert History([killed]).faults() == ["missed cleanup: killed ended with shards [3]"]
+
+
+def test_server_must_outlast_the_shards(pod):
+    messages = log_shards([3], started=0, stopped=4) + log_shards([7], started=0, stopped=6)
+    history = History([pod("old", messages, silent_at=5)])
+    assert history.faults() == ["early server stop: old did not answer while it ran shards [7]"]
+
+
+def test_shards_of_a_killed_pod_are_down_until_they_have_loaded_elsewhere(pod):
+    killed = pod("killed", log_shards(range(SHARDS), started=0, loaded=1), stopping_at=2, ended_at=3)
+    loading = pod("loading", log_shards(range(SHARDS), started=5))
+    assert not History([killed, loading]).is_balanced(processes=1)
+    history = History([killed, pod("successor", log_shards(range(SHARDS), started=5, loaded=9))])
     assert history.is_balanced(processes=1)
     assert not history.is_balanced(processes=2)
-    assert history.longest_idle(since=1, until=20) == 7
+    assert history.cost(since=2, now=20) == Cost(1, peak_down=SHARDS, longest_down=6, longest_stop=1)
+
+
+def test_shard_is_down_during_its_cleanup(pod):
+    stops = log_shards([0], stopping=3, stopped=4) + log_shards([1], stopping=6, stopped=8)
+    old = pod("old", log_shards(range(SHARDS), started=0, loaded=1) + stops)
+    new = pod("new", log_shards([0], started=4, loaded=7) + log_shards([1], started=8, loaded=11))
+    cost = History([old, new]).cost(since=2, now=20)
+    assert cost == Cost(2 / SHARDS, peak_down=2, longest_down=5, longest_stop=0)
+
+
+@pytest.mark.parametrize(("starts", "down", "missed"), [(17, 3, 0), (18, 3, 1), (17, 4, 1)])
+def test_goals_allow_one_extra_start_and_one_extra_move(starts, down, missed):
+    assert len(list(Cost(starts / SHARDS, down, 0, 0).missed_goals())) == missed

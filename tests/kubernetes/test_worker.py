@@ -1,25 +1,75 @@
-"""The example worker still runs, and logs what the harness reads. This test needs no control plane."""
+"""The example worker drains, and logs what the harness reads. These tests need no control plane."""
 
+import os
+import re
+import socket
 import subprocess
 import sys
+from contextlib import contextmanager
 
+import httpx
 import pytest
 
 from tests.kubernetes.verdict import SHARDS, History, PodRecord
 from tests.support.waiting import LIMIT, wait_until
 
+pytestmark = pytest.mark.long
 
-@pytest.mark.long
-def test_worker_runs_every_shard_and_cleans_up_on_sigterm(tmp_path, pytestconfig):
-    pod = PodRecord(tmp_path / "worker.log")
-    command = [sys.executable, "-m", "uvicorn", "examples.kubernetes.worker:app", "--port=0"]
-    with (
-        pod.log.open("w") as log,
-        subprocess.Popen(command, cwd=pytestconfig.rootpath, stderr=log) as worker,
-    ):
-        try:
-            wait_until(lambda: History([pod]).is_balanced(processes=1), pod.log.read_text)
-        finally:
+
+@pytest.fixture
+def log(tmp_path):
+    return tmp_path / "worker.log"
+
+
+@pytest.fixture
+def run_worker(log, pytestconfig):
+    @contextmanager
+    def run(**variables):
+        """Yield the process, and a function that returns the HTTP status of a path."""
+        command = [sys.executable, "-m", "uvicorn", "examples.kubernetes.worker:app", "--port=0"]
+        with (
+            log.open("w") as output,
+            subprocess.Popen(
+                command, cwd=pytestconfig.rootpath, env=os.environ | variables, stderr=output
+            ) as worker,
+            httpx.Client(timeout=LIMIT, trust_env=False) as client,
+        ):
+            try:
+                wait_until(lambda: "Uvicorn running" in log.read_text(), log.read_text)
+                url = re.search(r"http://\S+", log.read_text())[0]
+                yield worker, lambda path: client.get(url + path).status_code
+            finally:
+                worker.kill()
+
+    return run
+
+
+def test_worker_stops_its_server_only_after_the_drain(run_worker, log):
+    with run_worker(LOAD_SECONDS="0", DRAIN_WAIT="3600", DRAIN_DEADLINE="0.5") as (worker, status):
+        wait_until(lambda: status("/ready") == 200, log.read_text)
+        assert History([PodRecord(log)]).is_balanced(processes=1)
+        worker.terminate()
+        worker.wait(LIMIT)
+    while_serving, _ = log.read_text().split("Shutting down")
+    assert while_serving.count("stopped shard") == SHARDS
+
+
+def test_worker_is_not_ready_while_it_loads(run_worker, log):
+    with run_worker(LOAD_SECONDS="inf") as (_, status):
+        wait_until(lambda: log.read_text().count("started shard") == SHARDS, log.read_text)
+        assert (status("/live"), status("/ready")) == (200, 503)
+
+
+def test_load_that_hangs_is_ended(run_worker, log):
+    with run_worker(LOAD_SECONDS="inf", LOAD_TIMEOUT="0.1"):
+        wait_until(lambda: "raised TimeoutError" in log.read_text(), log.read_text)
+
+
+def test_worker_without_a_seed_is_live_and_stops_without_a_drain(run_worker):
+    with socket.socket(type=socket.SOCK_DGRAM) as silent:
+        silent.bind(("127.0.0.1", 0))
+        url = f"gossip://127.0.0.1:{silent.getsockname()[1]}/example?bind=127.0.0.1:0"
+        with run_worker(GOSSIP_URL=url, DRAIN_WAIT="3600", DRAIN_DEADLINE="3600") as (worker, status):
+            assert (status("/live"), status("/ready")) == (200, 503)
             worker.terminate()
             worker.wait(LIMIT)
-    assert pod.log.read_text().count("stopped shard") == SHARDS

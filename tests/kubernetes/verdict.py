@@ -5,9 +5,13 @@ import re
 from collections import Counter
 from dataclasses import dataclass
 from datetime import UTC, datetime
+from itertools import pairwise
 from pathlib import Path
 
 SHARDS = 16
+MAX_MOVES = 2
+MAX_STARTS_PER_SHARD = 1.1
+MAX_DOWN = 1.5 * MAX_MOVES
 
 _WORKER_LINE = re.compile(r"^(\S+ \S+) (\d+) worker INFO (\w+ \w+) (\S+).*\n", re.MULTILINE)
 _PROCESS_FAILURE = re.compile(
@@ -22,6 +26,8 @@ class PodRecord:
 
     log: Path
     stopping_at: float = math.inf
+    silent_at: float = math.inf
+    """When its HTTP server first failed to answer after SIGTERM."""
     ended_at: float = math.inf
     failure: str | None = None
 
@@ -32,12 +38,41 @@ class PodRecord:
 
 @dataclass
 class Run:
-    """One run of a shard, including its cleanup."""
+    """One run of a shard, including its load and its cleanup."""
 
     shard: int
     process: tuple[str, str]
     start: float
     end: float
+    loaded_at: float = math.inf
+    stopping_at: float = math.inf
+    has_cleaned_up: bool = False
+
+    def serves(self, at):
+        return self.loaded_at <= at < min(self.stopping_at, self.end)
+
+
+@dataclass
+class Cost:
+    """What a period cost the shards. A shard is down from its cancellation until it has loaded again."""
+
+    starts_per_shard: float
+    peak_down: int
+    longest_down: float
+    longest_stop: float
+    """Seconds from SIGTERM to a pod's exit."""
+
+    def __str__(self):
+        return (
+            f"{self.starts_per_shard:.2f} starts per shard, {self.peak_down} down at once, "
+            f"longest downtime {self.longest_down:.1f} s, longest stop {self.longest_stop:.0f} s"
+        )
+
+    def missed_goals(self):
+        if self.starts_per_shard > MAX_STARTS_PER_SHARD:
+            yield f"more than {MAX_STARTS_PER_SHARD} starts per shard"
+        if self.peak_down > MAX_DOWN:
+            yield f"more than {MAX_DOWN:g} shards down at once"
 
 
 class History:
@@ -63,27 +98,38 @@ class History:
                 case "started shard":
                     latest_runs[pid, subject] = Run(int(subject), (pod.log.stem, pid), at, pod.ended_at)
                     self._runs.append(latest_runs[pid, subject])
+                case "loaded shard":
+                    latest_runs[pid, subject].loaded_at = at
+                case "stopping shard":
+                    latest_runs[pid, subject].stopping_at = at
                 case "stopped shard":
                     latest_runs[pid, subject].end = at
+                    latest_runs[pid, subject].has_cleaned_up = True
 
     def is_balanced(self, processes):
-        """Return whether every shard runs once, and that many processes have even shares."""
-        running = [run for run in self._runs if run.end == math.inf]
+        """Return whether every shard is loaded once, and that many processes have even shares."""
+        running = [run for run in self._runs if run.loaded_at < min(run.stopping_at, run.end) == math.inf]
         shares = Counter(run.process for run in running).values()
         is_complete = sorted(run.shard for run in running) == list(range(SHARDS))
         return is_complete and len(shares) == processes and max(shares) - min(shares) <= 1
 
-    def longest_idle(self, since, until):
-        """Return the longest time in this period for which some shard had no run."""
-        idle_since, longest = [since] * SHARDS, 0
-        for run in sorted(self._runs, key=lambda run: run.start):
-            longest = max(longest, run.start - idle_since[run.shard])
-            idle_since[run.shard] = max(idle_since[run.shard], run.end)
-        return max(longest, until - min(idle_since))
+    def count_starts(self, since):
+        return sum(run.start >= since for run in self._runs)
+
+    def cost(self, since, now):
+        changes = {at for run in self._runs for at in (run.loaded_at, run.stopping_at, run.end)}
+        down_since, peak, longest = {}, 0, 0
+        for start, end in pairwise([since, *sorted(at for at in changes if since < at < now), now]):
+            down = set(range(SHARDS)) - {run.shard for run in self._runs if run.serves(start)}
+            down_since = {shard: down_since.get(shard, start) for shard in down}
+            peak = max(peak, len(down))
+            longest = max(longest, end - min(down_since.values(), default=end))
+        stops = [pod.ended_at - pod.stopping_at for pod in self._pods if since <= pod.ended_at <= now]
+        return Cost(self.count_starts(since) / SHARDS, peak, longest, max(stops, default=0))
 
     def faults(self):
-        """Describe every overlap, false leave and failed container."""
-        return [*self._overlaps(), *self._false_leaves(), *self._failures()]
+        """Describe every overlap, missed cleanup, early server stop, false leave and failed container."""
+        return [*self._overlaps(), *self._bad_stops(), *self._false_leaves(), *self._failures()]
 
     def _overlaps(self):
         last_to_end = {}
@@ -93,6 +139,14 @@ class History:
                 yield f"overlap: {run.process[0]} started shard {run.shard} while {earlier.process[0]} ran it"
             if run.end > earlier.end:
                 last_to_end[run.shard] = run
+
+    def _bad_stops(self):
+        for pod in self._pods:
+            ended = [run for run in self._runs if run.process[0] == pod.log.stem and run.end < math.inf]
+            if shards := [run.shard for run in ended if not run.has_cleaned_up]:
+                yield f"missed cleanup: {pod.log.stem} ended with shards {shards}"
+            elif shards := [run.shard for run in ended if run.end > pod.silent_at]:
+                yield f"early server stop: {pod.log.stem} did not answer while it ran shards {shards}"
 
     def _false_leaves(self):
         for at, member, observer in self._leaves:
