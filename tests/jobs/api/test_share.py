@@ -149,6 +149,16 @@ async def test_request_names_the_last_owners_cleanup(pods, autojump_clock):
         await pod.coordinator.ask_owner("g", "get", shard=0, timeout=1)
 
 
+async def test_hung_loads_do_not_keep_a_healthy_member_unready(pods, autojump_clock):
+    await pods.start_ready(1, max_moves=1)
+    healthy = await pods.start(max_moves=1)
+    await until(lambda: pods.serving(healthy) == [1])
+    broken = await pods.start(max_moves=1, load=inf, weight=2)
+    await until(lambda: healthy.share.is_ready)
+    assert pods.serving(healthy) < [3]
+    assert not broken.share.is_ready
+
+
 async def test_deadline_ends_a_drain_that_hung_loads_block(pods, autojump_clock, caplog):
     old, other = await pods.start_ready(2, max_moves=1, cleanup=1)
     other.load, began = inf, now()
