@@ -42,7 +42,7 @@ async def load(shard: int) -> dict[str, str]:
 async def consume(shard: int) -> None:
     logger.info("started shard %d", shard)
     try:
-        # A load that hangs keeps its shard down and uses up a move, which can block even a rollback.
+        # A load that hangs keeps its shard down and uses up a move, which can delay even a rollback.
         async with asyncio.timeout(LOAD_TIMEOUT):
             state = await load(shard)
         share_state(state)  # the shard counts as loading until this call

@@ -69,10 +69,14 @@ async def test_earlier_drain_goes_first(pods, autojump_clock, order):
     assert pods.serving(second) == [4]
 
 
-async def test_drain_that_waits_holds_up_no_other(pods, autojump_clock):
+@pytest.mark.parametrize("was_replaced", [False, True])
+async def test_drain_that_waits_holds_up_no_other(pods, autojump_clock, was_replaced):
     patient, urgent, _ = await pods.start_ready(3, max_moves=2)
     patient.share.drain(wait=100)
     await trio.sleep(1)
+    if was_replaced:
+        await pods.start(max_moves=2)
+        await until(lambda: pods.serving(patient) == [2])
     urgent.share.drain()
     await until(lambda: urgent.exited < inf, limit=10)
 
