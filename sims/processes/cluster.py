@@ -29,10 +29,14 @@ class WorkerFailed(Exception):
     """A worker returned an error, exited or timed out."""
 
 
-async def spawn(module: str, arguments: Sequence[str], prefix: Sequence[str] = ()) -> trio.Process:
+async def spawn(
+    module: str, arguments: Sequence[str], prefix: Sequence[str] = (), stderr: int | None = None
+) -> trio.Process:
     """Run a module of this checkout with pipes for its input and output, behind a command prefix."""
     command = [*prefix, sys.executable, "-m", module, *arguments]
-    return await trio.lowlevel.open_process(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, cwd=ROOT)
+    return await trio.lowlevel.open_process(
+        command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=stderr, cwd=ROOT
+    )
 
 
 async def read_messages(process: trio.Process, handle: Callable[[dict[str, Any]], None]) -> None:

@@ -15,10 +15,12 @@ import subprocess
 import sys
 from collections.abc import AsyncIterator, Sequence
 from contextlib import asynccontextmanager
+from itertools import count
 
 import trio
 
 PORT = 7946
+_network_numbers = count()
 
 
 def unavailable_reason() -> str | None:
@@ -35,10 +37,16 @@ def unavailable_reason() -> str | None:
     )
 
 
+def address_of(node: int) -> str:
+    """Return the IP address of the node with this index."""
+    return f"10.77.0.{node + 1}"
+
+
 class Network:
     """Nodes on two bridges that are connected by a veth pair."""
 
     def __init__(self, name: str, sides: Sequence[int]) -> None:
+        self._name = name
         self._hub = f"{name}-hub"
         self._sides = [side for side, size in enumerate(sides) for _ in range(size)]
         self._nodes = [f"{name}-{index}" for index in range(len(self._sides))]
@@ -61,26 +69,41 @@ class Network:
     @property
     def endpoints(self) -> list[str]:
         """The address of each node."""
-        return [f"10.77.0.{index + 1}:{PORT}" for index in range(len(self._nodes))]
+        return [f"{address_of(index)}:{PORT}" for index in range(len(self._nodes))]
 
     async def create(self) -> None:
         """Create the namespaces, bridges and links."""
         hub = ["-n", self._hub]
-        for name in (self._hub, *self._nodes):
-            await _ip("netns", "add", name)
+        await _ip("netns", "add", self._hub)
         for side in (0, 1):
             await _ip(*hub, "link", "add", f"bridge{side}", "type", "bridge")
             await _ip(*hub, "link", "set", f"bridge{side}", "up")
         await _ip(*hub, "link", "add", "cable0", "type", "veth", "peer", "name", "cable1")
         for side in (0, 1):
             await _ip(*hub, "link", "set", f"cable{side}", "master", f"bridge{side}", "up")
-        for index, (node, side) in enumerate(zip(self._nodes, self._sides, strict=True)):
-            port = f"port{index}"
-            await _ip(*hub, "link", "add", port, "type", "veth", "peer", "name", "eth0", "netns", node)
-            await _ip(*hub, "link", "set", port, "master", f"bridge{side}", "up")
-            await _ip("-n", node, "address", "add", f"10.77.0.{index + 1}/24", "dev", "eth0")
-            await _ip("-n", node, "link", "set", "eth0", "up")
-            await _ip("-n", node, "link", "set", "lo", "up")
+        for node in range(len(self._nodes)):
+            await self._connect(node)
+
+    async def add_node(self) -> int:
+        """Add a node to the first side, and return its index."""
+        node = len(self._nodes)
+        self._sides.append(0)
+        self._nodes.append(f"{self._name}-{node}")
+        await self._connect(node)
+        return node
+
+    async def _connect(self, node: int) -> None:
+        hub, name, port = ["-n", self._hub], self._nodes[node], f"port{node}"
+        await _ip("netns", "add", name)
+        await _ip(*hub, "link", "add", port, "type", "veth", "peer", "name", "eth0", "netns", name)
+        await _ip(*hub, "link", "set", port, "master", f"bridge{self._sides[node]}", "up")
+        await _ip("-n", name, "address", "add", f"{address_of(node)}/24", "dev", "eth0")
+        await _ip("-n", name, "link", "set", "eth0", "up")
+        await _ip("-n", name, "link", "set", "lo", "up")
+
+    async def run(self, node: int, *command: str) -> None:
+        """Run a command in a node's namespace."""
+        await trio.run_process([*self.prefixes[node], *command])
 
     async def cut(self) -> None:
         """Take down the link between the bridges."""
@@ -114,7 +137,7 @@ class Network:
 @asynccontextmanager
 async def open_network(sides: Sequence[int]) -> AsyncIterator[Network]:
     """Create a network with the given number of nodes on each of two sides."""
-    network = Network(f"gg{os.getpid()}", sides)
+    network = Network(f"gg{os.getpid()}-{next(_network_numbers)}", sides)
     try:
         await network.create()
         yield network
