@@ -42,6 +42,9 @@ SCRIPTS = {
         "sims.experiments.tuning": "the effect of each setting",
         "sims.experiments.plan": "the accuracy of `gossipgroups plan`",
     },
+    "Tests of real processes": {
+        "sims.nemesis": "check the guarantees under random faults",
+    },
     "Benchmarks, which measure this machine": {
         "sims.run.real": "compare a scenario with real processes",
         "sims.run.speedup": "compare a scenario's CPU time with sims.replay",

@@ -442,6 +442,7 @@ def test_every_script_is_listed() -> None:
     subprocesses = {
         "sims.processes.worker",
         "sims.loopback.flooder",
+        "sims.nemesis.worker",
         "sims.partitioner.worker",
         "sims.peers.worker",
     }

@@ -1,0 +1,108 @@
+"""What the nemesis, the workers and the checker agree on."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import dataclass, field
+from random import Random
+from typing import Any
+
+WORK, CHURN, TEMPORARY = GROUPS = "work", "churn", "temporary"
+"""Jobs run in WORK. Members of CHURN change only themselves. TEMPORARY is also deleted, and has evictions."""
+
+Part = int | str
+"""A shard or a named key."""
+PLAIN, MAJORITY, KEYED = "plain", "majority", "keyed"
+SHARDS = {PLAIN: 8, MAJORITY: 2, KEYED: 4}
+KEYS = [f"k{number}" for number in range(6)]
+PARTS: dict[str, Sequence[Part]] = {job: KEYS if job == KEYED else range(SHARDS[job]) for job in SHARDS}
+MAX_CLEANUP = 0.3
+"""Seconds that a job's cleanup takes at most."""
+
+APIS = "trio", "asyncio", "threads"
+GRACEFUL_FAULTS = "terminate", "drain", "surge"
+OLD_RELEASE = "3148efe"
+"""0.5.0, which half of the workers of a mixed history run."""
+
+CALM_FILE = "calm"
+"""Once this file exists in a history's folder, the workers stop changing their memberships."""
+
+
+@dataclass(frozen=True)
+class Settings:
+    """The settings of one history. All times are in seconds."""
+
+    seed: int = 0
+    workers: int = 3
+    faults: Sequence[str] = ()
+    is_mixed: bool = False
+    is_graceful: bool = False
+    """Whether workers restart one at a time and no handler raises, so that nothing deserves a warning."""
+    storm: float = 42
+    """For how long new faults begin."""
+    fault_gap: float = 3
+    """The mean time between faults."""
+    fault_lengths: Sequence[float] = (0.3, 1, 1.7, 2.5, 4, 7, 11, 16)
+    settle_timeout: float = 150
+    """This exceeds the longest probation, and two backoffs of a job whose token the store has rejected."""
+    seed_nodes: int = 3
+    """The number of workers that have a fixed port."""
+    is_encrypted: bool = True
+    """Without keys, every start logs a warning."""
+    config: dict[str, Any] = field(default_factory=dict)
+    """Changes to `Config.lan()`."""
+    lease: float = 3
+    cleanup: float = 2
+    """Like `lease`, an argument of `Majority`."""
+    max_moves: int | None = None
+    max_load: float = 0
+    """The longest time that a shard normally takes to load."""
+    pace: float = 0.5
+    """The typical time between a worker's changes to one group, and between its requests to one job."""
+
+    @property
+    def max_callers(self) -> int:
+        """The most workers that can run at once."""
+        return self.workers + ("surge" in self.faults)
+
+
+def draw_settings(seed: int, faults: Sequence[str], *, is_mixed: bool, is_graceful: bool) -> Settings:
+    """Draw settings with a subset of `faults`, because some bugs need one fault many times in a row."""
+    random = Random(seed)
+    workers = 2 * len(APIS) if is_mixed else random.randint(5, 7)
+    subset = random.sample(faults, random.choice([3, 5, 8, len(faults)]))
+    lease, cleanup = random.choice([(6, 4), (3, 2), (3, 2)])
+    return Settings(
+        seed=seed,
+        workers=workers,
+        faults=GRACEFUL_FAULTS if is_graceful else subset,
+        is_mixed=is_mixed,
+        is_graceful=is_graceful,
+        fault_gap=random.choice([2, 3, 5]),
+        seed_nodes=random.choice([3, workers]),
+        is_encrypted=random.random() < 0.4 or is_graceful,
+        config=random.choice([{}, {}, {"busy_timeout": 4}, {"connections": 0}]),
+        lease=lease,
+        cleanup=cleanup,
+        max_moves=random.choice([None, 1, 3]),
+        max_load=random.choice([0, 0.3, 1.5]),
+        pace=random.choice([0.5, 1, 2]),
+    )
+
+
+@dataclass(frozen=True)
+class Role:
+    """The settings of one worker process."""
+
+    id: str
+    name: str
+    """Its member id, which it may share with earlier processes."""
+    api: str
+    is_old: bool
+    library: str
+    """The folder from which it must import gossipgroups."""
+    bind: str
+    seeds: Sequence[str]
+    keys: str | None
+    slow_file: str
+    """While this file exists, its loads do not end."""

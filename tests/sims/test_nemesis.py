@@ -1,0 +1,297 @@
+"""The history checker, on scripted histories and one real one. `sims.nemesis plant` tests it on real bugs."""
+
+import json
+import os
+import subprocess
+import sys
+from dataclasses import asdict, replace
+from operator import attrgetter
+from pathlib import Path
+
+import pytest
+import trio
+from click.testing import CliRunner
+
+from sims.nemesis.__main__ import main
+from sims.nemesis.bugs import BUGS, OutdatedBug
+from sims.nemesis.checks import CHECKS
+from sims.nemesis.checks.membership import DELETED, JOINED, LEFT
+from sims.nemesis.cluster import Libraries, missing_requirement
+from sims.nemesis.faults import FAULTS
+from sims.nemesis.history import History
+from sims.nemesis.journal import NEMESIS, Line
+from sims.nemesis.recording import record
+from sims.nemesis.settings import CHURN, MAJORITY, PARTS, PLAIN, TEMPORARY, WORK, Settings
+from sims.nemesis.summary import Summary
+from sims.nemesis.verdict import Outcome, Verdict
+from sims.processes.cluster import ROOT
+
+END = 60
+
+
+class Script:
+    """A history that holds. "a" joins at 1 s and runs every part from 30 s, and "c" stops at 25 s."""
+
+    def __init__(self):
+        self.lines = []
+        self.add(0, NEMESIS, "settings", settings=asdict(Settings()))
+        for name in "abc":
+            self.add(0, NEMESIS, "start", process=name, name=name, api="threads", is_old=False)
+            self.add(0, name, "started", node=name)
+            self.add(0, name, "view", members={}, joined=[], left=[], converged=True)
+            self.event(2, name, JOINED, ["a", 1], kind="callback")
+            for time in range(2, 25 if name == "c" else END):
+                runners = {job: dict.fromkeys(map(str, PARTS[job]), "a") for job in PARTS}
+                state = {"groups": {WORK: {"a": ["a", 1]}}, "alive": list("abc"), "ready": list(PARTS)}
+                self.add(time, name, "read", began=time, runners=runners, **state)
+        self.operate(1, "a", 1, "join", False)
+        self.add(25, NEMESIS, "SIGTERM", process="c")
+        self.add(26, NEMESIS, "exit", process="c", status=0)
+        self.add(40, NEMESIS, "calm")
+        for job, parts in PARTS.items():
+            runs = [self.run(30, None, "a", job, part) for part in parts]
+            for name in "ab":
+                self.route(50, name, runs[0])
+        self.add(END, NEMESIS, "end")
+
+    def add(self, time, author, kind, **fields):
+        self.lines.append(Line(time=time, author=author, kind=kind, **fields))
+        return self.lines[-1]
+
+    def edit(self, at, author, kind, **fields):
+        """Change the first matching line."""
+        line = next(line for line in self.lines if (line.time, line.author, line.kind) == (at, author, kind))
+        vars(line).update(fields)
+
+    def event(self, time, author, type_name, value=None, kind="event", **fields):
+        defaults = {"group": WORK, "member": "a", "converged": False, "reason": None, "node": None}
+        self.add(time, author, kind, type=type_name, value=value, **defaults | fields)
+
+    def operate(self, time, author, number, action, outcome, group=WORK):
+        self.add(time, author, "invoke", number=number, group=group, action=action, target=None)
+        self.add(time + 0.5, author, "return", number=number, outcome=outcome)
+
+    def run(self, began, ended, author, job=PLAIN, part=0, token=None):
+        run = f"run {len(self.lines)}"
+        if ended is not None:
+            self.add(ended, author, "ended", run=run)
+        return self.add(began, author, "run", run=run, job=job, part=part, token=token or began)
+
+    def route(self, time, author, run, seconds=0):
+        request = f"{author} {run.job} {time}"
+        self.add(
+            time,
+            author,
+            "ask",
+            request=request,
+            job=run.job,
+            part=run.part,
+            seconds=seconds,
+            timeout=3,
+            fails=False,
+        )
+        self.add(time, run.author, "serve", request=request, run=run.run, token=run.token)
+        self.add(time + seconds, run.author, "served", request=request)
+        outcomes = [[None, [request, run.author]]]
+        self.add(time + seconds, author, "asked", request=request, outcomes=outcomes, may_have_run=True)
+
+    def log(self, time, level, text="trouble"):
+        self.add(time, "a", "log", level=level, text=text, is_planned=False)
+
+    def fault(self, began, ended, name):
+        self.add(began, NEMESIS, "fault", number=began, fault=name, text="a")
+        self.add(ended, NEMESIS, "healed", number=began)
+
+    def pause(self, began, ended, name):
+        self.add(began, NEMESIS, "SIGSTOP", process=name)
+        self.add(ended, NEMESIS, "SIGCONT", process=name)
+        self.add(ended + 0.1, name, "stall", began=began - 0.1)
+
+    def save(self, folder):
+        for author in {line.author for line in self.lines}:
+            own = (vars(line).items() for line in self.lines if line.author == author)
+            texts = (json.dumps({key: value for key, value in items if key != "author"}) for items in own)
+            (folder / f"{author}.jsonl").write_text("\n".join(texts) + '\n{"time": 6')  # cut off by SIGKILL
+
+
+def judge(*edits):
+    script = Script()
+    for edit in edits:
+        edit(script)
+    return Verdict(History(sorted(script.lines, key=attrgetter("time")), END))
+
+
+BREACHES = {
+    "alternation": lambda s: s.event(9, "b", JOINED, ["a", 1], kind="callback"),
+    "group_order": lambda s: (s.event(8, "b", JOINED), s.event(9, "b", DELETED, member=None)),
+    "view_changes": lambda s: s.edit(0, "b", "view", left=["a"]),
+    "monotonic_views": lambda s: (
+        s.operate(0, "a", 0, "join", False),
+        s.edit(9, "b", "read", groups={WORK: {"a": ["a", 0]}}),
+    ),
+    "written_values": lambda s: s.event(9, "b", JOINED, ["a", 7]),
+    "own_writes": lambda s: s.edit(9, "a", "read", groups={}),
+    "own_member": lambda s: s.operate(9, "b", 1, "join", "MemberAlreadyJoined"),
+    "left_stay_gone": lambda s: (
+        s.event(7, "b", JOINED, ["a", 1]),
+        s.event(8, "b", LEFT, reason="left"),
+        s.event(9, "b", JOINED, ["a", 1]),
+    ),
+    "dead_stay_gone": lambda s: (
+        s.operate(9, "c", 1, "join", True, TEMPORARY),
+        s.edit(45, "b", "read", groups={TEMPORARY: {"c": ["c", 1]}}),
+    ),
+    "convergence": lambda s: (
+        s.operate(9, "c", 1, "join", True, CHURN),
+        [s.edit(time, "c", "read", groups={CHURN: {"c": ["c", 1]}}) for time in range(10, 25)],
+    ),
+    "single_owner": lambda s: s.run(20, 31, "b"),
+    "majority_lease": lambda s: s.run(20, 31, "b", MAJORITY),
+    "token_order": lambda s: s.run(10, 20, "b", token=99),
+    "drains": lambda s: s.add(10, "c", "drain", wait=0, deadline=1),
+    "readiness": lambda s: (s.run(2, 9, "b"), s.edit(2, "b", "read", ready=[])),
+    "at_most_once": lambda s: s.lines.append(next(line for line in s.lines if line.kind == "serve")),
+    "true_outcomes": lambda s: s.edit(50, "b", "asked", may_have_run=False),
+    "timeouts": lambda s: s.edit(50, "b", "asked", time=56),
+    "own_state": lambda s: s.edit(50, "a", "serve", token=1),
+    "handover": lambda s: s.route(28, "a", s.run(20, 29, "b"), seconds=3),
+    "stops": lambda s: s.edit(26, NEMESIS, "exit", time=45),
+    "no_errors": lambda s: s.log(9, "ERROR"),
+    "no_warnings": lambda s: (s.log(9, "WARNING"), s.lines[0].settings.update(is_graceful=True)),
+    "final_members": lambda s: s.operate(9, "b", 1, "join", True, TEMPORARY),
+    "final_events": lambda s: s.event(9, "b", LEFT, kind="callback"),
+    "final_owners": lambda s: s.edit(END - 1, "b", "read", runners={PLAIN: {}, MAJORITY: {}}),
+    "final_service": lambda s: s.edit(50, "b", "asked", outcomes=[[None, "timeout"]]),
+}
+EXCUSES = [
+    ("single_owner", lambda s: (s.fault(20, 29, "loss"), s.edit(29, "a", "read", alive=["a"]))),
+    ("single_owner", lambda s: s.event(29.5, "a", "NodeSuspected", group=None, member=None, node="b")),
+    ("majority_lease", lambda s: s.pause(25, 30.5, "b")),
+    ("token_order", lambda s: s.fault(5, 15, "clock")),
+    ("convergence", lambda s: s.edit(9, "c", "read", alive=["c"])),
+    ("dead_stay_gone", lambda s: s.pause(24, 43, "b")),
+    ("timeouts", lambda s: s.pause(51, 55, "b")),
+    ("no_errors", lambda s: s.edit(9, "a", "log", is_planned=True)),
+    ("no_errors", lambda s: s.edit(0, NEMESIS, "start", is_old=True)),
+]
+
+
+def stall(script):
+    script.add(5, "a", "stall", began=3)
+
+
+@pytest.mark.parametrize("check", CHECKS)
+def test_breach_fails_only_its_own_check(check):
+    verdict = judge(BREACHES[check.__name__])
+    assert (verdict.outcome, list(verdict.violations)) == (Outcome.VIOLATED, [check])
+
+
+@pytest.mark.parametrize(("name", "excuse"), EXCUSES)
+def test_documented_exception_is_no_violation(name, excuse):
+    verdict = judge(BREACHES[name], excuse)
+    assert verdict.outcome is Outcome.HOLDS, str(verdict)
+
+
+def test_fault_alone_excuses_no_overlap():
+    assert judge(BREACHES["single_owner"], lambda s: s.fault(20, 35, "loss")).outcome is Outcome.VIOLATED
+
+
+def test_overlap_with_a_stopping_process_is_a_violation():
+    verdict = judge(lambda s: (s.fault(25, 26, "terminate"), s.run(10, 25.5, "c"), s.run(25.2, 28, "b")))
+    assert [check.__name__ for check in verdict.violations] == ["single_owner"]
+
+
+def test_stall_excuses_only_violations_that_depend_on_timing():
+    assert judge(stall, BREACHES["timeouts"]).outcome is Outcome.INCONCLUSIVE
+    assert judge(stall, BREACHES["at_most_once"]).outcome is Outcome.VIOLATED
+
+
+def test_many_short_stalls_are_inconclusive():
+    verdict = judge(lambda s: [s.add(time + 0.5, "b", "stall", began=time) for time in range(20)])
+    assert verdict.headline.endswith("b stalled for 10.0 s (longest 0.5 s)")
+
+
+def test_history_without_a_calm_is_inconclusive():
+    assert judge(lambda s: s.edit(40, NEMESIS, "calm", time=END + 1)).outcome is Outcome.INCONCLUSIVE
+
+
+def test_failure_shows_the_guarantee_the_events_and_the_faults():
+    text = str(judge(BREACHES["single_owner"], lambda s: (s.fault(1, 2, "kill"), s.fault(28, 33, "loss"))))
+    assert "A shard or key runs twice only if" in text
+    assert text.index("20.000 s  b run") < text.index("30.000 s  a run") < text.index("31.000 s  b ended")
+    assert "loss (a) from 28.0 to 33.0 s" in text
+    assert "kill" not in text
+
+
+def test_summary_groups_warnings_and_counts_only_conclusive_faults():
+    def warn(script):
+        script.fault(5, 10, "loss")
+        for time, names in (6, "'a'"), (12, "'b', 'c'"), (50, "'c'"):
+            script.log(time, "WARNING", f"this node's peers {names} took {time}.5 s")
+
+    summary = Summary()
+    summary.add("first", judge(warn))
+    summary.add("second", judge(stall, lambda s: s.fault(1, 2, "kill")))
+    lines = list(summary.lines())
+    assert lines[:4] == [
+        "3 × WARNING: this node's peers _ took _ s",
+        "  during: loss 1",
+        "  up to 15 s after: loss 1",
+        "  without a fault: 1",
+    ]
+    assert {"histories: 2 (holds 1, violated 0, inconclusive 1)", "faults: 1 (loss 1)"} <= set(lines)
+
+
+@pytest.mark.parametrize(
+    ("edit", "status", "word"),
+    [(lambda s: None, 0, "holds"), (BREACHES["stops"], 1, "violated"), (stall, 3, "inconclusive")],
+)
+def test_saved_history_is_checked_again(tmp_path, edit, status, word):
+    edit(script := Script())
+    script.save(tmp_path)
+    result = CliRunner().invoke(main, ["check", str(tmp_path)])
+    assert result.exit_code == status
+    assert result.output.startswith(f"{tmp_path}: {word}")
+
+
+def test_missing_packages_are_named(monkeypatch, tmp_path):
+    monkeypatch.setenv("PATH", str(tmp_path))
+    result = CliRunner().invoke(main, ["run"])
+    assert result.exit_code == 1
+    assert "apt-get install iproute2 nftables" in result.output
+
+
+def test_checker_does_not_import_the_library():
+    program = "import sys, sims.nemesis.summary; assert 'gossipgroups' not in sys.modules"
+    subprocess.run([sys.executable, "-c", program], cwd=ROOT, check=True)
+
+
+@pytest.mark.parametrize("check", CHECKS)
+def test_planted_bug_still_applies(check):
+    bug = BUGS[check.__name__]
+    compile(bug.edited_source(), bug.path, "exec")
+
+
+def test_outdated_bug_is_refused():
+    with pytest.raises(OutdatedBug, match="0 times"):
+        replace(BUGS["drains"], old="no such code").edited_source()
+
+
+def test_manual_lists_every_check_and_fault():
+    page = (ROOT / "docs/internals/histories.md").read_text("utf-8")
+    assert [name for name in [*BUGS, *FAULTS] if f"`{name}`" not in page] == []
+
+
+@pytest.mark.long
+def test_short_history_holds(tmp_path):
+    if missing := missing_requirement():
+        (pytest.fail if os.environ.get("GOSSIPGROUPS_NETWORKS") == "required" else pytest.skip)(missing)
+    faults = "kill", "drain", "pause", "partition"
+    settings = Settings(faults=faults, storm=8, fault_gap=1.5, fault_lengths=[1, 2.5], max_load=0.3, pace=1)
+    trio.run(record, settings, Libraries(), tmp_path)
+    assert not list(Path("/run/netns").glob(f"gg{os.getpid()}-*"))
+    verdict = Verdict(History.load(tmp_path))
+    if verdict.outcome is Outcome.INCONCLUSIVE:
+        pytest.skip(verdict.headline)
+    assert verdict.outcome is Outcome.HOLDS, f"{tmp_path}: {verdict}"
+    assert verdict.history.faults
