@@ -40,6 +40,7 @@ SMOKE_TESTS = {
     "tests/docs/test_pages.py": "README.md",
     "tests/integration/test_processes.py": "",
     "tests/sims/test_explore.py": "",
+    "tests/sims/test_nemesis.py": "",
 }
 """Files of the long suites with quick tests: those that are not marked, and whose id contains the text."""
 

@@ -11,7 +11,7 @@ SECTIONS = {
     "Operate": "docs/deployment docs/kubernetes docs/configuration docs/security docs/troubleshooting",
     "Reference": "docs/api docs/cli docs/performance docs/results docs/compatibility CHANGELOG",
     "Internals": "docs/internals/design docs/internals/protocol docs/internals/jobs docs/internals/attacks "
-    "docs/internals/testing docs/internals/simulation CONTRIBUTING SECURITY",
+    "docs/internals/testing docs/internals/simulation docs/internals/histories CONTRIBUTING SECURITY",
 }
 """The pages under each caption. A page that is missing here fails the build."""
 
