@@ -109,7 +109,12 @@ def check(folders: tuple[Path, ...]) -> None:
     """Check saved histories again."""
     summary = Summary()
     for folder in folders:
-        verdict = Verdict(History.load(folder))
+        try:
+            verdict = Verdict(History.load(folder))
+        except IncompleteHistory as error:
+            summary.outcomes[Outcome.INCONCLUSIVE] += 1
+            click.echo(f"{folder}: inconclusive: {error}")
+            continue
         summary.add(folder.name, verdict)
         click.echo(f"{folder}: {verdict}")
     _conclude(summary)
@@ -163,7 +168,7 @@ def _play_all(play: Callable[[Item], Awaitable[None]], items: Iterable[Item], jo
     async def work_until_signal() -> int | None:
         """Turn a signal into a cancellation, so that the workers and namespaces are removed."""
         number = None
-        with trio.open_signal_receiver(signal.SIGINT, signal.SIGTERM) as signals:
+        with trio.open_signal_receiver(signal.SIGINT, signal.SIGTERM, signal.SIGHUP) as signals:
             async with trio.open_nursery() as nursery:
                 nursery.start_soon(work_concurrently, nursery.cancel_scope)
                 number = await anext(signals)

@@ -5,6 +5,7 @@ from __future__ import annotations
 from bisect import bisect_left, bisect_right
 from collections import defaultdict
 from collections.abc import Iterable, Sequence
+from itertools import pairwise
 from math import inf
 from operator import attrgetter
 from pathlib import Path
@@ -32,7 +33,9 @@ class IncompleteHistory(Exception):
 class Violation:
     """A breach of a guarantee, with the lines that show it."""
 
-    def __init__(self, text: str, *lines: Line) -> None:
+    def __init__(self, text: str, *lines: Line, is_untimed: bool = False) -> None:
+        self.is_untimed = is_untimed
+        """Whether no stall excuses it, although other violations of its check depend on timing."""
         self.text = text
         self.lines = sorted(lines, key=attrgetter("time"))
 
@@ -209,12 +212,14 @@ class History:
     @classmethod
     def load(cls, folder: Path) -> History:
         """Read a saved history. Raises `IncompleteHistory`."""
-        lines = read_journals(folder)
-        if (end := Lines(lines).first("end")) == inf:
-            raise IncompleteHistory(
-                f"cannot check {folder}: it has no {NEMESIS}.jsonl with an end; record it again"
-            )
-        return cls(lines, end)
+        try:
+            lines = read_journals(folder)
+            if (end := Lines(lines).first("end")) < inf:
+                return cls(lines, end)
+            cause = f"it has no {NEMESIS}.jsonl with an end"
+        except (AttributeError, LookupError, TypeError, ValueError) as error:
+            cause = f"a journal is damaged or missing ({error})"
+        raise IncompleteHistory(f"{cause}; record it again")
 
     @property
     def warnings(self) -> list[Line]:
@@ -231,6 +236,11 @@ class History:
             for fault in self.faults
             if any(fault.began <= time <= fault.ended + AFTERMATH for time in times)
         ]
+
+    def handovers(self, *jobs: str) -> list[tuple[Run, Run]]:
+        """Return the successive runs of each part of these jobs that have different owners."""
+        pairs = (pair for job in jobs for part in PARTS[job] for pair in pairwise(self.by_part[job, part]))
+        return [(first, second) for first, second in pairs if first.process is not second.process]
 
     def were_in_touch(self, first: Run, second: Run) -> bool:
         """Return whether the owners of two successive runs had met, and neither suspected the other."""

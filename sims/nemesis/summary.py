@@ -6,9 +6,11 @@ import re
 from collections import Counter
 from collections.abc import Iterator
 from dataclasses import dataclass, field
+from itertools import starmap
 
 from sims.nemesis.history import AFTERMATH, History
 from sims.nemesis.journal import Line
+from sims.nemesis.settings import KEYED, PLAIN
 from sims.nemesis.verdict import Outcome, Verdict, describe_fault
 
 ACTIVITY = {
@@ -64,6 +66,11 @@ class Summary:
         if verdict.outcome is not Outcome.INCONCLUSIVE:
             self._faults.update(fault.name for fault in history.faults)
             self._activity.update({label: len(history.lines[kind]) for kind, label in ACTIVITY.items()})
+            handovers = history.handovers(PLAIN, KEYED)
+            self._activity["handovers without a majority"] += len(handovers)
+            self._activity["handovers judged by single_owner"] += sum(
+                starmap(history.were_in_touch, handovers)
+            )
         for line in history.warnings:
             source = (
                 " of the old release" * history.by_id[line.author].is_old

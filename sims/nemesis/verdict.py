@@ -30,12 +30,16 @@ class Verdict:
     def __init__(self, history: History, checks: Sequence[Check] = CHECKS) -> None:
         self.history = history
         stall = find_stall(history)
-        self.doubt = stall or (None if history.calm < inf else "the history ends before the faults do")
+        self.doubt = stall or _find_gap(history)
         """Why the history cannot count as a pass."""
         # Such a history was not given the time to settle.
         checks = [check for check in checks if self.doubt is None or check not in SETTLING]
         self.violations = {check: found for check in checks if (found := list(check(history)))}
-        if any(stall is None or check in UNTIMED for check in self.violations):
+        if any(
+            stall is None or check in UNTIMED or violation.is_untimed
+            for check, violations in self.violations.items()
+            for violation in violations
+        ):
             self.outcome = Outcome.VIOLATED
         else:
             self.outcome = Outcome.HOLDS if self.doubt is None else Outcome.INCONCLUSIVE
@@ -76,6 +80,14 @@ def describe_line(history: History, line: Line) -> str:
 def describe_fault(history: History, fault: FaultSpan) -> str:
     began, ended = fault.began - history.began, min(fault.ended, history.end) - history.began
     return f"{fault.name} ({fault.text}) from {began:.1f} to {ended:.1f} s"
+
+
+def _find_gap(history: History) -> str | None:
+    """Describe missing evidence, without which some checks could not fail."""
+    if history.calm == inf:
+        return "the history ends before the faults do"
+    kinds = ["event", "log", *(["fault"] if history.settings.faults else [])]
+    return next((f"no {kind} was recorded" for kind in kinds if not history.lines[kind]), None)
 
 
 def find_stall(history: History) -> str | None:

@@ -45,6 +45,8 @@ class Script:
                 state = {"groups": {WORK: {"a": ["a", 1]}}, "alive": list("abc"), "ready": list(PARTS)}
                 self.add(time, name, "read", began=time, runners=runners, **state)
         self.operate(1, "a", 1, "join", False)
+        self.event(0, "a", "NodeJoined", group=None, member=None, node="b")
+        self.log(0, "INFO")
         self.add(25, NEMESIS, "SIGTERM", process="c")
         self.add(26, NEMESIS, "exit", process="c", status=0)
         self.add(40, NEMESIS, "calm")
@@ -204,6 +206,25 @@ def test_overlap_with_a_stopping_process_is_a_violation():
 def test_stall_excuses_only_violations_that_depend_on_timing():
     assert judge(stall, BREACHES["timeouts"]).outcome is Outcome.INCONCLUSIVE
     assert judge(stall, BREACHES["at_most_once"]).outcome is Outcome.VIOLATED
+
+
+def test_stall_excuses_no_crash():
+    assert (
+        judge(stall, lambda s: s.edit(26, NEMESIS, "exit", time=24.5, status=-11)).outcome is Outcome.VIOLATED
+    )
+
+
+@pytest.mark.parametrize("kind", ["event", "log"])
+def test_history_without_evidence_is_inconclusive(kind):
+    assert judge(lambda s: s.edit(0, "a", kind, time=END + 1)).outcome is Outcome.INCONCLUSIVE
+
+
+def test_damaged_history_is_inconclusive(tmp_path):
+    Script().save(tmp_path)
+    (tmp_path / "a.jsonl").write_text("garbage\n")
+    result = CliRunner().invoke(main, ["check", str(tmp_path)])
+    assert result.exit_code == 3
+    assert "a journal is damaged" in result.output
 
 
 def test_many_short_stalls_are_inconclusive():

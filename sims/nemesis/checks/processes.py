@@ -16,7 +16,9 @@ def stops(history: History) -> Iterator[Violation]:
     for process in history.processes:
         signals, exits = process.lines["SIGTERM"] + process.lines["SIGKILL"], process.lines["exit"]
         if process.ended < process.lines.first("SIGTERM", "SIGKILL"):
-            yield Violation(f"{process.id} exits by itself", *process.lines["stderr"], *exits)
+            yield Violation(
+                f"{process.id} exits by itself", *process.lines["stderr"], *exits, is_untimed=True
+            )
         elif process.lines["SIGTERM"] and not process.is_old:
             if min(process.ended, history.end) - process.stopping > STOP_TIMEOUT + 2 * SLACK:
                 yield Violation(f"{process.id} does not stop in time", *signals, *exits)
@@ -32,7 +34,9 @@ def no_errors(history: History) -> Iterator[Violation]:
             yield Violation(f"{line.author} logs an error", line)
     for process in history.processes:
         if process.lines["stderr"] and not process.is_old:
-            yield Violation(f"{process.id} writes to standard error", *process.lines["stderr"])
+            yield Violation(
+                f"{process.id} writes to standard error", *process.lines["stderr"], is_untimed=True
+            )
 
 
 def no_warnings(history: History) -> Iterator[Violation]:
