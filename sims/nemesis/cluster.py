@@ -125,6 +125,8 @@ class Cluster:
     def _new_role(self, slot: Slot) -> Role:
         settings = self.settings
         seeds, is_old = self.slots[: settings.seed_nodes], settings.is_mixed and slot.index % 2 == 1
+        draft = self._scratch / "new-seeds"
+        draft.write_text("\n".join(self.network.endpoints[seed.host] for seed in seeds))
         return Role(
             id=f"{slot.name}.{next(self._starts)}",
             name=slot.name,
@@ -132,7 +134,7 @@ class Cluster:
             is_old=is_old,
             library=str(self._libraries.old if is_old else self._libraries.current),
             bind=f"0.0.0.0:{PORT if slot in seeds else 0}",
-            seeds=[self.network.endpoints[seed.host] for seed in seeds],
+            seed_file=str(draft.replace(self._scratch / "seeds")),
             keys=str(self._keys) if settings.is_encrypted else None,
             slow_file=str(self._scratch / f"{slot.name}.slow"),
         )

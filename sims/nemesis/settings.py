@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from dataclasses import dataclass, field
+from pathlib import Path
 from random import Random
 from typing import Any
 
@@ -102,7 +103,11 @@ class Role:
     library: str
     """The folder from which it must import gossipgroups."""
     bind: str
-    seeds: Sequence[str]
+    seed_file: str
+    """Lists the seeds' current addresses, like a DNS name. Fixed ones could all vanish."""
     keys: str | None
     slow_file: str
     """While this file exists, its loads do not end."""
+
+    def read_seeds(self) -> list[str]:
+        return Path(self.seed_file).read_text().split()

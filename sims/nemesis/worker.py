@@ -75,7 +75,7 @@ class TrioWorker(AsyncWorker):
         opening = gossipgroups.open_coordinator(
             role.name,
             bind=role.bind,
-            seeds=role.seeds,
+            seeds=role.read_seeds,
             keys=role.keys,
             cluster=CLUSTER,
             config=self.config,
@@ -155,8 +155,8 @@ class ThreadWorker(Workload):
 
 def _get_coordinator(role: Role, config: gossipgroups.Config) -> gossipgroups.BlockingCoordinator:
     keys = f"&keys={role.keys}" if role.keys else ""
-    url = f"gossip://{','.join(role.seeds)}/{CLUSTER}?bind={role.bind}&start_alone=yes{keys}"
-    return gossipgroups.get_coordinator(url, role.name, config=config)
+    url = f"gossip:///{CLUSTER}?bind={role.bind}&start_alone=yes{keys}"
+    return gossipgroups.get_coordinator(url, role.name, config=config, seeds=role.read_seeds)
 
 
 def _drive(task: Task, *arguments: object) -> Any:
