@@ -218,6 +218,17 @@ async def test_unready_member_reports_the_cleanup_that_it_waits_for(pods, autoju
     assert not new.share.is_ready
 
 
+@pytest.mark.parametrize("paused", [0, 1])
+async def test_pause_is_not_reported_as_a_slow_cleanup(pods, autojump_clock, caplog, paused):
+    both = [*await pods.start_ready(1, cleanup=3), await pods.start()]
+    await trio.sleep(2)
+    pods.network.pause(both[paused].name, busy=True)
+    await trio.sleep(20)
+    pods.network.resume(both[paused].name)
+    await until(lambda: pods.serving(*both) == [6, 6])
+    assert not [line for line in warnings_in(caplog) if "needs attention" in line]
+
+
 async def test_short_cleanups_in_succession_are_not_reported(pods, autojump_clock, caplog):
     await pods.start_ready(1, 60, cleanup=6)
     for _ in range(4):
