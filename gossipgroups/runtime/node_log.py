@@ -159,8 +159,9 @@ LINES: dict[type[Event], tuple[int, str]] = {
     Reconnected: (logging.INFO, "reconnected to the cluster"),
     AddressUnreachable: (
         logging.WARNING,
-        "peers cannot reach the advertised address %(address)s. Set advertise= to a reachable address and "
-        "port. If this machine was cloned while running, restart this process",
+        "peers cannot reach the advertised address %(address)s. Check the firewall and the link, or set "
+        "advertise= to a reachable address and port. If this machine was cloned while running, restart this "
+        "process",
     ),
     MemberLeftGroup: (
         logging.WARNING,
