@@ -19,9 +19,9 @@ def refusals(caplog):
     return [message for message in caplog.messages if "refused as busy" in message]
 
 
-def ask_until_refused(coordinator):
+def ask_until_refused(coordinator, timeout=0.2):
     def is_refused():
-        coordinator.ask("g", "t", timeout=0.02).get(LIMIT)
+        coordinator.ask("g", "t", timeout=timeout).get(LIMIT)
         return coordinator.stats()["answers"].get("busy")
 
     wait_until(is_refused, "no request was refused")
@@ -45,6 +45,14 @@ def test_missing_poll_does_not_blame_the_handler(caplog):
         coordinator.join_group("g", create=True).get(LIMIT)
         ask_until_refused(coordinator)
     assert {"run_callbacks" in line for line in refusals(caplog)} == {True}
+
+
+def test_request_with_no_time_left_blames_nobody(caplog):
+    with lone_coordinator(polled=True) as coordinator:
+        coordinator.answer("g", "t", lambda sender, value: None, concurrency=1)
+        coordinator.join_group("g", create=True).get(LIMIT)
+        ask_until_refused(coordinator, timeout=0.02)
+    assert not refusals(caplog)
 
 
 def test_hung_handler_is_blamed(caplog):

@@ -24,6 +24,7 @@ from gossipgroups.reactor.futures import Future
 from gossipgroups.replies import Replies
 from gossipgroups.runtime.ask.inbound import InboundRequest, Registration, Topic
 from gossipgroups.runtime.ask.routing import (
+    MIN_FAIR_TIME,
     NO_STATE,
     NOT_OWNER,
     ROUTED_TOPIC,
@@ -324,6 +325,8 @@ class MessageTable:
         is_loading = handler is not None and handler.waits_for_state(accepted)
         self._messenger.reply(accepted.request, BUSY, NO_STATE if is_loading else b"")
         if handler is None or is_loading:  # without a handler, peers could grow the table
+            return
+        if not is_slow and 2 * (accepted.request.expires_at - accepted.refuse_at) < MIN_FAIR_TIME:
             return
         count, logged_at = self._refusals.get(topic, (0, now))
         count += 1

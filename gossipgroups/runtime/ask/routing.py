@@ -35,6 +35,8 @@ STOPPING = b"it is stopping, and has not run the handler"
 OVERLOADED = b"its handler hangs, or its process is blocked or is overloaded"
 CROWDED = "too many requests are waiting to be sent to it"
 UNSENT = "nothing was sent in time: this process was paused or overloaded, or the timeout is too short"
+MIN_FAIR_TIME = 0.05
+"""Seconds. A request with less time left, like a last retry, can expire before a healthy handler starts."""
 RETRY_DELAY, MAX_RETRY_DELAY = 0.005, 0.25
 """Seconds between lookups of the owner, which are local."""
 REPEAT_DELAY, MAX_REPEAT_DELAY = 0.02, 2.0
@@ -184,7 +186,8 @@ class Router:
             elif outcome == "timeout":
                 call.failure = "no owner", member, "it does not answer this node; check the link to it"
             elif is_sent:
-                call.failure = "busy", member, decode_detail(detail or OVERLOADED)
+                if not call.attempts or call.expires_at - call.asked_at >= MIN_FAIR_TIME:
+                    call.failure = "busy", member, decode_detail(detail or OVERLOADED)
             elif call.expires_at - call.asked_at > call.timeout / 4:  # a late attempt never had a chance
                 call.failure = "busy", member, CROWDED if attempt.is_crowded_out else UNSENT
             self._wait(call, now)
