@@ -149,7 +149,8 @@ class ThreadWorker(Workload):
             self.coordinator.wait_stopped().get()
 
     def _run_task(self, task: Task) -> None:
-        with suppress(gossipgroups.CoordinatorClosed):
+        # A stop ends the retries. A call that ended without one would fail `final_service`.
+        with suppress(gossipgroups.CoordinatorClosed, Rejected):
             _drive(task)
 
 
