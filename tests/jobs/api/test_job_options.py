@@ -170,8 +170,8 @@ async def test_failing_member_withdraws_beside_release_0_3_0(cluster, autojump_c
 async def test_member_that_takes_no_grants_gives_its_shards_to_others(
     cluster, autojump_clock, monkeypatch, caplog
 ):
-    def create(self, job, wake, thread, create=Offer.__init__):
-        create(self, job, lambda: wakes.append(wake) if is_blocked else wake(), thread)
+    def create(self, job, wake, *rest, create=Offer.__init__):
+        create(self, job, lambda: wakes.append(wake) if is_blocked else wake(), *rest)
 
     is_blocked, wakes = True, []
     await cluster.start("a", cluster.shards, wait=10)
@@ -196,8 +196,8 @@ async def test_job_starts_even_if_its_only_event_loop_is_always_slow(cluster, au
         await trio.sleep(5)
         wake()
 
-    def create(self, job, wake, thread, create=Offer.__init__):
-        create(self, job, partial(cluster.nursery.start_soon, wake_later, wake), thread)
+    def create(self, job, wake, *rest, create=Offer.__init__):
+        create(self, job, partial(cluster.nursery.start_soon, wake_later, wake), *rest)
 
     monkeypatch.setattr(Offer, "__init__", create)
     await cluster.start("a", cluster.one, wait=60)
