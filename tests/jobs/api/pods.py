@@ -88,7 +88,8 @@ class Pods:
         finally:
             run.cancelled = now()
             with trio.CancelScope(shield=True):
-                await trio.sleep(pod.cleanup)
+                for _ in range(2):  # so that a pause leaves some of it undone
+                    await trio.sleep(pod.cleanup / 2)
             run.ended = now()
 
 

@@ -218,14 +218,14 @@ async def test_unready_member_reports_the_cleanup_that_it_waits_for(pods, autoju
     assert not new.share.is_ready
 
 
-@pytest.mark.parametrize("paused", [0, 1])
-async def test_pause_is_not_reported_as_a_slow_cleanup(pods, autojump_clock, caplog, paused):
-    both = [*await pods.start_ready(1, cleanup=3), await pods.start()]
+@pytest.mark.parametrize(("paused", "count"), [(0, 12), (1, 12), (0, gg.KeySet(range(12)))])
+async def test_pause_is_not_reported_as_a_slow_cleanup(pods, autojump_clock, caplog, paused, count):
+    both = [*await pods.start_ready(1, count, cleanup=3), await pods.start(count)]
     await trio.sleep(2)
     pods.network.pause(both[paused].name, busy=True)
     await trio.sleep(20)
     pods.network.resume(both[paused].name)
-    await until(lambda: pods.serving(*both) == [6, 6])
+    await until(lambda: sum(pods.serving(*both)) == 12)
     assert not [line for line in warnings_in(caplog) if "needs attention" in line]
 
 
