@@ -62,7 +62,7 @@ RULES = {
         (check_no_overlap, SHARDS, [Disturb("a", "leave", 4)]),
     ),
     "respect other claims": (
-        (Claimant.step, "|= other.claim.claimed", "|= 0"),
+        (Claimant.step, "union(other.claim.claimed for", "union(0 for"),
         (check_no_overlap, SHARDS, [Crash("a"), Wait(1), Start("a")]),
     ),
     "drain before leaving": (
