@@ -213,7 +213,8 @@ class Asker:
         if link is None:
             link = self._links[node_id] = Link(node_id, self._min_timeout())
         queue = link.queues.setdefault(call.queue, {})
-        call.is_crowded_out |= len(link.requests) + sum(map(len, link.queues.values())) >= SHARED_SLOTS
+        queued = sum(map(len, islice(link.queues.values(), SHARED_SLOTS)))  # there may be one per shard
+        call.is_crowded_out |= len(link.requests) + queued >= SHARED_SLOTS
         if len(queue) >= MAX_UNSENT and (
             len(queue) == 2 * MAX_UNSENT or any(other.call.key == call.key for other in queue)
         ):
