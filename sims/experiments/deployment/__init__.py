@@ -16,15 +16,23 @@ if TYPE_CHECKING:
     from matplotlib.figure import Figure
 
 RATE = 20
-RUNS = ((2000, RATE, 4.0), (1000, RATE, 4.0), (250, RATE, 8.0), (500, 3 * RATE, 3.0))
+RUNS = ((1000, RATE, 4.0), (250, RATE, 8.0), (500, 3 * RATE, 3.0))
 """Nodes, replacements per second, and seconds. The slowest run comes first."""
 QUICK_RUN = (40, RATE, 1.5)
+FAULTY_RUN, REPETITIONS = (2000, RATE, 6.0), 3
+KILLS, LOST_MACHINES = 5, 3
 LOSS = STALLING = 0.01
+CRASH_COLUMNS = ("kill p50, s", "kill max, s", "lost machine p50, s", "lost machine max, s")
+FAULT_COLUMNS = ("kills", "lost_machines", "replaced_seeds")
 
 
 def cases(scale: Scale) -> list[Case]:
-    """Return one case for each size and rate."""
-    return [Case(*run, LOSS, STALLING, scale.seed) for run in ((QUICK_RUN,) if scale.quick else RUNS)]
+    """Return the repeated case with faults, and one without for each other size and rate."""
+    if scale.quick:
+        return [Case(*QUICK_RUN, LOSS, STALLING, scale.seed)]
+    seeds = range(scale.seed, scale.seed + REPETITIONS)
+    faulty = [Case(*FAULTY_RUN, LOSS, STALLING, seed, KILLS, LOST_MACHINES, SEEDS) for seed in seeds]
+    return faulty + [Case(*run, LOSS, STALLING, scale.seed) for run in RUNS]
 
 
 def run(case: Case) -> list[Row]:
@@ -32,6 +40,11 @@ def run(case: Case) -> list[Row]:
     deployment = Deployment(case)
     deployment.run()
     delays, counts = deployment.delays, deployment.counts
+    crashes = [
+        quantile(samples, fraction) if samples else None
+        for samples in (deployment.kill_delays, deployment.loss_delays)
+        for fraction in (0.5, 1.0)
+    ]
     return [
         {
             **asdict(case),
@@ -45,15 +58,17 @@ def run(case: Case) -> list[Row]:
             "failed starts": counts["failed starts"],
             "datagrams/s": deployment.per_node_second("datagrams"),
             "KB/s": deployment.per_node_second("bytes") / 1000,
+            **dict(zip(CRASH_COLUMNS, crashes, strict=True)),
         }
     ]
 
 
 def tables(rows: Sequence[Row]) -> list[Table]:
     """Tabulate the runs."""
-    columns = tuple(column for column in rows[0] if column not in ("loss", "stalling", "seed"))
+    omitted = ("loss", "stalling", "seed", *FAULT_COLUMNS, *CRASH_COLUMNS)
+    columns = tuple(column for column in rows[0] if column not in omitted)
     ordered = [row for subset in grouped(rows, "rate", "nodes").values() for row in subset]
-    return [
+    found = [
         Table(
             "Join and leave callbacks during a rolling deployment",
             columns,
@@ -63,6 +78,17 @@ def tables(rows: Sequence[Row]) -> list[Table]:
             "it timed out or lacks a member of these nodes.",
         )
     ]
+    if faulty := [row for row in ordered if any(map(row.get, FAULT_COLUMNS))]:
+        columns = ("nodes", *FAULT_COLUMNS, *CRASH_COLUMNS)
+        found.append(
+            Table(
+                "Leave callbacks after the crashes in those runs",
+                tuple(column.replace("_", " ") for column in columns),
+                tuple(tuple(row[column] for column in columns) for row in faulty),
+                "The first table includes these callbacks in its counts, but not in its times.",
+            )
+        )
+    return found
 
 
 def plot(rows: Sequence[Row], figure: Figure) -> None:
@@ -88,5 +114,6 @@ EXPERIMENT = Experiment(
     about=f"An encrypted cluster with {SEEDS} seeds starts from a converged table. Every node is a member of "
     f"one group. Old nodes stop and new ones start at random times, with {LOSS:.0%} loss. "
     f"{STALLING:.0%} of the nodes stall for {STALL:g} s about every {STALL_INTERVAL:g} s. A turn costs "
-    f"{COST.turn * 1000:g} ms of CPU time, plus the measured costs of its datagrams, merges and snapshot.",
+    f"{COST.turn * 1000:g} ms of CPU time, plus the measured costs of its datagrams, merges and snapshot. "
+    "In the largest cluster, nodes also crash, and every seed is replaced at a new address.",
 )

@@ -11,7 +11,7 @@ from gossipgroups.events import Event, MemberJoinedGroup, MemberLeftGroup, NodeF
 from gossipgroups.protocol.convergence.operations import Outcome
 from gossipgroups.protocol.keys import Key, KeyRing
 from gossipgroups.testing.medium import Line
-from sims.engine import Process, Simulation, Watcher
+from sims.engine import Process, Simulation, Watcher, address_of
 from sims.engine.process import Cost
 from sims.engine.simulation import JOIN_TIMEOUT
 from sims.measures.preformed import GROUP, join_command, preform, start_worker
@@ -21,6 +21,8 @@ COST = Cost(turn=0.0003, received=0.00005, sent=0.00007, merged=0.00007, publish
 STALL, STALL_INTERVAL = 0.1, 3.0
 """The length of a stall, such as a full garbage collection, and the mean time between a node's stalls."""
 SEEDS = 3
+DNS_LAG = 5.0
+"""The longest time until a running node resolves the address of a new seed."""
 HEADERS = 28
 """Bytes of IPv4 and UDP per datagram."""
 
@@ -35,22 +37,34 @@ class Case:
     loss: float
     stalling: float
     seed: int
+    kills: int = 0
+    lost_machines: int = 0
+    replaced_seeds: int = 0
 
 
 class Deployment(Watcher):
     """Stops old nodes and starts new ones, each of which joins the group as soon as it has opened.
 
-    The old nodes that are never stopped are the observers.
+    A new seed starts at a new address, and its predecessor stops once it has opened. The old nodes that
+    neither stop nor crash are the observers.
     """
 
     def __init__(self, case: Case, config: Config = Config.lan(), cost: Cost = COST) -> None:
         self.case = case
         self.delays: list[float] = []
         """Seconds from each join or stop to its callback at each observer."""
+        self.kill_delays: list[float] = []
+        self.loss_delays: list[float] = []
         self.opens: list[float] = []
         self.counts: Counter[str] = Counter()
         self.failed: set[str] = set()
+        """The nodes that were declared dead, but had not crashed."""
         self._called_at: dict[tuple[type[Event], str], float] = {}
+        self._crashed: dict[str, list[float]] = {}
+        """The list that collects the delays of each crashed node."""
+        self._seed_indices = list(range(SEEDS))
+        self._new_seeds: dict[Process, tuple[int, int]] = {}
+        """The place among the seeds that each starting seed will take, and its index."""
         self._starting: dict[Process, float] = {}
         self._simulation = simulation = Simulation(
             case.seed, config, cost=cost, keys=KeyRing([Key(bytes(32))])
@@ -58,13 +72,20 @@ class Deployment(Watcher):
         processes = preform(simulation, case.nodes)
         simulation.advance(config.probe_period)
         self.seeds = processes[:SEEDS]
-        replaced = simulation.random.sample(processes[SEEDS:], round(case.rate * case.seconds))
-        self._observers = set(processes) - set(replaced)
+        stops = round(case.rate * case.seconds)
+        ending = simulation.random.sample(processes[SEEDS:], stops + case.kills + case.lost_machines)
+        self._observers = set(processes) - {*ending, *self.seeds[: case.replaced_seeds]}
         self._survivors = {process.node.state.own.name for process in self._observers}
         self._began_at, chance = simulation.now, simulation.random.random
-        for index, process in enumerate(replaced):
+        for index, process in enumerate(ending[:stops]):
             simulation.after(chance() * case.seconds, self._stop, process)
             simulation.after(chance() * case.seconds, self._start, case.nodes + index)
+        for index, process in enumerate(ending[stops:]):
+            simulation.after(chance() * case.seconds, self._crash, process, index >= case.kills)
+        for place in range(case.replaced_seeds):
+            simulation.after(
+                place / SEEDS * case.seconds, self._start_seed, place, case.nodes + stops + place
+            )
         for process in simulation.random.sample(processes, round(case.stalling * case.nodes)):
             self._schedule_stall(process)
         simulation.medium.line = Line(loss=case.loss)
@@ -80,7 +101,7 @@ class Deployment(Watcher):
     @property
     def missing(self) -> int:
         """The number of callbacks that are still due."""
-        return len(self._called_at) * len(self._observers) - len(self.delays)
+        return len(self._called_at) * len(self._observers) - self.counts["callbacks"]
 
     def per_node_second(self, count: str) -> float:
         """Return an observer's mean rate of one of the `counts` while nodes were being replaced."""
@@ -88,11 +109,10 @@ class Deployment(Watcher):
 
     def called(self, process: Process, events: Sequence[Event], outcomes: Sequence[Outcome]) -> None:
         for event in events:
-            if isinstance(event, NodeFailed):
+            if isinstance(event, NodeFailed) and event.name not in self._crashed:
                 self.failed.add(event.name)
             elif process in self._observers and isinstance(event, MemberJoinedGroup | MemberLeftGroup):
-                self.delays.append(self._simulation.now - self._called_at[type(event), event.member_id])
-                self.counts["unconverged"] += not event.converged
+                self._count_callback(event)
 
     def received(self, process: Process, datagram: bytes, source: object) -> None:
         if process in self._observers and self._simulation.now < self._began_at + self.case.seconds:
@@ -103,6 +123,21 @@ class Deployment(Watcher):
         if process.node.joined:
             self._open(process)
 
+    def _count_callback(self, event: MemberJoinedGroup | MemberLeftGroup) -> None:
+        called_at = self._called_at.get((type(event), event.member_id))
+        if called_at is None:
+            self.failed.add(event.member_id)
+        else:
+            self._crashed.get(event.member_id, self.delays).append(self._simulation.now - called_at)
+            self.counts["callbacks"] += 1
+            self.counts["unconverged"] += not event.converged
+
+    def _crash(self, process: Process, silent: bool) -> None:
+        name = process.node.state.own.name
+        self._called_at[MemberLeftGroup, name] = self._simulation.now
+        self._crashed[name] = self.loss_delays if silent else self.kill_delays
+        self._simulation.crash(process, silent=silent)
+
     def _stop(self, process: Process) -> None:
         if process.paused:
             self._simulation.after(STALL, self._stop, process)
@@ -110,10 +145,24 @@ class Deployment(Watcher):
             self._called_at[MemberLeftGroup, process.node.state.own.name] = self._simulation.now
             self._simulation.stop(process)
 
-    def _start(self, index: int) -> None:
-        process = start_worker(self._simulation, index, range(SEEDS))
+    def _start(self, index: int) -> Process:
+        process = start_worker(self._simulation, index, self._seed_indices)
         self._starting[process] = self._simulation.now
         self._simulation.after(JOIN_TIMEOUT, self._open, process)
+        return process
+
+    def _start_seed(self, place: int, index: int) -> None:
+        self._new_seeds[self._start(index)] = place, index
+
+    def _replace_seed(self, successor: Process, place: int, index: int) -> None:
+        self._stop(self.seeds[place])
+        self.seeds[place], self._seed_indices[place] = successor, index
+        for process in self._simulation.processes.values():
+            self._simulation.after(self._simulation.random.random() * DNS_LAG, self._resolve, process)
+
+    def _resolve(self, process: Process) -> None:
+        if process.is_up:
+            self._simulation.seek(process, map(address_of, self._seed_indices))
 
     def _open(self, process: Process) -> None:
         if process in self._starting:
@@ -124,6 +173,8 @@ class Deployment(Watcher):
             )
             self._called_at[MemberJoinedGroup, node.state.own.name] = now
             self._simulation.submit(process, join_command(process))
+            if process in self._new_seeds:
+                self._replace_seed(process, *self._new_seeds.pop(process))
 
     def _schedule_stall(self, process: Process) -> None:
         self._simulation.after(self._simulation.random.expovariate(1 / STALL_INTERVAL), self._stall, process)

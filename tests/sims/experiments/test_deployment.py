@@ -28,3 +28,16 @@ def test_callbacks_keep_up_with_overlapping_downloads():
     deployment.run()
     assert quantile(deployment.delays, 0.99) <= 1.5
     assert deployment.missing == deployment.counts["unconverged"] == deployment.counts["failed starts"] == 0
+
+
+def test_crashes_and_replaced_seeds_are_reported_to_every_observer():
+    deployment = Deployment(Case(20, 2, 3.0, 0.01, 0.0, 0, kills=2, lost_machines=1, replaced_seeds=3))
+    old_seeds = list(deployment.seeds)
+    deployment.run()
+    observers = 20 - 6 - 2 - 1 - 3
+    assert len(deployment.delays) == 2 * (6 + 3) * observers
+    assert (len(deployment.kill_delays), len(deployment.loss_delays)) == (2 * observers, observers)
+    assert not deployment.failed
+    assert deployment.missing == deployment.counts["failed starts"] == 0
+    assert not any(seed.is_up for seed in old_seeds)
+    assert all(seed.is_up for seed in deployment.seeds)
