@@ -2,11 +2,13 @@
 
 import asyncio
 import threading
+from types import SimpleNamespace
 
 import pytest
 import trio
 
 import gossipgroups as gg
+from gossipgroups.runtime.ask.routing import Envelope, Origin, Owner, OwnerCall, Router
 from gossipgroups.testing import SimulatedNetwork
 from tests.support.waiting import LIMIT, wait_until
 
@@ -127,3 +129,20 @@ async def test_only_a_death_within_its_own_timeout_names_the_settings(
             await trio.sleep(10)
             assert tolerant._handle.stats.deaths
     assert caplog.text.count("shorter than its silent_timeout of 20 s") == is_early
+
+
+@pytest.mark.parametrize(("retry_at", "outcome"), [(0.6, "busy"), (0.99, "no owner")])
+def test_refusal_of_a_retry_blames_the_handler_only_if_it_had_time(retry_at, outcome):
+    attempts, owners = [], iter(["nobody runs it", Owner("b", b"b" * 8, 0, is_settled=True)])
+    router = Router(SimpleNamespace(ask=lambda attempt, *_: attempts.append(attempt)))
+    envelope = Envelope(b"t", b"", 0, None, b"\xc0")
+    call = OwnerCall("g", envelope, lambda _: next(owners), lambda: Origin.APPLICATION, timeout=1.0)
+    router.start(call, 0.0)
+    router.step(retry_at)
+    (attempt,) = attempts
+    attempt.sent, attempt.failed = {"b"}, {"b": "busy"}
+    router.on_finished(attempt, retry_at)
+    router.step(1.0)
+    with pytest.raises(gg.AskFailed) as raised:
+        call.result.result()
+    assert raised.value.outcome == outcome
