@@ -75,5 +75,6 @@ if __name__ == "__main__":
     def search(schedule: Schedule) -> None:
         play(schedule, options.defect)
 
+    print(f"trying {options.schedules} fault schedules...", flush=True)
     search()
     print(f"passed {options.schedules} fault schedules: every shard had one owner after recovery")

@@ -100,6 +100,7 @@ def test_two_workers_share_the_shards_as_the_command_line_page_shows(tmp_path):
         wait_for_shards(alice_lines, ["0", "1"])
         with terminal(bob_command, tmp_path) as (bob, bob_lines):
             wait_for_shards(bob_lines, ["1"])
+            assert "released shard 1" in alice_lines()
             for command, shown in queries:
                 check_command(command, shown)
             bob.kill()
