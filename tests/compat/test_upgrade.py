@@ -204,10 +204,9 @@ def test_check_diagnoses_a_released_cluster(released: Release, tmp_path: Path) -
             return [finding for finding in answer["findings"] if finding["level"] != "ok"]
 
         causes = {finding["cause"] for finding in check(tmp_path.name)}
-        assert causes <= {"version", "keys"}
+        assert causes - {"keys"} == {"version"}
         [wrong] = [finding for finding in check("other") if finding["level"] == "wrong"]
         if released.name == COMMITS[0]:
-            assert "version" in causes
             assert {"keys", "cluster"} <= {wrong["cause"], *wrong["or_else"]}
         else:
             assert wrong["cause"] == "cluster"
