@@ -41,6 +41,7 @@ def test_cluster_recovers_from_long_running_fault(condition):
     assert "1 of 1 conditions passed" in result.output
 
 
+@pytest.mark.harness
 def test_backoff_overflow_causes_nonzero_exit_status(monkeypatch, internal_errors):
     def overflowing(retries, *, initial, maximum, factor=2):
         return min(initial * int(factor) ** retries, maximum)
@@ -51,6 +52,7 @@ def test_backoff_overflow_causes_nonzero_exit_status(monkeypatch, internal_error
     assert "OverflowError" in result.output
 
 
+@pytest.mark.harness
 def test_memory_leak_and_log_spam_fail_the_memory_and_log_checks(monkeypatch):
     renew = Lease.renew
 
@@ -70,11 +72,13 @@ def test_memory_leak_and_log_spam_fail_the_memory_and_log_checks(monkeypatch):
     assert "warnings in the last third: again" in output
 
 
+@pytest.mark.harness
 def test_logged_error_fails_the_exception_check(monkeypatch):
     monkeypatch.setattr(Lease, "renew", lambda lease: logger.error("suppressed"))
     assert failures() == {"exception": "suppressed"}
 
 
+@pytest.mark.harness
 def test_growing_seed_list_fails_the_traffic_check(monkeypatch):
     seek = NodeDriver.seek
 
@@ -85,11 +89,13 @@ def test_growing_seed_list_fails_the_traffic_check(monkeypatch):
     assert "traffic" in failures()
 
 
+@pytest.mark.harness
 def test_uncapped_backoff_fails_the_recovery_check(monkeypatch):
     monkeypatch.setattr(connections, "backoff", lambda retries, **limits: 0.15 * 2**retries)
     assert "but the limit is" in failures("tcp-refused")["recovery"]
 
 
+@pytest.mark.harness
 def test_abandoning_dns_retries_fails_the_recovery_check(monkeypatch):
     monkeypatch.setattr("sims.endurance.run.RECOVERY_TIMEOUT", 100.0)
     seek = NodeDriver.seek
@@ -97,6 +103,7 @@ def test_abandoning_dns_retries_fails_the_recovery_check(monkeypatch):
     assert "after the lasting fault" in failures("unresolved-name")["recovery"]
 
 
+@pytest.mark.harness
 def test_run_fails_if_the_injected_fault_has_no_effect(monkeypatch):
     @asynccontextmanager
     async def harmless(cluster):

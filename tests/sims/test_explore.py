@@ -1,8 +1,8 @@
 """A short exploration campaign, and mutation tests which show that the invariants can fail.
 
-`tox -e long` runs small clusters until every fault and status has occurred, and `tox -e explore`
-many more. A failure prints its seed and shrunk schedule. Each mutation's docstring names the invariant that
-typically catches it.
+`tox -e long` runs a fixed number of small clusters, `tox -e harness` continues until every fault and status
+has occurred, and `tox -e explore` runs many more. A failure prints its seed and shrunk schedule. Each
+mutation's docstring names the invariant that typically catches it.
 """
 
 from __future__ import annotations
@@ -39,14 +39,14 @@ from gossipgroups.protocol.wire.header import unpack_header
 from gossipgroups.protocol.wire.messages import Answer, Ask, Entry, Scope
 from gossipgroups.protocol.wire.seal import TaggedSeal
 from gossipgroups.protocol.wire.window import Window
-from sims.explore import Campaign, examine
+from sims.explore import Campaign, Finding, examine
 from sims.invariants import Broken
 from sims.schedules import Schedule, draw, dump, failure, load, replay, shrink
 from sims.schedules.shrinking import kind_of
 from sims.schedules.strategies import schedules
 
 pytestmark = pytest.mark.usefixtures("untraced")
-MAX_SEEDS = 200
+FIXED_SEEDS, MAX_SEEDS = 24, 200
 MIN_REPORTS = 5_000
 """The number of convergence reports that the campaign must check, which takes about 45 seeds."""
 RARE_SEEDS = (47100053, 47100155, 47100743, 47100941)
@@ -56,16 +56,27 @@ CAUGHT_WITHIN = 500
 small = partial(draw, large_share=0.0)
 
 
+def checked(seed: int) -> Finding:
+    finding = examine(seed, large_share=0.0)
+    if finding.broken:
+        print(dump(shrink(small(seed))))
+        pytest.fail(f"seed {seed}: {finding.broken}")
+    return finding
+
+
 @pytest.mark.long
+@pytest.mark.parametrize("seed", [*RARE_SEEDS, *range(FIXED_SEEDS)])
+def test_seeded_schedule_satisfies_all_invariants(seed: int) -> None:
+    checked(seed)
+
+
+@pytest.mark.long
+@pytest.mark.harness
 @pytest.mark.timeout(1800)
-def test_seeded_schedules_satisfy_all_invariants() -> None:
+def test_campaign_reaches_every_fault_and_status() -> None:
     campaign = Campaign()
     for seed in (*RARE_SEEDS, *range(MAX_SEEDS)):
-        finding = examine(seed, large_share=0.0)
-        if finding.broken:
-            print(dump(shrink(small(finding.seed))))
-            pytest.fail(f"seed {finding.seed}: {finding.broken}")
-        campaign.add(finding)
+        campaign.add(checked(seed))
         if not campaign.complaints and campaign.tally["settled reports"] > MIN_REPORTS:
             break
     assert campaign.complaints == []
@@ -86,6 +97,7 @@ def test_hypothesis_schedules_satisfy_all_invariants(schedule: Schedule) -> None
 
 
 @pytest.mark.long
+@pytest.mark.harness
 def test_counterexample_is_shrunk(monkeypatch: pytest.MonkeyPatch) -> None:
     merge_latest(monkeypatch)
     schedule = next(candidate for candidate in map(small, range(CAUGHT_WITHIN)) if failure(candidate))
@@ -413,6 +425,7 @@ protocol change invalidates the seed, the test searches for another and prints i
 @pytest.mark.parametrize("mutation", MUTATIONS, ids=lambda mutation: mutation.__name__)
 @pytest.mark.long
 @pytest.mark.timeout(1800)
+@pytest.mark.harness
 def test_mutation_is_caught(
     mutation: Callable[[pytest.MonkeyPatch], None], monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -97,6 +97,7 @@ MUTATIONS = {
 @pytest.mark.parametrize("mutation", MUTATIONS, ids=lambda mutation: mutation.__name__)
 @pytest.mark.long
 @pytest.mark.timeout(1800)
+@pytest.mark.harness
 def test_mutation_is_caught(mutation, monkeypatch):
     mutation(monkeypatch)
     invariant, known = MUTATIONS[mutation]

@@ -88,6 +88,7 @@ def _accepts_everything(node: Node, *arguments: object) -> str | None:
     ("fault", "rule"),
     [(_raises, "was raised"), (_counts_nothing, "not counted"), (_accepts_everything, "attacker")],
 )
+@pytest.mark.harness
 def test_fuzzer_detects_injected_bug(
     monkeypatch: pytest.MonkeyPatch, fault: Callable[..., str | None], rule: str
 ) -> None:
@@ -98,6 +99,7 @@ def test_fuzzer_detects_injected_bug(
     assert caught.value.datagram == b"\x02datagram"
 
 
+@pytest.mark.harness
 def test_fuzzer_detects_state_change_by_dropped_datagram(monkeypatch: pytest.MonkeyPatch) -> None:
     target = Target(keyed=False, seed=1)
     real = Node.receive
@@ -112,6 +114,7 @@ def test_fuzzer_detects_state_change_by_dropped_datagram(monkeypatch: pytest.Mon
         target.feed(b"no datagram")
 
 
+@pytest.mark.harness
 def test_fuzzer_detects_call_that_outlives_its_timeout(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(Asker, "_end_expired", lambda self, now: None)
     with pytest.raises(Broken, match="open after its timeout"):

@@ -59,6 +59,7 @@ def test_check_names_the_broken_measure():
         check(Case(jobs=(Work(min_members=4),)))
 
 
+@pytest.mark.harness
 def test_command_summarises_a_search(capsys, monkeypatch):
     monkeypatch.setattr("logging.disable", lambda level: None)
     assert main(["0", "1"]) == 0

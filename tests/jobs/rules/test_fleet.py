@@ -59,6 +59,7 @@ def test_machine_that_returns_does_not_evict_the_successors_of_its_peers(kind):
 
 
 @pytest.mark.parametrize("rule", RULES)
+@pytest.mark.harness
 def test_bound_is_exceeded_without_a_rule(rule, monkeypatch):
     mutation, (measure, case) = RULES[rule]
     with monkeypatch.context() as patch:
@@ -74,6 +75,7 @@ def test_clock_stops_only_in_a_suspension(kind, stall):
     assert fleet.pods["a0"].coordinator.stats()["stalled_seconds"] == pytest.approx(stall, abs=1)
 
 
+@pytest.mark.harness
 def test_command_searches_a_fleet(capsys, monkeypatch):
     monkeypatch.setattr("logging.disable", lambda level: None)
     assert main(["0", "1", "--fleet"]) == 0

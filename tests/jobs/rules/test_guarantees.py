@@ -89,6 +89,7 @@ RULES = {
 
 
 @pytest.mark.parametrize("rule", RULES)
+@pytest.mark.harness
 def test_property_fails_without_a_rule(rule, monkeypatch):
     mutation, (check, workload, steps) = RULES[rule]
     schedules = [Schedule(("a", "b", "c"), tuple(steps), seed) for seed in range(20)]

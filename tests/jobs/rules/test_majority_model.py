@@ -150,6 +150,7 @@ MUTATIONS = {
 @pytest.mark.long
 @pytest.mark.usefixtures("untraced_test")
 @pytest.mark.parametrize("rule", MUTATIONS)
+@pytest.mark.harness
 def test_model_finds_an_overlap_without_a_rule(rule, monkeypatch):
     mutate(monkeypatch, *MUTATIONS[rule])
     with pytest.raises(AssertionError, match=r"runs overlap|tokens do not increase"):

@@ -45,12 +45,14 @@ def test_bounds_hold(name):
 
 
 @pytest.mark.parametrize("measure", MUTATIONS)
+@pytest.mark.harness
 def test_measure_fails_without_its_rule(measure, monkeypatch):
     name, *mutation = MUTATIONS[measure]
     mutate(monkeypatch, *mutation)
     assert breaks(CASES[name], measure)
 
 
+@pytest.mark.harness
 def test_command_searches_with_a_share(capsys, monkeypatch):
     monkeypatch.setattr("logging.disable", lambda level: None)
     assert main(["0", "1", "--share"]) == 0
