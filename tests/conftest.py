@@ -43,10 +43,16 @@ SMOKE_TESTS = {
     "tests/sims/test_nemesis.py": "",
 }
 """Files of the long suites with quick tests: those that are not marked, and whose id contains the text."""
-BENCHMARKS = ("cost", "leases", "loopback", "partitioner", "peers", "sealing", "soak", "speed")
+BENCHMARKS = ("cost", "loopback", "partitioner", "peers", "sealing", "soak", "speed")
 HARNESS_SUITES = ("tests/sims/experiments/", *(f"tests/sims/test_{name}.py" for name in BENCHMARKS))
-GOAL_TESTS = ("tests/sims/experiments/test_deployment.py", "tests/sims/experiments/test_rollout.py")
-"""Files of the harness suites that CI runs, because they hold the library to a goal."""
+GOAL_TESTS = (
+    *(
+        f"tests/sims/experiments/test_{name}.py"
+        for name in ("deployment", "overload", "partition", "rollout", "updates")
+    ),
+    "tests/sims/test_soak.py::test_virtual_soak_reports_only_the_injected_leak",
+)
+"""The parts of the harness suites that CI runs, because they hold the library to a goal."""
 
 
 def pytest_ignore_collect(collection_path, config):
@@ -80,7 +86,7 @@ def pytest_itemcollected(item):
     path, _, name = item.nodeid.partition("::")
     if path.startswith(LONG_SUITES) and not (path in SMOKE_TESTS and SMOKE_TESTS[path] in name):
         item.add_marker(pytest.mark.long)
-    if path.startswith(HARNESS_SUITES) and path not in GOAL_TESTS:
+    if path.startswith(HARNESS_SUITES) and not item.nodeid.startswith(GOAL_TESTS):
         item.add_marker(pytest.mark.harness)
 
 

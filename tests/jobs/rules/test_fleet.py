@@ -59,6 +59,12 @@ def test_machine_that_returns_does_not_evict_the_successors_of_its_peers(kind):
 
 
 @pytest.mark.parametrize("rule", RULES)
+def test_bounds_hold_in_the_case_for_a_rule(rule):
+    _, (_, case) = RULES[rule]
+    check(case)
+
+
+@pytest.mark.parametrize("rule", RULES)
 @pytest.mark.harness
 def test_bound_is_exceeded_without_a_rule(rule, monkeypatch):
     mutation, (measure, case) = RULES[rule]

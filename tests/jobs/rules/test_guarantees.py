@@ -89,11 +89,16 @@ RULES = {
 
 
 @pytest.mark.parametrize("rule", RULES)
+def test_property_holds_in_the_case_for_a_rule(rule):
+    _, (check, workload, steps) = RULES[rule]
+    check(workload, Schedule(("a", "b", "c"), tuple(steps), 0))
+
+
+@pytest.mark.parametrize("rule", RULES)
 @pytest.mark.harness
 def test_property_fails_without_a_rule(rule, monkeypatch):
     mutation, (check, workload, steps) = RULES[rule]
     schedules = [Schedule(("a", "b", "c"), tuple(steps), seed) for seed in range(20)]
-    check(workload, schedules[0])
     mutate(monkeypatch, *mutation)
     with pytest.raises(AssertionError, match=r"runs overlap|not divided"):
         [check(workload, schedule) for schedule in schedules]
