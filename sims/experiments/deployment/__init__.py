@@ -7,7 +7,7 @@ from dataclasses import asdict
 from typing import TYPE_CHECKING
 
 from gossipgroups.simulator.tables import Table
-from sims.experiments.deployment.cluster import COST, SEEDS, STALL, STALL_INTERVAL, Case, Deployment
+from sims.experiments.deployment.cluster import COST, DNS_LAG, SEEDS, STALL, STALL_INTERVAL, Case, Deployment
 from sims.experiments.experiment import Experiment, Row, Scale
 from sims.measures.quantile import quantile
 from sims.measures.rows import grouped, numbers
@@ -63,6 +63,10 @@ def run(case: Case) -> list[Row]:
     ]
 
 
+def _has_faults(row: Row) -> bool:
+    return any(map(row.get, FAULT_COLUMNS))  # the rows of 0.5.0 lack these columns
+
+
 def tables(rows: Sequence[Row]) -> list[Table]:
     """Tabulate the runs."""
     omitted = ("loss", "stalling", "seed", *FAULT_COLUMNS, *CRASH_COLUMNS)
@@ -78,7 +82,7 @@ def tables(rows: Sequence[Row]) -> list[Table]:
             "it timed out or lacks a member of these nodes.",
         )
     ]
-    if faulty := [row for row in ordered if any(map(row.get, FAULT_COLUMNS))]:
+    if faulty := [row for row in ordered if _has_faults(row)]:
         columns = ("nodes", *FAULT_COLUMNS, *CRASH_COLUMNS)
         found.append(
             Table(
@@ -94,10 +98,11 @@ def tables(rows: Sequence[Row]) -> list[Table]:
 def plot(rows: Sequence[Row], figure: Figure) -> None:
     """Plot the callback latency by cluster size."""
     ax = figure.subplots()
-    for (rate,), subset in grouped(rows, "rate").items():
+    labelled = [{**row, "faults": ", with faults" if _has_faults(row) else ""} for row in rows]
+    for (rate, faults), subset in grouped(labelled, "rate", "faults").items():
         ordered = [row for same in grouped(subset, "nodes").values() for row in same]
         for column in ("p50, s", "p99, s"):
-            label = f"{column.removesuffix(', s')}, {rate} replacements a second"
+            label = f"{column.removesuffix(', s')}, {rate} replacements a second{faults}"
             ax.plot(numbers(ordered, "nodes"), numbers(ordered, column), marker="o", label=label)
     ax.set(xlabel="nodes", ylabel="seconds to a callback", ylim=(0, None))
     ax.legend()
@@ -115,5 +120,5 @@ EXPERIMENT = Experiment(
     f"one group. Old nodes stop and new ones start at random times, with {LOSS:.0%} loss. "
     f"{STALLING:.0%} of the nodes stall for {STALL:g} s about every {STALL_INTERVAL:g} s. A turn costs "
     f"{COST.turn * 1000:g} ms of CPU time, plus the measured costs of its datagrams, merges and snapshot. "
-    "In the largest cluster, nodes also crash, and every seed is replaced at a new address.",
+    f"In a run that replaces seeds, every node learns their new addresses within {DNS_LAG:g} s.",
 )
