@@ -83,9 +83,7 @@ class Deployment(Watcher):
         for index, process in enumerate(ending[stops:]):
             simulation.after(chance() * case.seconds, self._crash, process, index >= case.kills)
         for place in range(case.replaced_seeds):
-            simulation.after(
-                place / SEEDS * case.seconds, self._start_seed, place, case.nodes + stops + place
-            )
+            simulation.after(place / SEEDS * case.seconds, self._start, case.nodes + stops + place, place)
         for process in simulation.random.sample(processes, round(case.stalling * case.nodes)):
             self._schedule_stall(process)
         simulation.medium.line = Line(loss=case.loss)
@@ -145,14 +143,12 @@ class Deployment(Watcher):
             self._called_at[MemberLeftGroup, process.node.state.own.name] = self._simulation.now
             self._simulation.stop(process)
 
-    def _start(self, index: int) -> Process:
+    def _start(self, index: int, seed_place: int | None = None) -> None:
         process = start_worker(self._simulation, index, self._seed_indices)
         self._starting[process] = self._simulation.now
         self._simulation.after(JOIN_TIMEOUT, self._open, process)
-        return process
-
-    def _start_seed(self, place: int, index: int) -> None:
-        self._new_seeds[self._start(index)] = place, index
+        if seed_place is not None:
+            self._new_seeds[process] = seed_place, index
 
     def _replace_seed(self, successor: Process, place: int, index: int) -> None:
         self._stop(self.seeds[place])
