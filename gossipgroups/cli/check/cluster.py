@@ -76,7 +76,7 @@ def diagnose_views(
                     f"{first} cannot reach {name}, although both are in cluster {settings.cluster!r}. Allow "
                     "UDP between them, and run 'gossipgroups check' on both hosts",
                 )
-        yield from _diagnose_state(snapshot, settings)
+        yield from diagnose_state(snapshot, settings)
     if node is not None and known:
         me = NodeId(bytes.fromhex(node.node_id))
         if any(_is_live(snapshot, me) for _, snapshot in known.values()):
@@ -122,7 +122,8 @@ def diagnose_listeners(outcomes: Mapping[NodeRegister, Tcp]) -> Iterator[Finding
         yield good(Cause.TCP, f"TCP reaches the {len(outcomes)} process(es) tested")
 
 
-def _diagnose_state(snapshot: Snapshot, settings: ProbeSettings) -> Iterator[Finding]:
+def diagnose_state(snapshot: Snapshot, settings: ProbeSettings) -> Iterator[Finding]:
+    """Yield findings about the cluster's size, releases and keys."""
     live = [register for register in snapshot.registers.values() if register.status.live]
     if len(live) > MAX_LIVE:
         yield error(

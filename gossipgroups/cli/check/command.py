@@ -19,6 +19,7 @@ from gossipgroups.cli.check.cluster import (
     choose_listeners,
     diagnose_listeners,
     diagnose_lost,
+    diagnose_state,
     diagnose_views,
 )
 from gossipgroups.cli.check.contacts import Contact, DeliveryError, ProbeSettings, diagnose_contact
@@ -145,6 +146,8 @@ async def diagnose(connection: Connection, selector: str | None) -> list[Finding
     sources = list(views.values())
     if not sources and advertised is not None and advertised in contacts and _is_peer(contacts[advertised]):
         sources = [await _fetch_view(connection, bound, advertised)]  # the local node may be the only seed
+        if sources[0].snapshot is not None:
+            findings += diagnose_state(sources[0].snapshot, settings)
     peers = choose_listeners((view.snapshot for view in sources if view.snapshot is not None), node)
     return [
         *findings,
