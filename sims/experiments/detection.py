@@ -125,8 +125,8 @@ def _crashes(
         accused.restart()
         began = simulation.now
         simulation.advance(period * IDLE_PERIODS * simulation.random.uniform(0.5, 1.5))
-        # Spare the first node, which is the seed.
-        victim = healthy.pop(simulation.random.randrange(1, len(healthy)))
+        victim = simulation.random.choice(_known_members(healthy))
+        healthy.remove(victim)
         # A node that has just started, or has declared the victim dead by mistake, has no leave to report.
         witnesses = [process for process in healthy if victim.host in process.node.state.views[GROUP]]
         found = follow_crash(
@@ -149,6 +149,15 @@ def _crashes(
         join_all(simulation, [replacement], GROUP)
         healthy.append(replacement)
         index += 1
+
+
+def _known_members(healthy: Sequence[Process]) -> list[Process]:
+    """Return the nodes whose members the seed knows, apart from the seed itself.
+
+    Under heavy loss, a replacement can still be starting, and nobody would report its crash.
+    """
+    seed, *others = healthy
+    return [process for process in others if process.host in seed.node.state.views[GROUP]]
 
 
 def _stall(simulation: Simulation, process: Process) -> None:

@@ -7,6 +7,7 @@ from dataclasses import replace
 from matplotlib.figure import Figure
 
 from gossipgroups.config import PRESETS
+from sims.experiments import detection
 from sims.experiments.detection import EXPERIMENT, LATENCIES, Case, run
 from sims.experiments.experiment import Scale
 from sims.measures.rows import number, numbers
@@ -36,6 +37,17 @@ def test_only_stalled_members_are_falsely_declared_dead() -> None:
     assert sum(numbers(rows, "false_stalled")) > 0, "no stall was noticed"
     assert sum(numbers(rows, "false_healthy")) == 0
     assert sum(numbers(rows, "missed")) == 0
+
+
+def test_replacement_that_has_not_joined_is_not_crashed(monkeypatch) -> None:
+    def join_only_the_first_nodes(simulation, processes, group):
+        if len(processes) > 1:
+            join_all(simulation, processes, group)
+
+    join_all = detection.join_all
+    monkeypatch.setattr(detection, "join_all", join_only_the_first_nodes)
+    rows = run(replace(TINY, nodes=5, crashes=4))
+    assert len(numbers(rows, "last_s")) == 4
 
 
 def test_run_is_deterministic() -> None:
