@@ -19,6 +19,7 @@ NAMES = (
     "convergence",
     "churn",
     "deployment",
+    "large_job",
     "rollout",
     "updates",
     "detection",
