@@ -212,8 +212,8 @@ def tables(rows: Sequence[Row]) -> list[Table]:
     """Tabulate results relative to plain SWIM, and the effect of shorter suspicion timeouts."""
     runs = sum(1 for row in rows if row["configuration"] == "SWIM" and row["interval"])
     fractions = Table(
-        f"Results as % of plain SWIM, summed over {runs} runs of {rows[0]['nodes']} nodes (α = {ALPHA:g}, β "
-        f"= {BETA:g})",
+        f"Results as % of plain SWIM, summed over {runs} run{'s' * (runs != 1)} of {rows[0]['nodes']} nodes "
+        f"(α = {ALPHA:g}, β = {BETA:g})",
         ("configuration", "FP", "paper", "FP at healthy", "paper", "messages", "paper", "bytes", "paper"),
         tuple(
             (
