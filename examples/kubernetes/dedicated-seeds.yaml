@@ -82,6 +82,8 @@ metadata:
   name: worker
 spec:
   replicas: 3
+  # A probe reaches only one of a pod's processes. This lets the other one load before an old pod starts to drain.
+  minReadySeconds: 25
   strategy:
     # An old pod starts to drain only when a new one has loaded its shards.
     rollingUpdate: {maxSurge: 25%, maxUnavailable: 0}

@@ -192,5 +192,5 @@ class Installation:
 
 def _is_rolled_out(workload):
     status, wanted = workload["status"], workload["spec"]["replicas"]
-    counts = {status.get(name) for name in ("replicas", "updatedReplicas", "readyReplicas")}
+    counts = {status.get(name) for name in ("replicas", "updatedReplicas", "availableReplicas")}
     return status.get("observedGeneration") == workload["metadata"]["generation"] and counts == {wanted}
