@@ -16,7 +16,7 @@ from sims.measures.rows import numbers
 if TYPE_CHECKING:
     from matplotlib.figure import Figure
 
-SIZES, QUICK_SIZE = (250, 50), 20
+SIZES, QUICK_SIZE = (500, 50), 20
 """The slowest run comes first."""
 SHARDS = 1024
 SECONDS = 6.0
