@@ -29,6 +29,7 @@ SCRIPTS = {
         "sims.experiments.convergence": "convergence time of one change",
         "sims.experiments.churn": "continuous joins and leaves",
         "sims.experiments.deployment": "rolling deployments of up to 2,000 nodes",
+        "sims.experiments.large_job": "one job that hundreds of nodes share",
         "sims.experiments.rollout": "rollouts of shards that are slow to load",
         "sims.experiments.updates": "continuous capability updates",
         "sims.experiments.detection": "crash detection under loss and stalls",
