@@ -204,7 +204,9 @@ def test_check_diagnoses_a_released_cluster(released: Release, tmp_path: Path) -
             return [finding for finding in answer["findings"] if finding["level"] != "ok"]
 
         causes = {finding["cause"] for finding in check(tmp_path.name)}
-        assert causes - {"keys"} == {"version"}
+        # The protocol version rises with the package's, so the newest release is not older until then.
+        is_older = released.run_cli("--version") != PRESENT.run_cli("--version")
+        assert causes - {"keys"} == ({"version"} if is_older else set())
         [wrong] = [finding for finding in check("other") if finding["level"] == "wrong"]
         if released.name == COMMITS[0]:
             assert {"keys", "cluster"} <= {wrong["cause"], *wrong["or_else"]}

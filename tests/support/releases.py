@@ -25,12 +25,14 @@ import gossipgroups
 from sims.scorecard.archive import CommitUnavailable, extract
 from tests.support.waiting import LIMIT, wait_until
 
-COMMITS = ("d0d57af", "1eb9aff", "853ebcc", "fbb1805", "3148efe")
-"""The released commits, oldest first: 0.1.0 to 0.5.0."""
+COMMITS = ("d0d57af", "1eb9aff", "853ebcc", "fbb1805", "3148efe", "40fae4e")
+"""The released commits, oldest first: 0.1.0 to 0.6.0."""
 SINCE_0_3 = COMMITS[2:]
 """Those that have `ask`, `run_shards`, `Majority` and scenario files."""
 SINCE_0_4 = COMMITS[3:]
 """Those that have `ask_owner`."""
+SINCE_0_6 = COMMITS[5:]
+"""Those that have `Share`, the scorecard and histories."""
 PROGRAM = Path(__file__).with_name("release_process.py")
 GROUP = "workers"
 """The group that all processes watch and join."""

@@ -1,0 +1,29 @@
+"""Histories and scores that a release saved must still open.
+
+`history-0.6.0.tar.xz` holds the journals of a short mixed history, which 0.6.0 recorded and judged to hold.
+"""
+
+import tarfile
+from pathlib import Path
+
+import pytest
+
+from sims.nemesis.history import History
+from sims.nemesis.verdict import Verdict
+from sims.scorecard.scores import load_scores
+from tests.support.releases import SINCE_0_6, Release
+
+
+def test_saved_history_keeps_its_verdict(tmp_path):
+    with tarfile.open(Path(__file__).with_name("history-0.6.0.tar.xz")) as archive:
+        for journal in archive:
+            (tmp_path / journal.name).write_bytes(archive.extractfile(journal).read())
+    assert str(Verdict(History.load(tmp_path))) == "holds (5 faults, 31 s)"
+
+
+@pytest.mark.parametrize("commit", SINCE_0_6)
+def test_saved_scores_still_load(commit, tmp_path):
+    paths = list(Release.from_git(commit, tmp_path).folder.glob("sims/scorecard/baselines/*.json"))
+    assert paths
+    for path in paths:
+        assert load_scores(path)
