@@ -4,9 +4,11 @@ from __future__ import annotations
 
 import inspect
 from collections.abc import Callable, Coroutine
+from functools import partial
 from typing import Any, TypeGuard
 
 from gossipgroups.errors import InvalidValue, shortened
+from gossipgroups.logs import logger
 
 
 def check_signature(function: Callable[..., object], what: str, *arguments: str) -> None:
@@ -27,6 +29,21 @@ def check_signature(function: Callable[..., object], what: str, *arguments: str)
         raise InvalidValue(
             f"{what} {shortened(function)} has the wrong parameters ({error}); it must take {expected}"
         ) from None
+
+
+def warn_of_wrong_parameters(callback: Callable[..., object]) -> None:
+    """Warn unless a callback takes an event. An error would keep released programs from starting."""
+    try:
+        check_signature(callback, "callback", "the event")
+    except InvalidValue as error:
+        logger.warning("%(error)s", error=error, callback=name_of(callback))
+
+
+def name_of(function: object) -> str:
+    """Return a function's name for log messages, without calling the application's `__repr__`."""
+    if isinstance(function, partial):
+        return name_of(function.func)
+    return str(getattr(function, "__qualname__", type(function).__qualname__))
 
 
 def needs_event_loop(result: object) -> TypeGuard[Coroutine[Any, Any, Any]]:

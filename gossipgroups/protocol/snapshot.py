@@ -145,6 +145,8 @@ class Snapshot:
     """The suspects whose processes are still running."""
     lost: frozenset[NodeId] = frozenset()
     """The nodes that were declared dead without a sign that they had exited."""
+    change_count: int = 0
+    """The number of preceding changes for watches."""
 
     def groups(self) -> frozenset[str]:
         """Return the groups that exist."""
@@ -195,7 +197,7 @@ class Snapshot:
     def _live_names(self, which: Callable[[NodeInfo], bool]) -> tuple[str, ...]:
         return tuple(node.name for node in self.nodes() if node.status.live and which(node))
 
-    def next(self, state: State, sequence: int) -> Snapshot:
+    def next(self, state: State, sequence: int, change_count: int = 0) -> Snapshot:
         """Build the next snapshot, consuming the changes recorded in `state`."""
         views, claims, lost = self.views, self.claims, self.lost
         registers: Mapping[NodeId, NodeRegister] = self.registers
@@ -215,7 +217,7 @@ class Snapshot:
         if state.nodes_changed:
             registers, lost = state.replica.nodes.copy(), frozenset(state.live.lost)
             state.nodes_changed = False
-        return Snapshot(views, registers, sequence, claims, state.live.busy, lost)
+        return Snapshot(views, registers, sequence, claims, state.live.busy, lost, change_count)
 
     def _record(self, group: str, member: str) -> MembershipRegister:
         record = self.view(group).get(member)

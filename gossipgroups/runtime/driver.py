@@ -85,6 +85,7 @@ class NodeDriver:
         self._limit_log = LimitLog(settings.name)
         self._late_log = LateLog(settings.name)
         self._stall_log = StallLog(settings.name, settings.config)
+        node.reports.changes = publisher.changes
         node.findings.are_wanted = are_findings_wanted
         self._stop_by = inf
         """The deadline for peers to acknowledge the leave; infinity until a stop is requested."""
@@ -330,6 +331,7 @@ class NodeDriver:
         if node.stats.over_limit:
             self._limit_log.report(node.state.replica, now)
         self._publisher.publish(node)
+        self._handle.on_turn(now - node.stats.stalled_seconds)
         has_messages = self._messages is not None or node.messenger.answerer.incoming
         messages_due = self._message_table().step(now) if has_messages else inf
         if self.turn_ended:  # has waiters only during startup, and even an empty wakeup has a cost

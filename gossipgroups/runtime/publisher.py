@@ -9,6 +9,7 @@ from gossipgroups.clocks import wall_time
 from gossipgroups.errors import CoordinatorClosed
 from gossipgroups.events import Event, GroupEvent, MemberCapabilitiesUpdated
 from gossipgroups.protocol.convergence.operations import Applied, Done, Refused
+from gossipgroups.protocol.groups.view import MemberChange
 from gossipgroups.protocol.ids import CLAIM_GROUPS
 from gossipgroups.protocol.node import Node
 from gossipgroups.runtime.calls import Operation, Query
@@ -32,6 +33,9 @@ class Publisher:
         self._handle = handle
         self._events: list[Event] = []
         """Events not yet delivered to the application."""
+        self.changes: list[MemberChange] = []
+        """Changes not yet delivered to the watches. The node's reports append to this list."""
+        self._delivered_changes = 0
         self._feeds: ViewFeeds | None = None
         self.tracer = current_tracer.get()
         if self.tracer is not None:
@@ -46,8 +50,10 @@ class Publisher:
     def update_snapshot(self, node: Node) -> None:
         """Publish the node's current state as a snapshot."""
         state, handle = node.state, self._handle
+        change_count = self._delivered_changes + len(self.changes)
         if (
             state.events
+            or change_count != handle.snapshot.change_count
             or state.changed_groups
             or state.nodes_changed
             or state.live.busy != handle.snapshot.busy
@@ -62,7 +68,9 @@ class Publisher:
                 log_busy(
                     (state.replica.nodes[node_id] for node_id in sorted(newly_busy)), handle.settings.name
                 )
-            handle.snapshot = handle.snapshot.next(state, handle.snapshot.sequence + len(events))
+            handle.snapshot = handle.snapshot.next(
+                state, handle.snapshot.sequence + len(events), change_count
+            )
 
     def publish(self, node: Node) -> None:
         """Publish the snapshot, then pending events and results.
@@ -80,6 +88,11 @@ class Publisher:
             if self.tracer is not None:
                 self.tracer.published(handle.settings.name, events)
             handle.on_events(events, handle.snapshot.sequence - len(events))
+        if self.changes:
+            changes, first = self.changes.copy(), self._delivered_changes
+            self.changes.clear()
+            self._delivered_changes += len(changes)
+            handle.on_changes(changes, first)
         if self._feeds is not None:
             self._feeds.publish(node.state.live.busy)
         for outcome in node.outcomes():

@@ -16,6 +16,7 @@ from types import BuiltinFunctionType
 from typing import Any
 
 from gossipgroups.logs import error_hook
+from gossipgroups.stacks import package_of
 from gossipgroups.testing.references import SavedReferences, replace_globals
 from gossipgroups.testing.threads.patching import StandIn
 from gossipgroups.testing.threads.python_internals import (
@@ -23,7 +24,6 @@ from gossipgroups.testing.threads.python_internals import (
     current_frame,
     is_called_by_debugger,
     load_time_machine,
-    package_of,
     replace_builtin_method,
 )
 from gossipgroups.testing.threads.turns import Simulation, clock_offset, here, outside, wait_until

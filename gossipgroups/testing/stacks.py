@@ -3,19 +3,17 @@
 from __future__ import annotations
 
 import asyncio
-import gc
-import sys
 from collections.abc import Iterator
 from traceback import StackSummary, walk_stack
-from types import AsyncGeneratorType, CoroutineType, FrameType, GeneratorType
+from types import FrameType
 
 from trio.lowlevel import Task
 
+from gossipgroups.stacks import HIDDEN_PACKAGES, awaiting_frames, package_of
 from gossipgroups.testing.process import current_process
 from gossipgroups.testing.threads.program import ThreadedProgram
-from gossipgroups.testing.threads.python_internals import frame_of, package_of
+from gossipgroups.testing.threads.python_internals import frame_of
 
-HIDDEN_PACKAGES = sys.stdlib_module_names | {"gossipgroups", "trio"}
 MAX_STACKS = 10
 
 
@@ -41,21 +39,8 @@ def _stacks(root: Task) -> Iterator[tuple[str, list[FrameType]]]:
                 yield f"thread {thread.name!r}", [frame for frame, _ in walk_stack(innermost)][::-1]
     elif process and isinstance(process.loop, asyncio.AbstractEventLoop):
         for other in sorted(asyncio.all_tasks(process.loop), key=hash):  # the order of creation
-            yield "a task", list(_awaiting_frames(other.get_coro()))
+            yield "a task", list(awaiting_frames(other.get_coro()))
     tasks = [root]
     for task in tasks:
         tasks += [child for nursery in task.child_nurseries for child in nursery.child_tasks]
-        yield "a task", list(_awaiting_frames(task.coro))
-
-
-def _awaiting_frames(awaitable: object) -> Iterator[FrameType]:
-    """Yield the frames of a suspended coroutine, outermost first."""
-    for kind, link in (("cr", "cr_await"), ("ag", "ag_await"), ("gi", "gi_yieldfrom")):
-        if frame := getattr(awaitable, f"{kind}_frame", None):
-            yield frame
-            yield from _awaiting_frames(getattr(awaitable, link))
-            return
-    # No attribute leads from `athrow()` to its generator, such as that of an `asynccontextmanager`.
-    for inner in gc.get_referents(awaitable):
-        if isinstance(inner, AsyncGeneratorType | CoroutineType | GeneratorType):
-            yield from _awaiting_frames(inner)
+        yield "a task", list(awaiting_frames(task.coro))

@@ -362,7 +362,7 @@ def test_garbage_collector_can_stop_a_coordinator(where: str) -> None:
         try:
             Owner(third)
             if where == "during another call":
-                with third._lock, third._watches._lock:
+                with third._lock, third._callbacks.watches._lock:
                     gc.collect()
             else:
                 a._handle.send(Query(lambda snapshot: gc.collect())).result.result(LIMIT)

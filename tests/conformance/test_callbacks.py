@@ -8,7 +8,7 @@ from collections.abc import Coroutine
 import pytest
 
 import gossipgroups as gg
-from tests.conformance.hosts import Asyncio, EventLoop, Host, Polled, Threads, on
+from tests.conformance.hosts import CONFIG, Asyncio, EventLoop, Host, Polled, Threads, on
 
 
 def joined(member, group="g"):
@@ -49,6 +49,58 @@ async def test_watch_reports_exactly_the_subsequent_changes(host):
         # Changes that converge together would be coalesced.
         await host.until(lambda count=count: all(len(log) >= count for log in logs))
     assert logs == [[joined("b"), left("a"), joined("a"), left("b")]] * 6
+
+
+@on(Host)
+async def test_watch_group_reports_the_members_and_then_every_change(host):
+    a, b = await host.start("a", "b")
+    await a.join_group("g", {"load": 1}, create=True)
+    b.watch_group("g", lambda event: getattr(event, "capabilities", {}).clear())
+    b.watch_group("g", callback := append_slowly(host, events := []))
+    await host.until(lambda: events)
+    await a.update_capabilities("g", {"load": 2})
+    await host.until(lambda: len(events) == 2)
+    await a.leave_group("g")
+    await host.until(lambda: len(events) == 3)
+    b.unwatch_group("g", callback)
+    b.watch_group("g", append_slowly(host, later := []))
+    await b.join_group("g", {})
+    await host.until(lambda: later)
+    found, updated = gg.MemberJoinedGroup("g", False, "a"), gg.MemberCapabilitiesUpdated("g", True, "a")
+    assert (events, later) == ([found, updated, left("a")], [joined("b")])
+    assert [event.capabilities for event in events[:2]] == [{"load": 1}, {"load": 2}]
+    assert events[0].address == a.node.address
+    with pytest.raises(gg.WatchCallbackNotFound):
+        b.unwatch_group("g", callback)
+
+
+@on(Host)
+async def test_callback_with_wrong_parameters_is_added_with_a_warning(host, caplog):
+    def on_change(group, member):
+        pass
+
+    (a,) = await host.start("a")
+    for method in ("watch_group", "watch_join_group", "watch_leave_group"):
+        getattr(a, method)("g", print)
+        getattr(a, method)("g", on_change)
+        getattr(a, f"un{method}")("g", on_change)
+    assert caplog.text.count("has the wrong parameters") == 3
+
+
+@on(Threads, but=Polled)
+async def test_callback_that_outlasts_the_stop_is_reported_with_its_stack(host, caplog):
+    @host.native
+    async def linger(event):
+        steps.append("waiting")
+        await host.until(lambda: "released" in steps)
+
+    steps = []
+    async with host.open("a", config=CONFIG.but(leave_timeout=0.05)) as a:
+        a.watch_group("g", linger)
+        await a.join_group("g", create=True)
+        await host.until(lambda: steps)
+    steps.append("released")
+    assert "in linger" in caplog.text
 
 
 @on(Host)

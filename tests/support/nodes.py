@@ -18,6 +18,7 @@ from gossipgroups.protocol.grace import GRACE_INDEX
 from gossipgroups.protocol.groups.limits import LIMITS, Limits
 from gossipgroups.protocol.groups.replica import Replica
 from gossipgroups.protocol.groups.rules import Command
+from gossipgroups.protocol.groups.view import MemberChange
 from gossipgroups.protocol.ids import Address, NodeId, Peer
 from gossipgroups.protocol.node import Node
 from gossipgroups.protocol.registers import GroupRegister, MembershipRegister, NodeRegister, Register
@@ -293,3 +294,11 @@ class Wire:
             process.take(datagram, address)
         if process.running and not process.paused:
             self.turn(process.node)
+
+
+def change_of(event, node=1):
+    """Return the change from which a watch derives a join or a leave."""
+    group, member = event.group_id, event.member_id
+    if hasattr(event, "reason"):
+        return MemberChange(group, member, None, None, event.converged, event.reason)
+    return MemberChange(group, member, a_record(group, member, node), None, event.converged)

@@ -115,4 +115,4 @@ def test_failed_construction_leaks_no_watch(site: Site, monkeypatch: pytest.Monk
         coordinator.join_partitioned_group(GROUP)
     assert not coordinator._hooks_join_group
     assert not coordinator._hooks_leave_group
-    assert not len(coordinator._coordinator._watches)
+    assert not len(coordinator._coordinator._callbacks.watches)

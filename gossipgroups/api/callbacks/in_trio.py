@@ -10,17 +10,32 @@ import trio
 from gossipgroups.api.callables import is_exception
 from gossipgroups.api.callbacks.awaiting import AwaitQueues
 from gossipgroups.api.callbacks.dispatcher import Dispatcher
+from gossipgroups.api.callbacks.watchdog import warn_of_unfinished_callback
 from gossipgroups.reactor.loop import call_in
+from gossipgroups.stacks import awaiting_frames
 
 
-async def serve_in_trio(dispatcher: Dispatcher, nursery: trio.Nursery) -> None:
-    """Call the callbacks in this task, in event order, until it is cancelled."""
+async def serve_in_trio(dispatcher: Dispatcher, nursery: trio.Nursery, cleanup_timeout: float) -> None:
+    """Call the callbacks in this task, in event order, until it is cancelled.
+
+    trio cannot abandon a task, so a callback that outlasts `cleanup_timeout` is reported, and still awaited.
+    """
     token = trio.lowlevel.current_trio_token()
-    queues = AwaitQueues(nursery.start_soon, inspect.isawaitable, is_exception, dispatcher.log_failure)
-    while True:
-        ready = trio.Event()
-        dispatcher.call_when_due(partial(call_in, token, ready.set))
-        await ready.wait()
-        for watch, event in dispatcher.due():
-            dispatcher.call(watch, event, queues)
-            await trio.lowlevel.checkpoint()
+    queues = AwaitQueues(dispatcher, nursery.start_soon, trio.sleep, inspect.isawaitable, is_exception)
+    try:
+        while True:
+            ready = trio.Event()
+            dispatcher.call_when_due(partial(call_in, token, ready.set))
+            await ready.wait()
+            for watch, event in dispatcher.due():
+                queues.call(watch, event)
+                await trio.lowlevel.checkpoint()
+    except trio.Cancelled:
+        with trio.move_on_after(cleanup_timeout, shield=True):
+            while queues.running:
+                drained = trio.Event()
+                queues.on_drained = drained.set
+                await drained.wait()
+        for watch, call in queues.running.items():
+            warn_of_unfinished_callback(watch, awaiting_frames(call.result))
+        raise

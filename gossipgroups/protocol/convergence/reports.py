@@ -26,7 +26,8 @@ from gossipgroups.protocol.convergence.displaced import DisplacedMembers
 from gossipgroups.protocol.convergence.scopes import epoch_scope, group_of_epoch, report_order
 from gossipgroups.protocol.convergence.view_reports import Report, ViewReports
 from gossipgroups.protocol.groups.epochs import epoch_of, exists
-from gossipgroups.protocol.groups.view import capabilities_of, joined
+from gossipgroups.protocol.groups.view import MemberChange, capabilities_of, joined
+from gossipgroups.protocol.ids import CLAIM_GROUPS
 from gossipgroups.protocol.registers import MAX_COUNTER, MembershipRegister
 from gossipgroups.protocol.state import State
 from gossipgroups.protocol.stats import ConvergenceTimes
@@ -58,13 +59,19 @@ class Reports:
         """Scopes that were reported at their deadline and have not converged since."""
         self._timed_out_epochs: set[str] = set()
         """Groups whose creation or deletion was reported at the root scope's deadline."""
-        self._touched: dict[str, dict[str, None]] = {}
-        """Members that may have changed since the last report."""
+        self._touched: dict[str, dict[str, bool]] = {}
+        """Members that may have changed since the last report, and whether each has stayed on one node."""
         self._shown: dict[str, dict[str, MembershipRegister]] = {}
         """Members that the application may have seen before they were reported."""
         self._hidden: dict[str, dict[str, Reason]] = {}
         """Reported members that were absent from a snapshot, with the reason."""
         self.events: list[Event] = []
+        self.changes: list[MemberChange] | None = None
+        """The same reports for watches, once the caller has set a list. Cleared by the caller.
+
+        A watch begins with a snapshot, which is ahead of the reports. These therefore include members that
+        changed and then changed back, which produces no event.
+        """
         self.views: ViewReports = ViewReports(state.live, config.probe_period)
         self.times: ConvergenceTimes = ConvergenceTimes()
 
@@ -83,8 +90,9 @@ class Reports:
         view, reported = self._views[group], self.reported(group)
         touched = self._touched.setdefault(group, {})
         displaced = self._displaced.update(group, members, self._has_stayed)
-        for member in members:
-            touched[member] = None
+        for member, old in members.items():
+            has_stayed = old is not None and member in view and old.node_id == view[member].node_id
+            touched[member] = has_stayed and touched.get(member, True)
             if member in view and member not in reported:
                 shown = self._shown.setdefault(group, {})
                 if member not in shown or not self._has_restarted(shown[member], view[member]):
@@ -242,7 +250,10 @@ class Reports:
         if old.node_id == new.node_id or old.epoch != new.epoch:
             return False
         node = self._replica.nodes.get(old.node_id)
-        return node is None or node.status is not Status.ALIVE
+        if node is None or node.status is not Status.ALIVE:
+            return True
+        # A successor has seen the old record, and may find its node dead before this node does.
+        return new.clock > old.clock and old.node_id != self._me
 
     def _wait(self, scope: Scope, since: float) -> None:
         self._since[scope] = since
@@ -285,13 +296,33 @@ class Reports:
 
     def _emit_transient(self, record: MembershipRegister) -> None:
         """Emit a join and a leave for a member that disappeared before it was reported."""
-        group, member = record.group, record.member
         self._emit_join(record, converged=False)
-        self.events.append(MemberLeftGroup(group, False, member, self._reason(record)))
+        self._emit_leave(record, False, self._reason(record))
 
     def _emit_join(self, record: MembershipRegister, converged: bool) -> None:
         node = self._replica.nodes.get(record.node_id)
         self.events.append(joined(record, node, converged=converged))
+        self._add_change(MemberChange(record.group, record.member, record, node, converged), record)
+
+    def _emit_leave(self, record: MembershipRegister, converged: bool, reason: Reason) -> None:
+        self.events.append(MemberLeftGroup(record.group, converged, record.member, reason))
+        self._add_change(MemberChange(record.group, record.member, None, None, converged, reason), record)
+
+    def _emit_update(
+        self, old: MembershipRegister, new: MembershipRegister, converged: bool, *, has_stayed: bool
+    ) -> None:
+        group, member, node = new.group, new.member, self._replica.nodes.get(new.node_id)
+        if old.capabilities != new.capabilities:
+            self.events.append(MemberCapabilitiesUpdated(group, converged, member, capabilities_of(new)))
+        self._add_change(MemberChange(group, member, new, node, converged, is_update=has_stayed), new)
+
+    def _add_change(self, change: MemberChange, about: MembershipRegister | None) -> None:
+        if self.changes is None or change.group in CLAIM_GROUPS:
+            return
+        current = self._views[change.group].get(change.member)
+        if current is not None and (about is None or about.node_id != current.node_id):
+            change = change._replace(successor=current.node_id)
+        self.changes.append(change)
 
     def _emit_members(self, group: str, view: Mapping[str, MembershipRegister], converged: bool) -> None:
         before = self._reported.get(group, {})
@@ -306,24 +337,20 @@ class Reports:
                 self._emit_transient(record)
         # If either is empty, all members of the other differ.
         differing = touched if before and view else {**before, **view}
-        for member in sorted({*differing, *hidden}):
+        for member in sorted({*differing, *touched, *hidden}):
             old, new = before.get(member), view.get(member)
-            if old is not None and new is not None and member in hidden:
-                self.events.append(MemberLeftGroup(group, False, member, hidden[member]))
+            if old is None and new is None:
+                self._add_change(MemberChange(group, member, None), None)
+            elif old is not None and new is not None and member in hidden:
+                self._emit_leave(old, False, hidden[member])
                 self._emit_join(new, converged)
-                continue
-            if old is new:
-                continue
-            if old is not None and new is not None and old.node_id == new.node_id:
-                if old.capabilities != new.capabilities:
-                    self.events.append(
-                        MemberCapabilitiesUpdated(group, converged, member, capabilities_of(new))
-                    )
-                continue
-            if old is not None:
-                self.events.append(MemberLeftGroup(group, converged, member, self._reason(old)))
-            if new is not None:
-                self._emit_join(new, converged)
+            elif old is not None and new is not None and old.node_id == new.node_id:
+                self._emit_update(old, new, converged, has_stayed=touched.get(member, False))
+            else:
+                if old is not None:
+                    self._emit_leave(old, converged, self._reason(old))
+                if new is not None:
+                    self._emit_join(new, converged)
         for member in differing:
             if member in view:
                 before[member] = view[member]

@@ -11,17 +11,34 @@ reappear unchanged if the node refutes its death.
 from __future__ import annotations
 
 from collections.abc import Mapping
-from typing import Any
+from typing import Any, NamedTuple
 
-from gossipgroups.events import MemberJoinedGroup
+from gossipgroups.events import MemberJoinedGroup, Reason
 from gossipgroups.protocol.groups.epochs import epoch_of, exists
 from gossipgroups.protocol.groups.replica import Change, Replica
+from gossipgroups.protocol.ids import NodeId
 from gossipgroups.protocol.registers import (
     GroupRegister,
     MembershipRegister,
     NodeRegister,
     decode_capabilities,
 )
+
+
+class MemberChange(NamedTuple):
+    """A member's state in a report, for watches. Unlike an event, it does not depend on the previous one."""
+
+    group: str
+    member: str
+    record: MembershipRegister | None
+    """`None` if the member is absent, for `reason`."""
+    node: NodeRegister | None = None
+    converged: bool = False
+    reason: Reason = "unknown"
+    successor: NodeId | None = None
+    """The node that has the member id by now, if this change is about another node."""
+    is_update: bool = False
+    """Whether only the capabilities can differ from any snapshot since the previous report."""
 
 
 def is_present(replica: Replica, record: MembershipRegister) -> bool:

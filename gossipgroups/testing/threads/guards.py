@@ -18,11 +18,11 @@ from multiprocessing.process import BaseProcess
 from types import FrameType
 from typing import Any
 
+from gossipgroups.stacks import package_of
 from gossipgroups.testing.threads.python_internals import (
     LockType,
     current_frame,
     is_called_by_debugger,
-    package_of,
     start_new_thread,
 )
 from gossipgroups.testing.threads.turns import here

@@ -24,6 +24,7 @@ from typing import Any
 import trio
 
 from gossipgroups.errors import InvalidValue
+from gossipgroups.stacks import package_of
 
 VERSIONS = ((3, 11), (3, 12), (3, 13), (3, 14), (3, 15))
 """The releases that pass `tests/testing/test_threads.py`."""
@@ -158,11 +159,6 @@ def is_called_by_debugger(frame: FrameType | None) -> bool:
     while frame is not None and not is_debugger(frame):
         frame = frame.f_back if package_of(frame) in sys.stdlib_module_names else None
     return frame is not None
-
-
-def package_of(frame: FrameType) -> str:
-    """Return the name of the top-level package that a frame belongs to."""
-    return str(frame.f_globals.get("__name__")).partition(".")[0]
 
 
 def interrupt(ident: int, error: type[BaseException]) -> None:

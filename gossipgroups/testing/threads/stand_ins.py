@@ -24,6 +24,7 @@ from typing import Any
 import trio
 
 from gossipgroups.green_threads import Signal, new_signal
+from gossipgroups.stacks import package_of
 from gossipgroups.testing.threads import python_internals
 from gossipgroups.testing.threads.guards import (
     REFUSED_FUNCTIONS,
@@ -32,7 +33,6 @@ from gossipgroups.testing.threads.guards import (
     refuse_call,
 )
 from gossipgroups.testing.threads.program import ThreadedProgram, current_program
-from gossipgroups.testing.threads.python_internals import package_of
 from gossipgroups.testing.threads.turns import VirtualThread, here, outside, wait_until
 
 

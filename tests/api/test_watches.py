@@ -1,0 +1,81 @@
+"""A watch begins with a snapshot that is ahead of the reports, and still ends up with the reported view."""
+
+from hypothesis import example, given, settings
+from hypothesis import strategies as st
+
+from gossipgroups.api.callbacks.dispatcher import Dispatcher
+from gossipgroups.events import GroupEvent, MemberCapabilitiesUpdated, MemberJoinedGroup, MemberLeftGroup
+from gossipgroups.protocol.registers import GroupRegister, encode_capabilities
+from gossipgroups.protocol.snapshot import Snapshot
+from gossipgroups.protocol.wire.messages import ROOT
+from tests.protocol.convergence.test_reports import GROUP, NODES, Reporter
+from tests.support.nodes import a_record
+
+
+class Observer:
+    """A node's reports and watches of one member, whose capabilities are its node and a load."""
+
+    def __init__(self, kinds=(GroupEvent,)):
+        self.reporter, self.dispatcher, self.kinds = Reporter(*NODES, GROUP), Dispatcher(), kinds
+        self.reporter.reports.changes = self.changes = []
+        self.clock, self.epoch, self.logs = 0, 1, []
+
+    def snapshot(self):
+        self.reporter.state.changed_groups.add("g")
+        return Snapshot().next(self.reporter.state, 0, len(self.changes))
+
+    def play(self, *steps):
+        for step in steps:
+            first = len(self.changes)
+            match step:
+                case "watch":
+                    members = {} if GroupEvent in self.kinds else self.snapshot().members("g")
+                    self.logs.append([MemberJoinedGroup("g", False, *item) for item in members.items()])
+                    for kind in self.kinds:
+                        self.dispatcher.watches.begin(kind, "g", self.logs[-1].append, self.snapshot)
+                case "recreate":
+                    self.epoch += 2
+                    self.reporter.merge(GroupRegister("g", self.epoch))
+                case "report" | "report root":
+                    self.reporter.report(ROOT)
+                    self.events = self.reporter.report("g") if step == "report" else []
+                case (node, load):
+                    self.clock += 1
+                    value = None if load is None else encode_capabilities([node, load])
+                    record = a_record("g", "m", node, clock=self.clock, epoch=self.epoch, capabilities=value)
+                    self.reporter.merge(record)
+            self.dispatcher.deliver(self.changes[first:], first)
+            self.dispatcher.run()
+        return self
+
+
+WRITES = st.tuples(st.integers(1, 2), st.sampled_from([0, 1, None]))
+STEPS = st.lists(WRITES | st.sampled_from(["watch", "report", "report root", "recreate"]), max_size=20)
+
+
+@settings(max_examples=300)
+@given(STEPS, st.booleans())
+@example([(1, 0), "report", (1, 1), "watch", (1, 0)], False)
+@example([(1, 0), "report", (2, 0), "watch", (1, 0)], True)
+@example([(1, 0), "report", "recreate", (1, 0), "report root", "watch", (1, None)], True)
+def test_events_lead_from_any_snapshot_to_the_view(steps, is_pair):
+    observer = Observer((MemberJoinedGroup, MemberLeftGroup) if is_pair else (GroupEvent,))
+    expected = observer.play(*steps, "report").snapshot().members("g").get("m", [])
+    for log in observer.logs:
+        known = []
+        for event in log:
+            assert isinstance(event, MemberJoinedGroup) == (not known), log
+            if isinstance(event, MemberCapabilitiesUpdated):
+                assert event.capabilities == [known[0], 1 - known[1]], log
+            known = getattr(event, "capabilities", [])
+        assert known[:1] == expected[:1] if is_pair else known == expected
+
+
+def test_restart_before_the_watch_is_not_repeated():
+    (log,) = Observer().play((1, 0), "report", (2, 0), "watch", "report").logs
+    assert [event.capabilities for event in log] == [[2, 0]]
+
+
+def test_stream_reports_the_leave_of_a_visible_predecessor_that_is_believed_alive():
+    events = Observer().play((1, 0), (2, 0), "report").events
+    assert [getattr(event, "capabilities", "left") for event in events] == [[1, 0], "left", [2, 0]]

@@ -1,0 +1,197 @@
+"""A directory that only callbacks keep ends up equal to its group.
+
+GOSSIPGROUPS_DIRECTORIES sets the number of examples for each host in the long form.
+"""
+
+import os
+from contextlib import suppress
+from dataclasses import dataclass, replace
+from itertools import count
+from unittest.mock import patch
+
+import pytest
+from hypothesis import example, given, settings
+from hypothesis import strategies as st
+
+import gossipgroups as gg
+from gossipgroups.logs import report_error
+from gossipgroups.testing import Crash, Schedule, Start, Stop, Wait
+from gossipgroups.testing.strategies import ALL_FAULTS, PATIENT, schedules
+from tests.conformance.virtual import hosts
+
+NAMES = ("a", "b", "c")
+STEP = 0.5
+"""Seconds between a program's actions."""
+ACTIONS = 20
+"""Steps in which a program may add watches and change its capabilities."""
+
+
+class PlannedError(Exception):
+    pass
+
+
+@dataclass(frozen=True)
+class Keeper:
+    """How a directory is kept."""
+
+    is_pair: bool
+    """Whether with a join and a leave watch, instead of `watch_group`."""
+    step: int | None = None
+    """When it is watched. `None` is before the start."""
+    is_nested: bool = False
+    """Whether another callback adds `watch_group`."""
+    join_seconds: float | None = None
+    """`None` is a plain function."""
+    leave_seconds: float | None = None
+    raises: bool = False
+
+
+class Directory:
+    def __init__(self, host, keeper):
+        self.host, self.keeper = host, keeper
+        self.entries, self.mistakes = {}, []
+
+    def watch(self, coordinator, members):
+        keeper = self.keeper
+        on_join, on_leave = self.callback(keeper.join_seconds), self.callback(keeper.leave_seconds)
+
+        def on_event(event):
+            return (on_leave if isinstance(event, gg.MemberLeftGroup) else on_join)(event)
+
+        def add_watch(event):
+            coordinator.unwatch_group("g", add_watch)
+            with suppress(gg.CoordinatorClosed):
+                coordinator.watch_group("g", on_event)
+
+        if keeper.is_pair:
+            self.entries.update(members)
+            coordinator.watch_join_group("g", on_join)
+            coordinator.watch_leave_group("g", on_leave)
+        else:
+            coordinator.watch_group("g", add_watch if keeper.is_nested else on_event)
+
+    def callback(self, seconds):
+        async def apply_later(event):
+            await self.host.sleep(seconds)
+            self.apply(event)
+
+        return self.apply if seconds is None else self.host.native(apply_later)
+
+    def apply(self, event):
+        known = self.entries.pop(event.member_id, None)
+        if isinstance(event, gg.MemberCapabilitiesUpdated):
+            is_right = known not in (None, event.capabilities) and known["run"] == event.capabilities["run"]
+        else:
+            is_right = (known is None) == isinstance(event, gg.MemberJoinedGroup)
+        if not is_right:
+            self.mistakes.append(f"{event} after {known}")
+        if not isinstance(event, gg.MemberLeftGroup):
+            self.entries[event.member_id] = event.capabilities
+        if self.keeper.raises:
+            raise PlannedError
+
+    def check(self, members):
+        found = self.entries
+        if self.keeper.is_pair:  # which gets no updates
+            found, members = ({name: each[name]["run"] for name in each} for each in (found, members))
+        assert found == members, self.keeper
+        assert not self.mistakes, self.keeper
+
+
+def read(coordinator):
+    """Return the group without waiting, so that no change comes between this and a new watch."""
+    try:
+        members = coordinator.get_members_with_capabilities("g")
+        return members if isinstance(members, dict) else members.get(0)
+    except (gg.GroupNotCreated, gg.CoordinatorClosed):
+        return {}
+
+
+def check_directories(host, schedule, keepers, loads):
+    directories, groups, published, runs = {}, {}, {}, count()
+
+    async def program(name):
+        def watch(coordinator, step=None):
+            for directory in mine:
+                if directory.keeper.step == step:
+                    directory.watch(coordinator, read(coordinator))
+
+        mine = directories[name] = [Directory(host, keeper) for keeper in keepers]
+        groups[name] = None
+        capabilities = published[name] = {"run": next(runs), "load": 0}
+        async with host.open(name, watch) as member:
+            for step in count():
+                watch(member.coordinator, step)
+                # A partition can give the id to a predecessor for a while.
+                with suppress(gg.MemberAlreadyJoined, gg.MemberNotJoined):
+                    capabilities["load"] = loads.get(step, capabilities["load"])
+                    own = read(member.coordinator).get(name)
+                    if own is None or own["run"] != capabilities["run"]:
+                        await member.join_group("g", capabilities, create=True)
+                    elif own != capabilities:
+                        await member.update_capabilities("g", capabilities)
+                with suppress(PlannedError):
+                    await host.serve(member, STEP if step < ACTIONS else 4 * STEP)
+                if step >= ACTIONS:
+                    groups[name] = read(member.coordinator)
+
+    def are_correct(running):
+        for name in running:
+            assert groups[name] == {other: published[other] for other in running}
+            for directory in directories[name]:
+                directory.check(groups[name])
+
+    def report_unplanned(error):
+        if not isinstance(error, PlannedError):
+            report_error(error)
+
+    # The callbacks of threads add up.
+    slowness = sum((keeper.join_seconds or 0) + (keeper.leave_seconds or 0) for keeper in keepers)
+    with patch("gossipgroups.api.callbacks.dispatcher.report_error", report_unplanned):
+        host.play(schedule, program, after_calm=are_correct, within=30 + 15 * slowness)
+
+
+@st.composite
+def faults_and_restarts(draw):
+    """Insert quick restarts of one or two hosts, so that one may start during the other's restart."""
+    schedule = draw(schedules(NAMES, faults=ALL_FAULTS, most=4))
+    steps, pauses = list(schedule.steps), st.sampled_from([0.01, 0.1, 0.3, 1.0])
+    pairs = st.lists(st.sampled_from(NAMES), min_size=1, max_size=2, unique=True)
+    for names in draw(st.lists(pairs, min_size=1, max_size=3)):
+        restart = [draw(st.sampled_from([Crash(name), Crash(name, True), Stop(name)])) for name in names]
+        for name in names:
+            restart += [Wait(draw(pauses)), Start(name)]
+        position = draw(st.integers(0, len(steps)))
+        steps[position:position] = restart
+    return replace(schedule, steps=tuple(steps))
+
+
+def keepers(*is_pair):
+    steps, seconds = st.none() | st.integers(0, ACTIONS), st.sampled_from([None, 0, 0.05, 0.5, 2])
+    flags = st.booleans()
+    return st.tuples(
+        *(st.builds(Keeper, st.just(each), steps, flags, seconds, seconds, flags) for each in is_pair)
+    )
+
+
+LOADS = st.dictionaries(st.integers(1, ACTIONS), st.integers(0, 2), max_size=6)
+OVERLAPPING_RESTARTS = Schedule(
+    NAMES, (Crash("a"), Wait(1), Crash("b", silent=True), Wait(0.1), Start("a"), Wait(0.3), Start("b"))
+)
+
+
+@hosts()
+@settings(PATIENT, max_examples=2)
+@given(faults_and_restarts(), keepers(True, False), LOADS)
+@example(OVERLAPPING_RESTARTS, (Keeper(is_pair=True, leave_seconds=0.5),), {})
+def test_directories_equal_the_group(host, schedule, keepers, loads):
+    check_directories(host, schedule, keepers, loads)
+
+
+@pytest.mark.long
+@pytest.mark.timeout(1800)
+@hosts()
+@settings(PATIENT, max_examples=int(os.environ.get("GOSSIPGROUPS_DIRECTORIES", "12")))
+@given(faults_and_restarts(), keepers(True, False, True, False), LOADS)
+def test_many_directories_equal_the_group(host, schedule, keepers, loads):
+    check_directories(host, schedule, keepers, loads)

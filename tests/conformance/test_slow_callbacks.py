@@ -1,0 +1,201 @@
+"""Callbacks that take long or never end: their order, the stop, and the warnings. All times are virtual."""
+
+import threading
+
+import pytest
+import trio
+
+import gossipgroups as gg
+from gossipgroups.testing import Crash, Pause, Resume, Schedule, Wait
+from tests.conformance.virtual import hosts, simulated
+
+LOOPS = ("trio", "asyncio")
+JOIN, UPDATE, LEAVE = gg.MemberJoinedGroup, gg.MemberCapabilitiesUpdated, gg.MemberLeftGroup
+
+
+def slowly(host, seconds, log):
+    async def handle(event):
+        await host.sleep(seconds)
+        log.append(event)
+
+    return host.native(handle)
+
+
+def kinds(log):
+    return [type(event) for event in log]
+
+
+async def join_and_leave(member, times=1):
+    for _ in range(times):
+        await member.join_group("g", create=True)
+        await member.leave_group("g")
+
+
+@simulated(*LOOPS)
+async def test_long_queue_that_makes_progress_keeps_its_order(host, caplog):
+    async with host.open("a") as a:
+        a.watch_join_group("g", slowly(host, 9, log := []))
+        a.watch_leave_group("g", log.append)
+        await join_and_leave(a, 4)
+        await host.sleep(40)
+    assert (kinds(log), caplog.messages) == ([JOIN, LEAVE] * 4, [])
+
+
+@simulated(*LOOPS)
+async def test_held_leave_delays_neither_other_members_nor_watch_group(host):
+    async with host.open("a") as a, host.open("b") as b:
+        await b.join_group("g", create=True)
+        a.watch_join_group("g", slowly(host, 5, []))
+        a.watch_leave_group("g", slowly(host, 0, leaves := []))
+        a.watch_group("g", (log := []).append)
+        await join_and_leave(a)
+        await b.leave_group("g")
+        await host.sleep(1)
+        assert ([event.member_id for event in leaves], len(log)) == (["b"], 4)
+        await host.sleep(5)
+        assert [event.member_id for event in leaves] == ["b", "a"]
+
+
+@simulated(*LOOPS)
+async def test_callback_that_waits_for_the_opposite_event_gets_it_with_a_warning(host, caplog):
+    async def wait_for_leave(event):
+        while not log:
+            await host.sleep(0.1)
+        log.append(event)
+
+    async with host.open("a") as a:
+        a.watch_join_group("g", wait_for_leave)
+        a.watch_leave_group("g", (log := []).append)
+        await join_and_leave(a)
+        await host.sleep(9.9)
+        assert log == []
+        await host.sleep(1)
+    (record,) = caplog.records
+    assert kinds(log) == [LEAVE, JOIN]
+    assert "out of order" in record.message
+    assert "in wait_for_leave" in record.stack
+
+
+@hosts(*LOOPS, "threads")
+def test_process_pause_is_not_blamed_on_a_callback(host, caplog):
+    async def program(name):
+        @host.native
+        async def connect(event):
+            for _ in range(8):
+                await host.sleep(1)
+            log.append(event)
+
+        async with host.open(name) as a, host.open("peer"):
+            a.watch_join_group("g", connect)
+            a.watch_leave_group("g", log.append)
+            await join_and_leave(a)
+            await host.sleep(1e6)
+
+    log = []
+    schedule = Schedule(("a",), (Pause("a"), Wait(60), Resume("a"), Wait(10), Crash("a")))
+    host.play(schedule, program, within=1)
+    assert kinds(log) == [JOIN, LEAVE]
+    assert "callback" not in caplog.text
+
+
+@simulated(*LOOPS)
+async def test_unwatch_releases_the_events_that_wait_for_its_queue(host):
+    async with host.open("a") as a, host.open("b") as b:
+        a.watch_join_group("g", on_join := slowly(host, 3, log := []))
+        a.watch_leave_group("g", log.append)
+        await b.join_group("g", create=True)
+        await a.settle()
+        await join_and_leave(a)
+        a.unwatch_join_group("g", on_join)
+        await host.sleep(4)
+        assert [(type(event), event.member_id) for event in log] == [(JOIN, "b"), (LEAVE, "a")]
+
+
+@pytest.mark.parametrize("method", ["watch_group", "watch_join_group"])
+@simulated()
+async def test_callback_that_holds_up_events_is_reported_once(host, method, caplog):
+    async with host.open("a") as a:
+        getattr(a, method)("g", slowly(host, 40, []))
+        await join_and_leave(a)
+        if method == "watch_join_group":
+            await a.join_group("g")
+        await host.serve(a, 90)
+    (record,) = caplog.records  # the second call holds up nothing
+    assert "has held up later events" in record.message
+    assert (record.callback, record.member_id) == ("slowly.<locals>.handle", "a")
+    assert f"{__file__}:" in record.stack
+
+
+@simulated()
+async def test_watch_group_gets_net_updates_after_an_overflow(host, caplog):
+    async with host.open("a") as a:
+        a.coordinator._callbacks._limit = 3
+        await a.join_group("g", 0, create=True)
+        a.watch_group("g", slowly(host, 5, log := []))
+        for load in range(1, 13):
+            await a.update_capabilities("g", load)
+        await host.serve(a, 30)
+        assert kinds(log) in [[JOIN] + [UPDATE] * count for count in range(1, 5)]
+        assert log[-1].capabilities == 12
+    assert "net changes" in caplog.text
+
+
+@pytest.mark.parametrize(("seconds", "ends_in_time"), [(1, True), (100, False)])
+@simulated("threads", "polled")
+async def test_stop_waits_a_limited_time_for_the_running_callback(host, seconds, ends_in_time, caplog):
+    async with host.open("a") as a:
+        a.watch_group("g", slowly(host, seconds, log := []))
+        await join_and_leave(a)
+        if host.kind == "polled":
+            threading.Thread(target=a.run_callbacks).start()
+        await host.sleep(0.1)
+    assert kinds(log) == [JOIN] * ends_in_time
+    assert ["in handle" in record.stack for record in caplog.records] == [True] * (not ends_in_time)
+    await host.sleep(2 * seconds)
+    assert kinds(log) == [JOIN], "no further callback starts"
+
+
+@simulated("threads")
+async def test_block_waits_for_a_callback_that_has_stopped_its_coordinator(host, caplog):
+    @host.native
+    async def stop(event):
+        a.stop()
+        await host.sleep(1)
+        log.append(event)
+
+    log = []
+    async with host.open("a") as a:
+        await a.join_group("g", create=True)
+        a.watch_group("g", stop)
+        await a.wait_stopped()
+    assert (kinds(log), caplog.messages) == ([JOIN], [])
+
+
+@simulated("trio")
+async def test_shielded_callback_that_delays_the_stop_is_reported(host, caplog):
+    async def linger(event):
+        with trio.CancelScope(shield=True):
+            await trio.sleep(100)
+
+    async with host.open("a") as a:
+        a.watch_group("g", linger)
+        await a.join_group("g", create=True)
+        await host.sleep(1)
+    assert ["in linger" in record.stack for record in caplog.records] == [True]
+
+
+@pytest.mark.parametrize("seconds", [1, 20])
+@pytest.mark.parametrize("added", ["never", "before", "after"])
+@simulated("asyncio", "threads", "polled")
+async def test_restart_without_the_removed_watches_is_reported(host, added, seconds, caplog):
+    async with host.open("a") as a:
+        a.watch_join_group("g", print)
+    if added == "before":
+        a.watch_join_group("g", repr)
+    expected = [("print", "g")] * (added == "never" and host.kind != "polled")
+    async with host.enter(a.coordinator):
+        if added == "after":
+            a.watch_group("g", repr)
+        await host.sleep(seconds)
+        assert len(caplog.records) == (len(expected) if seconds > 10 else 0)
+    assert [(record.callback, record.group_id) for record in caplog.records] == expected
