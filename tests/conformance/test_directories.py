@@ -119,7 +119,7 @@ def check_directories(host, schedule, keepers, loads):
         mine = directories[name] = [Directory(host, keeper) for keeper in keepers]
         groups[name] = None
         capabilities = published[name] = {"run": next(runs), "load": 0}
-        async with host.open(name, watch) as member:
+        async with host.open(name, watch, seeds=["a", "c"]) as member:
             for step in count():
                 watch(member.coordinator, step)
                 # A partition can give the id to a predecessor for a while.

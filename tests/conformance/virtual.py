@@ -40,14 +40,16 @@ class VirtualHost:
         self.play(Schedule(("a",)), program, ready=lambda up: bool(ended), ready_within=300, within=1)
 
     @asynccontextmanager
-    async def open(self, name, prepare=lambda coordinator: None):
+    async def open(self, name, prepare=lambda coordinator: None, seeds=None):
         """Run a coordinator. `prepare` gets it as early as the API allows."""
+        bind = "0.0.0.0:7946" if seeds else "127.0.0.1:0"
         if self.kind == "trio":
-            async with gg.open_coordinator(name) as coordinator:
+            async with gg.open_coordinator(name, bind=bind, seeds=seeds, start_alone=True) as coordinator:
                 prepare(coordinator)
                 yield Member(self, coordinator)
         else:
-            prepare(coordinator := gg.get_coordinator("gossip://", name, polled=self.kind == "polled"))
+            url = f"gossip://?bind={bind}&start_alone=true"
+            prepare(coordinator := gg.get_coordinator(url, name, seeds=seeds, polled=self.kind == "polled"))
             async with self.enter(coordinator) as member:
                 yield member
 

@@ -116,3 +116,17 @@ def test_failed_construction_leaks_no_watch(site: Site, monkeypatch: pytest.Monk
     assert not coordinator._hooks_join_group
     assert not coordinator._hooks_leave_group
     assert not len(coordinator._coordinator._callbacks.watches)
+
+
+def test_member_that_restarts_while_the_driver_is_stopped_gets_its_new_weight(site: Site) -> None:
+    witness, coordinator, other = (site.started(name) for name in (b"w", b"a", b"b"))
+    witness.join_partitioned_group(GROUP)
+    other.join_partitioned_group(GROUP, weight=2)
+    partitioner = coordinator.join_partitioned_group(GROUP)
+    coordinator.stop()
+    other.stop()
+    other.start()
+    other.join_partitioned_group(GROUP, weight=5)
+    coordinator.start()
+    coordinator.run_watchers()
+    assert ring(partitioner) == {b"w": 1, b"b": 5}
