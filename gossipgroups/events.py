@@ -17,7 +17,7 @@ Reason = Literal["left", "failed", "deleted", "replaced", "unknown"]
 - `failed`: its node failed.
 - `deleted`: its group was deleted.
 - `replaced`: another running process joined with this coordinator's member id.
-- `unknown`: the callback missed events and is receiving only the net changes.
+- `unknown`: the watch began during the change, or missed events and is receiving only the net changes.
 """
 
 
