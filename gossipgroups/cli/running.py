@@ -59,6 +59,8 @@ def usage_errors() -> Iterator[None]:
 def explain(error: BaseException) -> str:
     """Return an error as one line for the user."""
     if isinstance(error, SeedsUnreachable):
+        if error.received:
+            return str(error).replace("join_timeout", "--join-timeout")
         return (
             f"no seed replied within {error.seconds:g} s (tried {', '.join(error.seeds)}); seeds reply "
             "only if --cluster and --keys match theirs. Run 'gossipgroups check' with the same options to "

@@ -17,8 +17,10 @@ from __future__ import annotations
 
 from bisect import bisect_right
 from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
+from functools import reduce
 from itertools import chain, islice
-from math import inf
+from math import ceil, inf
+from operator import and_
 
 from gossipgroups.config import Config
 from gossipgroups.protocol.catch_up import exceeds_datagrams
@@ -228,7 +230,11 @@ class Reconciler:
 
     def _scan_cost(self) -> int:
         """Return the worst-case number of hashes scanned for one turn's requests."""
-        return sum(map(len, self._replica.compared))
+        sizes = list(map(len, self._replica.compared))
+        filled = reduce(and_, (request.mask for request in self._requests.values()), -1)
+        pushed = sum(size for bucket, size in enumerate(sizes) if not filled >> bucket & 1)
+        listed = len(self._requests) * (HASHES_PER_MESSAGE * self._config.repair_datagrams + max(sizes))
+        return min(sum(sizes), pushed + listed)
 
     def _compare(self, peer: Peer, intervals: list[Interval], now: float) -> None:
         """Send the registers that the peer lacks in these intervals, and request those missing locally."""
@@ -272,9 +278,12 @@ class Reconciler:
         # Start a truncated reply at a random bucket, so that no bucket is starved.
         is_truncated = sum(len(local[bucket]) + _INTERVAL_OVERHEAD for bucket in listed) > capacity
         first = self._random.randrange(len(listed)) if is_truncated else 0
-        self._send(
-            peer, chain(_pack_listings(listed[first:], local), _pack_listings(listed[:first], local)), now
-        )
+        listings = chain(_pack_listings(listed[first:], local), _pack_listings(listed[:first], local))
+        # Likewise, start within a bucket that exceeds a whole reply.
+        parts = ceil(len(local[listed[first]]) / (HASHES_PER_MESSAGE - _INTERVAL_OVERHEAD)) if listed else 0
+        skipped = self._random.randrange(parts) if parts > self._config.repair_datagrams else 0
+        head = list(islice(listings, skipped))
+        self._send(peer, chain(listings, head), now)
 
     def push(self, peer: Peer, registers: Iterable[Register], now: float) -> None:
         """Send a peer as many of `registers` as the limits allow."""

@@ -11,7 +11,9 @@ events. `AskGone` is sent last, because replies are limited per turn and groups 
 
 from __future__ import annotations
 
+from gossipgroups.config import Config
 from gossipgroups.errors import BadPacket
+from gossipgroups.protocol.catch_up import CatchUp
 from gossipgroups.protocol.groups.digest import pack_hashes, unpack_hashes
 from gossipgroups.protocol.ids import (
     NODE_ID_BYTES,
@@ -22,6 +24,7 @@ from gossipgroups.protocol.ids import (
     Random,
     unpack_address,
 )
+from gossipgroups.protocol.phases import Start
 from gossipgroups.protocol.registers import decode_register
 from gossipgroups.protocol.state import State
 from gossipgroups.protocol.swim.probe import Numbers
@@ -49,7 +52,7 @@ from gossipgroups.protocol.wire.outbox import Outbox
 from gossipgroups.protocol.wire.seal import Seal
 
 MAX_IDLE_REPLIES = 4
-"""Consecutive replies without changes after which any remaining difference is assumed to be in flight."""
+"""Consecutive replies without changes after which no more departed nodes are expected."""
 HASHES_PER_WANT = 120
 """Hashes in one `Want`: 8 bytes each."""
 FOREVER = 1e9
@@ -80,6 +83,7 @@ class Observer:
         """Consecutive replies without changes."""
         self.state: State = State(self._me, FOREVER)
         """The state received so far."""
+        self._download = CatchUp(self.state.replica, Start(), Config().repair_datagrams)
         self.is_complete: bool = False
         self.seen_at: Address | None = None
         """The observer's address as seen by the node. 0.1.0 does not report it."""
@@ -120,13 +124,16 @@ class Observer:
                 changes = self.state.replica.changes
                 self._idle = self._idle + 1 if changes == self._changes else 0
                 self._changes = changes
-            has_all = self._has_all() or self._idle > MAX_IDLE_REPLIES
+                self._download.on_ack(self.node.node_id)
+                if not self._download.unserved:
+                    self._download.count_reply()
+            has_all = self._has_all() or (self._asks_gone and self._idle > MAX_IDLE_REPLIES)
             self.is_complete = has_all and self._asks_gone == self._with_gone
             if has_all and not self.is_complete:
                 self._asks_gone, self._idle = True, 0
                 self._request(self.node)
-            elif is_acked and not has_all:
-                self._request(self.node)
+            elif is_acked and not has_all and (self._asks_gone or self._download.unserved <= 1):
+                self._request(self.node)  # otherwise the node is at a rate limit, and the caller retries
         return self._outbox.drain(lambda room: [], lambda peer: b"")
 
     def _has_all(self) -> bool:
@@ -134,7 +141,7 @@ class Observer:
         if self._asks_gone:
             stored = len(self.state.replica.nodes) - len(self.state.live)
             return self.gone is not None and stored >= min(self.gone, MAX_GONE)
-        return self._peer_digest == self.state.replica.digest
+        return self._peer_digest == self.state.replica.digest or self._download.has_state
 
     def _handle(self, section: Section, node: Peer, now: float) -> None:
         if isinstance(section, Ack):
@@ -146,12 +153,14 @@ class Observer:
         elif isinstance(section, Gone):
             self.gone = section.nodes
         elif isinstance(section, Repair):
+            self._download.on_reply(node.node_id)
             ages = section.ages or [0] * len(section.registers)
             for packed, age in zip(section.registers, ages, strict=False):
                 register = decode_register(packed)
                 if register is not None:
                     self.state.merge(register, now, age)
         elif isinstance(section, Hashes):
+            self._download.on_reply(node.node_id, section)
             stored = self.state.replica.by_hash
             remote = (key for interval in section.intervals for key in unpack_hashes(interval.hashes))
             wanted = [key for key in remote if key not in stored]

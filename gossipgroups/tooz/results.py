@@ -49,7 +49,9 @@ ERRORS: dict[type[BaseException], Callable[[Any], tooz.ToozError]] = {
     MemberAlreadyJoined: lambda error: coordination.MemberAlreadyExist(*_member(error)),
     MemberNotJoined: lambda error: coordination.MemberNotJoined(*_member(error)),
     SeedsUnreachable: lambda error: coordination.ToozConnectionError(
-        f"no answer within {error.seconds:g} s from any of {', '.join(error.seeds)}; check that a seed "
+        str(error)
+        if error.received
+        else f"no answer within {error.seconds:g} s from any of {', '.join(error.seeds)}; check that a seed "
         "(gossipgroups node) is running with the same cluster name and keys and that UDP is not blocked, "
         "or set start_alone to start anyway"
     ),
