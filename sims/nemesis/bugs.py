@@ -56,7 +56,7 @@ _OPERATIONS = "protocol/convergence/operations.py"
 _ANSWERER = "protocol/messaging/answerer.py"
 _CLAIMANT = "jobs/rules/claimant.py"
 _LOCAL_JOB = "jobs/runtime/local_job.py"
-_EMIT_LEAVE = "self.events.append(MemberLeftGroup(group, converged, member, self._reason(old)))"
+_EMIT_LEAVE = "self._emit_leave(old, converged, self._reason(old))"
 
 _BUGS = [
     Bug(
@@ -97,6 +97,14 @@ _BUGS = [
         _OPERATIONS,
         "Done(number, operation.converged)",
         "Refused(number, GossipError()) if joined and joined.group == 'churn' else Done(number, True)",
+        _under(),
+    ),
+    Bug(
+        membership.callback_order,
+        "a member's joins and leaves overtake each other",
+        "api/callbacks/awaiting.py",
+        "next(reversed(begun)).watch.kind is held[0].watch.kind",
+        "True",
         _under(),
     ),
     Bug(
@@ -225,7 +233,7 @@ _BUGS = [
         "leaving the block waits for a stop that nobody began",
         "api/lifecycle.py",
         "if self._needs_stop:\n                self.stop()",
-        "self.wait_stopped().get()",
+        "if self._needs_stop:\n                self.wait_stopped().get()",
         _under("terminate"),
     ),
     Bug(
@@ -258,6 +266,14 @@ _BUGS = [
         "api/views.py",
         "left, report.converged, busy",
         "left, False, busy",
+        _SETTLING,
+    ),
+    Bug(
+        settling.final_directories,
+        "watch_group reports no updates",
+        "api/callbacks/watches.py",
+        "record.capabilities == known.capabilities",
+        "True",
         _SETTLING,
     ),
     Bug(

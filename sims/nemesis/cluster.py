@@ -177,12 +177,9 @@ class Cluster:
             await self.kill(worker)
 
     async def drain(self, worker: Worker, wait: float, deadline: float) -> None:
-        """Drain a worker if its release can, and then terminate it."""
-        if not worker.role.is_old:
-            with suppress(WorkerFailed):  # the checker reports a crash, or a drain that does not end
-                await worker.process.request(
-                    "drain", within=deadline + PATIENCE, wait=wait, deadline=deadline
-                )
+        """Drain a worker, and then terminate it."""
+        with suppress(WorkerFailed):  # the checker reports a crash, or a drain that does not end
+            await worker.process.request("drain", within=deadline + PATIENCE, wait=wait, deadline=deadline)
         await self.terminate(worker)
 
 

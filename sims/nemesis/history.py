@@ -180,7 +180,7 @@ class History:
     def __init__(self, lines: Sequence[Line], end: float) -> None:
         lines = [line for line in lines if line.time <= end]
         self.lines = Lines(lines)
-        self.settings = Settings(**self.lines["settings"][0].settings)
+        self.settings = Settings(**{"version": 1} | self.lines["settings"][0].settings)
         self.began, self.calm, self.end = self.lines.first("settings"), self.lines.first("calm"), end
         by_process = defaultdict(list)
         for line in lines:

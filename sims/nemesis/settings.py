@@ -11,6 +11,10 @@ from typing import Any
 WORK, CHURN, TEMPORARY = GROUPS = "work", "churn", "temporary"
 """Jobs run in WORK. Members of CHURN change only themselves. TEMPORARY is also deleted, and has evictions."""
 
+DIRECTORY, PAIRED = "directory", "paired"
+"""The directories that slow callbacks keep of each group: by `watch_group`, and by a join and a leave watch.
+Each callback ends with a journal line of that kind."""
+
 Part = int | str
 """A shard or a named key."""
 PLAIN, MAJORITY, KEYED = "plain", "majority", "keyed"
@@ -22,8 +26,8 @@ MAX_CLEANUP = 0.3
 
 APIS = "trio", "asyncio", "threads"
 GRACEFUL_FAULTS = "terminate", "drain", "surge"
-OLD_RELEASE = "3148efe"
-"""0.5.0, which half of the workers of a mixed history run."""
+OLD_RELEASE = "40fae4e"
+"""0.6.0, which half of the workers of a mixed history run."""
 
 CALM_FILE = "calm"
 """Once this file exists in a history's folder, the workers stop changing their memberships."""
@@ -60,6 +64,9 @@ class Settings:
     """The longest time that a shard normally takes to load."""
     pace: float = 0.5
     """The typical time between a worker's changes to one group, and between its requests to one job."""
+    version: int = 2
+    """The version of the workload. In 1, which 0.6.0 ran, there are no directories, and old workers have no
+    `Share`."""
 
     @property
     def max_callers(self) -> int:

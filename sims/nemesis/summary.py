@@ -10,13 +10,14 @@ from itertools import starmap
 
 from sims.nemesis.history import AFTERMATH, History
 from sims.nemesis.journal import Line
-from sims.nemesis.settings import KEYED, PLAIN
+from sims.nemesis.settings import DIRECTORY, KEYED, PLAIN
 from sims.nemesis.verdict import Outcome, Verdict, describe_fault
 
 ACTIVITY = {
     "start": "processes",
     "invoke": "operations",
     "event": "events",
+    DIRECTORY: "slow callbacks of watch_group",
     "run": "job runs",
     "ask": "requests",
 }

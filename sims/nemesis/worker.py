@@ -13,6 +13,7 @@ import os
 import signal
 import sys
 import threading
+from collections.abc import Callable
 from contextlib import suppress
 from functools import partial
 from pathlib import Path
@@ -83,7 +84,7 @@ class TrioWorker(AsyncWorker):
         )
         async with opening as coordinator, trio.open_nursery() as nursery:
             self.coordinator = coordinator
-            self.register(self.serve)
+            self.register()
             # Callbacks that are registered after the start need not report the members found by then.
             for group in coordinator.get_groups():
                 with suppress(gossipgroups.GroupNotCreated):
@@ -107,7 +108,7 @@ class AsyncioWorker(AsyncWorker):
         assert main_task is not None
         asyncio.get_running_loop().add_signal_handler(signal.SIGTERM, main_task.cancel)
         self.coordinator = _get_coordinator(self.role, self.config)
-        self.register(self.serve)
+        self.register()
         async with self.coordinator, asyncio.TaskGroup() as group:
             for task in self.tasks():
                 _ = group.create_task(task())
@@ -115,6 +116,10 @@ class AsyncioWorker(AsyncWorker):
 
 class ThreadWorker(Workload):
     coordinator: gossipgroups.BlockingCoordinator
+    max_callback = Workload.max_callback / 4  # all watches share one thread
+
+    def as_callback(self, task: Task) -> Callable[..., Any]:
+        return partial(_drive, task)
 
     async def sleep(self, seconds: float) -> None:
         threading.Event().wait(seconds)  # libfaketime 0.9.10 makes `time.sleep` fail
@@ -142,7 +147,7 @@ class ThreadWorker(Workload):
     def run(self) -> None:
         signal.signal(signal.SIGTERM, lambda *_: sys.exit(0))
         self.coordinator = _get_coordinator(self.role, self.config)
-        self.register(partial(_drive, self.serve))
+        self.register()
         with self.coordinator:
             for task in self.tasks():
                 threading.Thread(target=self._run_task, args=[task], daemon=True).start()

@@ -22,10 +22,12 @@ from sims.nemesis.journal import TICK, Journal
 from sims.nemesis.settings import (
     CALM_FILE,
     CHURN,
+    DIRECTORY,
     GROUPS,
     KEYED,
     MAJORITY,
     MAX_CLEANUP,
+    PAIRED,
     PARTS,
     PLAIN,
     SHARDS,
@@ -38,6 +40,9 @@ from sims.nemesis.settings import (
 from sims.nemesis.store import Rejected, Store
 
 Task = Callable[..., Coroutine[Any, Any, Any]]
+MemberEvent = (
+    gossipgroups.MemberJoinedGroup | gossipgroups.MemberCapabilitiesUpdated | gossipgroups.MemberLeftGroup
+)
 
 LEAVE_CHANCE = {WORK: 0.05, CHURN: 0.4, TEMPORARY: 0.7}
 FAILURE_CHANCE = 0.03
@@ -55,6 +60,9 @@ class Workload(ABC):
     """The tasks of one worker. A subclass adapts them to one API."""
 
     coordinator: gossipgroups.Coordinator | gossipgroups.BlockingCoordinator
+    max_callback = 0.4
+    """The longest time that a directory's callback takes, relative to `pace`. Events then queue up often, but
+    the backlog does not keep growing."""
 
     def __init__(self, folder: Path, settings: Settings, role: Role) -> None:
         self.folder, self.settings, self.role = folder, settings, role
@@ -65,7 +73,6 @@ class Workload(ABC):
         self._shares = {
             job: gossipgroups.Share(needs_state=True, max_moves=settings.max_moves, warn_after=LOAD_WARNING)
             for job in SHARDS
-            if not role.is_old
         }
         self._drained = {job: threading.Event() for job in self._shares}
 
@@ -79,6 +86,10 @@ class Workload(ABC):
     async def clean_up(self, seconds: float) -> None:
         """Sleep in a task that has been cancelled."""
         await self.sleep(seconds)
+
+    def as_callback(self, task: Task) -> Callable[..., Any]:
+        """Return a coroutine function in the form that this API calls."""
+        return task
 
     @abstractmethod
     async def result(self, request: Any) -> Any:
@@ -96,11 +107,14 @@ class Workload(ABC):
     async def follow_views(self) -> None:
         """Pass every view of CHURN to `record_view`."""
 
-    def register(self, handler: Callable[..., Any]) -> None:
+    def register(self) -> None:
         """Register the callbacks, and a handler that calls `serve`."""
+        handler = self.as_callback(self.serve)
         for group in GROUPS:
             self.coordinator.watch_join_group(group, partial(self.record_event, kind="callback"))
             self.coordinator.watch_leave_group(group, partial(self.record_event, kind="callback"))
+            if not self.role.is_old:  # until 0.6.0
+                self._keep_directories(group)
         self.coordinator.answer(WORK, "ask", handler)
         self.coordinator.answer_owner(WORK, "route", handler, needs_state=True)
 
@@ -122,7 +136,28 @@ class Workload(ABC):
 
     # Membership.
 
-    def record_event(self, event: gossipgroups.Event, kind: str = "event") -> None:
+    def _keep_directories(self, group: str) -> None:
+        self.coordinator.watch_group(group, self.as_callback(partial(self._apply_slowly, DIRECTORY, {})))
+        members: dict[str, object] = {}
+        # trio cannot watch before the start, and only `watch_group` reports the members found by then.
+        if isinstance(self.coordinator, gossipgroups.Coordinator):
+            with suppress(gossipgroups.GroupNotCreated):
+                members.update(self.coordinator.get_members_with_capabilities(group))
+            self.journal.write(PAIRED, group=group, member=None, members=members)
+        callback = self.as_callback(partial(self._apply_slowly, PAIRED, members))
+        self.coordinator.watch_join_group(group, callback)
+        self.coordinator.watch_leave_group(group, callback)
+
+    async def _apply_slowly(self, kind: str, members: dict[str, object], event: MemberEvent) -> None:
+        """Change a directory after a delay, in which a later callback must not overtake this one."""
+        await self.sleep(self.max_callback * self.settings.pace * self._random.choice([0, 0, 0.05, 1]))
+        if isinstance(event, gossipgroups.MemberLeftGroup):
+            members.pop(event.member_id, None)
+        else:
+            members[event.member_id] = event.capabilities
+        self.record_event(event, kind, members=members)
+
+    def record_event(self, event: gossipgroups.Event, kind: str = "event", **fields: object) -> None:
         self.journal.write(
             kind,
             type=type(event).__name__,
@@ -132,6 +167,7 @@ class Workload(ABC):
             converged=getattr(event, "converged", None),
             reason=getattr(event, "reason", None),
             node=getattr(event, "node_id", b"").hex() or None,
+            **fields,
         )
 
     def record_view(self, view: gossipgroups.View) -> None:
@@ -212,15 +248,14 @@ class Workload(ABC):
 
     async def _take_part(self, job: str) -> None:
         settings = self.settings
-        options: dict[str, object] = {"share": self._shares[job]} if self._shares else {}
+        options: dict[str, object] = {"share": self._shares[job]}
         if job == MAJORITY:
             options["majority"] = gossipgroups.Majority(
                 settings.max_callers, settings.lease, settings.cleanup
             )
         await self.call_job(job, key=job, retry=True, **options)
-        if self._shares:
-            self.journal.write("drained", job=job)
-            self._drained[job].set()
+        self.journal.write("drained", job=job)
+        self._drained[job].set()
 
     def drain(self, wait: float, deadline: float) -> None:
         """Drain every job, and block until the calls have returned."""

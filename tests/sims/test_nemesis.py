@@ -21,12 +21,13 @@ from sims.nemesis.faults import FAULTS
 from sims.nemesis.history import History
 from sims.nemesis.journal import NEMESIS, Line
 from sims.nemesis.recording import record
-from sims.nemesis.settings import CHURN, MAJORITY, PARTS, PLAIN, TEMPORARY, WORK, Settings
+from sims.nemesis.settings import CHURN, DIRECTORY, MAJORITY, PAIRED, PARTS, PLAIN, TEMPORARY, WORK, Settings
 from sims.nemesis.summary import Summary
 from sims.nemesis.verdict import Outcome, Verdict
 from sims.processes.cluster import ROOT
 
 END = 60
+UPDATED = "MemberCapabilitiesUpdated"
 
 
 class Script:
@@ -40,6 +41,8 @@ class Script:
             self.add(0, name, "started", node=name)
             self.add(0, name, "view", members={}, joined=[], left=[], converged=True)
             self.event(2, name, JOINED, ["a", 1], kind="callback")
+            for kind in DIRECTORY, PAIRED:
+                self.apply(2, name, JOINED, ["a", 1], kind)
             for time in range(2, 25 if name == "c" else END):
                 runners = {job: dict.fromkeys(map(str, PARTS[job]), "a") for job in PARTS}
                 state = {"groups": {WORK: {"a": ["a", 1]}}, "alive": list("abc"), "ready": list(PARTS)}
@@ -68,6 +71,9 @@ class Script:
     def event(self, time, author, type_name, value=None, kind="event", **fields):
         defaults = {"group": WORK, "member": "a", "converged": False, "reason": None, "node": None}
         self.add(time, author, kind, type=type_name, value=value, **defaults | fields)
+
+    def apply(self, time, author, type_name, value=None, kind=DIRECTORY):
+        self.event(time, author, type_name, value, kind, members={"a": value} if value else {})
 
     def operate(self, time, author, number, action, outcome, group=WORK):
         self.add(time, author, "invoke", number=number, group=group, action=action, target=None)
@@ -132,6 +138,7 @@ BREACHES = {
         s.edit(9, "b", "read", groups={WORK: {"a": ["a", 0]}}),
     ),
     "written_values": lambda s: s.event(9, "b", JOINED, ["a", 7]),
+    "callback_order": lambda s: s.apply(9, "b", JOINED, ["a", 1], PAIRED),
     "own_writes": lambda s: s.edit(9, "a", "read", groups={}),
     "own_member": lambda s: s.operate(9, "b", 1, "join", "MemberAlreadyJoined"),
     "left_stay_gone": lambda s: (
@@ -162,6 +169,7 @@ BREACHES = {
     "no_warnings": lambda s: (s.log(9, "WARNING"), s.lines[0].settings.update(is_graceful=True)),
     "final_members": lambda s: s.operate(9, "b", 1, "join", True, TEMPORARY),
     "final_events": lambda s: s.event(9, "b", LEFT, kind="callback"),
+    "final_directories": lambda s: s.apply(9, "a", LEFT),
     "final_owners": lambda s: s.edit(END - 1, "b", "read", runners={PLAIN: {}, MAJORITY: {}}),
     "final_service": lambda s: s.edit(50, "b", "asked", outcomes=[[None, "timeout"]]),
 }
@@ -175,6 +183,8 @@ EXCUSES = [
     ("timeouts", lambda s: s.pause(51, 55, "b")),
     ("no_errors", lambda s: s.edit(9, "a", "log", is_planned=True)),
     ("no_errors", lambda s: s.edit(0, NEMESIS, "start", is_old=True)),
+    ("final_directories", lambda s: s.edit(0, NEMESIS, "start", is_old=True)),
+    ("final_directories", lambda s: s.lines[0].settings.pop("version")),
 ]
 
 
@@ -192,6 +202,37 @@ def test_breach_fails_only_its_own_check(check):
 def test_documented_exception_is_no_violation(name, excuse):
     verdict = judge(BREACHES[name], excuse)
     assert verdict.outcome is Outcome.HOLDS, str(verdict)
+
+
+@pytest.mark.parametrize(
+    ("kind", "change", "holds"),
+    [
+        (DIRECTORY, {"members": {"a": ["a", 0]}}, False),
+        (DIRECTORY, {"members": {"a": ["a", 1], "c": ["c", 1]}}, False),
+        (DIRECTORY, {"time": END + 1}, False),
+        (PAIRED, {"members": {"a": ["a", 0]}}, True),
+        (PAIRED, {"members": {"a": ["predecessor", 1]}}, False),
+        (PAIRED, {"time": END + 1}, False),
+    ],
+)
+def test_directory_must_be_recorded_and_current(kind, change, holds):
+    verdict = judge(lambda s: s.edit(2, "b", kind, **change))
+    assert [check.__name__ for check in verdict.violations] == ([] if holds else ["final_directories"])
+
+
+@pytest.mark.parametrize(
+    ("time", "value", "holds"),
+    [
+        (9, ["a", 2], True),
+        (1, ["a", 2], False),
+        (9, ["a", 1], False),
+        (9, ["a", 0], False),
+        (9, ["successor", 2], False),
+    ],
+)
+def test_update_must_follow_an_earlier_value_of_its_process(time, value, holds):
+    verdict = judge(lambda s: s.apply(time, "c", UPDATED, value))
+    assert [check.__name__ for check in verdict.violations] == ([] if holds else ["callback_order"])
 
 
 def test_fault_alone_excuses_no_overlap():

@@ -21,6 +21,7 @@ UNTIMED: list[Check] = [
 ]
 """These depend only on the order of events, so a stalled machine excuses no violation."""
 TIMED: list[Check] = [
+    membership.callback_order,
     membership.own_writes,
     membership.own_member,
     membership.left_stay_gone,
@@ -40,6 +41,7 @@ TIMED: list[Check] = [
 SETTLING: list[Check] = [
     settling.final_members,
     settling.final_events,
+    settling.final_directories,
     settling.final_owners,
     settling.final_service,
 ]

@@ -8,7 +8,7 @@ from typing import NamedTuple
 
 from sims.nemesis.history import SLACK, THREAD_DELAY, History, Operation, Process, Violation
 from sims.nemesis.journal import Line
-from sims.nemesis.settings import CHURN, GROUPS, TEMPORARY, WORK
+from sims.nemesis.settings import CHURN, DIRECTORY, GROUPS, PAIRED, TEMPORARY, WORK
 
 JOINED, LEFT = "MemberJoinedGroup", "MemberLeftGroup"
 CREATED, DELETED = "GroupCreated", "GroupDeleted"
@@ -26,6 +26,31 @@ def alternation(history: History) -> Iterator[Violation]:
                 yield Violation(f"{event.member} leaves without having joined", event)
             if before is not None and (before.type == LEFT) != (event.type == JOINED):
                 yield Violation(f"{event.type} of {event.member} follows {before.type}", before, event)
+            last[event.group, event.member] = event
+
+
+def callback_order(history: History) -> Iterator[Violation]:
+    """A member's slow callbacks end in order, and a restart is a leave and a join."""
+    # The next change of a member repairs most mistakes, so `final_directories` alone would miss them.
+    for process, kind in product(history.processes, (DIRECTORY, PAIRED)):
+        last: dict[tuple[str, str], Line] = {}
+        for event in (
+            event for event in process.lines[kind] if event.member and event.time < process.stopping
+        ):
+            before = last.get((event.group, event.member))
+            if before is None:
+                if kind == DIRECTORY and event.type != JOINED:
+                    yield Violation(f"{event.type} of {event.member} ends before any join", event)
+            elif (before.type == LEFT) != (event.type == JOINED):
+                yield Violation(f"{event.type} of {event.member} ends after {before.type}", before, event)
+            elif (
+                before.value
+                and event.value
+                and (event.value[0] != before.value[0] or event.value <= before.value)
+            ):
+                yield Violation(
+                    f"an update of {event.member} is no later value of the same process", before, event
+                )
             last[event.group, event.member] = event
 
 

@@ -8,7 +8,7 @@ from math import inf
 
 from sims.nemesis.checks.membership import JOINED
 from sims.nemesis.history import History, Process, Run, Violation
-from sims.nemesis.settings import CHURN, GROUPS, KEYED, PARTS, SHARDS
+from sims.nemesis.settings import CHURN, DIRECTORY, GROUPS, KEYED, PAIRED, PARTS, SHARDS
 
 
 def final_members(history: History) -> Iterator[Violation]:
@@ -41,6 +41,20 @@ def final_events(history: History) -> Iterator[Violation]:
             yield Violation(f"the callbacks of {group!r} give {sorted(reported)}", *last.values(), read)
         if group == CHURN and [(view.members, view.converged) for view in views] != [(members, True)]:
             yield Violation(f"the last view of {group!r} is outdated or has not converged", *views, read)
+
+
+def final_directories(history: History) -> Iterator[Violation]:
+    """In the end, each directory that slow callbacks keep equals the group, capabilities included."""
+    for process, group, kind in product(_survivors(history), GROUPS, (DIRECTORY, PAIRED)):
+        if process.is_old or history.settings.version == 1:
+            continue
+        # Every worker ends in WORK, so a directory without any callback fails.
+        last = [line for line in process.lines[kind] if line.group == group][-1:]
+        kept, members = last[0].members if last else {}, process.reads[-1].groups.get(group, {})
+        if kind == PAIRED:  # it gets no updates, but must have a value of each member's current process
+            kept, members = ({name: writer for name, (writer, _) in each.items()} for each in (kept, members))
+        if kept != members:
+            yield Violation(f"{process.id} keeps {kept} for {group!r} ({kind})", *last, process.reads[-1])
 
 
 def final_owners(history: History) -> Iterator[Violation]:
@@ -77,7 +91,8 @@ def final_service(history: History) -> Iterator[Violation]:
     for process, job in product(_survivors(history), jobs):
         # The penalty for an exception can outlast the history.
         has_raised = any(run.is_rejected for run in history.runs_of(process, job))
-        if not (job in process.reads[-1].ready or process.is_old or has_raised):
+        lacks_share = process.is_old and history.settings.version == 1
+        if not (job in process.reads[-1].ready or lacks_share or has_raised):
             yield Violation(f"{process.id} is not ready for job {job!r}", process.reads[-1])
         if (process.id, job) not in answered:
             yield Violation(f"{process.id} gets no reply from job {job!r}", *process.lines["asked"][-3:])
