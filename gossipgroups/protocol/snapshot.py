@@ -174,6 +174,13 @@ class Snapshot:
         capabilities = self.capabilities(group, member)
         return MemberInfo(group, member, capabilities, node.node_id, node.name, node.address)
 
+    def own_members(self, group: str) -> dict[str, NodeId]:
+        """Return the members that are not hosted, with their nodes: those whose id is their node's name."""
+        view, nodes = self.views.get(group, {}), self.registers
+        names: Iterable[str] = view if len(view) <= len(nodes) else (node.name for node in nodes.values())
+        records = (view[name] for name in names if name in view)
+        return {one.member: one.node_id for one in records if nodes[one.node_id].name == one.member}
+
     def nodes(self) -> tuple[NodeInfo, ...]:
         """Return all nodes sorted by name, including dead and departed nodes that have not expired."""
         infos: Iterable[NodeInfo] = map(_info_of, self.registers.values())

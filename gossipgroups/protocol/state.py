@@ -69,21 +69,18 @@ class State:
         """This node's own register."""
         return self.replica.nodes[self.me]
 
-    def unwritten(self, group: str, member: str) -> bytes | None:
-        """Return a local member's pending capabilities if they differ from its register, else `None`."""
-        shown, wanted = self.views[group].get(member), self.memberships.get(group, member)
-        if shown is None or wanted is None or shown.node_id != self.me:
-            return None
-        return wanted.capabilities if wanted.capabilities != shown.capabilities else None
-
     def shown(self, group: str) -> dict[str, MembershipRegister]:
         """Return a group's view as the application sees it, with displaced members and unwritten updates."""
         view = self.views.copy(group)
-        for member, record in self.displaced.get(group, {}).items():
-            view.setdefault(member, record)
+        for member, displaced in self.displaced.get(group, {}).items():
+            view.setdefault(member, displaced)
         for member in self.memberships.updated.get(group, ()):
-            if (capabilities := self.unwritten(group, member)) is not None:
-                view[member] = replace(view[member], capabilities=capabilities)
+            wanted, record = self.memberships.get(group, member), self.views[group].get(member)
+            if wanted is not None and record is not None and record.node_id == self.me:
+                shown = wanted.shown
+                if shown is None or shown.clock != record.clock or shown.capabilities != wanted.capabilities:
+                    shown = wanted.shown = replace(record, capabilities=wanted.capabilities)
+                view[member] = shown
         return view
 
     def merge(

@@ -71,7 +71,7 @@ class NodeDriver:
         self._node = node
         self.datagrams = datagrams
         self.lease: Lease = Lease(settings.lease, self._leave_all_groups)
-        self._rejoiner = Rejoiner(handle, self._flush_operations)
+        self._rejoiner = Rejoiner(handle, node.state.memberships, self._flush_operations)
         self.turn_ended: trio.lowlevel.ParkingLot = trio.lowlevel.ParkingLot()
         """Tasks that wait for the end of a turn."""
         self._handle = handle
@@ -265,7 +265,7 @@ class NodeDriver:
             seconds=self._settings.lease,
         )
         self._rejoiner.suspend()
-        self._submit(Operation(LeaveAll(name)))
+        self._submit(Operation(LeaveAll(None)))
 
     def _stop(self) -> None:
         if self._is_stopping:

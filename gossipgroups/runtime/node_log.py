@@ -163,17 +163,30 @@ LINES: dict[type[Event], tuple[int, str]] = {
         "advertise= to a reachable address and port. If this machine was cloned while running, restart this "
         "process",
     ),
-    MemberLeftGroup: (
-        logging.WARNING,
-        "no longer a member of group %(group_id)r: another coordinator joined under the same member id. "
-        "Give each coordinator a unique member id",
-    ),
 }
 """The level and message for each logged event type."""
 
 
 def log_events(events: Sequence[Event], coordinator: str) -> None:
     """Log a coordinator's events."""
+    # Only local members are reported as replaced. A partition may cost a node thousands at once.
+    replaced: dict[str, list[MemberLeftGroup]] = {}
+    for event in events:
+        if isinstance(event, MemberLeftGroup) and event.reason == "replaced":
+            replaced.setdefault(event.group_id, []).append(event)
+    for first, *others in replaced.values():
+        logger.warning(
+            "coordinator %(coordinator)r: %(member_id)r is no longer a member of group %(group_id)r: another "
+            "coordinator joined under the same member id"
+            + (", as for %(count)d more of its members" if others else "")
+            + ". Give each member a unique member id",
+            coordinator=coordinator,
+            count=len(others),
+            group_id=first.group_id,
+            member_id=first.member_id,
+            converged=first.converged,
+            reason=first.reason,
+        )
     logged = {kind for kind in set(map(type, events)) if kind in LINES and logger.is_enabled(LINES[kind][0])}
     if not logged:
         return
@@ -181,8 +194,6 @@ def log_events(events: Sequence[Event], coordinator: str) -> None:
         if type(event) not in logged:
             continue
         level, text = LINES[type(event)]
-        if isinstance(event, MemberLeftGroup) and event.reason != "replaced":
-            continue  # only the local member is ever reported as replaced
         values = {field.name: getattr(event, field.name) for field in fields(event)}
         if "name" in values:
             values["node"] = values.pop("name")  # `LogRecord.name` is reserved for the logger

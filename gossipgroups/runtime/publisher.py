@@ -95,6 +95,10 @@ class Publisher:
             handle.on_changes(changes, first)
         if self._feeds is not None:
             self._feeds.publish(node.state.live.busy)
+        if ended := node.state.memberships.ended:
+            node.state.memberships.ended = []
+            for future, reason in ended:
+                future.set_result(reason)
         for outcome in node.outcomes():
             match outcome:
                 case Applied(number):

@@ -2,6 +2,7 @@
 
 tooz applications and callers of jobs join only once, so a single long pause would otherwise remove a worker
 permanently. This runs in the gossip loop, where expiry, renewal and operations have a defined order.
+Hosted members are not restored.
 """
 
 from __future__ import annotations
@@ -13,6 +14,7 @@ from typing import NamedTuple
 
 from gossipgroups.errors import CoordinatorClosed
 from gossipgroups.logs import logger
+from gossipgroups.protocol.groups.memberships import Memberships
 from gossipgroups.protocol.groups.rules import Join, Leave, LeaveAll, Update
 from gossipgroups.runtime.calls import Operation
 from gossipgroups.runtime.handle import NodeHandle
@@ -31,9 +33,10 @@ class Rejoiner:
     `flush` brings the handle's snapshot up to date and returns the operations that are not applied yet.
     """
 
-    def __init__(self, handle: NodeHandle, flush: Callable[[], list[Operation]]) -> None:
+    def __init__(self, handle: NodeHandle, local: Memberships, flush: Callable[[], list[Operation]]) -> None:
         self._handle = handle
         self._member = handle.settings.name
+        self._local = local
         self._flush = flush
         self._suspended: dict[str, _Membership] = {}
         self._restored: set[str] = set()
@@ -62,12 +65,14 @@ class Rejoiner:
     def intercept(self, operation: Operation) -> Operation:
         """Account for an application's operation, and return the operation to submit."""
         match operation.command:
-            case Leave(group, self._member):
-                self._suspended.pop(group, None)
-                self._restored.discard(group)
-            case Join(group) if group in self._suspended:
+            case Leave(group, self._member) as leave:
+                if group in self._suspended and leave.ends(self._suspended[group].join.token):
+                    del self._suspended[group]
+                if leave.token is None:
+                    self._restored.discard(group)
+            case Join(group, self._member) if group in self._suspended:
                 del self._suspended[group]
-            case Join(group, member, capabilities) if group in self._restored:
+            case Join(group, self._member as member, capabilities, token=None) if group in self._restored:
                 self._restored.remove(group)
                 if group in self._memberships():
                     # An application that rejoins by itself must not get MemberAlreadyJoined.
@@ -82,17 +87,18 @@ class Rejoiner:
             record = view.get(self._member)
             if record is not None and record.node_id == self._handle.node_id and record.capabilities:
                 # The expiry may empty the group, which allows another process to delete it.
-                memberships[group] = _Membership(Join(group, self._member, record.capabilities, create=True))
+                token = self._local.token_of(group, self._member)
+                memberships[group] = _Membership(Join(group, self._member, record.capabilities, True, token))
         for operation in queued:
             match operation.command:
-                case Join(group) as join:
+                case Join(group, self._member) as join:
                     memberships.setdefault(group, _Membership(join, operation))
-                case Update(group, _, capabilities) if group in memberships:
+                case Update(group, self._member, capabilities) if group in memberships:
                     previous, source = memberships[group]
-                    updated = Join(group, self._member, capabilities, previous.create)
-                    memberships[group] = _Membership(updated, source)
-                case Leave(group, self._member):
-                    memberships.pop(group, None)
+                    memberships[group] = _Membership(replace(previous, capabilities=capabilities), source)
+                case Leave(group, self._member) as leave if group in memberships:
+                    if leave.ends(memberships[group].join.token):
+                        del memberships[group]
                 case LeaveAll():
                     memberships.clear()
         return memberships

@@ -53,6 +53,6 @@ class Trace(Watcher):
 def _describe(record: object) -> str:
     values = " ".join(
         value.hex() if isinstance(value, bytes) else str(value)
-        for value in (getattr(record, field.name) for field in fields(record))  # type: ignore[arg-type]
+        for value in (getattr(record, field.name) for field in fields(record) if field.repr)  # type: ignore[arg-type]
     )
     return f"{type(record).__name__} {values}"

@@ -107,6 +107,20 @@ def read(coordinator):
         return {}
 
 
+async def publish(member, wanted, run):
+    """Make the members of this run equal to `wanted`."""
+    own = {name: found for name, found in read(member.coordinator).items() if found["run"] == run}
+    for name in sorted({*own, *wanted}):
+        options = {} if name == member.member_id else {"member_id": name}
+        with suppress(gg.MemberAlreadyJoined, gg.MemberNotJoined):  # a stopping predecessor may hold the id
+            if name not in own:
+                await member.join_group("g", wanted[name], create=True, **options)
+            elif name not in wanted:
+                await member.leave_group("g", name)
+            elif own[name] != wanted[name]:
+                await member.update_capabilities("g", wanted[name], **options)
+
+
 def check_directories(host, schedule, keepers, loads):
     directories, groups, published, runs = {}, {}, {}, count()
 
@@ -118,18 +132,16 @@ def check_directories(host, schedule, keepers, loads):
 
         mine = directories[name] = [Directory(host, keeper) for keeper in keepers]
         groups[name] = None
-        capabilities = published[name] = {"run": next(runs), "load": 0}
+        capabilities = {"run": next(runs), "load": 0}
+        published[name] = {name: capabilities}
         async with host.open(name, watch, seeds=["a", "c"]) as member:
             for step in count():
                 watch(member.coordinator, step)
-                # A partition can give the id to a predecessor for a while.
-                with suppress(gg.MemberAlreadyJoined, gg.MemberNotJoined):
-                    capabilities["load"] = loads.get(step, capabilities["load"])
-                    own = read(member.coordinator).get(name)
-                    if own is None or own["run"] != capabilities["run"]:
-                        await member.join_group("g", capabilities, create=True)
-                    elif own != capabilities:
-                        await member.update_capabilities("g", capabilities)
+                capabilities["load"] = loads.get(step, capabilities["load"])
+                # The load is also the number of hosted members.
+                hosted = [f"{name}-{number}" for number in range(capabilities["load"])]
+                published[name] = dict.fromkeys([name, *hosted], capabilities)
+                await publish(member, published[name], capabilities["run"])
                 with suppress(PlannedError):
                     await host.serve(member, STEP if step < ACTIONS else 4 * STEP)
                 if step >= ACTIONS:
@@ -137,7 +149,7 @@ def check_directories(host, schedule, keepers, loads):
 
     def are_correct(running):
         for name in running:
-            assert groups[name] == {other: published[other] for other in running}
+            assert groups[name] == dict(item for other in running for item in published[other].items())
             for directory in directories[name]:
                 directory.check(groups[name])
 
@@ -148,7 +160,7 @@ def check_directories(host, schedule, keepers, loads):
     # The callbacks of threads add up.
     slowness = sum((keeper.join_seconds or 0) + (keeper.leave_seconds or 0) for keeper in keepers)
     with patch("gossipgroups.api.callbacks.dispatcher.report_error", report_unplanned):
-        host.play(schedule, program, after_calm=are_correct, within=30 + 15 * slowness)
+        host.play(schedule, program, after_calm=are_correct, within=30 + (15 + 6 * len(loads)) * slowness)
 
 
 @st.composite

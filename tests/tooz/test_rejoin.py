@@ -4,6 +4,7 @@ import pytest
 from tooz import coordination
 
 from gossipgroups import Config, GroupNotCreated
+from gossipgroups.protocol.groups.memberships import Memberships
 from gossipgroups.protocol.groups.rules import Join, Leave, Update
 from gossipgroups.runtime.application_lease import Lease
 from gossipgroups.runtime.calls import Operation, Query
@@ -136,7 +137,7 @@ def test_rejoin_accounts_for_operations_queued_at_expiry(is_refused_first):
     ]
     queued = [Operation(command) for command in commands]
     settings = Settings("a", "", None, (), "test", Config(), 1, should_rejoin=lambda group: True)
-    rejoiner = Rejoiner(NodeHandle(settings), lambda: queued)
+    rejoiner = Rejoiner(NodeHandle(settings), Memberships(b""), lambda: queued)
     rejoiner.suspend()
     if is_refused_first:
         queued[-1].fail(GroupNotCreated("missing"))

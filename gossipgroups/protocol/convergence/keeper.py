@@ -64,7 +64,7 @@ class MembershipKeeper:
         if marker.epoch != NO_EPOCH or marker.capabilities is not None:
             return
         self._merge(acknowledge_removal(marker), now)
-        for member in self._memberships.members(marker.group):
+        if (member := self._memberships.named_by(marker)) is not None:
             self._unchecked[marker.group, member] = None
 
     def run(self, now: float) -> None:

@@ -18,6 +18,7 @@ from gossipgroups.errors import GossipError, MemberNotJoined
 from gossipgroups.protocol.batching.delayed_updates import DelayedUpdates
 from gossipgroups.protocol.convergence.keeper import MembershipKeeper, Merge
 from gossipgroups.protocol.convergence.scopes import epoch_scope, group_of_epoch
+from gossipgroups.protocol.groups.memberships import EndReason
 from gossipgroups.protocol.groups.rules import (
     Command,
     Create,
@@ -196,6 +197,11 @@ class Operations:
                 self._finish(number)
 
     def _execute(self, number: int, command: Command, now: float, *, took_over: bool) -> None:
+        if isinstance(command, Leave) and not command.ends(
+            self._memberships.token_of(command.group, command.member)
+        ):
+            self.outcomes += [Applied(number), Done(number, converged=True)]
+            return
         try:
             registers = self._rules.registers(command, took_over)
         except GossipError as error:
@@ -204,9 +210,9 @@ class Operations:
         operation = self._in_flight[number] = _InFlight()
         match command:
             case Leave(group, member):
-                self._withdraw([group], member)
+                self._withdraw([(group, member)], "removed" if command.token is None else "left")
             case LeaveAll(member):
-                self._withdraw(self._memberships.groups(member), member)
+                self._withdraw(self._memberships.keys(member), "expired")
             case Create(group):
                 operation.created = group
                 self.keeper.being_created[group] = None
@@ -221,6 +227,7 @@ class Operations:
         for register in registers:
             self.keeper.write(register, now)
             if isinstance(command, Join) and isinstance(register, MembershipRegister):
+                self._memberships.assign(command.group, command.member, command.token)
                 operation.joined = register
                 self._joins[register.key] = operation
         self.outcomes.append(Applied(number))
@@ -268,10 +275,10 @@ class Operations:
             del self._in_flight[number]
             self.outcomes.append(Refused(number, error))
 
-    def _withdraw(self, groups: Iterable[str], member: str) -> None:
-        """Record that the application removed a member from `groups`, whichever node owns its id."""
-        for group in groups:
-            self._memberships.discard(group, member)
+    def _withdraw(self, keys: Iterable[tuple[str, str]], reason: EndReason) -> None:
+        """Record that the application removed members from groups, whichever node owns their ids."""
+        for group, member in keys:
+            self._memberships.discard(group, member, reason)
             for number in self._delayed.remove(group, member):
                 self._await(number, {group})  # completes together with the leave
             join = self._joins.pop((MembershipRegister.KIND, group, member), None)

@@ -15,9 +15,10 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 from dataclasses import dataclass, replace
+from typing import Any, Literal
 
 from gossipgroups.protocol.groups.replica import Replica
-from gossipgroups.protocol.ids import NodeId, decode_name, encode_name
+from gossipgroups.protocol.ids import CLAIM_GROUPS, NodeId, decode_name, encode_name
 from gossipgroups.protocol.registers import (
     MAX_COUNTER,
     MembershipRegister,
@@ -29,6 +30,8 @@ from gossipgroups.protocol.registers import (
 NO_EPOCH = 0
 """The epoch of removal markers. No group exists in this epoch, so markers never appear in a view."""
 
+EndReason = Literal["left", "removed", "replaced", "expired", "stopped"]
+
 
 @dataclass(slots=True)
 class Membership:
@@ -39,6 +42,9 @@ class Membership:
     """The clock of the original join. A leave or removal marker below it refers to an earlier join."""
     clock: int
     """The clock of the most recently written record."""
+    token: object = None
+    shown: MembershipRegister | None = None
+    """Caches the record with an unwritten update, which every snapshot of the group needs."""
 
 
 class Memberships:
@@ -52,6 +58,9 @@ class Memberships:
         """Members whose id was taken over by another live node."""
         self.updated: dict[str, dict[str, None]] = {}
         """Members with unwritten capability updates, by group."""
+        self.ended: list[tuple[Any, EndReason]] = []
+        """The tokens of memberships that have ended. Cleared by the caller that set them."""
+        self._by_marker: dict[tuple[str, str], str] = {}
 
     def __contains__(self, key: tuple[str, str]) -> bool:
         group, member = key
@@ -69,9 +78,28 @@ class Memberships:
         """Return a group's local members and their states, without copying them."""
         return self._by_group.get(group, {}).items()
 
-    def groups(self, member: str) -> list[str]:
-        """Return the groups that a local member has joined."""
-        return [group for group, members in self._by_group.items() if member in members]
+    def keys(self, member: str | None) -> list[tuple[str, str]]:
+        """Return the groups and ids of one local member or, with `None`, of all except job claims."""
+        groups = self._by_group.items()
+        if member is not None:
+            return [(group, member) for group, members in groups if member in members]
+        return [(group, each) for group, members in groups if group not in CLAIM_GROUPS for each in members]
+
+    def token_of(self, group: str, member: str) -> object:
+        """Return the token of a local member's join, or `None`."""
+        membership = self.get(group, member)
+        return None if membership is None else membership.token
+
+    def named_by(self, marker: MembershipRegister) -> str | None:
+        """Return the local member that a removal marker is for, if any."""
+        return self._by_marker.get((marker.group, marker.member))
+
+    def assign(self, group: str, member: str, token: object) -> None:
+        """Give a member to a new join. It may have had another, while a rival held its id."""
+        membership = self._by_group[group][member]
+        if membership.token is not None:
+            self.ended.append((membership.token, "replaced"))
+        membership.token = token
 
     def next_clock(self, stored: int, what: str) -> int:
         """Return the clock for a record that supersedes one with clock `stored`. Raises `LimitExceeded`.
@@ -92,6 +120,8 @@ class Memberships:
             return
         self._forget_update(record.group, record.member)
         members = self._by_group.setdefault(record.group, {})
+        if record.member not in members:
+            self._by_marker[record.group, _removal_key(record.member, self._me)] = record.member
         membership = members.setdefault(record.member, Membership(b"", record.clock, record.clock))
         membership.capabilities, membership.clock = record.capabilities, record.clock
 
@@ -103,16 +133,21 @@ class Memberships:
             self.updated.setdefault(group, {})[member] = None
         return membership is not None
 
-    def discard(self, group: str, member: str) -> None:
+    def discard(self, group: str, member: str, reason: EndReason = "removed") -> None:
         """End a membership, if there is one."""
         self._forget_update(group, member)
-        members = self._by_group.get(group)
-        if members is not None and members.pop(member, None) is not None and not members:
+        members = self._by_group.get(group, {})
+        if (membership := members.pop(member, None)) is None:
+            return
+        self._by_marker.pop((group, _removal_key(member, self._me)), None)
+        if membership.token is not None:
+            self.ended.append((membership.token, reason))
+        if not members:
             del self._by_group[group]
 
     def replaced(self, group: str, member: str) -> None:
         """End a membership because another live node joined with the same member id."""
-        self.discard(group, member)
+        self.discard(group, member, "replaced")
         self._replaced.add((group, member))
 
     def is_contested(self, group: str, member: str) -> bool:
@@ -122,6 +157,7 @@ class Memberships:
     def clear(self) -> None:
         """End all memberships when the node leaves the cluster."""
         self._by_group.clear()
+        self._by_marker.clear()
         self._replaced.clear()
         self.updated.clear()
 

@@ -10,7 +10,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator
 from contextlib import suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 
 from gossipgroups.errors import (
     GroupAlreadyExists,
@@ -50,6 +50,8 @@ class Join:
     member: str
     capabilities: bytes
     create: bool = False
+    token: object = field(default=None, repr=False)
+    """Identifies this join in a `Leave` and in `Memberships.ended`."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -59,13 +61,19 @@ class Leave:
     group: str
     member: str
     own: bool = False
+    token: object = field(default=None, repr=False)
+    """If set, nothing happens unless the member still belongs to the join with this token."""
+
+    def ends(self, token: object) -> bool:
+        """Return whether this applies to the member's join with that token."""
+        return self.token is None or self.token is token
 
 
 @dataclass(frozen=True, slots=True)
 class LeaveAll:
-    """Remove a local member from all of its groups."""
+    """Remove a local member from all of its groups or, with `None`, every local member except job claims."""
 
-    member: str
+    member: str | None
 
 
 @dataclass(frozen=True, slots=True)
@@ -223,8 +231,8 @@ class Rules:
         # If the removal marker does not fit, write only the leave.
         return [leave] if self._exceeded_limit(marker) else [marker, leave]
 
-    def _leave_all(self, member: str) -> Iterator[Register]:
-        for group in self._memberships.groups(member):
+    def _leave_all(self, selected: str | None) -> Iterator[Register]:
+        for group, member in self._memberships.keys(selected):
             with suppress(LimitExceeded):  # one exhausted clock must not block the other leaves
                 yield from self._leave(group, member, own=True)
 

@@ -11,13 +11,14 @@ from __future__ import annotations
 
 from collections.abc import Callable, Hashable, Iterable, Iterator
 from dataclasses import dataclass, field
+from hashlib import blake2b
 from heapq import heappop, heappush
 from itertools import count, islice
 from math import inf
 
 from gossipgroups.errors import GroupNotCreated
 from gossipgroups.protocol.groups.epochs import epoch_of, exists
-from gossipgroups.protocol.ids import NodeId, Peer, encode_name
+from gossipgroups.protocol.ids import NodeId, Peer, decode_name, encode_name
 from gossipgroups.protocol.state import State
 from gossipgroups.protocol.stats import Stats
 from gossipgroups.protocol.status import Status
@@ -38,6 +39,15 @@ PROBE = Ask(0, 0, 0, b"", b"", b"")
 """Requests are numbered from 1, so every release answers this as an old duplicate, and calls no handler."""
 PROBING = -1
 """`Link.in_flight` while a `PROBE` is unanswered."""
+
+
+def hosted_topic(topic: str, member: str) -> str:
+    """Return the topic on the wire for a hosted member, because an `Ask` has no field for its recipient.
+
+    A digest has a fixed size, so that the largest request still fits into a datagram.
+    """
+    name = encode_name(member)
+    return decode_name(blake2b(bytes([len(name)]) + name + encode_name(topic), digest_size=16).digest())
 
 
 @dataclass(slots=True, eq=False)
@@ -67,6 +77,8 @@ class GroupAsk:
     is_finished: bool = False
     is_crowded_out: bool = False
     """Whether it was queued behind more requests than its link has slots."""
+    names_hosted: bool = False
+    """Whether to use `hosted_topic`. Simulation scripts name members freely, and expect the plain topic."""
 
     @property
     def path(self) -> tuple[Hashable, ...]:
@@ -192,7 +204,10 @@ class Asker:
         """Address a call to members of its group, by default all. Raises `GroupNotCreated`."""
         if not exists(epoch_of(self._state.replica, call.group)):
             raise GroupNotCreated(call.group)
-        for member in dict.fromkeys(self._state.views[call.group] if to is None else to):
+        members = list(dict.fromkeys(self._state.views[call.group] if to is None else to))
+        if len(members) == 1 and self._is_hosted(call, members[0], self._find_node(call, members[0])):
+            call.key = members[0]  # so that one that hangs cannot take all slots from its neighbours
+        for member in members:
             if (refusal := self._add_request(call, member, now)) is not None:
                 call.failed[member] = refusal
                 self._stats.asks[refusal] += 1
@@ -223,6 +238,9 @@ class Asker:
         queue[call.pending[member]] = next(self._positions)
         self._wake(link, now)
         return None
+
+    def _is_hosted(self, call: GroupAsk, member: str, node_id: NodeId | None) -> bool:
+        return call.names_hosted and node_id is not None and self._state.replica.nodes[node_id].name != member
 
     def _find_node(self, call: GroupAsk, member: str) -> NodeId | None:
         if call.node_id is not None:
@@ -345,7 +363,9 @@ class Asker:
             request.slot = next(slot for slot in range(SLOTS) if slot not in link.requests)
             link.requests[request.slot] = request
         request.due = -inf  # no higher number may overtake it
-        names = encode_name(call.group), encode_name(call.topic)
+        is_hosted = self._is_hosted(call, request.member, link.node_id)
+        topic = hosted_topic(call.topic, request.member) if is_hosted else call.topic
+        names = encode_name(call.group), encode_name(topic)
         remaining = min(int(1000 * (call.expires_at - now)), 2**32 - 1)
         self._put_in_flight(link, Ask(request.number, request.slot, remaining, *names, call.value), now)
 

@@ -36,6 +36,8 @@ class Registration(NamedTuple):
     function: Callable[..., object]
     concurrency: int | None
     needs_state: bool = False
+    hosted: tuple[str, str] | None = None
+    """The topic and the member, if the handler's `Topic.name` is their digest."""
 
     def waits_for_state(self, accepted: InboundRequest) -> bool:
         """Return whether a request must stay in the queue until its run has shared its state."""
@@ -85,6 +87,19 @@ class InboundRequest:
     is_late: bool = False
     """Whether its handler started during the handover of its shard."""
     cancelled: Future[None] = field(default_factory=Future)
+    hosted: tuple[str, str] | None = None
+    """As in its handler's `Registration`."""
+
+    @property
+    def names(self) -> tuple[str, str | None]:
+        """The topic as the application knows it, and the member if it is hosted."""
+        return self.hosted or (self.topic.name, None)
+
+    @property
+    def log_name(self) -> str:
+        """The part of a log message that names the handler."""
+        member = " of member %(member_id)r" if self.hosted else ""
+        return f"the handler for %(topic)r{member} in group %(group_id)r"
 
     @property
     def refusal_at_stop(self) -> Result:

@@ -129,6 +129,7 @@ class MessageTable:
             self._router.start(call, now)
         else:
             started = asker.GroupAsk(call.group, call.topic, call.value, now + call.timeout, call.first)
+            started.names_hosted = True
             try:
                 self._messenger.ask(started, call.to, now)
                 self._calls[started] = call
@@ -178,6 +179,8 @@ class MessageTable:
         refuse_at = (now + request.expires_at) / 2
         overdue_at = request.expires_at + self._handle.settings.config.drain_timeout
         accepted = InboundRequest(request, topic, envelope, refuse_at, overdue_at, self._clock)
+        if (handler := self._handle.handlers.get(topic)) is not None:
+            accepted.hosted = handler.hosted
         backlog = self._backlogs.setdefault(topic, _Backlog())
         is_nested = envelope is not None and envelope.origin > Origin.APPLICATION
         if (self._drain_by < inf or self._handle.phase == "stopping") and not is_nested:
@@ -304,9 +307,10 @@ class MessageTable:
         self._messenger.reply(accepted.request, *((GONE, b"") if has_started else accepted.refusal_at_stop))
         if why is not None and has_started and len(backlog.abandoned).bit_count() == 1:
             logger.warning(
-                "abandoning a call of the handler for %(topic)r in group %(group_id)r: %(why)s",
+                f"abandoning a call of {accepted.log_name}: %(why)s",
                 coordinator=self._handle.settings.name,
-                topic=accepted.topic.name,
+                topic=accepted.names[0],
+                member_id=accepted.names[1],
                 group_id=accepted.topic.group,
                 why=why,
             )
@@ -328,6 +332,8 @@ class MessageTable:
             return
         if not is_slow and 2 * (accepted.request.expires_at - accepted.refuse_at) < MIN_FAIR_TIME:
             return
+        if handler.hosted is not None:  # thousands of members share one count, and leave no entries behind
+            topic = topic._replace(name=handler.hosted[0])
         count, logged_at = self._refusals.get(topic, (0, now))
         count += 1
         # Warn at 1, 2, 4, 8, … so that overload cannot fill the log, and again for a later incident.
@@ -335,11 +341,11 @@ class MessageTable:
         self._refusals[topic] = count, now if is_due else logged_at
         if is_due:
             logger.warning(
-                "the handler for %(topic)r in group %(group_id)r %(why)s: %(count)d request(s) "
-                "refused as busy so far",
+                f"{accepted.log_name} %(why)s: %(count)d request(s) refused as busy so far",
                 coordinator=self._handle.settings.name,
-                topic=topic.name,
-                group_id=topic.group,
+                topic=accepted.names[0],
+                member_id=accepted.names[1],
+                group_id=accepted.topic.group,
                 why=TOO_SLOW if is_slow else NOT_POLLED if self._handle.is_polled else BLOCKED,
                 count=count,
             )

@@ -204,7 +204,7 @@ def test_member_id_does_not_flap_between_mutually_unreachable_nodes() -> None:
         wire.submit(node, Join("g", "a", NOTHING))
     wire.run(2)
     assert third.state.views["g"]["a"].clock <= 3
-    assert sum("g" in node.state.memberships.groups("a") for node in wire.apart) == 1
+    assert sum(("g", "a") in node.state.memberships for node in wire.apart) == 1
 
 
 @pytest.mark.parametrize("is_alive", [True, False])

@@ -1,0 +1,95 @@
+"""Ties a member to a `with` block, in trio, asyncio and threads."""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable
+from contextlib import ExitStack, suppress
+from dataclasses import replace
+from typing import Any, Self
+
+from gossipgroups.errors import CoordinatorClosed, InvalidValue
+from gossipgroups.protocol.groups.memberships import EndReason
+from gossipgroups.protocol.groups.rules import Join, Leave
+from gossipgroups.reactor.futures import Future
+from gossipgroups.runtime.calls import Operation
+from gossipgroups.runtime.handle import NodeHandle
+
+
+class Membership:
+    """One join of a member, which lasts until the end of its block. Create it with `membership`.
+
+    `converged` is the result of the join. The block keeps running if the member is lost; see `reason`.
+    """
+
+    def __init__(
+        self,
+        handle: NodeHandle,
+        join: Join,
+        wait: Callable[[Future[Any]], Awaitable[Any]],
+        block: Callable[[Future[Any], float | None], Any],
+    ) -> None:
+        self.converged: bool = False
+        self._handle = handle
+        self._ended: Future[EndReason] = Future()
+        self._join = replace(join, token=self._ended)
+        self._wait = wait
+        self._block = block
+        self._was_entered = False
+
+    @property
+    def reason(self) -> EndReason | None:
+        """Why the member is gone: "removed", "replaced", "expired", "stopped" or "left". Else `None`."""
+        return self._ended.result() if self._ended.done() else None
+
+    async def wait_gone(self) -> EndReason:
+        """Wait in trio or asyncio until the member is gone, and return the `reason`."""
+        self._check_entered()
+        await self._wait(self._ended)
+        return self._ended.result()
+
+    def block_until_gone(self, timeout: float | None = None) -> EndReason | None:
+        """Block a thread for up to `timeout` seconds until the member is gone, and return the `reason`."""
+        self._check_entered()
+        with suppress(TimeoutError):
+            self._block(self._ended, timeout)
+        return self.reason
+
+    def __repr__(self) -> str:
+        return f"<Membership of {self._join.member!r} in {self._join.group!r}, reason={self.reason!r}>"
+
+    def __enter__(self) -> Self:
+        with ExitStack() as undo:
+            self.converged = self._block(self._begin(undo), None)
+            undo.pop_all()
+        return self
+
+    async def __aenter__(self) -> Self:
+        with ExitStack() as undo:
+            self.converged = await self._wait(self._begin(undo))
+            undo.pop_all()
+        return self
+
+    def __exit__(self, *exc_info: object) -> None:
+        self._handle.stopped.remove_callback(self._on_stop)
+        with suppress(CoordinatorClosed):  # in a forked child, whose parent keeps the member
+            self._handle.send(Operation(Leave(self._join.group, self._join.member, True, self._ended)))
+        self._ended.set_result("left")
+
+    async def __aexit__(self, *exc_info: object) -> None:
+        self.__exit__()
+
+    def _begin(self, undo: ExitStack) -> Future[bool]:
+        if self._was_entered:
+            raise InvalidValue(f"cannot enter {self!r} twice; call membership() for each block")
+        self._was_entered = True
+        undo.callback(self.__exit__)
+        self._handle.stopped.call_when_done(self._on_stop)
+        return self._handle.send(Operation(self._join)).converged
+
+    def _check_entered(self) -> None:
+        self._handle.check_process()
+        if not self._was_entered:
+            raise InvalidValue(f"cannot wait for {self!r}, which has not joined; enter it with 'with' first")
+
+    def _on_stop(self) -> None:
+        self._ended.set_result("stopped")

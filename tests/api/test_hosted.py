@@ -1,0 +1,155 @@
+"""Hosted members together with faults, leases, requests and jobs, in virtual time."""
+
+import os
+from contextlib import asynccontextmanager, suppress
+from functools import partial
+
+import pytest
+import trio
+
+import gossipgroups as gg
+from gossipgroups.protocol.wire.messages import MAX_MESSAGE
+from gossipgroups.testing import SimulatedNetwork
+
+
+@asynccontextmanager
+async def cluster(names, **options):
+    """Yield the network, a nursery, and a coordinator on each host."""
+
+    async def program(name, started):
+        async with gg.open_coordinator(name, **options) as coordinator:
+            started(coordinator)
+            await trio.sleep_forever()
+
+    async def run(name, task_status):
+        await network.run(name, program, name, task_status.started)
+
+    with SimulatedNetwork(1, hosts=tuple(names)) as network:
+        async with trio.open_nursery() as nursery:
+            yield network, nursery, *[await nursery.start(run, name) for name in names]
+            nursery.cancel_scope.cancel()
+
+
+async def host_many(coordinator, count):
+    async with trio.open_nursery() as nursery:
+        for number in range(count):
+            nursery.start_soon(partial(coordinator.join_group, "g", create=True, member_id=f"m{number}"))
+
+
+async def test_block_that_is_cancelled_during_its_join_leaves_no_member(autojump_clock):
+    async with cluster("ab") as (_, _, a, b):
+        for step in range(8):
+            with trio.move_on_after(step / 1000):
+                async with a.membership("g", member_id=f"m{step}"):
+                    await trio.sleep_forever()
+        await a.settle()
+        assert b.get_members("g") == set()
+
+
+async def test_loser_of_an_id_learns_that_it_was_replaced(autojump_clock, caplog):
+    async with cluster("ab") as (network, _, a, b):
+        network.partition({"a"})
+        await trio.sleep(10)
+        async with a.membership("g", "a", member_id="x") as one, b.membership("g", "b", member_id="x") as two:
+            await host_many(a, 30)
+            await host_many(b, 30)
+            network.heal()
+            await trio.sleep(40)
+            expected = (
+                (None, "replaced") if a.get_member_capabilities("g", "x") == "a" else ("replaced", None)
+            )
+            assert (one.reason, two.reason) == expected
+    assert 1 <= caplog.text.count("is no longer a member") <= 4
+
+
+async def test_members_return_with_their_node_unless_they_left_meanwhile(autojump_clock):
+    async with cluster("abc") as (network, _, a, b, _), a.membership("g", member_id="stays") as stays:
+        async with a.membership("g", member_id="leaves"):
+            network.partition({"a"})
+            await trio.sleep(10)
+            assert b.get_members("g") == set()
+        network.heal()
+        await trio.sleep(30)
+        assert (b.get_members("g"), stays.reason) == ({"stays"}, None)
+
+
+@pytest.mark.parametrize("renews_in_block", [True, False])
+async def test_lease_ends_all_members_and_restores_only_the_job_caller(autojump_clock, renews_in_block):
+    async with cluster("a", lease=3) as (_, nursery, a):
+        async with a.membership("g") as own, a.membership("g", member_id="x") as hosted:
+            nursery.start_soon(gg.run_in_one, a, "g", trio.sleep_forever)
+            assert (await hosted.wait_gone(), own.reason, a.get_members("g")) == ("expired", "expired", set())
+            if renews_in_block:
+                async with a.membership("g", member_id="y"):
+                    assert a.get_members("g") == {"a", "y"}
+        a.renew_lease()
+        await a.settle()
+        assert a.get_members("g") == set()
+
+
+async def test_largest_request_reaches_a_hosted_member_under_encryption(autojump_clock):
+    async with cluster("ab", keys=gg.KeyRing([gg.Key.generate(os.urandom)])) as (_, _, a, b):
+        member, size = "m" * 255, MAX_MESSAGE - len("gt") - 3
+        await a.join_group("g", create=True, member_id=member)
+        a.answer("g", "t", lambda sender, value: len(value), member_id=member)
+        assert (await b.ask("g", "t", bytes(size))).values == {member: size}
+
+
+async def test_member_that_hangs_does_not_block_requests_to_its_neighbour(autojump_clock):
+    async with cluster("ab") as (_, nursery, a, b):
+        await host_many(a, 2)
+        a.answer("g", "t", lambda sender, value: trio.Event().wait(), member_id="m0")
+        a.answer("g", "t", lambda sender, value: "well", member_id="m1")
+        for _ in range(80):
+            nursery.start_soon(partial(b.ask, "g", "t", to="m0", timeout=30))
+        await trio.sleep(2)
+        assert (await b.ask("g", "t", to="m1", timeout=1)).values == {"m1": "well"}
+
+
+async def test_hosted_members_neither_own_jobs_nor_delay_a_takeover(autojump_clock):
+    async def serve(name, shard):
+        owners[shard] = name
+        await trio.sleep_forever()
+
+    async def call(coordinator):
+        with suppress(gg.CoordinatorClosed):
+            await coordinator.join_group("g")
+            await gg.run_shards(coordinator, "g", 6, partial(serve, coordinator.member_id))
+
+    owners = {}
+    async with cluster("abc") as (network, nursery, *coordinators):
+        await host_many(coordinators[-1], 50)
+        for coordinator in coordinators:
+            nursery.start_soon(call, coordinator)
+        await trio.sleep(10)
+        assert sorted(owners.values()) == list("aabbcc")
+        network.crash("c", silent=True)
+        await trio.sleep(6)
+        assert sorted(owners.values()) == list("aaabbb")
+
+
+@pytest.mark.long
+async def test_leaves_of_a_lost_node_reach_every_kind_of_reader(autojump_clock, caplog):
+    async def append_later(log, event):
+        await trio.sleep(0.01)
+        log.append(event)
+
+    count, changes, joins, leaves = 5000, [], [], []
+    async with cluster("abc") as (network, _, a, b, _):
+        b.watch_group("g", partial(append_later, changes))
+        b.watch_join_group("g", partial(append_later, joins))
+        b.watch_leave_group("g", lambda event: leaves.append(len(joins)))
+        await host_many(a, count)
+        await b.settle()
+        views = b.views("g")
+        assert len((await anext(views)).members) == count
+        async with b.events("g", buffer=count) as events:
+            network.crash("a", silent=True)
+            await trio.sleep(120)
+            assert {(await anext(events)).reason for _ in range(count)} == {"failed"}
+        assert len((await anext(views)).left) == len(leaves) == count
+        assert all(joined > number for number, joined in enumerate(leaves)), "no leave overtakes its join"
+        assert [type(event) for event in changes] == [gg.MemberJoinedGroup] * count + [
+            gg.MemberLeftGroup
+        ] * count
+    assert "callback" not in caplog.text
