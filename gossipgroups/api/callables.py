@@ -33,6 +33,8 @@ def check_signature(function: Callable[..., object], what: str, *arguments: str)
 
 def warn_of_wrong_parameters(callback: Callable[..., object]) -> None:
     """Warn unless a callback takes an event. An error would keep released programs from starting."""
+    if inspect.isgeneratorfunction(callback) or inspect.isasyncgenfunction(callback):
+        logger.warning("callback %(callback)s will never run; remove its 'yield'", callback=name_of(callback))
     try:
         check_signature(callback, "callback", "the event")
     except InvalidValue as error:

@@ -85,6 +85,8 @@ async def test_callback_with_wrong_parameters_is_added_with_a_warning(host, capl
         getattr(a, method)("g", on_change)
         getattr(a, f"un{method}")("g", on_change)
     assert caplog.text.count("has the wrong parameters") == 3
+    a.watch_group("g", lambda event: (yield))
+    assert "will never run" in caplog.text
 
 
 @on(Threads, but=Polled)

@@ -1,5 +1,6 @@
 """Callbacks that take long or never end: their order, the stop, and the warnings. All times are virtual."""
 
+import asyncio
 import threading
 
 import pytest
@@ -38,7 +39,62 @@ async def test_long_queue_that_makes_progress_keeps_its_order(host, caplog):
         a.watch_leave_group("g", log.append)
         await join_and_leave(a, 4)
         await host.sleep(40)
-    assert (kinds(log), caplog.messages) == ([JOIN, LEAVE] * 4, [])
+    assert kinds(log) == [JOIN, LEAVE] * 4
+    assert [record.why for record in caplog.records] == ["is still held back"]
+
+
+@pytest.mark.parametrize(("seconds", "order"), [(30, [JOIN, LEAVE]), (70, [LEAVE, JOIN])])
+@simulated(*LOOPS)
+async def test_slow_call_keeps_the_order_of_other_members_for_a_minute(host, seconds, order):
+    async with host.open("a") as a:
+        a.watch_leave_group("g", (log := []).append)
+        a.watch_join_group("g", lambda event: slowly(host, seconds * (event.member_id != "a"), log)(event))
+        await a.join_group("g", create=True, member_id="slow")
+        await join_and_leave(a)
+        await host.sleep(seconds + 1)
+        assert kinds(event for event in log if event.member_id == "a") == order
+
+
+@simulated(*LOOPS)
+async def test_stop_delivers_a_held_leave_after_the_cleanup_of_its_join(host):
+    async def connect(event):
+        try:
+            await host.sleep(5)
+        finally:
+            log.append(event)
+
+    async with host.open("a") as a:
+        a.watch_join_group("g", connect)
+        a.watch_leave_group("g", (log := []).append)
+        await join_and_leave(a)
+        await host.sleep(1)
+    assert kinds(log) == [JOIN, LEAVE]
+
+
+@simulated("asyncio")
+async def test_cancelled_error_of_a_held_callback_does_not_end_another_watch(host, monkeypatch):
+    def fail(event):
+        raise asyncio.CancelledError
+
+    monkeypatch.setattr("gossipgroups.api.callbacks.dispatcher.report_error", (errors := []).append)
+    async with host.open("a") as a:
+        a.watch_join_group("g", slowly(host, 1, log := []))
+        a.watch_leave_group("g", fail)
+        await join_and_leave(a)
+        await a.join_group("g", member_id="next")
+        await host.sleep(3)
+        a.unwatch_leave_group("g", fail)
+    assert (kinds(log), kinds(errors)) == ([JOIN, JOIN], [asyncio.CancelledError])
+
+
+@simulated("threads")
+async def test_slow_callback_that_holds_up_nothing_is_not_reported(host, caplog):
+    async with host.open("a") as a:
+        a.watch_join_group("g", repr)
+        a.watch_leave_group("g", slowly(host, 30, log := []))
+        await join_and_leave(a)
+        await host.sleep(40)
+    assert (kinds(log), caplog.messages) == ([LEAVE], [])
 
 
 @simulated(*LOOPS)

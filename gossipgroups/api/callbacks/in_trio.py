@@ -31,6 +31,7 @@ async def serve_in_trio(dispatcher: Dispatcher, nursery: trio.Nursery, cleanup_t
                 queues.call(watch, event)
                 await trio.lowlevel.checkpoint()
     except trio.Cancelled:
+        queues.close()
         with trio.move_on_after(cleanup_timeout, shield=True):
             while queues.running:
                 drained = trio.Event()

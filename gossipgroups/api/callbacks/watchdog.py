@@ -56,12 +56,12 @@ class RemovedWatches:
             self._groups.setdefault(watch.group, []).append((watch.kind, watch.name))
 
     def replace(self, watch: Watch) -> None:
-        """Forget the removed watches whose events a new watch receives."""
-        removed = self._groups.pop(watch.group, ())
-        if not watch.has_all_events and (
-            others := [(kind, name) for kind, name in removed if not issubclass(watch.kind, kind)]
-        ):
-            self._groups[watch.group] = others
+        """Forget one removed watch of the same kind. Without one, `watch_group` stands in for all."""
+        removed = self._groups.pop(watch.group, [])
+        if same := [entry for entry in removed if entry[0] is watch.kind]:
+            removed.remove(max(same, key=lambda entry: entry[1] == watch.name))
+        if removed and (same or not watch.has_all_events):
+            self._groups[watch.group] = removed
 
     def check(self, now: float = inf) -> None:
         """Warn if the time is up. Call it without a time at the end of a run."""
