@@ -16,7 +16,7 @@ Reason = Literal["left", "failed", "deleted", "replaced", "unknown"]
 - `left`: it left, or its coordinator stopped.
 - `failed`: its node failed.
 - `deleted`: its group was deleted.
-- `replaced`: another running process joined with this coordinator's member id.
+- `replaced`: another running process joined with the id of one of this coordinator's members.
 - `unknown`: the watch began during the change, or missed events and is receiving only the net changes.
 """
 

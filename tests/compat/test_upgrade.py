@@ -103,6 +103,21 @@ def change_groups(group: Cluster, one: str, other: str) -> None:
     group.check()
 
 
+def test_last_release_without_hosting_sees_watches_and_removes_hosted_members(tmp_path: Path) -> None:
+    with cluster(tmp_path.name) as group:
+        group.start("old", Release.from_git("40fae4e", tmp_path))
+        group.start("new", PRESENT)
+        for member_id in "xy":
+            group.host("new", member_id)
+        group.remove("old", "x")
+        group.check()
+        for process in group.running.values():
+            process.do("answer", GROUP)
+        old, new = (process.do("ask", GROUP, "echo", 1, LIMIT) for process in group.running.values())
+        assert old["values"]["y"] == ["new", "old", 1], "the upgrade notes warn of this"
+        assert new["failed"] == {"y": "no handler"}
+
+
 def check_ask(group: Cluster, sender: str) -> None:
     """Assert that `ask` immediately reports members before 0.3.0 as unsupported, and that none drops data."""
     expected = {

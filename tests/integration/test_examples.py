@@ -48,12 +48,22 @@ def test_every_example_has_a_test() -> None:
         "fenced_store.py",
         "first_group.py",
         "fleet.py",
+        "many_agents.py",
         "property_test.py",
         "remote_calls.py",
         "sharded_search.py",
         "simulated_agent.py",
         "tooz_group.py",
         "tooz_watch.py",
+    ]
+
+
+@pytest.mark.long
+def test_many_agents_help_each_other_before_and_after_a_kill() -> None:
+    assert run("many_agents.py") == [
+        "200 of 200 agents found help to review the manual and translate the manual",
+        "killed a process with 67 agents",
+        "133 of 133 agents found help to review the manual and translate the manual",
     ]
 
 

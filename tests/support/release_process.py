@@ -146,6 +146,7 @@ COMMANDS: dict[str, Callable[..., Awaitable[object]]] = {
     "create": Coordinator.create_group,
     "delete": Coordinator.delete_group,
     "join": Coordinator.join_group,
+    "host": lambda coordinator, group, member: coordinator.join_group(group, member_id=member),
     "leave": Coordinator.leave_group,
     "update": Coordinator.update_capabilities,
     "watch": watch,

@@ -306,6 +306,12 @@ class Cluster:
         self._expect(member_id, "joined")
         self._change(member_id, "join", GROUP, capabilities)
 
+    def host(self, by: str, member_id: str) -> None:
+        """Make member `by` host another member of the group."""
+        self.groups[GROUP][member_id] = None
+        self._expect(member_id, "joined")
+        self._change(by, "host", GROUP, member_id)
+
     def update(self, member_id: str, capabilities: object) -> None:
         """Update a member's capabilities."""
         self.groups[GROUP][member_id] = capabilities
