@@ -18,6 +18,7 @@ NAMES = (
     "rapid_crash",
     "convergence",
     "churn",
+    "floods",
     "deployment",
     "large_job",
     "rollout",

@@ -6,7 +6,7 @@ reported as converged only if that is true at the time of the report, which also
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Collection, Iterable, Iterator
 
 from gossipgroups.config import Config
 from gossipgroups.protocol.convergence.operations import Operations
@@ -56,9 +56,9 @@ class ConvergenceExchange:
         self._leavers: dict[Peer, None] = {}
         """Leaving nodes that are waiting for the root scope to converge."""
 
-    def end_turn(self, now: float, *, is_held: bool = False) -> None:
+    def end_turn(self, now: float, *, is_held: bool = False, flooded: Collection[str] = ()) -> None:
         """Execute operations unless held, and report the scopes that have converged or are overdue."""
-        self._operations.run(now, is_held=is_held)
+        self._operations.run(now, is_held=is_held, flooded=flooded)
         self.compare_views(now)
         if self._convergence.is_separated:
             self._separate_epochs(now)

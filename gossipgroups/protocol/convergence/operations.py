@@ -1,8 +1,8 @@
 """Queues a coordinator's operations and tracks them to completion.
 
-Operations execute in submission order, and each is accepted or refused exactly once. An accepted operation
-completes when every scope that it changed or awaits has been reported. Its outcome states whether they all
-converged before their deadlines.
+Operations execute in submission order, except that job claims overtake a batch. Each is accepted or refused
+exactly once. An accepted operation completes when every scope that it changed or awaits has been reported.
+Its outcome states whether they all converged before their deadlines.
 
 An accepted join still fails if another node wins the member id first, unless the application has since left.
 """
@@ -30,6 +30,7 @@ from gossipgroups.protocol.groups.rules import (
     Settle,
     Update,
 )
+from gossipgroups.protocol.ids import CLAIM_GROUPS
 from gossipgroups.protocol.registers import GroupRegister, MembershipRegister, NodeRegister, Register
 from gossipgroups.protocol.state import State
 from gossipgroups.protocol.swim.holder_checks import HolderChecks
@@ -98,6 +99,8 @@ class Operations:
         self._challenges = challenges
         self.keeper: MembershipKeeper = MembershipKeeper(state, self._rules, defences, merge)
         self._queue: deque[tuple[int, Command]] = deque()
+        self.batch: list[tuple[int, Command]] = []
+        """Joins and leaves that wait for a flooded group, and the operations behind them."""
         self._in_flight: dict[int, _InFlight] = {}
         self._by_scope: dict[Scope, list[int]] = {}
         """The operations waiting for each scope's report."""
@@ -111,6 +114,8 @@ class Operations:
         self._settling: list[tuple[int, Settle]] = []
         """Accepted `Settle` operations whose scopes have not been determined yet."""
         self._last = 0
+        self._released = 0
+        """The latest operation that no longer waits for flooded groups."""
         self._urgent = 0
         """The latest update that a lease depends on. The operations before it are not held."""
         self.outcomes: list[Outcome] = []
@@ -118,7 +123,7 @@ class Operations:
     @property
     def idle(self) -> bool:
         """Whether every operation has been accepted or refused."""
-        return not self._queue
+        return not (self._queue or self.batch)
 
     @property
     def waiting(self) -> bool:
@@ -136,17 +141,29 @@ class Operations:
         self._queue.append((self._last, command))
         if isinstance(command, Update) and command.max_deferral is not None:
             self._urgent = self._last
+        is_own = isinstance(command, Join | Leave) and command.member == self._state.own.name
+        if is_own or isinstance(command, LeaveAll):  # these move jobs to or from this node
+            self._release_batch()
         return self._last
 
-    def run(self, now: float, *, is_held: bool = False) -> None:
+    def _release_batch(self) -> None:
+        self._queue.extendleft(reversed(self.batch))
+        self.batch, self._released = [], self._last
+
+    def run(self, now: float, *, is_held: bool = False, flooded: Collection[str] = ()) -> None:
         """Execute queued operations until one blocks. `is_held` blocks changes of members and groups."""
         self.keeper.run(now)
         self._write_delayed(now)
         undecided, self._undecided = self._undecided, []
         for number in undecided:
             self._finish(number)
+        if self.batch and not flooded:
+            self._release_batch()
         while self._queue:
             number, command = self._queue[0]
+            if number > self._released and self._joins_batch(command, flooded):
+                self.batch.append(self._queue.popleft())
+                continue
             if is_held and number > self._urgent and not isinstance(command, Update | Settle):
                 break
             holder = self._rules.holder(command)
@@ -156,6 +173,11 @@ class Operations:
             self._queue.popleft()
             self._execute(number, command, now, took_over=holder is not None and not is_alive)
         self._challenges.turn_ended()
+
+    def _joins_batch(self, command: Command, flooded: Collection[str]) -> bool:
+        if self.batch:
+            return isinstance(command, LeaveAll) or command.group not in CLAIM_GROUPS
+        return isinstance(command, Join | Leave) and command.group in flooded
 
     def refuse_all(self, error: GossipError) -> None:
         """Refuse all queued operations and abandon all memberships when the node leaves."""

@@ -48,6 +48,8 @@ class Poller:
         """When many separate scopes are next checked for due polls. Doing so in every turn is too slow."""
         self.lag: float = 0.0
         """Expected queueing delay in a socket, in seconds. Set by the caller."""
+        self.uncombined: tuple[str, ...] = ()
+        """Groups that send their own entries even while `WHOLE` stands for the others. Set by the caller."""
         self.max_wait: float = MAX_RETRY_FACTOR * config.settle_retry
 
     def reset_backoff(self, progress: ScopeProgress, now: float) -> None:
@@ -131,7 +133,9 @@ class Poller:
         is_combined = (
             WHOLE in self._rounds.open and self._rounds.has_many_open and not self._rounds.is_separated
         )
-        return (WHOLE,) if is_combined else self._rounds.open
+        if not is_combined:
+            return self._rounds.open
+        return [WHOLE, *(group for group in self.uncombined if group in self._rounds.open)]
 
     def _retry_factor(self, progress: ScopeProgress) -> float:
         """Return the retry delay factor. An incomplete subtree retries sooner, since it blocks the rest."""

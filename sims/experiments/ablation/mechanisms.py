@@ -13,7 +13,7 @@ from gossipgroups.protocol.gossip import EXTRA_COPY_PROBABILITY
 from gossipgroups.protocol.ids import NodeId
 from gossipgroups.protocol.spanning import tree_of
 from gossipgroups.protocol.swim.sweep import Sweep
-from sims.experiments.ablation import deployments, jobs, overlaps, scenarios
+from sims.experiments.ablation import deployments, hosted, jobs, overlaps, scenarios
 from sims.experiments.ablation.stubs import do_nothing, returning
 
 
@@ -246,6 +246,22 @@ MECHANISMS = {
         nodes=90,
         situation="25 replacements a second, with slow rounds",
         cost="median callback, s",
+    ),
+    "flood-gate": Mechanism(
+        target="protocol.batching.floods.FloodGate.held_groups",
+        stub=returning(()),
+        scenario=hosted.delay_in_flood,
+        nodes=5,
+        situation="1,000 hosted members join or leave per second, for 3 s",
+        cost="p99 of the last event, s",
+    ),
+    "rumour-priorities": Mechanism(
+        target="protocol.batching.floods.PrioritisedRumours._demotion",
+        stub=returning(0),
+        scenario=hosted.claim_after_burst,
+        nodes=8,
+        situation="a node adds 2,500 members, and then a job's claim",
+        cost="convergence of the claim, s",
     ),
     "paced-rounds": Mechanism(
         target="protocol.convergence.tracker.ConvergenceTracker.pushes",
