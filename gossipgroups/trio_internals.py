@@ -1,10 +1,14 @@
-"""All uses of trio's private names. Each checks what it needs, because any release may change them."""
+"""Uses of trio's private names. Each checks what it needs, because any release may change them.
+
+The other uses are in `testing`, and rely on `check_simulation_support`.
+"""
 
 from __future__ import annotations
 
 import sys
 from collections.abc import Callable
 from functools import cache
+from operator import attrgetter
 from typing import Any
 
 import outcome  # a dependency of trio
@@ -12,6 +16,33 @@ import trio
 
 from gossipgroups.errors import InvalidValue
 from gossipgroups.green_threads import NativeLocal, NativeThread, native
+
+SIMULATION_NAMES = (
+    "_core._mock_clock",
+    "_core._run._ALLOW_DETERMINISTIC_SCHEDULING",
+    "_core._run._r",
+    "_core._run.CancelStatus._scope",
+    "_core._run.CancelStatus.parent",
+    "_core._wakeup_socketpair",
+    "_threads.start_thread_soon",
+    "lowlevel.Task._cancel_status",
+    "lowlevel.Task._next_send",
+    "lowlevel.Task._next_send_fn",
+)
+
+
+def check_simulation_support() -> None:
+    """Raise `InvalidValue` if trio lacks a name that simulations use.
+
+    trio only logs an error in an instrument, so the simulation would otherwise hang.
+    """
+    try:
+        attrgetter(*SIMULATION_NAMES)(trio)
+    except AttributeError as error:
+        raise InvalidValue(
+            f"cannot simulate with trio {trio.__version__}, whose internals have changed ({error}); upgrade "
+            "gossipgroups, or install an older trio"
+        ) from error
 
 
 def rearm_guest(tick: Callable[[], object]) -> bool:

@@ -51,6 +51,7 @@ from gossipgroups.testing.virtual_loop import VirtualLoop
 from gossipgroups.transport.network import current_network
 from gossipgroups.transport.udp.advertise import AddressFinder
 from gossipgroups.transport.udp.interface import Datagrams
+from gossipgroups.trio_internals import check_simulation_support
 
 __tracebackhide__ = True  # pytest shows the program's and the check's frames
 
@@ -71,6 +72,7 @@ class SimulatedNetwork:
     def __init__(self, seed: int = 0, *, hosts: Iterable[str] = (), line: Line = Line()) -> None:
         if isinstance(hosts, str):
             raise InvalidValue(f"'hosts' must be an iterable of names, got {hosts!r}; put it in a list")
+        check_simulation_support()
         self.seed = seed
         self._udp = SimulatedUdp(seed, _validate_line(line))
         self._names: dict[str, tuple[str, ...]] = {"localhost": (LOOPBACK,)}

@@ -1,11 +1,13 @@
 """Control over trio's scheduler: suspending tasks, overriding shields and fixing the task order.
 
-trio has no public API for these, so this module contains every use of its internals. The instruments slow
-down all tasks, so they are installed only while a process is paused or being killed.
+trio has no public API for these, so list each private name in `trio_internals.SIMULATION_NAMES`. Importing
+this module must not need them. The instruments slow down all tasks, so they are installed only while a
+process is paused or being killed.
 """
 
 from __future__ import annotations
 
+import sys
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from contextvars import ContextVar
@@ -16,10 +18,11 @@ import trio
 from trio.lowlevel import RunVar, Task
 
 from gossipgroups.testing.patches import Patches
+from gossipgroups.trio_internals import check_simulation_support
 
 _order_of_new_runs: ContextVar[Random | None] = ContextVar("gossipgroups.testing.order", default=None)
 _orders_of_run: RunVar[tuple[Random, ...]] = RunVar("gossipgroups.testing.orders", default=())
-START_WORKER = (trio._threads, "start_thread_soon")
+START_WORKER = (sys.modules.get("trio._threads"), "start_thread_soon")
 """The owner and name of the function with which `trio.to_thread` passes work to a thread."""
 
 
@@ -30,6 +33,7 @@ def seeded_scheduler(seed: int) -> Iterator[None]:
     This applies to the trio runs that the block starts, and to the current one unless it was started that
     way. By default the order is random, and depends on memory addresses.
     """
+    check_simulation_support()
     order, in_run = Random(seed), trio.lowlevel.in_trio_run()
     token = _order_of_new_runs.set(order)
     if in_run:
@@ -61,7 +65,9 @@ class _Order:
         return _order_of_new_runs.get() or next(iter(_orders_of_run.get()), None)
 
 
-_order = Patches({(trio._core._run, name): _Order for name in ("_r", "_ALLOW_DETERMINISTIC_SCHEDULING")})
+_order = Patches(
+    {(sys.modules.get("trio._core._run"), name): _Order for name in ("_r", "_ALLOW_DETERMINISTIC_SCHEDULING")}
+)
 
 
 class Suspension(trio.abc.Instrument):
