@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import re
 from reprlib import Repr
-from typing import Any
+from typing import Any, Literal, cast
 
 MAX_NAMES_SHOWN = 8
 """Maximum number of names listed in a message."""
@@ -16,6 +16,14 @@ MAX_REPR_LENGTH = 200
 """Maximum length of a value that is quoted in a message."""
 MAX_SCANNED = 65_536
 """Longer texts are cut off before they are searched for a password."""
+
+_BEFORE_SECRET = re.compile(
+    r"""(pass(word|wd)?|pwd|secret)(=|%3D)(?!<hidden>)
+    | (=|%3D)(?=[\w+ '"]{1,32}(%2B\w{1,32})?(:|%3A)(/|%2F))  # an option whose value is a URL
+    | (?=%(25)?3A(/|%(25)?2F))  # a percent-encoded URL
+    """,
+    re.IGNORECASE | re.VERBOSE,
+)
 
 
 class _BoundedRepr(Repr):
@@ -51,9 +59,15 @@ def name_list(names: tuple[str, ...]) -> str:
     return ", ".join(map(repr, names[:MAX_NAMES_SHOWN])) + (f" and {more} more" if more > 0 else "")
 
 
-def without_password(text: str) -> str:
-    """Hide the rest of a text from where a URL is assigned to an option, as in `locks=mysql://…`."""
-    return re.sub(r"(?is)(=|%3D)[\w+ '\"]{1,32}(%2B\w{1,32})?(:|%3A)(/|%2F).*", r"\1<hidden>", text)
+def without_password(text: str, *, is_address: bool = False) -> str:
+    """Hide the rest of a text from the first place where a URL's password could begin.
+
+    That is a login, an option such as `password=`, or a nested URL. The password's end cannot be found,
+    because it may contain any delimiter. In an address, a login is recognised even without a scheme.
+    """
+    login = re.search(":/*" if is_address else ":/+", text.rpartition("@")[0])
+    starts = [match.end() for match in (login, _BEFORE_SECRET.search(text)) if match]
+    return f"{text[: min(starts)]}<hidden>" if starts else text
 
 
 def shortened(value: object) -> str:
@@ -151,7 +165,8 @@ class WatchCallbackNotFound(GossipError):
     def __init__(self, group_id: str, callback: object) -> None:
         name = getattr(callback, "__qualname__", None) or shortened(callback)
         super().__init__(
-            f"callback {name} is not watching group {group_id!r}; pass the object given to watch_*"
+            f"callback {name} is not watching group {group_id!r}; pass the object given to watch_* to the "
+            "matching unwatch_*, before a stop removes the watch"
         )
         self.group_id = group_id
         self.callback = callback
@@ -225,11 +240,15 @@ class KeyNotHeld(GossipError):
         self.nodes = nodes
 
 
+Failure = Literal["error", "no handler", "busy", "unsupported", "gone", "timeout"]
+"""Why a recipient of `ask` gave no value."""
+
+
 class AskFailed(GossipError):
     """`ask_owner` got no value. `outcome` is one of those in `Replies.failed`, or "no owner"."""
 
     def __init__(self, what: str, outcome: str, member_id: str | None, detail: str) -> None:
-        self.outcome = outcome
+        self.outcome: Failure | Literal["no owner"] = cast(Failure, outcome)
         self.member_id = member_id
         """The member that was asked last, if any."""
         self.detail = detail

@@ -12,7 +12,7 @@ import re
 from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass, field
 from types import MappingProxyType
-from typing import Any
+from typing import Any, TypeVar
 from urllib.parse import parse_qsl, quote, unquote, urlencode
 
 from gossipgroups.config import PRESETS, Config
@@ -29,6 +29,8 @@ from gossipgroups.parsing import (
 from gossipgroups.protocol.ids import Address, check_name
 from gossipgroups.protocol.keys import looks_like_key
 
+T = TypeVar("T")
+
 DEFAULT_PORT = 7946
 """The default UDP port, the same as in HashiCorp's memberlist."""
 
@@ -41,6 +43,15 @@ _LITERAL_KEY_ERROR = (
 )
 _LOCKS = re.compile(r"(?i)((?:^|&)locks?=)([^&#]+)")  # also when it is misspelt
 _FORM = "gossip://host:port,host:port/cluster?bind=host:port&advertise=host:port&preset=lan&keys=file"
+MISPLACED = {
+    "cluster": "the cluster name is the URL's path, as in gossip:///shop",
+    "seeds": "the seeds follow the scheme, as in gossip://host1,host2/shop",
+    **{
+        name: f"pass {name!r} as an argument of get_coordinator"
+        for name in ("member_id", "lease", "config", "polled", "on_ready")
+    },
+}
+"""Advice for the settings that are mistaken for URL options."""
 
 Endpoint = str | Address
 """A "host:port" string or an `Address`."""
@@ -58,7 +69,7 @@ def parse_endpoint(text: str, *, default_port: int | None = None, what: str = "e
         raise InvalidValue(
             f"{what} address must be a string such as '127.0.0.1:{DEFAULT_PORT}', got {quoted(text)}"
         )
-    text = without_password(text.strip())
+    text = without_password(text.strip(), is_address=True)
     try:
         host, port_text = _split_endpoint(text)
         host = _parse_host(host, ipv6=text.startswith("[") or ":" in host)
@@ -119,12 +130,16 @@ def parse_seeds(seeds: object) -> tuple[str, ...]:
     checked = dict.fromkeys(
         check_seed(seed)
         for item in items
-        for seed in (item.replace(",", " ").split() if isinstance(item, str) else [item])
+        for seed in (_split_seeds(item) if isinstance(item, str) else [item])
     )
     if items and not checked:
         # A template probably left it blank. Starting a separate cluster would hide that.
         raise InvalidValue("'seeds' is empty; specify a seed, or omit it to find local nodes")
     return tuple(checked)
+
+
+def _split_seeds(text: str) -> list[str]:
+    return without_password(text, is_address=True).replace(",", " ").split()
 
 
 def parse_bind(value: object, seeds: tuple[str, ...] | None = None) -> str:
@@ -198,6 +213,7 @@ class GossipUrl:
     - `keys`: a key file path or "env:NAME", never a literal key.
     - `overrides`: values for `Config` fields.
     - `options`: unrecognised or empty options.
+    - `redacted`: the part of the URL that errors may show, if the rest may contain a password.
     """
 
     seeds: tuple[str, ...] | None = None
@@ -210,6 +226,7 @@ class GossipUrl:
     keys: str | None = None
     overrides: Mapping[str, float] = field(default_factory=lambda: MappingProxyType({}), hash=False)
     options: Mapping[str, str] = field(default_factory=lambda: MappingProxyType({}), hash=False)
+    redacted: str | None = field(default=None, compare=False, repr=False)
 
     def config(self, base: Config | None = None) -> Config:
         """Return `base`, or else the preset, with the overrides applied. Raises `InvalidValue`."""
@@ -221,6 +238,10 @@ class GossipUrl:
         if not self.options:
             return
         name = min(self.options)
+        if self.redacted is not None and name not in self.redacted:
+            raise _redacted_error(self.redacted)
+        if advice := MISPLACED.get(name) or MISPLACED.get(f"{name}s"):
+            raise InvalidValue(f"unknown URL option {name!r}; {advice}")
         if name in OPTIONS:
             raise InvalidValue(f"URL option {name!r} is empty; specify a value, or omit the option")
         raise InvalidValue(
@@ -249,18 +270,45 @@ def parse_url(text: str, overrides: Mapping[str, object] = MappingProxyType({}))
     """Parse a `gossip://` URL. `overrides` replace its "seeds", its "cluster" or any of the `OPTIONS`.
 
     If an option is repeated, the last value wins. Raises `InvalidValue`, or `LimitExceeded` if the cluster
-    name is too long. Error messages never reveal a key, or the value of the tooz driver's option `locks`.
+    name is too long. Error messages never reveal a key or a password.
     """
-    text = hide_locks(text) if isinstance(text, str) else text
+    if not isinstance(text, str):
+        raise InvalidValue(f"URL must be a string, got {quoted(text)}; expected {_FORM}")
+    return parse_redacting(text, lambda url: _parse_url(url, overrides))
+
+
+def parse_redacting(url: str, parse: Callable[[str], T]) -> T:
+    """Call `parse` with the URL, minus the value of `locks`. Replace its error if the URL may hold a secret.
+
+    A parser splits a password at any delimiter in it, and the part that it then quotes is not recognisable.
+    """
+    url = _hide_locks(url)
     try:
-        return _parse_url(text, overrides)
+        return parse(url)
     except (InvalidValue, LimitExceeded):
-        if isinstance(text, str) and looks_like_key(text):
-            raise InvalidValue(_LITERAL_KEY_ERROR) from None
-        raise
+        redacted = without_password(url, is_address=True)
+        if redacted == url and not looks_like_key(url):
+            raise
+    # Outside the handler, because even `from None` keeps the original in `__context__`.
+    raise InvalidValue(_LITERAL_KEY_ERROR) if looks_like_key(url) else _redacted_error(redacted)
 
 
-def hide_locks(url: str) -> str:
+def _redacted_error(redacted: str) -> InvalidValue:
+    return InvalidValue(
+        f"invalid URL {redacted!r}, whose rest may contain a password; remove any login or password, or move "
+        f"it to the tooz driver's option 'locks', and write other at signs as %40; expected {_FORM}"
+    )
+
+
+def cluster_hint(seeds: tuple[str, ...], cluster: str) -> str:
+    """Return advice to append to a failure to join, if the only seed may be a misplaced cluster name."""
+    match = re.fullmatch(rf"([\w-]+):{DEFAULT_PORT}", ",".join(seeds))
+    if match is None or cluster != "default" or _is_loopback(match[1]):
+        return ""
+    return f"; if {match[1]!r} is the cluster name rather than a host, write gossip:///{match[1]}"
+
+
+def _hide_locks(url: str) -> str:
     """Replace the value of the tooz driver's option `locks`, which may contain a password.
 
     Raises `InvalidValue` if part of that value could be taken for a seed, the cluster or another option.
@@ -283,7 +331,7 @@ def hide_locks(url: str) -> str:
 
 def _parse_url(text: str, overrides: Mapping[str, object]) -> GossipUrl:
     authority, path, query = _split_url(text)
-    text = without_password(text)
+    redacted = without_password(text)
     in_url = _parse_query(text, query)
     if any(map(looks_like_key, (query, *in_url.values()))):
         raise InvalidValue(_LITERAL_KEY_ERROR)
@@ -293,6 +341,8 @@ def _parse_url(text: str, overrides: Mapping[str, object]) -> GossipUrl:
         raise InvalidValue(
             "'keys' must not be empty; specify a key file or 'env:NAME', or omit it to disable encryption"
         )
+    if "://" in str(given.get("keys")):
+        raise InvalidValue("'keys' must be the path of a key file or 'env:NAME', not a URL")
     given = {name: value for name, value in given.items() if value != ""}
     named = overrides.get("seeds", authority or None)
     seeds = None if named is None else parse_seeds(named)
@@ -306,16 +356,14 @@ def _parse_url(text: str, overrides: Mapping[str, object]) -> GossipUrl:
             parse_overrides({name: value for name, value in given.items() if name in CONFIG_FIELDS})
         ),
         options=MappingProxyType({name: value for name, value in in_url.items() if name not in given}),
+        redacted=None if redacted == text else redacted,
     )
 
 
 def _split_url(text: str) -> tuple[str, str, str]:
     """Return the authority, the path and the query of a URL."""
-    if not isinstance(text, str):
-        raise InvalidValue(f"URL must be a string, got {quoted(text)}; expected {_FORM}")
     text = text.strip()
     scheme, separator, rest = text.partition("://")
-    text = without_password(text)
     if not separator or scheme.lower() != "gossip":
         raise InvalidValue(f"URL {text!r} does not begin with 'gossip://'; expected {_FORM}")
     # urlsplit rejects multiple bracketed addresses in an authority, so parse that part by hand.

@@ -26,13 +26,14 @@ class LockProvider:
     def __init__(self, url: str, member_id: bytes) -> None:
         if url.lower().startswith("gossip:"):
             raise tooz.ToozError("cannot take locks from gossip://; set 'locks' to the URL of another driver")
-        if (match := _URL.fullmatch(url)) is None:
+        if (match := _URL.fullmatch(re.sub(r"([?&]\w*password=)[^&#]*", r"\1", url))) is None:
             raise tooz.ToozError(
                 "cannot parse 'locks' (hidden, as it may contain a password); expected file:///directory or "
-                "driver://user:password@host:port/path, with none of / ? # [ ] in the password. "
-                "Percent-encode it once inside a URL, but not as a keyword"
+                "driver://user:password@host:port/path, with none of / ? # [ ] in the password and no @ in "
+                "the path. Percent-encode it once inside a URL, but not as a keyword"
             )
         self._scheme = url.partition(":")[0]
+        self._user = (match["login"] or "").partition(":")[0]
         passwords = [(match["login"] or "").split(":", 1)[-1], *re.findall("password=([^&]*)", url)]
         self._secrets = {
             decode(each) for each in passwords if each for decode in (str, unquote, unquote_plus)
@@ -63,6 +64,8 @@ class LockProvider:
         except Exception as error:
             is_connection = isinstance(error, coordination.ToozConnectionError)
             reason = f"{type(error).__name__}: {error}"
+        if self._user:  # always, or a hidden user name would reveal that it equals the password
+            reason = re.sub(rf"""(?<=['"]){re.escape(self._user)}(?=['"])""", "<hidden>", reason)
         for secret in sorted(self._secrets, key=len, reverse=True):
             reason = reason.replace(repr(secret)[1:-1], "<hidden>").replace(secret, "<hidden>")
         # Outside the handler, because even `from None` keeps the original in `__context__`.

@@ -18,6 +18,7 @@ from gossipgroups.discovery.url import (
     MAX_OPTIONS,
     GossipUrl,
     check_seed,
+    cluster_hint,
     default_bind,
     format_endpoint,
     is_service,
@@ -236,7 +237,8 @@ def test_default_bind_is_most_restrictive_for_seeds(seed_list: tuple[str, ...] |
         ("gossip://a b", "space or control"),
         ("gossip://a:x", "invalid seed address 'a:x': port must be .*, got 'x'"),
         ("gossip://a:0", "invalid seed address 'a:0': port 0"),
-        ("gossip://user:pass@a:1", "invalid seed address 'user:pass@a:1'"),
+        ("gossip://user:pass@a:1", "'gossip://<hidden>'.* remove any login"),
+        ("user:pass@a:1", "'user:<hidden>'"),
         ("gossip://a/b/c", "cluster 'b/c' contains '/'"),
         ("gossip://a/b//", "cluster 'b/' contains '/'"),
         ("gossip://a/b#c", "fragment"),
@@ -356,3 +358,32 @@ def test_password_is_hidden_if_the_option_locks_lacks_its_equals_sign(separator)
     with pytest.raises(InvalidValue, match="locks") as raised:
         parse_url(f"gossip://seed?locks{separator}mysql://user:hunter2@db/app")
     assert "hunter2" not in str(raised.value)
+
+
+@pytest.mark.parametrize(
+    ("option", "advice"),
+    [
+        ("cluster", "gossip:///shop"),
+        ("seed", "gossip://host1,host2"),
+        ("seeds", "gossip://host1,host2"),
+        ("lease", "argument of get_coordinator"),
+        ("member_id", "argument of get_coordinator"),
+    ],
+)
+def test_setting_that_is_no_option_gets_its_place(option: str, advice: str) -> None:
+    with pytest.raises(InvalidValue, match=advice):
+        parse_url(f"gossip://?{option}=1").check_options()
+
+
+@pytest.mark.parametrize(
+    "rest", ["shop", "shop/prod", "shop:1", "shop,b", "shop.example", "localhost", "[::2]"]
+)
+def test_only_a_lone_word_is_taken_for_a_cluster_name(rest: str) -> None:
+    url = parse_url(f"gossip://{rest}")
+    assert bool(cluster_hint(url.seeds or (), url.cluster)) == (rest == "shop")
+
+
+def test_valid_url_may_resemble_a_login() -> None:
+    url = parse_url("gossip://a:1/team@prod?keys=/run/app@1/keys")
+    url.check_options()
+    assert (url.cluster, url.keys) == ("team@prod", "/run/app@1/keys")

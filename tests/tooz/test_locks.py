@@ -8,11 +8,14 @@ import threading
 import time
 import traceback
 from itertools import islice
+from unittest.mock import Mock
 from urllib.parse import quote, urlsplit
 
 import pytest
 import tooz
 from click.testing import CliRunner
+from hypothesis import given, settings
+from hypothesis import strategies as st
 from stevedore.exception import NoMatches
 from tooz import coordination
 from tooz.drivers.file import FileDriver
@@ -88,6 +91,7 @@ def test_unambiguous_url_needs_no_encoding(site, tmp_path):
         ("GOSSIP:///other", "cannot take locks from gossip"),
         ("absent://", "cannot load the lock driver 'absent'"),
         ("absent://u:p@a:1,[::1]:2/x?y=z", "cannot load the lock driver 'absent'"),
+        (f"absent://a?sentinel_password=1@{SECRET}&db=1", "cannot load the lock driver 'absent'"),
         ("/var/lock", "cannot parse 'locks'"),
         (f"file://user:{SECRET}/database", "cannot parse 'locks'"),
         *((f"file://user:1{mark}{SECRET}@localhost/x", "cannot parse 'locks'") for mark in "/?#["),
@@ -247,6 +251,56 @@ def test_password_is_hidden_in_the_form_that_the_driver_reads(url, monkeypatch):
     monkeypatch.setattr(FileDriver, "__init__", fail)
     with pytest.raises(tooz.ToozError, match="refused <hidden>"):
         coordination.get_coordinator("gossip://", b"a", locks=url)
+
+
+@pytest.mark.parametrize("password", ["gnocchi", SECRET])
+def test_error_does_not_reveal_whether_the_password_is_the_user_name(password, monkeypatch):
+    monkeypatch.setattr(FileDriver, "__init__", Mock(side_effect=OSError('failed for user "gnocchi"')))
+    with pytest.raises(tooz.ToozError, match='failed for user "<hidden>"'):
+        coordination.get_coordinator("gossip://", b"a", locks=f"file://gnocchi:{password}@localhost/x")
+
+
+@pytest.mark.parametrize("is_encoded", [False, True])
+def test_escape_in_an_unencoded_password_is_reported(is_encoded, files, caplog):
+    locks = files.replace(SECRET, f"{SECRET}%41")
+    coordination.get_coordinator(f"gossip://?locks={quote(locks, safe='') if is_encoded else locks}", b"a")
+    assert ("percent-encode the whole value" in caplog.text) != is_encoded
+    assert SECRET not in caplog.text
+
+
+@st.composite
+def urls_with_a_password(draw):
+    password = SECRET + draw(st.text("&#/?@:= +%,;'\n1", max_size=3)) + SECRET
+    forms = ["://user:{}@db/x", "://:{}@db:1", "://db?password={}", "://db/x?a=1&sentinel_password={}"]
+    rest = draw(st.sampled_from(forms)).format(password)
+    if draw(st.integers(0, 3)) == 0:
+        return draw(st.sampled_from(["gossip", "absent"])) + rest
+    parts = (
+        ["gossip://", "gossip://a:1", "gossip:///c", "gossip://a/c?preset=lan"],
+        ["", *"?&/#;, "],
+        ["", "locks=", "lock=", "locks:", "other=", "bind=", "preset=", "leader=", "keys="],
+        [f"absent{rest}", quote(f"absent{rest}"), quote(f"absent{rest}", safe="")],
+        ["", "&preset=moon", "#x"],
+    )
+    return "".join(draw(st.sampled_from(choices)) for choices in parts)
+
+
+@pytest.mark.long
+@settings(max_examples=400)
+@given(urls_with_a_password())
+def test_no_error_shows_a_password_wherever_it_is_in_the_url(url):
+    for create in (
+        lambda: coordination.get_coordinator(url, b"a"),
+        lambda: gg.get_coordinator(url),
+        lambda: gg.get_coordinator(url.encode()),
+        lambda: gg.get_coordinator(seeds=url),
+    ):
+        shown = ""
+        try:
+            create()
+        except (tooz.ToozError, gg.GossipError, NoMatches) as error:
+            shown = everything_in(error)
+        assert SECRET not in shown
 
 
 def test_running_coordinator_does_not_show_the_password(site, locks, caplog):

@@ -212,3 +212,25 @@ def test_huge_values_raise_tooz_errors(site):
         for value in (10**5000, [[[0] * 200] * 200] * 200):
             with pytest.raises(tooz.ToozError, match="capabilities"):
                 call(GROUP, value)
+
+
+@pytest.mark.parametrize(
+    ("option", "advice"),
+    [
+        *((name, "'locks'") for name in ("lock", "LOCKS", "locks_url")),
+        ("key", "'keys'"),
+        ("lease", "'timeout'"),
+        ("cluster", "gossip:///shop"),
+        ("seeds", "gossip://host1,host2"),
+    ],
+)
+def test_misspelt_option_is_logged_without_its_value(option, advice, caplog):
+    coordination.get_coordinator(f"gossip://?{option}=sesame", b"a")
+    assert advice in caplog.text
+    assert "sesame" not in caplog.text
+
+
+def test_options_of_other_drivers_are_ignored_silently(caplog):
+    names = "lock_timeout leader_timeout membership_timeout namespace sentinel cert_key hosts max_pool_size"
+    coordination.get_coordinator("gossip://", b"a", lock=None, **dict.fromkeys(names.split(), "1"))
+    assert not caplog.text
