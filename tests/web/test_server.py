@@ -4,7 +4,7 @@ import socket
 import subprocess
 import sys
 import threading
-from unittest.mock import Mock
+from unittest.mock import AsyncMock, Mock
 from urllib.parse import urlsplit
 
 import httpx
@@ -96,10 +96,17 @@ async def test_ready_asks_the_application(coordinator, is_ready, status):
         assert (await client.get("/live")).status_code == 200
 
 
-@pytest.mark.parametrize("value", [False, eventually])
-def test_ready_must_be_a_plain_function(value):
+@pytest.mark.parametrize(("is_ready", "status"), [(False, 503), (True, 200)])
+async def test_ready_awaits_an_async_check(coordinator, is_ready, status):
+    check = AsyncMock(return_value=is_ready)
+    for ready in (check, lambda: check("orders")):
+        async with client_of(make_app(coordinator, ready=ready)) as client:
+            assert (await client.get("/ready")).status_code == status
+
+
+def test_ready_must_be_a_function():
     with pytest.raises(gg.InvalidValue, match="'ready'"):
-        make_app(a_coordinator("a"), ready=value)
+        make_app(a_coordinator("a"), ready=False)
 
 
 @pytest.mark.parametrize("value", [0, True, 1.5, "2"])
