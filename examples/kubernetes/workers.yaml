@@ -33,6 +33,7 @@ spec:
       # fsGroup makes the key file readable without root.
       securityContext: {runAsUser: 7946, runAsGroup: 7946, fsGroup: 7946}
       # Longer than DRAIN_DEADLINE + a shard's cleanup + --timeout-graceful-shutdown + drain_timeout + leave_timeout.
+      # A node shutdown can grant less: see "Spot machines" in docs/kubernetes.md.
       terminationGracePeriodSeconds: 120
       containers:
         - name: worker
@@ -72,5 +73,7 @@ metadata:
   name: worker
 spec:
   maxUnavailable: 1
+  # Workers that wait for a seed are not ready, and would otherwise block the drain.
+  unhealthyPodEvictionPolicy: AlwaysAllow
   selector:
     matchLabels: {app: worker}
