@@ -231,7 +231,11 @@ class Config:
         """Return a copy with some fields changed. Raises `InvalidValue` if a value is out of range."""
         unknown = set(changes) - {field.name for field in fields(self)}
         if unknown:
-            raise InvalidValue(f"Config has no field {', '.join(sorted(unknown))}")
+            from difflib import get_close_matches  # noqa: PLC0415 - most programs never get here
+
+            similar = get_close_matches(min(unknown), [field.name for field in fields(self)], n=1)
+            hint = f" (did you mean {similar[0]!r}?)" if similar else ""
+            raise InvalidValue(f"Config has no field {', '.join(sorted(unknown))}{hint}")
         return replace(self, **changes)
 
 

@@ -6,6 +6,8 @@ from dataclasses import dataclass, field
 from types import GenericAlias
 from typing import TYPE_CHECKING, Any, Generic
 
+from gossipgroups.errors import Failure
+
 if TYPE_CHECKING:  # `typing` has defaults only from Python 3.13, and type checkers bundle this module
     from typing_extensions import TypeVar
 
@@ -23,7 +25,7 @@ class Replies:
 
     values: dict[str, Any]
     """What each handler returned."""
-    failed: dict[str, str]
+    failed: dict[str, Failure]
     """Why there is no value. The handler has run ("error"), will not run ("no handler", "busy",
     "unsupported"), or may have run or still run ("gone", "timeout").
     """

@@ -96,6 +96,10 @@ class ViewStream:
         self._yielded: Report | None = None
         self._closed: Future[None] = Future()
 
+    def __repr__(self) -> str:
+        is_closed = self._closed.done() or self._handle.is_closed
+        return f"<ViewStream of {self._group!r}, {'closed' if is_closed else 'open'}>"
+
     def get(self, timeout: float | None = None) -> View:
         """Block for up to `timeout` seconds until the next view. For threads only.
 

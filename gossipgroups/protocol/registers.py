@@ -253,7 +253,8 @@ def encode_value(value: object, what: str, limit: int) -> bytes:
     except (TypeError, ValueError, OverflowError, RecursionError, BufferError) as error:
         raise InvalidValue(
             f"{what} cannot be encoded ({str(error)[:160]}); use 64-bit numbers, strings, bytes, "
-            "lists and dicts"
+            "lists and dicts, without tuples as keys. Convert a dataclass with dataclasses.asdict(), and a "
+            'pydantic model with model_dump(mode="json")'
         ) from None
     if len(packed) > limit:
         raise LimitExceeded(what, len(packed), limit)

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Callable, Iterable, Iterator, Mapping
-from dataclasses import dataclass, field, replace
+from dataclasses import dataclass, field, fields, replace
 from functools import lru_cache
 from itertools import chain
 from operator import attrgetter
@@ -89,6 +89,13 @@ class ShardedViews(Mapping[str, View]):
         return ShardedViews({**self._shards, **changed}, names)
 
 
+def _repr_with_hex_id(info: NodeInfo | MemberInfo) -> str:
+    """Show the node id in hexadecimal, as the commands and the logs do."""
+    values = {each.name: repr(getattr(info, each.name)) for each in fields(info)}
+    values["node_id"] = f"bytes.fromhex({info.node_id.hex()!r})"
+    return f"{type(info).__name__}({', '.join(map('='.join, values.items()))})"
+
+
 @dataclass(frozen=True, slots=True)
 class NodeInfo:
     """A node as seen by this coordinator."""
@@ -102,6 +109,9 @@ class NodeInfo:
     """The node's key ids, primary key first. Empty without encryption."""
     busy: bool = False
     """Whether the node is a suspect whose process is still running."""
+
+    def __repr__(self) -> str:
+        return _repr_with_hex_id(self)
 
     @classmethod
     def of(cls, register: NodeRegister) -> NodeInfo:
@@ -130,6 +140,9 @@ class MemberInfo:
     node_id: NodeId
     node_name: str
     address: Address
+
+    def __repr__(self) -> str:
+        return _repr_with_hex_id(self)
 
 
 @dataclass(frozen=True, slots=True)

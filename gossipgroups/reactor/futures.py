@@ -10,6 +10,7 @@ from typing import Any, Generic, TypeVar
 
 import trio
 
+from gossipgroups.errors import shortened
 from gossipgroups.green_threads import new_signal
 from gossipgroups.logs import logger, report_error
 from gossipgroups.reactor.loop import call_in
@@ -47,6 +48,13 @@ class Future(Generic[T]):
     def error(self) -> BaseException | None:
         """The exception, if the future has failed."""
         return self._outcomes[0][1] if self._outcomes else None
+
+    def describe(self) -> str:
+        """Return the state, for the `repr` of a public object."""
+        if not self._outcomes:
+            return "pending"
+        value, error = self._outcomes[0]
+        return f"result={shortened(value)}" if error is None else f"error={shortened(error)}"
 
     def call_when_done(self, callback: Callable[[], object]) -> None:
         """Call `callback` in the thread that completes the future, or immediately if it is already done."""

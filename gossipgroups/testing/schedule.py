@@ -25,6 +25,7 @@ import trio
 from gossipgroups.config import Config
 from gossipgroups.errors import InvalidValue, first_exception
 from gossipgroups.plan.bounds import rest_seconds
+from gossipgroups.testing.backends import infer_backend
 from gossipgroups.testing.cluster import READY_TIMEOUT, Check, Cluster, Program
 from gossipgroups.testing.history import History
 from gossipgroups.testing.network import SimulatedNetwork
@@ -51,7 +52,7 @@ class Schedule:
         after_calm: Check | None = None,
         final: Check | None = None,
         within: float | None = None,
-        backend: Literal["trio", "asyncio", "threads"] = "trio",
+        backend: Literal["trio", "asyncio", "threads"] | None = None,
         ready: Check | None = None,
         ready_within: float = READY_TIMEOUT,
         html: str | os.PathLike[str] | None = None,
@@ -66,7 +67,8 @@ class Schedule:
           programs exited. The run then ends. The default is the worst-case recovery time with `Config.lan()`.
         - `final`: a check of the whole run, called after all programs have exited. It receives the hosts
           that were running until then.
-        - `backend`: the library that an async program uses, or "threads" for a blocking function.
+        - `backend`: the library that an async program uses, or "threads" for a blocking function. By
+          default it is inferred from the program's code, and is "trio" when in doubt.
         - `ready`: a check that must pass before the first step. It is tried from 5 s after the start, for up
           to `ready_within` seconds.
         - `html`: a file to which a failure writes its whole history as a page.
@@ -83,8 +85,9 @@ class Schedule:
         page = None if html is None else Path(html)
         if within is None:
             within = rest_seconds(Config.lan(), len(self.hosts))
+        chosen = infer_backend(program) if backend is None else backend
         with SimulatedNetwork(self.seed, hosts=self.hosts) as network:
-            cluster = Cluster(network, self.hosts, runner_of(network, backend), program)
+            cluster = Cluster(network, self.hosts, runner_of(network, chosen), program)
             played.count += 1
             played.latest = self
             actions = [step.seconds if isinstance(step, Wait) else step for step in self.steps]
@@ -94,7 +97,9 @@ class Schedule:
                 run_in_virtual_time(self.seed, play)
             except BaseException as group:
                 error = first_exception(group)  # hypothesis distinguishes failures by their origin
-                if isinstance(error, RuntimeError) and "no running event loop" in str(error):
+                if isinstance(error, RuntimeError | InvalidValue) and any(
+                    text in str(error) for text in ("no running event loop", "only be awaited in asyncio")
+                ):
                     error.add_note('for an asyncio program, pass backend="asyncio"')
                 _explain(error, cluster.recorder.history(), page)
                 if cluster.recorder.warning:

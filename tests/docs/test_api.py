@@ -29,7 +29,7 @@ PUBLIC = {name: getattr(module, name) for module in (gossipgroups, testing, web)
 CLASSES = {name: cls for name, cls in PUBLIC.items() if inspect.isclass(cls)}
 ERRORS = {name: cls for name, cls in CLASSES.items() if issubclass(cls, GossipError)}
 NOT_CONSTRUCTED = {"BlockingCoordinator", "Coordinator", "Latency", "Request", "Status"}
-NOT_CONSTRUCTED |= {"BackgroundJob", "BlockingEventStream", "EventStream", "ViewStream"}
+NOT_CONSTRUCTED |= {"BackgroundJob", "BlockingEventStream", "EventStream", "Membership", "ViewStream"}
 """Classes that applications never instantiate directly."""
 WITH_TABLE = {"Config": Config, "Line": Line}
 """Classes whose fields are documented in a table instead of a signature (`Config` in configuration.md)."""

@@ -34,6 +34,10 @@ class Share:
         self._calls: dict[Offer, Callable[[], object]] = {}
         """The open calls, each with a function that makes the gossip loop read the terms."""
 
+    def __repr__(self) -> str:
+        state = "draining" if self._terms.drain is not None else "ready" if self.is_ready else "not ready"
+        return f"<Share of {len(self._calls)} call(s), {state}>"
+
     @property
     def is_ready(self) -> bool:
         """Whether every call has loaded its first shards, or waits only for other members to start or stop.

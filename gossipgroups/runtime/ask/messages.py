@@ -9,10 +9,11 @@ from collections import deque
 from collections.abc import Callable, Hashable
 from dataclasses import dataclass, field
 from math import inf
+from typing import cast
 
 import trio
 
-from gossipgroups.errors import CoordinatorClosed, GroupNotCreated
+from gossipgroups.errors import CoordinatorClosed, Failure, GroupNotCreated
 from gossipgroups.logs import logger
 from gossipgroups.protocol.ids import decode_name
 from gossipgroups.protocol.messaging import asker
@@ -364,6 +365,6 @@ class MessageTable:
 def _replies_of(call: asker.GroupAsk) -> Replies:
     return Replies(
         {member: decode_capabilities(value) for member, value in sorted(call.values.items())},
-        dict(sorted(call.failed.items())),
+        cast(dict[str, Failure], dict(sorted(call.failed.items()))),
         {member: decode_detail(detail) for member, detail in sorted(call.details.items()) if detail},
     )
