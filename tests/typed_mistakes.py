@@ -1,6 +1,6 @@
 """Input for type checkers. With `--strict`, mypy fails if a line with an ignore comment has no error."""
 
-# pyright: reportUnnecessaryTypeIgnoreComment=error
+# pyright: reportUnnecessaryTypeIgnoreComment=error, reportUnnecessaryComparison=error
 
 import gossipgroups as gg
 
@@ -20,3 +20,12 @@ def watch(coordinator: gg.Coordinator | gg.BlockingCoordinator) -> None:
     coordinator.watch_join_group("g", on_leave)  # type: ignore[arg-type]
     coordinator.watch_leave_group("g", on_join)  # type: ignore[arg-type]
     coordinator.watch_group("g", on_either)  # type: ignore[arg-type]
+
+
+def has_timed_out(replies: gg.Replies, error: gg.AskFailed) -> list[bool]:
+    return [
+        replies.failed["a"] == "timeout",
+        error.outcome == "no owner",
+        replies.failed["a"] == "timedout",  # type: ignore[comparison-overlap]
+        error.outcome == "timedout",  # type: ignore[comparison-overlap]
+    ]
