@@ -45,8 +45,10 @@ def package_of(frame: FrameType) -> str:
 
 
 def describe_frames(frames: Iterable[FrameType]) -> str:
-    """Return the application's outermost frames on one line. Unlike a traceback, this reads no files."""
+    """Return the application's frames on one line. Unlike a traceback, this reads no files."""
     frames = list(frames)
     shown = [frame for frame in frames if package_of(frame) not in HIDDEN_PACKAGES] or frames
     places = [f"{one.f_code.co_filename}:{one.f_lineno} in {one.f_code.co_name}" for one in shown]
-    return " > ".join(places[:MAX_FRAMES]) or "a place without Python source"
+    if len(places) > MAX_FRAMES:
+        places[MAX_FRAMES // 2 : -MAX_FRAMES // 2] = ["..."]
+    return " > ".join(places) or "a place without Python source"

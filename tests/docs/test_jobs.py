@@ -1,5 +1,7 @@
 """Runs the listings of the guide to jobs that need a signal or a surrounding program."""
 
+import signal
+
 import pytest
 
 import gossipgroups
@@ -34,3 +36,35 @@ def test_fragment_finds_the_owner_of_a_key():
             return names["member"] == "alice"
 
         wait_until(finds_alice)
+
+
+HANG_ON_SIGNAL = """
+import os, signal, time
+
+def hang(*arguments):
+    while not os.path.exists("recovered"):
+        time.sleep(0.05)
+
+signal.signal(signal.SIGUSR1, hang)
+"""
+
+
+def test_hung_worker_loses_its_shards_and_gets_them_back(tmp_path):
+    def count(lines, word):
+        return sum(line.startswith(word) for line in lines())
+
+    def shares():
+        return [count(lines, "serving") - count(lines, "stopped") for lines in (a_lines, b_lines)]
+
+    (program,) = (block.code for block in blocks_of(ROOT / "docs" / "jobs.md") if "stay_in" in block.code)
+    (tmp_path / "worker.py").write_text(HANG_ON_SIGNAL + program, encoding="utf-8")
+    with (
+        terminal(["python", "worker.py", "a"], tmp_path) as (a, a_lines),
+        terminal(["python", "worker.py", "b"], tmp_path) as (_, b_lines),
+    ):
+        wait_until(lambda: shares() == [2, 2], a_lines)
+        starts = count(a_lines, "serving")
+        a.send_signal(signal.SIGUSR1)
+        wait_until(lambda: shares() == [2, 4], b_lines)
+        (tmp_path / "recovered").touch()
+        wait_until(lambda: shares() == [2, 2] and count(a_lines, "serving") >= starts + 2, a_lines)

@@ -122,6 +122,12 @@ def diagnose_running(node: NodeReport) -> Iterator[Finding]:
     established = [row for row in peers if (row.get("status_seconds") or 0.0) > FIRST_ACK_TIMEOUT]
     is_unanswered = bool(established) and all(row.get("round_trip_seconds") is None for row in established)
     yield good(Cause.NODE, f"{node.name} is running locally and responding")
+    if seconds := state.get("blocked_seconds"):
+        yield error(
+            Cause.HANGS,
+            f"the event loop of {node.name} has been blocked for {seconds:.0f} s, and its log shows where. "
+            "Without a lease, it keeps its members and jobs: restart it, and set lease=",
+        )
     if not state.get("reachable", True) or is_unanswered:
         yield unreachable(node)
     yield from _diagnose_dropped(node)
