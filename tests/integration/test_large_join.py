@@ -1,15 +1,15 @@
 """Joining a cluster whose records far outnumber its nodes, as with many jobs."""
 
-from contextlib import AsyncExitStack
+from contextlib import AsyncExitStack, asynccontextmanager
 
 import pytest
 import trio
 
-from gossipgroups import Config, open_coordinator
+from gossipgroups import Config, SeedsUnreachable, open_coordinator
 from gossipgroups.api.base import handle_of
 from gossipgroups.protocol.groups.rules import Join
 from gossipgroups.runtime.calls import Operation
-from gossipgroups.testing import SimulatedNetwork
+from gossipgroups.testing import Constant, Line, SimulatedNetwork
 
 RECORDS = 600
 
@@ -26,3 +26,46 @@ async def test_join_transfers_the_whole_state(seed, autojump_clock):
             second = await stack.enter_async_context(open_coordinator("second", config=config))
             assert len(second.nodes()) == 2
             assert len(second.get_members("g")) == RECORDS
+
+
+SLOW = Config.lan().but(repair_datagrams=2)
+SEED = "127.0.0.1:7946"
+
+
+@asynccontextmanager
+async def distant_seed(records):
+    """Run a seed whose state arrives at a few records per round trip."""
+    with SimulatedNetwork(line=Line(latency=Constant(0.1))) as network:
+        async with open_coordinator("seed", bind=SEED, config=SLOW) as seed:
+            for number in range(records):
+                handle_of(seed).send(Operation(Join("g", f"{number:0200}", b"\xc0", create=True)))
+            await trio.sleep(1)
+            yield network
+
+
+@pytest.mark.parametrize("seeds", [None, [SEED]])
+async def test_transfer_may_outlast_join_timeout(seeds, autojump_clock):
+    async with distant_seed(60), open_coordinator("new", seeds=seeds, config=SLOW, join_timeout=0.6) as new:
+        assert len(new.get_members("g")) == 60
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("seeds", [None, [SEED]])
+async def test_unfinished_transfer_fails_the_start(seeds, autojump_clock):
+    async with distant_seed(1000):
+        with pytest.raises(SeedsUnreachable, match=r"whole state .* got \d+ record.*raise join_timeout"):
+            async with open_coordinator("new", seeds=seeds, config=SLOW, join_timeout=0.6):
+                pass
+
+
+@pytest.mark.parametrize("options", [{}, {"seeds": [SEED], "start_alone": True}])
+async def test_start_survives_the_loss_of_an_optional_source(options, autojump_clock, caplog):
+    async def disconnect():
+        await trio.sleep(0.6)
+        network.line = Line(loss=1.0)
+
+    async with distant_seed(60) as network, trio.open_nursery() as nursery:
+        nursery.start_soon(disconnect)
+        async with open_coordinator("new", config=SLOW, **options):
+            pass
+    assert "incomplete membership" in caplog.text

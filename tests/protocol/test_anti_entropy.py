@@ -366,20 +366,12 @@ def test_hash_scans_are_rate_limited_even_without_differences(monkeypatch: pytes
     monkeypatch.setattr(anti_entropy, "HASH_SCAN_BURST", 4 * 3000)
     monkeypatch.setattr(anti_entropy, "HASH_SCAN_RATE", 1.0)
     side = Side(1, stored := _records(3000, 5))
-    scans = 0
-    compare = Reconciler._compare
-
-    def counting_compare(self: Reconciler, peer: Peer, intervals: list[Interval], now: float) -> None:
-        nonlocal scans
-        scans += 1
-        compare(self, peer, intervals, now)
-
-    monkeypatch.setattr(Reconciler, "_compare", counting_compare)
+    scans = []
+    monkeypatch.setattr(Reconciler, "push", lambda self, peer, missing, now: scans.append(list(missing)))
     for _ in range(10):
         side.receive(a_peer(2), [_listing(stored)])
         assert side.send() == []
-    # Each request is charged for all hashes, plus those in the listed interval.
-    assert scans == 2
+    assert scans == [[]] * 4
 
 
 def test_requests_from_unvalidated_peers_trigger_no_scan(monkeypatch: pytest.MonkeyPatch) -> None:

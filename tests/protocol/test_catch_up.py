@@ -1,0 +1,77 @@
+"""A download ends only with the whole state, whatever keeps its replies short."""
+
+import random
+
+import pytest
+
+from gossipgroups.config import Config
+from gossipgroups.protocol import anti_entropy
+from gossipgroups.protocol.catch_up import MAX_CATCH_UP_ROUNDS, CatchUp
+from gossipgroups.protocol.groups.digest import bucket_of, pack_hashes
+from gossipgroups.protocol.groups.replica import Replica
+from gossipgroups.protocol.groups.rules import Create
+from gossipgroups.protocol.phases import Start
+from gossipgroups.protocol.registers import GroupRegister
+from gossipgroups.protocol.remote_reader import Observer
+from gossipgroups.protocol.startup import JOINING_SEED_RETRIES, Startup
+from gossipgroups.protocol.wire.messages import Hashes, Interval
+from tests.protocol.test_remote_reader import a_seal, a_seed, observe
+from tests.support.nodes import Wire, a_peer, an_id
+
+
+def join(groups, repair_datagrams):
+    wire = Wire(1, config=Config.lan().but(repair_datagrams=repair_datagrams))
+    for group in groups:
+        wire.nodes[0].submit(Create(group), wire.now)
+    wire.turn(wire.nodes[0])
+    wire.run(1)
+    wire.nodes[0]._gossip.fill = lambda room: []  # only repairs may deliver the state
+    return wire, wire.add(seeds=wire.nodes[:1])
+
+
+def test_node_at_its_scan_limit_does_not_join_early():
+    wire, node = join([f"{number:0200}" for number in range(400)], 2)
+    node._reconciler._scan_limit = anti_entropy.TokenBucket(5000, 400)
+    assert wire.run_until(lambda: node.joined, 30.0)
+    assert len(node.state.replica.groups) == 400
+
+
+def test_bucket_that_exceeds_a_reply_is_transferred():
+    groups = [name for name in map(str, range(16_000)) if bucket_of(GroupRegister(name, 1).hash) == 0]
+    wire, node = join(groups, 1)
+    assert wire.run_until(lambda: node.joined, 30.0)
+    assert len(node.state.replica.groups) == len(groups)
+
+
+def test_observer_waits_for_a_seed_at_its_reply_limit(monkeypatch):
+    monkeypatch.setattr(anti_entropy, "REPLY_RATE", 4.0)
+    monkeypatch.setattr(anti_entropy, "REPLY_BURST", 2.0)
+    observer = Observer(a_seal(), random.Random(4))
+    observe(a_seed(300), observer)
+    assert len(observer.state.replica.groups) == 300
+
+
+@pytest.mark.parametrize("is_churn", [False, True])
+def test_unknown_hashes_are_a_backlog_unless_their_registers_arrive(is_churn):
+    replica = Replica()
+    download = CatchUp(replica, Start(), 32)
+    for epoch in range(1, 4 * MAX_CATCH_UP_ROUNDS, 2):
+        groups = [GroupRegister(str(number), epoch if is_churn else 1) for number in range(20)]
+        hashes = pack_hashes([group.hash for group in groups])
+        download.on_reply(an_id(1), Hashes([Interval(0, 2**64 - 1, hashes)]))
+        for group in groups if is_churn else ():
+            download.on_reply(an_id(1))
+            replica.merge(group)
+        download.count_reply()
+    assert download.has_state is is_churn
+    assert not download.is_complete
+
+
+def test_node_waits_for_a_joining_seed_that_still_sends_registers():
+    start, seed = Start(), a_peer(1)
+    startup = Startup(start, 1.0)
+    startup.on_ack(seed, 0)
+    for now in range(2 * JOINING_SEED_RETRIES):
+        startup.extend_wait()
+        startup.update([seed.address], [seed.address], now, is_seed=False)
+    assert start.is_waiting
