@@ -66,7 +66,7 @@
 
   const group = ({ group_id, count: size, members }) => {
     const title = within(make("h3", `${group_id} `), make("span", count(size, "member")));
-    const list = within(make("ul"), ...members.map(member));
+    const list = within(make("ul", "", { "data-id": group_id }), ...members.map(member));
     return within(make("div", "", { class: "group" }), title, list, ...more(size - members.length, "member"));
   };
 
@@ -171,11 +171,14 @@
     draw("gone", [gone, state.gone_count], () => items(gone, state.gone_count));
     find("earlier").hidden = !gone.length;
     find("earlier-title").textContent = `${count(state.gone_count, "node")} left or restarted`;
+    const lists = () => [...find("groups").querySelectorAll("ul")];
+    const scrolled = new Map(lists().map((list) => [list.dataset.id, list.scrollTop]));
     draw("groups", [groups, state.group_count], () =>
       groups.length
         ? [...groups.map(group), ...more(state.group_count - groups.length, "group")]
         : [make("p", "No groups.", { class: "faint" })],
     );
+    for (const list of lists()) list.scrollTop = scrolled.get(list.dataset.id) ?? 0;
     const { jobs, job_count, attention_count } = state;
     find("jobs-section").hidden = !job_count;
     find("jobs-summary").textContent = attention_count ? `${count(attention_count, "needs", "need")} attention` : "";

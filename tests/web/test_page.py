@@ -344,3 +344,17 @@ def test_demo_serves_page_until_ctrl_c() -> None:
         status, rest, _ = demo.end()
     assert status == 0
     assert "all delivered in order" in rest
+
+
+@pytest.mark.long
+def test_long_member_list_keeps_its_scroll_position(browser: webdriver.Chrome) -> None:
+    position = "document.querySelector('.group ul').scrollTop"
+    with a_coordinator("host") as host, serving(host) as url:
+        for number in range(30):
+            host.join_group("agents", create=True, member_id=f"agent-{number}")
+        browser.get(url)
+        wait_for_text(browser, "groups", "30 members")
+        browser.execute_script(f"{position} = 200")
+        host.join_group("agents")
+        wait_for_text(browser, "groups", "31 members")
+        assert browser.execute_script(f"return {position}") == 200
