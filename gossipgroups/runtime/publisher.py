@@ -115,6 +115,9 @@ class Publisher:
     def _record_history(self, events: list[Event]) -> None:
         """Append events to the history, except capability updates, which can be very frequent."""
         added = [event for event in events if not isinstance(event, MemberCapabilitiesUpdated)]
+        # A lost node's many members must not push out the events about nodes.
+        older = slice(-HISTORY // 2)
+        added[older] = [event for event in added[older] if not isinstance(event, GroupEvent)]
         if added:
             # Parallel tuples: with hundreds of coordinators, pairs would make up a fifth of all objects.
             times, before = self._handle.history
