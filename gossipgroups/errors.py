@@ -179,19 +179,22 @@ class WatchCallbackNotFound(GossipError):
 class SeedsUnreachable(GossipError):
     """No seed responded in time or, if `received` counts any records, its state arrived only in part."""
 
-    def __init__(self, seeds: tuple[str, ...], seconds: float, bound: str = "", *, received: int = 0) -> None:
+    def __init__(
+        self, seeds: tuple[str, ...], seconds: float, bound: str = "", *, received: int = 0, hint: str = ""
+    ) -> None:
         super().__init__(
             f"cannot fetch the cluster's whole state from {', '.join(seeds)} within {seconds:g} s: got "
             f"{received:,} record(s); raise join_timeout, or check the seed's load and the link's packet loss"
             if received
-            else f"no answer within {seconds:g} s from any seed ({', '.join(seeds)}); check that a seed is "
-            "running with the same cluster name and keys and that UDP is not blocked, or set start_alone "
+            else f"no answer within {seconds:g} s from any seed ({', '.join(seeds)}){hint}; check that a seed "
+            "is running with the same cluster name and keys and that UDP is not blocked, or set start_alone "
             "to start anyway"
             + (f"; bound to {bound}, which reaches only this machine; use bind='0.0.0.0:0'" if bound else "")
         )
         self.seeds = seeds
         self.seconds = seconds
         self.received = received
+        self._hint = hint
 
 
 class LimitExceeded(GossipError):

@@ -51,9 +51,9 @@ ERRORS: dict[type[BaseException], Callable[[Any], tooz.ToozError]] = {
     SeedsUnreachable: lambda error: coordination.ToozConnectionError(
         str(error)
         if error.received
-        else f"no answer within {error.seconds:g} s from any of {', '.join(error.seeds)}; check that a seed "
-        "(gossipgroups node) is running with the same cluster name and keys and that UDP is not blocked, "
-        "or set start_alone to start anyway"
+        else f"no answer within {error.seconds:g} s from any of {', '.join(error.seeds)}{error._hint}; check "
+        "that a seed (gossipgroups node) is running with the same cluster name and keys and that UDP is not "
+        "blocked, or set start_alone to start anyway"
     ),
     TimeoutError: lambda _: coordination.OperationTimedOut("timed out; the operation is still in progress"),
     OSError: lambda error: coordination.ToozConnectionError(str(error)),

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import ipaddress
 import random
 from types import MappingProxyType
@@ -12,6 +13,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+import gossipgroups as gg
 from gossipgroups.config import PRESETS
 from gossipgroups.discovery.url import (
     DEFAULT_PORT,
@@ -28,6 +30,7 @@ from gossipgroups.discovery.url import (
 from gossipgroups.errors import GossipError, InvalidValue, LimitExceeded
 from gossipgroups.parsing import CONFIG_FIELDS
 from gossipgroups.protocol.keys import Key
+from gossipgroups.testing import SimulatedNetwork
 
 # st.characters() and regex strategies build Unicode tables first, which trips Hypothesis's too_slow health
 # check when its cache is cold.
@@ -381,6 +384,19 @@ def test_setting_that_is_no_option_gets_its_place(option: str, advice: str) -> N
 def test_only_a_lone_word_is_taken_for_a_cluster_name(rest: str) -> None:
     url = parse_url(f"gossip://{rest}")
     assert bool(cluster_hint(url.seeds or (), url.cluster)) == (rest == "shop")
+
+
+async def test_failed_start_suggests_the_cluster_name(autojump_clock, caplog) -> None:
+    async def program():
+        with pytest.raises(gg.SeedsUnreachable, match="write gossip:///shop"):
+            async with gg.get_coordinator("gossip://shop"):
+                pass
+        async with gg.get_coordinator("gossip://shop", on_ready=lambda _: asyncio.sleep(0)):
+            await asyncio.sleep(10)
+
+    with SimulatedNetwork(hosts=["a"]) as network:
+        await network.run_asyncio("a", program)
+    assert "write gossip:///shop" in caplog.text
 
 
 def test_valid_url_may_resemble_a_login() -> None:
