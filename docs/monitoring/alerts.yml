@@ -30,6 +30,22 @@ groups:
           summary: No node in {{ $labels.job }} reports metrics
           description: Every node is down or cannot be scraped. If you have retired the cluster, silence this alert for a week.
 
+      # A node has no metrics until it has joined, and a blocked event loop cannot serve them.
+      - alert: GossipgroupsNodeSilent
+        expr: (up unless on (job, instance) gossipgroups_reachable) and on (job) gossipgroups_reachable
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} reports no gossipgroups metrics, although other nodes do"
+          description: It is down, waits for a seed, or has a blocked event loop. See its log.
+
+      - alert: GossipgroupsEventLoopBlocked
+        expr: gossipgroups_blocked_seconds > 0
+        labels: {severity: critical}
+        annotations:
+          summary: The event loop of {{ $labels.instance }} has been blocked for {{ $value | humanizeDuration }}
+          description: Its log has the stack. Restart it, and set 'lease' so that a hung member loses its jobs.
+
       # Compares the whole cluster, because a new node's count rises when it learns of earlier failures.
       - alert: GossipgroupsNodeFailed
         expr: |
@@ -110,6 +126,18 @@ groups:
         annotations:
           summary: "{{ $value }} shard(s) in {{ $labels.job }} run nowhere, or only on a busy member"
           description: Run 'gossipgroups jobs' on any cluster host to see which, and why.
+
+      # The metrics do not identify shards. A rollout always has some that load, but its loads also start and end.
+      - alert: GossipgroupsLoadHangs
+        expr: |
+          sum by (job, instance) (gossipgroups_local_shards{state="loading"}) > 0
+            unless on (job, instance) changes(gossipgroups_local_shards{state="loading"}[5m]) > 0
+            unless on (job, instance) changes(gossipgroups_job_starts_total[5m]) > 0
+        for: 15m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $value }} shard(s) on {{ $labels.instance }} do not finish loading"
+          description: They do no work, and hold up rollouts. Run 'gossipgroups jobs' to see which, and give loads a timeout.
 
       - alert: GossipgroupsJobFailing
         expr: sum by (job) (increase(gossipgroups_job_failures_total[10m])) > 0

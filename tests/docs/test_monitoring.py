@@ -91,6 +91,7 @@ def rollout(*, scrape=30, surge=True, keeps_labels=False, idle=lambda second: Fa
                 'nodes{status="dead", ': 0 if is_new else 2,
                 'nodes{status="left", ': sum(last <= second for _, _, last in pods),
                 'shards{state="stopping", ': int(idle(second)),
+                'local_shards{state="loading", ': 2 * (second - start < 120),
             }.items():
                 values = series[f"gossipgroups_{name}{labels}}}"]
                 values[second // STEP] = str(value)
@@ -138,6 +139,30 @@ def test_healthy_rollout_fires_no_alert(options, tmp_path):
 def test_fault_during_a_rollout_fires_its_alert(fault, alert, minutes, tmp_path):
     checks = [(FIRED, 6, {}), (FIRED, 6 + minutes, {f'{{alertname="{alert}"}}': 1})]
     run_scenario(tmp_path, rollout(**fault), checks, interval=STEP)
+
+
+LOADING, STARTS = 'gossipgroups_local_shards{state="loading", ', "gossipgroups_job_starts_total{"
+REACHABLE = "gossipgroups_reachable{"
+NODE_SCENARIOS = {
+    "hung loads": ({LOADING: "0 16x40", STARTS: "0 16x40"}, "LoadHangs"),
+    "a long rollout": ({LOADING: "2x40", STARTS: "2x9 4x9 6x9 8x10"}, None),
+    "loads that end in turn": ({LOADING: "4x9 3x9 2x9 1x10", STARTS: "4x40"}, None),
+    "a blocked loop": ({"gossipgroups_blocked_seconds{": "0x9 70 0x30"}, "EventLoopBlocked"),
+    "a responsive loop": ({"gossipgroups_blocked_seconds{": "0x40"}, None),
+    "failed scrapes": ({"up{": "1x4 0x35", REACHABLE: "1x4 stale"}, "NodeSilent"),
+    "a collector without a seed": ({"up{": "1x40"}, "NodeSilent"),
+    "a slow start": ({"up{": "0x4 1x35", REACHABLE: "_x5 1x35"}, None),
+}
+"""One node's series, and the alert that they fire."""
+
+
+@pytest.mark.parametrize("scenario", NODE_SCENARIOS)
+def test_only_a_stuck_node_fires_an_alert(scenario, tmp_path):
+    own, alert = NODE_SCENARIOS[scenario]
+    series = {f'{name}job="prod", instance="a"}}': values for name, values in own.items()}
+    series |= {REACHABLE + 'job="prod", instance="b"}': "1x40", 'up{job="other", instance="a"}': "0x40"}
+    fired = {f'{{alertname="Gossipgroups{alert}"}}': 1} if alert else {}
+    run_scenario(tmp_path, series, [(FIRED, 9, {}), (FIRED, 40, fired)])
 
 
 def test_cluster_down_lasts_while_targets_are_down_or_for_a_week_without_them(tmp_path):

@@ -40,6 +40,12 @@ def test_labelled_counters_start_at_zero(coordinator, registry):
     assert samples(registry.collect())["over_limit_total", "groups"] == 3
 
 
+def test_blocked_event_loop_is_exported(coordinator, registry):
+    assert samples(registry.collect())["blocked_seconds",] == 0
+    scrape = Scrape({**coordinator.stats(), "blocked_seconds": 75.0}, None)
+    assert samples(scrape.collect())["blocked_seconds",] == 75
+
+
 def test_ask_outcomes_are_counted(coordinator, registry):
     assert samples(registry.collect())["asks_total", "timeout"] == 0
     with gg.get_coordinator("gossip:///metrics?preset=local", "b") as other:
