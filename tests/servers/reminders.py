@@ -39,3 +39,9 @@ async def send_reminders_async():
 def application(environ, start_response):
     start_response("204 No Content", [])
     return []
+
+
+async def asgi_application(scope, receive, send):
+    if scope["type"] == "http":
+        await send({"type": "http.response.start", "status": 204, "headers": []})
+        await send({"type": "http.response.body"})

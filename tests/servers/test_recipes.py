@@ -236,6 +236,14 @@ def test_gunicorn(site, worker_class):
     site.shut_down_and_check()
 
 
+def test_gunicorn_with_uvicorn_worker(site):
+    needs("gunicorn", "uvicorn_worker")
+    command = gunicorn(site, "--worker-class uvicorn_worker.UvicornWorker reminders:asgi_application")
+    site.start(command, ["background.py", "gunicorn.conf.py"], workers=2)
+    site.wait(lambda: site.log.count("startup complete") == 2)  # uvicorn now handles the signals
+    site.shut_down_and_check()
+
+
 def test_django_in_gunicorn(site):
     needs("django", "gunicorn")
     site.write("settings.py", DJANGO_SETTINGS)
@@ -349,7 +357,9 @@ def test_celery_fails_to_boot_without_its_key_file(site, celery):
     assert "missing.keys" in site.log
 
 
-def test_celery_shutdown(site, celery):
+@pytest.mark.parametrize("method", ["fork", "spawn"])
+def test_celery_shutdown(site, celery, method):
+    site.write("celeryconfig.py", f"{CELERY_SETTINGS}worker_pool_start_method = {method!r}")
     site.start(*celery, workers=1)
     site.shut_down_and_check()
 
