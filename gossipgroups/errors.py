@@ -186,9 +186,9 @@ class SeedsUnreachable(GossipError):
             f"cannot fetch the cluster's whole state from {', '.join(seeds)} within {seconds:g} s: got "
             f"{received:,} record(s); raise join_timeout, or check the seed's load and the link's packet loss"
             if received
-            else f"no answer within {seconds:g} s from any seed ({', '.join(seeds)}){hint}; check that a seed "
-            "is running with the same cluster name and keys and that UDP is not blocked, or set start_alone "
-            "to start anyway"
+            else f"no answer within {seconds:g} s from any seed ({', '.join(seeds)}){hint}; check that a "
+            "seed is running with the same cluster name and keys and that UDP is not blocked, or set "
+            "start_alone to start anyway"
             + (f"; bound to {bound}, which reaches only this machine; use bind='0.0.0.0:0'" if bound else "")
         )
         self.seeds = seeds
