@@ -23,9 +23,9 @@ from sims.partitioner.seed import running_seed
 from tests.tooz.postgresql import running_postgresql
 
 MODULES = ("tooz.tests.test_coordination", "tooz.tests.test_partitioner")
-TESTS = {"6.3": 81, "9.1": 88}
+TESTS = {"6.3": 81, "9.2": 88}
 """The number of tests in the versions of tooz that tox.ini pins."""
-LOCK_TESTS = {"9.1": 28}
+LOCK_TESTS = {"9.2": 28}
 """Not 6.3, where one of them misuses a mock and fails with the other driver alone too."""
 TEST_SECONDS = 60
 """Per-test timeout, because five of the tests can wait forever."""
