@@ -30,6 +30,11 @@ class Purpose(Enum):
     AWAITED = "its acknowledgement of a change is overdue"
     SWEEP = "find the survivors of a mass failure"
     VERIFY_DEATH = "verify a death report"
+    LAST_CALL = "its suspicion is about to expire"
+
+
+DIRECT_ONLY = (Purpose.VERIFY_DEATH, Purpose.LAST_CALL)
+"""Purposes of probes that every node sends at about the same time, and that therefore cause no others."""
 
 
 class Do(Enum):
@@ -39,6 +44,7 @@ class Do(Enum):
     ANSWER = "tell the requester that the target is alive; any other end tells it the opposite"
     DROP_DEATH = "discard the death report"
     ACCEPT_DEATH = "accept the death report, without an indirect stage"
+    EXTEND = "restart the suspect's timeout, because its refutation is on the way"
     ACCUSE = "suspect the target"
     ACCUSE_IF_NACKED = "suspect the target if a relay has nacked; otherwise the fault may be local"
     ACCUSE_AND_END = "suspect the target, and skip the wait for relays because an application is waiting"
@@ -63,6 +69,7 @@ ACTIONS = {
     Purpose.DEFEND:       Actions(Do.ANSWER,     Do.ACCUSE,           Do.ACCUSE),
     Purpose.MOVE:         Actions(Do.ANSWER,     Do.NOTHING,          Do.TIME_OUT),  # it is alive elsewhere
     Purpose.VERIFY_DEATH: Actions(Do.DROP_DEATH, Do.ACCEPT_DEATH,     Do.TIME_OUT),
+    Purpose.LAST_CALL:    Actions(Do.EXTEND,     Do.NOTHING,          Do.TIME_OUT),
 }  # fmt: skip
 
 

@@ -123,6 +123,14 @@ MECHANISMS = {
         situation="a quarter of the nodes are cut off",
         cost="their last leave, s",
     ),
+    "last-calls": Mechanism(
+        target="protocol.swim.detector.Detector._last_calls_at",
+        stub=returning(inf),
+        scenario=scenarios.heal_before_expiry,
+        nodes=3,
+        situation="a cut heals 0.15 s before a suspicion expires",
+        cost="false deaths",
+    ),
     "shared-accusations": Mechanism(
         target="protocol.swim.sweep.Sweep._share_accusations",
         scenario=partial(scenarios.cut_off_quarter, preset="wan"),

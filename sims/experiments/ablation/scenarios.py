@@ -28,6 +28,7 @@ LIMIT = 300.0
 MERGES = 10
 """Merges per run, because only some of them deliver the member by repair."""
 DISTANT_ROUND_TRIP = 0.3
+HEALING_MARGIN = 0.15
 TURN_WINDOW = 0.2
 """Seconds after a change in which turns are counted. An idle node takes about 0.6 turns in that time."""
 
@@ -48,6 +49,25 @@ def leave_one_relay(nodes: int, seed: int) -> float:
     for process in others:
         simulation.medium.cut(process.host, remote.host)
     simulation.advance(60.0)
+    return len(accused.dead)
+
+
+def heal_before_expiry(nodes: int, seed: int) -> float:
+    """Return the false deaths if one node's cut heals just before the first would have been declared."""
+
+    def cut_off_one() -> tuple[Simulation, Accused]:
+        accused = Accused()
+        simulation, (*others, remote) = _cluster(nodes, seed, accused)
+        for process in others:
+            simulation.medium.cut(process.host, remote.host)
+        return simulation, accused
+
+    rehearsal, expired = cut_off_one()
+    rehearsal.advance_until(lambda: bool(expired.dead), within=LIMIT, every=0.01)
+    simulation, accused = cut_off_one()
+    simulation.advance(rehearsal.now - HEALING_MARGIN - simulation.now)
+    simulation.medium.cuts.clear()
+    simulation.advance(2.0)
     return len(accused.dead)
 
 
