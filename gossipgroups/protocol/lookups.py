@@ -18,7 +18,7 @@ from gossipgroups.protocol.ids import NodeId
 from gossipgroups.protocol.swim.live import LiveSet
 
 SEED_SEEKERS = 5
-"""While no seed is live, a cluster of any size retries them about as often as this many nodes would."""
+"""While no seed is live, a cluster of any size resolves them about as often as this many nodes would."""
 TURNS_PER_BACKOFF = 60
 """Turns after which the interval doubles, up to `Config.seed_interval`. A rollout needs fewer."""
 

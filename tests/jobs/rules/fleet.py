@@ -15,7 +15,16 @@ from gossipgroups.testing import Line, Uniform
 from tests.jobs.rules import availability_bounds, fleet_bounds
 from tests.jobs.rules.availability_cases import GROUP, ROUND_TRIPS
 from tests.jobs.rules.availability_cluster import Cluster, Episode, Member
-from tests.jobs.rules.fleet_cases import JOIN_TIMEOUT, SEEDS, Leave, Replace, Return, Wait
+from tests.jobs.rules.fleet_cases import (
+    FIXED_SEEDS,
+    JOIN_TIMEOUT,
+    SEEDS,
+    Leave,
+    Replace,
+    Restart,
+    Return,
+    Wait,
+)
 from tests.jobs.rules.fleet_clock import MachineClock, is_on_machine
 from tests.jobs.rules.fleet_network import CachingNetwork
 from tests.jobs.rules.fleet_network import true_time as now
@@ -38,6 +47,7 @@ class Pod(Member):
     stopping: float = inf
     ended: float = inf
     end: str = ""
+    keeps_address: bool = False
     absences: list[Episode] = field(default_factory=list)
     is_ready: trio.Event = field(default_factory=trio.Event)
 
@@ -106,6 +116,8 @@ class Fleet(Cluster):
         for pod in pods:
             live = {node.name for node in pod.coordinator.nodes() if node.status.live}
             lacking += [f"{pod} lacks {other}" for other in pods if other.name not in live]
+            if lacking:
+                break
         is_split = bool(self.splits) and self.splits[-1].ended == inf
         if lacking and not is_split:
             self.splits.append(Episode("split", lacking[0], now()))
@@ -115,7 +127,7 @@ class Fleet(Cluster):
 
     # The application.
 
-    async def _main(self, pod):
+    async def _main(self, pod, imports=IMPORTS):
         case, is_seed = self.case, self.case.name_of(pod.host) is not None
         is_on_machine.set(pod.host in self._suspended)
         options = {
@@ -125,7 +137,7 @@ class Fleet(Cluster):
             "join_timeout": JOIN_TIMEOUT,
         }
         while True:
-            await self._delay(IMPORTS)
+            await self._delay(imports)
             began = now()
             with suppress(gg.SeedsUnreachable):
                 async with gg.open_coordinator(pod.name, **options) as pod.coordinator:
@@ -174,6 +186,8 @@ class Fleet(Cluster):
     async def _host(self, pod):
         """Run a pod. Its name resolves even before it is ready, as with `publishNotReadyAddresses`."""
         records = self._network.records[self.case.name_of(pod.host)]
+        if self.case.layout == "fixed":  # or a late lookup of the second seed would trigger a ping
+            records.append(pod.address)
         await self._delay(SANDBOX)
         with pod.scope:
             async with trio.open_nursery() as nursery:
@@ -184,6 +198,9 @@ class Fleet(Cluster):
                 if pod.host in SEEDS and not self.case.probes_seeds:
                     pod.is_ready.set()
         pod.ended = now()
+        if pod.keeps_address:
+            pod.exited.set()
+            return
         await trio.sleep(TEARDOWN)
         records[:] = [address for address in records if address != pod.address]
         self._network.ingress[pod.address] = Line(loss=1.0)
@@ -204,6 +221,10 @@ class Fleet(Cluster):
                 async with trio.open_nursery() as nursery:
                     for queue in queues:
                         nursery.start_soon(self._roll, queue, end)
+            case Restart(downtime, end):
+                async with trio.open_nursery() as nursery:
+                    for slot in FIXED_SEEDS:
+                        nursery.start_soon(self._restart, self._members[slot], downtime, end)
             case Leave(kind, slot):
                 self._leave(self._members[slot], kind)
             case Return():
@@ -226,6 +247,21 @@ class Fleet(Cluster):
                 await self._delete(old, end)
             elif slot not in SEEDS:
                 await trio.sleep(availability_bounds.promise(work))
+
+    async def _restart(self, old, downtime, end):
+        async def host():
+            with pod.scope:
+                await self._network.run(pod.address, self._main, pod, (downtime, downtime))
+            pod.ended = now()
+            pod.exited.set()
+
+        old.keeps_address = True
+        await self._delete(old, end)
+        pod = Pod(
+            old.host, f"{old.host}{next(self._numbers)}", now(), False, address=old.address, published=now()
+        )
+        self._members[pod.host] = self.pods[pod.name] = pod
+        self._nursery.start_soon(host)
 
     async def _delete(self, pod, end):
         pod.stopping, pod.end = now(), end

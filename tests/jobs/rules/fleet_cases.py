@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 from random import Random
+from string import ascii_letters
 
 from gossipgroups import Majority
 from gossipgroups.config import PRESETS
@@ -21,7 +22,13 @@ ABSENCES = {
 }
 LAYOUTS = ("shared", "dedicated")
 """One name that resolves to every worker, or two seeds that run no jobs, each behind its own name."""
-SCENARIOS = tuple(f"{layout} {kind}" for kind in ("rollouts", *ABSENCES) for layout in LAYOUTS)
+FIXED_SEEDS = "ab"
+"""In the layout `fixed`, these workers are the seeds, each behind its own name."""
+SCENARIOS = (
+    *(f"{layout} {kind}" for kind in ("rollouts", *ABSENCES) for layout in LAYOUTS),
+    "fixed restarts",
+)
+WORKERS = ascii_letters.replace(SEEDS, "")
 
 
 @dataclass(frozen=True, repr=False)
@@ -31,6 +38,14 @@ class Replace(_Replayable):
     slots: str = ""
     end: str = "stop"
     at_once: bool = False
+
+
+@dataclass(frozen=True, repr=False)
+class Restart(_Replayable):
+    """Both fixed seeds end together, and start again at their addresses after `downtime` seconds."""
+
+    downtime: float = 0.3
+    end: str = "stop"
 
 
 @dataclass(frozen=True, repr=False)
@@ -56,7 +71,7 @@ class FleetCase(Case):
     """One schedule. Each letter of `hosts` is a slot, which a succession of machines fills."""
 
     layout: str = "shared"
-    steps: tuple[Replace | Leave | Return | Wait, ...] = ()
+    steps: tuple[Replace | Restart | Leave | Return | Wait, ...] = ()
     dns_lag: float = 0.0
     """Seconds for which each of two name servers caches an answer, even an empty one."""
     probes_seeds: bool = True
@@ -84,7 +99,8 @@ class FleetCase(Case):
 
     def name_of(self, slot):
         """Return the seed name that resolves to the machines of a slot, if any."""
-        return "workers" if self.layout == "shared" else f"seed-{slot}" if slot in SEEDS else None
+        seeds = FIXED_SEEDS if self.layout == "fixed" else SEEDS
+        return "workers" if self.layout == "shared" else f"seed-{slot}" if slot in seeds else None
 
 
 def scenario_of(seed):
@@ -92,14 +108,19 @@ def scenario_of(seed):
 
 
 def draw(seed, *, has_majority=False):
-    """Draw a case: one or two generations, which one machine may miss."""
+    """Draw a case: one or two generations, which one machine may miss, or a restart of the seeds."""
     rng, (layout, kind) = Random(f"fleet {seed} {has_majority}"), scenario_of(seed).split()
     preset = rng.choice(["lan", "lan", "lan", "wan"])
     deadline = PRESETS[preset]().convergence_deadline
-    hosts = "abcd"[: rng.choice([3, 3, 4])]
+    hosts = WORKERS[: rng.choice([5, 16, 20, 30] if kind == "restarts" else [3, 3, 4])]
     slots = hosts + (SEEDS if layout == "dedicated" else "")
     majority = Majority(len(hosts), lease=12.0 if preset == "lan" else 24.0, cleanup=2.0)
     work = Work("0", rng.choice([None, 2, 5, 7, 12]), majority if has_majority else None)
+
+    if kind == "restarts":
+        restart = Restart(rng.choice([0.2, 0.3, 1.5, 4.0]), rng.choice(["stop", "crash"]))
+        steps = (Wait(round(rng.uniform(0, 5), 2)), restart)
+        return FleetCase(hosts, (work,), preset=preset, seed=seed, layout=layout, steps=steps)
 
     def wait(*choices):
         return Wait(round(rng.choice(choices) * rng.uniform(1, 1.2), 2))

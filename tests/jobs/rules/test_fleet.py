@@ -8,11 +8,23 @@ from dataclasses import replace
 import pytest
 
 from gossipgroups.protocol.absences import Absences
+from gossipgroups.protocol.contacts import Contacts
 from gossipgroups.protocol.lookups import Lookups
 from gossipgroups.protocol.receiving.hearsay import Hearsay
 from tests.jobs.rules.availability import breaks, check, main
 from tests.jobs.rules.availability_cases import Work
-from tests.jobs.rules.fleet_cases import SCENARIOS, SEEDS, FleetCase, Leave, Replace, Return, Wait, draw
+from tests.jobs.rules.fleet_cases import (
+    SCENARIOS,
+    SEEDS,
+    WORKERS,
+    FleetCase,
+    Leave,
+    Replace,
+    Restart,
+    Return,
+    Wait,
+    draw,
+)
 from tests.jobs.rules.mutation import mutate
 
 pytestmark = [pytest.mark.long, pytest.mark.usefixtures("untraced")]
@@ -36,6 +48,10 @@ RULES = {
     "lost seeds are looked up": (
         (Lookups.update, "self.on_due()", "pass"),
         ("split", FleetCase(layout="dedicated", steps=(Replace(SEEDS, at_once=True),))),
+    ),
+    "lost seeds are pinged every second": (
+        (Contacts._seed_delay, "return lost_seed_interval(config)", "return len(self._live) / 5"),
+        ("overlap", FleetCase(WORKERS[:16], layout="fixed", steps=(Restart(),))),
     ),
     "old hearsay is verified": (
         (Hearsay.screen, "register.node_id not in self._state.live", "False"),
