@@ -204,6 +204,8 @@ class NodeRunner:
                     seconds=settings.join_timeout,
                 )
         node.expect_seeds(isinstance(seeds, NamedSeeds) and bool(seeds.pending))
+        if settings.waits_for_seeds:
+            node.require_seed()
         node.seek(known, now)
         finder = network.address_finder(datagrams, address) if settings.advertise is None else None
         wall_time = partial(network.wall_time, datagrams)

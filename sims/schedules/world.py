@@ -182,6 +182,12 @@ class World:
             self.address(place), f"node-{place}", seeds=self._seeds(place, seeds), clock=clock
         )
         self._behind[place] = 0
+        self._choose_start(self._last[place])
+
+    def _choose_start(self, process: Process) -> None:
+        """Start every other process as with `on_ready`."""
+        if process.number % 2 and process.node.seeds:
+            process.node.require_seed()
 
     def move(self, place: int) -> None:
         """Move a slot's process to another port. `calm` reconnects it if no peer learns of the move."""

@@ -10,7 +10,8 @@ import pytest
 import trio
 
 import gossipgroups as gg
-from gossipgroups.testing import SimulatedNetwork
+from gossipgroups.protocol.node import Node
+from gossipgroups.testing import Line, SimulatedNetwork
 
 WORKERS = ("a", "b", "c", "d")
 
@@ -180,3 +181,25 @@ async def test_unfinished_download_is_not_reported_as_a_missing_seed(autojump_cl
     assert "'b' reached a seed" in caplog.text
     assert "still waiting for the cluster's state" in caplog.text
     assert "still waiting for a seed" not in caplog.text
+
+
+async def test_start_ends_once_it_has_the_state_even_if_the_digests_never_match(autojump_clock, monkeypatch):
+    """A flood of changes keeps the join itself from completing."""
+    monkeypatch.setattr(Node, "joined", False)
+    async with open_site() as site:
+        site.start_seed()
+        site.start_worker("a")
+        await trio.sleep(15)
+        assert site.starts == ["a"]
+
+
+async def test_download_resumes_when_large_datagrams_arrive_again(autojump_clock):
+    async with open_site() as site, gg.open_coordinator("seed", bind="seed:7946", seeds=()) as seed:
+        await seed.join_group("large", bytes(500), create=True)
+        site.network.line = Line(mtu=500)
+        site.start_worker("a")
+        await trio.sleep(30)
+        assert not site.ready
+        site.network.line = Line()
+        await trio.sleep(10)
+        assert site.starts == ["a"]
