@@ -11,8 +11,9 @@ from math import inf
 import trio
 
 from gossipgroups.discovery.key_source import KeyFile, ring_of
-from gossipgroups.discovery.names import resolve
+from gossipgroups.discovery.names import numeric_host, resolve
 from gossipgroups.discovery.seeds import NamedSeeds, Seeds
+from gossipgroups.discovery.url import parse_endpoint
 from gossipgroups.error_boundary import ErrorBoundary, tcp_boundary
 from gossipgroups.errors import InvalidValue, SeedsUnreachable, first_exception
 from gossipgroups.logs import logger, report_error
@@ -29,6 +30,7 @@ from gossipgroups.runtime.joining import (
     join,
     refresh_seeds,
     release_start,
+    wait_for_name,
     warn_while_waiting,
 )
 from gossipgroups.runtime.key_file_watch import follow_keys
@@ -67,6 +69,7 @@ class NodeRunner:
         )
         self._found = trio.Event()
         self._node: Node | None = None
+        self._own_names: dict[str, Sequence[str]] = {}
         self._join_by = inf
         """The startup deadline, on trio's clock."""
 
@@ -83,11 +86,9 @@ class NodeRunner:
             async with AsyncExitStack() as cleanup, trio.open_nursery() as nursery:
                 cleanup.push_async_callback(self._withdraw)
                 opened = trio.Event()
-                if settings.on_ready is not None:
-                    nursery.start_soon(release_start, handle, self._seeds, opened)
-                if settings.waits_for_seeds:
-                    nursery.start_soon(warn_while_waiting, handle, self._seeds, self._found, self._has_answer)
                 with opening:
+                    if settings.on_ready is not None:
+                        await self._begin_background_start(nursery, opened)
                     driver = await self._open(cleanup)
                 if opening.cancelled_caught:
                     nursery.cancel_scope.cancel()
@@ -116,6 +117,18 @@ class NodeRunner:
         """Fail all calls because the event loop has exited."""
         self._publisher.fail_unfinished()
         self._handle.closed(crash_error(self._settings.name, error), has_left=False)
+
+    async def _begin_background_start(self, nursery: trio.Nursery, opened: trio.Event) -> None:
+        """Resolve `bind` and `advertise` however long that takes, without blocking the caller's start."""
+        handle, settings, resolved = self._handle, self._settings, trio.Event()
+        nursery.start_soon(release_start, handle, self._seeds, resolved, opened)
+        for endpoint in filter(None, (settings.bind, settings.advertise)):
+            if not numeric_host(host := parse_endpoint(endpoint, default_port=0)[0]):
+                self._own_names[host] = await wait_for_name(settings, host, self._network.look_up)
+        resolved.set()
+        self._join_by = trio.current_time() + settings.join_timeout
+        if settings.waits_for_seeds:
+            nursery.start_soon(warn_while_waiting, handle, self._seeds, self._found, self._has_answer)
 
     def _has_answer(self) -> bool:
         return self._node is not None and self._node.has_seed_replied
@@ -213,6 +226,8 @@ class NodeRunner:
 
     async def _look_up(self, name: str) -> Sequence[str]:
         """Resolve a host name, returning no addresses if the startup deadline passes."""
+        if name in self._own_names:
+            return self._own_names[name]
         with trio.move_on_at(self._join_by):
             return await self._network.look_up(name)
         return ()

@@ -2,6 +2,7 @@
 
 import asyncio
 import signal
+import socket
 import sys
 from collections import Counter
 from contextlib import asynccontextmanager
@@ -19,7 +20,7 @@ WORKERS = ("a", "b", "c", "d")
 class Site:
     def __init__(self, network, nursery):
         self.network, self.nursery = network, nursery
-        self.ready, self.starts = set(), []
+        self.returned, self.ready, self.starts = set(), set(), []
 
     def start_seed(self, host="seed"):
         async def main():
@@ -41,6 +42,7 @@ class Site:
 
         async def main():
             async with gg.get_coordinator(url, host, on_ready=work, **options):
+                self.returned.add(host)
                 await asyncio.Event().wait()
 
         self.nursery.start_soon(self.network.run_asyncio, host, main)
@@ -131,6 +133,7 @@ async def test_long_outage_is_logged_hourly(autojump_clock, caplog):
         await trio.sleep(24 * 3600)
     counts = Counter("still waiting for a seed (missing:7946)" in message for message in caplog.messages)
     assert counts == {True: 29, False: 1}  # six more in the first hour, and the failed lookup
+    assert "none resolves to an address" in caplog.messages[-1]
 
 
 async def test_lease_begins_when_the_worker_is_ready(autojump_clock, caplog):
@@ -203,3 +206,48 @@ async def test_download_resumes_when_large_datagrams_arrive_again(autojump_clock
         site.network.line = Line()
         await trio.sleep(10)
         assert site.starts == ["a"]
+
+
+def break_lookups(monkeypatch, seconds, code=socket.EAI_AGAIN, delay=0.0):
+    look_up, until = SimulatedNetwork.look_up, trio.current_time() + seconds
+
+    async def failing(network, name):
+        if name == "a" and trio.current_time() < until:
+            await trio.sleep(delay)
+            raise socket.gaierror(code, "lookup failed")
+        return await look_up(network, name)
+
+    monkeypatch.setattr(SimulatedNetwork, "look_up", failing)
+
+
+@pytest.mark.parametrize("delay", [0, 1000], ids=["failing", "hung"])
+@pytest.mark.parametrize("options", ["bind=a:0", "advertise=a", "advertise=a&start_alone=yes"])
+async def test_start_outlasts_an_outage_of_its_own_name(autojump_clock, monkeypatch, caplog, options, delay):
+    break_lookups(monkeypatch, 100, delay=delay)
+    async with open_site() as site:
+        site.start_seed()
+        site.start_worker("a", f"gossip://seed?{options}")
+        await trio.sleep(1.1)
+        assert (site.returned, site.ready) == ({"a"}, set())
+        await trio.sleep(135)
+        assert site.starts == ["a"]
+    assert ["cannot resolve 'a'" in message for message in caplog.messages] == [True, True]
+
+
+async def test_stop_ends_the_wait_for_its_own_name(autojump_clock, monkeypatch):
+    break_lookups(monkeypatch, 100)
+    async with open_site() as site:
+        site.start_worker("a", "gossip://seed?advertise=a")
+        await trio.sleep(5)
+    assert trio.current_time() < 6
+
+
+async def test_unknown_own_name_fails_the_start(autojump_clock, monkeypatch):
+    async def main():
+        with pytest.raises(gg.InvalidValue, match="resolve"):
+            async with gg.get_coordinator("gossip://seed?advertise=a", on_ready=print):
+                pass
+
+    break_lookups(monkeypatch, 100, socket.EAI_NONAME)
+    async with open_site() as site:
+        await site.network.run_asyncio("a", main)
