@@ -2,7 +2,12 @@
 
 import pytest
 
-from gossipgroups.protocol.batching.floods import FLOOD_BURST, FLOOD_RATE, MAX_BACKLOG
+from gossipgroups.protocol.batching.floods import (
+    CLAIM_RETRANSMIT_FACTOR,
+    FLOOD_BURST,
+    FLOOD_RATE,
+    MAX_BACKLOG,
+)
 from gossipgroups.protocol.batching.gate import MAX_HOLD
 from gossipgroups.protocol.groups.rules import Create, Join, Leave, LeaveAll, Update
 from gossipgroups.protocol.ids import CLAIM_GROUPS
@@ -81,6 +86,16 @@ def test_only_claims_overtake_a_batch(holding):
     assert not holding.node.idle
     assert holding.reports("quiet", "later", within=0.6)
     assert holding.views[GROUP]["held"].capabilities == LARGE
+
+
+@pytest.mark.parametrize(("members", "factor"), [(0, 1), (FLOOD_BURST, CLAIM_RETRANSMIT_FACTOR)])
+def test_claim_gets_more_transmissions_beside_a_flood(members, factor):
+    cluster = Cluster(latency=0.001)
+    cluster.call(*(Join(GROUP, str(number), NOTHING) for number in range(members)))
+    cluster.call(Join(CLAIMS, "urgent", NOTHING))
+    gossip = cluster.node._gossip
+    assert sum(b"urgent" in b"".join(gossip.fill(1000)) for _ in range(100)) == factor * gossip.limit
+    assert not cluster.node._rumours
 
 
 def test_own_member_releases_a_batch(holding):

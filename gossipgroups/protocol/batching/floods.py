@@ -25,6 +25,8 @@ MAX_BACKLOG = 10
 """The changes that a group may accumulate between two convergences without counting as flooded."""
 LONG_QUEUE = 20
 """The number of queued rumours, about one datagram, from which those of hosted members go last."""
+CLAIM_RETRANSMIT_FACTOR = 4
+"""Raises a claim's limit beside a flood, which uses up transmissions on few peers and postpones repair."""
 _DEMOTION = 1 << 30
 """An offset to a transmit count, which puts a rumour behind all retransmissions of the others."""
 
@@ -65,7 +67,13 @@ class PrioritisedRumours(RumourQueue):
         super().drop_converged(converged)
 
     def _count(self, transmits: int, keys: Iterable[Hashable], limit: int) -> None:
-        super()._count(transmits, keys, limit + transmits // _DEMOTION * _DEMOTION)
+        if transmits >= _DEMOTION or max(self._tiers) < _DEMOTION:
+            super()._count(transmits, keys, limit + transmits // _DEMOTION * _DEMOTION)
+            return
+        for key in keys:
+            item = self._tiers[transmits][key].item
+            is_claim = isinstance(item, MembershipRegister) and item.group in CLAIM_GROUPS
+            super()._count(transmits, [key], limit * CLAIM_RETRANSMIT_FACTOR if is_claim else limit)
 
 
 class FloodGate:
