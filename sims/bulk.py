@@ -2,12 +2,13 @@
 
 Clusters run on a simulated network, so CPU load does not affect virtual time. Their results cover all work
 except socket I/O. A per-join cost that grows with the number of joins indicates a linear scan.
+`bulk_hosted.py` adds the measurements on real processes.
 """
 
 from __future__ import annotations
 
 import time
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Sequence
 from contextlib import AsyncExitStack, ExitStack, asynccontextmanager
 from dataclasses import replace
 from math import inf
@@ -25,6 +26,7 @@ from gossipgroups.protocol.registers import encode_capabilities
 from gossipgroups.runtime.calls import Operation
 from gossipgroups.simulator.tables import Table
 from gossipgroups.testing import SimulatedNetwork
+from sims import bulk_hosted
 
 GROUPS = 4
 """Number of groups in the scenario with many members per group."""
@@ -59,7 +61,7 @@ async def join_all(nodes: Pair, joins: int, groups: int) -> float:
     """
     one, other = nodes
     started_at = time.process_time()
-    # The public API allows one member per coordinator and group, so submit directly to the node.
+    # Submit directly to the node, so that the cost excludes a task for each join.
     operations = [
         one._handle.send(
             Operation(Join(f"group-{index % groups}", f"member-{index}", NO_CAPABILITIES, create=True))
@@ -174,7 +176,7 @@ async def measure(joins: int, groups: int, streams: int, each: int) -> Table:
     return Table("Bulk operations", ("metric", "value"), tuple(rows))
 
 
-@click.command(help="Measure the CPU cost of bulk joins and the convergence time of frequent updates.")
+@click.command(help="Measure bulk joins and frequent updates, and then hosted members on real processes.")
 @click.option(
     "--joins",
     type=click.IntRange(1, 65_536),
@@ -210,8 +212,61 @@ async def measure(joins: int, groups: int, streams: int, each: int) -> Table:
     show_default=True,
     help="Number of groups to join before timing updates and reads.",
 )
-def main(joins: int, groups: int, streams: int, each: int, joined: int) -> None:
+@click.option("--only", type=click.Choice(["operations", "hosted"]), help="Run one of the two parts.")
+@click.option(
+    "--per-process",
+    type=click.IntRange(1, 100),
+    default=50,
+    show_default=True,
+    help="Number of hosted members per process to compare with a coordinator each.",
+)
+@click.option(
+    "--members",
+    type=click.IntRange(bulk_hosted.PROCESSES * bulk_hosted.BASELINE_DIVISOR, 20_000),
+    default=10_000,
+    show_default=True,
+    help="Number of hosted members in the large group.",
+)
+@click.option(
+    "--rate",
+    "rates",
+    type=click.IntRange(1, 10_000),
+    multiple=True,
+    default=bulk_hosted.RATES,
+    show_default=True,
+    help="Joins and leaves per second to try in the large group. Can be repeated.",
+)
+@click.option(
+    "--seconds",
+    type=click.FloatRange(0.1, 600),
+    default=20,
+    show_default=True,
+    help="Time for which to observe each idle cluster. Each rate lasts half as long.",
+)
+def main(  # noqa: PLR0913
+    joins: int,
+    groups: int,
+    streams: int,
+    each: int,
+    joined: int,
+    *,
+    only: str | None,
+    per_process: int,
+    members: int,
+    rates: Sequence[int],
+    seconds: float,
+) -> None:
     """Run the benchmark and print the results."""
+    console = Console()
+    if only != "hosted":
+        console.print(_measure_operations(joins, groups, streams, each, joined).rich())
+    if only != "operations":
+        console.print(trio.run(bulk_hosted.compare_with_coordinators, per_process, seconds).rich())
+        for table in trio.run(bulk_hosted.measure_large_group, members, rates, seconds):
+            console.print(table.rich())
+
+
+def _measure_operations(joins: int, groups: int, streams: int, each: int, joined: int) -> Table:
     tables: list[Table] = []
     with SimulatedNetwork(seed=1, hosts=["host"]) as network:
 
@@ -220,7 +275,7 @@ def main(joins: int, groups: int, streams: int, each: int, joined: int) -> None:
 
         trio.run(network.run, "host", run, clock=trio.testing.MockClock(autojump_threshold=0))
     rows = (*tables[0].rows, *measure_update_and_read(joined, each))
-    Console().print(replace(tables[0], rows=rows).rich())
+    return replace(tables[0], rows=rows)
 
 
 if __name__ == "__main__":

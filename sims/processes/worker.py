@@ -15,10 +15,13 @@ import os
 import resource
 import sys
 import time
+from collections import deque
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass, field
 from functools import partial
+from math import ceil
 from pathlib import Path
+from secrets import token_hex
 from typing import Any
 
 import trio
@@ -32,6 +35,8 @@ from gossipgroups.protocol.registers import REGISTER_CACHE, MembershipRegister, 
 GROUP = "workers"
 POLL = 0.01
 """Seconds between polls of a coordinator that is still discovering peers."""
+MEMBERS_POLL = 0.25
+"""Seconds between reads of a group that may be large."""
 BATCHING = 0.02
 """Seconds for which records are batched, so that output does not delay callbacks."""
 JOIN_TIMEOUT = 300.0
@@ -49,6 +54,12 @@ class Instance:
     nursery: trio.Nursery
     leave: trio.Event = field(default_factory=trio.Event)
     closed: trio.Event = field(default_factory=trio.Event)
+    hosted: deque[str] = field(default_factory=deque)
+    """The ids of its hosted members, oldest first."""
+
+    def add_hosted_id(self) -> str:
+        self.hosted.append(f"agent-{token_hex(6)}")
+        return self.hosted[-1]
 
 
 class Worker:
@@ -71,6 +82,9 @@ class Worker:
             "join": partial(self._operate, Coordinator.join_group),
             "leave": partial(self._operate, Coordinator.leave_group),
             "enter": self._enter,
+            "populate": self._populate,
+            "populated": self._wait_populated,
+            "churn": self._churn,
             "shards": self._shards,
             "close": self._close,
             "members": self._members,
@@ -218,6 +232,55 @@ class Worker:
         reply["members"] = sorted(coordinator.get_members(group)) if group in coordinator.get_groups() else []
         await coordinator.join_group(group, create=True, wait=False)
         return reply
+
+    async def _populate(self, hosted: int | None) -> dict[str, Any]:
+        """Concurrently join this many hosted members on each coordinator or, with null, its own member."""
+
+        async def stay(
+            coordinator: Coordinator, member: str | None, task_status: trio.TaskStatus[None]
+        ) -> None:
+            async with coordinator.membership(GROUP, member_id=member) as membership:
+                task_status.started()
+                await membership.wait_gone()
+
+        async with trio.open_nursery() as nursery:
+            for instance in self._instances.values():
+                for member in [None] if hosted is None else [instance.add_hosted_id() for _ in range(hosted)]:
+                    nursery.start_soon(instance.nursery.start, stay, instance.coordinator, member)
+        return {}
+
+    async def _wait_populated(self, count: int) -> dict[str, Any]:
+        """Wait until each coordinator has a converged view of `count` members."""
+        for coordinator in (instance.coordinator for instance in self._instances.values()):
+            while not await coordinator.settle() or len(coordinator.get_members(GROUP)) != count:
+                await trio.sleep(MEMBERS_POLL)
+        return {}
+
+    async def _churn(self, rate: float, seconds: float) -> dict[str, Any]:
+        """Replace the only coordinator's hosted members, with `rate` joins and leaves per second.
+
+        Delays count from when a change was due, so that they include the backlog of an overloaded process.
+        """
+        [instance] = self._instances.values()
+        coordinator = instance.coordinator
+        delays: list[float] = []
+        converged: list[bool] = []
+
+        async def change(due: float, is_join: bool) -> None:
+            if is_join:
+                converged.append(await coordinator.join_group(GROUP, member_id=instance.add_hosted_id()))
+            else:
+                converged.append(await coordinator.leave_group(GROUP, instance.hosted.popleft()))
+            delays.append(stamp() - due)
+
+        began, cpu = stamp(), time.process_time()
+        async with trio.open_nursery() as nursery:
+            for number in range(ceil(rate * seconds)):
+                due = began + number / rate
+                await trio.sleep(max(0, due - stamp()))
+                nursery.start_soon(change, due, number % 2 == 0)
+        load = (time.process_time() - cpu) / (stamp() - began)
+        return {"delays": delays, "unconverged": converged.count(False), "load": load}
 
     async def _shards(
         self, name: str, group: str, count: int, majority: dict[str, Any] | None, min_members: int

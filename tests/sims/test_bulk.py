@@ -24,7 +24,7 @@ GROWTH = 1.15
 
 def test_command_prints_all_metrics() -> None:
     options = ["--joins", "20", "--groups", "10", "--streams", "3", "--each", "2", "--joined", "30"]
-    result = CliRunner().invoke(bulk.main, options)
+    result = CliRunner().invoke(bulk.main, [*options, "--only", "operations"])
     assert result.exit_code == 0, result.output
     for what in (
         "20 concurrent joins, each to a new group",
@@ -36,6 +36,16 @@ def test_command_prints_all_metrics() -> None:
         "320 updates per second",
         "not converged, of 960 │ 0 │",
     ):
+        assert what in " ".join(result.output.split())
+
+
+@pytest.mark.long
+@pytest.mark.harness
+def test_command_measures_hosted_members_on_real_processes() -> None:
+    options = "--only hosted --per-process 2 --members 32 --rate 100 --seconds 0.2"
+    result = CliRunner().invoke(bulk.main, options)
+    assert result.exit_code == 0, result.output
+    for what in ("a coordinator each", "idle traffic", "8 members", "among 32 members", "│ 100 │"):
         assert what in " ".join(result.output.split())
 
 
