@@ -4,7 +4,8 @@ Once the cluster is quiescent:
 
 - **joins**: a joined member is in every view, owned by its node, until its application leaves or a caller
   that observed that particular join removes it.
-- **leaves**: a member that left or was removed in this way is in no view.
+- **leaves**: a member that left or was removed in this way is in no view. `LeaveAll(None)` is a leave of
+  each member of its node, except job claims.
 - **updates**: a member has the capabilities that its application set last.
 - **one holder**: if several running processes joined with the same member id, one of them is in every view.
   The others were notified, by a rejected join or a leave event.
@@ -32,7 +33,7 @@ from dataclasses import dataclass, field
 from gossipgroups.events import Event, MemberJoinedGroup, MemberLeftGroup
 from gossipgroups.protocol.convergence.operations import Applied, Done, Outcome, Refused
 from gossipgroups.protocol.groups.rules import Command, Create, Delete, Join, Leave, LeaveAll, Update
-from gossipgroups.protocol.ids import NodeId
+from gossipgroups.protocol.ids import CLAIM_GROUPS, NodeId
 from gossipgroups.protocol.registers import GroupRegister, MembershipRegister, Register
 from sims.engine import Process
 from sims.invariants.holdings import Histories, Pair, view_of
@@ -237,8 +238,10 @@ class DurabilityCheck:
                 self._left(process, key, None if own else seen, now)
                 visible[key] = None
             case LeaveAll(member):
-                for key in [candidate for candidate in self._joins if candidate[1] == member]:
-                    if process.node.node_id in self._joins[key]:
+                for key in [candidate for candidate in self._joins if member in (None, candidate[1])]:
+                    is_exempt = member is None and key[0] in CLAIM_GROUPS
+                    if process.node.node_id in self._joins[key] and not is_exempt:
+                        self._tally["member expired"] += member is None
                         self._left(process, key, None, None)
                         visible[key] = None
             case Create(group):

@@ -21,14 +21,18 @@ from sims.schedules.faults import FAULTS
 from sims.schedules.operations import OPERATIONS
 from sims.schedules.schedule import Schedule
 from sims.schedules.steps import (
+    HOST_ACTIONS,
+    MAX_HOSTED,
     Ask,
     Attack,
     Calm,
     Clear,
     Condition,
     Cut,
+    Expire,
     Fault,
     Heal,
+    Host,
     InFlight,
     Operate,
     Partition,
@@ -80,6 +84,10 @@ ASKING_FRACTION = 0.75
 """Fraction of schedules that call `ask`."""
 DEPLOYING_FRACTION = 0.15
 """Fraction of small schedules with a rolling deployment, and replies so short that downloads are long."""
+HOSTING_FRACTION = 0.3
+"""Fraction of small schedules in which nodes host several members."""
+FLOODING_FRACTION = 0.3
+"""Fraction of those with a flood of joins and leaves."""
 ASK_TIMEOUTS = (0.003, 0.05, 0.25, 2.0, 8.0)
 
 Steps = tuple[Step, ...]
@@ -211,6 +219,21 @@ class StepGenerator:
         start = self._fault(choose(("start", "start elsewhere")), slot)
         last = end if self.rng.random() < 0.25 else Operate("join or create", slot, self.group, apt=False)
         return (end, Wait(choose((0.001, 0.02, 0.05))), start, Wait(choose((0.004, 0.008, 0.03))), last)
+
+    def hosting(self) -> Steps:
+        """Join a few members on one node and change some of them. Its lease may expire at any point."""
+        rng = self.rng
+        join = Host("join", self.slot, self.group, 5, rng.choice((0.0, 0.02)), rng.random() < self.shared)
+        changes = [replace(join, what=what, count=rng.randint(1, join.count)) for what in HOST_ACTIONS]
+        return (join, *rng.choices([*changes, Expire(join.place)], k=rng.randint(0, 4)))
+
+    def member_flood(self) -> Steps:
+        """Join hundreds of members at once, followed by a stream of changes that overlaps later steps."""
+        choose = self.rng.choice
+        burst = Host("join", self.slot, self.group, MAX_HOSTED)
+        stream = choose((replace(burst, what="leave"), replace(burst, place=self.slot)))
+        end = choose(((), (Expire(burst.place),)))
+        return (burst, replace(stream, interval=choose((0.001, 0.004))), Wait(choose((0.05, 0.5))), *end)
 
     def ask(self) -> Ask:
         """Make one call, a burst or a series. A few bursts exceed the limit on open requests to one node."""
@@ -366,7 +389,26 @@ def draw(seed: int, large_share: float = LARGE_SHARE) -> Schedule:
         threads=rng.random() < 0.5,
         connections=rng.random() < 0.7,
     )
-    return _add_deployment(_add_asks(_add_busy_processes(schedule, generator), generator), generator)
+    for add_steps in (_add_busy_processes, _add_asks, _add_deployment, _add_hosted_members):
+        schedule = add_steps(schedule, generator)
+    return schedule
+
+
+def _add_hosted_members(schedule: Schedule, generator: StepGenerator) -> Schedule:
+    """Insert changes of hosted members. They are drawn last, so the other schedules are unchanged."""
+    rng, steps = generator.rng, list(schedule.steps)
+    if schedule.nodes > MAX_NODES or rng.random() >= HOSTING_FRACTION:
+        return schedule
+    for _ in range(rng.randint(2, 5)):
+        position = 0
+        for step in generator.hosting():
+            position = rng.randint(position, len(steps))
+            steps.insert(position, step)
+            position += 1
+    if rng.random() < FLOODING_FRACTION:
+        position = rng.randrange(len(steps))
+        steps[position:position] = generator.member_flood()
+    return replace(schedule, steps=tuple(steps))
 
 
 def _add_busy_processes(schedule: Schedule, generator: StepGenerator) -> Schedule:
@@ -390,7 +432,7 @@ def _add_busy_processes(schedule: Schedule, generator: StepGenerator) -> Schedul
 
 
 def _add_deployment(schedule: Schedule, generator: StepGenerator) -> Schedule:
-    """Insert a burst of replacements. It is drawn last, so the other schedules are unchanged."""
+    """Insert a burst of replacements. It is drawn late, so the other schedules are unchanged."""
     rng, steps = generator.rng, list(schedule.steps)
     if schedule.nodes > MAX_NODES or rng.random() >= DEPLOYING_FRACTION:
         return schedule

@@ -19,6 +19,7 @@ SEEDS_FOR_CUTS = 1000
 
 MUST_OCCUR: dict[str, tuple[str, ...]] = {
     "operation": (*OPERATIONS, "member taken over"),
+    "hosted": ("hosted join", "hosted update", "hosted leave", "member expired", "turn with a batched flood"),
     "process": (
         *(name for name in FAULTS if name not in ("skew", "jump", *INSIDERS)),
         *("quick", "stopped, told", "stopped, not told", "stalls", "port refused", "overflow"),

@@ -9,7 +9,7 @@ from typing import Literal, get_args
 
 from gossipgroups.errors import InvalidValue
 from gossipgroups.protocol.groups.epochs import epoch_of, exists
-from gossipgroups.protocol.groups.rules import Command, Create, Delete, Join, Leave
+from gossipgroups.protocol.groups.rules import Command, Create, Delete, Join, Leave, LeaveAll, Update
 from gossipgroups.protocol.ids import encode_name
 from gossipgroups.protocol.registers import encode_capabilities
 from gossipgroups.protocol.wire.messages import MAX_MESSAGE
@@ -86,6 +86,76 @@ class Operate(Step):
             )
         world.simulation.tally[self.what] += 1
         world.simulation.submit(process, command(group, member, encode_capabilities(len(process.operations))))
+
+    def places(self) -> Iterator[int]:
+        yield self.place
+
+
+HostAction = Literal["join", "update", "leave"]
+HOST_ACTIONS: tuple[HostAction, ...] = get_args(HostAction)
+MAX_HOSTED = 220
+"""The most members in one step. With over 256 on a node, the final `ask` would rightly find some busy."""
+
+
+@dataclass(frozen=True, slots=True)
+class Host(Step):
+    """Change a slot's first `count` hosted members, `interval` seconds apart, until `World.calm`."""
+
+    what: HostAction
+    place: int
+    group: str
+    count: int = 1
+    interval: float = 0.0
+    shared: bool = False
+    """Whether to use the member ids that are common to all slots."""
+
+    def __post_init__(self) -> None:
+        if not 1 <= self.count <= MAX_HOSTED:
+            raise InvalidValue(
+                f"'count' of hosted members must be between 1 and {MAX_HOSTED}, got {self.count}"
+            )
+        if not 0 <= self.interval <= MAX_WAIT:
+            raise InvalidValue(f"'interval' must be between 0 and {MAX_WAIT:g} seconds, got {self.interval}")
+
+    def take(self, world: World) -> None:
+        slot = world.place(self.place, world.can_act)
+        if slot is None:
+            return
+        simulation, process, calms = world.simulation, world.at(slot), world.calms
+
+        def submit(number: int) -> None:
+            if not process.is_up or process.paused or world.calms != calms:
+                return
+            member = f"hosted-{SHARED_MEMBER_ID if self.shared else slot}.{number}"
+            value = encode_capabilities(len(process.operations))
+            commands: dict[HostAction, Command] = {
+                "join": Join(self.group, member, value, create=True),
+                "update": Update(self.group, member, value),
+                "leave": Leave(self.group, member, own=True),
+            }
+            simulation.tally[f"hosted {self.what}"] += 1
+            simulation.submit(process, commands[self.what])
+
+        for number in range(self.count):
+            if delay := number * self.interval:
+                simulation.after(delay, submit, number)
+            else:
+                submit(number)
+
+    def places(self) -> Iterator[int]:
+        yield self.place
+
+
+@dataclass(frozen=True, slots=True)
+class Expire(Step):
+    """Remove all members of a slot's process, as the expiry of its lease does."""
+
+    place: int
+
+    def take(self, world: World) -> None:
+        slot = world.place(self.place, world.can_act)
+        if slot is not None:
+            world.simulation.submit(world.at(slot), LeaveAll(None))
 
     def places(self) -> Iterator[int]:
         yield self.place
@@ -482,6 +552,8 @@ STEPS: dict[str, type[Step]] = {
     for cls in (
         Wait,
         Operate,
+        Host,
+        Expire,
         Launch,
         Replace,
         Suspend,

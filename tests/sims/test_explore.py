@@ -23,6 +23,7 @@ from gossipgroups.protocol.convergence.reports import Reports
 from gossipgroups.protocol.convergence.tracker import ConvergenceTracker, ScopeProgress
 from gossipgroups.protocol.groups import view
 from gossipgroups.protocol.groups.epochs import epoch_of, exists
+from gossipgroups.protocol.groups.memberships import Memberships
 from gossipgroups.protocol.groups.replica import Change, Replica
 from gossipgroups.protocol.groups.rules import Command, Leave, Rules
 from gossipgroups.protocol.ids import Address, NodeId, Peer
@@ -43,6 +44,7 @@ from sims.explore import Campaign, Finding, examine
 from sims.invariants import Broken
 from sims.schedules import Schedule, draw, dump, failure, load, replay, shrink
 from sims.schedules.shrinking import kind_of
+from sims.schedules.steps import Expire, Host, Wait
 from sims.schedules.strategies import schedules
 
 pytestmark = pytest.mark.usefixtures("untraced")
@@ -105,6 +107,16 @@ def test_counterexample_is_shrunk(monkeypatch: pytest.MonkeyPatch) -> None:
     assert kind_of(failure(shortest)) == kind_of(failure(schedule))
     assert len(shortest.steps) < len(schedule.steps)
     assert kind_of(failure(load(dump(shortest)))) == kind_of(failure(schedule))
+
+
+def test_expiry_must_remove_every_member_of_its_node(monkeypatch: pytest.MonkeyPatch) -> None:
+    steps = (Host("join", 0, "red", 3, 0.01), Host("join", 1, "red", 2), Wait(1), Expire(0))
+    schedule = load(dump(Schedule(1, 2, up=2, head_start=1, steps=steps)))
+    assert sorted(replay(schedule).at(0).node.state.views["red"]) == ["hosted-1.0", "hosted-1.1"]
+    original = Memberships.keys
+    monkeypatch.setattr(Memberships, "keys", lambda self, member: original(self, member)[1:])
+    with pytest.raises(Broken, match=r"leaves: .* shows hosted-0\.0"):
+        replay(schedule)
 
 
 # Mutations: deliberately injected protocol bugs.
@@ -393,7 +405,7 @@ MUTATIONS: dict[Callable[[pytest.MonkeyPatch], None], int] = {
     ignore_digest: 0,
     converge_by_majority: 0,
     reuse_past_convergence: 13,
-    complete_settle_early: 8,
+    complete_settle_early: 2,
     ignore_rate_limits: 5,
     never_refute: 5,
     merge_latest: 0,
@@ -412,7 +424,7 @@ MUTATIONS: dict[Callable[[pytest.MonkeyPatch], None], int] = {
     never_reassert_joins: 6,
     never_send_corrections: 17,
     handle_duplicate_requests: 0,
-    match_answers_by_slot: 8,
+    match_answers_by_slot: 11,
     report_timeouts_as_busy: 0,
     sleep_through_timeouts: 0,
     share_request_numbers: 0,

@@ -93,6 +93,8 @@ class Case(_Replayable):
     watch: float = 0.0
     """Minimum seconds to continue after the faults. Otherwise a run ends once it is balanced and quiet."""
     seed: int = 0
+    hosted: dict[str, int] | None = None
+    """How many members each host's process also hosts in the group. They must not affect the jobs."""
 
     @property
     def config(self):
@@ -149,6 +151,9 @@ def draw(seed, *, has_majority=False, scenario=None, preset=None, is_long=None):
         may_forget = majority and case.kinds & {"stop", "crash", "vanish", "arguments", "lease"}
         skew = 0.49 * (majority.lease + majority.cleanup) if may_forget else 86_400
         case = replace(case, clock_offsets={host: round(rng.uniform(-skew, skew), 1) for host in hosts})
+    hosting = Random(f"{seed} hosted")  # separate, so that a seed keeps its other choices
+    if hosting.random() < 0.3:
+        case = replace(case, hosted={host: hosting.choice([1, 4, 20]) for host in victims})
     if scenario == "none":
         return replace(case, watch=15.0)
     # Some cases outlast the longest probation or penalty, whose end might move shards.

@@ -200,12 +200,18 @@ class Cluster:
             trio.open_nursery() as nursery,
         ):
             await coordinator.join_group(GROUP, create=True)
+            for number in range((case.hosted or {}).get(member.host, 0)):
+                nursery.start_soon(self._host_member, coordinator, f"{member.name}+{number}")
             for work in case.jobs:
                 nursery.start_soon(self._call, member, coordinator, work)
             while has_lease:
                 if member.host not in self._affected("lease"):
                     coordinator.renew_lease()
                 await trio.sleep(lease / 4)
+
+    async def _host_member(self, coordinator, name):
+        async with coordinator.membership(GROUP, member_id=name) as membership:
+            await membership.wait_gone()
 
     async def _call(self, member, coordinator, work, share=None):
         calling_host.set(member.host)

@@ -98,6 +98,7 @@ def draw(seed, *, has_majority=False):
         cleanup=base.cleanup,
         weights=base.weights,
         limits=base.limits,
+        hosted=base.hosted,
         clock_offsets=None if may_forget else base.clock_offsets,
         seed=seed,
         load=seconds(0, 0.5, 2, 2, 6),

@@ -22,6 +22,7 @@ CASES = {
     "crash loop": Case(faults=(Fault("crash", "a", down=35, up=5, times=30),), preset="wan"),
     "broken member": Case(faults=(Fault("raise", "a", down=LONG_FAULT),), preset="wan"),
     "busy standby": Case("abcd", faults=(Fault("busy", "a", down=45), Fault("stop", "b", down=40, at=3))),
+    "lost host of many members": Case(faults=(Fault("vanish", "a", down=30),), hosted={"a": 20}),
     "long pause": Case(jobs=(Work(shards=12),), faults=(Fault("pause", "a", down=15),)),
     "returning member that claims a shard before it meets its successor": Case(
         jobs=(Work("0"), Work("1", 3)), faults=(Fault("isolate", "b", 5.68, 0.73, at=0.42),), seed=600408
