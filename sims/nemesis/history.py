@@ -67,8 +67,9 @@ class Lines(defaultdict[str, list[Line]]):
 class Operation:
     """A join, update, leave, eviction or deletion."""
 
-    def __init__(self, lines: Lines) -> None:
+    def __init__(self, process: Process, lines: Lines) -> None:
         [call] = lines["invoke"]
+        self.member = process.member_of(call)
         self.lines = lines.flat()
         self.number: int = call.number
         self.group: str = call.group
@@ -92,12 +93,18 @@ class Process:
         self.stopping = lines.first("SIGTERM", "SIGKILL", "exit")
         self.ended = lines.first("exit")
         self.operations = {
-            number: Operation(own) for number, own in lines.grouped("number", "invoke", "return").items()
+            number: Operation(self, own)
+            for number, own in lines.grouped("number", "invoke", "return").items()
         }
+        self.members = sorted({operation.member for operation in self.operations.values()})
         resumptions = [*(line.time for line in lines["SIGCONT"]), inf]
         self.injected_pauses = list(zip((line.time for line in lines["SIGSTOP"]), resumptions, strict=False))
         self._pauses = sorted(self.injected_pauses + [(line.began, line.time) for line in lines["stall"]])
         self._node_events = lines.grouped("node", "event")
+
+    def member_of(self, line: Line) -> str:
+        """Return the member for which an operation or a handler ran. Lines name only hosted members."""
+        return getattr(line, "member", None) or self.name
 
     def paused(self, start: float, end: float) -> float:
         """Return for how long it was paused or stalled in an interval."""
@@ -126,12 +133,12 @@ class Process:
             start <= line.time <= until for line in doubts
         )
 
-    def writes(self, group: str) -> list[Operation]:
-        """Return the joins, updates and leaves that may have applied to its own member."""
+    def writes(self, group: str, member: str) -> list[Operation]:
+        """Return the joins, updates and leaves that may have applied to one of its members."""
         own = (
             operation
             for operation in self.operations.values()
-            if operation.action in ("join", "update", "leave")
+            if operation.action in ("join", "update", "leave") and operation.member == member
         )
         return [operation for operation in own if operation.group == group and not operation.has_raised]
 

@@ -64,9 +64,9 @@ class Settings:
     """The longest time that a shard normally takes to load."""
     pace: float = 0.5
     """The typical time between a worker's changes to one group, and between its requests to one job."""
-    version: int = 2
+    version: int = 3
     """The version of the workload. In 1, which 0.6.0 ran, there are no directories, and old workers have no
-    `Share`."""
+    `Share`. Hosted members came with 3."""
 
     @property
     def max_callers(self) -> int:
@@ -115,6 +115,11 @@ class Role:
     keys: str | None
     slow_file: str
     """While this file exists, its loads do not end."""
+
+    @property
+    def hosted_name(self) -> str:
+        """The id of the member that it hosts."""
+        return f"{self.name}+hosted"
 
     def read_seeds(self) -> list[str]:
         return Path(self.seed_file).read_text().split()

@@ -16,6 +16,7 @@ from sims.nemesis.verdict import Outcome, Verdict, describe_fault
 ACTIVITY = {
     "start": "processes",
     "invoke": "operations",
+    "block": "blocks of hosted members",
     "event": "events",
     DIRECTORY: "slow callbacks of watch_group",
     "run": "job runs",

@@ -14,7 +14,7 @@ import signal
 import sys
 import threading
 from collections.abc import Callable
-from contextlib import suppress
+from contextlib import AsyncExitStack, suppress
 from functools import partial
 from pathlib import Path
 from typing import Any
@@ -126,6 +126,9 @@ class ThreadWorker(Workload):
 
     async def result(self, request: Any) -> Any:
         return request.get()
+
+    async def enter(self, stack: AsyncExitStack, block: gossipgroups.Membership) -> None:
+        stack.enter_context(block)
 
     async def call_job(self, job: str, **options: Any) -> None:
         run_part = partial(_drive, self.run_part, job)

@@ -10,8 +10,8 @@ import itertools
 import threading
 import time
 from abc import ABC, abstractmethod
-from collections.abc import Callable, Coroutine
-from contextlib import suppress
+from collections.abc import Awaitable, Callable, Coroutine
+from contextlib import AsyncExitStack, suppress
 from functools import partial
 from pathlib import Path
 from random import Random
@@ -45,6 +45,9 @@ MemberEvent = (
 )
 
 LEAVE_CHANCE = {WORK: 0.05, CHURN: 0.4, TEMPORARY: 0.7}
+HOSTED_LEAVE_CHANCE = 0.4
+HOSTED_SLOWDOWN = 2
+"""How many times longer a hosted member rests between changes, which limits the load on the machine."""
 FAILURE_CHANCE = 0.03
 TIMEOUTS = 0.3, 1, 3, 8
 WRITE_INTERVAL = 0.5
@@ -60,7 +63,7 @@ class Workload(ABC):
     """The tasks of one worker. A subclass adapts them to one API."""
 
     coordinator: gossipgroups.Coordinator | gossipgroups.BlockingCoordinator
-    max_callback = 0.4
+    max_callback = 0.27
     """The longest time that a directory's callback takes, relative to `pace`. Events then queue up often, but
     the backlog does not keep growing."""
 
@@ -91,6 +94,10 @@ class Workload(ABC):
         """Return a coroutine function in the form that this API calls."""
         return task
 
+    async def enter(self, stack: AsyncExitStack, block: gossipgroups.Membership) -> None:
+        """Enter a block in the way of this API."""
+        await stack.enter_async_context(block)
+
     @abstractmethod
     async def result(self, request: Any) -> Any:
         """Return the result of a call of the coordinator."""
@@ -116,6 +123,11 @@ class Workload(ABC):
             if not self.role.is_old:  # until 0.6.0
                 self._keep_directories(group)
         self.coordinator.answer(WORK, "ask", handler)
+        if WORK in self._hosting_groups():
+            name = self.role.hosted_name
+            self.coordinator.answer(
+                WORK, "ask", self.as_callback(partial(self.serve, member=name)), member_id=name
+            )
         self.coordinator.answer_owner(WORK, "route", handler, needs_state=True)
 
     def tasks(self) -> list[Task]:
@@ -128,6 +140,7 @@ class Workload(ABC):
             self._poll,
             self._ask,
             *(partial(self._change, group) for group in GROUPS),
+            *(partial(self._host, group) for group in self._hosting_groups()),
             *(partial(task, job) for task in (self._take_part, self._route) for job in SHARDS),
         ]
 
@@ -216,7 +229,55 @@ class Workload(ABC):
                 outcome = await self._operate(group, action)
                 has_written = action in ("join", "update") and isinstance(outcome, bool)
                 is_member = has_written or outcome == "MemberAlreadyJoined"
-            await self.sleep(self.settings.pace * random.choice([0, 0.02, 1, 2, 4]))
+            await self._rest()
+
+    async def _rest(self, slowdown: float = 1) -> None:
+        await self.sleep(slowdown * self.settings.pace * self._random.choice([0, 0.02, 1, 2, 4]))
+
+    def _hosting_groups(self) -> tuple[str, ...]:
+        if self.role.is_old:  # until 0.6.0
+            return ()
+        # Askers and job callers must be upgraded before their group gets hosted members.
+        return (CHURN, TEMPORARY) if self.settings.is_mixed else GROUPS
+
+    async def _host(self, group: str) -> None:
+        """Host a member in one block after another. A block that is open at the calm stays open."""
+        while not (self.folder / CALM_FILE).exists():
+            async with AsyncExitStack() as stack:
+                await self._run_block(stack, group)
+            await self._rest(HOSTED_SLOWDOWN)
+
+    async def _run_block(self, stack: AsyncExitStack, group: str) -> None:
+        name, number = self.role.hosted_name, next(self._numbers)
+        record = partial(self._record_operation, group=group, target=None, member=name)
+        block = self.coordinator.membership(group, [self.role.id, number], member_id=name)
+
+        async def join() -> bool:
+            await self.enter(stack, block)
+            return block.converged
+
+        async def update() -> Any:
+            return await self.result(
+                self.coordinator.update_capabilities(group, [self.role.id, number], member_id=name)
+            )
+
+        async def leave() -> bool:
+            await stack.aclose()
+            await self.result(self.coordinator.settle(group))  # the exit does not wait for its leave
+            return False  # nor does it claim convergence
+
+        if isinstance(await record(join, number, action="join"), str):
+            return
+        while True:
+            await self._rest(HOSTED_SLOWDOWN)
+            if (self.folder / CALM_FILE).exists():
+                continue
+            number = next(self._numbers)
+            if block.reason or self._random.random() < HOSTED_LEAVE_CHANCE:
+                break
+            await record(update, number, action="update")
+        self.journal.write("block", group=group, reason=block.reason)
+        await record(leave, number, action="leave")
 
     async def _evict(self, group: str) -> None:
         with suppress(gossipgroups.GroupNotCreated):
@@ -224,7 +285,6 @@ class Workload(ABC):
                 await self._operate(group, "evict", self._random.choice(sorted(others)))
 
     async def _operate(self, group: str, action: str, target: str | None = None) -> bool | str:
-        """Return whether an operation converged, or the name of its error."""
         number = next(self._numbers)
         value = [self.role.id, number]  # unique, so that every reading names the operation that it shows
         calls: dict[str, Callable[[], object]] = {
@@ -234,9 +294,17 @@ class Workload(ABC):
             "evict": lambda: self.coordinator.leave_group(group, target),
             "delete": lambda: self.coordinator.delete_group(group),
         }
-        self.journal.write("invoke", number=number, group=group, action=action, target=target)
+        return await self._record_operation(
+            lambda: self.result(calls[action]()), number, group=group, action=action, target=target
+        )
+
+    async def _record_operation(
+        self, call: Callable[[], Awaitable[bool]], number: int, **fields: object
+    ) -> bool | str:
+        """Return whether an operation converged, or the name of its error."""
+        self.journal.write("invoke", number=number, **fields)
         try:
-            outcome: bool | str = await self.result(calls[action]())
+            outcome: bool | str = await call()
         except gossipgroups.CoordinatorClosed:
             raise
         except gossipgroups.GossipError as error:
@@ -295,11 +363,13 @@ class Workload(ABC):
 
     # Requests.
 
-    async def serve(self, sender: str, value: Any, target: gossipgroups.Target | None = None) -> list[str]:
-        """Handle a request of `ask` or `ask_owner`."""
+    async def serve(
+        self, sender: str, value: Any, target: gossipgroups.Target | None = None, *, member: str | None = None
+    ) -> list[str]:
+        """Handle a request of `ask` or `ask_owner`. `member` is set for a hosted member."""
         request = value["request"]
         run, token = (None, None) if target is None else (target.state, target.fencing_token)
-        self.journal.write("serve", request=request, run=run, token=token)
+        self.journal.write("serve", request=request, run=run, token=token, member=member)
         try:
             await self.sleep(value["seconds"])
             if value["fails"]:

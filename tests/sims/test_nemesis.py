@@ -5,6 +5,7 @@ import os
 import subprocess
 import sys
 from dataclasses import asdict, replace
+from itertools import product
 from operator import attrgetter
 from pathlib import Path
 
@@ -75,8 +76,8 @@ class Script:
     def apply(self, time, author, type_name, value=None, kind=DIRECTORY):
         self.event(time, author, type_name, value, kind, members={"a": value} if value else {})
 
-    def operate(self, time, author, number, action, outcome, group=WORK):
-        self.add(time, author, "invoke", number=number, group=group, action=action, target=None)
+    def operate(self, time, author, number, action, outcome, group=WORK, **fields):
+        self.add(time, author, "invoke", number=number, group=group, action=action, target=None, **fields)
         self.add(time + 0.5, author, "return", number=number, outcome=outcome)
 
     def run(self, began, ended, author, job=PLAIN, part=0, token=None):
@@ -235,6 +236,32 @@ def test_update_must_follow_an_earlier_value_of_its_process(time, value, holds):
     assert [check.__name__ for check in verdict.violations] == ([] if holds else ["callback_order"])
 
 
+def host(script):
+    """Let "a" host a member from 9 to 12 s."""
+    script.operate(9, "a", 2, "join", True, member="hosted")
+    script.operate(12, "a", 3, "leave", False, member="hosted")
+    for name, time in product("abc", (10, 11, 12)):
+        script.edit(time, name, "read", groups={WORK: {"a": ["a", 1], "hosted": ["a", 2]}})
+
+
+@pytest.mark.parametrize(
+    ("edit", "failed"),
+    [
+        (lambda s: s.add(12, "a", "block", group=TEMPORARY, reason="removed"), []),
+        (lambda s: s.add(12, "a", "block", group=WORK, reason="removed"), ["own_member"]),
+        (lambda s: s.event(10, "b", JOINED, ["a", 2]), ["written_values"]),
+        (lambda s: s.edit(10, "b", "read", groups={WORK: {"a": ["a", 1]}}), ["convergence"]),
+        (
+            lambda s: s.edit(12, "a", "invoke", action="update"),
+            ["own_writes", "convergence", "final_members"],
+        ),
+        (lambda s: s.edit(50, "b", "asked", outcomes=[["hosted", ["b plain 50", "a"]]]), ["true_outcomes"]),
+    ],
+)
+def test_hosted_member_is_checked_apart_from_its_host(edit, failed):
+    assert [check.__name__ for check in judge(host, edit).violations] == failed
+
+
 def test_fault_alone_excuses_no_overlap():
     assert judge(BREACHES["single_owner"], lambda s: s.fault(20, 35, "loss")).outcome is Outcome.VIOLATED
 
@@ -357,3 +384,4 @@ def test_short_history_holds(tmp_path):
         pytest.skip(verdict.headline)
     assert verdict.outcome is Outcome.HOLDS, f"{tmp_path}: {verdict}"
     assert verdict.history.faults
+    assert verdict.history.lines["block"]

@@ -82,9 +82,9 @@ def view_changes(history: History) -> Iterator[Violation]:
 def monotonic_views(history: History) -> Iterator[Violation]:
     """Getters, views and events never go back to a process's earlier value."""
     for process in history.processes:
-        last: dict[tuple[str, str, str], _Sighting] = {}
+        last: dict[tuple[str, str, str, str], _Sighting] = {}
         for seen in _sightings(process):
-            key = seen.line.kind, seen.group, seen.writer
+            key = seen.line.kind, seen.group, seen.member, seen.writer
             if seen.number < last.get(key, seen).number:
                 yield Violation(f"{seen.writer} goes back in {seen.group!r}", last[key].line, seen.line)
             last[key] = seen
@@ -95,7 +95,7 @@ def written_values(history: History) -> Iterator[Violation]:
     for seen in (seen for process in history.processes for seen in _sightings(process)):
         writer = history.by_id[seen.writer]
         operation = writer.operations.get(seen.number)
-        if operation is None or (operation.group, writer.name) != (seen.group, seen.member):
+        if operation is None or (operation.group, operation.member) != (seen.group, seen.member):
             yield Violation(f"nobody wrote this value of {seen.member} in {seen.group!r}", seen.line)
         # A batched update is visible locally, and still raises if its member is evicted before it is sent.
         elif operation.has_raised and (seen.group, operation.action) != (TEMPORARY, "update"):
@@ -104,14 +104,15 @@ def written_values(history: History) -> Iterator[Violation]:
 
 def own_writes(history: History) -> Iterator[Violation]:
     """A process reads its own writes."""
-    for process, group in product(history.processes, (WORK, CHURN)):
-        writes = process.writes(group)
+    members = ((process, member) for process in history.processes for member in process.members)
+    for (process, member), group in product(members, (WORK, CHURN)):
+        writes = process.writes(group, member)
         ends = [*(write.began for write in writes), process.stopping][1:]
         for write, end in zip(writes, ends, strict=True):
             for read in (
                 read for read in process.reads_after(write.returned) if read.time < min(end, process.stopping)
             ):
-                if _number_read(read, group, process) != (None if write.action == "leave" else write.number):
+                if _number_read(read, write, process) != (None if write.action == "leave" else write.number):
                     yield Violation(f"{process.id} does not read its {write.action}", *write.lines, read)
 
 
@@ -128,6 +129,10 @@ def own_member(history: History) -> Iterator[Violation]:
         for event in process.lines["callback"]:
             if event.reason in ("replaced", "unknown"):
                 yield Violation(f"{event.member} leaves with the reason {event.reason!r}", event)
+        for block in process.lines["block"]:
+            is_evicted = (block.group, block.reason) == (TEMPORARY, "removed")
+            if block.reason and not is_evicted and block.time < process.stopping:
+                yield Violation(f"a block loses its member with the reason {block.reason!r}", block)
 
 
 def left_stay_gone(history: History) -> Iterator[Violation]:
@@ -193,16 +198,16 @@ def _writers(read: Line, group: str) -> set[str]:
     return {writer for writer, _ in read.groups.get(group, {}).values()}
 
 
-def _number_read(read: Line, group: str, writer: Process) -> int | None:
-    """Return which of a process's operations a reading shows, if any."""
-    process, number = read.groups.get(group, {}).get(writer.name, (None, None))
+def _number_read(read: Line, write: Operation, writer: Process) -> int | None:
+    """Return which of a process's operations a reading shows for the member of a write, if any."""
+    process, number = read.groups.get(write.group, {}).get(write.member, (None, None))
     return int(number) if process == writer.id else None
 
 
 def _convergence_claims(history: History, process: Process) -> Iterator[tuple[Line, Process, Operation]]:
     """Yield each line that calls a write converged, with the writer and the write."""
-    for write in process.writes(WORK) + process.writes(CHURN):
-        if write.outcome is True:
+    for write in process.operations.values():
+        if write.outcome is True and write.group != TEMPORARY:
             yield write.lines[-1], process, write
     for event in process.lines["event"]:
         if event.converged and event.value and event.group != TEMPORARY:
@@ -213,9 +218,11 @@ def _convergence_claims(history: History, process: Process) -> Iterator[tuple[Li
 
 def _is_stale(read: Line, reader: Process, writer: Process, write: Operation) -> bool:
     """Return whether a reading precedes a write. An absence can also mean a later leave, or a failure."""
-    if (number := _number_read(read, write.group, writer)) is not None:
+    if (number := _number_read(read, write, writer)) is not None:
         return number < write.number
     if writer.node not in read.alive or read.time > min(writer.stopping, reader.stopping):
         return False
-    later = (other for other in writer.writes(write.group) if write.began <= other.began <= read.time)
+    later = (
+        other for other in writer.writes(write.group, write.member) if write.began <= other.began <= read.time
+    )
     return all(other.action != "leave" for other in later) and reader.trusted(writer, read.began, read.time)

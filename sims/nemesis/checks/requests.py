@@ -12,7 +12,7 @@ from sims.nemesis.settings import MAJORITY, PLAIN
 def at_most_once(history: History) -> Iterator[Violation]:
     """A handler runs at most once per call of `ask_owner`, and once per member for `ask`."""
     for request in history.requests:
-        members = {history.by_id[handler.author].name for handler in request.handlers}
+        members = {history.by_id[handler.author].member_of(handler) for handler in request.handlers}
         if len(request.handlers) > (1 if request.call.job else len(members)):
             yield Violation("a request is handled twice", request.call, *request.handlers)
 
@@ -25,7 +25,11 @@ def true_outcomes(history: History) -> Iterator[Violation]:
         if len(dict(result.outcomes)) < len(result.outcomes):
             yield Violation("a member has two outcomes", result)
         for member, outcome in result.outcomes:
-            ran = [line for line in request.handlers if member in (None, history.by_id[line.author].name)]
+            ran = [
+                line
+                for line in request.handlers
+                if member in (None, history.by_id[line.author].member_of(line))
+            ]
             if not _is_possible(outcome, request.call, ran) or (ran and not result.may_have_run):
                 yield Violation(f"the outcome {outcome!r} is untrue", request.call, *ran, result)
 

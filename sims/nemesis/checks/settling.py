@@ -106,14 +106,13 @@ def _expected_members(history: History, group: str, present: set[str]) -> Iterat
     """Yield each member with its last value. One whose join an eviction may have observed can be absent."""
     operations = [operation for process in history.processes for operation in process.operations.values()]
     applied = [operation for operation in operations if operation.group == group and not operation.has_raised]
-    for process in _survivors(history):
-        if (writes := process.writes(group)) and writes[-1].action != "leave":
+    members = ((process, member) for process in _survivors(history) for member in process.members)
+    for process, member in members:
+        if (writes := process.writes(group, member)) and writes[-1].action != "leave":
             joined = max((write.began for write in writes if write.action == "join"), default=0)
-            may_be_evicted = any(
-                other.target == process.name and other.returned > joined for other in applied
-            )
-            if process.name in present or not may_be_evicted:
-                yield process.name, [process.id, writes[-1].number]
+            may_be_evicted = any(other.target == member and other.returned > joined for other in applied)
+            if member in present or not may_be_evicted:
+                yield member, [process.id, writes[-1].number]
 
 
 def _is_fenced_off(history: History, runs: list[Run]) -> bool:
