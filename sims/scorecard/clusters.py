@@ -13,8 +13,11 @@ from sims.scorecard.situations import (
     add_one_with_dead_seed,
     add_one_with_three_groups,
     all_update,
+    host_many,
+    host_steadily,
     join_and_leave,
     join_many_groups,
+    kill_beside_flood,
     kill_one,
     lose_one,
     merge_running_node,
@@ -38,6 +41,8 @@ class Cluster:
     """Seconds for which each situation is observed."""
     seeds: int = 3
     """Random seeds per round. A variance needs at least two."""
+    too_old: tuple[str, ...] = ()
+    """The releases that lack its API. Its first recording is then a baseline, named after the cluster."""
 
     @property
     def situations(self) -> list[Situation]:
@@ -81,7 +86,20 @@ CLUSTERS = {
         seeds=2,
     ),
     "routed6": Cluster(Setup(6, has_job=True), [requests_during_restart]),
+    "hosted5": Cluster(
+        Setup(5, _distant(0.01), padding=100, has_job=True),
+        [host_many, add_one, stop_one, host_steadily, kill_beside_flood],
+        seeds=2,
+        too_old=("0.4.0", "0.5.0", "0.6.0"),
+    ),
 }
+
+
+def belongs_in(cluster: str, baseline: str) -> bool:
+    """Return whether a baseline must have a cluster's rows."""
+    if baseline in CLUSTERS:
+        return baseline == cluster
+    return cluster not in CLUSTERS or baseline not in CLUSTERS[cluster].too_old
 
 
 def rows_of(cluster: str) -> list[str]:

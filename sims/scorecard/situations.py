@@ -66,6 +66,24 @@ async def all_update(world: World) -> None:
     await world.together(world.update, sorted(world.nodes), spread=0.5)
 
 
+async def host_many(world: World) -> None:
+    """Every node hosts 50 members at once."""
+    await world.together(world.host_member, 50 * sorted(world.nodes))
+
+
+async def host_steadily(world: World) -> None:
+    """Hosted members join at 400 a second, which is faster than single rounds can follow."""
+    await world.together(world.host_member, world.random.choices(sorted(world.nodes), k=800), spread=2)
+
+
+async def kill_beside_flood(world: World) -> None:
+    """A process is killed just after another has added 1,000 members."""
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(world.together, world.host_member, 1000 * world.seeds[:1])
+        await trio.sleep(0.01)
+        await kill_one(world)
+
+
 async def short_lived(world: World) -> None:
     """Like a command or a cron job: open, join, ask the members and stop."""
     began, name = trio.current_time(), world.add_host()

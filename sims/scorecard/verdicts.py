@@ -6,6 +6,7 @@ from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
 from statistics import fmean
 
+from sims.scorecard.clusters import belongs_in
 from sims.scorecard.figures import TOLERANCES, loss, significant_loss
 from sims.scorecard.reasons import Reason, Subject
 from sims.scorecard.scores import Scores, cluster_of
@@ -49,6 +50,6 @@ def find_missing_rows(scores: Scores, baselines: Mapping[str, Scores]) -> Iterat
     clusters = set(map(cluster_of, scores))
     for release, baseline in baselines.items():
         for row in sorted(scores.keys() ^ baseline.keys()):
-            if cluster_of(row) in clusters:
+            if cluster_of(row) in clusters and belongs_in(cluster_of(row), release):
                 side = "the baseline" if row in scores else "this run"
                 yield f"cannot compare {row!r} with {release}: {side} lacks it; record that cluster again"

@@ -28,6 +28,7 @@ from gossipgroups.testing import Line, SimulatedNetwork
 from sims.scorecard.meter import MemberEvent, Meter
 
 GROUP = "workers"
+HOSTED_GROUP = "agents"
 TOPIC = "ping"
 SHARDS = 32
 
@@ -62,6 +63,7 @@ class World:
         """The true members of each group."""
         self._nursery = nursery
         self._host_count = 0
+        self._hosted: defaultdict[str, list[str]] = defaultdict(list)
         self._senders: list[Coordinator] = []
         """Every node that has run during this situation."""
         self._stops: dict[str, tuple[trio.CancelScope, trio.Event]] = {}
@@ -147,6 +149,16 @@ class World:
         call = self.nodes[name].join_group(group, self.draw_capabilities(), create=True)
         await self._time_call(MemberJoinedGroup, group, name, call)
 
+    async def host_member(self, name: str) -> None:
+        """Add a hosted member to a node. Releases up to 0.6.0 cannot do this."""
+        member = f"{name}/{len(self._hosted[name])}"
+        self._hosted[name].append(member)
+        self.members[HOSTED_GROUP].add(member)
+        call = self.nodes[name].join_group(
+            HOSTED_GROUP, self.draw_capabilities(), create=True, member_id=member
+        )
+        await self._time_call(MemberJoinedGroup, HOSTED_GROUP, member, call)
+
     async def leave(self, name: str, group: str) -> None:
         self.members[group].discard(name)
         await self._time_call(MemberLeftGroup, group, name, self.nodes[name].leave_group(group))
@@ -177,9 +189,9 @@ class World:
     def _remove(self, name: str) -> None:
         self.nodes.pop(name, None)
         for group, members in self.members.items():
-            if name in members:
-                members.discard(name)
-                self.meter.requested[MemberLeftGroup, group, name] = trio.current_time()
+            for member in members & {name, *self._hosted[name]}:
+                members.discard(member)
+                self.meter.requested[MemberLeftGroup, group, member] = trio.current_time()
 
     async def _run_host(
         self, name: str, joins: bool, options: dict[str, Any], task_status: trio.TaskStatus[None]

@@ -11,14 +11,14 @@ from gossipgroups import Config
 from gossipgroups.testing import Line, Uniform
 from sims.scorecard import situations
 from sims.scorecard.__main__ import main
-from sims.scorecard.clusters import CLUSTERS, Cluster, rows_of
+from sims.scorecard.clusters import CLUSTERS, Cluster, belongs_in, rows_of
 from sims.scorecard.commit import play_commit
 from sims.scorecard.figures import TOLERANCES, significant_loss
 from sims.scorecard.play import list_cases, play
 from sims.scorecard.reasons import Reason, Subject, load_reasons
 from sims.scorecard.rounds import ROUNDS_TO_FAIL, play_and_confirm
 from sims.scorecard.scores import BASELINES, load_baselines, load_scores, save_scores
-from sims.scorecard.verdicts import find_differences
+from sims.scorecard.verdicts import find_differences, find_missing_rows
 from sims.scorecard.world import GROUP, TOPIC, Setup
 from tests.support.releases import SINCE_0_4, Release
 
@@ -41,14 +41,21 @@ def failing_rows(scores, baseline, reasons=()):
     return {difference.subject.row for difference in differences if difference.fails}
 
 
+def clusters_in(baseline):
+    return [name for name in CLUSTERS if belongs_in(name, baseline)]
+
+
 def invoke(*arguments):
     return CliRunner().invoke(main, list(map(str, arguments)), catch_exceptions=False)
 
 
 def test_every_release_has_six_rounds_of_every_row():
-    assert len(STORED) == len(SINCE_0_4)
-    expected = {row: {ROUNDS * CLUSTERS[name].seeds} for name in CLUSTERS for row in rows_of(name)}
-    for baseline in STORED.values():
+    assert len(STORED.keys() - CLUSTERS.keys()) == len(SINCE_0_4)
+    assert STORED.keys() & CLUSTERS.keys() == {name for name in CLUSTERS if CLUSTERS[name].too_old}
+    for release, baseline in STORED.items():
+        expected = {
+            row: {ROUNDS * CLUSTERS[name].seeds} for name in clusters_in(release) for row in rows_of(name)
+        }
         assert {row: set(map(len, baseline[row].values())) for row in baseline} == expected
 
 
@@ -59,7 +66,7 @@ def replay(release, first_round, baseline):
         scores = select_rounds(STORED[release], {(first_round + number) % ROUNDS for number in numbers})
         return {row: scores[row] for name in clusters for row in rows_of(name)}
 
-    return play_and_confirm(play_stored, list(CLUSTERS), 1, {"old": baseline}, {})
+    return play_and_confirm(play_stored, clusters_in(release), 1, {"old": baseline}, {})
 
 
 @pytest.mark.parametrize("release", STORED)
@@ -140,6 +147,14 @@ def test_row_missing_from_either_side_fails(tmp_path):
         result = invoke("job6", "--load", run, "--against", baseline)
         assert result.exit_code == 1
         assert f"'job6 start_together' with {baseline}: {side} lacks it" in result.output
+
+
+def test_cluster_that_releases_cannot_play_is_compared_with_its_first_recording(tmp_path):
+    assert not list(find_missing_rows(STORED["0.6.0"] | STORED["hosted5"], STORED))
+    row, scores = "hosted5 kill_beside_flood", load_scores(BASELINES / "hosted5.json")
+    scores[row]["idle"] = [seconds + 0.2 for seconds in scores[row]["idle"]]
+    save_scores(scores, tmp_path / "run.json")
+    assert f"WORSE than hosted5: {row}, idle" in invoke("--load", tmp_path / "run.json").output
 
 
 def test_later_file_replaces_whole_clusters(tmp_path):
