@@ -34,15 +34,13 @@ async def agent(coordinator: BlockingCoordinator, name: str, skill: str, skills:
             await asyncio.sleep(0.2)
         raise LookupError(f"no colleague of {name} has answered")
 
-    # The handlers come first, because a request can arrive as soon as the member has joined.
-    coordinator.answer(GROUP, "task", handle_task, member_id=name)
-    coordinator.answer(GROUP, "help", lambda sender, text: f"{skill} {text}", member_id=name)
-    try:
-        async with coordinator.membership(GROUP, {"skill": skill}, member_id=name) as membership:
-            print(f"{name} is gone: {await membership.wait_gone()}")
-    finally:
-        for topic in ("task", "help"):
-            coordinator.answer(GROUP, topic, None, member_id=name)
+    async with coordinator.membership(
+        GROUP,
+        {"skill": skill},
+        member_id=name,
+        handlers={"task": handle_task, "help": lambda sender, text: f"{skill} {text}"},
+    ) as membership:
+        print(f"{name} is gone: {await membership.wait_gone()}")
 
 
 async def host_agents(url: str, numbers: range) -> None:

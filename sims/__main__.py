@@ -28,6 +28,7 @@ SCRIPTS = {
         "sims.experiments.rapid_crash": "only its ten crashes among 1,000 nodes",
         "sims.experiments.convergence": "convergence time of one change",
         "sims.experiments.churn": "continuous joins and leaves",
+        "sims.experiments.floods": "floods of hosted members",
         "sims.experiments.deployment": "rolling deployments of up to 2,000 nodes",
         "sims.experiments.large_job": "one job that hundreds of nodes share",
         "sims.experiments.rollout": "rollouts of shards that are slow to load",

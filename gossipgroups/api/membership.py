@@ -5,12 +5,14 @@ from __future__ import annotations
 from collections.abc import Awaitable, Callable
 from contextlib import ExitStack, suppress
 from dataclasses import replace
+from functools import partial
 from typing import Any, Self
 
 from gossipgroups.errors import CoordinatorClosed, InvalidValue
 from gossipgroups.protocol.groups.memberships import EndReason
 from gossipgroups.protocol.groups.rules import Join, Leave
 from gossipgroups.reactor.futures import Future
+from gossipgroups.runtime.ask.inbound import Registration, Topic
 from gossipgroups.runtime.calls import Operation
 from gossipgroups.runtime.handle import NodeHandle
 
@@ -25,6 +27,7 @@ class Membership:
         self,
         handle: NodeHandle,
         join: Join,
+        handlers: dict[Topic, Registration],
         wait: Callable[[Future[Any]], Awaitable[Any]],
         block: Callable[[Future[Any], float | None], Any],
     ) -> None:
@@ -32,6 +35,7 @@ class Membership:
         self._handle = handle
         self._ended: Future[EndReason] = Future()
         self._join = replace(join, token=self._ended)
+        self._handlers = handlers
         self._wait = wait
         self._block = block
         self._was_entered = False
@@ -39,6 +43,7 @@ class Membership:
     @property
     def reason(self) -> EndReason | None:
         """Why the member is gone: "removed", "replaced", "expired", "stopped" or "left". Else `None`."""
+        self._check_entered()
         return self._ended.result() if self._ended.done() else None
 
     async def wait_gone(self) -> EndReason:
@@ -55,7 +60,8 @@ class Membership:
         return self.reason
 
     def __repr__(self) -> str:
-        return f"<Membership of {self._join.member!r} in {self._join.group!r}, reason={self.reason!r}>"
+        state = self._ended.result() if self._ended.done() else "entered" if self._was_entered else "unused"
+        return f"<Membership of {self._join.member!r} in {self._join.group!r}, {state}>"
 
     def __enter__(self) -> Self:
         with ExitStack() as undo:
@@ -71,8 +77,10 @@ class Membership:
 
     def __exit__(self, *exc_info: object) -> None:
         self._handle.stopped.remove_callback(self._on_stop)
+        leave = Operation(Leave(self._join.group, self._join.member, own=True, token=self._ended))
+        leave.applied.call_when_done(self._remove_handlers)
         with suppress(CoordinatorClosed):  # in a forked child, whose parent keeps the member
-            self._handle.send(Operation(Leave(self._join.group, self._join.member, True, self._ended)))
+            self._handle.send(leave)
         self._ended.set_result("left")
 
     async def __aexit__(self, *exc_info: object) -> None:
@@ -84,12 +92,24 @@ class Membership:
         self._was_entered = True
         undo.callback(self.__exit__)
         self._handle.stopped.call_when_done(self._on_stop)
-        return self._handle.send(Operation(self._join)).converged
+        join = Operation(self._join)
+        join.applied.call_when_done(partial(self._add_handlers, join))
+        return self._handle.send(join).converged
+
+    def _add_handlers(self, join: Operation) -> None:
+        """Called in the gossip loop, before any request can arrive."""
+        if join.applied.error is None:
+            self._handle.handlers.update(self._handlers)
+
+    def _remove_handlers(self) -> None:
+        for topic, registration in self._handlers.items():
+            if self._handle.handlers.get(topic) is registration:
+                self._handle.handlers.pop(topic, None)
 
     def _check_entered(self) -> None:
         self._handle.check_process()
         if not self._was_entered:
-            raise InvalidValue(f"cannot wait for {self!r}, which has not joined; enter it with 'with' first")
+            raise InvalidValue(f"cannot use {self!r}, which has not joined; enter it with 'with' first")
 
     def _on_stop(self) -> None:
         self._ended.set_result("stopped")

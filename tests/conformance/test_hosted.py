@@ -60,6 +60,25 @@ async def test_block_removes_only_its_own_join(host, successor):
 
 
 @on(Host)
+async def test_handlers_of_a_block_belong_to_its_join(host):
+    def block(reply):
+        return entered(host, a.membership("g", member_id="x", handlers={"t": lambda sender, value: reply}))
+
+    a, b = await host.start("a", "b")
+    async with AsyncExitStack() as later:
+        async with block("first"):
+            with pytest.raises(gg.MemberAlreadyJoined):
+                await block("refused").__aenter__()
+            assert (await b.ask("g", "t", timeout="1m")).values == {"x": "first"}
+            await a.leave_group("g", "x")
+            await later.enter_async_context(block("second"))
+        await a.settle()
+        assert (await b.ask("g", "t", timeout="1m")).values == {"x": "second"}
+    await a.join_group("g", member_id="x")
+    assert "answer(member_id=)" in (await b.ask("g", "t", timeout="1m")).details["x"]
+
+
+@on(Host)
 async def test_block_may_outlast_its_coordinator(host):
     async with AsyncExitStack() as later:
         async with host.open("a") as a:

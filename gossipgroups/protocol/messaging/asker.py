@@ -400,6 +400,8 @@ class Asker:
         if outcome == OUTCOMES[ANSWERED]:
             call.values[member] = value
         else:
+            if outcome == "no handler" and self._is_hosted(call, member, self._find_node(call, member)):
+                value = b"a hosted member needs its own, from answer(member_id=) or membership(handlers=)"
             call.failed[member], call.details[member] = outcome, value
         if not call.pending or len(call.values) == call.first:
             self._finish(call)
