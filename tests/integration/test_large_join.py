@@ -69,3 +69,26 @@ async def test_start_survives_the_loss_of_an_optional_source(options, autojump_c
         async with open_coordinator("new", config=SLOW, **options):
             pass
     assert "incomplete membership" in caplog.text
+
+
+async def test_peer_completes_the_transfer_of_a_seed_that_has_died(autojump_clock):
+    async def serve(name, records):
+        async with open_coordinator(name, **options) as coordinator:
+            for number in range(records):
+                await coordinator.join_group("g", create=True, member_id=f"{number:0200}", wait=False)
+            await trio.sleep_forever()
+
+    async def join():
+        async with open_coordinator("new", **options) as new:
+            assert len(new.get_members("g")) == 60
+        nursery.cancel_scope.cancel()
+
+    options = {"bind": "0.0.0.0:7946", "seeds": ["seed"], "config": SLOW}
+    with SimulatedNetwork(hosts=("seed", "peer", "new"), line=Line(latency=Constant(0.02))) as network:
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(network.run, "seed", serve, "seed", 0)
+            nursery.start_soon(network.run, "peer", serve, "peer", 60)
+            await trio.sleep(10)
+            nursery.start_soon(network.run, "new", join)
+            await trio.sleep(0.15)
+            network.crash("seed", silent=True)
