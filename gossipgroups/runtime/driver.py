@@ -199,6 +199,7 @@ class NodeDriver:
             operation.fail(CoordinatorClosed("the coordinator is stopping; start a new one"))
             return
         if isinstance(operation.command, Join):
+            self._rejoiner.before_join(operation.command)
             self._renew_lease()
         self._enqueue(self._rejoiner.intercept(operation))
 

@@ -62,6 +62,12 @@ class Rejoiner:
             self._restored.add(group)
         return operations
 
+    def before_join(self, join: Join) -> None:
+        """Keep a join's own renewal from restoring a membership that belongs to another block, or to none."""
+        suspended = self._suspended.get(join.group) if join.member == self._member else None
+        if suspended is not None and suspended.join.token is not join.token:
+            del self._suspended[join.group]
+
     def intercept(self, operation: Operation) -> Operation:
         """Account for an application's operation, and return the operation to submit."""
         match operation.command:

@@ -87,6 +87,18 @@ async def test_lease_ends_all_members_and_restores_only_the_job_caller(autojump_
         assert a.get_members("g") == set()
 
 
+async def test_join_after_an_expiry_is_independent_of_the_expired_one(autojump_clock):
+    async with cluster("a", lease=3) as (_, nursery, a):
+        await a.join_group("g", create=True)
+        nursery.start_soon(gg.run_in_one, a, "g", trio.sleep_forever)
+        await trio.sleep(4)
+        async with a.membership("g") as membership:
+            assert await membership.wait_gone() == "expired"
+            await a.join_group("g")
+        await a.settle()
+        assert a.get_members("g") == {"a"}
+
+
 async def test_largest_request_reaches_a_hosted_member_under_encryption(autojump_clock):
     async with cluster("ab", keys=gg.KeyRing([gg.Key.generate(os.urandom)])) as (_, _, a, b):
         member, size = "m" * 255, MAX_MESSAGE - len("gt") - 3
@@ -153,4 +165,4 @@ async def test_leaves_of_a_lost_node_reach_every_kind_of_reader(autojump_clock, 
         assert [type(event) for event in changes] == [gg.MemberJoinedGroup] * count + [
             gg.MemberLeftGroup
         ] * count
-    assert "callback" not in caplog.text
+    assert [record.why for record in caplog.records if "callback" in record.message] == ["is still held back"]
