@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import inspect
+from contextlib import suppress
 from functools import partial
 from typing import Literal
 
@@ -25,6 +26,8 @@ def infer_backend(program: object) -> Literal["trio", "asyncio", "threads"]:
             seen.add(function)
             names.update(used := function.__code__.co_names)
             pending += [function.__globals__.get(name) for name in used if name != "get_coordinator"]
-    if "get_coordinator" not in names or names & _TRIO_NAMES:
+            with suppress(ValueError):  # a variable has no value yet
+                pending += [cell.cell_contents for cell in function.__closure__ or ()]
+    if not names & {"get_coordinator", "asyncio"} or names & _TRIO_NAMES:
         return "trio"
     return "asyncio" if any(map(inspect.iscoroutinefunction, seen)) else "threads"

@@ -92,6 +92,8 @@ def test_play_infers_the_backend(program):
 
 def test_play_names_the_backend_that_it_cannot_infer():
     assert infer_backend(lambda host: in_asyncio(host.upper())) == "asyncio"
+    program = in_asyncio
+    assert infer_backend(lambda host: program(host.upper())) == "asyncio"
     programs = {"a": in_asyncio}
     with pytest.raises(gg.InvalidValue, match='backend="asyncio"'):
         Schedule(("a",)).play(lambda host: programs[host](host), within=1)

@@ -174,7 +174,8 @@ def attributes_of_error(name: str) -> list[str]:
     examples = {"int": 1, "float": 1.0, "tuple[str, ...]": ("a",)}
     arguments = list(inspect.signature(ERRORS[name].__init__).parameters.values())[1:]
     types = [argument.annotation for argument in arguments if argument.kind is argument.POSITIONAL_OR_KEYWORD]
-    return list(vars(ERRORS[name](*(examples.get(kind, "a") for kind in types))))
+    error = ERRORS[name](*(examples.get(kind, "a") for kind in types))
+    return [attribute for attribute in vars(error) if not attribute.startswith("_")]
 
 
 CALLS = {call.shown: call for call in calls()}
@@ -255,6 +256,7 @@ def test_url_options_are_documented() -> None:
         "cluster",
         "overrides",
         "options",
+        "redacted",
     }
 
 
