@@ -12,6 +12,7 @@ from dataclasses import dataclass
 from functools import partial
 from math import nan
 from secrets import token_hex
+from math import inf
 from statistics import mean
 from typing import NamedTuple
 
@@ -66,7 +67,7 @@ class Started:
             )
             delays = sorted(delay for reply in replies for delay in reply["delays"])
             unconverged = sum(reply["unconverged"] for reply in replies)
-            p50, p99 = quantile(delays, 0.5), quantile(delays, 0.99)
+            p50, p99 = (quantile(delays, fraction) or inf for fraction in (0.5, 0.99))
             percent = 100 * mean(reply["load"] for reply in replies)
             is_sustained = not unconverged and p99 <= MAX_DELAY
             rows.append((rate, 1e3 * p50, 1e3 * p99, unconverged, percent, "yes" if is_sustained else "no"))
