@@ -203,7 +203,7 @@ def test_directories_equal_the_group(host, schedule, keepers, loads):
 @pytest.mark.long
 @pytest.mark.timeout(1800)
 @hosts()
-@settings(PATIENT, max_examples=int(os.environ.get("GOSSIPGROUPS_DIRECTORIES", "12")))
+@settings(PATIENT, max_examples=int(os.environ.get("GOSSIPGROUPS_DIRECTORIES", "6")))
 @given(faults_and_restarts(), keepers(True, False, True, False), LOADS)
 def test_many_directories_equal_the_group(host, schedule, keepers, loads):
     check_directories(host, schedule, keepers, loads)

@@ -402,6 +402,7 @@ def test_probe_purpose_table_matches_code() -> None:
         "report it alive": Do.ANSWER,
         "discard the report": Do.DROP_DEATH,
         "accept the report, without relays": Do.ACCEPT_DEATH,
+        "restart its timeout": Do.EXTEND,
         "accuse": Do.ACCUSE,
         "accuse if a relay nacked": Do.ACCUSE_IF_NACKED,
         "accuse, and stop waiting": Do.ACCUSE_AND_END,

@@ -649,6 +649,8 @@ def test_node_and_its_clone_may_acknowledge_different_views(monkeypatch: pytest.
             return False  # so that an echoed cookie does not bring the sender's register
 
     monkeypatch.setattr(contacts, "NO_COOKIE", AnyCookie(contacts.NO_COOKIE))
+    # The stored schedule also depends on the timing of starts that do not wait for a seed.
+    monkeypatch.setattr("sims.schedules.world.World._choose_start", lambda self, process: None)
     schedule = load(DIVERGENT_CLONE)
     finish(schedule, begin(schedule, []))
     monkeypatch.setattr(ConvergenceCheck, "_has_uncloned_witness", lambda self, nodes: bool(nodes))

@@ -290,7 +290,7 @@ def test_wrong_backend_gives_a_helpful_error() -> None:
     with pytest.raises(InvalidValue, match="open_coordinator requires trio"):
         Schedule(HOSTS).play(Group("trio").program, backend="asyncio")
     with pytest.raises(RuntimeError) as caught:
-        Schedule(HOSTS).play(asyncio_program)
+        Schedule(HOSTS).play(asyncio_program, backend="trio")
     assert 'for an asyncio program, pass backend="asyncio"' in caught.value.__notes__
 
 

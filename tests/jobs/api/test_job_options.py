@@ -216,7 +216,7 @@ async def test_run_from_before_a_pause_is_cancelled_and_logged(cluster, autojump
     cluster.network.resume("a")
     await trio.sleep(15)
     assert cluster.shares() == dict.fromkeys(HOSTS, 1)
-    lines = [line for line in caplog.messages if line.startswith("coordinator 'a': job")]
+    lines = [line for line in caplog.messages if line.startswith("coordinator 'a': the job")]
     assert [line.partition("'g' ")[2][:24] for line in lines[:2]] == [
         f"(shards: {shard}) may have run",
         f"(shards: {shard}) is released",
