@@ -12,6 +12,7 @@ from gossipgroups.green_threads import native
 
 HIDDEN_PACKAGES = sys.stdlib_module_names | {"gossipgroups", "trio"}
 MAX_FRAMES = 8
+_native_ident = native("_thread").get_ident
 
 
 def awaiting_frames(awaitable: object) -> Iterator[FrameType]:
@@ -29,7 +30,7 @@ def awaiting_frames(awaitable: object) -> Iterator[FrameType]:
 
 def stack_reader() -> Callable[[], list[FrameType]]:
     """Return a function with which any thread can read this thread's frames, outermost first."""
-    ident = native("_thread").get_ident()
+    ident = _native_ident()
     green = getattr(sys.modules.get("greenlet"), "getcurrent", object)()
 
     def read() -> list[FrameType]:

@@ -10,9 +10,8 @@ from collections.abc import AsyncIterator, Sequence
 from contextlib import asynccontextmanager
 from dataclasses import dataclass
 from functools import partial
-from math import nan
+from math import inf, nan
 from secrets import token_hex
-from math import inf
 from statistics import mean
 from typing import NamedTuple
 

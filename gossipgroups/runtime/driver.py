@@ -36,6 +36,7 @@ from gossipgroups.runtime.calls import (
 from gossipgroups.runtime.drop_log import DropLog
 from gossipgroups.runtime.handle import NodeHandle, crash_error
 from gossipgroups.runtime.job_interface import Jobs
+from gossipgroups.runtime.loop_watchdog import LoopWatchdog
 from gossipgroups.runtime.node_log import LateLog, LimitLog, StallLog, are_findings_wanted
 from gossipgroups.runtime.publisher import Publisher
 from gossipgroups.runtime.rejoin import Rejoiner
@@ -71,6 +72,7 @@ class NodeDriver:
         self._node = node
         self.datagrams = datagrams
         self.lease: Lease = Lease(settings.lease, self._leave_all_groups)
+        self.loop_watchdog: LoopWatchdog | None = None
         self._rejoiner = Rejoiner(handle, node.state.memberships, self._flush_operations)
         self.turn_ended: trio.lowlevel.ParkingLot = trio.lowlevel.ParkingLot()
         """Tasks that wait for the end of a turn."""
@@ -341,7 +343,8 @@ class NodeDriver:
         if self._is_stopping and (datagrams.crashed or trio.current_time() >= end_at):
             self._turns.end()
         jobs_due = self._step_jobs() if (self._jobs or self._drain) and not self._is_stopping else inf
-        return min(node.next_deadline(self._turns.slack), end_at, jobs_due, messages_due)
+        check_due = inf if self.loop_watchdog is None else self.loop_watchdog.step(now)
+        return min(node.next_deadline(self._turns.slack), end_at, jobs_due, messages_due, check_due)
 
     def _end_time(self) -> float:
         """Return when a node that is leaving may close its socket."""

@@ -34,7 +34,7 @@ from gossipgroups.runtime.joining import (
     warn_while_waiting,
 )
 from gossipgroups.runtime.key_file_watch import follow_keys
-from gossipgroups.runtime.loop_watchdog import watch_event_loop
+from gossipgroups.runtime.loop_watchdog import LoopWatchdog
 from gossipgroups.runtime.publisher import Publisher
 from gossipgroups.transport.network import Network
 from gossipgroups.transport.tcp.interface import TcpTransport
@@ -140,7 +140,7 @@ class NodeRunner:
         if settings.config.local_socket and not self._is_simulated:
             nursery.start_soon(_supervise, local_socket_boundary(), partial(serve_queries, handle))
         if handle.event_loop is not None and not self._is_simulated:  # virtual time stops with the loop
-            nursery.start_soon(watch_event_loop, handle, handle.event_loop)
+            driver.loop_watchdog = LoopWatchdog(handle, handle.event_loop, trio.current_time())
         if settings.lease is not None:
             nursery.start_soon(driver.lease.keep)
         if isinstance(settings.keys, KeyFile):

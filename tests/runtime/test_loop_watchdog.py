@@ -5,28 +5,28 @@ import sys
 from types import SimpleNamespace
 
 import pytest
-import trio
 
 import gossipgroups as gg
 from gossipgroups.runtime.handle import EventLoop
-from gossipgroups.runtime.loop_watchdog import watch_event_loop
+from gossipgroups.runtime.loop_watchdog import LoopWatchdog
 from tests.conformance.hosts import Asyncio, Trio
 from tests.support.waiting import LIMIT, wait_until
 
 
 @pytest.mark.parametrize("busy_timeout", [0, 60])
-async def test_each_hang_is_reported_once_and_a_pause_never(autojump_clock, nursery, caplog, busy_timeout):
+def test_each_hang_is_reported_once_and_a_pause_never(caplog, busy_timeout):
     settings = SimpleNamespace(name="a", lease=None, config=gg.Config(busy_timeout=busy_timeout))
     handle, scheduled = SimpleNamespace(settings=settings), []
-    nursery.start_soon(watch_event_loop, handle, EventLoop(scheduled.append, list))
-    await trio.sleep(16)
-    autojump_clock.jump(3600)
-    await trio.sleep(1)
+    watchdog = LoopWatchdog(handle, EventLoop(scheduled.append, list), 0)
+    assert 15 < watchdog.step(15) < 35
+    watchdog.step(now := 3600)
     for count in range(3):
         scheduled.pop()()
-        await trio.sleep(59)
+        for _ in range(59):
+            watchdog.step(now := now + 1)
         assert (len(caplog.records), handle.blocked_seconds) == (count, 0)
-        await trio.sleep(600)
+        for _ in range(600):
+            watchdog.step(now := now + 1)
         assert (len(caplog.records), len(scheduled)) == (count + 1, 1)
         assert handle.blocked_seconds >= 600
 
