@@ -42,7 +42,7 @@ class Membership:
     """The clock of the original join. A leave or removal marker below it refers to an earlier join."""
     clock: int
     """The clock of the most recently written record."""
-    token: object = None
+    token: Any = None
     shown: MembershipRegister | None = None
     """Caches the record with an unwritten update, which every snapshot of the group needs."""
 

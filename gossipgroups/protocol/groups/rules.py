@@ -11,6 +11,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator
 from contextlib import suppress
 from dataclasses import dataclass, field
+from typing import Any
 
 from gossipgroups.errors import (
     GroupAlreadyExists,
@@ -50,7 +51,7 @@ class Join:
     member: str
     capabilities: bytes
     create: bool = False
-    token: object = field(default=None, repr=False)
+    token: Any = field(default=None, repr=False)
     """Identifies this join in a `Leave` and in `Memberships.ended`."""
 
 
@@ -61,7 +62,7 @@ class Leave:
     group: str
     member: str
     own: bool = False
-    token: object = field(default=None, repr=False)
+    token: Any = field(default=None, repr=False)
     """If set, nothing happens unless the member still belongs to the join with this token."""
 
     def ends(self, token: object) -> bool:
