@@ -12,10 +12,12 @@ from pygments.lexers import find_lexer_class_for_filename
 from sphinx import addnodes
 from sphinx.application import Sphinx
 
-DOWNLOADS = {".png", ".svg"}
-"""Suffixes of the files that are not shown as text."""
-
 _linked: set[Path] = set()
+
+
+def is_download(path: Path) -> bool:
+    """Return whether a path is an image or another binary file, which cannot be shown as text."""
+    return path.is_file() and (path.suffix == ".svg" or b"\0" in path.read_bytes())
 
 
 def page_of(app: Sphinx, path: Path) -> str:
@@ -30,7 +32,7 @@ def redirect_links(app: Sphinx, doctree: nodes.document) -> None:
         if link.get("refdomain") or link["reftarget"].startswith("#"):
             continue
         path = (app.env.doc2path(page).parent / link["reftarget"]).resolve()
-        if path.exists() and path.suffix not in DOWNLOADS:
+        if path.exists() and not is_download(path):
             _linked.add(path)
             uri = app.builder.get_relative_uri(page, page_of(app, path))
             link.replace_self(nodes.reference("", "", *link[0].children, refuri=uri, internal=True))
@@ -41,7 +43,7 @@ def entries_of(directory: Path) -> list[Path]:
     return sorted(
         path
         for path in directory.iterdir()
-        if not path.name.startswith((".", "__pycache__")) and path.suffix not in {".so", *DOWNLOADS}
+        if not path.name.startswith((".", "__pycache__")) and not is_download(path)
     )
 
 
