@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import gc
 import sys
 from collections.abc import Callable
 from contextlib import suppress
@@ -33,11 +34,14 @@ def interrupt(call: Callable[[], object], at: int, handler: Callable[[], object]
                 handler()
         return trace
 
+    # A collection would add the lines of other tests' finalisers and hooks, in which no call may wait.
+    gc.disable()
     sys.settrace(trace)
     try:
         call()
     finally:
         sys.settrace(was_tracing)
+        gc.enable()
     return remaining <= 0
 
 
