@@ -670,7 +670,7 @@ def test_seeded_run_is_reproducible_across_processes() -> None:
 
 
 @asynccontextmanager
-async def pair(line: Line = Line(latency=Constant(0.01))) -> AsyncIterator[Any]:  # noqa: B008
+async def pair(line: Line = Line(latency=Constant(0.01))) -> AsyncIterator[Any]:
     udp = SimulatedUdp(1, line)
     a, b = udp.bind(Address("10.0.0.1", 1)), udp.bind(Address("10.0.0.2", 1))
     yield udp, a, b
