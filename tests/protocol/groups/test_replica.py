@@ -46,7 +46,6 @@ def test_merge_ignores_order_and_duplicates(incoming: list[Register], rng: rando
     assert all(view_of(once, group) == view_of(other, group) for group in GROUPS)
 
 
-@pytest.mark.long
 @given(lists, lists, lists)
 def test_merging_replicas_is_commutative_associative_and_idempotent(
     a: list[Register], b: list[Register], c: list[Register]
