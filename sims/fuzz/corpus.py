@@ -95,14 +95,17 @@ def payloads() -> tuple[bytes, ...]:
     return tuple(bytes.fromhex(line.partition("#")[0]) for line in lines if not line.startswith("#"))
 
 
+def file_content() -> str:
+    """Return the text of the corpus file for the current protocol."""
+    lines = [f"{payload.hex()}  # {kinds}\n" for payload, kinds in record().items()]
+    return "# Payloads of real traffic: python -m tests.samples\n" + "".join(lines)
+
+
 @click.command(help="Regenerate the corpus.")
 def main() -> None:
     """Write the corpus file."""
-    lines = [f"{payload.hex()}  # {kinds}\n" for payload, kinds in record().items()]
-    CORPUS_PATH.write_text(
-        "# Payloads of real traffic: python -m sims.fuzz.corpus\n" + "".join(lines), "ascii"
-    )
-    click.echo(f"{len(lines)} payloads in {CORPUS_PATH}")
+    CORPUS_PATH.write_text(file_content(), "ascii")
+    click.echo(f"{len(payloads())} payloads in {CORPUS_PATH}")
 
 
 if __name__ == "__main__":

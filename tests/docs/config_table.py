@@ -1,10 +1,11 @@
-"""Generates the table of `Config` fields in docs/configuration.md: `python -m tests.docs.config_table`."""
+"""Generates the table of `Config` fields in docs/configuration.md, for `tests.samples`."""
 
 from __future__ import annotations
 
 import ast
 import inspect
 import re
+import runpy
 from dataclasses import fields
 from itertools import pairwise
 from pathlib import Path
@@ -50,5 +51,5 @@ def updated(page: str) -> str:
     return before + table() + after
 
 
-if __name__ == "__main__":
-    PAGE.write_text(updated(PAGE.read_text("utf-8")), "utf-8")
+if __name__ == "__main__":  # released in 0.6.0
+    runpy.run_module("tests.samples", run_name="__main__")

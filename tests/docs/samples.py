@@ -1,31 +1,53 @@
-"""Regenerates the manual's copies of code and of simulated output: `python -m tests.docs.samples`."""
+"""Generates the manual's copies of code and of simulated output, for `tests.samples`."""
 
 from __future__ import annotations
 
 import re
+import runpy
 import subprocess
 import sys
+from pathlib import Path
 from tempfile import TemporaryDirectory
 
-from tests.docs.test_pages import ROOT, blocks_of, commands_of
+from tests.docs.test_pages import ROOT, blocks_of, commands_of, failing_example
 
 SIMULATION = ROOT / "docs" / "simulation.md"
+TESTING = ROOT / "docs" / "testing.md"
 TUTORIAL = ROOT / "docs" / "tutorial.md"
-ADVICE = "regenerate it with `python -m tests.docs.samples`"
 
 
-def simulation_page() -> str:
+def with_tables(page: str) -> str:
     """Return the page with the tables that its first command prints, without their legends."""
     program, *arguments = commands_of(blocks_of(SIMULATION)[0])[0]
     with TemporaryDirectory() as directory:
         command = [sys.executable, "-m", program + ".cli", *arguments]
         printed = subprocess.check_output(command, cwd=directory, encoding="utf-8")
     tables = [paragraph for paragraph in printed.split("\n\n") if "\nsteady state" in paragraph]
-    first, *rest = re.split(r"^```text\n.*?^```$", SIMULATION.read_text("utf-8"), flags=re.M | re.S)
+    first, *rest = re.split(r"^```text\n.*?^```$", page, flags=re.M | re.S)
     return first + "".join(f"```text\n{table}\n```{text}" for table, text in zip(tables, rest, strict=True))
 
 
-def tutorial_page() -> str:
+def with_failure_report(page: str) -> str:
+    """Return the page with the report of its failing example, replayed from the schedule in that report.
+
+    The search that finds the schedule is slow, so `test_pages.py` runs it.
+    """
+    code, shown = failing_example()
+    pasted = shown[shown.index("@example(") :]
+    code = code.replace("@settings(PATIENT,", f"{pasted}\n@settings(PATIENT, phases=['explicit'],")
+    with TemporaryDirectory() as directory:
+        script = Path(directory, "block.py")
+        script.write_text(
+            f"from hypothesis import example\nfrom gossipgroups.testing import *\n{code}", "utf-8"
+        )
+        result = subprocess.run([sys.executable, script], cwd=directory, capture_output=True, check=False)
+    printed = result.stderr.decode()
+    report = re.search(r"^AssertionError: .*?^\)\)\)", printed, flags=re.M | re.S)
+    assert report, f"the example of {TESTING.name} no longer fails with its schedule:\n{printed}"
+    return page.replace(shown, report[0])
+
+
+def with_listings(page: str) -> str:
     """Return the page with the example's current files, without their docstrings."""
 
     def listing(match: re.Match[str]) -> str:
@@ -33,10 +55,8 @@ def tutorial_page() -> str:
         code = re.sub(r'^ *""".*?"""\n+', "", source, flags=re.M | re.S)
         return f"```python\n# {match['path']}\n{code}```"
 
-    pattern = r"^```python\n# (?P<path>chat/\w+\.py)\n.*?^```$"
-    return re.sub(pattern, listing, TUTORIAL.read_text("utf-8"), flags=re.M | re.S)
+    return re.sub(r"^```python\n# (?P<path>chat/\w+\.py)\n.*?^```$", listing, page, flags=re.M | re.S)
 
 
-if __name__ == "__main__":
-    SIMULATION.write_text(simulation_page(), "utf-8")
-    TUTORIAL.write_text(tutorial_page(), "utf-8")
+if __name__ == "__main__":  # released in 0.6.0
+    runpy.run_module("tests.samples", run_name="__main__")

@@ -187,19 +187,22 @@ def check_help(program: list[str], words: list[str], where: str) -> None:
     assert not unknown, f"{where}: {sorted(unknown)} is not in --help"
 
 
-def test_testing_page_shows_the_real_failure(tmp_path: Path) -> None:
-    """Break the page's first example as it says, and compare the report with the block that follows."""
+def failing_example() -> tuple[str, str]:
+    """Return a script with the property test of testing.md, broken as the page says, and the report shown."""
     blocks = blocks_of(ROOT / "docs" / "testing.md")
-    example = next(block for block in blocks if block.language == "python")
-    shown = blocks[blocks.index(example) + 1].code
+    example = next(block for block in blocks if "@given" in block.code)
     code = re.sub(r".*watch_leave_group.*\n", "", example.code)
-    code = code.replace("@settings(PATIENT,", "@settings(PATIENT, derandomize=True,")
+    return f"{code}\ntest_all_workers_see_each_other()\n", blocks[blocks.index(example) + 1].code
+
+
+def test_testing_page_shows_the_schedule_that_the_search_finds(tmp_path: Path) -> None:
+    code, shown = failing_example()
     script = tmp_path / "block.py"
-    script.write_text(f"{code}\ntest_all_workers_see_each_other()\n", encoding="utf-8")
+    script.write_text(code.replace("@settings(PATIENT,", "@settings(PATIENT, derandomize=True,"), "utf-8")
     result = subprocess.run(
         [sys.executable, script], cwd=tmp_path, capture_output=True, text=True, timeout=5 * LIMIT, check=False
     )
-    assert shown in result.stderr
+    assert shown in result.stderr, "run `python -m tests.samples`, after pasting any other schedule found"
 
 
 def test_skipped_blocks_give_a_reason() -> None:

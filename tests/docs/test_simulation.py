@@ -12,7 +12,6 @@ from gossipgroups.simulator.document import KEYS, WORKLOAD_KEYS, build
 from gossipgroups.simulator.faults import OUTAGES
 from sims.run.simulate import simulate
 from sims.schedules import load, replay
-from tests.docs.samples import ADVICE, SIMULATION, simulation_page
 from tests.docs.test_pages import ROOT, Block, blocks_of
 
 SCHEDULES = [
@@ -42,10 +41,6 @@ def test_scenario_has_every_setting_and_recovers() -> None:
     sides = simulate(replace(build(document), job=None), 1).summary[-1]
     assert (sides["affected"].nodes, sides["others"].leaves.counts.total()) == (3, 9 * 3)
     assert sides["others"].recoveries.longest < inf
-
-
-def test_tables_are_what_the_first_command_prints() -> None:
-    assert SIMULATION.read_text("utf-8") == simulation_page(), f"docs/simulation.md is outdated; {ADVICE}"
 
 
 def test_page_describes_every_fault() -> None:

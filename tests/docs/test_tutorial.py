@@ -6,7 +6,7 @@ import subprocess
 
 import pytest
 
-from tests.docs.samples import ADVICE, TUTORIAL, tutorial_page
+from tests.docs.samples import TUTORIAL
 from tests.docs.test_pages import blocks_of, exchanges_of
 from tests.support.waiting import LIMIT, wait_until
 
@@ -19,10 +19,6 @@ VARIABLE = rf"{MEMBER}|(?<=running shards )[-\d, ]+|─+|(?<=passed in ).*"
 
 def words_of(output):
     return re.sub(VARIABLE, "*", output).split()
-
-
-def test_listings_are_the_files_of_the_example():
-    assert TUTORIAL.read_text("utf-8") == tutorial_page(), f"docs/tutorial.md is outdated; {ADVICE}"
 
 
 def test_commands_print_what_the_page_shows(shell, tmp_path):

@@ -15,7 +15,7 @@ from gossipgroups.protocol.wire.codec import unpack_payload
 from gossipgroups.protocol.wire.messages import KINDS as SECTIONS
 from sims.fuzz import __main__ as command
 from sims.fuzz.campaign import Case
-from sims.fuzz.corpus import CORPUS_PATH, payloads, record
+from sims.fuzz.corpus import CORPUS_PATH, payloads
 from sims.fuzz.makers import KINDS, shaped
 from sims.fuzz.target import Broken, Target, fuzz, fuzz_forged, fuzz_replayed
 
@@ -58,7 +58,7 @@ def test_generator_covers_every_section_type() -> None:
     assert generated == set(SECTIONS)
 
 
-def test_corpus_is_current_and_covers_all_peer_section_types() -> None:
+def test_corpus_covers_all_peer_section_types() -> None:
     assert {type(section) for payload in payloads() for section in unpack_payload(payload)} >= set(
         SECTIONS
     ) - {
@@ -67,8 +67,6 @@ def test_corpus_is_current_and_covers_all_peer_section_types() -> None:
         for section in SECTIONS
         if section.__name__ in ("NotMe", "AskAddress", "YourAddress", "AskGone", "Gone")
     }
-    recorded = record()
-    assert [payload.hex() for payload in recorded] == [payload.hex() for payload in payloads()]
     assert Path(__file__).parents[1] / "corpus" / "payloads.txt" == CORPUS_PATH
 
 

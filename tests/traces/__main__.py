@@ -1,9 +1,5 @@
-"""Rewrite the expected traces: `python -m tests.traces`."""
+"""The former name of `python -m tests.samples`."""
 
-from tests.traces.runner import SCENARIOS, rewrite
+from tests.samples import main
 
-for path in SCENARIOS:
-    old = path.read_text("utf-8")
-    new = rewrite(old)
-    path.write_text(new, "utf-8")
-    print(f"{path.name}: {'unchanged' if new == old else 'rewritten; check that its comments still hold'}")
+main()  # released in 0.6.0
