@@ -24,7 +24,7 @@ from gossipgroups.protocol.ids import (
     Random,
     unpack_address,
 )
-from gossipgroups.protocol.phases import Start
+from gossipgroups.protocol.phases import StartPhase
 from gossipgroups.protocol.registers import decode_register
 from gossipgroups.protocol.state import State
 from gossipgroups.protocol.swim.probe import Numbers
@@ -83,7 +83,7 @@ class Observer:
         """Consecutive replies without changes."""
         self.state: State = State(self._me, FOREVER)
         """The state received so far."""
-        self._download = CatchUp(self.state.replica, Start(), Config().repair_datagrams)
+        self._download = CatchUp(self.state.replica, StartPhase(), Config().repair_datagrams)
         self.is_complete: bool = False
         self.seen_at: Address | None = None
         """The observer's address as seen by the node. 0.1.0 does not report it."""

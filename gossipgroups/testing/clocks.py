@@ -26,7 +26,7 @@ from gossipgroups.testing.threads.python_internals import (
     load_time_machine,
     replace_builtin_method,
 )
-from gossipgroups.testing.threads.turns import Simulation, clock_offset, here, outside, wait_until
+from gossipgroups.testing.threads.turns import VirtualTime, clock_offset, here, outside, wait_until
 
 WALL_TIME_AT_ZERO = 1_700_000_000.0
 """What a correct wall clock shows when trio's clock is at 0."""
@@ -142,7 +142,7 @@ def _replace_method(real: Any) -> Clock:
 
 _clocks: dict[int, Clock] = {}
 _saved = SavedReferences(_clocks, _METHODS, _replace_method)
-_users: set[Simulation] = set()
+_users: set[VirtualTime] = set()
 _undo = ExitStack()
 _lock = threading.Lock()
 
@@ -157,7 +157,7 @@ def _add_clocks() -> None:
 _add_clocks()
 
 
-def use_virtual_clocks(simulation: Simulation) -> None:
+def use_virtual_clocks(simulation: VirtualTime) -> None:
     """Replace the clocks until this simulation and those of all other threads have ended."""
     with _lock:
         if simulation in _users:
@@ -177,7 +177,7 @@ def use_virtual_clocks(simulation: Simulation) -> None:
         simulation.on_close.callback(_release, simulation)
 
 
-def _release(simulation: Simulation) -> None:
+def _release(simulation: VirtualTime) -> None:
     with _lock:
         _users.remove(simulation)
         if not _users:

@@ -23,7 +23,7 @@ from gossipgroups.green_threads import replace_run
 from gossipgroups.testing.patches import Patches
 from gossipgroups.testing.scheduler import START_WORKER
 from gossipgroups.testing.threads.python_internals import threads_of
-from gossipgroups.testing.threads.turns import Simulation, clock_offset, here, outside
+from gossipgroups.testing.threads.turns import VirtualTime, clock_offset, here, outside
 from gossipgroups.testing.virtual_loop import Killed
 from gossipgroups.transport.network import KERNEL, Network, current_network
 
@@ -59,12 +59,12 @@ def _wrap_start(start: Callable[[threading.Thread], None]) -> Any:
     return start_on_network
 
 
-def _simulation_of_program() -> Simulation | None:
+def _simulation_of_program() -> VirtualTime | None:
     run = here.run
     return run if run and run.skips_waits and not run.is_closed and clock_offset.get() else None
 
 
-def _with_clock(simulation: Simulation, function: Callable[[], Any], *, is_call: bool) -> Callable[[], Any]:
+def _with_clock(simulation: VirtualTime, function: Callable[[], Any], *, is_call: bool) -> Callable[[], Any]:
     """Wrap the body of a thread, or with `is_call` a function that a pool runs."""
     offset, threads = clock_offset.get(), simulation.real_threads
 

@@ -45,7 +45,7 @@ from gossipgroups.testing.scheduler import seeded_scheduler
 from gossipgroups.testing.sockets import SimulatedDatagrams, SimulatedUdp
 from gossipgroups.testing.threads.patching import simulate_threads
 from gossipgroups.testing.threads.program import ThreadedProgram
-from gossipgroups.testing.threads.turns import Simulation, here
+from gossipgroups.testing.threads.turns import VirtualTime, here
 from gossipgroups.testing.threads.watchdog import watch
 from gossipgroups.testing.virtual_loop import VirtualLoop
 from gossipgroups.transport.network import current_network
@@ -191,7 +191,7 @@ class SimulatedNetwork:
         Cancelling this call runs the loop's SIGTERM handler. Without one, it acts like Ctrl-C in
         `asyncio.run`: it cancels the main task, and the other tasks once that has finished.
         """
-        simulation = here.run or Simulation(watch)
+        simulation = here.run or VirtualTime(watch)
         with closing(VirtualLoop(simulation.real_threads if simulation.skips_waits else None)) as loop:
             return await self._run(host, loop, lambda: loop.run(program(*args, **kwargs)))
 
@@ -204,7 +204,7 @@ class SimulatedNetwork:
         Raises `NotSimulated` if any blocking program of this trio run uses real I/O or stops virtual time,
         and `InvalidValue` on an unsupported Python.
         """
-        simulate_threads(simulation := here.run or Simulation(watch))
+        simulate_threads(simulation := here.run or VirtualTime(watch))
         threads = ThreadedProgram(simulation, self.seed, host, reports_errors=error_hook.get() is not None)
         return await self._run(host, threads, partial(threads.run, partial(program, *args, **kwargs)))
 
@@ -214,7 +214,7 @@ class SimulatedNetwork:
         address = self.address(host)
         self._starts[host] += 1
         process = Process(self, address, loop, f"{host}-{self._starts[host]}", self._clock_offsets)
-        simulation, kill = here.run or Simulation(watch), partial(process.crash, silent=False)
+        simulation, kill = here.run or VirtualTime(watch), partial(process.crash, silent=False)
         if simulation.has_mock_clock or here.simulation is not None:
             use_virtual_clocks(simulation)
         if not isinstance(loop, ThreadedProgram):

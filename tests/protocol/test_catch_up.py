@@ -10,10 +10,10 @@ from gossipgroups.protocol.catch_up import MAX_CATCH_UP_ROUNDS, CatchUp
 from gossipgroups.protocol.groups.digest import bucket_of, pack_hashes
 from gossipgroups.protocol.groups.replica import Replica
 from gossipgroups.protocol.groups.rules import Create
-from gossipgroups.protocol.phases import Start
+from gossipgroups.protocol.phases import StartPhase
 from gossipgroups.protocol.registers import GroupRegister
 from gossipgroups.protocol.remote_reader import Observer
-from gossipgroups.protocol.startup import JOINING_SEED_RETRIES, Startup
+from gossipgroups.protocol.seed_wait import JOINING_SEED_RETRIES, SeedWait
 from gossipgroups.protocol.wire.messages import Hashes, Interval
 from tests.protocol.test_remote_reader import a_seal, a_seed, observe
 from tests.support.nodes import Wire, a_peer, an_id
@@ -54,7 +54,7 @@ def test_observer_waits_for_a_seed_at_its_reply_limit(monkeypatch):
 @pytest.mark.parametrize("is_churn", [False, True])
 def test_unknown_hashes_are_a_backlog_unless_their_registers_arrive(is_churn):
     replica = Replica()
-    download = CatchUp(replica, Start(), 32)
+    download = CatchUp(replica, StartPhase(), 32)
     for epoch in range(1, 4 * MAX_CATCH_UP_ROUNDS, 2):
         groups = [GroupRegister(str(number), epoch if is_churn else 1) for number in range(20)]
         hashes = pack_hashes([group.hash for group in groups])
@@ -68,10 +68,10 @@ def test_unknown_hashes_are_a_backlog_unless_their_registers_arrive(is_churn):
 
 
 def test_node_waits_for_a_joining_seed_that_still_sends_registers():
-    start, seed = Start(), a_peer(1)
-    startup = Startup(start, 1.0)
-    startup.on_ack(seed, 0)
+    start, seed = StartPhase(), a_peer(1)
+    wait = SeedWait(start, 1.0)
+    wait.on_ack(seed, 0)
     for now in range(2 * JOINING_SEED_RETRIES):
-        startup.extend_wait()
-        startup.update([seed.address], [seed.address], now, is_seed=False)
+        wait.extend_wait()
+        wait.update([seed.address], [seed.address], now, is_seed=False)
     assert start.is_waiting

@@ -23,4 +23,4 @@ class Part(Enum):
     BUDDY = auto()
     """Piggyback the accusation on pings to a suspect (Lifeguard's buddy system, section IV.C)."""
     EXTRA_PROBES = auto()
-    """Probe a node that delays convergence or whose suspicion is ending, and sweep after a mass failure."""
+    """Probe a node that delays convergence or whose suspicion is ending, and send mass probes."""

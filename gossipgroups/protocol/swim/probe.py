@@ -28,7 +28,7 @@ class Purpose(Enum):
     MOVE = "verify an address change"
     CONNECT = "verify its address before connecting"
     AWAITED = "its acknowledgement of a change is overdue"
-    SWEEP = "find the survivors of a mass failure"
+    MASS_PROBE = "find the survivors of a mass failure"
     VERIFY_DEATH = "verify a death report"
     LAST_CALL = "its suspicion is about to expire"
 
@@ -64,7 +64,7 @@ ACTIONS = {
     Purpose.CONFIRM:      Actions(Do.NOTHING,    Do.ACCUSE,           Do.ACCUSE),
     Purpose.CONNECT:      Actions(Do.NOTHING,    Do.ACCUSE,           Do.ACCUSE),
     Purpose.AWAITED:      Actions(Do.NOTHING,    Do.ACCUSE,           Do.ACCUSE),
-    Purpose.SWEEP:        Actions(Do.NOTHING,    Do.ACCUSE_IF_NACKED, Do.ACCUSE),
+    Purpose.MASS_PROBE:        Actions(Do.NOTHING,    Do.ACCUSE_IF_NACKED, Do.ACCUSE),
     Purpose.CHALLENGE:    Actions(Do.ANSWER,     Do.ACCUSE,           Do.ACCUSE_AND_END),
     Purpose.DEFEND:       Actions(Do.ANSWER,     Do.ACCUSE,           Do.ACCUSE),
     Purpose.MOVE:         Actions(Do.ANSWER,     Do.NOTHING,          Do.TIME_OUT),  # it is alive elsewhere

@@ -203,7 +203,7 @@ class Gone(NamedTuple):
 
 
 class Joining(NamedTuple):
-    """Marks the acks in this datagram as coming from a node that is still syncing. See `startup.py`."""
+    """Marks the acks in this datagram as coming from a node that is still syncing. See `seed_wait.py`."""
 
     hops: int
 

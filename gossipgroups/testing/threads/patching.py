@@ -20,7 +20,7 @@ from gossipgroups.testing.references import replace_globals
 from gossipgroups.testing.threads.guards import guard
 from gossipgroups.testing.threads.python_internals import check_python, current_frame, is_called_by_debugger
 from gossipgroups.testing.threads.stand_ins import ATTRIBUTES, FUNCTIONS, SIMULATED_TYPES
-from gossipgroups.testing.threads.turns import Simulation, describe_mocked_clock, here, outside
+from gossipgroups.testing.threads.turns import VirtualTime, describe_mocked_clock, here, outside
 
 
 class StandIn:
@@ -62,7 +62,7 @@ _stand_ins = {id(real): StandIn(real, simulated) for real, simulated in FUNCTION
 _lock = threading.Lock()
 
 
-def simulate_threads(simulation: Simulation) -> None:
+def simulate_threads(simulation: VirtualTime) -> None:
     """Prepare a simulation for blocking programs, unless that has been done. Raises `InvalidValue`."""
     if here.simulation is not None:
         return
@@ -79,7 +79,7 @@ def simulate_threads(simulation: Simulation) -> None:
         _attributes.add_user(simulation)
 
 
-async def _close_after_run(simulation: Simulation) -> None:
+async def _close_after_run(simulation: VirtualTime) -> None:
     try:
         await trio.sleep_forever()
     finally:

@@ -20,7 +20,7 @@ from gossipgroups.errors import CoordinatorClosed, InvalidValue
 from gossipgroups.logs import report_error, warning_hook
 from gossipgroups.reactor.futures import Future, wait_for
 from gossipgroups.testing.threads.python_internals import current_frame
-from gossipgroups.testing.threads.turns import Simulation, ThreadGroup, VirtualThread
+from gossipgroups.testing.threads.turns import ThreadGroup, VirtualThread, VirtualTime
 from gossipgroups.testing.virtual_loop import STOP_GRACE
 
 __tracebackhide__ = True  # pytest shows the program's and the check's frames
@@ -32,7 +32,7 @@ class ThreadedProgram:
     With `reports_errors`, a thread's exception goes to `report_error`, and otherwise to `excepthook`.
     """
 
-    def __init__(self, simulation: Simulation, seed: int, host: str, *, reports_errors: bool) -> None:
+    def __init__(self, simulation: VirtualTime, seed: int, host: str, *, reports_errors: bool) -> None:
         self.host = host
         self.signal_handlers: dict[int, Any] = {signal.SIGINT: signal.default_int_handler}
         self.exit_handlers: list[partial[object]] = []

@@ -63,9 +63,9 @@ class NotSimulated(BaseException):
 
 
 class _Here(threading.local):
-    run: Simulation | None = None
+    run: VirtualTime | None = None
     """Set in the thread of the trio run, and in all threads of its programs."""
-    simulation: Simulation | None = None
+    simulation: VirtualTime | None = None
     """The same, but only if threads are simulated, and not in the real threads of async programs."""
     thread: VirtualThread | None = None
 
@@ -94,14 +94,14 @@ def describe_mocked_clock() -> str | None:
     )
 
 
-class Simulation(trio.abc.Instrument):
+class VirtualTime(trio.abc.Instrument):
     """The virtual time of one trio run, its threads, and a watchdog.
 
     It uses no task, because one more task would change the order that a seed gives to the others.
     The watchdog's thread calls `watch` with the simulation and the id of trio's thread.
     """
 
-    def __init__(self, watch: Callable[[Simulation, int], None]) -> None:
+    def __init__(self, watch: Callable[[VirtualTime, int], None]) -> None:
         self.guard: Any = None
         """The profile function of simulated threads."""
         self._clock: Any = trio.lowlevel.current_clock()
@@ -246,7 +246,7 @@ class ThreadGroup:
     `on_error` receives their uncaught exceptions.
     """
 
-    def __init__(self, simulation: Simulation, seed: int, on_error: Callable[[BaseException], None]) -> None:
+    def __init__(self, simulation: VirtualTime, seed: int, on_error: Callable[[BaseException], None]) -> None:
         self.simulation, self.on_error = simulation, on_error
         self.on_return: Callable[[VirtualThread], None] = lambda thread: None
         self.pid = next(simulation.pids)

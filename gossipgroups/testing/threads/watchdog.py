@@ -13,13 +13,13 @@ import trio
 
 from gossipgroups.logs import error_hook
 from gossipgroups.testing.threads import python_internals, turns
-from gossipgroups.testing.threads.turns import NotSimulated, Simulation, VirtualThread, clock_offset
+from gossipgroups.testing.threads.turns import NotSimulated, VirtualThread, VirtualTime, clock_offset
 
 IDLE_LOAD = 0.005
 """The share of a CPU below which the process counts as blocked."""
 
 
-def watch(run: Simulation, trio_thread: int) -> None:
+def watch(run: VirtualTime, trio_thread: int) -> None:
     """Check the progress of a simulation until it is closed. This runs in a real thread."""
     now, step, cpu, stalled = run.now(), None, time.process_time(), 0.0
     while not run.closed.wait(interval := turns.STALL_TIMEOUT / 10):

@@ -12,7 +12,7 @@ from gossipgroups.protocol.convergence.tracker import ConvergenceTracker
 from gossipgroups.protocol.gossip import EXTRA_COPY_PROBABILITY
 from gossipgroups.protocol.ids import NodeId
 from gossipgroups.protocol.spanning import tree_of
-from gossipgroups.protocol.swim.sweep import Sweep
+from gossipgroups.protocol.swim.mass_probe import MassProbe
 from sims.experiments.ablation import deployments, hosted, jobs, overlaps, scenarios
 from sims.experiments.ablation.stubs import do_nothing, returning
 
@@ -33,8 +33,8 @@ class Mechanism:
     seeds: int = 3
 
 
-def _never_sweep(_: object, sweep: Sweep, *__: object) -> list[NodeId]:
-    sweep.is_enabled = False  # or its deadline would remain due
+def _never_probe(_: object, probe: MassProbe, *__: object) -> list[NodeId]:
+    probe.is_enabled = False  # or its deadline would remain due
     return []
 
 
@@ -71,8 +71,8 @@ def _separating(scenario: Callable[..., float], cost: str, rate: int, seconds: i
 
 MECHANISMS = {
     "sweep": Mechanism(
-        target="protocol.swim.sweep.Sweep.take_due_targets",
-        stub=_never_sweep,
+        target="protocol.swim.mass_probe.MassProbe.take_due_targets",
+        stub=_never_probe,
         scenario=scenarios.lose_most_machines,
         nodes=32,
         situation="all but three machines are lost",
@@ -116,7 +116,7 @@ MECHANISMS = {
         cost="last exit, s",
     ),
     "early-sweeps": Mechanism(
-        target="protocol.swim.sweep.Sweep.deadline",
+        target="protocol.swim.mass_probe.MassProbe.deadline",
         stub=returning(inf),
         scenario=scenarios.cut_off_quarter,
         nodes=16,
@@ -132,7 +132,7 @@ MECHANISMS = {
         cost="false deaths",
     ),
     "shared-accusations": Mechanism(
-        target="protocol.swim.sweep.Sweep._share_accusations",
+        target="protocol.swim.mass_probe.MassProbe._share_accusations",
         scenario=partial(scenarios.cut_off_quarter, preset="wan"),
         nodes=16,
         situation="a quarter are cut off, with the wan preset",

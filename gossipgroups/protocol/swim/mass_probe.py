@@ -4,14 +4,14 @@ After a mass failure, or on the small side of a partition, a node's relays are g
 silence for a local fault and slows the node down, so that it would find the dead one at a time, many periods
 apart.
 
-A sweep pings a batch of peers. If most stay silent, those that acked serve as relays for the rest. A peer is
-accused only after a nack, which shows that a second node cannot reach it either. A node whose own network is
-at fault gets acks or nothing from its relays, and so accuses no peer.
+A mass probe pings a batch of peers. If most stay silent, those that acked serve as relays for the rest. A
+peer is accused only after a nack, which shows that a second node cannot reach it either. A node whose own
+network is at fault gets acks or nothing from its relays, and so accuses no peer.
 
-Once most peers are suspects, sweeps repeat until none is left. The few survivors must all confirm, and must
-keep hearing each other for silence to count (`connectivity.py`). They also exchange their accusations
-directly, because gossip is mostly spent on the dead. Heavy loss looks similar, and sweeps would add to it,
-but it differs in that suspects refute.
+Once most peers are suspects, mass probes repeat until none is left. The few survivors must all confirm, and
+must keep hearing each other for silence to count (`connectivity.py`). They also exchange their accusations
+directly, because gossip is mostly spent on the dead. Heavy loss looks similar, and mass probes would add to
+it, but it differs in that suspects refute.
 """
 
 from __future__ import annotations
@@ -29,20 +29,20 @@ from gossipgroups.protocol.wire.codec import pack_section
 from gossipgroups.protocol.wire.messages import Accusation, Accusations
 from gossipgroups.protocol.wire.outbox import Outbox
 
-SWEEP_SIZE = 32
-"""Maximum number of peers in a sweep, and of accusations that it sends to a responder."""
-FAILURES_BEFORE_SWEEP = 2
-"""Consecutive failed periodic probes that start a sweep even while suspects refute."""
-SUSPECTS_BEFORE_SWEEP = 2
+MASS_PROBE_SIZE = 32
+"""Maximum number of peers in a mass probe, and of accusations that it sends to a responder."""
+FAILURES_BEFORE_MASS_PROBE = 2
+"""Consecutive failed periodic probes that start a mass probe even while suspects refute."""
+SUSPECTS_BEFORE_MASS_PROBE = 2
 """Concurrent suspects from which one failed probe is enough."""
 QUIET_PERIODS = 2
-"""Probe periods without a refutation that early and repeated sweeps require."""
+"""Probe periods without a refutation that early and repeated mass probes require."""
 KEPT_RESPONDERS = 3
-"""Responders that the next sweep includes, because a random batch may contain no survivor."""
+"""Responders that the next mass probe includes, because a random batch may contain no survivor."""
 
 
-class Sweep:
-    """Decides when one node sweeps, and holds the responders of its latest sweep."""
+class MassProbe:
+    """Decides when one node starts a mass probe, and holds the responders of its latest mass probe."""
 
     def __init__(
         self,
@@ -66,21 +66,21 @@ class Sweep:
         self._random = random
         self._responders: list[NodeId] = []
         self._size = 0
-        """The latest sweep's targets, plus the peers that it skipped because they were already accused."""
+        """The latest mass probe's targets, plus the peers that it skipped as already accused."""
         self._is_wanted = False
-        """Whether a probe since the last sweep has suggested that more peers are gone."""
+        """Whether a probe since the last mass probe has suggested that more peers are gone."""
         self._is_urgent = False
-        """Whether periodic probes keep failing, which starts a sweep without delay."""
+        """Whether periodic probes keep failing, which starts a mass probe without delay."""
         self._is_repeating = False
         self._repeat_at = self._quiet_at = -inf
 
     def failed(self, probe: Probe) -> None:
         """Record a probe that timed out."""
-        if probe.purpose is Purpose.SWEEP:
+        if probe.purpose is Purpose.MASS_PROBE:
             self._is_wanted |= bool(probe.nacked)  # the next batch may find more
         else:
             self._is_wanted |= 2 * len(probe.nacked) < len(probe.asked)
-        if probe.purpose is Purpose.ROUND and self.failures >= FAILURES_BEFORE_SWEEP:
+        if probe.purpose is Purpose.ROUND and self.failures >= FAILURES_BEFORE_MASS_PROBE:
             self._is_urgent |= bool(probe.asked and not probe.nacked) or self._are_most_silent()
 
     def suspicion_began(self, now: float) -> None:
@@ -101,10 +101,10 @@ class Sweep:
 
     @property
     def deadline(self) -> float:
-        """When the next sweep is due, or infinity."""
+        """When the next mass probe is due, or infinity."""
         if not (self.is_enabled and self._live.silent):
             return inf
-        is_widespread = self._is_wanted and self._live.silent >= SUSPECTS_BEFORE_SWEEP
+        is_widespread = self._is_wanted and self._live.silent >= SUSPECTS_BEFORE_MASS_PROBE
         is_needed = is_widespread or self._is_repeating or self._are_most_silent()
         return max(self._repeat_at, self._quiet_at) if is_needed else inf
 
@@ -113,7 +113,7 @@ class Sweep:
         return now >= self._quiet_at
 
     def take_due_targets(self, probe_time: float, now: float) -> list[NodeId]:
-        """Start a sweep if one is due, and return its targets. A probe lasts up to `probe_time` seconds."""
+        """Start a mass probe if due, and return its targets. One probe lasts up to `probe_time` seconds."""
         if now < self.deadline and not (self._is_urgent and self.is_enabled):
             return []
         self._is_wanted = self._is_urgent = False
@@ -125,7 +125,7 @@ class Sweep:
         if self._is_repeating:
             self._share_accusations(accused, targets)
         others = [peer for peer in peers if peer not in targets]
-        while others and len(targets) < SWEEP_SIZE:
+        while others and len(targets) < MASS_PROBE_SIZE:
             targets.append(others.pop(self._random.randrange(len(others))))
         self._responders, self._size = [], len(targets) + len(accused)
         return targets
@@ -151,7 +151,7 @@ class Sweep:
         ]
         for peer in peers if accusations else ():
             self._outbox.add(
-                self._replica.nodes[peer].peer, pack_section(Accusations(accusations[:SWEEP_SIZE]))
+                self._replica.nodes[peer].peer, pack_section(Accusations(accusations[:MASS_PROBE_SIZE]))
             )
 
     def _are_most_silent(self) -> bool:

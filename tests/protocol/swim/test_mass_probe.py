@@ -4,7 +4,7 @@ import pytest
 
 from gossipgroups.config import Config
 from gossipgroups.protocol.keys import Key, KeyRing
-from gossipgroups.protocol.swim.sweep import SWEEP_SIZE, Sweep
+from gossipgroups.protocol.swim.mass_probe import MASS_PROBE_SIZE, MassProbe
 from gossipgroups.testing.medium import CLEAR
 from sims.engine import Simulation
 from sims.measures.cluster import make_whole, start_nodes
@@ -28,12 +28,12 @@ def test_three_survivors_drop_29_lost_machines_within_20_seconds(seed):
 
 @pytest.mark.long
 @pytest.mark.parametrize("loss", [0.8, 1.0])
-def test_sweep_by_node_with_bad_link_accuses_no_peer(loss):
+def test_mass_probe_by_node_with_bad_link_accuses_no_peer(loss):
     simulation, _, (*_, victim) = cluster(16)
     simulation.medium.egress[victim.host] = CLEAR.but(loss=loss)
     simulation.medium.ingress[victim.host] = CLEAR.but(loss=loss)
     simulation.advance(20)
-    assert 8 < victim.node._prober.sweep._size <= SWEEP_SIZE
+    assert 8 < victim.node._prober.mass_probe._size <= MASS_PROBE_SIZE
     assert victim.node.stats.suspicions <= 6, "only its few periodic probes may accuse"
 
 
@@ -51,17 +51,17 @@ def have_size(processes, size):
 
 
 @pytest.fixture
-def sweeps(monkeypatch):
-    """The sizes of the early and repeated sweeps, without those after two failed periodic probes."""
-    sizes, take = [], Sweep.take_due_targets
+def mass_probes(monkeypatch):
+    """The sizes of the early and repeated mass probes, without those after two failed periodic probes."""
+    sizes, take = [], MassProbe.take_due_targets
 
-    def record(sweep, *times):
-        is_urgent = sweep._is_urgent
-        if (targets := take(sweep, *times)) and not is_urgent:
+    def record(mass_probe, *times):
+        is_urgent = mass_probe._is_urgent
+        if (targets := take(mass_probe, *times)) and not is_urgent:
             sizes.append(len(targets))
         return targets
 
-    monkeypatch.setattr(Sweep, "take_due_targets", record)
+    monkeypatch.setattr(MassProbe, "take_due_targets", record)
     return sizes
 
 
@@ -85,32 +85,32 @@ def test_small_side_drops_the_others_promptly_in_successive_partitions(config, s
         simulation.advance(config.probe_period)
 
 
-def test_sweeps_end_with_the_last_suspicion(sweeps):
+def test_mass_probes_end_with_the_last_suspicion(mass_probes):
     simulation, processes = started(Config.lan(), 8, seed=0)
     for process in processes[3:]:
         simulation.crash(process, silent=True)
     assert simulation.advance_until(have_size(processes[:3], 3), within=7, every=0.1)
-    assert sweeps
-    sweeps.clear()
+    assert mass_probes
+    mass_probes.clear()
     simulation.crash(processes[2], silent=True)
     simulation.advance(10)
-    assert len(sweeps) <= 1, "a single failure must not revive the repeats"
+    assert len(mass_probes) <= 1, "a single failure must not revive the repeats"
 
 
-def test_single_failure_starts_no_sweep(sweeps):
+def test_single_failure_starts_no_mass_probe(mass_probes):
     simulation, (victim, *others) = started(Config.lan(), 8, seed=0)
     simulation.crash(victim, silent=True)
     assert simulation.advance_until(have_size(others, 7), within=7, every=0.1)
-    assert not sweeps
+    assert not mass_probes
 
 
 @pytest.mark.long
 @pytest.mark.parametrize("seed", range(3))
-def test_onset_of_heavy_loss_starts_no_early_sweep(seed, sweeps):
+def test_onset_of_heavy_loss_starts_no_early_mass_probe(seed, mass_probes):
     simulation = Simulation(seed, Config.lan())
     processes = start_nodes(simulation, 16)
     make_whole(simulation)
     simulation.medium.line = CLEAR.but(loss=0.4)
     simulation.advance(2)
     assert sum(process.node.stats.suspicions for process in processes) > 16
-    assert not sweeps
+    assert not mass_probes

@@ -14,7 +14,7 @@ from math import inf
 
 from gossipgroups.protocol.backoff import backoff
 from gossipgroups.protocol.ids import Address, Peer
-from gossipgroups.protocol.phases import Input, Start
+from gossipgroups.protocol.phases import Input, StartPhase
 
 MAX_HOPS = 4
 """The hop count that means that no node has any state to wait for."""
@@ -26,10 +26,10 @@ FIRST_POLL = 0.02
 """The first interval between polls of joining seeds, as a fraction of `join_retry`."""
 
 
-class Startup:
+class SeedWait:
     """Tracks the joining seeds of a starting node, and schedules polls of them."""
 
-    def __init__(self, start: Start, join_retry: float) -> None:
+    def __init__(self, start: StartPhase, join_retry: float) -> None:
         self._start = start
         self._join_retry = join_retry
         self._joining: dict[Address, tuple[Peer, int]] = {}
