@@ -1,4 +1,4 @@
-"""The systemd unit in the deployment guide, and the Kubernetes manifests that the manual links to."""
+"""The deployment guide's checklist and systemd unit, and the manual's Kubernetes manifests."""
 
 import re
 import shutil
@@ -7,8 +7,9 @@ from pathlib import Path
 
 import pytest
 
-from gossipgroups import Config
+from gossipgroups import Config, get_coordinator
 from gossipgroups.discovery.url import parse_url
+from gossipgroups.testing import Heal, Partition, Schedule, Wait
 
 ROOT = Path(__file__).parents[2]
 EXAMPLES = ROOT / "examples/kubernetes"
@@ -18,6 +19,31 @@ SYSTEMD = (ROOT / "docs/deployment.md").read_text("utf-8").split("\n## systemd\n
 
 def client_url(text):
     return parse_url(re.search(r"gossip://[^`\s]+", text)[0])
+
+
+@pytest.mark.parametrize(
+    ("without", "outage", "evicts"),
+    [
+        (("silent_timeout", "suspicion_multiplier"), 2.5, True),
+        (("suspicion_multiplier",), 10, True),
+        ((), 10, False),
+    ],
+)
+def test_checklist_url_survives_an_outage_that_evicts_by_default(without, outage, evicts):
+    url = re.search(r"gossip://\S+", (ROOT / "docs/deployment.md").read_text("utf-8"))[0]
+    url = re.sub(r"keys=[^&]+", "bind=0.0.0.0:7946", url)
+    for option in without:
+        url = re.sub(rf"&{option}=\w+", "", url)
+    hosts, reasons = ("seed-1", "seed-2", "a", "b", "c"), set()
+
+    async def program(host):
+        async with get_coordinator(url, host) as coordinator:
+            coordinator.watch_leave_group("workers", lambda event: reasons.add(event.reason))
+            await coordinator.join_group("workers", create=True)
+            await coordinator.wait_stopped()
+
+    Schedule(hosts, (Partition({"a"}), Wait(outage), Heal())).play(program, backend="asyncio", within=5)
+    assert ("failed" in reasons) == evicts
 
 
 @pytest.mark.parametrize("text", [SYSTEMD, MANIFESTS["dedicated-seeds.yaml"]], ids=["systemd", "Kubernetes"])
