@@ -5,9 +5,9 @@ import shutil
 from sphinx.application import Sphinx
 
 SECTIONS = {
-    "Start": "docs/install docs/groups docs/tutorial docs/concepts docs/comparison",
-    "Build": "docs/jobs docs/messages docs/servers docs/tooz",
-    "Test": "docs/testing docs/testing-threads docs/simulation",
+    "Start": "docs/install docs/groups docs/concepts docs/examples docs/comparison",
+    "Build": "docs/jobs docs/messages docs/servers docs/tooz docs/tutorial",
+    "Test": "docs/testing-pytest docs/testing docs/testing-threads docs/simulation",
     "Operate": "docs/deployment docs/kubernetes docs/configuration docs/security docs/troubleshooting",
     "Reference": "docs/api docs/cli docs/performance docs/results docs/compatibility CHANGELOG",
     "Internals": "docs/internals/design docs/internals/protocol docs/internals/jobs docs/internals/attacks "

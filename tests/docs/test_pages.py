@@ -20,9 +20,6 @@ from tests.support.waiting import LIMIT
 
 ROOT = Path(__file__).parents[2]
 DOCUMENTS = sorted([ROOT / "README.md", ROOT / "CONTRIBUTING.md", *(ROOT / "docs").rglob("*.md")])
-MANUAL = set(DOCUMENTS) - {ROOT / "CONTRIBUTING.md", ROOT / "docs" / "results.md"}
-"""The README and docs/, without the generated appendix."""
-USER_PAGES = {page for page in MANUAL if page.parent.name != "internals"}
 WALKTHROUGHS = {ROOT / "README.md", ROOT / "docs" / "groups.md", ROOT / "docs" / "tutorial.md"}
 """Pages whose listings and console sessions depend on each other. Each has a test file that runs them."""
 
@@ -232,12 +229,11 @@ def test_relative_links_resolve() -> None:
     assert missing == []
 
 
-def test_every_example_is_linked_from_a_user_page() -> None:
+def test_every_example_is_in_the_index() -> None:
     """A link to any file of a directory counts for the directory."""
+    index = ROOT / "docs" / "examples.md"
     linked = {
-        (page.parent / match["target"].partition("#")[0]).resolve()
-        for page in USER_PAGES
-        for match in _LINK.finditer(page.read_text("utf-8"))
+        (index.parent / match["target"]).resolve() for match in _LINK.finditer(index.read_text("utf-8"))
     }
     linked |= {path.parent for path in linked}
     examples = (ROOT / "examples").resolve().glob("[a-z]*")
