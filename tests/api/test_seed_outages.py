@@ -234,6 +234,31 @@ async def test_start_outlasts_an_outage_of_its_own_name(autojump_clock, monkeypa
     assert ["cannot resolve 'a'" in message for message in caplog.messages] == [True, True]
 
 
+@pytest.mark.parametrize("is_stale", [False, True], ids=["unpublished", "stale"])
+async def test_own_name_is_resolved_again_after_the_wait_for_a_seed(autojump_clock, monkeypatch, is_stale):
+    look_up, addresses = SimulatedNetwork.look_up, []
+
+    async def published_late(network, name):
+        if trio.current_time() >= 20:
+            return await look_up(network, name)
+        if is_stale and name == "a":
+            return await look_up(network, "b")
+        raise socket.gaierror(socket.EAI_NONAME, "unknown")
+
+    async def work(coordinator):
+        addresses.append(coordinator.node.address.host)
+
+    async def main():
+        async with gg.get_coordinator("gossip://seed?advertise=a", on_ready=work):
+            await asyncio.sleep(40)
+
+    monkeypatch.setattr(SimulatedNetwork, "look_up", published_late)
+    async with open_site() as site:
+        site.start_seed()
+        await site.network.run_asyncio("a", main)
+        assert addresses == [site.network.address("a")]
+
+
 async def test_stop_ends_the_wait_for_its_own_name(autojump_clock, monkeypatch):
     break_lookups(monkeypatch, 100)
     async with open_site() as site:
