@@ -24,6 +24,8 @@ _BEFORE_SECRET = re.compile(
     """,
     re.IGNORECASE | re.VERBOSE,
 )
+_KEY_FILE = re.compile(r"[?&]keys=/[^&:]*")
+"""An absolute path, in which an at sign marks no login. systemd's template units have one."""
 
 
 class _BoundedRepr(Repr):
@@ -65,7 +67,8 @@ def without_password(text: str, *, is_address: bool = False) -> str:
     That is a login, an option such as `password=`, or a nested URL. The password's end cannot be found,
     because it may contain any delimiter. In an address, a login is recognised even without a scheme.
     """
-    login = re.search(":/*" if is_address else ":/+", text.rpartition("@")[0])
+    masked = _KEY_FILE.sub(lambda path: path[0].replace("@", "_"), text)
+    login = re.search(":/*" if is_address else ":/+", masked.rpartition("@")[0])
     starts = [match.end() for match in (login, _BEFORE_SECRET.search(text)) if match]
     return f"{text[: min(starts)]}<hidden>" if starts else text
 
