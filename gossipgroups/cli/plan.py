@@ -57,7 +57,7 @@ def _times(prediction: Plan) -> list[Row]:
     return [
         row("a process crashes", prediction.process_crash),
         row("a machine crashes (silence)", prediction.machine_crash),
-        row("a process hangs (busy)", prediction.process_hang),
+        row("a process freezes (busy)", prediction.process_hang),
         row("a member joins or leaves", prediction.change),
     ]
 

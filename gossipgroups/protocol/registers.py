@@ -51,6 +51,7 @@ REGISTER_CACHE = 16_384
 
 _MARK_INDEX = GRACE_INDEX - 1
 """Position in a node id of the byte whose lowest bit is `NodeRegister.is_listener_marked`."""
+_SIZE_ADVICE = "store the data elsewhere, and pass its key or URL"
 _MAX_MEASURED_BYTES = 16_384
 """Capabilities up to this size are encoded before they are refused, so that the error has the exact size."""
 _KEY_IDS_SIZES = range(KEY_ID_BYTES, KEY_ID_BYTES * MAX_KEYS + 1, KEY_ID_BYTES)
@@ -257,7 +258,7 @@ def encode_value(value: object, what: str, limit: int) -> bytes:
             'pydantic model with model_dump(mode="json")'
         ) from None
     if len(packed) > limit:
-        raise LimitExceeded(what, len(packed), limit)
+        raise LimitExceeded(what, len(packed), limit, advice=_SIZE_ADVICE)
     return packed
 
 
@@ -277,7 +278,7 @@ def _check_expansion(root: object, what: str, limit: int) -> None:
             continue
         size += _minimum_content_size(value)
         if size > _MAX_MEASURED_BYTES:
-            raise LimitExceeded(what, size, limit, "bytes or more")
+            raise LimitExceeded(what, size, limit, "bytes or more", _SIZE_ADVICE)
         if isinstance(value, list | tuple | dict):
             if id(value) in ancestors:
                 raise ValueError(f"a {type(value).__name__} contains itself")

@@ -8,6 +8,18 @@ from functools import partial
 from typing import Literal
 
 _TRIO_NAMES = {"trio", "open_coordinator", "run_asyncio", "run_threads"}
+_LOOP_NAMES = {
+    "sleep",
+    "Event",
+    "Future",
+    "Queue",
+    "TaskGroup",
+    "create_task",
+    "gather",
+    "timeout",
+    "wait_for",
+}
+"""Uses of asyncio that need its event loop. A trio program may use others, such as `iscoroutine`."""
 
 
 def infer_backend(program: object) -> Literal["trio", "asyncio", "threads"]:
@@ -17,17 +29,25 @@ def infer_backend(program: object) -> Literal["trio", "asyncio", "threads"]:
     because one test module may have programs of each kind.
     """
     names: set[str] = set()
-    pending, seen = [program], set()
+    pending, seen, uses_loop = [program], set(), False
     while pending:
         function = pending.pop()
         if isinstance(function, partial):
             pending.append(function.func)
-        elif inspect.isfunction(function) and function not in seen:
+        elif inspect.ismethod(function):
+            pending.append(function.__func__)
+        elif inspect.isfunction(function) and function not in seen and not _is_ours(function):
             seen.add(function)
             names.update(used := function.__code__.co_names)
-            pending += [function.__globals__.get(name) for name in used if name != "get_coordinator"]
+            uses_loop |= "asyncio" in used and not _LOOP_NAMES.isdisjoint(used)
+            pending += map(function.__globals__.get, used)
             with suppress(ValueError):  # a variable has no value yet
                 pending += [cell.cell_contents for cell in function.__closure__ or ()]
-    if not names & {"get_coordinator", "asyncio"} or names & _TRIO_NAMES:
+    if not ("get_coordinator" in names or uses_loop) or names & _TRIO_NAMES:
         return "trio"
     return "asyncio" if any(map(inspect.iscoroutinefunction, seen)) else "threads"
+
+
+def _is_ours(function: object) -> bool:
+    """Return whether a function is the library's, which mention every backend."""
+    return str(function.__module__).partition(".")[0] == "gossipgroups"

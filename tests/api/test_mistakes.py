@@ -31,6 +31,7 @@ def test_request_that_is_used_as_its_result_names_await(coordinator):
         lambda r: r["load"],
         lambda r: r.items,
         lambda r: r.get("load"),
+        lambda r: r.get("load", 0),
     ):
         with pytest.raises((TypeError, AttributeError, gg.InvalidValue), match="await the request"):
             use(request)
@@ -90,6 +91,20 @@ def test_play_infers_the_backend(program):
     Schedule(("a",)).play(program, after_calm=lambda running: running == {"a"}, within=1)
 
 
+def test_inference_sees_through_methods_decorators_and_imported_functions():
+    class Service:
+        async def serve(self, host):
+            async with gg.get_coordinator("gossip://", host) as coordinator:
+                await run_in_one(coordinator, "g", in_asyncio)
+
+    async def decorated(host):
+        result = services[host](host)
+        return await result if asyncio.iscoroutine(result) else result
+
+    services, run_in_one = {"a": in_trio}, gg.run_in_one
+    assert (infer_backend(Service().serve), infer_backend(decorated)) == ("asyncio", "trio")
+
+
 def test_play_names_the_backend_that_it_cannot_infer():
     assert infer_backend(lambda host: in_asyncio(host.upper())) == "asyncio"
     program = in_asyncio
@@ -120,6 +135,8 @@ def test_objects_show_their_state(coordinator):
 def test_errors_give_advice_that_fits(coordinator):
     with pytest.raises(gg.InvalidValue, match="asdict"):
         coordinator.update_capabilities("g", make_dataclass("Load", [])())
+    with pytest.raises(gg.LimitExceeded, match="key or URL"):
+        coordinator.update_capabilities("g", bytes(600))
     with pytest.raises(gg.InvalidValue, match="did you mean 'probe_period'"):
         gg.Config().but(probe_perod=2)
     with pytest.raises(gg.InvalidValue, match=r"'count' must be [^;]*$"):

@@ -110,7 +110,7 @@ def signature_of(function: Callable[..., Any]) -> inspect.Signature:
             default = Default(json.dumps(argument.default))
         if repr(argument.default) == "<factory>":  # of a dataclass
             default = Default("{}")
-        if argument.name != "self":
+        if argument.name != "self" and not argument.name.startswith("_"):
             arguments.append(argument.replace(annotation=argument.empty, default=default))
     return found.replace(parameters=arguments)
 
