@@ -1,6 +1,7 @@
 """Joining a cluster whose records far outnumber its nodes, as with many jobs."""
 
 from contextlib import AsyncExitStack, asynccontextmanager
+from functools import partial
 
 import pytest
 import trio
@@ -69,6 +70,29 @@ async def test_start_survives_the_loss_of_an_optional_source(options, autojump_c
         async with open_coordinator("new", config=SLOW, **options):
             pass
     assert "incomplete membership" in caplog.text
+
+
+async def test_node_that_runs_with_part_of_the_state_completes_no_join(autojump_clock):
+    async def serve(name, records=0, **options):
+        async with open_coordinator(name, bind="0.0.0.0:7946", config=SLOW, **options) as coordinator:
+            for number in range(records):
+                await coordinator.join_group("g", create=True, member_id=f"{number:0200}", wait=False)
+            sizes[name] = len(coordinator.get_members("g"))
+            await trio.sleep_forever()
+
+    sizes = {}
+    with SimulatedNetwork(hosts=("seed", "early", "new")) as network:
+        network.egress["seed"] = Line(latency=Constant(0.15))
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(network.run, "seed", partial(serve, "seed", 120, seeds=()))
+            await trio.sleep(1)
+            early = partial(serve, "early", seeds=["seed"], start_alone=True, join_timeout=1)
+            nursery.start_soon(network.run, "early", early)
+            await trio.sleep(1.1)
+            nursery.start_soon(network.run, "new", partial(serve, "new", seeds=["seed", "early"]))
+            await trio.sleep(15)
+            nursery.cancel_scope.cancel()
+    assert sizes["early"] < sizes["new"] == 120
 
 
 async def test_peer_completes_the_transfer_of_a_seed_that_has_died(autojump_clock):
