@@ -86,7 +86,8 @@ class Publisher:
             log_events(events, handle.settings.name)
             self._record_history(events)
             if self.tracer is not None:
-                self.tracer.published(handle.settings.name, events)
+                owners = {change.member: change.node.name for change in self.changes if change.node}
+                self.tracer.published(handle.settings.name, events, owners)
             handle.on_events(events, handle.snapshot.sequence - len(events))
         if self.changes:
             changes, first = self.changes.copy(), self._delivered_changes

@@ -54,6 +54,13 @@ async def in_two_groups(host):
         await trio.sleep_forever()
 
 
+async def with_hosted_members(host):
+    async with gossipgroups.open_coordinator(host) as coordinator:
+        for number in range(2):
+            await coordinator.join_group("agents", create=True, member_id=f"{host}-agent{number}")
+        await trio.sleep_forever()
+
+
 async def failing(host):
     """The program raises on node2 at time 2, and its job raises once, on node1 at time 4."""
 

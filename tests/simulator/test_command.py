@@ -206,6 +206,11 @@ def test_hosts_may_stay_out_of_a_group_or_leave_it() -> None:
     assert not any(side["unrecovered_runs"] for phase in planners for side in phase["sides"].values())
 
 
+def test_hosted_members_count_for_their_host() -> None:
+    found = report(f"--nodes 3 --kill node1@2s --duration 4s --program {AGENTS}:with_hosted_members")
+    assert [phase["leave_callbacks"] for phase in found["phases"]] == [0, 0, 2]
+
+
 def test_job_that_never_starts_is_idle_from_its_call() -> None:
     _, steady = job_phases(f"--nodes 2 --duration 4s --program {AGENTS}:waiting_for_more")
     assert steady["idle"] == {"shards": 1, "max_seconds": 3, "shard_seconds": 3, "unfinished": 1}
