@@ -131,6 +131,20 @@ def test_coordinator_without_jobs_leaves(peer):
     assert peer.reason() == "left"
 
 
+def test_hung_callback_does_not_hang_the_exit(peer):
+    program = """
+        def hang(event):
+            running.release()
+            threading.Event().wait()
+
+        member(options="&leave_timeout=1").watch_group("g", hang)
+        running.acquire()
+    """
+    process = peer.start(program)
+    process.communicate(timeout=LIMIT)
+    assert (process.returncode, peer.reason()) == (0, "left")
+
+
 def test_exit_code_and_traceback_are_kept(peer):
     process = peer.start("start(plain_job); 1 / 0")
     output, errors = process.communicate(timeout=LIMIT)

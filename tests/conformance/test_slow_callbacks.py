@@ -43,6 +43,36 @@ async def test_long_queue_that_makes_progress_keeps_its_order(host, caplog):
     assert [record.why for record in caplog.records] == ["is still held back"]
 
 
+@simulated(*LOOPS)
+async def test_call_that_many_leaves_overtake_is_reported_once(host, caplog):
+    async with host.open("a") as a:
+        a.watch_join_group("g", slowly(host, 1000, []))
+        a.watch_leave_group("g", (log := []).append)
+        for member in "wxyz":
+            await a.join_group("g", create=True, member_id=member)
+            await a.leave_group("g", member)
+        await host.sleep(70)
+        assert len(log) == 4
+    assert caplog.text.count("out of order") == 1
+
+
+@simulated("asyncio")
+async def test_cancelled_callback_that_drops_queued_events_is_reported(host, caplog):
+    async def hang(event):
+        tasks.append(asyncio.current_task())
+        await asyncio.Event().wait()
+
+    tasks = []
+    async with host.open("a") as a:
+        a.watch_join_group("g", hang)
+        for member in "xyz":
+            await a.join_group("g", create=True, member_id=member)
+        await host.sleep(1)
+        tasks[0].cancel()
+        await host.sleep(1)
+    assert ["dropped its 2 queued" in message for message in caplog.messages] == [True]
+
+
 @pytest.mark.parametrize(("seconds", "order"), [(30, [JOIN, LEAVE]), (70, [LEAVE, JOIN])])
 @simulated(*LOOPS)
 async def test_slow_call_keeps_the_order_of_other_members_for_a_minute(host, seconds, order):
