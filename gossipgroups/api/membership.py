@@ -8,7 +8,7 @@ from dataclasses import replace
 from functools import partial
 from typing import Any, Self
 
-from gossipgroups.errors import CoordinatorClosed, InvalidValue
+from gossipgroups.errors import CoordinatorClosed, GossipError, InvalidValue
 from gossipgroups.protocol.groups.memberships import EndReason
 from gossipgroups.protocol.groups.rules import Join, Leave
 from gossipgroups.reactor.futures import Future
@@ -21,6 +21,7 @@ class Membership:
     """One join of a member, which lasts until the end of its block. Create it with `membership`.
 
     `converged` is the result of the join. The block keeps running if the member is lost; see `reason`.
+    Entering waits for the leave of the id's previous block, or peers would see a restart only as an update.
     """
 
     def __init__(
@@ -35,7 +36,10 @@ class Membership:
         self._handle = handle
         self._ended: Future[EndReason] = Future()
         self._join = replace(join, token=self._ended)
-        self._handlers = handlers
+        self._key = join.group, join.member
+        self._handlers = {
+            topic: handler._replace(has_ended=self._ended.done) for topic, handler in handlers.items()
+        }
         self._wait = wait
         self._block = block
         self._was_entered = False
@@ -64,27 +68,40 @@ class Membership:
         return f"<Membership of {self._join.member!r} in {self._join.group!r}, {state}>"
 
     def __enter__(self) -> Self:
+        if (leave := self._previous_leave()) is not None:
+            with suppress(GossipError):
+                self._block(leave, None)
         with ExitStack() as undo:
             self.converged = self._block(self._begin(undo), None)
             undo.pop_all()
         return self
 
     async def __aenter__(self) -> Self:
+        if (leave := self._previous_leave()) is not None:
+            with suppress(GossipError):
+                await self._wait(leave)
         with ExitStack() as undo:
             self.converged = await self._wait(self._begin(undo))
             undo.pop_all()
         return self
 
     def __exit__(self, *exc_info: object) -> None:
-        self._handle.stopped.remove_callback(self._on_stop)
-        leave = Operation(Leave(self._join.group, self._join.member, own=True, token=self._ended))
-        leave.applied.call_when_done(self._remove_handlers)
+        handle = self._handle
+        handle.stopped.remove_callback(self._on_stop)
+        leave = Operation(Leave(*self._key, own=True, token=self._ended))
+        if handle.leaving.setdefault(self._key, leave.converged) is leave.converged:
+            leave.converged.call_when_done(partial(handle.leaving.pop, self._key))
+        leave.converged.call_when_done(self._remove_handlers)
         with suppress(CoordinatorClosed):  # in a forked child, whose parent keeps the member
-            self._handle.send(leave)
+            handle.send(leave)
         self._ended.set_result("left")
 
     async def __aexit__(self, *exc_info: object) -> None:
         self.__exit__()
+
+    def _previous_leave(self) -> Future[bool] | None:
+        self._handle.check_process()
+        return self._handle.leaving.get(self._key)
 
     def _begin(self, undo: ExitStack) -> Future[bool]:
         if self._was_entered:
@@ -92,6 +109,7 @@ class Membership:
         self._was_entered = True
         undo.callback(self.__exit__)
         self._handle.stopped.call_when_done(self._on_stop)
+        self._ended.call_when_done(self._on_end)
         join = Operation(self._join)
         join.applied.call_when_done(partial(self._add_handlers, join))
         return self._handle.send(join).converged
@@ -99,12 +117,16 @@ class Membership:
     def _add_handlers(self, join: Operation) -> None:
         """Called in the gossip loop, before any request can arrive."""
         if join.applied.error is None:
-            self._handle.handlers.update(self._handlers)
+            self._handle.block_handlers.update(self._handlers)
+
+    def _on_end(self) -> None:
+        if self._ended.result() != "left":  # otherwise they reply "gone" until the peers have the leave
+            self._remove_handlers()
 
     def _remove_handlers(self) -> None:
         for topic, registration in self._handlers.items():
-            if self._handle.handlers.get(topic) is registration:
-                self._handle.handlers.pop(topic, None)
+            if self._handle.block_handlers.get(topic) is registration:
+                self._handle.block_handlers.pop(topic, None)
 
     def _check_entered(self) -> None:
         self._handle.check_process()

@@ -30,10 +30,12 @@ async def cluster(names, **options):
             nursery.cancel_scope.cancel()
 
 
-async def host_many(coordinator, count):
+async def host_many(coordinator, count, prefix="m"):
     async with trio.open_nursery() as nursery:
         for number in range(count):
-            nursery.start_soon(partial(coordinator.join_group, "g", create=True, member_id=f"m{number}"))
+            nursery.start_soon(
+                partial(coordinator.join_group, "g", create=True, member_id=f"{prefix}{number}")
+            )
 
 
 async def test_block_that_is_cancelled_during_its_join_leaves_no_member(autojump_clock):
@@ -44,6 +46,45 @@ async def test_block_that_is_cancelled_during_its_join_leaves_no_member(autojump
                     await trio.sleep_forever()
         await a.settle()
         assert b.get_members("g") == set()
+
+
+async def test_restarted_block_is_a_leave_and_a_join(autojump_clock):
+    async with cluster("abc") as (_, _, a, *peers):
+        logs = {coordinator: [] for coordinator in (a, *peers)}
+        for coordinator, log in logs.items():
+            coordinator.watch_join_group("g", lambda event, log=log: log.append(event.capabilities))
+            coordinator.watch_leave_group("g", lambda event, log=log: log.append(event.reason))
+        for url in ("old", "new", "new"):
+            async with a.membership("g", url, member_id="x"):
+                await trio.sleep(1)
+        await trio.sleep(1)
+        assert list(logs.values()) == [["old", "left", "new", "left", "new", "left"]] * 3
+
+
+async def test_request_that_crosses_the_exit_of_a_block_is_gone(autojump_clock):
+    async with cluster("abc") as (network, nursery, a, b, c):
+        await c.join_group("other", create=True, member_id="contested")
+        async with a.membership("g", member_id="x", handlers={"t": lambda sender, value: 1}):
+            await b.settle()
+            network.crash("c", silent=True)
+            nursery.start_soon(partial(a.join_group, "other", member_id="contested"))  # delays the leave
+            await trio.sleep(0.01)
+        assert (await b.ask("g", "t", to="x")).failed == {"x": "gone"}
+        nursery.cancel_scope.cancel()
+
+
+async def test_handlers_of_a_block_end_with_its_member_and_replace_no_other(autojump_clock):
+    async with cluster("ab") as (_, _, a, b):
+        a.answer("g", "t", lambda sender, value: "permanent", member_id="x")
+        async with a.membership("g", member_id="x", handlers={"t": lambda sender, value: "block"}) as block:
+            await b.settle()
+            assert (await b.ask("g", "t")).values == {"x": "block"}
+            await b.leave_group("g", "x")
+            await block.wait_gone()
+            await a.join_group("g", member_id="x")
+            await b.settle()
+            assert (await b.ask("g", "t")).values == {"x": "permanent"}
+        assert (await b.ask("g", "t")).values == {"x": "permanent"}
 
 
 async def test_loser_of_an_id_learns_that_it_was_replaced(autojump_clock, caplog):
@@ -138,6 +179,36 @@ async def test_hosted_members_neither_own_jobs_nor_delay_a_takeover(autojump_clo
         network.crash("c", silent=True)
         await trio.sleep(6)
         assert sorted(owners.values()) == list("aaabbb")
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("delay", [0.0, 0.1])
+async def test_thousands_of_joins_hardly_delay_a_takeover(autojump_clock, delay):
+    async def takeover(joins):
+        async def job(name):
+            owners.append((name, trio.current_time()))
+            await trio.sleep_forever()
+
+        async def call(coordinator):
+            with suppress(gg.CoordinatorClosed):
+                await coordinator.join_group("jobs", create=True)
+                await gg.run_in_one(coordinator, "jobs", partial(job, coordinator.member_id))
+
+        owners = []
+        async with cluster("abc") as (network, nursery, *coordinators):
+            for coordinator in coordinators:
+                nursery.start_soon(call, coordinator)
+            await trio.sleep(10)
+            for coordinator in coordinators:
+                if coordinator.member_id != owners[0][0]:
+                    nursery.start_soon(host_many, coordinator, joins, coordinator.member_id)
+            await trio.sleep(delay)
+            network.crash(owners[0][0])
+            crashed_at = trio.current_time()
+            await trio.sleep(5)
+        return owners[1][1] - crashed_at
+
+    assert await takeover(2500) <= await takeover(0) + 0.2
 
 
 @pytest.mark.long

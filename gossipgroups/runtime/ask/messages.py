@@ -180,7 +180,7 @@ class MessageTable:
         refuse_at = (now + request.expires_at) / 2
         overdue_at = request.expires_at + self._handle.settings.config.drain_timeout
         accepted = InboundRequest(request, topic, envelope, refuse_at, overdue_at, self._clock)
-        if (handler := self._handle.handlers.get(topic)) is not None:
+        if (handler := self._handle.handler_for(topic)) is not None:
             accepted.hosted = handler.hosted
         backlog = self._backlogs.setdefault(topic, _Backlog())
         is_nested = envelope is not None and envelope.origin > Origin.APPLICATION
@@ -196,19 +196,21 @@ class MessageTable:
 
     def _may_skip_queue(self, backlog: _Backlog, accepted: InboundRequest) -> bool:
         """Return whether `_start_unserved` will take a request, so that a full queue must not refuse it."""
-        handler = self._handle.handlers.get(accepted.topic)
+        handler = self._handle.handler_for(accepted.topic)
         if handler is None or handler.concurrency or handler.waits_for_state(accepted):
             return False
         return len(backlog.queued) < 2 * MAX_QUEUED and backlog.is_unserved(accepted, backlog.served_parts())
 
     def _start_handlers(self, topic: Topic, backlog: _Backlog, now: float) -> None:
-        handler = self._handle.handlers.get(topic)
+        handler = self._handle.handler_for(topic)
         limit = min(MAX_RUNNING + len(self._calls) + len(self._router.calls), MAX_RUNNING_WHILE_ASKING)
         limit = (handler and handler.concurrency) or (MAX_QUEUED if self._handle.is_polled else limit)
         passed: list[InboundRequest] = []
         while backlog.queued and (handler is None or self._free_slot(backlog, limit, now)):
             accepted = backlog.queued.popleft()
-            if handler is None:
+            if handler is None and topic in self._handle.block_handlers:  # the leave is still spreading
+                self._messenger.reply(accepted.request, GONE, b"")
+            elif handler is None:
                 self._messenger.reply(accepted.request, NO_HANDLER, self._explain_no_handler(topic))
             elif handler.waits_for_state(accepted):
                 passed.append(accepted)
@@ -326,7 +328,7 @@ class MessageTable:
         return backlog.due
 
     def _refuse(self, accepted: InboundRequest, now: float, *, is_slow: bool) -> None:
-        topic, handler = accepted.topic, self._handle.handlers.get(accepted.topic)
+        topic, handler = accepted.topic, self._handle.handler_for(accepted.topic)
         is_loading = handler is not None and handler.waits_for_state(accepted)
         self._messenger.reply(accepted.request, BUSY, NO_STATE if is_loading else b"")
         if handler is None or is_loading:  # without a handler, peers could grow the table
