@@ -1,4 +1,4 @@
-"""Follows the guide to groups in a real shell, and compares the output with the page."""
+"""Follows the tutorial on groups in a real shell, and compares the output with the page."""
 
 import re
 

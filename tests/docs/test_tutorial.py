@@ -1,4 +1,4 @@
-"""Follows the tutorial in a real shell, and compares the output with the page."""
+"""Follows the chat service's page in a real shell, and compares the output with the page."""
 
 import re
 import shutil
