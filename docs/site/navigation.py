@@ -9,9 +9,10 @@ SECTIONS = {
     "Build": "docs/jobs docs/messages docs/servers docs/tooz docs/tutorial",
     "Test": "docs/testing-pytest docs/testing docs/testing-threads docs/simulation",
     "Operate": "docs/deployment docs/kubernetes docs/configuration docs/security docs/troubleshooting",
-    "Reference": "docs/api docs/cli docs/performance docs/results docs/compatibility CHANGELOG",
+    "Reference": "docs/api docs/api-testing docs/cli "
+    "docs/performance docs/results docs/compatibility CHANGELOG",
     "Internals": "docs/internals/design docs/internals/protocol docs/internals/jobs docs/internals/attacks "
-    "docs/internals/testing docs/internals/simulation docs/internals/histories CONTRIBUTING SECURITY",
+    "docs/internals/simulation docs/internals/histories CONTRIBUTING SECURITY",
 }
 """The pages under each caption. A page that is missing here fails the build."""
 

@@ -1,4 +1,4 @@
-"""docs/api.md matches the public API: no name, argument, field or default is missing or stale.
+"""The two API pages match the public API: no name, argument, field or default is missing or stale.
 
 `test_pages.py` runs the page's Python examples.
 """
@@ -23,7 +23,11 @@ from gossipgroups.testing import Line, SimulatedNetwork, Step
 from gossipgroups.testing.cluster import Cluster
 from gossipgroups.testing.strategies import schedules
 
-DOCUMENT = (Path(__file__).parents[2] / "docs" / "api.md").read_text("utf-8")
+DOCS = Path(__file__).parents[2] / "docs"
+DOCUMENT = "".join(
+    (DOCS / name).read_text("utf-8").partition("## Hosts and addresses")[0]  # the rest describes no names
+    for name in ("api-testing.md", "api.md")
+)
 
 PUBLIC = {name: getattr(module, name) for module in (gossipgroups, testing, web) for name in module.__all__}
 CLASSES = {name: cls for name, cls in PUBLIC.items() if inspect.isclass(cls)}
@@ -199,7 +203,7 @@ def names_in(code: str) -> set[str]:
 def table_of(heading: str) -> dict[str, str]:
     """Map the names in the first column of a section's tables to the second column."""
     section = re.search(rf"^#+ {re.escape(heading)}\n(.*?)(?=^#|\Z)", DOCUMENT, re.M | re.S)
-    assert section, f"docs/api.md has no heading {heading!r}"
+    assert section, f"the API reference has no heading {heading!r}"
     rows = [re.split(r" *\| *", line)[1:] for line in section[1].splitlines() if line.startswith("| `")]
     return {name.strip('"'): row[1] for row in rows for name in re.findall(r"`([^`(]+)`", row[0])}
 
@@ -216,15 +220,15 @@ def check_none(names: Iterable[str], what: str) -> None:
 
 
 def test_public_names_are_documented() -> None:
-    check_none(PUBLIC.keys() - set().union(*map(names_in, CODE)), "docs/api.md lacks names")
+    check_none(PUBLIC.keys() - set().union(*map(names_in, CODE)), "the API reference lacks names")
 
 
 def test_documented_signatures_match_the_code() -> None:
-    check_none(CALLS.keys() - set(CODE), "docs/api.md has missing or outdated signatures")
+    check_none(CALLS.keys() - set(CODE), "the API reference has missing or outdated signatures")
 
 
 def test_attributes_are_documented() -> None:
-    check_none(set(attributes()) - set(CODE), "docs/api.md lacks attributes")
+    check_none(set(attributes()) - set(CODE), "the API reference lacks attributes")
 
 
 def test_arguments_are_explained_beside_their_signature() -> None:
@@ -234,7 +238,7 @@ def test_arguments_are_explained_beside_their_signature() -> None:
         explained = set().union(*map(names_in, code - CALLS.keys()))
         for shown in code & CALLS.keys():
             missing |= {f"{argument} of {shown}" for argument in CALLS[shown].arguments - explained}
-    check_none(missing, "docs/api.md does not explain")
+    check_none(missing, "the API reference does not explain")
 
 
 def test_line_fields_and_defaults_are_documented() -> None:
@@ -302,7 +306,7 @@ def test_page_has_no_stale_names() -> None:
         for owner, member in re.findall(r"(\w+)\.(\w+)", code):
             if owner in CLASSES and member not in members_of(owner):
                 stale.add(code)
-    check_none(stale, "docs/api.md mentions unknown names")
+    check_none(stale, "the API reference mentions unknown names")
 
 
 def test_schedules_arguments_are_documented() -> None:
