@@ -10,7 +10,7 @@ SECTIONS = {
     "Test": "docs/testing-pytest docs/testing docs/testing-threads docs/simulation",
     "Operate": "docs/deployment docs/kubernetes docs/configuration docs/security docs/troubleshooting",
     "Reference": "docs/api docs/api-testing docs/cli docs/logs docs/process "
-    "docs/performance docs/results docs/compatibility CHANGELOG",
+    "docs/performance docs/results CHANGELOG",
     "Internals": "docs/internals/design docs/internals/protocol docs/internals/jobs docs/internals/attacks "
     "docs/internals/simulation docs/internals/histories CONTRIBUTING SECURITY",
 }
