@@ -18,7 +18,6 @@ from statistics import median
 import click
 import trio
 import trio.testing
-from rich.console import Console
 
 from gossipgroups import BlockingCoordinator, Coordinator, get_coordinator, open_coordinator
 from gossipgroups.protocol.groups.rules import Join
@@ -257,13 +256,12 @@ def main(  # noqa: PLR0913
     seconds: float,
 ) -> None:
     """Run the benchmark and print the results."""
-    console = Console()
     if only != "hosted":
-        console.print(_measure_operations(joins, groups, streams, each, joined).rich())
+        click.echo(_measure_operations(joins, groups, streams, each, joined).text())
     if only != "operations":
-        console.print(trio.run(bulk_hosted.compare_with_coordinators, per_process, seconds).rich())
+        click.echo(trio.run(bulk_hosted.compare_with_coordinators, per_process, seconds).text())
         for table in trio.run(bulk_hosted.measure_large_group, members, rates, seconds):
-            console.print(table.rich())
+            click.echo(table.text())
 
 
 def _measure_operations(joins: int, groups: int, streams: int, each: int, joined: int) -> Table:

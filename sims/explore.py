@@ -17,7 +17,6 @@ from functools import partial
 from pathlib import Path
 
 import click
-from rich.console import Console
 
 from gossipgroups.simulator.tables import Table
 from gossipgroups.testing.sweep import Where, options, sweep
@@ -140,7 +139,6 @@ def main(
 ) -> None:
     """Run the campaign."""
     campaign = Campaign(fleet=fleet)
-    console = Console()
     broken: list[int] = []
     cases = range(first_seed, first_seed + seeds)
     run_seed = partial(examine, large_share=large_share, fleet=fleet)
@@ -153,7 +151,7 @@ def main(
     for seed in broken[:MAX_SHRUNK]:
         _shrink_and_save(draw_fleet(seed) if fleet else draw(seed, large_share), out)
     for table in campaign.tables():
-        console.print(table.rich())
+        click.echo(table.text())
     for complaint in campaign.complaints:
         click.echo(complaint)
     sys.exit(1 if campaign.complaints else 0)

@@ -14,7 +14,6 @@ from statistics import median
 
 import click
 import trio
-from rich.console import Console
 
 from gossipgroups import Coordinator, Key, KeyRing, open_coordinator
 from gossipgroups.protocol.wire.header import HEADER_BYTES
@@ -94,7 +93,7 @@ def main(nodes: int, seconds: float, runs: int) -> None:
         ("idle, bytes sent per node per second", *bytes_of, bytes_of[1] / bytes_of[0]),
     )
     title = f"Encryption: medians of {REPEATS} runs ({runs} for idle clusters of {nodes} nodes)"
-    Console().print(Table(title, ("what", "without keys", "with keys", "ratio"), rows).rich())
+    click.echo(Table(title, ("what", "without keys", "with keys", "ratio"), rows).text())
 
 
 if __name__ == "__main__":

@@ -9,7 +9,6 @@ import time
 from pathlib import Path
 
 import click
-from rich.console import Console
 
 from gossipgroups.protocol.node import Node
 from gossipgroups.simulator.tables import Table
@@ -86,7 +85,7 @@ def main(large: int, nodes: int, seconds: float) -> None:
         (f"datagrams during that startup ({simulation.now:.2f} s of virtual time)", simulation.sent),
         ("peak memory, MiB", mebibytes),
     )
-    Console().print(Table("Simulator speed on one core", ("metric", "value"), rows).rich())
+    click.echo(Table("Simulator speed on one core", ("metric", "value"), rows).text())
 
 
 if __name__ == "__main__":

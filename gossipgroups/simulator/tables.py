@@ -2,11 +2,17 @@
 
 from __future__ import annotations
 
+import shutil
 from collections.abc import Iterator
 from dataclasses import dataclass
 from html import escape
+from textwrap import fill
+from typing import TYPE_CHECKING
 
-from rich.table import Table as RichTable
+from gossipgroups.simulator.layout import Column, lay_out
+
+if TYPE_CHECKING:
+    from rich.table import Table as RichTable
 
 Cell = str | int | float | None
 
@@ -25,8 +31,20 @@ class Table:
             if len(row) != len(self.columns):
                 raise ValueError(f"table {self.title!r}: {row} has {len(row)} cells, not {len(self.columns)}")
 
-    def rich(self) -> RichTable:
-        """Render for a terminal."""
+    def text(self, width: int | None = None) -> str:
+        """Render as plain text. The default width is the terminal's, or 80 columns in a pipe."""
+        width = width or shutil.get_terminal_size().columns
+        columns = [
+            Column(heading, [shown(row[at]) for row in self.rows], self._is_text(at))
+            for at, heading in enumerate(self.columns)
+        ]
+        title, note = (fill(text, width, break_on_hyphens=False) for text in (self.title, self.note))
+        return "\n\n".join(filter(None, (title, lay_out(columns, width), note))) + "\n"
+
+    def rich(self) -> RichTable:  # released in 0.1.0
+        """Render for a rich console, which truncates the cells of a wide table."""
+        from rich.table import Table as RichTable  # noqa: PLC0415  (sims.loopback runs without rich)
+
         table = RichTable(title=self.title, title_justify="left", caption=self.note or None)
         for at, column in enumerate(self.columns):
             table.add_column(column, justify="left" if self._is_text(at) else "right")

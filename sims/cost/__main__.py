@@ -9,7 +9,6 @@ import os
 from statistics import median
 
 import click
-from rich.console import Console
 
 from gossipgroups.protocol.keys import Key, KeyRing
 from gossipgroups.simulator.tables import Table
@@ -46,7 +45,7 @@ def main(nodes: tuple[int, ...], count: int, runs: int) -> None:
         measured = [socket_costs(*kind, min(burst, kind[0] - 1), count, runs) for kind in kinds]
         rows.append((f"ping in, ack out via sockets, burst of {burst}", *map(median, measured)))
     title = f"CPU time per datagram, µs: medians of {runs} runs of {count}"
-    Console().print(Table(title, ("what", *columns), tuple(rows)).rich())
+    click.echo(Table(title, ("what", *columns), tuple(rows)).text())
 
 
 if __name__ == "__main__":

@@ -9,7 +9,6 @@ from __future__ import annotations
 import sys
 
 import click
-from rich.console import Console
 
 from gossipgroups.simulator.tables import Cell, Table
 from gossipgroups.testing.sweep import Where, options, sweep
@@ -53,11 +52,8 @@ def main(
             click.echo(f"{result.plan.condition}: {verdict}: {explanation}", err=True)
         failed += bool(failures)
         rows.append((*_figures(result), f"FAILED: {', '.join(dict(failures))}" if failures else "passed"))
-    console = Console()
-    if not console.is_terminal:
-        console.width = 160
     title = f"{nodes} nodes, {hours:g} virtual hours, lan preset with a slowdown of {slowdown:g}, seed {seed}"
-    console.print(Table(title, COLUMNS, tuple(rows), NOTE).rich())
+    click.echo(Table(title, COLUMNS, tuple(rows), NOTE).text())
     click.echo(f"{len(plans) - failed} of {len(plans)} conditions passed")
     sys.exit(1 if failed else 0)
 

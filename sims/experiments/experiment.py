@@ -24,7 +24,6 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 import click
-from rich.console import Console
 
 import gossipgroups
 from gossipgroups.protocol import node
@@ -211,10 +210,9 @@ class Experiment:
             folder = out / self.name
             scale = Scale(quick, seed, own, repetitions, max_nodes)
             rows = self.carry_out(scale, where, folder, resume=resume, label=self.name)
-            console = Console()
             for table in self.tables(rows):
-                console.print(table.rich())
-            console.print(f"{folder}: {ROWS}, {RUN}, {TABLES}, {PLOT}", soft_wrap=True)
+                click.echo(table.text())
+            click.echo(f"{folder}: {ROWS}, {RUN}, {TABLES}, {PLOT}")
 
         command.params += self.own_options
         return command

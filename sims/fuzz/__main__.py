@@ -12,7 +12,6 @@ import time
 from contextlib import closing
 
 import click
-from rich.console import Console
 
 from gossipgroups.testing.sweep import CaseFailed, Where, options, sweep
 from sims.fuzz.campaign import cases, run_batch
@@ -55,12 +54,9 @@ def main(datagrams: int, first_seed: int, where: Where) -> None:
         for (kind, keyed), tally in tallies.items()
     )
     head = ("kind", "keys", "datagrams", "processed", "refused", "reasons", "slowest, ms", "over 1 ms")
-    console = Console()
-    if not console.is_terminal:
-        console.width = 120  # files and pipes have no width
-    console.print(Table("Hostile datagrams", head, rows).rich())
+    click.echo(Table("Hostile datagrams", head, rows).text())
     total = sum(tally.datagrams for tally in tallies.values())
-    console.print(f"{total:,} datagrams in {time.monotonic() - started_at:,.0f} s: no violations")
+    click.echo(f"{total:,} datagrams in {time.monotonic() - started_at:,.0f} s: no violations")
 
 
 if __name__ == "__main__":

@@ -9,6 +9,7 @@ from collections.abc import Mapping
 from typing import Any
 
 import gossipgroups
+from gossipgroups.simulator.tables import Table
 from sims.loopback.figures import (
     AttackResult,
     Blocked,
@@ -85,23 +86,8 @@ def verdict(figures: Mapping[str, Figure]) -> str:
 
 
 def table(title: str, lines: list[Row]) -> None:
-    """Print a table, with rich if it is installed."""
-    try:
-        import rich.console  # noqa: PLC0415  (optional)
-        import rich.table as rich_table  # noqa: PLC0415
-    except ImportError:
-        widths = [max(len(line[column]) for line in lines) for column in (0, 1)]
-        print(title)
-        for label, value, remark in lines:
-            print(f"{label:<{widths[0]}}  {value:<{widths[1]}}  {remark}".rstrip())
-        return
-    shown = rich_table.Table(title=title, show_header=False, title_justify="left")
-    for line in lines:
-        shown.add_row(*line)
-    console = rich.console.Console()
-    # Files and pipes have no width limit, so prefer long lines to wrapped cells.
-    console.width = console.width if console.is_terminal else 160
-    console.print(shown)
+    """Print a table."""
+    print(Table(title, ("what", "result", "details"), tuple(lines)).text())
 
 
 def _cells(figure: Figure) -> tuple[str, str]:

@@ -11,7 +11,6 @@ from collections.abc import Awaitable, Callable
 from contextlib import ExitStack
 
 import click
-import rich
 import trio
 
 from sims.partitioner.measure import CHANGE_SECONDS, Result, churn, failover
@@ -71,7 +70,7 @@ def _measure(url: str | None, steps: int, measure: Measure) -> None:
         url = url or f"gossip://{stack.enter_context(running_seed())}"
         progress = stack.enter_context(open_progress(steps))
         found = trio.run(measure, url, progress)
-    rich.print(found.table.rich())
+    click.echo(found.table.text())
     for problem in found.problems:
         click.echo(problem, err=True)
     sys.exit(bool(found.problems))

@@ -12,7 +12,6 @@ from typing import Any
 
 import click
 import trio
-from rich.console import Console
 
 from gossipgroups.errors import first_exception
 from sims.peers.phases import PHASES, Options, Samples, measure, steps
@@ -117,9 +116,7 @@ def main(
     elif markdown:
         click.echo(report.table().markdown(), nl=False)
     else:
-        table = report.table().rich()
-        table.columns[1].no_wrap = True  # 80 columns would otherwise truncate the heading
-        Console().print(table)
+        click.echo(report.table().text(), nl=False)
 
 
 def _run(systems: list[System], options: Options) -> Samples:

@@ -21,7 +21,6 @@ from collections.abc import Mapping, Sequence
 from pathlib import Path
 
 import click
-from rich.console import Console
 
 from gossipgroups.testing.sweep import Where, options
 from sims.scorecard.archive import CommitUnavailable
@@ -116,7 +115,7 @@ def _merge_runs(paths: Sequence[Path], clusters: Sequence[str]) -> Scores:
 
 def _report(scores: Scores, baselines: Mapping[str, Scores], reasons: Mapping[Subject, Reason]) -> bool:
     """Print the comparison with the failures last, and return whether there are none."""
-    Console(width=160).print(tabulate(scores).rich())
+    click.echo(tabulate(scores).text())
     differences = sorted(
         find_differences(scores, baselines, reasons), key=lambda each: (each.is_worse, each.fails)
     )

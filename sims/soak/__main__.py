@@ -10,7 +10,6 @@ import time
 
 import click
 import trio
-from rich.console import Console
 
 from gossipgroups.config import PRESETS
 from gossipgroups.simulator.tables import Table
@@ -88,11 +87,8 @@ def _real(minutes: float, rate: float, preset: str) -> None:
 
 def _show(tables: list[Table], problems: list[str], what: str, started_at: float) -> None:
     """Print the results and exit with the corresponding status."""
-    console = Console()
-    if not console.is_terminal:
-        console.width = 160  # files and pipes have no width limit
     for table in tables:
-        console.print(table.rich())
+        click.echo(table.text())
     for problem in problems:
         click.echo(problem, err=True)
     click.echo(
