@@ -27,6 +27,8 @@ from gossipgroups.testing.sweep import CaseFailed, Where, options, sweep
 Simulate = Callable[..., Result]
 """A function like `run.simulate`."""
 MAX_RUNS = 10_000
+EXAMPLE = "--power-off 2"
+"""The arguments of a command that was given none, because a run without a fault shows little."""
 HELP = """Simulate a cluster under faults, and summarise what its applications see.
 
 Every node runs the real protocol in virtual time, and is a member of one group or runs your --program. 200
@@ -53,15 +55,14 @@ A FAULT is TARGET[:DURATION][@TIME], such as zone3:60s or 10%@2m.
 """
 EPILOG = """\b
 The summary has a row for each fault and side (affected nodes, others):
-  leave, join   seconds from the cause to each callback; "-" if there was none
+  delay         seconds from the cause to each callback; "-" if there was none
   unconverged   callbacks delivered at the deadline, before all nodes agreed
   false leaves  leave callbacks that no fault explains
   recovery      seconds from the fault's last action until all views are right
-  sent, peak    UDP traffic per node: mean, and the busiest second of any node
-The line below them counts the leave callbacks of both sides:
-  late          caused by the fault, but delivered after the member was back
-  evicted       nodes dropped although their process had not exited; with
-                --runs, also the seeds in which that happened
+  sends, peak   UDP traffic per node: mean, and the busiest second of any node
+The lines below them count the leave callbacks, and name the live members that
+each side dropped: those whose process had not exited, but was cut off or
+paused. With --runs, they also list the seeds in which that happened.
 Each job has a row for each fault:
   idle          no host ran the shard, or its host was paused
   overlap       several hosts ran it; both give the shards affected, the
@@ -69,6 +70,14 @@ Each job has a row for each fault:
   moves         starts on another host than before
 The exit status is 1 if the program raised an exception.
 """
+
+
+class _Command(ScenarioCommand):
+    def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
+        if not args and not ctx.resilient_parsing:
+            click.echo(f"Showing the example {EXAMPLE}; --help lists the other faults.", err=True)
+            args = EXAMPLE.split()
+        return super().parse_args(ctx, args)
 
 
 def _output_file(context: click.Context, parameter: click.Parameter, path: Path | None) -> Path | None:
@@ -83,7 +92,7 @@ _FILE = click.Path(dir_okay=False, writable=True, path_type=Path)
 def make_command(name: str, invocation: str, simulate: Simulate) -> click.Command:
     """Return the command. `python -m sims run` has its own `invocation` in the help, and its own engine."""
 
-    @click.command(name, cls=ScenarioCommand, help=HELP.format(command=invocation), epilog=EPILOG)
+    @click.command(name, cls=_Command, help=HELP.format(command=invocation), epilog=EPILOG)
     @click.option(
         "--program",
         metavar="MODULE:FUNCTION",
@@ -132,7 +141,7 @@ def make_command(name: str, invocation: str, simulate: Simulate) -> click.Comman
         if as_json:
             click.echo(json.dumps(output.result_json(scenario, result) | {"runs": per_run}, indent=2))
         else:
-            click.echo(output.report(scenario, result, output.describe_runs(seeds)))
+            click.echo(output.report(scenario, result, output.describe_runs(seeds, result.engine)))
         click.echo(result.traceback, nl=False, err=True)
         for warning in result.warnings:
             click.echo(f"Warning: {warning}.", err=True)

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import asdict, replace
+from itertools import groupby
 from math import inf
 from textwrap import fill, wrap
 from typing import Any
@@ -13,7 +14,7 @@ from gossipgroups.formatting.text import counted, printable
 from gossipgroups.parsing import is_duration
 from gossipgroups.simulator.figures import Figures
 from gossipgroups.simulator.jobs import JobFigures, JobSummary, Spans
-from gossipgroups.simulator.result import Result
+from gossipgroups.simulator.result import COORDINATORS, ENGINES, Result
 from gossipgroups.simulator.scenario import GROUP, Phase, Scenario, node_name
 from gossipgroups.simulator.summary import Summary
 from gossipgroups.simulator.tables import Table, shown
@@ -21,29 +22,26 @@ from gossipgroups.testing.latency import Uniform
 from gossipgroups.testing.page.lanes import label
 
 COLUMNS = (
-    ("", "nodes"),
-    ("leave", "p50"),
-    ("leave", "max"),
-    ("join", "p50"),
-    ("join", "max"),
-    ("uncon-", "verged"),
-    ("false", "leaves"),
-    ("reco-", "very"),
-    ("sent", "pkt/s"),
-    ("sent", "kB/s"),
-    ("peak", "kB/s"),
+    ("", "", "nodes"),
+    *((callback, "delay", f"{figure},s") for callback in ("leave", "join") for figure in ("p50", "max")),
+    ("", "uncon-", "verged"),
+    ("", "false", "leaves"),
+    ("reco-", "very,", "s"),
+    ("node", "sends", "pkt/s"),
+    ("node", "sends", "kB/s"),
+    ("node", "peak", "kB/s"),
 )
-"""Headings in two lines, so that the table fits in 80 columns."""
+"""Headings in three lines, so that the table fits in 80 columns."""
 JOB_COLUMNS = (
-    *((kind, figure) for kind in ("idle", "overlap") for figure in ("shards", "max", "total")),
+    *((kind, figure) for kind in ("idle", "overlap") for figure in ("shards", "max,s", "total,s")),
     ("", "moves"),
 )
+SIDES = {"affected": "the affected side", "others": "the other side", "all": "the cluster"}
 WIDTH = 80
 LEGEND = (
-    "Times are seconds. Leave and join: from the cause to each callback. Unconverged: callbacks delivered at "
-    "the deadline. False leaves: not explained by a fault; late ones are, but arrived after it. Evicted: "
-    "dropped although the process had not exited. Recovery: from the fault's last action until every view is "
-    "correct. Traffic: UDP per node; peak is the busiest second of any node."
+    "Delay: from the cause to each callback. Unconverged: callbacks delivered at the deadline, before all "
+    "nodes agreed. False leaves: leave callbacks that no fault explains. Recovery: from the fault's last "
+    "action until every view is correct. Traffic is UDP; the peak is the busiest second of any node."
 )
 JOB_LEGEND = (
     "Idle: no host ran the shard, or its host was paused. Overlap: several hosts ran it. Max is the longest "
@@ -75,11 +73,10 @@ def describe(scenario: Scenario) -> str:
     return f"{', '.join(settings)}, {scenario.duration:g} s"
 
 
-def describe_runs(seeds: Sequence[int]) -> str:
-    """Say which runs the figures cover."""
-    if len(seeds) == 1:
-        return f"Seed {seeds[0]}."
-    return f"Seeds {seeds[0]} to {seeds[-1]}, pooled: counts are totals, and recovery is the slowest."
+def describe_runs(seeds: Sequence[int], engine: str = COORDINATORS) -> str:
+    """Say which runs the figures cover, and what simulated them."""
+    runs = f"Seeds {seeds[0]} to {seeds[-1]}, pooled: counts are totals, and recovery is the slowest."
+    return f"{runs if len(seeds) > 1 else f'Seed {seeds[0]}.'} Engine: {engine} ({ENGINES[engine]})."
 
 
 def _milliseconds(latency: Uniform) -> str:
@@ -147,24 +144,37 @@ def _late(figures: Figures) -> str:
     return f" ({figures.late_leaves:,} late)" if figures.late_leaves else ""
 
 
-def _evicted(figures: Figures, runs: int) -> str:
-    text = listed(_names(figures.evicted))
-    if runs == 1:
-        return f"({text})"
+def _ranges(slots: Iterable[int]) -> list[str]:
+    """Name the slots as a fault's target does, such as node1-8."""
+    runs = groupby(enumerate(sorted(slots)), lambda pair: pair[1] - pair[0])
+    consecutive = ([slot for _, slot in run] for _, run in runs)
+    return [node_name(run[0]) + f"-{run[-1] + 1}" * (len(run) > 1) for run in consecutive]
+
+
+def _evicted(figures: Figures) -> str:
+    text = f"({listed(_ranges(figures.evicted))})"
+    if figures.runs == 1:
+        return text
     seeds = sorted(figures.evicted_in_seeds)
-    return f"({text}) in {len(seeds):,} of {runs:,} runs (seed{'s' * (len(seeds) > 1)} {listed(seeds)})"
+    return f"{text} in {len(seeds):,} of {figures.runs:,} runs (seed{'s' * (len(seeds) > 1)} {listed(seeds)})"
 
 
-def _evictions(phase: Phase, sides: dict[str, Figures]) -> str:
-    """Count a phase's leaves and name the evicted nodes. Returns "" if it has no fault and no leave."""
+def _explain_leaves(phase: Phase, sides: dict[str, Figures]) -> Iterator[str]:
+    """Say what caused a phase's leaves, and which side dropped members whose process had not exited."""
     total = _total(sides)
     if not sides or not (total.leave_callbacks or _is_fault(phase)):
-        return ""
-    leaves = counted(total.leave_callbacks, "leave callback") + _late(total)
-    if not total.evicted:
-        return f"{leaves}; no node evicted"
-    runs = max(figures.runs for figures in sides.values())
-    return f"{leaves}; {counted(len(total.evicted), 'node')} evicted {_evicted(total, runs)}"
+        return
+    text = counted(total.leave_callbacks, "leave callback")
+    if total.false_leaves:
+        text += f", {total.false_leaves:,} of them false, because no fault explains them"
+    elif total.leave_callbacks:
+        text += ", all caused by this fault"
+    if total.late_leaves:
+        text += f"; {total.late_leaves:,} arrived after the fault had ended"
+    yield text if total.evicted else f"{text}; no live member was dropped"
+    for side, figures in sides.items():
+        if figures.evicted:
+            yield f"{SIDES[side]} dropped {counted(len(figures.evicted), 'live member')} {_evicted(figures)}"
 
 
 def _legend(summaries: Iterable[Summary]) -> str:
@@ -252,11 +262,14 @@ def _group_lines(scenario: Scenario, summary: Summary) -> Iterator[str]:
     headings = list(zip(*COLUMNS, strict=True))
     rows = _rows(scenario, summary)
     line = _aligner([*headings, *(cells for sides in rows for cells in sides.values())])
-    yield from (" " * 10 + line(heading) for heading in headings)
+    yield from ((" " * 10 + line(heading)).rstrip() for heading in headings)
     for phase, sides, cells in zip(scenario.phases, summary, rows, strict=True):
         yield _title(phase)
         yield from (f"  {side:8}{line(cells[side])}" for side in sides)
-        yield from wrap(_evictions(phase, sides), WIDTH, initial_indent="  ", subsequent_indent="    ")
+        for sentence in _explain_leaves(phase, sides):
+            yield from wrap(
+                sentence, WIDTH, initial_indent="  ", subsequent_indent="    ", break_on_hyphens=False
+            )
         if not sides:
             yield "  no node is running"
 
@@ -271,11 +284,10 @@ def _job_lines(scenario: Scenario, rows: list[list[str]]) -> Iterator[str]:
         yield (start + line(cells)).rstrip()
 
 
-def _headings(columns: Iterable[tuple[str, str]]) -> Iterator[str]:
-    return (
-        " ".join(column).replace("uncon- ", "uncon\N{SOFT HYPHEN}").replace("- ", "").strip()
-        for column in columns
-    )
+def _headings(columns: Iterable[tuple[str, ...]]) -> Iterator[str]:
+    for column in columns:
+        heading = " ".join(column).replace("- ", "\N{SOFT HYPHEN}")
+        yield heading.replace(",s", ", s").strip()
 
 
 def table(scenario: Scenario, summary: Summary, source: str) -> Table:
@@ -284,11 +296,10 @@ def table(scenario: Scenario, summary: Summary, source: str) -> Table:
     for phase, sides, cells in zip(scenario.phases, summary, _rows(scenario, summary), strict=True):
         for index, (side, figures) in enumerate(sides.items()):
             leaves = f"{figures.leave_callbacks:,}{_late(figures)}"
-            evicted = (
-                f"{len(figures.evicted):,} {_evicted(figures, figures.runs)}" if figures.evicted else "0"
-            )
+            evicted = f"{len(figures.evicted):,} {_evicted(figures)}" if figures.evicted else "0"
             rows.append(("" if index else _title(phase), side, *cells[side], leaves, evicted))
-    return Table(source, ("phase", "side", *_headings(COLUMNS), "leaves", "evicted"), tuple(rows))
+    columns = ("phase", "side", *_headings(COLUMNS), "leaves", "live members that it dropped")
+    return Table(source, columns, tuple(rows))
 
 
 def tables(scenario: Scenario, result: Result, source: str) -> list[Table]:
@@ -369,6 +380,7 @@ def result_json(scenario: Scenario, result: Result) -> dict[str, Any]:
     first, *others = result.groups
     job = scenario.job
     return as_json(scenario, result.summary) | {
+        "engine": result.engine,
         "shards": job and job.shards,
         "majority": job and job.majority and asdict(job.majority),
         "min_members": job and job.min_members,

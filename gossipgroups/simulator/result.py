@@ -10,6 +10,9 @@ from gossipgroups.simulator.summary import Summary, pool
 
 MAX_EXCEPTIONS = 100
 """Further exceptions are only counted."""
+COORDINATORS, PROTOCOL = "coordinators", "protocol"
+ENGINES = {COORDINATORS: "the whole library on every node", PROTOCOL: "bare nodes, without coordinators"}
+"""What can simulate a scenario. The engines draw different random numbers, so their figures differ."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -39,6 +42,7 @@ class Result:
     """That of the first exception of a program or callback."""
     warnings: list[str] = field(default_factory=list)
     """Reasons why the figures may not answer the user's question."""
+    engine: str = COORDINATORS
 
     @property
     def summary(self) -> Summary:

@@ -18,6 +18,8 @@ def run_page(scenario: Scenario, result: Result, seeds: Sequence[int], program: 
     introduction = f"{description}. The charts show seed {result.seed} (trace {result.trace})"
     introduction += f", and group {result.recording.group!r}." if len(result.groups) > 1 else "."
     parts = [f'<p class="warning">Warning: {escape(warning)}.</p>' for warning in result.warnings]
-    parts += [table.html() for table in output.tables(scenario, result, output.describe_runs(seeds))]
+    parts += [
+        table.html() for table in output.tables(scenario, result, output.describe_runs(seeds, result.engine))
+    ]
     heading = "Simulated run" if program is None else f"Simulated run of {program}"
     return render_run(description, heading, introduction, "".join(parts), record)

@@ -218,7 +218,8 @@ def main(scenario: Scenario, seed: int) -> None:
         reason = "packet loss requires the nft command (nftables)"
     if reason is not None:
         raise click.ClickException(f"cannot run this scenario with real processes: {reason}")
-    click.echo(output.report(scenario, simulate(scenario, seed), f"Simulated, seed {seed}."))
+    simulated = simulate(scenario, seed)
+    click.echo(output.report(scenario, simulated, f"Simulated, seed {seed}. Engine: {simulated.engine}."))
     click.echo(f"\nRunning real processes for {scenario.warm_up + scenario.duration:.0f} s\n", err=True)
     try:
         result = trio.run(run_real, scenario)

@@ -13,7 +13,7 @@ from gossipgroups.protocol.ids import Address
 from gossipgroups.simulator import run
 from gossipgroups.simulator.programs import Program
 from gossipgroups.simulator.recording import Recording
-from gossipgroups.simulator.result import Result
+from gossipgroups.simulator.result import PROTOCOL, Result
 from gossipgroups.simulator.saved_schedule import FAULTS, schedule_json
 from gossipgroups.simulator.scenario import GROUP, Scenario
 from gossipgroups.simulator.summary import Traffic, summarise
@@ -85,4 +85,4 @@ def simulate(
     for step in schedule.steps:
         step.take(world)
     summary = summarise(scenario, views, traffic, seed)
-    return Result(seed, world.simulation.trace_hash, {GROUP: summary}, recording)
+    return Result(seed, world.simulation.trace_hash, {GROUP: summary}, recording, engine=PROTOCOL)

@@ -414,7 +414,8 @@ def test_pooled_runs_name_the_evicted_nodes_and_their_seeds() -> None:
     assert [run["seed"] for run in pooled["runs"] if run["phases"][2]["evicted"] == ["node4"]] == seeds
     assert (pooled["phases"][2]["evicted"], pooled["phases"][2]["evicted_in_seeds"]) == (["node4"], seeds)
     text = " ".join(invoke(*flags, "--runs", "8").stdout.split())
-    assert f"1 node evicted (node4) in {len(seeds)} of 8 runs (seeds {', '.join(map(str, seeds))})" in text
+    runs = f"{len(seeds)} of 8 runs (seeds {', '.join(map(str, seeds))})"
+    assert f"the other side dropped 1 live member (node4) in {runs}" in text
 
 
 def test_json_phases_give_their_measurement_windows() -> None:
@@ -427,7 +428,28 @@ def test_json_phases_give_their_measurement_windows() -> None:
 
 def test_summary_says_when_no_node_was_evicted() -> None:
     text = invoke("run", "--nodes", "3", "--kill", "1", "--duration", "12s").stdout
-    assert "  2 leave callbacks; no node evicted" in text.splitlines()
+    assert "  2 leave callbacks, all caused by this fault; no live member was dropped" in text.splitlines()
+
+
+def test_summary_of_a_cut_says_which_side_dropped_whom() -> None:
+    text = invoke("run", "--nodes", "5", "--cut", "node2,node4-5", "--duration", "20s").stdout
+    assert (
+        "  12 leave callbacks, all caused by this fault\n"
+        "  the affected side dropped 2 live members (node1, node3)\n"
+        "  the other side dropped 3 live members (node2, node4-5)\n"
+    ) in text
+
+
+def test_command_without_arguments_has_a_fault() -> None:
+    assert [phase.title for phase in scenario_of("").phases[2:]] == ["power off 2 nodes"]
+    assert scenario_of("--nodes 3").phases[2:] == ()
+
+
+@pytest.mark.parametrize(("flags", "engine"), [([], "protocol"), (["--shards=1"], "coordinators")])
+def test_output_names_the_engine(flags: list[str], engine: str) -> None:
+    arguments = ["run", "--nodes=1", "--duration=1s", *flags]
+    assert f"Engine: {engine}" in " ".join(invoke(*arguments).stdout.split())
+    assert json.loads(invoke(*arguments, "--json").stdout)["engine"] == engine
 
 
 # The other commands.

@@ -226,7 +226,7 @@ def test_exceptions_have_their_host_and_time() -> None:
     assert job == ["4.000", "s on node1, seed 1: job 'planner' of 'readers' raised KeyError: '<b>plan</b>'"]
     assert 'raise ValueError("disk full")' in result.stderr
     assert "testing/cluster.py" not in result.stderr
-    assert "evicted (" not in result.stdout
+    assert "live member" not in result.stdout
 
 
 def test_exception_of_a_retried_key_is_reported() -> None:

@@ -164,8 +164,8 @@ def test_evictions_are_in_the_table(browser, page) -> None:
     visit(browser, page)
     rows = browser.find_elements("css selector", "#summary tr")
     last_cells = [row.find_elements("css selector", "*")[-1].text for row in rows]
-    assert last_cells[0] == "evicted"
-    assert last_cells[3:] == ["4 (node1, node2, node4, node5)", "2 (node3, node6)", "0"]
+    assert last_cells[0] == "live members that it dropped"
+    assert last_cells[3:] == ["4 (node1-2, node4-5)", "2 (node3, node6)", "0"]
     assert browser.execute_script("return find('summary').scrollWidth <= find('summary').clientWidth")
     assert not browser.find_element("id", "shards").is_displayed()
 
