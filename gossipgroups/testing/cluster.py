@@ -304,6 +304,7 @@ class Cluster:
                     if not _reached_no_seed(error):
                         raise
                     self.note(f"{host} could not reach a seed; restarting it")
+                    self.recorder.start_failed(error)
                 finally:
                     process.change("exited")
                 await trio.sleep(RESTART_DELAY)

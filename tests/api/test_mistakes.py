@@ -114,6 +114,15 @@ def test_play_names_the_backend_that_it_cannot_infer():
         Schedule(("a",)).play(lambda host: programs[host](host), within=1)
 
 
+def test_play_warns_if_no_cluster_forms():
+    async def program(host):
+        async with gg.get_coordinator("gossip://shop", host) as coordinator:
+            await coordinator.wait_stopped()
+
+    with pytest.warns(RuntimeWarning, match="no cluster formed.*gossip:///shop"):
+        Schedule(("a", "b")).play(program, always=lambda running: True, within=5)
+
+
 def test_objects_show_their_state(coordinator):
     with (
         coordinator.events("g") as events,
