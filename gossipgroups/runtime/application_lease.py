@@ -30,6 +30,13 @@ class Lease:
             self.is_expired = False
             self._renewed.set()
 
+    def ensure_expiry(self) -> None:
+        """Make an expired lease expire once more, for a new member that must not outlive it."""
+        self._expire_if_due()
+        if self._seconds is not None and self._until == float("inf"):
+            self._until = trio.current_time() + self._seconds
+            self._renewed.set()
+
     async def keep(self) -> None:
         """Call `on_expiry` each time the lease expires."""
         while True:

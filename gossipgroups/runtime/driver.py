@@ -200,9 +200,12 @@ class NodeDriver:
         if self._is_stopping:
             operation.fail(CoordinatorClosed("the coordinator is stopping; start a new one"))
             return
-        if isinstance(operation.command, Join):
-            self._rejoiner.before_join(operation.command)
-            self._renew_lease()
+        if isinstance(join := operation.command, Join):
+            if join.member == self._settings.name:
+                self._rejoiner.before_join(join)
+                self._renew_lease()
+            else:  # hosted members that come and go would hide a hung job
+                self.lease.ensure_expiry()
         self._enqueue(self._rejoiner.intercept(operation))
 
     def _enqueue(self, operation: Operation) -> None:

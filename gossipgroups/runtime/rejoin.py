@@ -64,7 +64,7 @@ class Rejoiner:
 
     def before_join(self, join: Join) -> None:
         """Keep a join's own renewal from restoring a membership that belongs to another block, or to none."""
-        suspended = self._suspended.get(join.group) if join.member == self._member else None
+        suspended = self._suspended.get(join.group)
         if suspended is not None and suspended.join.token is not join.token:
             del self._suspended[join.group]
 

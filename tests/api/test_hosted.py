@@ -122,10 +122,27 @@ async def test_lease_ends_all_members_and_restores_only_the_job_caller(autojump_
             assert (await hosted.wait_gone(), own.reason, a.get_members("g")) == ("expired", "expired", set())
             if renews_in_block:
                 async with a.membership("g", member_id="y"):
+                    a.renew_lease()
+                    await a.settle()
                     assert a.get_members("g") == {"a", "y"}
         a.renew_lease()
         await a.settle()
         assert a.get_members("g") == set()
+
+
+async def test_joins_of_hosted_members_do_not_renew_the_lease(autojump_clock):
+    async with cluster("a", lease=3) as (_, nursery, a):
+        await a.join_group("g", create=True)
+        nursery.start_soon(gg.run_in_one, a, "g", trio.sleep_forever)
+        for _ in range(5):
+            async with a.membership("g", member_id="x"):
+                await trio.sleep(1)
+        async with a.membership("g", member_id="x") as late:
+            assert a.get_members("g") == {"x"}
+            assert await late.wait_gone() == "expired"
+        a.renew_lease()
+        await a.settle()
+        assert a.get_members("g") == {"a"}
 
 
 async def test_join_after_an_expiry_is_independent_of_the_expired_one(autojump_clock):

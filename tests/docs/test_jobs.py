@@ -56,7 +56,7 @@ def test_hung_worker_loses_its_shards_and_gets_them_back(tmp_path):
     def shares():
         return [count(lines, "serving") - count(lines, "stopped") for lines in (a_lines, b_lines)]
 
-    (program,) = (block.code for block in blocks_of(ROOT / "docs" / "jobs.md") if "stay_in" in block.code)
+    (program,) = (block.code for block in blocks_of(ROOT / "docs" / "jobs.md") if "renew_lease" in block.code)
     (tmp_path / "worker.py").write_text(HANG_ON_SIGNAL + program, encoding="utf-8")
     with (
         terminal(["python", "worker.py", "a"], tmp_path) as (a, a_lines),
