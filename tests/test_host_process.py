@@ -1,4 +1,4 @@
-"""The library changes its host process late, and only as `docs/servers.md` lists."""
+"""The library changes its host process late, and only as `docs/process.md` lists."""
 
 import json
 import signal
