@@ -2,6 +2,7 @@
 
 import asyncio
 import os
+import signal
 import time
 
 CLEANUP_SECONDS = 0.3
@@ -23,6 +24,8 @@ def begin():
 def send_reminders(stop):
     begin()
     stop.wait()
+    if os.path.exists("second-sigterm"):
+        os.kill(os.getpid(), signal.SIGTERM)
     time.sleep(CLEANUP_SECONDS)
     note("cleaned")
 

@@ -241,6 +241,7 @@ def test_gunicorn_with_uvicorn_worker(site):
     command = gunicorn(site, "--worker-class uvicorn_worker.UvicornWorker reminders:asgi_application")
     site.start(command, ["background.py", "gunicorn.conf.py"], workers=2)
     site.wait(lambda: site.log.count("startup complete") == 2)  # uvicorn now handles the signals
+    site.write("second-sigterm", "")  # as gunicorn 23 sends at a reload
     site.shut_down_and_check()
 
 
