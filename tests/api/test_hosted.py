@@ -9,25 +9,15 @@ import trio
 
 import gossipgroups as gg
 from gossipgroups.protocol.wire.messages import MAX_MESSAGE
-from gossipgroups.testing import SimulatedNetwork
+from sims.harness.coordinators import open_coordinators
 
 
 @asynccontextmanager
 async def cluster(names, **options):
     """Yield the network, a nursery, and a coordinator on each host."""
-
-    async def program(name, started):
-        async with gg.open_coordinator(name, **options) as coordinator:
-            started(coordinator)
-            await trio.sleep_forever()
-
-    async def run(name, task_status):
-        await network.run(name, program, name, task_status.started)
-
-    with SimulatedNetwork(1, hosts=tuple(names)) as network:
-        async with trio.open_nursery() as nursery:
-            yield network, nursery, *[await nursery.start(run, name) for name in names]
-            nursery.cancel_scope.cancel()
+    async with open_coordinators(1, tuple(names)) as hosts:
+        started = [await hosts.start(name, bind="127.0.0.1:0", **options) for name in names]
+        yield hosts.network, hosts.nursery, *started
 
 
 async def host_many(coordinator, count, prefix="m"):

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Callable
 from typing import Any
 
 import pytest
@@ -12,7 +11,8 @@ from trio.testing import MockClock
 
 import gossipgroups as gg
 from gossipgroups.protocol.stats import MAX_AWAITED, ConvergenceTimes
-from gossipgroups.testing import Constant, Line, SimulatedNetwork
+from gossipgroups.testing import Constant, Line
+from sims.harness.coordinators import Coordinators, open_coordinators
 from tests.support.waiting import eventually
 
 HOSTS = ("alpha", "beta", "gamma")
@@ -23,40 +23,19 @@ def clock(autojump_clock: MockClock) -> MockClock:
     return autojump_clock
 
 
-class Cluster:
-    """A coordinator on each host, until the end of the test."""
-
-    def __init__(self, network: SimulatedNetwork, nursery: trio.Nursery) -> None:
-        self._network = network
-        self._nursery = nursery
-        self.coordinators: dict[str, gg.Coordinator] = {}
-
-    async def start(self, host: str, **settings: Any) -> gg.Coordinator:
-        async def run() -> None:
-            opening = gg.open_coordinator(host, bind=f"{host}:7946", seeds=["alpha"], **settings)
-            async with opening as coordinator:
-                self.coordinators[host] = coordinator
-                await trio.sleep_forever()
-
-        self._nursery.start_soon(self._network.run, host, run)
-        await eventually(lambda: host in self.coordinators, f"{host} has joined")
-        return self.coordinators[host]
-
-
-async def in_cluster(line: Line, test: Callable[[SimulatedNetwork, Cluster], Awaitable[None]]) -> None:
-    with SimulatedNetwork(seed=1, hosts=HOSTS, line=line) as network:
-        async with trio.open_nursery() as nursery:
-            await test(network, Cluster(network, nursery))
-            nursery.cancel_scope.cancel()
+async def join(cluster: Coordinators, host: str, **settings: Any) -> gg.Coordinator:
+    process = cluster.launch(host, seeds=["alpha"], **settings)
+    await eventually(process.opened.is_set, f"{host} has joined")
+    return process.coordinator
 
 
 async def test_crash_is_counted(clock: MockClock) -> None:
-    async def test(network: SimulatedNetwork, cluster: Cluster) -> None:
-        alpha, *_ = [await cluster.start(host) for host in HOSTS]
+    async with open_coordinators(1, HOSTS) as cluster:
+        alpha, *_ = [await join(cluster, host) for host in HOSTS]
         await alpha.join_group("workers", create=True)
         await eventually(lambda: alpha.stats()["nodes"]["alive"] == 3, "three live nodes")
         assert alpha.stats()["suspicions"] == 0
-        network.crash("gamma", silent=True)
+        cluster.network.crash("gamma", silent=True)
         await eventually(lambda: alpha.stats()["nodes"]["dead"], alpha.nodes)
         stats = alpha.stats()
         assert stats["nodes"] == {"alive": 2, "suspect": 0, "dead": 1, "left": 0}
@@ -64,14 +43,12 @@ async def test_crash_is_counted(clock: MockClock) -> None:
         assert stats["suspicions"] == 1
         assert stats["reachable"] is True
 
-    await in_cluster(Line(), test)
-
 
 async def test_convergence_times_are_recorded(clock: MockClock) -> None:
-    async def test(network: SimulatedNetwork, cluster: Cluster) -> None:
+    async with open_coordinators(1, HOSTS, Line(latency=Constant(0.06))) as cluster:
         config = gg.Config.lan().but(convergence_deadline=1.0)
-        alpha = await cluster.start("alpha", config=config)
-        await cluster.start("beta", config=config)
+        alpha = await join(cluster, "alpha", config=config)
+        await join(cluster, "beta", config=config)
         assert await alpha.settle()
         before = alpha.stats()["convergence"]
         start = trio.current_time()
@@ -85,29 +62,25 @@ async def test_convergence_times_are_recorded(clock: MockClock) -> None:
             assert count - before["within"][bound] == (bound >= elapsed), bound
         assert after["late"] == before["late"]
 
-        network.line = Line(latency=Constant(0.7))
+        cluster.network.line = Line(latency=Constant(0.7))
         assert not await alpha.join_group("workers")
         late = alpha.stats()["convergence"]
         assert late["late"] == after["late"] + 1
         assert late["count"] == after["count"] + 1
         assert late["within"] == after["within"]
 
-    await in_cluster(Line(latency=Constant(0.06)), test)
-
 
 async def test_node_that_delays_convergence_is_named(clock: MockClock, caplog) -> None:
-    async def test(network: SimulatedNetwork, cluster: Cluster) -> None:
+    async with open_coordinators(1, HOSTS) as cluster:
         config = gg.Config.lan().but(convergence_deadline=0.25)
-        alpha, *_ = [await cluster.start(host, config=config) for host in HOSTS]
+        alpha, *_ = [await join(cluster, host, config=config) for host in HOSTS]
         assert await alpha.join_group("workers", create=True)
         assert alpha.stats()["convergence"]["awaited"] == {}
-        network.egress["gamma"] = Line(latency=Constant(0.3))
+        cluster.network.egress["gamma"] = Line(latency=Constant(0.3))
         for number in range(12):
             assert not await alpha.update_capabilities("workers", number)
             await trio.sleep(1)
         assert next(iter(alpha.stats()["convergence"]["awaited"])) == "gamma"
-
-    await in_cluster(Line(), test)
     warnings = [one for one in caplog.records if "converged" in one.message and one.coordinator == "alpha"]
     assert [(one.levelname, one.count, one.nodes) for one in warnings] == [
         ("WARNING", 1, "'gamma'"),
@@ -127,15 +100,13 @@ def test_awaited_nodes_of_the_past_are_neither_kept_nor_blamed() -> None:
 
 
 async def test_reachable_tracks_nat_port_publishing(clock: MockClock) -> None:
-    async def test(network: SimulatedNetwork, cluster: Cluster) -> None:
-        await cluster.start("alpha")
-        network.translate("beta", "192.0.2.1")
-        beta = await cluster.start("beta", advertise="192.0.2.1:17946")
+    async with open_coordinators(1, HOSTS) as cluster:
+        await join(cluster, "alpha")
+        cluster.network.translate("beta", "192.0.2.1")
+        beta = await join(cluster, "beta", advertise="192.0.2.1:17946")
         await eventually(lambda: not beta.stats()["reachable"], "the port is not published")
-        network.translate("beta", "192.0.2.1", {17946: 7946})
+        cluster.network.translate("beta", "192.0.2.1", {17946: 7946})
         await eventually(lambda: beta.stats()["reachable"], "the port is published")
-
-    await in_cluster(Line(), test)
 
 
 async def test_trio_coordinator_phases() -> None:
@@ -170,8 +141,6 @@ async def test_phase_passes_through_starting_and_stopping(clock: MockClock) -> N
         await recorder
         assert phases == ["stopped", "starting", "running", "stopping", "stopped"]
 
-    async def test(network: SimulatedNetwork, cluster: Cluster) -> None:
-        await cluster.start("alpha")
-        await network.run_asyncio("beta", program)
-
-    await in_cluster(Line(latency=Constant(0.06)), test)
+    async with open_coordinators(1, HOSTS, Line(latency=Constant(0.06))) as cluster:
+        await join(cluster, "alpha")
+        await cluster.network.run_asyncio("beta", program)

@@ -15,15 +15,15 @@ from hypothesis import given
 from hypothesis import strategies as st
 from trio.testing import wait_all_tasks_blocked
 
-from gossipgroups import Config, View, open_coordinator
+from gossipgroups import Config, View
 from gossipgroups.cli.node import on_change
 from gossipgroups.cli.node.on_change import ChangeHandler, Command, coalesce, encode_view, split_command
 from gossipgroups.cli.node.reaper import Reaper
 from gossipgroups.cli.options import Connection
 from gossipgroups.protocol.ids import decode_name
-from gossipgroups.testing import SimulatedNetwork
-from tests.cli.test_commands import SECONDS, invoke, running, runs, wait_until
-from tests.support.waiting import free_port
+from sims.harness.coordinators import open_coordinators
+from tests.cli.test_commands import SECONDS, invoke, running, runs
+from tests.support.waiting import free_port, wait_until
 
 LARGER_THAN_A_PIPE = b"x" * 2_000_000
 
@@ -189,27 +189,24 @@ async def first_runs(monkeypatch, *, seeds, backends, bind="0.0.0.0:7946", is_me
             handler = ChangeHandler(Command([host, trio.current_time()], 60), None, Reaper(), host)
             await handler.follow(coordinator, ["web"], on_change.time_to_be_found(connection))
 
-    async def backend(host):
-        async with open_coordinator(host, bind="0.0.0.0:7946", seeds=SEEDS) as coordinator:
-            await coordinator.join_group("web", create=True)
-            await trio.sleep_forever()
+    async def backend(coordinator):
+        await coordinator.join_group("web", create=True)
+        await trio.sleep_forever()
 
     async def run_seeds():
         with trio.move_on_after(20):
             async with trio.open_nursery() as running_seeds:
                 for host in seeds:
-                    running_seeds.start_soon(network.run, host, seed, host)
+                    running_seeds.start_soon(cluster.network.run, host, seed, host)
 
     monkeypatch.setattr(on_change, "_run", run)
-    with SimulatedNetwork(hosts=["seed-1", "seed-2", *backends]) as network:
-        async with trio.open_nursery() as nursery:
-            for host in backends:
-                nursery.start_soon(network.run, host, backend, host)
-            await run_seeds()
-            await trio.sleep(120)
-            found.clear()
-            await run_seeds()
-            nursery.cancel_scope.cancel()
+    async with open_coordinators(0, ["seed-1", "seed-2", *backends]) as cluster:
+        for host in backends:
+            cluster.launch(host, backend, seeds=SEEDS)
+        await run_seeds()
+        await trio.sleep(120)
+        found.clear()
+        await run_seeds()
     return found
 
 

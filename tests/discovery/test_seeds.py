@@ -24,6 +24,7 @@ from gossipgroups.errors import InvalidValue, SeedsUnreachable
 from gossipgroups.protocol.ids import Address
 from gossipgroups.runtime.joining import DISCOVERY_GRACE
 from gossipgroups.testing import SimulatedNetwork
+from sims.harness.coordinators import open_coordinators
 
 
 class Resolver(trio.abc.HostnameResolver):
@@ -327,16 +328,10 @@ async def test_node_that_becomes_a_seed_late_still_waits_for_the_others(autojump
         is_stale = trio.current_time() < 2 * DISCOVERY_GRACE
         return ["10.0.0.3:7946"] if is_stale else ["10.0.0.1:7946", "10.0.0.2:7946"]
 
-    async def run_other():
-        async with open_coordinator("two", bind="0.0.0.0:7946"):
-            await trio.sleep_forever()
-
     async def names():
         async with open_coordinator("one", seeds=find, bind="0.0.0.0:7946") as own:
             return {node.name for node in own.nodes()}
 
-    with SimulatedNetwork(hosts=["one", "two", "gone"]) as network:
-        async with trio.open_nursery() as nursery:
-            nursery.start_soon(network.run, "two", run_other)
-            assert await network.run("one", names) == {"one", "two"}
-            nursery.cancel_scope.cancel()
+    async with open_coordinators(0, ["one", "two", "gone"]) as cluster:
+        cluster.launch("two")
+        assert await cluster.network.run("one", names) == {"one", "two"}

@@ -21,8 +21,9 @@ from hypothesis import strategies as st
 
 import gossipgroups as gg
 from gossipgroups.api.base import snapshot_of
-from gossipgroups.testing import Crash, Schedule, SimulatedNetwork, Start, Stop, Wait
+from gossipgroups.testing import Crash, Schedule, Start, Stop, Wait
 from gossipgroups.testing.strategies import PATIENT, schedules
+from sims.harness.coordinators import open_coordinators
 
 HOSTS = [f"host-{number}" for number in range(10)]
 FEW = ("a", "b")
@@ -46,22 +47,19 @@ class Members:
     async def run(self, call):
         """Form the cluster, and enter the block just before the calls."""
 
-        async def program(host):
-            async with gg.open_coordinator(host, bind=":7946", seeds=HOSTS[:1]) as coordinator:
-                self.coordinators.append(coordinator)
-                await coordinator.join_group("g", create=True)
-                await formed.wait()
-                await call(coordinator, job=self.job)
+        async def work(coordinator):
+            self.coordinators.append(coordinator)
+            await coordinator.join_group("g", create=True)
+            await formed.wait()
+            await call(coordinator, job=self.job)
 
         formed = trio.Event()
-        with SimulatedNetwork(1, hosts=HOSTS) as network:
-            async with trio.open_nursery() as nursery:
-                for host in HOSTS:
-                    nursery.start_soon(network.run, host, partial(program, host))
-                await trio.sleep(5)
-                formed.set()
-                yield network
-                nursery.cancel_scope.cancel()
+        async with open_coordinators(1, HOSTS) as cluster:
+            for host in HOSTS:
+                cluster.launch(host, work, seeds=HOSTS[:1])
+            await trio.sleep(5)
+            formed.set()
+            yield cluster.network
 
     def sent(self):
         return sum(coordinator.stats()["sent"] for coordinator in self.coordinators)

@@ -197,7 +197,7 @@ async def test_job_starts_even_if_its_only_event_loop_is_always_slow(cluster, au
         wake()
 
     def create(self, job, wake, *rest, create=Offer.__init__):
-        create(self, job, partial(cluster.nursery.start_soon, wake_later, wake), *rest)
+        create(self, job, partial(cluster.processes.nursery.start_soon, wake_later, wake), *rest)
 
     monkeypatch.setattr(Offer, "__init__", create)
     await cluster.start("a", cluster.one, wait=60)

@@ -22,6 +22,7 @@ from gossipgroups.protocol.groups.rules import Join, Leave
 from gossipgroups.protocol.ids import CLAIM_GROUPS
 from gossipgroups.runtime.calls import Operation
 from gossipgroups.testing import SimulatedNetwork
+from sims.harness.coordinators import Coordinators, open_coordinators
 
 HOSTS = ["a", "b", "c"]
 SLOW = gg.Config.wan().but(probe_period=60, seed_interval=600)
@@ -33,13 +34,12 @@ class Cluster:
     """Runs one program per host, and fails if a shard ever runs twice."""
 
     backend: str
+    processes: Coordinators
     network: SimulatedNetwork
-    nursery: trio.Nursery
     running: dict[int, list[str]] = field(default_factory=dict)
     starts: list[str] = field(default_factory=list)
     overlaps: int = 0
     coordinators: dict[str, gg.Coordinator | gg.BlockingCoordinator] = field(default_factory=dict)
-    scopes: dict[str, trio.CancelScope] = field(default_factory=dict)
 
     def sleep(self, seconds):
         return (trio if self.backend == "trio" else asyncio).sleep(seconds)
@@ -81,25 +81,13 @@ class Cluster:
     async def start(self, host, body, *, wait=10, seeds=HOSTS, **options):
         """Run `body(coordinator)` in a member of "g". The coordinator stays open afterwards."""
 
-        async def program():
-            if self.backend == "trio":
-                opened = gg.open_coordinator(host, bind=":7946", seeds=seeds, **options)
-            else:
-                opened = gg.get_coordinator("gossip://?bind=:7946", host, seeds=seeds, **options)
-            async with opened as coordinator:
-                self.coordinators[host] = coordinator
-                await coordinator.join_group("g", create=True)
-                await body(coordinator)
-                await self.sleep(1e6)
+        async def program(coordinator):
+            self.coordinators[host] = coordinator
+            await coordinator.join_group("g", create=True)
+            await body(coordinator)
+            await self.sleep(1e6)
 
-        async def run(scope):
-            with scope:
-                await (self.network.run if self.backend == "trio" else self.network.run_asyncio)(
-                    host, program
-                )
-
-        self.scopes[host] = trio.CancelScope()
-        self.nursery.start_soon(run, self.scopes[host])
+        self.processes.launch(host, program, in_asyncio=self.backend == "asyncio", seeds=seeds, **options)
         await trio.sleep(wait)
 
     @asynccontextmanager
@@ -120,10 +108,8 @@ class Cluster:
 
 @pytest.fixture(params=["trio", "asyncio"])
 async def cluster(request):
-    with SimulatedNetwork(1, hosts=HOSTS) as network:
-        async with trio.open_nursery() as programs:
-            yield Cluster(request.param, network, programs)
-            programs.cancel_scope.cancel()
+    async with open_coordinators(1, HOSTS) as processes:
+        yield Cluster(request.param, processes, processes.network)
 
 
 def warnings_in(caplog):
@@ -138,7 +124,7 @@ async def test_job_stays_put_and_moves_only_after_cleanup(cluster, autojump_cloc
     for host in HOSTS:
         await cluster.start(host, cluster.one)
     assert cluster.starts == ["a"]
-    cluster.scopes["a"].cancel()
+    cluster.processes.stop("a")
     await trio.sleep(1.9)
     assert cluster.starts == ["a"]
     await trio.sleep(0.3)
@@ -210,7 +196,7 @@ async def test_returned_job_stays_while_others_wait_and_is_then_forgotten(cluste
     await trio.sleep(1.4 * SLOW.seed_interval)
     await cluster.start("b", cluster.one, config=SLOW, wait=2 * RETENTION)
     assert cluster.starts == ["finished"]
-    cluster.scopes["b"].cancel()
+    cluster.processes.stop("b")
     await trio.sleep(RETENTION - 10)
     assert len(cluster.records("a")) == 1
     await trio.sleep(20)
@@ -243,7 +229,7 @@ async def test_stop_drains_jobs_for_up_to_drain_timeout(cluster, autojump_clock,
             await cluster.sleep(20)
 
     run = cluster.network.run if cluster.backend == "trio" else cluster.network.run_asyncio
-    cluster.nursery.start_soon(run, "a", program)
+    cluster.processes.nursery.start_soon(run, "a", program)
     await trio.sleep(10)
     await cluster.start("b", cluster.one, wait=30)
     assert (cluster.starts, cluster.overlaps, used) == (["a", "b"], overlaps, [True] * (1 - overlaps))
@@ -276,7 +262,7 @@ async def test_restarted_only_seed_does_not_start_a_running_job(cluster, autojum
     await cluster.start("a", idle, seeds=["a"])
     await cluster.start("b", cluster.one, seeds=["a"])
     for _ in range(5):
-        cluster.scopes["a"].cancel()
+        cluster.processes.stop("a")
         await trio.sleep(1)
         await cluster.start("a", cluster.one, seeds=["a"], wait=12)
     assert cluster.starts == ["b"]
@@ -287,7 +273,7 @@ async def test_new_shard_count_takes_over_after_the_old_one(cluster, autojump_cl
     await cluster.start("b", partial(cluster.shards, count=4), wait=20)
     assert cluster.shares() == {"a": 8}
     assert any("different shard count" in line for line in warnings_in(caplog))
-    cluster.scopes["a"].cancel()
+    cluster.processes.stop("a")
     await trio.sleep(5)
     assert (cluster.shares(), cluster.overlaps) == ({"b": 4}, 0)
 
@@ -313,7 +299,7 @@ async def test_majority_lease_is_released_on_stop(cluster, autojump_clock):
     for host in HOSTS:
         await cluster.start(host, partial(cluster.one, majority=gg.Majority(of=3)))
     await trio.sleep(5)
-    cluster.scopes[cluster.starts[0]].cancel()
+    cluster.processes.stop(cluster.starts[0])
     await trio.sleep(3)
     assert (len(cluster.starts), cluster.overlaps) == (2, 0)
 
@@ -444,7 +430,7 @@ async def test_paced_job_takes_over_after_its_pace_without_overlap(cluster, auto
     for host in "ab":
         await cluster.start(host, cluster.shards, wait=30)
     assert cluster.shares() == {"a": 6, "b": 6}
-    cluster.scopes["b"].cancel()  # a steps at once, and b releases its shards after their cleanup
+    cluster.processes.stop("b")  # a steps at once, and b releases its shards after their cleanup
     await trio.sleep(4)
     assert cluster.shares() == {"a": 6}
     await trio.sleep(1.5)

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable
+from functools import partial
 
 import pytest
 import trio
@@ -10,45 +10,27 @@ from trio.testing import MockClock
 
 import gossipgroups as gg
 from gossipgroups.testing import SimulatedNetwork
+from sims.harness.coordinators import open_coordinators
+from sims.harness.runs import Runs
 
 HOSTS = ["h1", "h2", "h3", "h4"]
 
 
 async def test_job_fails_over_when_its_owner_crashes(autojump_clock: MockClock) -> None:
-    running: list[str] = []
+    runs = Runs()
 
-    def job(host: str) -> Callable[[], Awaitable[None]]:
-        async def work() -> None:
-            running.append(host)
-            try:
-                await trio.sleep_forever()
-            finally:
-                running.remove(host)
+    async def member(coordinator: gg.Coordinator) -> None:
+        await coordinator.join_group("workers", create=True)
+        await gg.run_in_one(coordinator, "workers", partial(runs.serve, coordinator.member_id))
 
-        return work
-
-    async def member(host: str) -> None:
-        async with gg.open_coordinator(
-            host, bind="0.0.0.0:7946", seeds=["h1:7946", "h2:7946"]
-        ) as coordinator:
-            await coordinator.join_group("workers", create=True)
-            await gg.run_in_one(coordinator, "workers", job(host))
-
-    async with trio.open_nursery() as nursery:
-        with SimulatedNetwork(1, hosts=HOSTS) as network:
-            for host in HOSTS:
-                nursery.start_soon(network.run, host, member, host)
+    async with open_coordinators(1, HOSTS) as cluster:
+        for host in HOSTS:
+            cluster.launch(host, member, seeds=["h1:7946", "h2:7946"])
+        while cluster.up:
             await trio.sleep(10)
-            remaining = set(HOSTS)
-            while len(remaining) > 1:
-                (host,) = running
-                assert host == gg.owner(remaining, "")
-                remaining.remove(host)
-                network.crash(host)
-                await trio.sleep(10)
-            assert running == list(remaining)
-            network.crash(running[0])
-            nursery.cancel_scope.cancel()
+            (run,) = runs.active()
+            assert run.host == gg.owner(set(cluster.up), "")
+            cluster.kill(run.host)
 
 
 async def test_job_ends_with_its_coordinator(

@@ -10,6 +10,8 @@ import trio
 from gossipgroups import Majority, open_coordinator, run_in_one, run_shards
 from gossipgroups.jobs.rules.claimant import Claimant
 from gossipgroups.testing import SimulatedNetwork
+from sims.harness.coordinators import open_coordinators
+from sims.harness.runs import Runs
 from tests.support.waiting import eventually
 
 
@@ -123,30 +125,22 @@ async def test_rule_steps_do_not_grow_with_the_shards(network, autojump_clock, m
 
 async def takeover_ratio(seed):
     """Return the time until a crashed member's shards run again, divided by the time until its leave."""
-    hosts, leaves, starts = list("abcdefgh"), [], []
+    hosts, leaves, runs = list("abcdefgh"), [], Runs()
 
-    async def job(shard):
-        starts.append(trio.current_time())
-        await trio.sleep_forever()
+    async def work(coordinator):
+        await coordinator.join_group("g", create=True)
+        coordinator.watch_leave_group("g", lambda event: leaves.append(trio.current_time()))
+        await run_shards(coordinator, "g", 64, partial(runs.serve, coordinator.member_id))
 
-    async def program(host):
-        async with open_coordinator(host, bind="0.0.0.0:7946", seeds=hosts) as coordinator:
-            await coordinator.join_group("g", create=True)
-            coordinator.watch_leave_group("g", lambda event: leaves.append(trio.current_time()))
-            await run_shards(coordinator, "g", 64, job)
-
-    with SimulatedNetwork(seed, hosts=hosts) as network:
-        async with trio.open_nursery() as nursery:
-            for host in hosts:
-                nursery.start_soon(network.run, host, program, host)
-            await trio.sleep(5)
-            crashed_at = trio.current_time()
-            network.crash(hosts[seed])
-            await trio.sleep(2)
-            assert len(starts) == 64 + 8
-            ratio = (max(starts) - crashed_at) / (max(leaves) - crashed_at)
-            nursery.cancel_scope.cancel()
-    return ratio
+    async with open_coordinators(seed, hosts) as cluster:
+        for host in hosts:
+            cluster.launch(host, work, seeds=hosts)
+        await trio.sleep(5)
+        crashed_at = trio.current_time()
+        cluster.kill(hosts[seed])
+        await trio.sleep(2)
+        assert len(runs) == 64 + 8
+        return (runs[-1].started - crashed_at) / (max(leaves) - crashed_at)
 
 
 @pytest.mark.long
