@@ -20,8 +20,9 @@ from gossipgroups import get_coordinator
 from gossipgroups.cli.check.findings import Cause
 from gossipgroups.cli.check.machine import diagnose_machine
 from gossipgroups.cli.check.reading import Clocks, read_machine
-from tests.cli.test_commands import Process, invoke, running
+from tests.cli.test_commands import invoke, running
 from tests.support.local_socket import wait_for_local_socket
+from tests.support.process import Process
 from tests.support.waiting import eventually, free_port
 
 pytestmark = pytest.mark.skipif(not hasattr(socket, "AF_UNIX"), reason="this system has no Unix sockets")

@@ -6,13 +6,11 @@ import dataclasses
 import fcntl
 import json
 import os
-import queue
 import re
 import signal
 import socket
 import subprocess
 import sys
-import threading
 import time
 from array import array
 from collections.abc import Callable, Iterator
@@ -39,7 +37,8 @@ from gossipgroups.formatting.rows import MAX_DEPTH, plain
 from gossipgroups.formatting.text import printable
 from gossipgroups.protocol.ids import Address
 from gossipgroups.protocol.registers import decode_capabilities
-from tests.support.waiting import free_port
+from tests.support.process import Process
+from tests.support.waiting import free_port, wait_until
 
 SECONDS = 60.0
 """Generous timeout for operations that take under a second on an idle machine."""
@@ -58,107 +57,18 @@ if signal.getsignal(signal.SIGHUP) is signal.SIG_IGN:
     signal.signal(signal.SIGHUP, lambda *_: None)
 
 
-class Process:
-    """A `gossipgroups` subprocess whose output is read in the background."""
-
-    def __init__(
-        self, command: tuple[str, ...], arguments: tuple[str, ...], environment: dict[str, str]
-    ) -> None:
-        kept = {key: value for key, value in os.environ.items() if not key.startswith("GOSSIPGROUPS_")}
-        self.popen = subprocess.Popen(
-            [*command, *arguments],
-            stdin=subprocess.PIPE,
-            stdout=subprocess.PIPE,
-            stderr=subprocess.PIPE,
-            text=True,
-            encoding="utf-8",
-            env=kept | environment,
-        )
-        self._lines: queue.Queue[str] = queue.Queue()
-        self.seen: list[str] = []
-        self._errors: list[str] = []
-        self._threads = [
-            threading.Thread(target=self._read, args=(self.popen.stdout, self._lines.put)),
-            threading.Thread(target=self._read, args=(self.popen.stderr, self._errors.append)),
-        ]
-        for thread in self._threads:
-            thread.start()
-
-    @staticmethod
-    def _read(stream: IO[str], put: Callable[[str], Any]) -> None:
-        for line in stream:
-            put(line.rstrip("\n"))
-
-    def line(self, substring: str = "") -> str:
-        """Return the next line that contains `substring`, skipping earlier lines."""
-        deadline = time.monotonic() + SECONDS
-        while True:
-            try:
-                line = self._lines.get(timeout=max(0.0, deadline - time.monotonic()))
-            except queue.Empty:
-                raise AssertionError(f"no line with {substring!r} after {self.seen} {self._errors}") from None
-            self.seen.append(line)
-            if substring in line:
-                return line
-
-    def event(self, event: str, /, **values: object) -> dict[str, Any]:
-        """Return the next JSON event with this name and these field values."""
-        while True:
-            found: dict[str, Any] = json.loads(self.line(f'"event": "{event}"'))
-            if found.items() >= values.items():
-                return found
-
-    def send_line(self, line: str) -> None:
-        """Write a line to standard input."""
-        assert self.popen.stdin is not None
-        self.popen.stdin.write(line + "\n")
-        self.popen.stdin.flush()
-
-    def end(self) -> tuple[int, str, str]:
-        """Wait for exit and return the status, remaining stdout and stderr."""
-        status = self.popen.wait(SECONDS)
-        for thread in self._threads:
-            thread.join(SECONDS)
-        rest: list[str] = []
-        while not self._lines.empty():
-            rest.append(self._lines.get())
-        return status, "\n".join(rest), "\n".join(self._errors)
-
-    def stop(self, number: int = signal.SIGTERM) -> tuple[int, str, str]:
-        """Send a signal and wait for the process to exit."""
-        self.popen.send_signal(number)
-        return self.end()
-
-    def close(self) -> None:
-        """Kill the process and close its pipes."""
-        self.popen.kill()
-        self.popen.wait()
-        for thread in self._threads:
-            thread.join()
-        for stream in (self.popen.stdin, self.popen.stdout, self.popen.stderr):
-            if stream is not None:
-                with suppress(BrokenPipeError):
-                    stream.close()
-
-
 @contextmanager
 def running(*arguments: str, command: tuple[str, ...] = RUN, **environment: str) -> Iterator[Process]:
-    process = Process(command, arguments, environment)
+    kept = {key: value for key, value in os.environ.items() if not key.startswith("GOSSIPGROUPS_")}
+    process = Process(*command, *arguments, env=kept | environment)
     try:
         yield process
     finally:
-        process.close()
+        process.kill()
 
 
 def invoke(*arguments: str, **environment: str) -> Result:
     return CliRunner().invoke(commands, list(arguments), env=environment)
-
-
-def wait_until(condition: Callable[[], bool], what: str) -> None:
-    deadline = time.monotonic() + SECONDS
-    while not condition():
-        assert time.monotonic() < deadline, f"waited {SECONDS} s for {what}"
-        time.sleep(0.01)
 
 
 def runs(pid: int) -> bool:

@@ -15,7 +15,8 @@ import pytest
 
 from gossipgroups import get_coordinator
 from gossipgroups.cli.node import streams
-from tests.cli.test_commands import RUN, SECONDS, running, runs, taken_port, wait_until
+from tests.cli.test_commands import RUN, SECONDS, running, runs, taken_port
+from tests.support.waiting import wait_until
 
 NODE = "node", "--alone", "--json", "--member-id", "daemon", "--group", "g"
 only_on_linux = pytest.mark.skipif(sys.platform != "linux", reason="needs prlimit or Linux's terminals")

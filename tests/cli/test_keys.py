@@ -10,7 +10,9 @@ from pathlib import Path
 import pytest
 
 from gossipgroups import Key, KeyFile, KeyRing
-from tests.cli.test_commands import Process, invoke, running, wait_until
+from tests.cli.test_commands import invoke, running
+from tests.support.process import Process
+from tests.support.waiting import wait_until
 
 
 @pytest.fixture

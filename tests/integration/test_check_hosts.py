@@ -15,8 +15,9 @@ from typing import Any
 
 import pytest
 
-from tests.support.hosts import PROGRAM, Host, Lab, Process
+from tests.support.hosts import PROGRAM, Host, Lab
 from tests.support.local_socket import wait_for_local_socket
+from tests.support.process import Process
 from tests.support.waiting import wait_until
 
 pytestmark = pytest.mark.long
@@ -215,7 +216,7 @@ def test_unusable_bind_addresses_are_detected(lab: Lab) -> None:
 def test_stopped_member_is_reported_until_it_resumes(lab: Lab) -> None:
     one, other = two_hosts(lab)
     member = start(lab, other, "--member-id", "two", *BIND, *SEED)
-    group = os.getpgid(member._process.pid)
+    group = os.getpgid(member.popen.pid)
     os.killpg(group, signal.SIGSTOP)
 
     def found() -> dict[str, str]:

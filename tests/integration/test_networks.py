@@ -15,7 +15,8 @@ from pathlib import Path
 
 import pytest
 
-from tests.support.hosts import Host, Lab, Process, members
+from tests.support.hosts import Host, Lab, members
+from tests.support.process import Process
 from tests.support.waiting import wait_until
 
 pytestmark = pytest.mark.long
@@ -58,7 +59,7 @@ def errors(processes: list[Process]) -> list[list[str]]:
 def assert_no_failures(processes: list[Process]) -> None:
     """Assert that no node is declared dead by the end of the observation period."""
     time.sleep(OBSERVATION_PERIOD)
-    assert [process.count("NodeFailed") for process in processes] == [0] * len(processes), errors(processes)
+    assert not any(process.events("NodeFailed") for process in processes), errors(processes)
 
 
 def redirect(host: Host, published: int) -> None:
@@ -209,7 +210,7 @@ def test_host_address_change_causes_no_failures(lab: Lab, keys: tuple[str, ...],
     time.sleep(OBSERVATION_PERIOD)
     wait_for_convergence(processes)
     for process in processes:
-        assert process.count("NodeFailed", "MemberLeftGroup") == 0, errors(processes)
+        assert not process.events("NodeFailed", "MemberLeftGroup"), errors(processes)
 
 
 def test_unreachable_advertised_address_is_reported(lab: Lab, keys: tuple[str, ...]) -> None:
@@ -263,11 +264,11 @@ def test_crash_of_remote_process_with_many_coordinators_is_detected(lab: Lab) ->
     command = [*one.within, sys.executable, "-c", MANY_COORDINATORS, str(count)]
     with subprocess.Popen(command) as crowd:
         try:
-            wait_until(lambda: watcher.count("NodeJoined") == count, lambda: watcher.count("NodeJoined"))
+            wait_until(lambda: len(watcher.events("NodeJoined")) == count, watcher)
         finally:
             crowd.kill()
     # This normally takes two seconds; waiting for one ICMP error per port would take a minute.
-    wait_until(lambda: watcher.count("NodeFailed") == count, lambda: watcher.count("NodeFailed"))
+    wait_until(lambda: len(watcher.events("NodeFailed")) == count, watcher)
 
 
 def test_unnamed_cluster_logs_a_warning(lab: Lab) -> None:
@@ -316,7 +317,7 @@ def test_brief_firewall_rejection_causes_no_failures(lab: Lab) -> None:
         for _ in range(3):
             list(pool.map(reject_briefly, hosts))
             time.sleep(2)
-    assert [process.count("NodeFailed") for process in processes] == [0] * 4, errors(processes)
+    assert not any(process.events("NodeFailed") for process in processes), errors(processes)
 
 
 def test_lost_machine_behind_a_sidecar_gets_no_grace(lab: Lab) -> None:

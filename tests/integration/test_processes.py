@@ -7,17 +7,15 @@ as a barrier: no earlier event can still be in flight.
 from __future__ import annotations
 
 import json
-import os
 import signal
-import subprocess
 import sys
-import threading
 from collections.abc import Iterator
 from contextlib import contextmanager
 from typing import Any
 
 import pytest
 
+from tests.support.process import Process
 from tests.support.waiting import LIMIT, wait_until
 
 pytestmark = pytest.mark.skipif(not hasattr(signal, "SIGSTOP"), reason="needs POSIX signals")
@@ -28,82 +26,27 @@ NO_TIMEOUTS = {"suspicion_multiplier": 10_000.0, "refused_timeout": 10_000.0}
 """Prevents suspicion timeouts and closed ports from declaring a node dead."""
 
 
-class Process:
-    """A coordinator in a subprocess. `output` collects the JSON objects that it prints."""
+class Member(Process):
+    """A coordinator in a subprocess."""
 
     def __init__(self, member_id: str, **settings: Any) -> None:
         self.member_id = member_id
-        self.output: list[dict[str, Any]] = []
-        arguments = [
-            sys.executable,
-            "-m",
-            "tests.support.node_process",
-            json.dumps({"member_id": member_id} | settings),
-        ]
-        self._process = subprocess.Popen(
-            arguments, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True, bufsize=1
-        )
-        self._reader = threading.Thread(target=self._read, daemon=True)
-        self._reader.start()
-
-    def _read(self) -> None:
-        assert self._process.stdout is not None
-        for line in self._process.stdout:
-            self.output.append(json.loads(line))
-
-    def __repr__(self) -> str:
-        return f"{self.member_id}: {self.output}"
+        arguments = json.dumps({"member_id": member_id} | settings)
+        super().__init__(sys.executable, "-m", "tests.support.node_process", arguments)
 
     @property
     def address(self) -> str:
         """The coordinator's address. Blocks until it is ready."""
-        wait_until(lambda: self.output, f"{self.member_id} is ready")
-        address: str = self.output[0]["ready"]
-        return address
+        return self._wait_for(self.records, "address")["ready"]
 
     def do(self, command: str) -> dict[str, Any]:
         """Run a command and return its reply."""
-        self.begin(command)
+        self.send_line(command)
         return self.finish(command)
 
-    def begin(self, command: str) -> None:
-        """Send a command without waiting for it."""
-        assert self._process.stdin is not None
-        self._process.stdin.write(command + "\n")
-
     def finish(self, command: str) -> dict[str, Any]:
-        """Wait for a command to complete and return its reply."""
-        wait_until(lambda: self._done(command), lambda: (command, self))
-        return self._done(command)[-1]
-
-    def _done(self, command: str) -> list[dict[str, Any]]:
-        return [record for record in list(self.output) if record.get("done") == command]
-
-    def signal(self, number: signal.Signals) -> None:
-        os.kill(self._process.pid, number)
-
-    def stop(self) -> int:
-        """Stop the process gracefully and return its exit status."""
-        assert self._process.stdin is not None
-        self._process.stdin.close()
-        return self._process.wait(LIMIT)
-
-    def end(self) -> None:
-        """Kill the process and close its pipes."""
-        self._process.kill()
-        self._process.wait(LIMIT)
-        self._reader.join(LIMIT)
-        for pipe in (self._process.stdin, self._process.stdout):
-            if pipe is not None and not pipe.closed:
-                pipe.close()
-
-    def events(self, *kinds: str, **fields: object) -> list[dict[str, Any]]:
-        """Return the events of the given kinds that match `fields`."""
-        return [
-            record
-            for record in list(self.output)
-            if record.get("event") in kinds and all(record.get(key) == value for key, value in fields.items())
-        ]
+        """Wait for a command to complete and return its latest reply."""
+        return self._wait_for(lambda: self.records(done=command)[-1:], f"reply to {command!r}")
 
     def history(self, member_id: str) -> list[str]:
         """Return a member's joins and leaves in the "workers" group."""
@@ -113,12 +56,12 @@ class Process:
 
 
 @contextmanager
-def cluster(count: int, **settings: Any) -> Iterator[list[Process]]:
-    processes: list[Process] = []
+def cluster(count: int, **settings: Any) -> Iterator[list[Member]]:
+    processes: list[Member] = []
     try:
         for number in range(count):
             seeds = [processes[0].address] if processes else []
-            processes.append(Process(f"host-{number}", seeds=seeds, join_timeout=LIMIT, **settings))
+            processes.append(Member(f"host-{number}", seeds=seeds, join_timeout=LIMIT, **settings))
         for process in processes:
             assert process.address
         # Create the group only after all nodes are up, so that they all emit the same events.
@@ -128,27 +71,27 @@ def cluster(count: int, **settings: Any) -> Iterator[list[Process]]:
         yield processes
     finally:
         for process in processes:
-            process.end()
+            process.kill()
 
 
-def join(member: Process, observers: list[Process]) -> None:
+def join(member: Member, observers: list[Member]) -> None:
     """Join the group and wait until all observers report the join."""
     assert member.do("join workers") == {"done": "join workers", "result": True}
     for observer in observers:
         wait_until(lambda: observer.history(member.member_id)[-1:] == ["joined"], lambda: observer)  # noqa: B023
 
 
-def flush_events(member: Process, observers: list[Process]) -> None:
+def flush_events(member: Member, observers: list[Member]) -> None:
     """Use a join as a barrier, after which observers have delivered all earlier group events."""
     join(member, observers)
 
 
-def wait_for(observers: list[Process], member_id: str, *events: str) -> None:
+def wait_for(observers: list[Member], member_id: str, *events: str) -> None:
     for observer in observers:
         wait_until(lambda: len(observer.history(member_id)) >= len(events), lambda: observer)  # noqa: B023
 
 
-def assert_history(observers: list[Process], member_id: str, *events: str) -> None:
+def assert_history(observers: list[Member], member_id: str, *events: str) -> None:
     assert {observer.member_id: tuple(observer.history(member_id)) for observer in observers} == {
         observer.member_id: events for observer in observers
     }
@@ -158,7 +101,7 @@ def test_every_observer_reports_killed_process_as_failed() -> None:
     with cluster(4) as processes:
         *observers, victim = processes
         join(victim, processes)
-        victim.signal(signal.SIGKILL)
+        victim.popen.send_signal(signal.SIGKILL)
         wait_for(observers, victim.member_id, "joined", "failed")
         flush_events(observers[0], observers)
         assert_history(observers, victim.member_id, "joined", "failed")
@@ -170,7 +113,8 @@ def test_graceful_stop_is_reported_as_left() -> None:
     with cluster(4) as processes:
         *observers, leaver = processes
         join(leaver, processes)
-        assert leaver.stop() == 0
+        leaver.popen.stdin.close()
+        assert leaver.end()[0] == 0
         wait_for(observers, leaver.member_id, "joined", "left")
         flush_events(observers[0], observers)
         assert_history(observers, leaver.member_id, "joined", "left")
@@ -184,13 +128,13 @@ def test_stopped_process_stays_a_member_and_delays_no_change():
     with cluster(4) as processes:
         *observers, victim = processes
         join(victim, processes)
-        victim.signal(signal.SIGSTOP)
+        victim.popen.send_signal(signal.SIGSTOP)
         wait_until(lambda: observers[0].do("busy")["result"] == [victim.member_id], "the victim is busy")
         # A lost machine would be dropped long before this loop ends.
         for _ in range(2):
             observers[0].do("block 1.5")
             flush_events(observers[0], observers)
-        victim.signal(signal.SIGCONT)
+        victim.popen.send_signal(signal.SIGCONT)
         flush_events(observers[0], processes)
         assert_history(observers, victim.member_id, "joined")
 
@@ -199,13 +143,13 @@ def test_stopped_process_stays_a_member_and_delays_no_change():
 def test_lease_expires_while_process_is_stopped():
     with cluster(3) as observers:
         config = {"busy_timeout": 3600}  # far beyond the test's deadline
-        victim = Process("victim", seeds=[observers[0].address], join_timeout=LIMIT, lease=2, config=config)
+        victim = Member("victim", seeds=[observers[0].address], join_timeout=LIMIT, lease=2, config=config)
         try:
             join(victim, observers)
-            victim.signal(signal.SIGSTOP)
+            victim.popen.send_signal(signal.SIGSTOP)
             wait_for(observers, "victim", "joined", "failed")
         finally:
-            victim.end()
+            victim.kill()
 
 
 @pytest.mark.long
@@ -214,9 +158,9 @@ def test_stopped_process_rejoins_after_busy_timeout() -> None:
         *observers, victim = processes
         join(victim, processes)
         join(observers[1], processes)
-        victim.signal(signal.SIGSTOP)
+        victim.popen.send_signal(signal.SIGSTOP)
         wait_for(observers, victim.member_id, "joined", "failed")
-        victim.signal(signal.SIGCONT)
+        victim.popen.send_signal(signal.SIGCONT)
         wait_for(observers, victim.member_id, "joined", "failed", "joined")
         flush_events(observers[0], processes)
         assert_history(observers, victim.member_id, "joined", "failed", "joined")
@@ -229,15 +173,15 @@ def test_restarted_process_reclaims_member_id_immediately() -> None:
     with cluster(3, config=NO_TIMEOUTS) as processes:
         *observers, victim = processes
         join(victim, processes)
-        victim.signal(signal.SIGKILL)
-        restarted = Process(victim.member_id, seeds=[observers[0].address], config=NO_TIMEOUTS)
+        victim.popen.send_signal(signal.SIGKILL)
+        restarted = Member(victim.member_id, seeds=[observers[0].address], config=NO_TIMEOUTS)
         try:
             assert restarted.do("join workers") == {"done": "join workers", "result": True}
             wait_for(observers, victim.member_id, "joined", "failed", "joined")
             flush_events(observers[0], observers)
             assert_history(observers, victim.member_id, "joined", "failed", "joined")
         finally:
-            restarted.end()
+            restarted.kill()
 
 
 @pytest.mark.long
@@ -246,15 +190,15 @@ def test_restart_on_same_port_marks_old_node_dead() -> None:
         *observers, victim = processes
         join(victim, processes)
         address = victim.address
-        victim.end()
-        restarted = Process("reborn", bind=address, seeds=[observers[0].address], config=NO_TIMEOUTS)
+        victim.kill()
+        restarted = Member("reborn", bind=address, seeds=[observers[0].address], config=NO_TIMEOUTS)
         try:
             assert restarted.address == address
             wait_for(observers, victim.member_id, "joined", "failed")
             flush_events(restarted, observers)
             assert_history(observers, victim.member_id, "joined", "failed")
         finally:
-            restarted.end()
+            restarted.kill()
 
 
 @pytest.mark.long
@@ -264,7 +208,7 @@ def test_blocked_event_loop_fails_node_only_without_gossip_thread(isolation: str
     with cluster(4, config=RELAXED_TIMEOUTS, isolation=isolation) as processes:
         *observers, blocked = processes
         join(blocked, processes)
-        blocked.begin("block 5")  # detection takes up to 1 s for a probe plus 2 s of suspicion
+        blocked.send_line("block 5")  # detection takes up to 1 s for a probe plus 2 s of suspicion
         if isolation == "task":
             wait_for(observers, blocked.member_id, "joined", "failed")
             return

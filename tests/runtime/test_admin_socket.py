@@ -28,7 +28,8 @@ from gossipgroups.runtime.admin import server as admin_server
 from gossipgroups.runtime.admin import socket as admin_socket
 from gossipgroups.runtime.admin.socket import LocalSocket, list_sockets, short_path
 from gossipgroups.testing import SimulatedNetwork
-from tests.cli.test_commands import IN_A_TERMINAL, RUN, Process, invoke, run_code, running
+from tests.cli.test_commands import IN_A_TERMINAL, RUN, invoke, run_code, running
+from tests.support.process import Process
 from tests.support.waiting import LIMIT, eventually, wait_until
 
 pytestmark = pytest.mark.skipif(not hasattr(socket, "AF_UNIX"), reason="this system has no Unix sockets")

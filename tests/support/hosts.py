@@ -5,19 +5,16 @@ Requires Linux, root, iproute2 and nftables. Closing a `Lab` removes everything 
 
 from __future__ import annotations
 
-import json
 import os
 import shutil
-import signal
 import subprocess
 import sys
-import threading
 from itertools import count
 from pathlib import Path
 from types import TracebackType
-from typing import Any, Self
+from typing import Self
 
-from tests.support.waiting import wait_until
+from tests.support.process import Process
 
 PROGRAM = (sys.executable, "-m", "gossipgroups.cli")
 
@@ -32,66 +29,6 @@ def missing_requirement() -> str:
     name = f"gg{os.getpid()}-0"
     created = _succeeds("ip", "netns", "add", name) and _succeeds("ip", "netns", "del", name)
     return "" if created else "needs permission to create network namespaces"
-
-
-class Process:
-    """A `gossipgroups node` process. `lines` collects its events and `errors` its log lines."""
-
-    def __init__(self, host: Host, *options: str) -> None:
-        self.host = host
-        self.lines: list[dict[str, Any]] = []
-        self.errors: list[str] = []
-        self._process = subprocess.Popen(
-            [*host.within, *PROGRAM, "node", "--json", *options],
-            stdin=subprocess.DEVNULL,
-            stdout=subprocess.PIPE,
-            stderr=subprocess.PIPE,
-            text=True,
-            start_new_session=True,
-        )
-        self._readers = [threading.Thread(target=read) for read in (self._read_lines, self._read_errors)]
-        for reader in self._readers:
-            reader.start()
-
-    def wait_for(self, event: str, **values: Any) -> dict[str, Any]:
-        """Wait for the first matching event and return it."""
-        found: list[dict[str, Any]] = []
-
-        def found_or_exited() -> bool:
-            found[:] = [
-                line
-                for line in list(self.lines)
-                if line["event"] == event and all(line.get(key) == value for key, value in values.items())
-            ]
-            return bool(found) or self._process.poll() is not None
-
-        wait_until(found_or_exited)
-        assert found, f"no {event}: {self.lines} {self.errors}"
-        return found[0]
-
-    def count(self, *events: str) -> int:
-        """Return the number of events of the given kinds so far."""
-        return sum(line["event"] in events for line in list(self.lines))
-
-    def kill(self) -> None:
-        """Kill the process with SIGKILL."""
-        if self._process.poll() is None:
-            os.killpg(self._process.pid, signal.SIGKILL)
-        self._process.wait()
-        for reader in self._readers:
-            reader.join()
-
-    def _read_lines(self) -> None:
-        assert self._process.stdout is not None
-        with self._process.stdout as lines:
-            for line in lines:
-                self.lines.append(json.loads(line))
-
-    def _read_errors(self) -> None:
-        assert self._process.stderr is not None
-        with self._process.stderr as lines:
-            for line in lines:
-                self.errors.append(line.strip())
 
 
 class Host:
@@ -189,7 +126,8 @@ class Lab:
 
     def start(self, host: Host, *options: str) -> Process:
         """Start `gossipgroups node` on a host."""
-        process = Process(host, *options)
+        command = (*host.within, *PROGRAM, "node", "--json", *options)
+        process = Process(*command, stdin=subprocess.DEVNULL, start_new_session=True)
         self._processes.append(process)
         return process
 
@@ -197,7 +135,7 @@ class Lab:
 def members(process: Process, group: str) -> set[str]:
     """Return a group's members according to one process's events."""
     seen: set[str] = set()
-    for line in list(process.lines):
+    for line in process.records():
         if line["event"] == "Started":
             seen.update(line["groups"].get(group, ()))
         elif line.get("group_id") == group:

@@ -11,7 +11,6 @@ import signal
 import socket
 import subprocess
 import sys
-import threading
 import time
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
@@ -23,6 +22,7 @@ import pytest
 
 import gossipgroups
 from sims.scorecard.archive import CommitUnavailable, extract
+from tests.support.process import Output
 from tests.support.waiting import LIMIT, wait_until
 
 COMMITS = ("d0d57af", "1eb9aff", "853ebcc", "fbb1805", "3148efe", "40fae4e")
@@ -125,32 +125,28 @@ class Launcher:
         self._process.wait(LIMIT)
 
 
-class Process:
-    """A coordinator subprocess that runs a given release."""
+class Member(Output):
+    """A coordinator that runs a given release. It is a child of the fork server, so it has no `Popen`."""
 
     def __init__(
         self, member_id: str, release: Release, launcher: Launcher, log: Callable[[str], None]
     ) -> None:
         self.member_id = member_id
         self.release = release
-        self.printed: list[dict[str, Any]] = []
         self.expected: list[tuple[str, str]] = []
         """Expected callbacks, as pairs of a member id and either "joined" or the leave reason."""
         self._log = log
         self._command_count = 0
         self._pid, self._socket = launcher.start()
-        self._lines = self._socket.makefile(encoding="utf-8", errors="replace")
-        self._reader = threading.Thread(target=self._read, daemon=True)
-        self._reader.start()
+        super().__init__(self._socket.makefile(encoding="utf-8", errors="replace"))
 
     def __str__(self) -> str:
         return f"{self.member_id} ({self.release.name})"
 
-    def _read(self) -> None:
-        for line in self._lines:
-            self._log(f"{self}: {line.rstrip()}")
-            if line.startswith("{"):
-                self.printed.append(json.loads(line))
+    def _add(self, line: str) -> None:
+        self._log(f"{self}: {line}")
+        if line.startswith("{"):  # standard error shares the socket
+            super()._add(line)
 
     def _write(self, line: object) -> None:
         text = json.dumps(line)
@@ -159,17 +155,11 @@ class Process:
 
     def select(self, *keys: str) -> list[dict[str, Any]]:
         """Return the output records that contain any of `keys`."""
-        return [record for record in list(self.printed) if any(key in record for key in keys)]
+        return [record for record in self.records() if any(key in record for key in keys)]
 
     def _wait_for_line(self, count: int, *keys: str) -> dict[str, Any]:
         """Wait for the `count`-th record that contains any of `keys`, and return it."""
-        wait_until(
-            lambda: len(self.select(*keys)) >= count or not self._reader.is_alive(),
-            f"{self} prints {' or '.join(keys)}",
-        )
-        found = self.select(*keys)
-        assert len(found) >= count, f"{self} exited without printing {' or '.join(keys)}"
-        return found[count - 1]
+        return self._wait_for(lambda: self.select(*keys)[count - 1 :], " or ".join(keys))
 
     def open(self, settings: dict[str, Any]) -> None:
         """Open the coordinator and verify that it runs the intended release."""
@@ -211,7 +201,6 @@ class Process:
             with suppress(ProcessLookupError):
                 os.kill(self._pid, signal.SIGKILL)
         self._reader.join(LIMIT)
-        self._lines.close()
         self._socket.close()
 
 
@@ -219,8 +208,8 @@ class Cluster:
     """Processes in one group, with a model of their expected state and callbacks."""
 
     def __init__(self, name: str, settings: dict[str, Any]) -> None:
-        self.running: dict[str, Process] = {}
-        self._processes: list[Process] = []
+        self.running: dict[str, Member] = {}
+        self._processes: list[Member] = []
         """All processes, including those that have exited."""
         self.groups: dict[str, dict[str, Any]] = {}
         """The expected members and capabilities of each group."""
@@ -243,7 +232,7 @@ class Cluster:
         """Start a process that watches the group and joins it. The first one creates it."""
         if release.name not in self._launchers:
             self._launchers[release.name] = Launcher(release)
-        process = Process(member_id, release, self._launchers[release.name], self.write_log)
+        process = Member(member_id, release, self._launchers[release.name], self.write_log)
         self._processes.append(process)
         self.running[member_id] = process
         process.open(self._settings | settings)
@@ -334,7 +323,7 @@ class Cluster:
         for peer in self.running.values():
             self._check_groups(peer)
 
-    def _check_groups(self, process: Process) -> None:
+    def _check_groups(self, process: Member) -> None:
         # A node acknowledges a view just before its getters expose it, so poll.
         actual = process.wait_for("groups", self.groups)
         assert actual == self.groups, f"{process} has groups {actual}, expected {self.groups}"
@@ -360,8 +349,8 @@ class Cluster:
                 if event["event"] in ("NodeSuspected", "NodeFailed"):
                     assert event["node_id"] in self._killed, f"{process} suspected a running node: {event}"
 
-    def _reported(self, process: Process) -> list[tuple[str, str]]:
-        """Return a process's callbacks in the format of `Process.expected`."""
+    def _reported(self, process: Member) -> list[tuple[str, str]]:
+        """Return a process's callbacks in the format of `Member.expected`."""
         changes = []
         for event in process.select("callback"):
             change = event.get("reason", "joined")
