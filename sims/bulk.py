@@ -26,6 +26,9 @@ from gossipgroups.runtime.calls import Operation
 from gossipgroups.simulator.tables import Table
 from gossipgroups.testing import SimulatedNetwork
 from sims import bulk_hosted
+from sims.processes.progress import Lines
+from sims.scripts.catalogue import announce
+from sims.scripts.command import LongCommand
 
 GROUPS = 4
 """Number of groups in the scenario with many members per group."""
@@ -175,7 +178,11 @@ async def measure(joins: int, groups: int, streams: int, each: int) -> Table:
     return Table("Bulk operations", ("metric", "value"), tuple(rows))
 
 
-@click.command(help="Measure bulk joins and frequent updates, and then hosted members on real processes.")
+@click.command(
+    cls=LongCommand,
+    script="sims.bulk",
+    help="Measure bulk joins and frequent updates, and then hosted members on real processes.",
+)
 @click.option(
     "--joins",
     type=click.IntRange(1, 65_536),
@@ -256,11 +263,17 @@ def main(  # noqa: PLR0913
     seconds: float,
 ) -> None:
     """Run the benchmark and print the results."""
+    sizes = {"operations": f"{joins:,} joins", "hosted": f"{members:,} hosted members"}
+    announce("sims.bulk", sizes[only] if only else " and ".join(sizes.values()))
+    progress = Lines(
+        (only != "hosted") + (only != "operations") * (bulk_hosted.CLUSTERS + len(rates)), "steps"
+    )
     if only != "hosted":
         click.echo(_measure_operations(joins, groups, streams, each, joined).text())
+        progress.step()
     if only != "operations":
-        click.echo(trio.run(bulk_hosted.compare_with_coordinators, per_process, seconds).text())
-        for table in trio.run(bulk_hosted.measure_large_group, members, rates, seconds):
+        click.echo(trio.run(bulk_hosted.compare_with_coordinators, per_process, seconds, progress).text())
+        for table in trio.run(bulk_hosted.measure_large_group, members, rates, seconds, progress):
             click.echo(table.text())
 
 

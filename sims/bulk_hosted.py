@@ -20,8 +20,11 @@ import trio
 from gossipgroups.simulator.tables import Table
 from sims.measures.quantile import quantile
 from sims.processes.cluster import WORKER_TIMEOUT, Cluster, open_cluster
+from sims.processes.progress import Progress
 
 PROCESSES = 4
+CLUSTERS = 5
+"""The number of clusters that a run starts. Each is a step of its progress, as is each rate."""
 BASELINE_DIVISOR = 4
 """Ratio of members between the two clusters whose start-up costs are compared."""
 RATES = (30, 100, 300, 1000, 2000)
@@ -104,27 +107,36 @@ def _compare(baseline: Cost, cost: Cost) -> tuple[tuple[str | float, ...], ...]:
     return tuple(zip(COST_LABELS, baseline, cost, map(_ratio, cost, baseline), strict=True))
 
 
-async def compare_with_coordinators(members: int, seconds: float) -> Table:
+async def compare_with_coordinators(members: int, seconds: float, progress: Progress) -> Table:
     """Compare this many hosted members per process with as many coordinators."""
     costs = []
     for is_hosted in (False, True):
         async with start(members, is_hosted=is_hosted) as started:
             costs.append(await started.measure_cost(seconds))
+        progress.step()
     title = f"{members:,} members in each of {PROCESSES} processes"
     return Table(title, ("per process", "a coordinator each", "hosted", "ratio"), _compare(*costs))
 
 
-async def measure_large_group(members: int, rates: Sequence[int], seconds: float) -> list[Table]:
+async def measure_large_group(
+    members: int, rates: Sequence[int], seconds: float, progress: Progress
+) -> list[Table]:
     """Measure the start-up, idle cost and sustained rate of a cluster with this many hosted members."""
     many = members // PROCESSES
     few = many // BASELINE_DIVISOR
     async with start(0) as started:
         empty = await started.measure_cost(seconds)
+    progress.step()
     async with start(few) as started:
         baseline = started.startup_seconds
+    progress.step()
     async with start(many) as started:
         full = await started.measure_cost(seconds)
-        rate_rows = await started.measure_rates(rates, seconds / 2)
+        progress.step()
+        rate_rows = []
+        for rate in sorted(rates):
+            rate_rows += await started.measure_rates([rate], seconds / 2)
+            progress.step()
     with_few, with_many = (
         1e3 * (spent - empty.startup_seconds) / (PROCESSES * count)
         for spent, count in ((baseline, few), (full.startup_seconds, many))

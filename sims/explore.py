@@ -4,7 +4,8 @@
     python -m sims.explore --seeds 10000 --jobs 2
     python -m sims.explore --fleet
 
-Exits with status 1 on a violation, or if a required fault or status never occurred.
+Exits with status 1 on a violation, or if a required fault or status never occurred, unless --no-coverage
+is given.
 """
 
 from __future__ import annotations
@@ -18,8 +19,10 @@ from pathlib import Path
 
 import click
 
+from gossipgroups.formatting.text import counted
 from gossipgroups.simulator.tables import Table
 from gossipgroups.testing.sweep import Where, options, sweep
+from sims.processes.progress import open_progress
 from sims.schedules import LARGE_SHARE, Schedule, World, draw, draw_fleet, dump, shrink
 from sims.schedules.occurred import (
     DISTINCT_CUTS,
@@ -30,6 +33,8 @@ from sims.schedules.occurred import (
 )
 from sims.schedules.schedule import begin, finish
 from sims.schedules.shrinking import ATTEMPTS
+from sims.scripts.catalogue import announce
+from sims.scripts.command import LongCommand, on_interrupt, resume_advice
 
 MAX_SHRUNK = 3
 """Maximum number of failing schedules to shrink and save. The rest are only listed."""
@@ -114,7 +119,7 @@ class Campaign:
         ]
 
 
-@click.command(help=__doc__)
+@click.command(cls=LongCommand, script="sims.explore", help=__doc__)
 @click.option(
     "--seeds", type=click.IntRange(1), default=1000, show_default=True, help="Number of schedules to run."
 )
@@ -133,18 +138,38 @@ class Campaign:
     help="Directory in which to save failing schedules as JSON.",
 )
 @click.option("--fleet", is_flag=True, help="Search fleets that keep replacing their nodes and seeds.")
+@click.option("--no-coverage", is_flag=True, help="Fail only on a violation, as a short search should.")
 @options
 def main(
-    seeds: int, first_seed: int, large_share: float, out: Path, where: Where, fleet: bool = False
+    seeds: int,
+    first_seed: int,
+    large_share: float,
+    out: Path,
+    where: Where,
+    fleet: bool = False,
+    *,
+    no_coverage: bool = False,
 ) -> None:
     """Run the campaign."""
     campaign = Campaign(fleet=fleet)
     broken: list[int] = []
     cases = range(first_seed, first_seed + seeds)
     run_seed = partial(examine, large_share=large_share, fleet=fleet)
-    with closing(sweep(run_seed, cases, where, label="schedules")) as findings:
+    announce("sims.explore", counted(seeds, "schedule"))
+
+    def advise() -> str:
+        return resume_advice(
+            "sims.explore", first_seed=first_seed + campaign.seeds, seeds=seeds - campaign.seeds
+        )
+
+    with (
+        on_interrupt(advise),
+        open_progress(seeds, "schedules") as progress,
+        closing(sweep(run_seed, cases, where)) as findings,
+    ):
         for finding in findings:
             campaign.add(finding)
+            progress.step()
             if finding.broken is not None:
                 broken.append(finding.seed)
                 click.echo(f"seed {finding.seed}: {finding.broken}")
@@ -154,7 +179,7 @@ def main(
         click.echo(table.text())
     for complaint in campaign.complaints:
         click.echo(complaint)
-    sys.exit(1 if campaign.complaints else 0)
+    sys.exit(1 if (campaign.broken if no_coverage else campaign.complaints) else 0)
 
 
 def _shrink_and_save(schedule: Schedule, out: Path) -> None:

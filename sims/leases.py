@@ -26,6 +26,7 @@ from gossipgroups.protocol.ids import NodeId
 from gossipgroups.testing import Line, Uniform
 from sims.engine import Process, Simulation, Watcher
 from sims.measures.cluster import NOTHING, make_whole, start_nodes
+from sims.processes.progress import Progress, open_progress
 
 JITTER = 0.1
 """The latency varies by up to this fraction."""
@@ -149,11 +150,18 @@ class Trial(Watcher):
         """Return whether every job is running."""
         return self.result.running == len(self._jobs)
 
-    def play(self) -> Result:
-        """Wait until the jobs have started, and measure."""
+    def _tick(self, progress: Progress, seconds: int) -> None:
+        progress.step()
+        if seconds > 1:
+            self.simulation.after(1.0, self._tick, progress, seconds - 1)
+
+    def play(self, progress: Progress | None = None) -> Result:
+        """Wait until the jobs have started, and measure. `progress` gets a step per virtual second."""
         simulation, scenario, last = self.simulation, self._scenario, self.processes[-1]
         simulation.advance_until(self.all_run, within=START_TIMEOUT + scenario.lease)
         before = simulation.sent_bytes
+        if progress is not None:
+            self._tick(progress, int(scenario.seconds))
         simulation.advance(scenario.seconds)
         self.result.traffic = (simulation.sent_bytes - before) / scenario.seconds / scenario.nodes
         began = simulation.now
@@ -177,7 +185,8 @@ class Trial(Watcher):
 def main(**options: Any) -> None:
     """Run majority jobs without faults, and then time the convergence of a further claim."""
     scenario = Scenario(**options)
-    result = Trial(scenario).play()
+    with open_progress(int(scenario.seconds), "virtual seconds") as progress:
+        result = Trial(scenario).play(progress)
     click.echo(f"majority jobs: {result.running} of {scenario.jobs} run, {result.lapses} leases lapsed")
     if result.margin < inf:
         click.echo(f"least time left of a lease: {result.margin:.2f} s")

@@ -16,9 +16,13 @@ import click
 import trio
 
 from gossipgroups import Coordinator, Key, KeyRing, open_coordinator
+from gossipgroups.formatting.text import counted
 from gossipgroups.protocol.wire.header import HEADER_BYTES
 from gossipgroups.protocol.wire.seal import Seal, make_seal
 from gossipgroups.simulator.tables import Table
+from sims.processes.progress import Lines
+from sims.scripts.catalogue import announce
+from sims.scripts.command import LongCommand
 
 PAYLOAD_BYTES = 1200
 REPEATS = 7
@@ -64,7 +68,11 @@ async def idle_cost(keys: KeyRing | None, nodes: int, seconds: float) -> tuple[f
     return spent / nodes / seconds * 1e3, sent / nodes / seconds
 
 
-@click.command(help="Measure encryption overhead per datagram and in idle clusters.")
+@click.command(
+    cls=LongCommand,
+    script="sims.sealing",
+    help="Measure encryption overhead per datagram and in idle clusters.",
+)
 @click.option("--nodes", type=click.IntRange(2, 256), default=32, show_default=True, help="Cluster size.")
 @click.option(
     "--seconds",
@@ -76,6 +84,8 @@ async def idle_cost(keys: KeyRing | None, nodes: int, seconds: float) -> tuple[f
 @click.option("--runs", type=click.IntRange(1), default=4, show_default=True, help="Runs per configuration.")
 def main(nodes: int, seconds: float, runs: int) -> None:
     """Run the benchmark and print the results."""
+    announce("sims.sealing", f"{counted(2 * runs, 'cluster')} of {nodes} nodes for {seconds:g} s each")
+    progress = Lines(2 * runs, "idle clusters")
     ring = KeyRing([Key.generate(os.urandom)])
     kinds: tuple[KeyRing | None, ...] = (None, ring)
     costs = [datagram_costs(make_seal("measured", keys, os.urandom)) for keys in kinds]
@@ -84,6 +94,7 @@ def main(nodes: int, seconds: float, runs: int) -> None:
         # Alternate the order, because later runs in a process are slower.
         for figures, keys in list(zip(idle, kinds, strict=True))[:: -1 if run % 2 else 1]:
             figures.append(trio.run(idle_cost, keys, nodes, seconds))
+            progress.step()
     time_of = [median(figure for figure, _ in figures) for figures in idle]
     bytes_of = [median(figure for _, figure in figures) for figures in idle]
     rows: tuple[tuple[str | float, ...], ...] = (

@@ -14,16 +14,28 @@ from gossipgroups.protocol.node import Node
 from gossipgroups.simulator.tables import Table
 from sims.engine import Simulation
 from sims.measures.cluster import make_whole, start_nodes
+from sims.processes.progress import Lines, Progress
+from sims.scripts.catalogue import announce
+from sims.scripts.command import LongCommand
 
 ENGINE = (str(Path("sims", "engine")), str(Path("gossipgroups", "testing")))
 """Folders whose CPU time is attributed to the engine."""
+REPORT_INTERVAL = 0.005
+"""Virtual seconds between reports of progress. The start of a large cluster takes only a few."""
 BUILT_IN = "~"
 """cProfile's file name for built-ins, which count as their caller unless they are compiled node methods."""
 
 
-def start(nodes: int) -> Simulation:
+def start(nodes: int, progress: Progress | None = None) -> Simulation:
     """Start a cluster and run it until it converges."""
     simulation = Simulation(seed=1)
+
+    def report(progress: Progress) -> None:
+        progress.doing(f"starting {nodes:,} nodes, {simulation.sent:,} datagrams so far")
+        simulation.after(REPORT_INTERVAL, report, progress)
+
+    if progress is not None:
+        report(progress)
     start_nodes(simulation, nodes)
     make_whole(simulation)
     return simulation
@@ -48,8 +60,10 @@ def _is_engine(path: str) -> bool:
 
 
 @click.command(
+    cls=LongCommand,
+    script="sims.speed",
     help="Measure the startup time of a large cluster and the simulation speed of an idle cluster relative "
-    "to real time."
+    "to real time.",
 )
 @click.option(
     "--large", type=click.IntRange(2), default=1000, show_default=True, help="Size of the large cluster."
@@ -66,14 +80,17 @@ def _is_engine(path: str) -> bool:
 )
 def main(large: int, nodes: int, seconds: float) -> None:
     """Run the benchmark and print the results."""
+    announce("sims.speed", f"{nodes:,} idle nodes, and then a start of {large:,}")
+    progress = Lines(2, "idle cluster")
     started_at = time.process_time()
     simulation = start(nodes)
     idle, sent = time.process_time(), simulation.sent
     simulation.advance(seconds)
     spent, datagrams = time.process_time() - idle, simulation.sent - sent
+    progress.step()
     fraction = engine_share(simulation, seconds / 4)
     whole = time.process_time()
-    simulation = start(large)
+    simulation = start(large, progress)
     started = time.process_time() - whole
     mebibytes = resource.getrusage(resource.RUSAGE_SELF).ru_maxrss / 1024
     rows = (

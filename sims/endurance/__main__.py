@@ -10,12 +10,16 @@ import sys
 
 import click
 
+from gossipgroups.formatting.text import counted
 from gossipgroups.simulator.tables import Cell, Table
 from gossipgroups.testing.sweep import Where, options, sweep
 from sims.endurance.conditions import CONDITIONS
 from sims.endurance.memory import BYTES
 from sims.endurance.run import Plan
 from sims.endurance.verdicts import Result, endure
+from sims.processes.progress import open_progress
+from sims.scripts.catalogue import announce
+from sims.scripts.command import LongCommand, on_interrupt, resume_advice
 
 COLUMNS = ("condition", "KiB", "datagrams", "log lines", "recovery, s", "CPU, s", "verdict")
 NOTE = (
@@ -24,7 +28,9 @@ NOTE = (
 )
 
 
-@click.command(help=__doc__, epilog=f"Conditions: {', '.join(CONDITIONS)}.")
+@click.command(
+    cls=LongCommand, script="sims.endurance", help=__doc__, epilog=f"Conditions: {', '.join(CONDITIONS)}."
+)
 @click.argument("conditions", nargs=-1, type=click.Choice(list(CONDITIONS)), metavar="[CONDITION]...")
 @click.option("--hours", default=72.0, show_default=True, help="Virtual duration of each fault.")
 @click.option("--nodes", type=click.IntRange(3), default=3, show_default=True)
@@ -45,13 +51,21 @@ def main(
         plans = [Plan(condition, hours, nodes, slowdown, seed) for condition in conditions or CONDITIONS]
     except ValueError as error:
         raise click.UsageError(str(error)) from None
-    rows, failed = [], 0
-    for result in sweep(endure, plans, where, label="conditions"):
-        failures = list(result.failures())
-        for verdict, explanation in failures:
-            click.echo(f"{result.plan.condition}: {verdict}: {explanation}", err=True)
-        failed += bool(failures)
-        rows.append((*_figures(result), f"FAILED: {', '.join(dict(failures))}" if failures else "passed"))
+    rows: list[tuple[Cell, ...]] = []
+    failed = 0
+    announce("sims.endurance", f"{counted(len(plans), 'condition')} for {hours:g} virtual hours each")
+
+    def advise() -> str:
+        return resume_advice("sims.endurance", conditions=[plan.condition for plan in plans[len(rows) :]])
+
+    with on_interrupt(advise), open_progress(len(plans), "conditions") as progress:
+        for result in sweep(endure, plans, where):
+            failures = list(result.failures())
+            for verdict, explanation in failures:
+                click.echo(f"{result.plan.condition}: {verdict}: {explanation}", err=True)
+            failed += bool(failures)
+            rows.append((*_figures(result), f"FAILED: {', '.join(dict(failures))}" if failures else "passed"))
+            progress.step()
     title = f"{nodes} nodes, {hours:g} virtual hours, lan preset with a slowdown of {slowdown:g}, seed {seed}"
     click.echo(Table(title, COLUMNS, tuple(rows), NOTE).text())
     click.echo(f"{len(plans) - failed} of {len(plans)} conditions passed")

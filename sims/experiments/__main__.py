@@ -6,20 +6,21 @@ from pathlib import Path
 
 import click
 
+from gossipgroups.formatting.text import counted
 from gossipgroups.testing.sweep import Where, options
 from sims.experiments import NAMES, load
 from sims.experiments.experiment import (
     MAX_NODES,
-    PLOT,
     REPETITIONS,
     RESULTS,
     RESUME,
-    ROWS,
-    RUN,
-    TABLES,
     Scale,
     Unsupported,
+    describe_files,
+    resumable,
 )
+from sims.scripts.catalogue import announce
+from sims.scripts.extras import require
 
 
 @click.command(help="Run the named experiments, or all, and write their tables and plots.")
@@ -44,15 +45,18 @@ def main(
 ) -> None:
     """Run experiments."""
     scale = Scale(quick, seed, repetitions=repetitions, max_nodes=max_nodes)
+    require("matplotlib")
+    announce("sims.experiments", counted(len(names or NAMES), "experiment"))
     for name in names or NAMES:
         try:
-            load(name).carry_out(scale, where, out / name, resume=resume, label=name)
+            with resumable("sims.experiments"):
+                load(name).carry_out(scale, where, out / name, resume=resume, label=name)
         except Unsupported as error:
             if names:
                 raise
             click.echo(f"{name} skipped: {error.message}", err=True)
         else:
-            click.echo(f"{out / name}: {ROWS}, {RUN}, {TABLES}, {PLOT}")
+            click.echo(describe_files(out / name))
 
 
 if __name__ == "__main__":

@@ -76,7 +76,7 @@ def cases(scale: Scale) -> Sequence[Case]:
     """Return loss-only and stall-only cases for each preset and kind of crash."""
     if scale.quick:
         conditions = [(0.0, 0), (0.25, 0), (0.0, 4)]
-        sizes = [(preset, 32, 1, 3) for preset in PRESETS]
+        sizes = [(preset, 16, 1, 3) for preset in PRESETS]
     else:
         conditions = [*((loss, 0) for loss in LOSSES), *((0.0, stalled) for stalled in STALLED)]
         sizes = [
@@ -88,7 +88,7 @@ def cases(scale: Scale) -> Sequence[Case]:
         for preset, nodes, repeats, crashes in sizes
         for crash in CRASH_KINDS
         for loss, stalled in conditions
-        if nodes == 32 or (loss, stalled) in AT_LARGE
+        if nodes <= 32 or (loss, stalled) in AT_LARGE
         for repeat in range(repeats)
     ]
 

@@ -17,7 +17,7 @@ import subprocess
 import sys
 from collections import Counter
 from collections.abc import Callable, Iterable, Mapping, Sequence
-from contextlib import closing
+from contextlib import AbstractContextManager, closing, nullcontext
 from dataclasses import dataclass, field, replace
 from importlib import import_module
 from pathlib import Path
@@ -26,10 +26,15 @@ from typing import TYPE_CHECKING, Any
 import click
 
 import gossipgroups
+from gossipgroups.formatting.text import counted
 from gossipgroups.protocol import node
 from gossipgroups.simulator.tables import Cell, Table
 from gossipgroups.testing.sweep import Where, options, sweep
-from sims.experiments.journal import CASES, Journal, check_same, read_metadata
+from sims.experiments.journal import CASES, Journal, check_same, read_metadata, why_unverifiable
+from sims.processes.progress import Progress, open_progress
+from sims.scripts.catalogue import announce
+from sims.scripts.command import as_typed, on_interrupt, resume_advice
+from sims.scripts.extras import require
 
 if TYPE_CHECKING:
     from matplotlib.figure import Figure
@@ -56,7 +61,7 @@ class Scale:
     """How much of an experiment to run."""
 
     quick: bool
-    """Whether to limit the run to a few minutes on one core, which gives only approximate results."""
+    """Whether to limit the run to about a minute on two cores, which gives only approximate results."""
     seed: int
     """The first seed; all others are derived from it."""
     options: Mapping[str, Any] = field(default_factory=dict)
@@ -111,15 +116,19 @@ class Experiment:
     ) -> list[Row]:
         """Run all cases, and write `rows.csv`, `run.json`, `tables.md` and `plot.svg` into the folder.
 
-        With `resume`, completed cases are skipped. Raises `OtherRun` if the folder contains a different
-        run, and `ValueError` for rows that would not survive a CSV round trip.
+        With `resume`, completed cases are skipped. A `label` enables the reports of progress. Raises
+        `OtherRun` if the folder contains a different run, and `ValueError` for rows that would not survive
+        a CSV round trip.
         """
+        require("matplotlib")
         cases = scale.select(self.cases(scale))
         if not cases:
             raise click.ClickException(
                 f"{self.name} has no condition with at most {scale.max_nodes} nodes; raise --max-nodes"
             )
         metadata = self._metadata(scale, len(cases))
+        if label:
+            announce(f"sims.experiments.{self.name}", f"{counted(len(cases), 'case')} of {label}")
         if resume and (folder / RUN).is_file() and not (folder / CASES).exists():
             check_same(folder / RUN, read_metadata(folder / RUN), metadata)
             return read_rows(folder / ROWS)
@@ -129,11 +138,15 @@ class Experiment:
         if label and journal.rows:
             click.echo(f"{label}: {len(journal.rows)} of {len(cases)} cases already completed", err=True)
         remaining = [index for index in range(len(cases)) if index not in journal.rows]
-        with closing(sweep(self.run, [cases[index] for index in remaining], where, label=label)) as results:
+        with (
+            open_progress(len(remaining), label) if label else nullcontext(Progress()) as progress,
+            closing(sweep(self.run, [cases[index] for index in remaining], where)) as results,
+        ):
             for index, found in zip(remaining, results, strict=True):
                 for row in found:
                     check_row(row)
                 journal.note(index, found)
+                progress.step()
         write_rows(folder / ROWS, (row for index in range(len(cases)) for row in journal.rows[index]))
         rows = read_rows(folder / ROWS)
         (folder / TABLES).write_text("\n".join(table.markdown() for table in self.tables(rows)), "utf-8")
@@ -154,9 +167,13 @@ class Experiment:
             + (f" --seed {scale.seed}" if scale.seed else "")
             + (f" --repetitions {scale.repetitions}" if scale.repetitions else "")
             + (f" --max-nodes {scale.max_nodes}" if scale.max_nodes else "")
-            + "".join(_as_typed(option, scale.options.get(str(option.name))) for option in self.own_options),
+            + "".join(
+                f" {word}"
+                for option in self.own_options
+                for word in as_typed(option, scale.options.get(str(option.name)))
+            ),
             "version": gossipgroups.__version__,
-            "commit": _commit(),
+            "commit": current_commit(),
             "python": platform.python_version(),
             "cases": cases,
         }
@@ -209,22 +226,29 @@ class Experiment:
         ) -> None:
             folder = out / self.name
             scale = Scale(quick, seed, own, repetitions, max_nodes)
-            rows = self.carry_out(scale, where, folder, resume=resume, label=self.name)
+            with resumable(f"sims.experiments.{self.name}"):
+                rows = self.carry_out(scale, where, folder, resume=resume, label=self.name)
             for table in self.tables(rows):
                 click.echo(table.text())
-            click.echo(f"{folder}: {ROWS}, {RUN}, {TABLES}, {PLOT}")
+            click.echo(describe_files(folder))
 
         command.params += self.own_options
         return command
 
 
-def _as_typed(option: click.Option, value: Any) -> str:
-    """Format an option as command-line text, which is empty if the option was not given."""
-    if value is None:
-        return ""
-    values = value if option.multiple else (value,)
-    texts = [" ".join(map(str, item)) if option.nargs > 1 else str(item) for item in values]
-    return "".join(f" {option.opts[0]} {text}" for text in texts)
+def describe_files(folder: Path) -> str:
+    """Say where a run's output is."""
+    return f"{folder}: {ROWS}, {RUN}, {TABLES}, {PLOT}\nThe plot is {folder / PLOT}; open it in a browser."
+
+
+def resumable(script: str) -> AbstractContextManager[None]:
+    """After Ctrl-C, print the command that resumes the current one, or the reason why none can."""
+
+    def advise() -> str:
+        reason = why_unverifiable(current_commit())
+        return f"The run cannot be resumed: {reason}." if reason else resume_advice(script, resume=True)
+
+    return on_interrupt(advise)
 
 
 def _check_compiled() -> None:
@@ -237,7 +261,7 @@ def _check_compiled() -> None:
             )
 
 
-def _commit() -> str | None:
+def current_commit() -> str | None:
     """Return the current git commit, or `None` outside a checkout."""
     git = shutil.which("git")
     if git is None:

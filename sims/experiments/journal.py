@@ -85,12 +85,28 @@ def check_same(path: Path, found: Mapping[str, Any], metadata: Mapping[str, Any]
         for key, value in metadata.items()
         if found.get(key) != value
     ]
-    if metadata.get("commit") is None:
-        differ.append("the code version cannot be verified outside of a checkout")
-    elif metadata["commit"].endswith(DIRTY):
-        differ.append("the tree has uncommitted changes, so the code version cannot be verified")
+    if reason := why_unverifiable(metadata.get("commit")):
+        differ.append(reason)
     if differ:
         raise OtherRun(f"cannot resume the run in {path}: {'; '.join(differ)}. {RESUME_HINT}")
+
+
+def why_unverifiable(commit: str | None) -> str | None:
+    """Return the reason why a commit's description does not identify the code, if there is one."""
+    if commit is None:
+        return "the code version cannot be verified outside of a checkout"
+    if commit.endswith(DIRTY):
+        return "the tree has uncommitted changes, so the code version cannot be verified"
+    return None
+
+
+def read_header(path: Path) -> dict[str, Any]:
+    """Return the metadata of a journal, or nothing if it is damaged. The run may still be appending to it."""
+    try:
+        with path.open("rb") as file:
+            return dict(json.loads(file.readline()))
+    except (OSError, ValueError, TypeError):
+        return {}
 
 
 def _line(content: Mapping[str, Any]) -> str:

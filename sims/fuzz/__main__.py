@@ -16,6 +16,7 @@ import click
 from gossipgroups.testing.sweep import CaseFailed, Where, options, sweep
 from sims.fuzz.campaign import cases, run_batch
 from sims.fuzz.target import Tally
+from sims.processes.progress import open_progress
 from sims.tables import Table
 
 
@@ -33,9 +34,14 @@ def main(datagrams: int, first_seed: int, where: Where) -> None:
     """Run all batches and print a summary."""
     started_at = time.monotonic()
     tallies: dict[tuple[str, bool], Tally] = {}
+    batches = cases(datagrams, first_seed)
     try:
-        with closing(sweep(run_batch, cases(datagrams, first_seed), where, label="datagrams")) as results:
+        with (
+            open_progress(len(batches), "batches") as progress,
+            closing(sweep(run_batch, batches, where)) as results,
+        ):
             for case, tally in results:
+                progress.step()
                 tallies.setdefault((case.kind, case.keyed), Tally()).add(tally)
     except CaseFailed as failed:
         click.echo(str(failed))

@@ -14,16 +14,25 @@ from pathlib import Path
 
 import atheris
 
+from sims.scripts.catalogue import announce, expand_quick
+
+RUNS = 200_000
+"""Default number of inputs, unless `-runs=` is given."""
+ARGUMENTS = [f"-runs={RUNS}", *expand_quick("sims.fuzz.guided", sys.argv[1:])]
+"""libFuzzer uses the last value of an option."""
+
+if __name__ == "__main__":  # before the instrumentation, which prints a line for each module
+    _runs = [argument.partition("=")[2] for argument in ARGUMENTS if argument.startswith("-runs=")]
+    announce("sims.fuzz.guided", f"up to {_runs[-1]} inputs")
+
 with atheris.instrument_imports(include=["gossipgroups"]):
     for _module in ("node", "wire.codec", "wire.seal", "registers"):
         importlib.import_module(f"gossipgroups.protocol.{_module}")
 
-from sims.fuzz.corpus import payloads
-from sims.fuzz.target import Target
+from sims.fuzz.corpus import payloads  # noqa: E402  (after the instrumentation)
+from sims.fuzz.target import Target  # noqa: E402
 
 TARGETS = (Target(keyed=False, seed=1), Target(keyed=True, seed=2))
-RUNS = 200_000
-"""Default number of inputs, unless `-runs=` is given."""
 
 
 def fuzz_one(data: bytes) -> None:
@@ -39,15 +48,13 @@ def fuzz_one(data: bytes) -> None:
 def main() -> None:
     """Run atheris on the recorded corpus, forwarding command-line options."""
     with tempfile.TemporaryDirectory() as folder:
-        files = [argument for argument in sys.argv[1:] if not argument.startswith("-")]
+        files = [argument for argument in ARGUMENTS if not argument.startswith("-")]
         if not files:
             rng = random.Random(1)
             for number, payload in enumerate(payloads()):
                 Path(folder, f"{number:04}").write_bytes(bytes((rng.randrange(256),)) + payload)
             files = [folder]
-        options = [argument for argument in sys.argv[1:] if argument.startswith("-")]
-        if not any(argument.startswith("-runs=") for argument in options):
-            options.append(f"-runs={RUNS}")
+        options = [argument for argument in ARGUMENTS if argument.startswith("-")]
         atheris.Setup([sys.argv[0], "-max_len=1500", *options, *files], fuzz_one)
         atheris.Fuzz()
 

@@ -18,6 +18,7 @@ from sims.loopback.phases import measure, steps
 from sims.loopback.report import as_object, heading, rows, table, verdict
 from sims.processes.cluster import WorkerFailed
 from sims.processes.progress import open_progress
+from sims.scripts.catalogue import announce
 
 
 async def _run(options: Options) -> dict[str, Figure]:
@@ -33,6 +34,7 @@ async def _run(options: Options) -> dict[str, Figure]:
 def main() -> int:
     """Run the benchmark, print the results and return the exit status."""
     options = parse()
+    announce("sims.loopback", f"{', '.join(options.phases)} with --nodes {options.nodes}")
     before = os.getloadavg()[0]
     figures: dict[str, Figure] = {}
     error: BaseException | None = None

@@ -3,10 +3,12 @@
 from __future__ import annotations
 
 import argparse
+import sys
 from collections.abc import Sequence
 from dataclasses import dataclass
 
 from gossipgroups.config import PRESETS
+from sims.scripts.catalogue import BY_NAME, expand_quick
 
 CLUSTER_PHASES = ("start", "idle", "join", "leave", "stop", "kill")
 """Phases that share one cluster of `--nodes` nodes, in order."""
@@ -117,10 +119,11 @@ def parse(arguments: Sequence[str] | None = None) -> Options:
         help="timeout in seconds for each wait (default %(default)g)",
     )
     add("--json", action="store_true", dest="as_json", help="print one JSON object instead of a table")
-    given = parser.parse_args(arguments)
+    add("--quick", action="store_true", help=f"short for: {BY_NAME['sims.loopback'].quick_options}")
+    given = parser.parse_args(expand_quick("sims.loopback", sys.argv[1:] if arguments is None else arguments))
     faults = tuple(phase for phase in FAULT_PHASES if getattr(given, phase) is not None)
     others = tuple(phase for phase, wanted in ((ROTATION, given.rotate), (HOSTILE, given.hostile)) if wanted)
-    del given.rotate, given.hostile
+    del given.rotate, given.hostile, given.quick
     phases = tuple(dict.fromkeys((given.phases or ()) + faults + others)) or default.phases
     for name in FAULT_PHASES:
         if getattr(given, name) is None:

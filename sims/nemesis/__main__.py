@@ -8,7 +8,7 @@ import shutil
 import signal
 import sys
 import tempfile
-from collections.abc import Awaitable, Callable, Collection, Iterable
+from collections.abc import Awaitable, Callable, Collection, Sequence
 from dataclasses import replace
 from pathlib import Path
 from typing import NoReturn, TypeVar
@@ -16,6 +16,7 @@ from typing import NoReturn, TypeVar
 import click
 import trio
 
+from gossipgroups.formatting.text import counted
 from sims.nemesis.bugs import BUGS, OutdatedBug
 from sims.nemesis.cluster import Libraries, missing_requirement
 from sims.nemesis.faults import FAULTS
@@ -24,7 +25,10 @@ from sims.nemesis.recording import record
 from sims.nemesis.settings import OLD_RELEASE, draw_settings
 from sims.nemesis.summary import Summary
 from sims.nemesis.verdict import Outcome, Verdict
+from sims.processes.progress import open_progress
 from sims.scorecard.archive import CommitUnavailable, extract
+from sims.scripts.catalogue import announce
+from sims.scripts.command import LongCommand, resume_advice
 
 Item = TypeVar("Item")
 STAGGER = 3.0
@@ -93,10 +97,15 @@ def run(
         click.echo(f"seed {seed}: {verdict}")
         _keep_if(keep or verdict.outcome is not Outcome.HOLDS, folder)
 
+    def advise(unfinished: Sequence[int]) -> str:
+        return resume_advice(
+            "sims.nemesis run", seed=unfinished[0], histories=seed + histories - unfinished[0]
+        )
+
     with tempfile.TemporaryDirectory(prefix="nemesis-") as old:
         if mixed:
             extract(OLD_RELEASE, Path(old), "gossipgroups")
-        _play_all(play, range(seed, seed + histories), jobs)
+        _play_all(play, range(seed, seed + histories), jobs, advise)
     click.echo(f"CPU time per history: {(_cpu_time() - cpu_before) / histories:.0f} s")
     _conclude(summary)
 
@@ -120,7 +129,7 @@ def check(folders: tuple[Path, ...]) -> None:
     _conclude(summary)
 
 
-@main.command()
+@main.command(cls=LongCommand, script="sims.nemesis plant")
 @click.argument("checks", nargs=-1, type=click.Choice(list(BUGS)), metavar="[CHECK]...")
 @jobs_option
 @output_option
@@ -143,21 +152,30 @@ def plant(*, checks: tuple[str, ...], jobs: int, output: Path, keep: bool) -> No
 
     for name in checks or BUGS:
         BUGS[name].edited_source()  # fail before the first history
-    _play_all(play, checks or BUGS, jobs)
+    announce("sims.nemesis plant", counted(len(checks or BUGS), "planted bug"))
+    _play_all(play, checks or BUGS, jobs, lambda rest: resume_advice("sims.nemesis plant", checks=rest))
     click.echo(f"found {outcomes.count(Outcome.VIOLATED)} of {len(outcomes)} planted bugs")
     _exit(outcomes, failure=Outcome.HOLDS)
 
 
-def _play_all(play: Callable[[Item], Awaitable[None]], items: Iterable[Item], jobs: int) -> None:
+def _play_all(
+    play: Callable[[Item], Awaitable[None]],
+    items: Collection[Item],
+    jobs: int,
+    advise: Callable[[Sequence[Item]], str],
+) -> None:
+    """Play the items. After a signal, print what `advise` says about the unfinished ones, and exit."""
     if missing := missing_requirement():
         raise click.ClickException(f"cannot record a history: {missing}")
-    queue, starting = iter(items), trio.Lock()
+    queue, unfinished, starting = iter(items), list(items), trio.Lock()
 
     async def work() -> None:
         for item in queue:
             async with starting:
                 await trio.sleep(STAGGER if jobs > 1 else 0)
             await play(item)
+            unfinished.remove(item)
+            progress.step()
 
     async def work_concurrently(scope: trio.CancelScope) -> None:
         async with trio.open_nursery() as nursery:
@@ -175,7 +193,11 @@ def _play_all(play: Callable[[Item], Awaitable[None]], items: Iterable[Item], jo
                 nursery.cancel_scope.cancel()
         return number
 
-    if number := trio.run(work_until_signal):
+    with open_progress(len(items), "histories") as progress:
+        number = trio.run(work_until_signal)
+    if number:
+        if unfinished:
+            click.echo(f"Interrupted. {advise(unfinished)}", err=True)
         sys.exit(128 + number)
 
 

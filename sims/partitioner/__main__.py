@@ -16,6 +16,7 @@ import trio
 from sims.partitioner.measure import CHANGE_SECONDS, Result, churn, failover
 from sims.partitioner.seed import running_seed
 from sims.processes.progress import Progress, open_progress
+from sims.scripts.extras import require
 
 Measure = Callable[[str, Progress], Awaitable[Result]]
 
@@ -66,6 +67,7 @@ def _churn(seconds: float, url: str | None, poll: float, seed: int) -> None:
 
 
 def _measure(url: str | None, steps: int, measure: Measure) -> None:
+    require("tooz")
     with ExitStack() as stack:
         url = url or f"gossip://{stack.enter_context(running_seed())}"
         progress = stack.enter_context(open_progress(steps))

@@ -14,6 +14,7 @@ import click
 import trio
 
 from gossipgroups.errors import first_exception
+from gossipgroups.formatting.text import counted
 from sims.peers.phases import PHASES, Options, Samples, measure, steps
 from sims.peers.report import Report
 from sims.peers.systems import PEERS, System, find
@@ -21,8 +22,10 @@ from sims.peers.versions import UnusableVersion, open_versions
 from sims.processes.cluster import WorkerFailed
 from sims.processes.namespaces import unavailable_reason
 from sims.processes.progress import open_progress
+from sims.scripts.catalogue import announce
+from sims.scripts.command import LongCommand
 
-HELP = """Compare gossipgroups with Serf and kinship, with one node per process. Takes about six minutes.
+HELP = """Compare gossipgroups with Serf and kinship, with one node per process.
 
 A peer that is not installed is skipped. Lost machines and traffic are measured only with network namespaces,
 which require root and iproute2.
@@ -37,7 +40,7 @@ def _interpreter(_context: click.Context, _option: click.Parameter, value: str |
     return os.path.abspath(path)  # resolving symbolic links would leave the virtual environment
 
 
-@click.command(help=HELP, context_settings={"show_default": True})
+@click.command(cls=LongCommand, script="sims.peers", help=HELP, context_settings={"show_default": True})
 @click.option("--nodes", type=click.IntRange(2, 64), default=16, help="Processes per system.")
 @click.option("--rounds", type=click.IntRange(1, 1000), default=5, help="Repetitions of each timed phase.")
 @click.option(
@@ -100,6 +103,9 @@ def main(
         extent["phases"] = tuple(phase for phase in extent["phases"] if phase != "lost")
         if not extent["phases"]:
             raise click.ClickException(f"cannot measure lost machines: {reason}")
+    announce(
+        "sims.peers", f"{counted(extent['rounds'], 'round')} with {extent['nodes']} processes per system"
+    )
     for what, why in skipped.items():
         click.echo(f"skipping {what}: {why}", err=True)
     options = Options(**extent, isolated=reason is None)

@@ -6,6 +6,7 @@ A run is complete only if it has a `run.json`, which is written last.
 from __future__ import annotations
 
 import json
+import shlex
 from collections.abc import Sequence
 from dataclasses import dataclass
 from pathlib import Path
@@ -16,8 +17,8 @@ import click
 from gossipgroups.formatting.text import counted
 from gossipgroups.simulator.tables import Table
 from sims.experiments import load
-from sims.experiments.experiment import PLOT, ROWS, RUN, Experiment, read_rows
-from sims.experiments.journal import CASES
+from sims.experiments.experiment import PLOT, RESULTS, ROWS, RUN, Experiment, current_commit, read_rows
+from sims.experiments.journal import CASES, read_header, why_unverifiable
 
 INTERRUPTED = "interrupted"
 
@@ -40,11 +41,8 @@ class Missing:
 
     name: str
     why: str
-
-    @property
-    def command(self) -> str:
-        """The command that produces the missing results."""
-        return f"python -m sims.experiments.{self.name}" + (" --resume" if self.why == INTERRUPTED else "")
+    command: str
+    """The command that produces the missing results."""
 
 
 def find(folder: Path, names: Sequence[str]) -> tuple[list[Found], list[Missing]]:
@@ -56,8 +54,20 @@ def find(folder: Path, names: Sequence[str]) -> tuple[list[Found], list[Missing]
         if (run_folder / RUN).is_file():
             found.append(_read(load(name), run_folder))
         else:
-            missing.append(Missing(name, INTERRUPTED if (run_folder / CASES).is_file() else "not run"))
+            missing.append(_missing(name, folder))
     return found, missing
+
+
+def _missing(name: str, folder: Path) -> Missing:
+    """An interrupted run keeps its options, and resumes if the code is provably the same."""
+    journal = folder / name / CASES
+    header = read_header(journal)
+    command = header.get("command", f"python -m sims.experiments.{name}")
+    if folder != RESULTS:
+        command += f" --out {shlex.quote(str(folder))}"
+    if not why_unverifiable(header.get("commit")) and header["commit"] == current_commit():
+        command += " --resume"
+    return Missing(name, INTERRUPTED if journal.is_file() else "not run", command)
 
 
 def _read(experiment: Experiment, run_folder: Path) -> Found:

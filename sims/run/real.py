@@ -34,6 +34,7 @@ from gossipgroups.testing.page.lanes import Lanes
 from sims.processes.cluster import WORKER_TIMEOUT, Cluster, WorkerFailed, WorkerProcess, open_cluster
 from sims.processes.ledger import GROUP_KINDS, Record
 from sims.processes.namespaces import Network, open_network, unavailable_reason
+from sims.processes.progress import Progress, open_progress
 from sims.run.simulate import simulate
 
 MAX_PROCESSES = 64
@@ -85,14 +86,21 @@ class _Run:
         self._origin = 0.0
         """The monotonic clock's reading at the scenario's time 0."""
 
-    async def play(self) -> Result:
+    async def play(self, progress: Progress) -> Result:
         scenario = self._scenario
         starts = _starts(scenario)
         prefixes = [self._network.prefixes[self._host_of[slot]] for slot in starts]
         for slot, worker in zip(starts, await self._cluster.spawn(len(starts), prefixes), strict=True):
             self._spares[slot].append(worker)
         self._origin = time.monotonic() + scenario.warm_up
+
+        async def count_seconds() -> None:
+            for second in range(-scenario.warm_up, int(scenario.duration)):
+                await self._sleep_until(second + 0.5)  # faults usually begin at whole seconds
+                progress.step()
+
         async with trio.open_nursery() as nursery:
+            nursery.start_soon(count_seconds)
             for change in scenario.changes():
                 await self._sleep_until(change.time)
                 if change.outage.kind == "cut":
@@ -207,7 +215,8 @@ async def run_real(scenario: Scenario) -> Result:
         if scenario.loss:
             await network.lose(scenario.loss)
         async with open_cluster(scenario.preset, "scenario") as cluster:
-            return await _Run(scenario, network, cluster, hosts).play()
+            with open_progress(scenario.warm_up + int(scenario.duration), "seconds") as progress:
+                return await _Run(scenario, network, cluster, hosts).play(progress)
 
 
 @click.command(cls=ScenarioCommand, help=__doc__)

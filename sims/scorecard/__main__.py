@@ -22,6 +22,7 @@ from pathlib import Path
 
 import click
 
+from gossipgroups.formatting.text import counted
 from gossipgroups.testing.sweep import Where, options
 from sims.scorecard.archive import CommitUnavailable
 from sims.scorecard.clusters import CLUSTERS
@@ -32,9 +33,13 @@ from sims.scorecard.report import describe, tabulate
 from sims.scorecard.rounds import play_and_confirm
 from sims.scorecard.scores import Scores, cluster_of, load_baselines, load_scores, save_scores
 from sims.scorecard.verdicts import find_differences, find_missing_rows
+from sims.scripts.catalogue import announce
+from sims.scripts.command import LongCommand
 
 
-@click.command(help=__doc__, epilog=f"Clusters: {', '.join(CLUSTERS)}.")
+@click.command(
+    cls=LongCommand, script="sims.scorecard", help=__doc__, epilog=f"Clusters: {', '.join(CLUSTERS)}."
+)
 @click.argument("clusters", nargs=-1, type=click.Choice(list(CLUSTERS)), metavar="[CLUSTER]...")
 @click.option("--max-nodes", type=click.IntRange(3), help="Unless clusters are named, play none larger.")
 @click.option("--rounds", type=click.IntRange(1), default=1, show_default=True, help="Each has 2 to 5 seeds.")
@@ -87,6 +92,10 @@ def main(  # noqa: PLR0913  (one per option)
             scores = _merge_runs(load, clusters)
         else:
             fitting = [name for name in CLUSTERS if not max_nodes or CLUSTERS[name].setup.size <= max_nodes]
+            announce(
+                "sims.scorecard",
+                f"{counted(rounds, 'round')} of {counted(len(clusters or fitting), 'cluster')}",
+            )
             scores = play_and_confirm(play, clusters or fitting, rounds, baselines, reasons)
     except (ChildProcessError, CommitUnavailable, ValueError) as error:
         raise click.UsageError(str(error)) from None

@@ -14,6 +14,7 @@ import trio.testing
 
 from gossipgroups.testing import SimulatedNetwork
 from gossipgroups.testing.sweep import Where, sweep
+from sims.processes.progress import open_progress
 from sims.scorecard.clusters import CLUSTERS, Cluster, rows_of
 from sims.scorecard.meter import Meter
 from sims.scorecard.scores import Scores
@@ -42,13 +43,15 @@ def list_cases(clusters: Iterable[str], first_seed: int, rounds: range) -> list[
 def play_cases(cases: Sequence[Case], where: Where = Where(), *, verbose: bool = False) -> Scores:
     """Return the figures of all cases. With `verbose`, print each row's first complaints to stderr."""
     scores: Scores = {}
-    for case, meters in zip(cases, sweep(_play_case, cases, where, label="runs"), strict=True):
-        for row, meter in zip(rows_of(case.cluster), meters, strict=True):
-            for figure, value in meter.figures().items():
-                scores.setdefault(row, {}).setdefault(figure, []).append(value)
-            if verbose:
-                for line in (meter.failed + meter.warnings + meter.errors)[:3]:
-                    print(f"{row}, seed {case.seed}: {line}", file=sys.stderr)
+    with open_progress(len(cases), "runs") as progress:
+        for case, meters in zip(cases, sweep(_play_case, cases, where), strict=True):
+            progress.step()
+            for row, meter in zip(rows_of(case.cluster), meters, strict=True):
+                for figure, value in meter.figures().items():
+                    scores.setdefault(row, {}).setdefault(figure, []).append(value)
+                if verbose:
+                    for line in (meter.failed + meter.warnings + meter.errors)[:3]:
+                        print(f"{row}, seed {case.seed}: {line}", file=sys.stderr)
     return scores
 
 

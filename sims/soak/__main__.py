@@ -15,6 +15,8 @@ from gossipgroups.config import PRESETS
 from gossipgroups.simulator.tables import Table
 from sims.processes.cluster import WorkerFailed
 from sims.processes.progress import open_progress
+from sims.scripts.catalogue import announce
+from sims.scripts.command import LongCommand
 from sims.soak import real, virtual
 from sims.soak.growth import MIN_SAMPLES
 
@@ -27,7 +29,7 @@ def main() -> None:
     """Run a soak test."""
 
 
-@main.command("virtual")
+@main.command("virtual", cls=LongCommand, script="sims.soak virtual")
 @click.option("--hours", type=click.FloatRange(0, min_open=True), default=24.0, show_default=True)
 @click.option("--nodes", type=click.IntRange(3), default=8, show_default=True)
 @click.option(
@@ -48,15 +50,15 @@ def _virtual(hours: float, nodes: int, forget_after: float, loss: float, seed: i
         plan = virtual.Plan(hours, nodes, forget_after, every, loss, seed)
     except ValueError as error:
         raise click.UsageError(str(error)) from None
+    announce("sims.soak virtual", f"{nodes} nodes for {hours:g} virtual hours")
     started_at = time.monotonic()
     soak = virtual.Soak(plan)
-    with open_progress(plan.samples) as progress:
-        progress.doing("virtual hours")
+    with open_progress(plan.samples, "samples") as progress:
         soak.run(progress.step)
     _show(soak.tables(), soak.problems(), f"{hours:g} virtual hours", started_at)
 
 
-@main.command("real")
+@main.command("real", cls=LongCommand, script="sims.soak real")
 @click.option("--minutes", type=click.FloatRange(0, min_open=True), default=20.0, show_default=True)
 @click.option(
     "--rate",
@@ -70,6 +72,7 @@ def _real(minutes: float, rate: float, preset: str) -> None:
     """Run a real-time soak test of an encrypted five-process cluster on loopback."""
     seconds = 60 * minutes
     plan = real.Plan(seconds, rate, max(seconds / REAL_SAMPLES, min(1.0, seconds / MIN_SAMPLES)), preset)
+    announce("sims.soak real", f"five processes for {minutes:g} min")
     started_at = time.monotonic()
     failed: BaseException | None = None
     found: real.Result | None = None

@@ -173,10 +173,9 @@ def test_find_distinguishes_complete_interrupted_and_absent_runs(
     shutil.copytree(results / "tiny", tmp_path / "whole")
     complete, missing = find(tmp_path, ["whole", "broken", "absent"])
     assert [result.experiment.name for result in complete] == ["whole"]
-    assert missing == [Missing("broken", "interrupted"), Missing("absent", "not run")]
-    assert [result.command for result in missing] == [
-        "python -m sims.experiments.broken --resume",
-        "python -m sims.experiments.absent",
+    assert missing == [
+        Missing("broken", "interrupted", f"python -m sims.experiments.broken --out {tmp_path}"),
+        Missing("absent", "not run", f"python -m sims.experiments.absent --out {tmp_path}"),
     ]
     assert complete[0].command == "python -m sims.experiments.tiny --quick --seed 1"
     assert re.fullmatch(
@@ -227,7 +226,7 @@ class Elements(HTMLParser):
 
 
 def test_page_lists_tables_plots_commands_and_missing_runs(found: list[Found], film: Film) -> None:
-    text = page(found, [Missing("swim", "not run")], film)
+    text = page(found, [Missing("swim", "not run", "python -m sims.experiments.swim")], film)
     read = Elements(text)
     for part in (
         "Start <at once>",

@@ -470,7 +470,9 @@ def test_every_script_is_listed() -> None:
     }
     listed = [script for section in SCRIPTS.values() for script in section]
     assert scripts - subprocesses == {script.split()[0] for script in listed}
-    assert invoke().stdout.count("python -m ") == len(listed)
+    lines = invoke().stdout.splitlines()
+    assert all(any(line.startswith(f"  {script} ") for line in lines) for script in listed)
+    assert max(map(len, lines)) <= 80
 
 
 def test_help_has_every_option_and_valid_examples() -> None:

@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 import os
 import re
+import shlex
 import sys
 from collections.abc import Callable, Sequence
 from dataclasses import replace
@@ -33,6 +34,7 @@ from sims.experiments.experiment import (
     write_rows,
 )
 from sims.experiments.journal import CASES, Journal, OtherRun
+from sims.report.results import find
 from tests.support.tiny_experiment import EXPERIMENT, Case, run
 
 pytestmark = pytest.mark.usefixtures("untraced")
@@ -106,7 +108,8 @@ def commit(monkeypatch: pytest.MonkeyPatch) -> Callable[[str], None]:
     """Return a setter for the reported git commit, which is initially a clean tree."""
 
     def say(text: str) -> None:
-        monkeypatch.setattr(experiment, "_commit", lambda: text)
+        for module in ("sims.experiments.experiment", "sims.report.results"):
+            monkeypatch.setattr(f"{module}.current_commit", lambda: text)
 
     say("abc1234")
     return say
@@ -222,7 +225,7 @@ def test_stale_compiled_modules_are_rejected(tmp_path: Path, monkeypatch: pytest
 
 
 def test_resume_requires_a_checkout(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(experiment, "_commit", lambda: None)
+    monkeypatch.setattr(experiment, "current_commit", lambda: None)
     interrupt_run(tmp_path)
     with pytest.raises(OtherRun, match="outside of a checkout"):
         resumed(tmp_path)
@@ -267,6 +270,44 @@ def test_command_resumes_an_interrupted_run(tmp_path: Path) -> None:
     assert "cases was 6, is 9" in refused.stderr
 
 
+def press_ctrl_c(*arguments: str) -> str:
+    """Interrupt the command at its second case, and return the line that it prints about that."""
+
+    def interrupted(case: Case) -> Sequence[Row]:
+        if case.seed == 4:
+            raise KeyboardInterrupt
+        return run(case)
+
+    result = CliRunner().invoke(replace(EXPERIMENT, run=interrupted).command(), arguments)
+    assert result.exit_code == 1
+    return next(line for line in result.stderr.splitlines() if line.startswith("Interrupted"))
+
+
+@pytest.mark.usefixtures("commit")
+@pytest.mark.parametrize("adviser", ["experiment", "report"])
+def test_suggested_command_resumes_after_ctrl_c(tmp_path: Path, adviser: str) -> None:
+    folder = tmp_path / "my results"
+    advice = press_ctrl_c("--quick", "--seed=3", "--jobs=1", f"--out={folder}")
+    if adviser == "report":
+        advice = find(folder, ["tiny"])[1][0].command
+    result = invoke(*shlex.split(advice.partition("python -m sims.experiments.tiny")[2]), "--jobs=1")
+    assert "1 of 6 cases already completed" in result.stderr
+    assert result.exit_code == 0
+
+
+def test_no_resume_is_suggested_that_would_be_refused(tmp_path: Path, commit: Callable[[str], None]) -> None:
+    commit("abc1234-dirty")
+    assert "cannot be resumed: the tree has" in press_ctrl_c("--seed=3", "--jobs=1", f"--out={tmp_path}")
+    assert "--resume" not in find(tmp_path, ["tiny"])[1][0].command
+
+
+def test_missing_matplotlib_is_named_before_any_case(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setitem(sys.modules, "matplotlib", None)
+    result = invoke("--jobs=1", f"--out={tmp_path}")
+    assert "pip install -e '.[sims]'" in result.output
+    assert not list(tmp_path.iterdir())
+
+
 def fails_at_seed_4(case: Case) -> Sequence[Row]:
     if case.seed == 4:
         raise RuntimeError("four")
@@ -285,7 +326,8 @@ def test_command_writes_files_and_prints_tables(tmp_path: Path) -> None:
     assert "Start <at once>" in result.stdout
     assert "mean s" in result.stdout
     assert f"{tmp_path / 'tiny'}: rows.csv" in result.stdout
-    assert "tiny" in result.stderr, "the progress bar is on standard error"
+    assert "tiny" in result.stderr, "notices are on standard error"
+    assert f"The plot is {tmp_path / 'tiny' / PLOT}" in result.stdout
 
 
 def test_parallel_run_matches_serial_run(tmp_path: Path) -> None:
