@@ -15,13 +15,13 @@ from typing import TYPE_CHECKING
 
 from gossipgroups.config import Config
 from gossipgroups.protocol.groups.rules import Create, Join, Leave
-from gossipgroups.simulator.tables import Cell, Table
+from gossipgroups.simulator.tables import Cell, Table, shown
 from gossipgroups.testing.medium import HEADER_BYTES, Line
 from sims.engine import Process, Simulation, address_of
 from sims.experiments.experiment import Experiment, Row, Scale, main
 from sims.measures.changes import Changes
 from sims.measures.quantile import quantile
-from sims.measures.rows import number
+from sims.measures.rows import number, numbers
 
 if TYPE_CHECKING:
     from matplotlib.figure import Figure
@@ -194,23 +194,30 @@ def tables(rows: Sequence[Row]) -> list[Table]:
     ]
 
 
-def plot(rows: Sequence[Row], figure: Figure) -> None:
+def plot(rows: Sequence[Row], figure: Figure) -> str:
     """Plot p99 latency and the fraction of unconverged events against the change rate."""
     delays, fractions = figure.subplots(1, 2)
     lines: dict[tuple[Cell, ...], list[Row]] = {}
     for row in sorted(rows, key=lambda row: number(row, "rate")):
         lines.setdefault((row["nodes"], row["loss"], row["hold_back"]), []).append(row)
+    colours: dict[tuple[Cell, Cell], str] = {}
     for (nodes, loss, hold_back), subset in lines.items():
         label = f"{nodes} nodes, {loss} loss" + (", deferred" if hold_back else "")
         rates = [number(row, "rate") for row in subset]
-        style = "o--" if hold_back else "o-"
+        style = colours.setdefault((nodes, loss), f"C{len(colours)}") + ("x--" if hold_back else "o-")
         delays.plot(rates, [_ms(row, "p99_s") for row in subset], style, label=label)
         fractions.plot(rates, [_share(row) for row in subset], style, label=label)
     delays.set(xlabel="changes per second", ylabel="p99 to last callback, ms", xscale="log", yscale="log")
     fractions.set(xlabel="changes per second", ylabel="unconverged events, %", xscale="log")
-    delays.legend(fontsize="small")
     for axes in (delays, fractions):
         axes.grid(alpha=0.3)
+    immediate = [row for row in rows if not row["hold_back"]]
+    unconverged, events = (int(sum(numbers(immediate, column))) for column in ("unconverged", "events"))
+    return (
+        f"At up to {max(numbers(rows, 'rate')):g} changes a second without deferral, the p99 is at most "
+        f"{shown(max(numbers(immediate, 'p99_s'), default=None))} s, and {unconverged:,} of {events:,} "
+        "events are unconverged"
+    )
 
 
 def _order(row: Row) -> tuple[float, str, float, float]:

@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING
 
 from gossipgroups.config import Config
 from gossipgroups.protocol.groups.rules import Create
-from gossipgroups.simulator.tables import Cell, Table
+from gossipgroups.simulator.tables import Cell, Table, shown
 from gossipgroups.testing.medium import CLEAR, HEADER_BYTES, Line
 from sims.engine import Process, Simulation, address_of
 from sims.experiments.experiment import Experiment, Row, Scale, main
@@ -229,27 +229,35 @@ def _settled_row(nodes: Cell, condition: Cell, rows: Sequence[Row]) -> tuple[Cel
     )
 
 
-def plot(rows: Sequence[Row], figure: Figure) -> None:
+def plot(rows: Sequence[Row], figure: Figure) -> str:
     """Plot time and bytes against cluster size, with one line per condition."""
     times, sizes = figure.subplots(1, 2)
     groups = grouped((row for row in rows if row["rule"] == SETTLED), "condition", "nodes")
     for condition in sorted({str(condition) for condition, _ in groups}, key=CONDITIONS.index):
+        style = f"C{CONDITIONS.index(condition)}o-"
         nodes = [size for name, size in groups if name == condition]
         series = [groups[condition, size] for size in nodes]
         times.plot(
             nodes,
             [1000 * median(number(r, "last_s") for r in subset) for subset in series],
-            "o-",
+            style,
             label=condition,
         )
         if condition not in (BAD, MOST_LOSS):
-            sizes.plot(nodes, [_median(subset, "bytes") for subset in series], "o-", label=condition)
+            sizes.plot(nodes, [_median(subset, "bytes") for subset in series], style, label=condition)
     sizes.plot(list(MODEL), [size for _, size in MODEL.values()], "k:", label="model, 5 % loss, no headers")
     for axes, label in ((times, "last callback, ms (median)"), (sizes, "bytes per node per join")):
         axes.set(xlabel="nodes", ylabel=label, xscale="log", yscale="log")
         axes.set_xticks(list(MODEL), [str(size) for size in MODEL])
-        axes.legend()
+        axes.tick_params(axis="x", which="minor", bottom=False, labelbottom=False)
         axes.grid(alpha=0.3)
+    largest = max(numbers(rows, "nodes"))
+    results = (
+        f"{shown(1000 * median(numbers(groups[condition, largest], 'last_s')))} ms with {condition}"
+        for condition in CONDITIONS
+        if (condition, largest) in groups
+    )
+    return f"Among {largest:,} nodes, the median join converges in {', '.join(results)}"
 
 
 def _mean(rows: Sequence[Row], column: str) -> float | None:

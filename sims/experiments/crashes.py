@@ -12,7 +12,7 @@ from dataclasses import asdict, dataclass
 from typing import TYPE_CHECKING
 
 from gossipgroups.config import PRESETS
-from gossipgroups.simulator.tables import Cell, Table
+from gossipgroups.simulator.tables import Cell, Table, shown
 from gossipgroups.testing.medium import Line
 from sims.engine import Process, Simulation
 from sims.experiments.detection import LATENCIES
@@ -165,7 +165,7 @@ def _condition(preset: Cell, nodes: Cell, crash: Cell, loss: Cell) -> tuple[Cell
     return preset, nodes, CRASH_KINDS[str(crash)], f"{float(str(loss)):.0%}"
 
 
-def plot(rows: Sequence[Row], figure: Figure) -> None:
+def plot(rows: Sequence[Row], figure: Figure) -> str:
     """Plot the distribution of the times until the last callback."""
     axes = figure.subplots(1, len(CRASH_KINDS))
     for (crash, kind), ax in zip(CRASH_KINDS.items(), axes, strict=True):
@@ -173,9 +173,24 @@ def plot(rows: Sequence[Row], figure: Figure) -> None:
         for (preset, nodes, loss), subset in grouped(series, "preset", "nodes", "loss").items():
             seconds = sorted(numbers(subset, "last_s"))
             fractions = [(index + 1) / len(subset) for index in range(len(seconds))]
-            ax.step(seconds, fractions, where="post", label=f"{preset}, {nodes}, {float(str(loss)):.0%} loss")
-        ax.set(title=kind, xlabel="seconds to the last callback", ylabel="fraction of crashes", ylim=(0, 1))
-        ax.legend(fontsize="small")
+            ax.step(
+                seconds[:1] + seconds,
+                [0] * bool(seconds) + fractions,
+                where="post",
+                label=f"{preset}, {nodes} nodes, {float(str(loss)):.0%} loss",
+            )
+        ax.set(
+            title=kind,
+            xlabel="seconds to the last callback",
+            ylabel="fraction of crashes",
+            xlim=(0, None),
+            ylim=(0, 1.02),
+        )
+    results = (
+        f"{shown(quantile(numbers(subset, 'last_s'), 0.5))} s for a {crash} with {preset}"
+        for (preset, crash), subset in grouped(rows, "preset", "crash").items()
+    )
+    return f"All nodes report a crash after a median of {', '.join(results)}"
 
 
 EXPERIMENT = Experiment(

@@ -9,10 +9,11 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 from dataclasses import asdict, dataclass
+from math import nan
 from typing import TYPE_CHECKING
 
 from gossipgroups.config import PRESETS
-from gossipgroups.simulator.tables import Cell, Table
+from gossipgroups.simulator.tables import Cell, Table, shown
 from gossipgroups.testing.latency import Latency, LogNormal, Uniform
 from gossipgroups.testing.medium import CALM, Line
 from sims.engine import Process, Simulation, address_of
@@ -234,27 +235,41 @@ def _last(rows: Sequence[Row]) -> tuple[float | None, ...]:
     return tuple(quantile(seconds, fraction) for fraction in (0.5, 0.99, 1))
 
 
-def plot(rows: Sequence[Row], figure: Figure) -> None:
+def plot(rows: Sequence[Row], figure: Figure) -> str:
     """Plot median and maximum detection time, and false deaths, against loss."""
     left, right = figure.subplots(1, 2)
     lossy = [row for row in rows if not row["stalled"]]
     colours: dict[tuple[Cell, ...], str] = {}
     for (preset, nodes, crash), series in grouped(lossy, "preset", "nodes", "crash").items():
         colour = colours.setdefault((preset, nodes), f"C{len(colours)}")
-        style = "--" if crash == "process" else "-"
+        style = dict(zip(CRASH_KINDS, (":", "--", "-"), strict=True))[str(crash)]
+        label = f"{preset}, {nodes} nodes: {CRASH_KINDS[str(crash)]}"
         losses, medians, worst, false_deaths = [], [], [], []
         for (loss,), subset in grouped(series, "loss").items():
             seconds = numbers(subset, "last_s")
             losses.append(100 * float(str(loss)))
-            medians.append(quantile(seconds, 0.5))
-            worst.append(quantile(seconds, 1))
+            medians.append(quantile(seconds, 0.5) or nan)
+            worst.append(quantile(seconds, 1) or nan)
             false_deaths.append(sum(numbers(subset, "false_healthy")) / sum(numbers(subset, "node_hours")))
-        left.plot(losses, medians, style, color=colour, label=f"{preset} {nodes}, {crash}")
-        left.plot(losses, worst, ":", color=colour, linewidth=0.8)
-        right.plot(losses, false_deaths, style, color=colour, marker=".")
-    left.set(xlabel="loss, %", ylabel="seconds to the last callback (dotted: max)", yscale="log")
-    left.legend(fontsize="small")
-    right.set(xlabel="loss, %", ylabel="false deaths per node-hour", ylim=(0, None))
+        left.plot(losses, medians, style, color=colour, marker=".", label=label)
+        left.fill_between(losses, medians, worst, color=colour, alpha=0.1, linewidth=0)
+        right.plot(losses, false_deaths, style, color=colour, marker=".", label=label)
+    left.set(
+        xlabel="loss, %", ylabel="seconds to the last callback\n(median, shaded to the maximum)", yscale="log"
+    )
+    right.set(xlabel="loss, %", ylabel="false deaths per node-hour")
+    top = max(1.0, right.get_ylim()[1])
+    right.set_ylim(-0.05 * top, top)  # so that a line of zeros is visible
+    medians_by_preset = (
+        f"{shown(quantile(numbers(subset, 'last_s'), 0.5))} s with {preset}"
+        for (preset,), subset in grouped(
+            (row for row in lossy if row["crash"] == "machine"), "preset"
+        ).items()
+    )
+    return (
+        f"At up to {max(numbers(rows, 'loss')):.0%} loss, all nodes report a lost machine after a median of "
+        f"{', '.join(medians_by_preset)}"
+    )
 
 
 EXPERIMENT = Experiment(

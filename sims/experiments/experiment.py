@@ -31,6 +31,7 @@ from gossipgroups.protocol import node
 from gossipgroups.simulator.tables import Cell, Table
 from gossipgroups.testing.sweep import Where, options, sweep
 from sims.experiments.journal import CASES, Journal, check_same, read_metadata, why_unverifiable
+from sims.experiments.plotting import finish
 from sims.processes.progress import Progress, open_progress
 from sims.scripts.catalogue import announce
 from sims.scripts.command import as_typed, on_interrupt, resume_advice
@@ -105,7 +106,8 @@ class Experiment:
     cases: Callable[[Scale], Sequence[Any]]
     run: Callable[[Any], Sequence[Row]]
     tables: Callable[[Sequence[Row]], Sequence[Table]]
-    plot: Callable[[Sequence[Row], Figure], None]
+    plot: Callable[[Sequence[Row], Figure], str | None]
+    """Draws labelled series without a legend. Returns their result in a sentence, which becomes the title."""
     about: str = ""
     """A description of the method, for `--help` and the report."""
     own_options: Sequence[click.Option] = ()
@@ -185,7 +187,7 @@ class Experiment:
 
         with mpl.rc_context({"font.size": 9.0}):
             figure = Figure(figsize=(9.0, 4.5), layout="constrained")
-            self.plot(rows, figure)
+            finish(figure, self.plot(rows, figure) or self.title)
         return figure
 
     def save_plot(self, rows: Sequence[Row], path: Path) -> None:

@@ -15,14 +15,14 @@ from gossipgroups.events import Event, MemberJoinedGroup, MemberLeftGroup
 from gossipgroups.protocol.convergence.operations import Outcome
 from gossipgroups.protocol.groups.rules import Join, Leave
 from gossipgroups.protocol.registers import encode_capabilities
-from gossipgroups.simulator.tables import Table
+from gossipgroups.simulator.tables import Table, shown
 from gossipgroups.testing.medium import Line
 from sims.engine import Process, Simulation, Watcher
 from sims.experiments.detection import LATENCIES
 from sims.experiments.experiment import Experiment, Row, Scale, main
 from sims.measures.cluster import make_whole, start_nodes
 from sims.measures.quantile import quantile
-from sims.measures.rows import number
+from sims.measures.rows import number, numbers
 
 if TYPE_CHECKING:
     from matplotlib.figure import Figure
@@ -136,12 +136,18 @@ def tables(rows: Sequence[Row]) -> list[Table]:
     ]
 
 
-def plot(rows: Sequence[Row], figure: Figure) -> None:
+def plot(rows: Sequence[Row], figure: Figure) -> str:
     """Plot the quantiles of each run's delays."""
     axes, names = figure.subplots(), ("p50", "p99", "longest")
-    for row in rows:
-        axes.plot(names, [number(row, f"{name}_s") for name in names], "o-")
+    for index, row in enumerate(rows, 1):
+        label = f"run {index}: {row['members']:,} members on {row['nodes']} nodes"
+        axes.plot(names, [number(row, f"{name}_s") for name in names], "o-", label=label)
     axes.set(ylabel="time to the last event, s", ylim=(0, None))
+    unconverged, changes = (int(sum(numbers(rows, column))) for column in ("unconverged", "changes"))
+    return (
+        f"At {max(numbers(rows, 'rate')):,} changes a second, {changes - unconverged:,} of {changes:,} "
+        f"converge, with a p99 of {shown(max(numbers(rows, 'p99_s')))} s"
+    )
 
 
 EXPERIMENT = Experiment(

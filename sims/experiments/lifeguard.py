@@ -8,6 +8,7 @@ from __future__ import annotations
 from collections import defaultdict
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
+from itertools import cycle
 from math import inf
 from statistics import median
 from typing import TYPE_CHECKING
@@ -263,19 +264,29 @@ def tables(rows: Sequence[Row]) -> list[Table]:
     return [fractions, detection]
 
 
-def plot(rows: Sequence[Row], figure: Figure) -> None:
+def plot(rows: Sequence[Row], figure: Figure) -> str:
     """Plot false positives against the number of members that stall."""
-    axes = figure.subplots(1, 2, sharex=True)
-    for ax, column, title in zip(axes, COUNTED, ("false positives", "at healthy members"), strict=False):
-        for name in CONFIGURATIONS:
+    axes = figure.subplots(1, 2, sharex=True, sharey=True)
+    for ax, column, title in zip(axes, COUNTED, ("at all members", "at healthy members"), strict=False):
+        for name, marker in zip(CONFIGURATIONS, cycle("os^vDx")):
             totals: dict[int, float] = defaultdict(float)
             for row in rows:
                 if row["configuration"] == name and row["alpha"] == ALPHA and row["interval"]:
                     totals[int(row["stalled"] or 0)] += float(row[column] or 0)
-            ax.plot(list(totals), [total + 0.5 for total in totals.values()], marker=".", label=name)
-        ax.set(title=title, xlabel="members that stall", yscale="log")
+            ax.plot(
+                list(totals),
+                [total + 0.5 for total in totals.values()],
+                marker=marker,
+                fillstyle="none",
+                label=name,
+            )
+        ax.set(title=title, xlabel="members that stall", yscale="log", xticks=list(totals))
     axes[0].set_ylabel("false positives + ½, all stalls and intervals")
-    axes[1].legend()
+    counts = (
+        f"{_total(rows, name, ALPHA, COUNTED[0]):,.0f} with {name}"
+        for name in ("SWIM", "Lifeguard", "gossipgroups")
+    )
+    return f"False positives while members stall: {', '.join(counts)}"
 
 
 EXPERIMENT = Experiment(

@@ -10,14 +10,15 @@ from dataclasses import asdict, dataclass
 from typing import TYPE_CHECKING
 
 from gossipgroups.config import Config
-from gossipgroups.simulator.tables import Table
+from gossipgroups.formatting.text import counted
+from gossipgroups.simulator.tables import Table, shown
 from gossipgroups.testing.medium import Line
 from sims.engine import Simulation
 from sims.experiments.detection import LATENCIES
 from sims.experiments.experiment import Experiment, Row, Scale, main
 from sims.measures.accused import Accused
 from sims.measures.cluster import make_whole, start_nodes
-from sims.measures.rows import grouped, numbers
+from sims.measures.rows import grouped, number, numbers
 
 if TYPE_CHECKING:
     from matplotlib.figure import Figure
@@ -105,18 +106,29 @@ def tables(rows: Sequence[Row]) -> Sequence[Table]:
     ]
 
 
-def plot(rows: Sequence[Row], figure: Figure) -> None:
-    """Plot the distribution of refuted suspicions per node-hour."""
+def plot(rows: Sequence[Row], figure: Figure) -> str:
+    """Plot each run's suspicions, and how many of them ended in a false death."""
     ax = figure.subplots()
-    for (nodes, loss), subset in grouped(rows, "nodes", "loss").items():
-        rates = sorted(
-            HOUR * float(str(row["refutations"])) / float(str(row["seconds"])) / float(str(nodes))
+    groups = grouped(rows, "nodes", "loss")
+    for column, label, style in (
+        ("refutations", "refuted suspicions", "C0o"),
+        ("false", "false deaths", "C3x"),
+    ):
+        points = [
+            (index, HOUR * number(row, column) / number(row, "seconds") / number(row, "nodes"))
+            for index, subset in enumerate(groups.values())
             for row in subset
-        )
-        fractions = [(index + 1) / len(rates) for index in range(len(rates))]
-        ax.step(rates, fractions, where="post", label=f"{nodes} nodes, {float(str(loss)):.0%} loss")
-    ax.set(xlabel="refuted suspicions per node-hour", ylabel="fraction of runs", ylim=(0, 1))
-    ax.legend()
+        ]
+        ax.plot(*zip(*points, strict=True), style, alpha=0.6, label=f"{label} in one run")
+    ax.set_xticks(
+        range(len(groups)), [f"{nodes} nodes, {float(str(loss)):.0%} loss" for nodes, loss in groups]
+    )
+    ax.set(ylabel="per node-hour", xlim=(-0.5, len(groups) - 0.5))
+    deaths, refuted = (int(sum(numbers(rows, column))) for column in ("false", "refutations"))
+    return (
+        f"{shown(sum(numbers(rows, 'seconds')) / HOUR)} h of packet loss cause "
+        f"{counted(deaths, 'false death')}, and {counted(refuted, 'refuted suspicion')}"
+    )
 
 
 EXPERIMENT = Experiment(

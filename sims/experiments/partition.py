@@ -14,9 +14,10 @@ from typing import TYPE_CHECKING
 
 from gossipgroups.config import Config
 from gossipgroups.events import Event, MemberLeftGroup, NodeFailed
+from gossipgroups.formatting.text import counted
 from gossipgroups.protocol.convergence.operations import Applied, Outcome
 from gossipgroups.protocol.groups.rules import Command, Create, Delete, Join, Leave
-from gossipgroups.simulator.tables import Table
+from gossipgroups.simulator.tables import Table, shown
 from sims.engine import Process, Simulation, Watcher
 from sims.experiments.experiment import Experiment, Row, Scale, main
 from sims.measures.cluster import NOTHING, is_whole, join_all, make_whole, start_nodes
@@ -234,20 +235,25 @@ def tables(rows: Sequence[Row]) -> Sequence[Table]:
     ]
 
 
-def plot(rows: Sequence[Row], figure: Figure) -> None:
+def plot(rows: Sequence[Row], figure: Figure) -> str:
     """Plot convergence time against partition duration."""
     left, right = figure.subplots(1, 2)
     for sides, colour in ((2, "tab:blue"), (3, "tab:orange")):
         subset = [row for row in rows if row["sides"] == sides and row["settled_s"] is not None]
         duration = [number(row, "apart_s") for row in subset]
         settled = [number(row, "settled_s") for row in subset]
-        left.scatter(duration, settled, s=6, color=colour, label=f"{sides} sides")
+        left.scatter(duration, settled, s=10, color=colour, label=f"{sides} sides")
         right.plot(
             sorted(settled), [(index + 1) / len(settled) for index in range(len(settled))], color=colour
         )
     left.set(xlabel="partition duration, s", ylabel="seconds from healing to convergence", ylim=(0, None))
-    left.legend()
     right.set(xlabel="seconds from healing to convergence", ylabel="fraction of partitions", xlim=(0, None))
+    healed = numbers(rows, "settled_s")
+    return (
+        f"{len(healed):,} of {len(rows):,} partitions heal, the slowest of them in "
+        f"{shown(max(healed, default=None))} s, with "
+        f"{counted(int(sum(numbers(rows, 'false_leaves'))), 'false leave')}"
+    )
 
 
 EXPERIMENT = Experiment(

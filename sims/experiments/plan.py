@@ -25,7 +25,7 @@ from sims.measures.crashes import follow_crash
 from sims.measures.leaves import Leaves
 from sims.measures.memory import held_bytes
 from sims.measures.quantile import quantile
-from sims.measures.rows import grouped, number
+from sims.measures.rows import grouped, number, numbers
 from sims.measures.settling import Settlings
 
 if TYPE_CHECKING:
@@ -258,32 +258,22 @@ def _misses(rows: Sequence[Row]) -> Table:
     )
 
 
-def plot(rows: Sequence[Row], figure: Figure) -> None:
+def plot(rows: Sequence[Row], figure: Figure) -> str:
     """Plot prediction against measurement, for times and for traffic."""
     times, traffic = figure.subplots(1, 2)
-    shapes = {8: "o", 16: "o", 32: "s", 128: "^", 512: "D"}
-    for index, ((name,), series) in enumerate(grouped(rows, "figure").items()):
-        unit = str(name).rpartition(" ")[2]
-        if unit not in GOALS:
-            continue
-        ax = times if unit.startswith("p") else traffic
-        for turn, ((nodes,), subset) in enumerate(grouped(series, "nodes").items()):
-            known = [row for row in subset if row["measured"]]
-            ax.plot(
-                [number(row, "measured") for row in known],
-                [number(row, "predicted") for row in known],
-                shapes.get(int(str(nodes)), "x"),
-                color=f"C{index % 10}",
-                markersize=4,
-                label=None if turn else name,
-            )
+    judged = [row for row in rows if goal(row["figure"]) is not None and row["measured"]]
+    for index, ((name,), series) in enumerate(grouped(judged, "figure").items()):
+        ax = times if str(name).rpartition(" ")[2].startswith("p") else traffic
+        style = f"C{index % 10}{'os^'[index // 10 % 3]}"
+        ax.plot(numbers(series, "measured"), numbers(series, "predicted"), style, markersize=4, label=name)
     for ax, what in ((times, "seconds"), (traffic, "datagrams or bytes")):
         ax.set(xscale="log", yscale="log", xlabel=f"measured, {what}", ylabel=f"predicted, {what}")
         ends = ax.get_xlim()
-        ax.plot(ends, ends, "k-", linewidth=0.6)
-        ax.plot(ends, [1.25 * end for end in ends], "k:", linewidth=0.6)
-        ax.plot(ends, [0.75 * end for end in ends], "k:", linewidth=0.6)
-        ax.legend(fontsize="small")
+        ax.plot(ends, ends, "k-", linewidth=0.6, label="exact prediction")
+        for factor in (0.75, 1.25):
+            ax.plot(ends, [factor * end for end in ends], "k:", linewidth=0.6, label="error of 25 %")
+    within = sum(abs((ratio(row) or 0) - 1) <= (goal(row["figure"]) or 0) for row in judged)
+    return f"{within} of {len(judged)} predictions of `gossipgroups plan` are within their tolerance"
 
 
 EXPERIMENT = Experiment(

@@ -14,7 +14,7 @@ import time
 from collections.abc import Sequence
 from dataclasses import asdict, dataclass, field
 from random import Random
-from statistics import fmean
+from statistics import fmean, median
 from typing import TYPE_CHECKING, NamedTuple
 
 import click
@@ -23,7 +23,7 @@ from trio.testing import MockClock
 
 from gossipgroups import Coordinator, GossipError, open_coordinator
 from gossipgroups.protocol.registers import decode_register
-from gossipgroups.simulator.tables import Cell, Table
+from gossipgroups.simulator.tables import Cell, Table, shown
 from gossipgroups.testing import Line, SimulatedNetwork
 from sims.experiments.detection import LATENCIES
 from sims.experiments.experiment import Experiment, Row, Scale, main
@@ -294,13 +294,18 @@ def _amid(gone: Cell, number: Cell) -> str:
     return f"{number:,} {LABELS[str(gone)]}" if number else "none"
 
 
-def plot(rows: Sequence[Row], figure: Figure) -> None:
+def plot(rows: Sequence[Row], figure: Figure) -> str:
     """Plot the CPU time of each restart."""
     ax = figure.subplots()
     for (gone, number), subset in grouped(rows, "gone", "number").items():
         ax.plot(numbers(subset, "restart"), numbers(subset, "processor_ms"), "o-", label=_amid(gone, number))
-    ax.set(xlabel="restart", ylabel="CPU time of all nodes, ms", yscale="log")
-    ax.legend(fontsize="small")
+    ax.set(xlabel="restart", ylabel="CPU time of all nodes, ms", ylim=(0, None))
+    ax.locator_params(axis="x", integer=True)
+    return (
+        f"Among up to {max(numbers(rows, 'number')):,} tombstones, {int(sum(numbers(rows, 'whole')))} of "
+        f"{len(rows)} restarts have a complete view, and the median one costs "
+        f"{shown(median(numbers(rows, 'processor_ms')))} ms of CPU time"
+    )
 
 
 EXPERIMENT = Experiment(

@@ -5,7 +5,6 @@ Each part of the paper's evaluation is one kind of case. Every row has the colum
 
 from __future__ import annotations
 
-from collections import defaultdict
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass
 from math import ceil, e
@@ -14,7 +13,7 @@ from typing import TYPE_CHECKING
 
 from gossipgroups.config import Config
 from gossipgroups.protocol.swim.parts import Part
-from gossipgroups.simulator.tables import Table
+from gossipgroups.simulator.tables import Table, shown
 from gossipgroups.testing.latency import Constant
 from gossipgroups.testing.medium import CLEAR
 from sims.engine import Simulation, Watcher, address_of
@@ -28,6 +27,7 @@ if TYPE_CHECKING:
 
 SIZES = (6, 8, 16, 24, 32, 40, 48, 56)
 """The group sizes in the paper's figures."""
+QUICK_SIZES = (6, 16, 32)
 IDLE_PERIODS = 20
 LOAD_PERIODS = 60
 CRASHES = 40
@@ -163,7 +163,7 @@ PARTS: dict[str, Callable[[Case], Iterator[tuple[str, float]]]] = {
 
 def cases(scale: Scale) -> list[Case]:
     """Return every size for the load and detection parts, and every variant for the loss part."""
-    sizes = SIZES[::4] if scale.quick else SIZES
+    sizes = QUICK_SIZES if scale.quick else SIZES
     measured = ("gossipgroups", "SWIM, with suspicion")
     repeats = 1 if scale.quick else 4
     seeds = [scale.seed + number for number in range(repeats)]
@@ -255,26 +255,43 @@ def tables(rows: Sequence[Row]) -> list[Table]:
     return [load, detection, lossy]
 
 
-def plot(rows: Sequence[Row], figure: Figure) -> None:
-    """Plot detection and dissemination times against group size."""
-    left, right = figure.subplots(1, 2)
-    for kind in ("gossipgroups", "SWIM, with suspicion"):
-        for ax, measure in ((left, "first ping"), (left, "first suspicion"), (right, "spread to the last")):
-            by_size: dict[int, list[float]] = defaultdict(list)
-            for row in rows:
-                if row["kind"] == kind and row["measure"] == measure:
-                    by_size[int(row["nodes"] or 0)].append(float(row["value"] or 0))
-            ax.plot(
-                list(by_size),
-                [mean(values) for values in by_size.values()],
-                marker=".",
-                label=f"{kind}: {measure}",
-            )
-    left.axhline(e / (e - 1), linestyle=":", color="grey", label="e / (e − 1)")
-    left.set(xlabel="n", ylabel="periods from the crash", ylim=(0, None))
-    right.set(xlabel="n", ylabel="periods from first detection", ylim=(0, None))
-    left.legend()
-    right.legend()
+PLOTTED = {
+    "SWIM, with suspicion": ("plain SWIM, with suspicion", "C1s-"),
+    "gossipgroups": ("gossipgroups", "C0.--"),
+}
+PANELS = {
+    "messages": ("load", "messages per member and period", 2.0),
+    "first ping, in whole periods": (
+        "detection",
+        "whole periods from a crash to its first ping",
+        e / (e - 1),
+    ),
+    "spread to the last": ("dissemination", "periods from the first verdict to the last", None),
+}
+"""The title, the unit and the paper's prediction of each plotted measure."""
+
+
+def plot(rows: Sequence[Row], figure: Figure) -> str:
+    """Plot load, detection time and dissemination time against group size."""
+    sizes = _sizes(rows)
+    for ax, (measure, (title, unit, paper)) in zip(
+        figure.subplots(1, len(PANELS)), PANELS.items(), strict=True
+    ):
+        for kind, (label, style) in PLOTTED.items():
+            means = [mean(_values(rows, kind=kind, measure=measure, nodes=size)) for size in sizes]
+            ax.plot(sizes, means, style, label=label)
+        if paper is not None:
+            ax.axhline(paper, linestyle=":", color="black", label="predicted by the paper")
+        ax.set(title=title, xlabel="members", ylabel=unit, xticks=sizes, ylim=(0, 1.15 * ax.get_ylim()[1]))
+    load, plain = (
+        shown(mean(_values(rows, kind="SWIM, with suspicion", measure=measure)))
+        for measure in list(PANELS)[:2]
+    )
+    ours = shown(mean(_values(rows, kind="gossipgroups", measure="first ping, in whole periods")))
+    return (
+        f"Plain SWIM sends {load} messages a period (paper: 2), and pings a crashed member after {plain} "
+        f"periods (paper: {e / (e - 1):.2f}); gossipgroups pings it after {ours}"
+    )
 
 
 EXPERIMENT = Experiment(

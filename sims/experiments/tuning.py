@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING
 
 from gossipgroups.config import Config
 from gossipgroups.protocol.groups.rules import Leave
-from gossipgroups.simulator.tables import Cell, Table
+from gossipgroups.simulator.tables import Cell, Table, shown
 from gossipgroups.testing.medium import HEADER_BYTES, Line
 from sims.engine import Process, Simulation, address_of
 from sims.experiments.experiment import Experiment, Row, Scale, main
@@ -27,7 +27,6 @@ from sims.measures.settling import Settlings
 if TYPE_CHECKING:
     from matplotlib.axes import Axes
     from matplotlib.figure import Figure
-    from matplotlib.lines import Line2D
 
 GROUP = "all"
 DEFAULT = Config.lan().but(connections=0)
@@ -228,19 +227,21 @@ def _is_default(row: Row) -> bool:
     return number(row, "value") == float(getattr(DEFAULT, str(row["knob"])))
 
 
-def plot(rows: Sequence[Row], figure: Figure) -> None:
-    """Draw one panel per setting, with the legend in the first unused panel."""
+def plot(rows: Sequence[Row], figure: Figure) -> str:
+    """Draw one panel per setting."""
     knobs = grouped(rows, "knob")
     height = -(-len(knobs) // COLUMNS)
-    figure.set_size_inches(9.0, 2.3 * height)
+    figure.set_size_inches(9.0, 0.5 + 2.3 * height)
     places = iter(figure.subplots(height, COLUMNS, squeeze=False).flat)
-    lines: list[Line2D] = []
     for (knob,), subset in knobs.items():
-        lines = _draw(knob, subset, next(places))
-    for turn, ax in enumerate(places):
+        _draw(knob, subset, next(places))
+    for ax in places:
         ax.set_axis_off()
-        if not turn:
-            ax.legend(handles=lines, loc="center")
+    timed = sorted(rows, key=lambda row: number(row, "machine_s"))
+    fastest, slowest = (
+        f"{shown(row['machine_s'])} s ({row['knob']}={row['value']})" for row in (timed[0], timed[-1])
+    )
+    return f"With one field changed, a lost machine is reported after between {fastest} and {slowest}"
 
 
 SECONDS = {
@@ -255,29 +256,25 @@ RELATIVE_METRICS = {
 """High-loss metrics that are plotted relative to their value at the default setting."""
 
 
-def _draw(knob: Cell, rows: Sequence[Row], ax: Axes) -> list[Line2D]:
+def _draw(knob: Cell, rows: Sequence[Row], ax: Axes) -> None:
     """Plot times, traffic and suspicions on the left axis, and deaths from pauses on the right."""
     values = numbers(rows, "value")
     (usual,) = filter(_is_default, rows)
-    lines: list[Line2D] = []
     for column, (label, style) in SECONDS.items():
-        lines += ax.plot(values, [number(row, column) for row in rows], style, label=label)
+        ax.plot(values, [number(row, column) for row in rows], style, label=label)
     for column, (label, style) in RELATIVE_METRICS.items():
         unit = number(usual, column) or 1.0
-        lines += ax.plot(
-            values, [number(row, column) / unit for row in rows], style, label=label, linewidth=0.9
-        )
-    ax.axvline(number(usual, "value"), color="grey", linewidth=0.6)
-    ax.set(title=knob, yscale="log", ylim=(0.01, 30), ylabel="seconds, or ×")
+        ax.plot(values, [number(row, column) / unit for row in rows], style, label=label, linewidth=0.9)
+    ax.axvline(number(usual, "value"), color="grey", linewidth=0.6, label="default")
+    ax.set(title=knob, yscale="log", ylim=(0.003, 30), ylabel="seconds, or ×")
     if min(values) > 0:
         ax.set_xscale("log")
-    ax.set_xticks(values, [f"{value:g}" for value in values])
+    ax.set_xticks(values, [f"{value:g}" for value in values], fontsize="small")
     ax.minorticks_off()
     right = ax.twinx()
     dead = [100 * number(row, "paused_dead") for row in rows]
-    lines += right.plot(values, dead, "C3:", label="pauses causing false deaths, %")
-    right.set(ylim=(0, 50), ylabel="%")
-    return lines
+    right.plot(values, dead, "C3:", label="pauses causing false deaths, %")
+    right.set(ylim=(0, 50), ylabel="% of pauses")
 
 
 EXPERIMENT = Experiment(

@@ -13,14 +13,14 @@ from typing import TYPE_CHECKING
 from gossipgroups.config import Config
 from gossipgroups.protocol.groups.rules import Join, Leave, Update
 from gossipgroups.protocol.registers import decode_capabilities, encode_capabilities
-from gossipgroups.simulator.tables import Cell, Table
+from gossipgroups.simulator.tables import Cell, Table, shown
 from gossipgroups.testing.latency import LogNormal
 from gossipgroups.testing.medium import HEADER_BYTES, Line
 from sims.engine import Process, Simulation, address_of
 from sims.experiments.experiment import Experiment, Row, Scale, main
 from sims.measures.changes import Changes
 from sims.measures.quantile import quantile
-from sims.measures.rows import number
+from sims.measures.rows import number, numbers
 
 if TYPE_CHECKING:
     from matplotlib.figure import Figure
@@ -167,7 +167,7 @@ def _ms(row: Row, column: str) -> Cell:
     return 1000 * number(row, column) if row[column] is not None else "–"
 
 
-def plot(rows: Sequence[Row], figure: Figure) -> None:
+def plot(rows: Sequence[Row], figure: Figure) -> str:
     """Plot the datagram rate and p90 join and leave latency against the update rate."""
     costs, delays = figure.subplots(1, 2)
     lines: dict[tuple[Cell, ...], list[Row]] = {}
@@ -179,10 +179,16 @@ def plot(rows: Sequence[Row], figure: Figure) -> None:
         costs.plot(rates, [number(row, "datagrams") for row in subset], "o-", label=label)
         delays.plot(rates, [1000 * number(row, "p90_s") for row in subset], "o-", label=label)
     costs.set(xlabel="updates/s per member", ylabel="datagrams/s per node")
-    delays.set(xlabel="updates/s per member", ylabel="p90 of joins and leaves, ms")
-    costs.legend(fontsize="small")
+    delays.set(xlabel="updates/s per member", ylabel="p90 of joins and leaves, ms", ylim=(0, None))
     for axes in (costs, delays):
         axes.grid(alpha=0.3)
+    rate, nodes = (max(numbers(rows, column)) for column in ("rate", "nodes"))
+    busiest = [row for row in rows if (row["rate"], row["nodes"]) == (rate, nodes)]
+    return (
+        f"With {rate:g} updates a second by each of {nodes} members, a node sends up to "
+        f"{shown(max(numbers(busiest, 'datagrams')))} datagrams a second, and the p90 of joins and leaves is "
+        f"at most {shown(1000 * max(numbers(busiest, 'p90_s')))} ms"
+    )
 
 
 EXPERIMENT = Experiment(

@@ -89,19 +89,29 @@ def tables(rows: Sequence[Row]) -> Sequence[Table]:
     ]
 
 
-def plot(rows: Sequence[Row], figure: Figure) -> None:
+def plot(rows: Sequence[Row], figure: Figure) -> str:
     """Plot each run's cost, relative to the highest in its scenario."""
     ax = figure.subplots()
     groups = grouped(rows, "mechanism")
+    figure.set_figheight(2 + 0.17 * len(groups))
     for index, subset in enumerate(groups.values()):
         highest = max(numbers(subset, "with") + numbers(subset, "without")) or 1
         for column, style, offset in (("with", "C0o", -0.1), ("without", "C1x", 0.1)):
             costs = [cost / highest for cost in numbers(subset, column)]
-            ax.plot(costs, [index + offset] * len(costs), style, label=None if index else column)
+            ax.plot(
+                costs,
+                [index + offset] * len(costs),
+                style,
+                label=None if index else f"{column} the mechanism",
+            )
     ax.set_yticks(range(len(groups)), [str(name) for (name,) in groups])
-    ax.invert_yaxis()
+    ax.set_ylim(len(groups) - 0.5, -0.5)
+    ax.grid(axis="y", alpha=0.3)
     ax.set(xlabel="cost, relative to the scenario's worst run")
-    ax.legend()
+    gains = sum(
+        median(numbers(subset, "with")) < median(numbers(subset, "without")) for subset in groups.values()
+    )
+    return f"{gains} of {len(groups)} mechanisms lower the median cost of the situation that they exist for"
 
 
 EXPERIMENT = Experiment(

@@ -6,7 +6,7 @@ from collections.abc import Sequence
 from dataclasses import asdict
 from typing import TYPE_CHECKING
 
-from gossipgroups.simulator.tables import Table
+from gossipgroups.simulator.tables import Table, shown
 from sims.experiments.deployment.cluster import COST, DNS_LAG, SEEDS, STALL, STALL_INTERVAL, Case, Deployment
 from sims.experiments.experiment import Experiment, Row, Scale
 from sims.measures.quantile import quantile
@@ -95,17 +95,23 @@ def tables(rows: Sequence[Row]) -> list[Table]:
     return found
 
 
-def plot(rows: Sequence[Row], figure: Figure) -> None:
+def plot(rows: Sequence[Row], figure: Figure) -> str:
     """Plot the callback latency by cluster size."""
     ax = figure.subplots()
     labelled = [{**row, "faults": ", with faults" if _has_faults(row) else ""} for row in rows]
-    for (rate, faults), subset in grouped(labelled, "rate", "faults").items():
+    for index, ((rate, faults), subset) in enumerate(grouped(labelled, "rate", "faults").items()):
         ordered = [row for same in grouped(subset, "nodes").values() for row in same]
-        for column in ("p50, s", "p99, s"):
+        for column, style in (("p50, s", "o-"), ("p99, s", "x--")):
             label = f"{column.removesuffix(', s')}, {rate} replacements a second{faults}"
-            ax.plot(numbers(ordered, "nodes"), numbers(ordered, column), marker="o", label=label)
-    ax.set(xlabel="nodes", ylabel="seconds to a callback", ylim=(0, None))
-    ax.legend()
+            ax.plot(numbers(ordered, "nodes"), numbers(ordered, column), f"C{index}{style}", label=label)
+    ax.set(xlabel="nodes", ylabel="seconds to a callback", xticks=numbers(rows, "nodes"), ylim=(0, None))
+    nodes = max(numbers(rows, "nodes"))
+    largest = [row for row in rows if row["nodes"] == nodes]
+    p50, p99 = (shown(max(numbers(largest, column), default=None)) for column in ("p50, s", "p99, s"))
+    return (
+        f"In a rolling deployment of {nodes:,} nodes, callbacks have a p50 of at most {p50} s, and a p99 of "
+        f"at most {p99} s"
+    )
 
 
 EXPERIMENT = Experiment(

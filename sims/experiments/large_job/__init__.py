@@ -6,7 +6,8 @@ from collections.abc import Sequence
 from dataclasses import asdict
 from typing import TYPE_CHECKING
 
-from gossipgroups.simulator.tables import Table
+from gossipgroups.formatting.text import counted
+from gossipgroups.simulator.tables import Table, shown
 from sims.experiments.deployment import KILLS, LOSS, LOST_MACHINES
 from sims.experiments.experiment import Experiment, Row, Scale
 from sims.experiments.large_job.workers import CAUSES, START_SPREAD, Case, Workers
@@ -70,14 +71,28 @@ def tables(rows: Sequence[Row]) -> list[Table]:
     return [Table("One job that every node calls", columns, lines, note)]
 
 
-def plot(rows: Sequence[Row], figure: Figure) -> None:
+def plot(rows: Sequence[Row], figure: Figure) -> str:
     """Plot the longest idle times by cluster size."""
     ax = figure.subplots()
     for cause in CAUSES:
         measured = [row for row in rows if row[f"{cause} max, s"] is not None]
-        ax.plot(numbers(measured, "nodes"), numbers(measured, f"{cause} max, s"), marker="o", label=cause)
-    ax.set(xlabel="nodes", ylabel="longest idle time of a shard, s", ylim=(0, None))
-    ax.legend()
+        ax.plot(
+            numbers(measured, "nodes"),
+            numbers(measured, f"{cause} max, s"),
+            marker="o",
+            label=f"after a {cause}",
+        )
+    ax.set(
+        xlabel="nodes",
+        ylabel="longest idle time of a shard, s",
+        xticks=numbers(rows, "nodes"),
+        ylim=(0, None),
+    )
+    longest = max((idle for cause in CAUSES for idle in numbers(rows, f"{cause} max, s")), default=None)
+    return (
+        f"Among up to {max(numbers(rows, 'nodes')):,} nodes, a shard is idle for at most {shown(longest)} s, "
+        f"with {counted(int(sum(numbers(rows, 'overlaps'))), 'overlap')}"
+    )
 
 
 EXPERIMENT = Experiment(

@@ -6,7 +6,7 @@ from collections.abc import Sequence
 from typing import TYPE_CHECKING
 
 from gossipgroups.config import Config
-from gossipgroups.simulator.tables import Cell, Table
+from gossipgroups.simulator.tables import Cell, Table, shown
 from sims.experiments.experiment import Row
 from sims.experiments.overload.run import quiet_bound, trust_bound
 from sims.measures.quantile import quantile
@@ -92,39 +92,44 @@ def _named(kind: tuple[Cell, ...]) -> tuple[Cell, ...]:
     return (*names, f"× {fraction:g}" if fraction >= 1 else f"1/{1 / fraction:.0f}")
 
 
-def plot(rows: Sequence[Row], figure: Figure) -> None:
+def plot(rows: Sequence[Row], figure: Figure) -> str:
     """Plot the datagram rate and mean health score over time, for the first run of each scenario."""
-    shown = SHOWN if any(row["nodes"] == SHOWN for row in rows) else max(numbers(rows, "nodes"))
+    size = SHOWN if any(row["nodes"] == SHOWN for row in rows) else max(numbers(rows, "nodes"))
+    colours = {supply: f"C{index}" for index, (supply,) in enumerate(grouped(rows, "supply"))}
     panels = {("start", "all"): 0, ("run", "all"): 1, ("run", "quarter"): 2}
     axes = figure.subplots(2, len(panels), sharex="col", squeeze=False)
     for (scenario, starved), column in panels.items():
         subset = [
             row
             for row in rows
-            if (row["scenario"], row["starved"], row["nodes"]) == (scenario, starved, shown)
+            if (row["scenario"], row["starved"], row["nodes"]) == (scenario, starved, size)
         ]
-        _panel(axes[0][column], axes[1][column], subset)
+        _panel(axes[0][column], axes[1][column], subset, colours)
         who = "all" if starved == "all" else "a quarter"
         axes[0][column].set_title(
-            f"{'start of' if scenario == 'start' else 'running'} {shown:.0f}, {who} starved"
+            f"{'start of' if scenario == 'start' else 'running'} {size:.0f}, {who} starved"
         )
     axes[0][0].set_ylabel("datagrams per second")
     axes[1][0].set_ylabel("mean local health score")
+    endings = [subset[0] for subset in grouped(rows, *KINDS, "seed").values()]
+    quiet = numbers(endings, "quiet_s")
+    return (
+        f"After CPU starvation, {len(quiet)} of {len(endings)} clusters become quiet again, the slowest of "
+        f"them in {shown(max(quiet, default=None))} s"
+    )
 
 
-def _panel(above: Axes, below: Axes, rows: Sequence[Row]) -> None:
-    colours = {supply: f"C{index}" for index, supply in enumerate(grouped(rows, "supply"))}
+def _panel(above: Axes, below: Axes, rows: Sequence[Row], colours: dict[Cell, str]) -> None:
     for (machines, supply), subset in grouped(rows, "machines", "supply").items():
         first = next(iter(grouped(subset, "seed").values()))
         style = "-" if machines == "own" else "--"
-        at, colour = numbers(first, "at_s"), colours[(supply,)]
-        label = f"{_named((supply,))[0]}, {machines}"
+        at, colour = numbers(first, "at_s"), colours[supply]
+        label = f"CPU supply {_named((supply,))[0]}, {machines} machines"
         above.plot(at, [max(1.0, rate) for rate in numbers(first, "datagrams")], style, c=colour, label=label)
         below.plot(at, numbers(first, "awareness"), style, c=colour)
     above.set_yscale("log")
     if rows:
-        above.axhline(number(rows[0], "idle"), color="grey", linewidth=0.6)
-        above.legend(fontsize="xx-small", ncols=2)
+        above.axhline(number(rows[0], "idle"), color="grey", linewidth=0.6, label="idle rate")
     for ax in (above, below):
-        ax.axvline(0, color="grey", linewidth=0.6)
+        ax.axvline(0, color="black", linewidth=0.6)
     below.set(xlabel="seconds from the release", ylim=(0, None))

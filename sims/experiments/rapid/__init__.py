@@ -6,7 +6,8 @@ from collections.abc import Iterable, Sequence
 from statistics import median
 from typing import TYPE_CHECKING
 
-from gossipgroups.simulator.tables import Cell, Table
+from gossipgroups.formatting.text import counted
+from gossipgroups.simulator.tables import Cell, Table, shown
 from sims.experiments.experiment import Experiment, Row, Scale
 from sims.experiments.rapid.scenarios import FAULTS, SPREADS, Case, run
 from sims.measures.rows import number
@@ -152,7 +153,7 @@ def traffic_table(rows: Sequence[Row]) -> Table:
     )
 
 
-def plot(rows: Sequence[Row], figure: Figure) -> None:
+def plot(rows: Sequence[Row], figure: Figure) -> str:
     """Plot the cluster size seen by healthy nodes over time, with one panel per scenario."""
     series: dict[str, dict[str, list[tuple[float, float]]]] = {}
     first = {row["scenario"]: (row["nodes"], row["seed"]) for row in reversed(rows)}
@@ -167,13 +168,23 @@ def plot(rows: Sequence[Row], figure: Figure) -> None:
             [value for _, value in lines[f"{which} size"]] for which in ("smallest", "median", "largest")
         )
         seconds = [second for second, _ in lines["median size"]]
-        axes.fill_between(seconds, smallest, largest, alpha=0.3)
-        axes.plot(seconds, middle)
+        axes.fill_between(seconds, smallest, largest, alpha=0.3, label="smallest to largest")
+        axes.plot(seconds, middle, label="median of the healthy nodes")
         axes.set_title(name)
-        axes.set_xlabel("s")
+        axes.set_xlabel("seconds")
     for axes in panels:
         axes.set_axis_off()
-    figure.supylabel("size of the cluster, as healthy nodes see it")
+    figure.supylabel("size of the cluster, as healthy nodes see it", fontsize="medium")
+    faults = [metrics for (name, _), metrics in _figures(rows).items() if name in FAULTS]
+    removals = int(sum(sum(metrics["false removals"]) for metrics in faults))
+    title = f"Faults on ten nodes cause {counted(removals, 'false removal')} of healthy nodes"
+    for (name, nodes), metrics in _figures(rows).items():
+        if name == "machines crash" and (times := metrics["all ten known to all, s"]):
+            return (
+                f"{title}; among {nodes:,} nodes, all know of ten lost machines after {shown(median(times))} "
+                "s"
+            )
+    return title
 
 
 Figures = dict[str, list[float]]

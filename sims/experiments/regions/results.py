@@ -6,7 +6,7 @@ from collections.abc import Sequence
 from statistics import fmean
 from typing import TYPE_CHECKING
 
-from gossipgroups.simulator.tables import Cell, Table
+from gossipgroups.simulator.tables import Cell, Table, shown
 from sims.experiments.experiment import Row
 from sims.measures.quantile import quantile
 from sims.measures.rows import grouped, number, numbers
@@ -158,7 +158,7 @@ def _rest(kind: tuple[Cell, ...], rows: Sequence[Row]) -> tuple[Cell, ...]:
     return (hours, suspicions / hours, deaths / hours, *sent)
 
 
-def plot(rows: Sequence[Row], figure: Figure) -> None:
+def plot(rows: Sequence[Row], figure: Figure) -> str:
     """Plot the cumulative distribution of callback latency for changes and crashes."""
     axes = figure.subplots(1, 3, sharey=True)
     for ax, what in zip(axes, ("change", *CRASHED), strict=True):
@@ -167,12 +167,29 @@ def plot(rows: Sequence[Row], figure: Figure) -> None:
             fractions = [(index + 1) / len(subset) for index in range(len(seconds))]
             colour = f"C{('lan', 'wan').index(str(preset)) * 2 + (number(subset[0], 'nodes') > 100)}"
             style = {0.0: "-", 0.01: "--"}.get(float(str(loss)), ":")
+            label = f"{preset}, {nodes} nodes, {float(str(loss)):.0%} loss"
             ax.step(
-                seconds, fractions, style, color=colour, label=f"{preset} {nodes}, {float(str(loss)):.0%}"
+                seconds[:1] + seconds,
+                [0] * bool(seconds) + fractions,
+                style,
+                where="post",
+                color=colour,
+                label=label,
             )
         ax.set(
-            title=CRASHED.get(what, "joins and leaves"), xlabel="seconds to the last callback", xscale="log"
+            title=CRASHED.get(what, "joins and leaves"), xlabel="seconds to the last callback", xlim=(0, None)
         )
         ax.grid(alpha=0.3)
     axes[0].set_ylabel("cumulative fraction")
-    axes[0].legend(fontsize="xx-small")
+
+    def medians(what: str) -> str:
+        by_preset = grouped((row for row in rows if row["what"] == what), "preset")
+        return " and ".join(
+            f"{shown(quantile(numbers(subset, 'last_s'), 0.5))} s with {preset}"
+            for (preset,), subset in by_preset.items()
+        )
+
+    return (
+        f"Across five regions, the median join or leave takes {medians('change')}; a lost machine takes "
+        f"{medians('machine')}"
+    )

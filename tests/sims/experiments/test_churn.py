@@ -5,11 +5,11 @@ from __future__ import annotations
 from dataclasses import replace
 
 import pytest
-from matplotlib.figure import Figure
 
 from sims.experiments.churn import EXPERIMENT, HOLD_BACK, Case, run
 from sims.experiments.experiment import Row, Scale
 from sims.measures.rows import number
+from tests.sims.experiments.plots import checked_plot
 
 pytestmark = pytest.mark.usefixtures("untraced")
 
@@ -48,8 +48,7 @@ def test_all_changes_converge_at_a_low_rate() -> None:
 def test_tables_and_plot(rows: list[Row]) -> None:
     (table,) = EXPERIMENT.tables(rows)
     assert [row[:3] for row in table.rows] == [(8, "5%", 60.0)]
-    drawing = Figure()
-    EXPERIMENT.plot(rows, drawing)
+    drawing = checked_plot(EXPERIMENT, rows)
     assert [len(axes.get_lines()) for axes in drawing.axes] == [2, 2]
 
 

@@ -5,12 +5,12 @@ from __future__ import annotations
 from collections.abc import Iterable
 
 import pytest
-from matplotlib.figure import Figure
 
 from sims.experiments.convergence import BAD, EXPERIMENT, Case, run
 from sims.experiments.experiment import Row, Scale
 from sims.measures.rows import number
 from sims.measures.settling import NAMES, RULES, SETTLED
+from tests.sims.experiments.plots import checked_plot
 
 pytestmark = pytest.mark.usefixtures("untraced")
 
@@ -69,8 +69,7 @@ def test_tables_and_plot() -> None:
     times, rules = EXPERIMENT.tables(rows)
     assert [row[:3] for row in times.rows] == [(8, "0% loss", 2), (8, "5% loss", 1), (8, BAD, 10)]
     assert len(rules.rows) == 3 * len(NAMES)
-    drawing = Figure()
-    EXPERIMENT.plot(rows, drawing)
+    drawing = checked_plot(EXPERIMENT, rows)
     assert [len(axes.get_lines()) for axes in drawing.axes] == [3, 3]
 
 

@@ -9,6 +9,7 @@ from sims.experiments.deployment import EXPERIMENT, cases, run
 from sims.experiments.deployment.cluster import Case, Deployment
 from sims.experiments.experiment import Scale
 from sims.measures.quantile import quantile
+from tests.sims.experiments.plots import checked_plot
 
 pytestmark = [pytest.mark.long, pytest.mark.usefixtures("untraced")]
 
@@ -20,6 +21,7 @@ def test_quick_form_meets_the_goal(tmp_path):
     assert row["p99, s"] <= 1.5
     assert row["unconverged or missing"] == row["false deaths"] == row["failed starts"] == 0
     assert EXPERIMENT.tables([row])[0].rows[0][:2] == (case.nodes, case.rate)
+    checked_plot(EXPERIMENT, [row])
     EXPERIMENT.save_plot([row], tmp_path / "plot.svg")
 
 

@@ -4,13 +4,12 @@ from __future__ import annotations
 
 from dataclasses import replace
 
-from matplotlib.figure import Figure
-
 from gossipgroups.config import PRESETS
 from sims.experiments import detection
 from sims.experiments.detection import EXPERIMENT, LATENCIES, Case, run
 from sims.experiments.experiment import Scale
 from sims.measures.rows import number, numbers
+from tests.sims.experiments.plots import checked_plot
 
 TINY = Case("lan", 8, "process", 0.0, 0, crashes=2, seed=4)
 
@@ -28,7 +27,7 @@ def test_closed_port_is_detected_faster_than_a_silent_machine() -> None:
         ("lan", 8, "process, port refused", 2),
         ("lan", 8, "machine, silence", 2),
     ]
-    EXPERIMENT.plot(rows, Figure())
+    checked_plot(EXPERIMENT, rows)
 
 
 def test_only_stalled_members_are_falsely_declared_dead() -> None:

@@ -11,6 +11,7 @@ import gossipgroups
 from sims.experiments import large_job
 from sims.experiments.large_job import workers
 from sims.experiments.large_job.workers import Case
+from tests.sims.experiments.plots import checked_plot
 
 pytestmark = [pytest.mark.long, pytest.mark.harness, pytest.mark.usefixtures("untraced")]
 
@@ -28,7 +29,7 @@ def test_small_job_meets_the_goal() -> None:
     assert 0 <= row["balanced again, s"] < 12.2
     assert row["CPU, ms/s"] > 0
     assert large_job.tables(rows)[0].rows[0][:4] == (8, 16, 1, 0)
-    assert len(large_job.EXPERIMENT.draw(rows).axes[0].lines) == 3
+    assert len(checked_plot(large_job.EXPERIMENT, rows).axes[0].lines) == 3
 
 
 def test_idle_times_are_attributed_to_their_cause() -> None:

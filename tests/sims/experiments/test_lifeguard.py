@@ -5,11 +5,11 @@ from __future__ import annotations
 from dataclasses import replace
 
 import pytest
-from matplotlib.figure import Figure
 
 from sims.experiments import lifeguard
 from sims.experiments.experiment import Row, Scale
 from sims.experiments.lifeguard import CONFIGURATIONS, Case
+from tests.sims.experiments.plots import checked_plot
 
 pytestmark = pytest.mark.usefixtures("untraced")
 
@@ -85,6 +85,5 @@ def test_tables_and_plot(rows: dict[str, Row]) -> None:
     assert [row[0] for row in fractions.rows] == list(CONFIGURATIONS)
     assert fractions.rows[0][1] == 100.0
     assert detection.rows[0][0] == "SWIM"
-    figure = Figure()
-    lifeguard.plot(measured, figure)
+    figure = checked_plot(lifeguard.EXPERIMENT, measured)
     assert len(figure.axes) == 2

@@ -7,7 +7,6 @@ from dataclasses import replace
 from typing import Any
 
 import pytest
-from matplotlib.figure import Figure
 
 from gossipgroups.config import Config
 from gossipgroups.events import Event
@@ -18,6 +17,7 @@ from sims.experiments.overload.machines import CrowdedSimulation, Machine
 from sims.experiments.overload.quiet import HOLD, Second, first_quiet, quiet_since
 from sims.experiments.overload.run import COST, IDLE_NEED, Case, quiet_bound, run, trust_bound
 from sims.measures.rows import number, numbers
+from tests.sims.experiments.plots import checked_plot
 
 pytestmark = pytest.mark.usefixtures("untraced")
 
@@ -124,4 +124,4 @@ def test_cluster_started_under_starvation_converges() -> None:
     assert run(case) == rows
     tables = EXPERIMENT.tables(rows)
     assert tables[0].rows[0][:6] == ("start", 16, "shared", "all", "1/30", "1 of 1")
-    EXPERIMENT.plot(rows, Figure())
+    checked_plot(EXPERIMENT, rows)

@@ -5,13 +5,13 @@ from __future__ import annotations
 from typing import Any
 
 import pytest
-from matplotlib.figure import Figure
 
 from sims.engine import Simulation, address_of
 from sims.experiments import partition
 from sims.experiments.partition import EXPERIMENT, Case, run
 from sims.measures.cluster import is_whole, make_whole, start_nodes
 from sims.measures.rows import number
+from tests.sims.experiments.plots import checked_plot
 
 pytestmark = pytest.mark.usefixtures("untraced")
 
@@ -27,7 +27,7 @@ def test_partitions_heal_without_false_leaves() -> None:
     assert not any(row["false_leaves"] for row in rows)
     table = EXPERIMENT.tables(rows)[0]
     assert table.rows[-1][:2] == ("all", "3 of 3")
-    EXPERIMENT.plot(rows, Figure())
+    checked_plot(EXPERIMENT, rows)
 
 
 @pytest.mark.parametrize("seed", [105, 225, 275])

@@ -3,11 +3,11 @@
 from __future__ import annotations
 
 import pytest
-from matplotlib.figure import Figure
 
 from sims.experiments.experiment import Row, Scale
 from sims.experiments.plan import EXPERIMENT, LOSSES, Case, ratio, run
 from sims.measures.rows import grouped, number
+from tests.sims.experiments.plots import checked_plot
 
 pytestmark = pytest.mark.usefixtures("untraced")
 
@@ -52,8 +52,7 @@ def test_tables_and_plot(rows: list[Row]) -> None:
     counted = {row[0]: row[-1] for row in summary.rows}
     assert counted["idle, datagrams"] == "4 of 4"
     assert counted["false suspicions"] is None
-    drawing = Figure()
-    EXPERIMENT.plot(rows, drawing)
+    drawing = checked_plot(EXPERIMENT, rows)
     times, traffic = drawing.axes
     # One line per metric, plus the diagonal and two tolerance lines.
     assert (len(times.get_lines()), len(traffic.get_lines())) == (4 + 3, 5 + 3)

@@ -5,7 +5,6 @@ from __future__ import annotations
 from functools import cache
 
 import pytest
-from matplotlib.figure import Figure
 
 from gossipgroups.config import Config
 from gossipgroups.testing.medium import HEADER_BYTES, Line
@@ -15,6 +14,7 @@ from sims.experiments.rapid import EXPERIMENT, MOST_NODES
 from sims.experiments.rapid.scenarios import FAULTS, SPREADS, Case, run
 from sims.measures.membership import Membership
 from sims.measures.traffic import Traffic
+from tests.sims.experiments.plots import checked_plot
 
 pytestmark = pytest.mark.usefixtures("untraced")
 
@@ -80,8 +80,7 @@ def test_tables_and_plot() -> None:
     assert [row[0] for row in start.rows] == ["memberlist", "Rapid", *SPREADS]
     assert [row[0] for row in faults.rows] == list(FAULTS)
     assert len(rates.rows) == 3 + len(SPREADS) + len(FAULTS)
-    drawing = Figure()
-    EXPERIMENT.plot(rows, drawing)
+    drawing = checked_plot(EXPERIMENT, rows)
     assert [axes.get_title() for axes in drawing.axes if axes.axison] == [*SPREADS, *FAULTS]
 
 

@@ -3,11 +3,11 @@
 from __future__ import annotations
 
 import pytest
-from matplotlib.figure import Figure
 
 from sims.experiments.experiment import Scale
 from sims.experiments.rapid.scenarios import Case
 from sims.experiments.rapid_crash import EXPERIMENT, SCENARIO
+from tests.sims.experiments.plots import checked_plot
 
 pytestmark = pytest.mark.usefixtures("untraced")
 
@@ -29,8 +29,7 @@ def test_views_and_traffic_are_reported() -> None:
     assert 1 <= views["views per node: median"] <= views["max"] <= views["callback batches: max"] <= 2
     assert views["unconverged leaves"] == views["false removals"] == 0
     assert traffic.rows[-1][:2] == (SCENARIO, 8)
-    drawing = Figure()
-    EXPERIMENT.plot(rows, drawing)
+    drawing = checked_plot(EXPERIMENT, rows)
     assert [axes.get_title() for axes in drawing.axes] == [SCENARIO]
 
 

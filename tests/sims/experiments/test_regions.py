@@ -8,7 +8,6 @@ from itertools import combinations
 from random import Random
 
 import pytest
-from matplotlib.figure import Figure
 
 from gossipgroups.protocol.ids import Address
 from gossipgroups.testing.medium import HEADER_BYTES
@@ -21,6 +20,7 @@ from sims.measures.accused import Accused
 from sims.measures.cluster import make_whole, start_nodes
 from sims.measures.crossings import Crossings
 from sims.measures.rows import number, numbers
+from tests.sims.experiments.plots import checked_plot
 
 pytestmark = pytest.mark.usefixtures("untraced")
 
@@ -85,7 +85,7 @@ def test_changes_respect_the_latency_bound_and_crashes_are_detected() -> None:
     tables = EXPERIMENT.tables(rows)
     assert tables[0].rows[0][:4] == ("lan", 10, "1%", 4)
     assert [row[2] for row in tables[1].rows] == ["process, port refused", "machine, silence"]
-    EXPERIMENT.plot(rows, Figure())
+    checked_plot(EXPERIMENT, rows)
 
 
 def test_isolated_region_is_reported_failed_and_rejoins() -> None:

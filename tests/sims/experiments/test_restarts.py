@@ -7,7 +7,6 @@ from pathlib import Path
 
 import pytest
 from click.testing import CliRunner
-from matplotlib.figure import Figure
 
 from gossipgroups import Coordinator, MemberAlreadyJoined
 from gossipgroups.protocol.registers import GroupRegister
@@ -15,6 +14,7 @@ from sims.experiments.experiment import ROWS, RUN, Row, Scale, read_rows
 from sims.experiments.restarts import EXPERIMENT, LABELS, WORKER, Case, run
 from sims.measures.gone import KINDS
 from sims.measures.rows import number
+from tests.sims.experiments.plots import checked_plot
 
 pytestmark = pytest.mark.usefixtures("untraced")
 
@@ -50,8 +50,7 @@ def test_wrong_view_and_failed_join_are_reported(monkeypatch: pytest.MonkeyPatch
 def test_tables_and_plot(rows: list[Row]) -> None:
     (table,) = EXPERIMENT.tables(rows)
     assert [row[:5] for row in table.rows] == [(f"{NUMBER} {LABELS[gone]}", 1, 1, 0, 1) for gone in KINDS]
-    drawing = Figure()
-    EXPERIMENT.plot(rows, drawing)
+    drawing = checked_plot(EXPERIMENT, rows)
     (axes,) = drawing.axes
     assert len(axes.get_lines()) == len(KINDS)
 

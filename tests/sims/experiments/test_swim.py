@@ -5,7 +5,6 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 import pytest
-from matplotlib.figure import Figure
 
 from gossipgroups.protocol.groups.rules import Create
 from gossipgroups.protocol.ids import Address
@@ -13,6 +12,7 @@ from sims.engine import Process, Watcher
 from sims.experiments import swim
 from sims.experiments.experiment import Row, Scale
 from sims.experiments.swim import Case
+from tests.sims.experiments.plots import checked_plot
 
 pytestmark = pytest.mark.usefixtures("untraced")
 
@@ -85,9 +85,8 @@ def test_tables_and_plot(monkeypatch: pytest.MonkeyPatch) -> None:
         monkeypatch.setattr(swim, name, value)
     rows = [row for case in swim.cases(Scale(quick=True, seed=0)) for row in swim.run(case)]
     load, detection, lossy = swim.tables(rows)
-    assert [row[0] for row in load.rows] == [6, 32]
+    assert [row[0] for row in load.rows] == [6, 16, 32]
     assert [row[0] for row in detection.rows] == list(swim.UNTIL)
     assert {row[0]: row[3] for row in lossy.rows}["basic"] == 2
-    figure = Figure()
-    swim.plot(rows, figure)
-    assert len(figure.axes) == 2
+    figure = checked_plot(swim.EXPERIMENT, rows)
+    assert len(figure.axes) == 3

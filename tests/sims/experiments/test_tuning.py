@@ -6,12 +6,12 @@ from collections.abc import Sequence
 from dataclasses import replace
 
 import pytest
-from matplotlib.figure import Figure
 
 from gossipgroups.config import Config
 from sims.experiments.experiment import Row, Scale
 from sims.experiments.tuning import EXPERIMENT, KNOBS, Case, run
 from sims.measures.rows import number
+from tests.sims.experiments.plots import checked_plot
 
 pytestmark = pytest.mark.usefixtures("untraced")
 
@@ -49,11 +49,9 @@ def test_tables_and_plot(rows: list[Row]) -> None:
         ("silent_timeout", "**0.8**"),
         ("silent_timeout", "3.2"),
     ]
-    drawing = Figure()
-    EXPERIMENT.plot(rows, drawing)
+    drawing = checked_plot(EXPERIMENT, rows)
     # One setting's left axis, two unused panels, and the setting's right axis.
     assert [len(axes.get_lines()) for axes in drawing.axes] == [6, 0, 0, 1]
-    assert [axes.get_legend() is not None for axes in drawing.axes] == [False, True, False, False]
 
 
 @pytest.mark.parametrize("quick", [True, False])

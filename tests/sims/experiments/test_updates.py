@@ -5,11 +5,11 @@ from __future__ import annotations
 from statistics import median
 
 import pytest
-from matplotlib.figure import Figure
 
 from sims.experiments.experiment import Row, Scale
 from sims.experiments.updates import EXPERIMENT, Case, run
 from sims.measures.rows import number
+from tests.sims.experiments.plots import checked_plot
 
 pytestmark = pytest.mark.usefixtures("untraced")
 
@@ -44,8 +44,7 @@ def test_tables_and_plot(rows: list[Row]) -> None:
     (table,) = EXPERIMENT.tables(rows)
     assert [row[:3] for row in table.rows] == [(16, "0%", 0.0), (16, "0%", 5.0)]
     assert table.rows[0][-1] == "–"
-    drawing = Figure()
-    EXPERIMENT.plot(rows, drawing)
+    drawing = checked_plot(EXPERIMENT, rows)
     assert [len(axes.get_lines()) for axes in drawing.axes] == [1, 1]
 
 
