@@ -23,8 +23,8 @@ import trio
 
 from sims.peers.adapters import DELIVERED, JOINED, LEFT
 from sims.peers.hosts import Host, open_hosts
-from sims.peers.systems import System
-from sims.peers.worker import BATCHING
+from sims.peers.systems import SUBJECT, System
+from sims.peers.worker import BATCHING, EXEC, FORK
 from sims.processes.cluster import ROOT, WORKER_TIMEOUT, WorkerFailed, WorkerProcess
 from sims.processes.ledger import Ledger, Record
 
@@ -108,6 +108,22 @@ class Cluster:
         seeds = [random.choice(self.members).address]
         latency = await self.latency(JOINED, member.name, lambda: member.timed("join", seeds=seeds))
         self.members.append(member)
+        return latency
+
+    async def restart_cold(self, start: str) -> float:
+        """Replace the newest member, and return the latency from its successor's `EXEC` or `FORK`."""
+        await self._remove(lambda member: member.timed("leave"), len(self.members) - 1)
+        await self.agree()
+        seeds, spawned_at = [random.choice(self.members).address], time.monotonic()
+        member = await self._spawn(start)
+
+        async def join() -> float:
+            await member.call("join", seeds=seeds)
+            return float(await member.call("forked_at")) if start == FORK else spawned_at
+
+        latency = await self.latency(JOINED, member.name, join)
+        self.members.append(member)
+        await self.agree()
         return latency
 
     async def visit(self) -> float:
@@ -221,10 +237,10 @@ class Cluster:
         self._vacant.append(member.host)
         return latency
 
-    async def _spawn(self) -> Member:
+    async def _spawn(self, cold_start: str | None = None) -> Member:
         host, name = self._vacant.pop(), f"node-{next(self._numbers):03}"
         address, system = host.new_address(), self.system
-        arguments = (system.adapter, name, system.folder or "")
+        arguments = (system.adapter, name, system.folder or "", cold_start or EXEC)
         with trio.CancelScope(shield=True):  # `close` must find every process
             process = await trio.lowlevel.open_process(
                 [*host.prefix, system.python, "-m", "sims.peers.worker", *arguments],
@@ -240,6 +256,8 @@ class Cluster:
         self._nursery.start_soon(worker.read)
         await worker.ready()
         member.pid = await member.call("prepare", address=member.address)
+        if cold_start is None and system.adapter == SUBJECT:
+            await member.call("warm_up")
         return member
 
 

@@ -19,6 +19,7 @@ import trio
 from sims.peers import usage
 from sims.peers.cluster import Cluster, open_cluster
 from sims.peers.systems import SUBJECT, System
+from sims.peers.worker import EXEC, FORK
 from sims.processes.progress import Progress
 
 PROBE_PERIOD = 1.0
@@ -93,6 +94,12 @@ class Bench:
         for cluster in clusters:
             await cluster.agree()
 
+    async def start_cold(self) -> None:
+        """Time new processes from their start. `EXEC` comes last, so that no forked worker remains."""
+        for cluster in self._clusters:
+            for start in (FORK, EXEC):
+                self._add(start, cluster, await cluster.restart_cold(start))
+
     async def hold(self, seconds: int) -> None:
         """Hold the GIL in one application of each cluster."""
         await self._staggered("holds", lambda cluster: cluster.hold(seconds), self._clusters)
@@ -131,7 +138,7 @@ REMOVALS = {
     "query": Cluster.kill_and_query,
     "lost": Cluster.unplug,
 }
-PHASES = ("idle", "broadcast", *REMOVALS, "holds")
+PHASES = ("idle", "broadcast", *REMOVALS, "start", "holds")
 
 Step = tuple[str, Callable[[Bench], Awaitable[None]]]
 """A description for the progress bar, and the work."""
@@ -150,6 +157,8 @@ def steps(options: Options) -> list[Step]:
         for key, remove in REMOVALS.items()
         if key in options.phases
     ]
+    if "start" in options.phases:
+        planned += [(f"start, round {number + 1}", Bench.start_cold) for number in range(options.rounds)]
     if "holds" in options.phases:
         planned += [(f"hold of {hold} s", partial(Bench.hold, seconds=hold)) for hold in options.holds]
     return planned

@@ -32,6 +32,8 @@ class Metric:
 METRICS = (
     Metric("join_ms", "join, median of {count}, ms", "join", median, 1e3),
     Metric("join_running_ms", "join of a running node, median of {count}, ms", "join_running", median, 1e3),
+    Metric("exec_ms", "exec to join, median of {count}, ms", "exec", median, 1e3),
+    Metric("fork_ms", "fork after imports to join, median of {count}, ms", "fork", median, 1e3),
     Metric("leave_ms", "graceful stop, median of {count}, ms", "leave", median, 1e3),
     Metric("kill_ms", "killed process, median of {count}, ms", "kill", median, 1e3),
     Metric("lost_ms", "lost machine, median of {count}, ms", "lost", median, 1e3),

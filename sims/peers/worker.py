@@ -23,15 +23,24 @@ from sims.peers.adapters import Adapter
 
 BATCHING = 0.1
 """Seconds for which records are batched, so that the controller does not compete with callbacks for a CPU."""
+EXEC, FORK = "exec", "fork"
+"""The ways in which a worker can start."""
 
 
 class Worker:
-    """The application around a node. `folder` contains another version of gossipgroups to run."""
+    """The application around a node. `folder` contains another version of gossipgroups to run.
 
-    def __init__(self, system: str, name: str, folder: str = "") -> None:
+    If `start` is `FORK`, it forks after its imports, like a server that preloads its application.
+    """
+
+    def __init__(self, system: str, name: str, folder: str = "", start: str = EXEC) -> None:
         if folder:
             sys.path.insert(0, folder)  # `sims` is already imported, so only the library comes from there
         self._adapter: type[Adapter] = import_module(f"sims.peers.adapters.{system}").Node
+        self._forked_at = time.monotonic()
+        if start == FORK and (child := os.fork()):
+            os.waitpid(child, 0)
+            sys.exit()
         self._name = name
         self._records: SimpleQueue[tuple[object, ...]] = SimpleQueue()
         self._writing = threading.Lock()
@@ -60,6 +69,8 @@ class Worker:
         if action == "prepare":
             self._node = self._adapter(self._name, arguments["address"], self._record)
             return self._node.pid
+        if action == "forked_at":
+            return self._forked_at
         if action == "hold":
             # A PyDLL call keeps the GIL, as a large `json.loads` does, but takes no CPU time from the peers.
             return ctypes.PyDLL(None).sleep(arguments["seconds"])

@@ -24,6 +24,7 @@ from sims.peers.phases import Options
 from sims.peers.report import Report
 from sims.peers.systems import PEERS, SUBJECT, System, find
 from sims.peers.versions import UnusableVersion, open_versions
+from sims.peers.worker import EXEC, FORK
 from sims.processes.namespaces import unavailable_reason
 
 ROOT = Path(__file__).parents[2]
@@ -156,6 +157,20 @@ async def test_leave_of_a_member_that_should_be_running_is_false() -> None:
 
 
 @pytest.mark.long
+@pytest.mark.harness
+async def test_imports_count_after_exec_but_not_after_a_fork(tmp_path) -> None:
+    shutil.copytree(ROOT / SUBJECT, tmp_path / SUBJECT)
+    with (tmp_path / SUBJECT / "__init__.py").open("a") as file:
+        file.write(f"import time\nopen({str(tmp_path / 'imported')!r}, 'w').write(str(time.monotonic()))\n")
+    async with open_cluster(System("copy", "", folder=str(tmp_path)), 2, 60.0, isolated=False) as cluster:
+        for start in (FORK, EXEC):
+            latency = await cluster.restart_cold(start)
+            newest = cluster.members[-1].name
+            joined_at = max(r.at for r in cluster._ledger.records if r.subject == newest != r.observer)
+            assert (joined_at - latency < float((tmp_path / "imported").read_text())) == (start == EXEC)
+
+
+@pytest.mark.long
 def test_every_phase_produces_a_row() -> None:
     command = [*COMMAND, *ALONE, "--window=2", "--hold=1", "--limit=120", "--json"]
     found = json.loads(subprocess.check_output(command, cwd=ROOT))
@@ -164,6 +179,8 @@ def test_every_phase_produces_a_row() -> None:
     expected = {
         "join_ms",
         "join_running_ms",
+        "exec_ms",
+        "fork_ms",
         "leave_ms",
         "kill_ms",
         "broadcast_ms",

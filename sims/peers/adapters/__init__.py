@@ -19,7 +19,7 @@ class Adapter(Protocol):
     """The process that runs the protocol."""
 
     def __init__(self, name: str, address: str, report: Report) -> None:
-        """Prepare a node that will listen on `address`. This step is not timed."""
+        """Prepare a node that will listen on `address`. Only a cold start times this step."""
 
     def join(self, seeds: list[str]) -> None:
         """Become a member through the seeds, or start a cluster if there are none."""

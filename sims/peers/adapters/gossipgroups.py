@@ -29,8 +29,10 @@ class Node:
         self._address = address
         self._seeds: list[str] = []
         self._has_seeds = threading.Event()
-        # The peers' nodes already run when `join` is timed. Ours starts then, but without its lazy imports.
-        with get_coordinator("gossip://", name, seeds=()):
+
+    def warm_up(self) -> None:
+        """Do the lazy imports, because the peers' nodes already run when `join` is timed."""
+        with get_coordinator("gossip://", self._name, seeds=()):
             pass
 
     def join(self, seeds: list[str]) -> None:
