@@ -34,7 +34,7 @@ def test_command_prints_all_metrics() -> None:
         "one update and one read in 30 groups",
         "cost relative to 3 groups",
         "320 updates per second",
-        "not converged, of 960 │ 0 │",
+        "not converged, of 960 0 ",
     ):
         assert what in " ".join(result.output.split())
 
@@ -45,7 +45,7 @@ def test_command_measures_hosted_members_on_real_processes() -> None:
     options = "--only hosted --per-process 2 --members 32 --rate 100 --seconds 0.2"
     result = CliRunner().invoke(bulk.main, options)
     assert result.exit_code == 0, result.output
-    for what in ("a coordinator each", "idle traffic", "8 members", "among 32 members", "│ 100 │"):
+    for what in ("a coordinator each", "idle traffic", "8 members", "among 32 members", "- 100 "):
         assert what in " ".join(result.output.split())
 
 

@@ -65,7 +65,7 @@ def test_memory_leak_and_log_spam_fail_the_memory_and_log_checks(monkeypatch):
 
     monkeypatch.setattr(Lease, "renew", faulty)
     output = command("partition --hours=0.05 --slowdown=1").output
-    assert "FAILED: memory, log " in output
+    assert "FAILED: memory, log " in " ".join(output.split())
     assert "Lease.leaked grew" in output
     assert "bytes grew" in output
     assert "lines in the middle third" in output
