@@ -1,6 +1,6 @@
-"""The former name of `python -m tests.jobs.rules.availability`."""
+"""The former name of `python -m sims.jobs`."""
 
-from tests.jobs.rules.availability import main  # released in 0.3.0
+from sims.jobs.__main__ import main  # released in 0.3.0
 
 if __name__ == "__main__":
-    raise SystemExit(main())
+    main()

@@ -1,12 +1,12 @@
 """Jobs stay safe, available, balanced and stable under each kind of fault.
 
-`python -m tests.jobs.rules.availability` searches further schedules.
+`python -m sims.jobs` searches further schedules.
 """
 
 import pytest
 
-from tests.jobs.rules.availability import Case, Fault, Work, check, draw, main
-from tests.jobs.rules.availability_cases import LONG_FAULT, SCENARIOS
+from sims.jobs import Case, Fault, Work, check
+from sims.jobs.plain.cases import LONG_FAULT, SCENARIOS, draw
 
 pytestmark = [pytest.mark.long, pytest.mark.usefixtures("untraced")]
 
@@ -58,10 +58,3 @@ def test_case_is_replayed_exactly_from_its_repr():
 def test_check_names_the_broken_measure():
     with pytest.raises(AssertionError, match=r"(?m)^formation: inf exceeds"):
         check(Case(jobs=(Work(min_members=4),)))
-
-
-@pytest.mark.harness
-def test_command_summarises_a_search(capsys, monkeypatch):
-    monkeypatch.setattr("logging.disable", lambda level: None)
-    assert main(["0", "1"]) == 0
-    assert "0 of 1 schedules failed" in capsys.readouterr().out

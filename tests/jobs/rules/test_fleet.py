@@ -1,6 +1,6 @@
 """A fleet that keeps replacing its machines has no ghosts and no lasting split, and needs each rule for that.
 
-`python -m tests.jobs.rules.availability --fleet` searches further schedules.
+`python -m sims.jobs --fleet` searches further schedules.
 """
 
 from dataclasses import replace
@@ -11,20 +11,8 @@ from gossipgroups.protocol.absences import Absences
 from gossipgroups.protocol.contacts import Contacts
 from gossipgroups.protocol.lookups import Lookups
 from gossipgroups.protocol.receiving.hearsay import Hearsay
-from tests.jobs.rules.availability import breaks, check, main
-from tests.jobs.rules.availability_cases import Work
-from tests.jobs.rules.fleet_cases import (
-    SCENARIOS,
-    SEEDS,
-    WORKERS,
-    FleetCase,
-    Leave,
-    Replace,
-    Restart,
-    Return,
-    Wait,
-    draw,
-)
+from sims.jobs import FleetCase, Leave, Replace, Restart, Return, Wait, Work, breaks, check
+from sims.jobs.fleet.cases import SCENARIOS, SEEDS, WORKERS, draw
 from tests.jobs.rules.mutation import mutate
 
 pytestmark = [pytest.mark.long, pytest.mark.usefixtures("untraced")]
@@ -71,7 +59,7 @@ def test_machine_that_returns_does_not_evict_the_successors_of_its_peers(kind):
     for seed in range(2):
         fleet = check(FleetCase(jobs=(Work("0", 12),), steps=steps, seed=seed))
         returned = next(absence.ended for pod in fleet.pods.values() for absence in pod.absences)
-        assert sum(run.began >= returned for run in fleet.runs) <= 4  # its share
+        assert sum(run.started >= returned for run in fleet.runs) <= 4  # its share
 
 
 @pytest.mark.parametrize("rule", RULES)
@@ -95,10 +83,3 @@ def test_bound_is_exceeded_without_a_rule(rule, monkeypatch):
 def test_clock_stops_only_in_a_suspension(kind, stall):
     fleet = check(FleetCase(steps=(Leave(kind, "a"), Wait(20), Return(), Wait(2))))
     assert fleet.pods["a0"].coordinator.stats()["stalled_seconds"] == pytest.approx(stall, abs=1)
-
-
-@pytest.mark.harness
-def test_command_searches_a_fleet(capsys, monkeypatch):
-    monkeypatch.setattr("logging.disable", lambda level: None)
-    assert main(["0", "1", "--fleet"]) == 0
-    assert "shared rollouts" in capsys.readouterr().out

@@ -10,10 +10,9 @@ from random import Random
 
 import pytest
 
-from tests.jobs.rules.availability import Work, check
-from tests.jobs.rules.availability_bounds import handover
-from tests.jobs.rules.fleet_bounds import REFRESH
-from tests.jobs.rules.fleet_cases import FleetCase, Replace, Wait
+from sims.jobs import FleetCase, Replace, Wait, Work, check
+from sims.jobs.fleet.bounds import REFRESH
+from sims.jobs.plain.bounds import handover
 
 COUNT = int(os.environ.get("GOSSIPGROUPS_ROLLOUTS", "2"))
 pytestmark = [pytest.mark.long, pytest.mark.usefixtures("untraced")]
@@ -39,5 +38,5 @@ def test_rolling_restart_hands_over_every_shard(layout, dns_lag, seed):
         runs = [run for run in fleet.runs if run.shard == shard and run.ended > fleet.began]
         assert len(runs) > 1
         for old, new in pairwise(runs):
-            assert old.ended <= new.began, "a shard ran twice"
-            assert new.began - old.ended <= 2 * handover(case), "a shard was idle for too long"
+            assert old.ended <= new.started, "a shard ran twice"
+            assert new.started - old.ended <= 2 * handover(case), "a shard was idle for too long"

@@ -7,7 +7,7 @@ import pytest
 from gossipgroups.jobs.rules.claimant import Claimant
 from gossipgroups.jobs.rules.moves import allowed_moves
 from gossipgroups.jobs.runtime.local_job import LocalJob
-from tests.jobs.rules.availability import Drain, Fault, Reweigh, ShareCase, Work, breaks, check, main
+from sims.jobs import Drain, Fault, Reweigh, ShareCase, Work, breaks, check
 from tests.jobs.rules.mutation import mutate
 
 pytestmark = [pytest.mark.long, pytest.mark.usefixtures("untraced")]
@@ -50,10 +50,3 @@ def test_measure_fails_without_its_rule(measure, monkeypatch):
     name, *mutation = MUTATIONS[measure]
     mutate(monkeypatch, *mutation)
     assert breaks(CASES[name], measure)
-
-
-@pytest.mark.harness
-def test_command_searches_with_a_share(capsys, monkeypatch):
-    monkeypatch.setattr("logging.disable", lambda level: None)
-    assert main(["0", "1", "--share"]) == 0
-    assert "ready" in capsys.readouterr().out

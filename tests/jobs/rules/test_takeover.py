@@ -6,8 +6,8 @@ import pytest
 
 from gossipgroups import Majority
 from gossipgroups.jobs.rules.takeover import TakeoverDelay
-from tests.jobs.rules.availability import Case, Fault, Work, check
-from tests.jobs.rules.availability_bounds import detection, handover
+from sims.jobs import Case, Fault, Work, check
+from sims.jobs.plain.bounds import detection, handover
 
 DELAY = 20.0
 
@@ -50,7 +50,7 @@ def takeover(kind, lost, hosts="abcde", down=40, **options):
     """Return the case, and the seconds after the faults at which the other hosts started shards."""
     case = Case(hosts, (Work(shards=10, **options),), tuple(Fault(kind, host, down) for host in lost))
     cluster = check(case)
-    starts = (run.began - cluster.began for run in cluster.runs if run.host not in lost)
+    starts = (run.started - cluster.began for run in cluster.runs if run.host not in lost)
     return case, [seconds for seconds in starts if 0 < seconds < down]
 
 

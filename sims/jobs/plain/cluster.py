@@ -3,11 +3,13 @@
 from __future__ import annotations
 
 from collections import Counter
+from collections.abc import Callable, Collection
 from contextvars import ContextVar
 from dataclasses import dataclass, field, replace
 from functools import partial
 from itertools import count
 from math import inf
+from typing import Any, Self
 
 import trio
 from trio import current_time as now
@@ -15,12 +17,13 @@ from trio.testing import MockClock
 
 import gossipgroups as gg
 from gossipgroups.logs import error_hook
-from gossipgroups.testing import Line, SimulatedNetwork, Uniform
 from gossipgroups.testing.scheduler import Suspension, seeded_scheduler
-from tests.jobs.rules import availability_bounds as bounds
-from tests.jobs.rules.availability_cases import GROUP, ROUND_TRIPS, Work
+from sims.harness.coordinators import Process, open_coordinators
+from sims.harness.runs import Run
+from sims.jobs.plain import bounds
+from sims.jobs.plain.cases import GROUP, Case, Fault, Work
 
-calling_host = ContextVar("calling_host", default=None)
+calling_host: ContextVar[str | None] = ContextVar("calling_host", default=None)
 """Set in the tasks that call for jobs, but not in those of the coordinator."""
 
 
@@ -28,42 +31,33 @@ class JobError(Exception):
     """The failure of a broken member or a poisoned shard."""
 
 
-@dataclass(eq=False)
-class Member:
-    """One process."""
-
-    host: str
-    name: str
-    born: float
-    has_other_arguments: bool
+@dataclass(eq=False, kw_only=True)
+class Member(Process):
+    born: float = field(default_factory=now)
+    has_other_arguments: bool = False
     has_crashed: bool = False
-    scope: trio.CancelScope = field(default_factory=trio.CancelScope)
-    exited: trio.Event = field(default_factory=trio.Event)
+    absences: list[Episode] = field(default_factory=list)
+    """In a fleet, the intervals in which its machine slept or was offline."""
 
 
-@dataclass(eq=False)
-class Run:
-    """One execution of a job or shard, including its cleanup."""
+@dataclass(eq=False, kw_only=True)
+class JobRun(Run):
+    """A run, with what the measures need to judge it."""
 
     member: Member
     work: Work
     shard: int
     token: int
-    alive: frozenset
+    alive: frozenset[str]
     """The members that its process considered alive when it began."""
-    began: float
-    cancelled: float = inf
-    ended: float = inf
     is_doomed: bool = False
     """Whether it began during a fault that makes it raise."""
     broken: trio.Event = field(default_factory=trio.Event)
 
-    @property
-    def host(self):
-        return self.member.host
-
-    def __repr__(self):
-        return f"<{self.work.key!r}/{self.shard} on {self.member.name} {self.began:.3f} to {self.ended:.3f}>"
+    def __repr__(self) -> str:
+        return (
+            f"<{self.work.key!r}/{self.shard} on {self.member.name} {self.started:.3f} to {self.ended:.3f}>"
+        )
 
 
 @dataclass
@@ -79,58 +73,65 @@ class Episode:
 class Cluster:
     """The members of a case, and their history."""
 
-    def __init__(self, case):
+    def __init__(self, case: Case) -> None:
         self.case = case
-        self.runs, self.episodes, self.errors = [], [], []
+        self.runs: list[JobRun] = []
+        self.episodes: list[Episode] = []
+        self.errors: list[BaseException] = []
         self.began = self.calm = self.ended = inf
         """When the faults began, when the last one ended, and when the observation did."""
-        self.formed, self.balanced = {}, {}
+        self.formed: dict[Work, float] = {}
+        self.balanced: dict[Work, float] = {}
         """For each job, since when it was balanced without interruption, before the faults and after them."""
         self.first_balanced = inf
         """When all jobs were first balanced after the faults."""
-        self.regained = []
+        self.regained: list[tuple[str, Work, float]] = []
         """For each fault and job, the seconds from the fault's end until its member had its share."""
-        self._members, self._numbers = {}, count()
-        self._changed = trio.Event()
+        self._members: dict[str, Member] = {}
+        self._numbers, self._changed = count(), trio.Event()
 
-    def play(self):
+    def play(self) -> Self:
         with seeded_scheduler(self.case.seed):
             trio.run(self._play, clock=MockClock(autojump_threshold=0))
         return self
 
-    def can_run(self, work, absent):
+    def can_run(self, work: Work, absent: Collection[str]) -> bool:
         """Return whether all shards of a job could run without these hosts."""
         hosts = [host for host in self.case.hosts if host not in absent]
         needed = max(work.min_members, work.majority.of // 2 + 1 if work.majority else 1)
         return len(hosts) >= needed and sum(self.case.limit(host, work) for host in hosts) >= work.count
 
-    async def _play(self):
-        case, round_trip = self.case, ROUND_TRIPS[self.case.preset]
-        line = Line(latency=Uniform(0.45 * round_trip, 0.55 * round_trip))
-        error_hook.set(lambda error: isinstance(error, JobError) or self.errors.append(error))
-        with SimulatedNetwork(case.seed, hosts=list(case.hosts), line=line) as self._network:
+    def runs_of(self, work: Work, shard: int) -> list[JobRun]:
+        return [r for r in self.runs if (r.work, r.shard) == (work, shard) and r.started < self.ended]
+
+    def episodes_of(self, host: str, kinds: Collection[str]) -> list[Episode]:
+        return [one for one in self.episodes if one.host == host and one.kind in kinds]
+
+    async def _play(self) -> None:
+        case = self.case
+        error_hook.set(lambda error: None if isinstance(error, JobError) else self.errors.append(error))
+        async with open_coordinators(case.seed, list(case.hosts), case.line) as self._processes:
+            self._network, self._nursery = self._processes.network, self._processes.nursery
             for host, seconds in (case.clock_offsets or {}).items():
                 self._network.set_clock_offset(host, seconds)
-            async with trio.open_nursery() as self._nursery:
-                for host in case.hosts:
-                    self._start(host)
-                self.formed = await self._settle(bounds.formation, watch=0)
-                self.began, self.first_balanced = now(), inf
-                async with trio.open_nursery() as faults:
-                    self._disturb(faults)
-                self.calm = now()
-                self.balanced = await self._settle(bounds.balance, case.watch)
-                self.ended = now()
-                for member in self._members.values():
-                    self._crash(member)
-                self._nursery.cancel_scope.cancel()
+            for host in case.hosts:
+                self._start(host)
+            self.formed = await self._settle(bounds.formation, watch=0)
+            self.began, self.first_balanced = now(), inf
+            async with trio.open_nursery() as faults:
+                self._disturb(faults)
+            self.calm = now()
+            self.balanced = await self._settle(bounds.balance, case.watch)
+            self.ended = now()
+            for member in self._members.values():
+                self._crash(member)
 
     # Observation.
 
-    def _running(self, work):
+    def _running(self, work: Work) -> list[JobRun]:
         return [run for run in self.runs if run.work == work and run.ended == inf]
 
-    def _is_balanced(self, case, work):
+    def _is_balanced(self, case: Case, work: Work) -> bool:
         """Return whether each shard runs once, and no move would bring the shares closer to the weights."""
         runs = self._running(work)
         if sorted(run.shard for run in runs) != list(range(work.count)):
@@ -146,10 +147,10 @@ class Cluster:
         with_room = (host for host in case.hosts if shares[host] < case.limit(host, work))
         return all(dearest <= (shares[host] + 1) / case.weight(host) for host in with_room)
 
-    async def _settle(self, bound, watch):
+    async def _settle(self, bound: Callable[[Any, Work], float], watch: float) -> dict[Work, float]:
         """Wait until all jobs are balanced and quiet, and return since when each has been balanced."""
-        case, began, since = self.case, now(), {}
-        quiet = bounds.handover(case)
+        case, began, quiet = self.case, now(), bounds.handover(self.case)
+        since: dict[Work, float] = {}
         deadline = began + max(watch, *(bound(case, work) for work in case.jobs)) + quiet
         while True:
             since = {work: since.get(work, now()) for work in case.jobs if self._is_balanced(case, work)}
@@ -162,7 +163,7 @@ class Cluster:
             if timeout.cancelled_caught:
                 return since
 
-    async def _await_share(self, host, work):
+    async def _await_share(self, host: str, work: Work) -> None:
         """Record how long a member takes to regain its share, even while another fault continues."""
         case, began = self.case, now()
         quota = work.count * case.weight(host) // sum(map(case.weight, case.hosts)) if work.shards else 0
@@ -172,50 +173,40 @@ class Cluster:
         if self.can_run(work, {fault.host for fault in case.faults} - {host}):
             self.regained.append((host, work, now() - began))
 
-    def _notify(self):
+    def _notify(self) -> None:
         self._changed.set()
         self._changed = trio.Event()
 
     # The application.
 
-    def _start(self, host, *, has_other_arguments=False):
-        self._members[host] = member = Member(
-            host, f"{host}{next(self._numbers)}", now(), has_other_arguments
-        )
-
-        async def process():
-            with member.scope:
-                await self._network.run(host, self._main, member)
-            member.exited.set()
-
-        self._nursery.start_soon(process)
-
-    async def _main(self, member):
-        case = self.case
-        has_lease = any(fault.kind == "lease" and fault.host == member.host for fault in case.faults)
+    def _start(self, host: str, *, has_other_arguments: bool = False) -> None:
+        case, name = self.case, f"{host}{next(self._numbers)}"
+        self._members[host] = member = Member(host, name, has_other_arguments=has_other_arguments)
+        has_lease = any(fault.kind == "lease" and fault.host == host for fault in case.faults)
         lease = 2 * case.config.probe_period if has_lease else None
-        options = {"seeds": list(case.seeds or case.hosts), "config": case.config, "lease": lease}
-        async with (
-            gg.open_coordinator(member.name, bind="0.0.0.0:7946", start_alone=True, **options) as coordinator,
-            trio.open_nursery() as nursery,
-        ):
+        seeds, main = list(case.seeds or case.hosts), partial(self._main, member, lease)
+        options: dict[str, Any] = {"seeds": seeds, "config": case.config, "lease": lease, "start_alone": True}
+        self._nursery.start_soon(partial(self._processes.run, member, main, **options))
+
+    async def _main(self, member: Member, lease: float | None, coordinator: gg.Coordinator) -> None:
+        async with trio.open_nursery() as nursery:
             await coordinator.join_group(GROUP, create=True)
-            for number in range((case.hosted or {}).get(member.host, 0)):
+            for number in range((self.case.hosted or {}).get(member.host, 0)):
                 nursery.start_soon(self._host_member, coordinator, f"{member.name}+{number}")
-            for work in case.jobs:
-                nursery.start_soon(self._call, member, coordinator, work)
-            while has_lease:
+            for work in self.case.jobs:
+                nursery.start_soon(self._call, member, work)
+            while lease:
                 if member.host not in self._affected("lease"):
                     coordinator.renew_lease()
                 await trio.sleep(lease / 4)
 
-    async def _host_member(self, coordinator, name):
+    async def _host_member(self, coordinator: gg.Coordinator, name: str) -> None:
         async with coordinator.membership(GROUP, member_id=name) as membership:
             await membership.wait_gone()
 
-    async def _call(self, member, coordinator, work, share=None):
+    async def _call(self, member: Member, work: Work, share: gg.Share | None = None) -> None:
         calling_host.set(member.host)
-        case, job = self.case, partial(self._job, member, coordinator, work)
+        case, job = self.case, partial(self._job, member, work)
         shards, majority = work.shards, work.majority
         if member.has_other_arguments:
             if majority:
@@ -224,18 +215,19 @@ class Cluster:
                 shards += 1
             else:
                 majority = gg.Majority(len(case.hosts))
-        options = {"key": work.key, "majority": majority, "retry": True, "min_members": work.min_members}
+        options: dict[str, Any] = {"key": work.key, "majority": majority, "min_members": work.min_members}
         if shards is None:
-            await gg.run_in_one(coordinator, GROUP, job, **options)
+            await gg.run_in_one(member.coordinator, GROUP, job, retry=True, **options)
         else:
             options |= {"weight": case.weight(member.host), "limit": (case.limits or {}).get(member.host)}
-            await gg.run_shards(coordinator, GROUP, shards, job, share=share, **options)
+            await gg.run_shards(member.coordinator, GROUP, shards, job, retry=True, share=share, **options)
 
-    async def _job(self, member, coordinator, work, shard=0):
+    async def _job(self, member: Member, work: Work, shard: int = 0) -> None:
         if member.has_crashed:  # a simulated crash lets a task run until it first waits
             await trio.sleep_forever()
-        alive = frozenset(node.name for node in coordinator.nodes() if node.status == gg.Status.ALIVE)
-        run = Run(member, work, shard, gg.fencing_token(), alive, now())
+        alive = frozenset(node.name for node in member.coordinator.nodes() if node.status == gg.Status.ALIVE)
+        host, token = member.host, gg.fencing_token()
+        run = JobRun(host, shard=shard, started=now(), member=member, work=work, token=token, alive=alive)
         self.runs.append(run)
         run.is_doomed = self._break(run)
         self._notify()
@@ -253,10 +245,10 @@ class Cluster:
             run.ended = now()
             self._notify()
 
-    async def _run_until_broken(self, run):
+    async def _run_until_broken(self, run: JobRun) -> None:
         await run.broken.wait()
 
-    def _break(self, run):
+    def _break(self, run: JobRun) -> bool:
         is_poisoned = self._affected("poison") and (run.work, run.shard) == (self.case.jobs[0], 0)
         if is_poisoned or run.host in self._affected("raise"):
             run.broken.set()
@@ -264,14 +256,14 @@ class Cluster:
 
     # Faults.
 
-    def _disturb(self, nursery):
+    def _disturb(self, nursery: trio.Nursery) -> None:
         for fault in self.case.faults:
             nursery.start_soon(self._repeat, fault)
 
-    def _affected(self, kind):
+    def _affected(self, kind: str) -> list[str]:
         return [one.host for one in self.episodes if one.kind == kind and one.ended == inf]
 
-    async def _repeat(self, fault):
+    async def _repeat(self, fault: Fault) -> None:
         for number in range(fault.times):
             await trio.sleep(fault.up if number else fault.at)
             self.episodes.append(episode := Episode(fault.kind, fault.host, now()))
@@ -282,7 +274,7 @@ class Cluster:
         for work in self.case.jobs if fault.host else ():
             self._nursery.start_soon(self._await_share, fault.host, work)
 
-    async def _inject(self, kind, host, seconds):
+    async def _inject(self, kind: str, host: str, seconds: float) -> None:
         match kind:
             case "stop" | "crash" | "vanish":
                 await self._end(host, kind)
@@ -315,7 +307,7 @@ class Cluster:
             case _:
                 raise ValueError(f"unknown kind of fault {kind!r}; use one of KINDS")
 
-    async def _end(self, host, kind):
+    async def _end(self, host: str, kind: str) -> None:
         member = self._members[host]
         if kind == "stop":
             member.scope.cancel()
@@ -323,11 +315,11 @@ class Cluster:
             self._crash(member, silent=kind == "vanish")
         await member.exited.wait()
 
-    def _crash(self, member, *, silent=False):
+    def _crash(self, member: Member, *, silent: bool = False) -> None:
         member.has_crashed = True
         self._network.crash(member.host, silent=silent)
 
-    def _partition(self):
+    def _partition(self) -> None:
         self._network.heal()
         if isolated := self._affected("isolate"):
             self._network.partition(*([host] for host in isolated))

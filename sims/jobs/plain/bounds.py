@@ -5,9 +5,10 @@ The constants repeat the manual instead of importing the library's, so that chan
 
 from __future__ import annotations
 
+from collections.abc import Collection
 from math import ceil
 
-from tests.jobs.rules.availability_cases import FAILURES, KINDS, ROUND_TRIPS, SILENT
+from sims.jobs.plain.cases import FAILURES, KINDS, ROUND_TRIPS, SILENT, Case, Fault, Work
 
 STABLE_TIME = 1.0
 MAX_HOLD = 64.0
@@ -19,12 +20,12 @@ RETRY_STEPS = 7
 """A member delays a shard that raised there by 1, 2, 4, 8, 16, 32 and then 60 s."""
 
 
-def faulty(case, kinds=KINDS):
+def faulty(case: Case, kinds: Collection[str] = KINDS) -> int:
     """The number of members that have one of these faults. A poisoned shard counts as one."""
     return len({fault.host for fault in case.faults if fault.kind in kinds})
 
 
-def handover(case):
+def handover(case: Case) -> float:
     """The wait for stable candidates, and four writes: the release, the claim, the token and one retry.
 
     Each write waits for a batch, is spread, and is acknowledged.
@@ -32,49 +33,49 @@ def handover(case):
     return STABLE_TIME + 4 * 2 * (case.config.gossip_interval + ROUND_TRIPS[case.preset])
 
 
-def detection(case):
+def detection(case: Case) -> float:
     """Three probe periods and the suspicion timeout, at its longest if a second member cannot confirm it."""
     config = case.config
     factor = config.suspicion_max_factor if faulty(case, SILENT) > 1 else 1
     return config.probe_period * (3 + config.suspicion_multiplier * factor)
 
 
-def promise(work):
+def promise(work: Work) -> float:
     """How long votes stay with a lost owner, or a new voter abstains, plus a renewal on either side."""
     majority = work.majority
     return 1.01 * (majority.lease + majority.cleanup) + 2 * majority.lease / 6 if majority else 0.0
 
 
-def unnoticed(case, kind):
+def unnoticed(case: Case, kind: str) -> float:
     """How long a member with this fault may keep its shards."""
     if kind == "block":
         return float("inf")  # only a `lease` detects a blocked event loop
     return detection(case) + (case.config.busy_timeout if kind == "busy" else 0.0)
 
 
-def idle(case, work):
+def idle(case: Case, work: Work) -> float:
     """How long a healthy shard may have no run: one handover, and a wasted one for each faulty member."""
     wasted = faulty(case) * (handover(case) + promise(work))
     return handover(case) + wasted + faulty(case, SILENT) * detection(case)
 
 
-def reunion(case):
+def reunion(case: Case) -> float:
     """How long a member that is back may take to meet the others, and to end the runs that it has lost."""
     return 1.4 * case.config.seed_interval + handover(case) + case.cleanup
 
 
-def formation(case, work):
+def formation(case: Case, work: Work) -> float:
     """How long a new cluster may take to divide a job."""
     return reunion(case) + promise(work) + handover(case)
 
 
-def balance(case, work):
+def balance(case: Case, work: Work) -> float:
     """How long after a fault its member may take to regain its share."""
     backoff = MAX_PENALTY if case.kinds & FAILURES else MAX_HOLD
     return reunion(case) + backoff + idle(case, work) if case.faults else 0.0
 
 
-def share(case, work):
+def share(case: Case, work: Work) -> int:
     """The most shards that a member runs while the faulty members are missing."""
     missing = {fault.host for fault in case.faults}
     shares = dict.fromkeys((host for host in case.hosts if host not in missing), 0)
@@ -87,7 +88,7 @@ def share(case, work):
     return max(*shares.values(), ceil(work.count * heaviest))
 
 
-def starts(case, work, outages):
+def starts(case: Case, work: Work, outages: int) -> float:
     """How often healthy shards may start. Each round moves a share away and back.
 
     All shards may also start again after each of the `outages`, in which too few members were healthy.
@@ -95,7 +96,7 @@ def starts(case, work, outages):
     return 2 * share(case, work) * sum(_rounds(fault, work) for fault in case.faults) + outages * work.count
 
 
-def _rounds(fault, work):
+def _rounds(fault: Fault, work: Work) -> float:
     if fault.kind in FAILURES:  # a failed member is tried again whenever its penalty ends
         return 1 + BACKOFF_STEPS + fault.duration // MAX_PENALTY
     # Probation damps neither a slow loop nor a member that loses its lease but remains in the group.
@@ -105,11 +106,11 @@ def _rounds(fault, work):
     return 1 + min(fault.times, BACKOFF_STEPS)
 
 
-def collateral(case):
+def collateral(case: Case) -> int:
     """How many healthy runs of a job a poisoned shard may cancel: each member makes room for it once."""
     return len(case.hosts)
 
 
-def retries(case, fault):
+def retries(case: Case, fault: Fault) -> float:
     """How often a poisoned shard may start."""
     return len(case.hosts) * (1 + RETRY_STEPS + fault.duration // MAX_RETRY) + fault.times

@@ -6,19 +6,22 @@ its heap of deadlines. Code uses the machine's clock while `is_on_machine` is se
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from contextvars import ContextVar
 from math import inf, nextafter
 from types import SimpleNamespace
+from typing import Any, TypeVar
 
 import trio
 
+T = TypeVar("T")
 is_on_machine = ContextVar("is_on_machine", default=False)
 
 
-def with_clock(function, *, of_machine):
+def with_clock(function: Callable[..., T], *, of_machine: bool) -> Callable[..., T]:
     """Return a function that calls `function` with the machine's clock or with the true one."""
 
-    def call(*arguments):
+    def call(*arguments: Any) -> T:
         token = is_on_machine.set(of_machine)
         try:
             return function(*arguments)
@@ -28,7 +31,7 @@ def with_clock(function, *, of_machine):
     return call
 
 
-def _with_callers_clock(register):
+def _with_callers_clock(register: Callable[..., Any]) -> Callable[..., Any]:
     return lambda callback, *arguments, **options: register(
         with_clock(callback, of_machine=is_on_machine.get()), *arguments, **options
     )
@@ -37,10 +40,13 @@ def _with_callers_clock(register):
 class MachineClock:
     """Adds the second clock to the current trio run. The network and its wall clocks keep the true time."""
 
-    def __init__(self, network):
-        runner, token = trio._core._run.GLOBAL_RUN_CONTEXT.runner, trio.lowlevel.current_trio_token()
-        self._true_time, self._lag, self._stopped_at = runner.clock.current_time, 0.0, inf
-        self._others, self._own, self._own_scopes = runner.deadlines, type(runner.deadlines)(), set()
+    def __init__(self, network: Any) -> None:
+        runner: Any = trio._core._run.GLOBAL_RUN_CONTEXT.runner
+        token: Any = trio.lowlevel.current_trio_token()
+        self._true_time: Callable[[], float] = runner.clock.current_time
+        self._lag, self._stopped_at = 0.0, inf
+        self._others, self._own = runner.deadlines, type(runner.deadlines)()
+        self._own_scopes: set[trio.CancelScope] = set()
         runner.deadlines = self
         runner.clock.current_time = self._current_time
         # The network runs in its callers' tasks, and callbacks run in the tasks of the network and of trio.
@@ -50,40 +56,40 @@ class MachineClock:
         token._reentry_queue = SimpleNamespace(run_sync_soon=run_sync_soon)
         open_connections = network.connections
 
-        def connections(datagrams, config):
+        def connections(datagrams: Any, config: Any) -> Any:
             opened = open_connections(datagrams, config)
             opened.call_on_change = _with_callers_clock(opened.call_on_change)
             return opened
 
         network.connections = connections
 
-    def stop(self):
+    def stop(self) -> None:
         self._stopped_at = self._true_time()
 
-    def resume(self):
+    def resume(self) -> None:
         self._lag, self._stopped_at = self._lag + self._true_time() - self._stopped_at, inf
 
-    def _current_time(self):
+    def _current_time(self) -> float:
         return self._read(self._true_time()) if is_on_machine.get() else self._true_time()
 
-    def _read(self, true_time):
+    def _read(self, true_time: float) -> float:
         return min(true_time, self._stopped_at) - self._lag
 
     # The interface of trio's `Deadlines`.
 
-    def add(self, deadline, scope):
+    def add(self, deadline: float, scope: trio.CancelScope) -> None:
         if is_on_machine.get():
             self._own_scopes.add(scope)
         (self._own if is_on_machine.get() else self._others).add(deadline, scope)
 
-    def remove(self, deadline, scope):
+    def remove(self, deadline: float, scope: trio.CancelScope) -> None:
         (self._own if scope in self._own_scopes else self._others).remove(deadline, scope)
         self._own_scopes.discard(scope)
 
-    def next_deadline(self):
+    def next_deadline(self) -> float:
         # Rounding down would leave the machine's clock just short of its deadline for ever.
         own = nextafter(self._own.next_deadline() + self._lag, inf) if self._stopped_at == inf else inf
-        return min(own, self._others.next_deadline())
+        return float(min(own, self._others.next_deadline()))
 
-    def expire(self, now):
-        return self._own.expire(self._read(now)) | self._others.expire(now)
+    def expire(self, now: float) -> bool:
+        return bool(self._own.expire(self._read(now)) | self._others.expire(now))

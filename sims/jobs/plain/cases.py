@@ -2,13 +2,15 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from dataclasses import dataclass, fields, replace
 from itertools import count
 from random import Random
 
-from gossipgroups import Majority, owner
+from gossipgroups import Config, Majority, owner
 from gossipgroups.config import PRESETS
 from gossipgroups.jobs.rules.job import Job
+from gossipgroups.testing import Line, Uniform
 
 GROUP = "workers"
 ROUND_TRIPS = {"local": 0.0002, "lan": 0.002, "wan": 0.2}
@@ -36,8 +38,9 @@ faults, and no fault.
 LONG_FAULT = 1200.0
 
 
-class _Replayable:
-    def __repr__(self):
+@dataclass(frozen=True, repr=False)
+class Replayable:
+    def __repr__(self) -> str:
         """Return source code that omits the defaults."""
         values = ((field, getattr(self, field.name)) for field in fields(self))
         listed = ", ".join(f"{field.name}={value!r}" for field, value in values if value != field.default)
@@ -45,7 +48,7 @@ class _Replayable:
 
 
 @dataclass(frozen=True, repr=False)
-class Work(_Replayable):
+class Work(Replayable):
     """A job that every member calls for, with `retry=True`. Without `shards`, it is a single job."""
 
     key: str = ""
@@ -54,12 +57,12 @@ class Work(_Replayable):
     min_members: int = 1
 
     @property
-    def count(self):
+    def count(self) -> int:
         return self.shards or 1
 
 
 @dataclass(frozen=True, repr=False)
-class Fault(_Replayable):
+class Fault(Replayable):
     """From `at` seconds after the jobs have settled, a fault is present for `down` and absent for `up`."""
 
     kind: str
@@ -71,12 +74,12 @@ class Fault(_Replayable):
     at: float = 0.0
 
     @property
-    def duration(self):
+    def duration(self) -> float:
         return self.times * (self.down + self.up) - self.up
 
 
 @dataclass(frozen=True, repr=False)
-class Case(_Replayable):
+class Case(Replayable):
     """One schedule. Each letter of `hosts` is a member, which gets a new member id at each start."""
 
     hosts: str = "abc"
@@ -97,25 +100,36 @@ class Case(_Replayable):
     """How many members each host's process also hosts in the group. They must not affect the jobs."""
 
     @property
-    def config(self):
+    def config(self) -> Config:
         return PRESETS[self.preset]()
 
     @property
-    def kinds(self):
+    def line(self) -> Line:
+        return Line(latency=Uniform(0.45 * ROUND_TRIPS[self.preset], 0.55 * ROUND_TRIPS[self.preset]))
+
+    @property
+    def kinds(self) -> set[str]:
         return {fault.kind for fault in self.faults}
 
-    def weight(self, host):
+    def weight(self, host: str) -> int:
         return (self.weights or {}).get(host, 1)
 
-    def limit(self, host, work):
+    def limit(self, host: str, work: Work) -> int:
         return (self.limits or {}).get(host, work.count) if work.shards else 1
 
 
-def scenario_of(seed):
+def scenario_of(seed: int) -> str:
     return SCENARIOS[seed % len(SCENARIOS)]
 
 
-def draw(seed, *, has_majority=False, scenario=None, preset=None, is_long=None):
+def draw(
+    seed: int,
+    *,
+    has_majority: bool = False,
+    scenario: str | None = None,
+    preset: str | None = None,
+    is_long: bool | None = None,
+) -> Case:
     """Draw a case. The seed also chooses the options that are left out.
 
     Small clusters and short faults are the most frequent, because CPU time grows with both.
@@ -148,8 +162,8 @@ def draw(seed, *, has_majority=False, scenario=None, preset=None, is_long=None):
         case = replace(case, limits={rng.choice(hosts): rng.choice([1, 2])})
     if rng.random() < 0.6:
         # A voter that starts again has forgotten the tokens, and relies on the wall clock.
-        may_forget = majority and case.kinds & {"stop", "crash", "vanish", "arguments", "lease"}
-        skew = 0.49 * (majority.lease + majority.cleanup) if may_forget else 86_400
+        may_forget = case.kinds & {"stop", "crash", "vanish", "arguments", "lease"}
+        skew = 0.49 * (majority.lease + majority.cleanup) if majority and may_forget else 86_400
         case = replace(case, clock_offsets={host: round(rng.uniform(-skew, skew), 1) for host in hosts})
     hosting = Random(f"{seed} hosted")  # separate, so that a seed keeps its other choices
     if hosting.random() < 0.3:
@@ -162,7 +176,7 @@ def draw(seed, *, has_majority=False, scenario=None, preset=None, is_long=None):
     return case
 
 
-def _draw_jobs(rng, scenario, members, majority):
+def _draw_jobs(rng: Random, scenario: str, members: int, majority: Majority | None) -> tuple[Work, ...]:
     shapes = [2, 5, 7, 12] if scenario == "poison" else [None, None, 2, 5, 7, 12]
     first = Work("0", rng.choice(shapes), majority, rng.choice([1, 1, 1, members // 2 + 1]))
     jobs = [first]
@@ -177,24 +191,26 @@ def _draw_jobs(rng, scenario, members, majority):
     return tuple(jobs)
 
 
-def _claim_group(work):
+def _claim_group(work: Work) -> str:
     return Job(GROUP, work.key.encode(), work.shards).claim_group
 
 
-def _by_rank(work, hosts):
+def _by_rank(work: Work, hosts: str) -> list[str]:
     """Return the hosts in the order in which their first members are offered a single job."""
     names, ranked = {f"{host}{number}" for number, host in enumerate(hosts)}, []
-    while names:
-        names.remove(name := owner(names, work.key))
+    while name := owner(names, work.key):
+        names.remove(name)
         ranked.append(name[0])
     return ranked
 
 
-def _draw_faults(rng, scenario, victims, scale, is_long):
-    def seconds(*choices):
+def _draw_faults(
+    rng: Random, scenario: str, victims: Sequence[str], scale: int, is_long: bool
+) -> tuple[Fault, ...]:
+    def seconds(*choices: float) -> float:
         return round(rng.choice(choices) * rng.uniform(0.8, 1.2), 2)
 
-    def repeated(kind, host):
+    def repeated(kind: str, host: str) -> Fault:
         host = "" if kind == "poison" else host
         if is_long and rng.random() < 0.3:
             return Fault(kind, host, LONG_FAULT)

@@ -5,15 +5,15 @@ from __future__ import annotations
 from dataclasses import dataclass, replace
 from random import Random
 
-from tests.jobs.rules import availability_cases
-from tests.jobs.rules.availability_cases import Case, _Replayable
+from sims.jobs.plain import cases as plain
+from sims.jobs.plain.cases import Case, Replayable
 
-SCENARIOS = (*availability_cases.SCENARIOS, *["none"] * 5)
+SCENARIOS = (*plain.SCENARIOS, *["none"] * 5)
 """Cases without faults are more frequent here, because only they bound the moves."""
 
 
 @dataclass(frozen=True, repr=False)
-class Drain(_Replayable):
+class Drain(Replayable):
     """From `at` seconds after the jobs have settled, a member drains. Its host never starts another."""
 
     host: str
@@ -26,7 +26,7 @@ class Drain(_Replayable):
 
 
 @dataclass(frozen=True, repr=False)
-class Reweigh(_Replayable):
+class Reweigh(Replayable):
     """At `at` seconds after the jobs have settled, a host sets its weight, also for its later members."""
 
     host: str
@@ -45,26 +45,26 @@ class ShareCase(Case):
     reweighs: tuple[Reweigh, ...] = ()
 
     @property
-    def replacements(self):
+    def replacements(self) -> set[str]:
         return {drain.replacement for drain in self.drains} - {""}
 
     @property
-    def changes(self):
+    def changes(self) -> list[float]:
         """The times at which a drain, a replacement or a weight changes the assignment."""
         arrivals = [drain.at + drain.delay for drain in self.drains if drain.replacement]
-        return [*arrivals, *(change.at for change in (*self.drains, *self.reweighs))]
+        return arrivals + [drain.at for drain in self.drains] + [change.at for change in self.reweighs]
 
 
-def scenario_of(seed):
+def scenario_of(seed: int) -> str:
     return SCENARIOS[seed % len(SCENARIOS)]
 
 
-def draw(seed, *, has_majority=False):
+def draw(seed: int, *, has_majority: bool = False) -> ShareCase:
     """Draw a case. A member that drains may also have a fault."""
     rng = Random(f"share {seed} {has_majority}")
-    base = availability_cases.draw(seed, has_majority=has_majority, scenario=scenario_of(seed), is_long=False)
+    base = plain.draw(seed, has_majority=has_majority, scenario=scenario_of(seed), is_long=False)
 
-    def seconds(*choices):
+    def seconds(*choices: float) -> float:
         return round(rng.choice(choices) * rng.uniform(0.8, 1.2), 2)
 
     # Among fewer than four voters, a drain alone can cost the quorum.
@@ -83,7 +83,9 @@ def draw(seed, *, has_majority=False):
         for _ in range(rng.choice([0, 0, 1, 2] if drains else [1, 2, 3]))
     )
     # Tokens rely on the wall clock after a voter is replaced, or once every member that knew them has gone.
-    may_forget = has_majority or set(hosts) <= {one.host for one in (*drains, *base.faults)}
+    may_forget = has_majority or set(hosts) <= {one.host for one in drains} | {
+        one.host for one in base.faults
+    }
     hosts += "".join(drain.replacement for drain in drains)
     jobs = tuple(replace(work, shards=work.shards or 9) for work in base.jobs[: rng.choice([1, 1, 2])])
     if majority := jobs[0].majority:

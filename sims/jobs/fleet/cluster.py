@@ -2,32 +2,26 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterable
 from contextlib import suppress
 from dataclasses import dataclass, field
 from math import inf
 from random import Random
+from typing import Any
 
 import trio
 
 import gossipgroups as gg
 from gossipgroups.logs import error_hook
-from gossipgroups.testing import Line, Uniform
-from tests.jobs.rules import availability_bounds, fleet_bounds
-from tests.jobs.rules.availability_cases import GROUP, ROUND_TRIPS
-from tests.jobs.rules.availability_cluster import Cluster, Episode, Member
-from tests.jobs.rules.fleet_cases import (
-    FIXED_SEEDS,
-    JOIN_TIMEOUT,
-    SEEDS,
-    Leave,
-    Replace,
-    Restart,
-    Return,
-    Wait,
-)
-from tests.jobs.rules.fleet_clock import MachineClock, is_on_machine
-from tests.jobs.rules.fleet_network import CachingNetwork
-from tests.jobs.rules.fleet_network import true_time as now
+from gossipgroups.testing import Line
+from sims.jobs.fleet import bounds, cases
+from sims.jobs.fleet.cases import FIXED_SEEDS, JOIN_TIMEOUT, SEEDS, FleetCase
+from sims.jobs.fleet.clock import MachineClock, is_on_machine
+from sims.jobs.fleet.network import CachingNetwork
+from sims.jobs.fleet.network import true_time as now
+from sims.jobs.plain.bounds import promise
+from sims.jobs.plain.cases import GROUP, Work
+from sims.jobs.plain.cluster import Cluster, Episode, Member
 
 MAX_START = 3 * JOIN_TIMEOUT
 """Limits the wait for a pod, so that one that never starts is reported instead of hanging the search."""
@@ -36,52 +30,55 @@ SANDBOX, PUBLICATION, IMPORTS = (0.5, 1.5), (0.3, 1.2), (0.6, 1.2)
 TEARDOWN, RESTART_BACKOFF, READINESS_PERIOD = 0.5, 10.0, 10.0
 
 
-@dataclass(eq=False)
+@dataclass(eq=False, kw_only=True)
 class Pod(Member):
     """One machine and its process. `host` is its slot, and the times are on the true clock."""
 
-    address: str = ""
-    coordinator: gg.Coordinator | None = None
+    address: str
     published: float = inf
     started: float = inf
     stopping: float = inf
     ended: float = inf
     end: str = ""
     keeps_address: bool = False
-    absences: list[Episode] = field(default_factory=list)
     is_ready: trio.Event = field(default_factory=trio.Event)
 
-    def __repr__(self):
+    def __repr__(self) -> str:
         return self.name
 
     @property
-    def is_absent(self):
+    def is_absent(self) -> bool:
         return any(absence.ended == inf for absence in self.absences)
 
 
 class Fleet(Cluster):
     """The machines of a case, and their history."""
 
-    def __init__(self, case):
+    case: FleetCase
+    _network: CachingNetwork
+
+    def __init__(self, case: FleetCase) -> None:
         super().__init__(case)
-        self.pods = {}
-        self.events = []
+        self.pods: dict[str, Pod] = {}
+        self.events: list[tuple[float, Pod, gg.Event]] = []
         """Each (time, pod, event) since the pod started."""
-        self.rosters = []
+        self.rosters: list[tuple[float, Pod, frozenset[str]]] = []
         """Each (time, pod, members of the group) when a pod started or ended a run."""
-        self.failed_starts = []
+        self.failed_starts: list[tuple[Episode, Pod]] = []
         """Each (episode, pod) in which no seed had replied."""
-        self.splits = []
+        self.splits: list[Episode] = []
         """The episodes in which a started pod that was present lacked another. `host` names both."""
+        self._slots: dict[str, Pod] = {}
         self._rng = Random(f"pods {case.seed}")
 
-    async def _play(self):
-        case, round_trip = self.case, ROUND_TRIPS[self.case.preset]
-        line = Line(latency=Uniform(0.45 * round_trip, 0.55 * round_trip))
+    async def _play(self) -> None:
+        case = self.case
         error_hook.set(self.errors.append)
-        suspended = [step.slot for step in case.steps if isinstance(step, Leave) and step.kind == "suspend"]
-        with CachingNetwork(case.seed, line, case.dns_lag) as self._network:
-            self._clock, self._suspended = MachineClock(self._network) if suspended else None, suspended[:1]
+        leaves = [step for step in case.steps if isinstance(step, cases.Leave)]
+        self._suspended = [step.slot for step in leaves if step.kind == "suspend"][:1]
+        with CachingNetwork(case.seed, case.line, case.dns_lag) as self._network:
+            if self._suspended:
+                self._clock = MachineClock(self._network)
             async with trio.open_nursery() as self._nursery:
                 for slot in case.slots:
                     self._create(slot)
@@ -92,23 +89,23 @@ class Fleet(Cluster):
                 self.calm, self.first_balanced = now(), inf
                 self.balanced = await self._settle_whole()
                 self.ended = now()
-                for pod in self._members.values():
-                    self._crash(pod)
+                for pod in self._slots.values():
+                    self._kill(pod)
                 self._nursery.cancel_scope.cancel()
 
     # Observation.
 
-    async def _settle_whole(self):
+    async def _settle_whole(self) -> dict[Work, float]:
         """Wait until all pods have started, are one cluster, and have divided the job."""
         with trio.move_on_after(MAX_START):
-            while any(pod.started == inf for pod in self._members.values()):
+            while any(pod.started == inf for pod in self._slots.values()):
                 await self._changed.wait()
-        with trio.move_on_after(fleet_bounds.split(self.case, fleet_bounds.REFRESH) + 1):
+        with trio.move_on_after(bounds.split(self.case, bounds.REFRESH) + 1):
             while self.splits and self.splits[-1].ended == inf:
                 await self._changed.wait()
-        return await self._settle(fleet_bounds.balance, watch=0)
+        return await self._settle(bounds.balance, watch=0)
 
-    def _check_split(self):
+    def _check_split(self) -> None:
         pods = [
             pod for pod in self.pods.values() if pod.started <= now() < pod.stopping and not pod.is_absent
         ]
@@ -127,12 +124,12 @@ class Fleet(Cluster):
 
     # The application.
 
-    async def _main(self, pod, imports=IMPORTS):
+    async def _supervise(self, pod: Pod, imports: tuple[float, float] = IMPORTS) -> None:
         case, is_seed = self.case, self.case.name_of(pod.host) is not None
         is_on_machine.set(pod.host in self._suspended)
-        options = {
+        options: dict[str, Any] = {
             "bind": f"0.0.0.0:{7946 if is_seed else 0}",
-            "seeds": sorted({case.name_of(slot) for slot in case.slots} - {None}),
+            "seeds": sorted(set(filter(None, map(case.name_of, case.slots)))),
             "config": case.config,
             "join_timeout": JOIN_TIMEOUT,
         }
@@ -141,49 +138,50 @@ class Fleet(Cluster):
             began = now()
             with suppress(gg.SeedsUnreachable):
                 async with gg.open_coordinator(pod.name, **options) as pod.coordinator:
-                    await self._serve(pod, pod.coordinator)
+                    await self._serve(pod)
             self.failed_starts.append((Episode("start", pod.name, began, now()), pod))
             await trio.sleep(RESTART_BACKOFF)
 
-    async def _serve(self, pod, coordinator):
-        async with coordinator.events() as events, trio.open_nursery() as nursery:
+    async def _serve(self, pod: Pod) -> None:
+        async with pod.coordinator.events() as events, trio.open_nursery() as nursery:
             pod.started = now()
             self._check_split()
             self._notify()
-            nursery.start_soon(self._work, pod, coordinator)
+            nursery.start_soon(self._work, pod)
             async for event in events:
                 self.events.append((now(), pod, event))
                 self._check_split()
 
-    async def _work(self, pod, coordinator):
+    async def _work(self, pod: Pod) -> None:
         self._nursery.start_soon(self._probe, pod)
         if pod.host not in SEEDS:
-            await coordinator.join_group(GROUP, create=True)
-            await self._call(pod, coordinator, self.case.work)
+            await pod.coordinator.join_group(GROUP, create=True)
+            await self._call(pod, self.case.work)
 
-    async def _job(self, pod, coordinator, work, shard=0):
+    async def _job(self, member: Member, work: Work, shard: int = 0) -> None:
+        pod = self.pods[member.name]
         token = is_on_machine.set(False)  # runs are recorded on the true clock
-        self.rosters.append((now(), pod, coordinator.get_members(GROUP)))
+        self.rosters.append((now(), pod, pod.coordinator.get_members(GROUP)))
         try:
-            await super()._job(pod, coordinator, work, shard)
+            await super()._job(pod, work, shard)
         finally:
             is_on_machine.reset(token)
             if pod.stopping == self.ended == inf:
-                self.rosters.append((now(), pod, coordinator.get_members(GROUP)))
+                self.rosters.append((now(), pod, pod.coordinator.get_members(GROUP)))
 
     # The orchestrator.
 
-    async def _delay(self, bounds):
-        await trio.sleep(self._rng.uniform(*bounds))
+    async def _delay(self, seconds: tuple[float, float]) -> None:
+        await trio.sleep(self._rng.uniform(*seconds))
 
-    def _create(self, slot):
+    def _create(self, slot: str) -> Pod:
         number = next(self._numbers)
-        pod = Pod(slot, f"{slot}{number}", now(), False, address=f"10.0.1.{number + 1}")
-        self._members[slot] = self.pods[pod.name] = pod
+        pod = Pod(slot, f"{slot}{number}", born=now(), address=f"10.0.1.{number + 1}")
+        self._slots[slot] = self.pods[pod.name] = pod
         self._nursery.start_soon(self._host, pod)
         return pod
 
-    async def _host(self, pod):
+    async def _host(self, pod: Pod) -> None:
         """Run a pod. Its name resolves even before it is ready, as with `publishNotReadyAddresses`."""
         records = self._network.records[self.case.name_of(pod.host)]
         if self.case.layout == "fixed":  # or a late lookup of the second seed would trigger a ping
@@ -191,7 +189,7 @@ class Fleet(Cluster):
         await self._delay(SANDBOX)
         with pod.scope:
             async with trio.open_nursery() as nursery:
-                nursery.start_soon(self._network.run, pod.address, self._main, pod)
+                nursery.start_soon(self._network.run, pod.address, self._supervise, pod)
                 await self._delay(PUBLICATION)
                 records.append(pod.address)
                 pod.published = now()
@@ -206,39 +204,39 @@ class Fleet(Cluster):
         self._network.ingress[pod.address] = Line(loss=1.0)
         pod.exited.set()
 
-    async def _probe(self, pod):
+    async def _probe(self, pod: Pod) -> None:
         await self._delay((0, READINESS_PERIOD))
         pod.is_ready.set()
 
-    async def _take(self, step):
+    async def _take(self, step: cases.Step) -> None:
         match step:
-            case Wait(seconds):
+            case cases.Wait(seconds):
                 await trio.sleep(seconds)
-            case Replace(slots, end, at_once):
-                slots = [slot for slot in slots or self.case.slots if not self._members[slot].is_absent]
-                seeds = [slot for slot in reversed(slots) if slot in SEEDS]
-                queues = slots if at_once else (seeds, [slot for slot in slots if slot not in seeds])
+            case cases.Replace(slots, end, at_once):
+                present = [slot for slot in slots or self.case.slots if not self._slots[slot].is_absent]
+                seeds = [slot for slot in reversed(present) if slot in SEEDS]
+                queues = present if at_once else (seeds, [slot for slot in present if slot not in seeds])
                 async with trio.open_nursery() as nursery:
                     for queue in queues:
                         nursery.start_soon(self._roll, queue, end)
-            case Restart(downtime, end):
+            case cases.Restart(downtime, end):
                 async with trio.open_nursery() as nursery:
                     for slot in FIXED_SEEDS:
-                        nursery.start_soon(self._restart, self._members[slot], downtime, end)
-            case Leave(kind, slot):
-                self._leave(self._members[slot], kind)
-            case Return():
-                self._return(next(pod for pod in self._members.values() if pod.is_absent))
+                        nursery.start_soon(self._restart, self._slots[slot], downtime, end)
+            case cases.Leave(kind, slot):
+                self._leave(self._slots[slot], kind)
+            case cases.Return():
+                self._return(next(pod for pod in self._slots.values() if pod.is_absent))
         self._check_split()
 
-    async def _roll(self, slots, end):
+    async def _roll(self, slots: Iterable[str], end: str) -> None:
         """Replace pods in turn. A Deployment starts the new pod first, and a StatefulSet stops the old one.
 
         A majority allows no extra process, and needs each new voter to mature.
         """
         work = self.case.work
         for slot in slots:
-            old, has_surge = self._members[slot], slot not in SEEDS and work.majority is None
+            old, has_surge = self._slots[slot], slot not in SEEDS and work.majority is None
             if not has_surge:
                 await self._delete(old, end)
             with trio.move_on_after(MAX_START):
@@ -246,37 +244,36 @@ class Fleet(Cluster):
             if has_surge:
                 await self._delete(old, end)
             elif slot not in SEEDS:
-                await trio.sleep(availability_bounds.promise(work))
+                await trio.sleep(promise(work))
 
-    async def _restart(self, old, downtime, end):
-        async def host():
+    async def _restart(self, old: Pod, downtime: float, end: str) -> None:
+        async def host() -> None:
             with pod.scope:
-                await self._network.run(pod.address, self._main, pod, (downtime, downtime))
+                await self._network.run(pod.address, self._supervise, pod, (downtime, downtime))
             pod.ended = now()
             pod.exited.set()
 
         old.keeps_address = True
         await self._delete(old, end)
-        pod = Pod(
-            old.host, f"{old.host}{next(self._numbers)}", now(), False, address=old.address, published=now()
-        )
-        self._members[pod.host] = self.pods[pod.name] = pod
+        name = f"{old.host}{next(self._numbers)}"
+        pod = Pod(old.host, name, born=now(), address=old.address, published=now())
+        self._slots[pod.host] = self.pods[pod.name] = pod
         self._nursery.start_soon(host)
 
-    async def _delete(self, pod, end):
+    async def _delete(self, pod: Pod, end: str) -> None:
         pod.stopping, pod.end = now(), end
         self._check_split()
         if end == "stop":
             pod.scope.cancel()
         else:
-            self._crash(pod, silent=end == "vanish")
+            self._kill(pod, silent=end == "vanish")
         await pod.exited.wait()
 
-    def _crash(self, pod, *, silent=False):
+    def _kill(self, pod: Pod, *, silent: bool = False) -> None:
         pod.has_crashed = True
         self._network.crash(pod.address, silent=silent)
 
-    def _leave(self, pod, kind):
+    def _leave(self, pod: Pod, kind: str) -> None:
         pod.absences.append(Episode(kind, pod.name, now()))
         if kind != "sleep":
             self._network.disconnect(pod.address)
@@ -285,7 +282,7 @@ class Fleet(Cluster):
         if kind == "suspend":
             self._clock.stop()
 
-    def _return(self, pod):
+    def _return(self, pod: Pod) -> None:
         pod.absences[-1].ended = now()
         if pod.absences[-1].kind == "suspend":
             self._clock.resume()

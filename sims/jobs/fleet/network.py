@@ -3,13 +3,14 @@
 from __future__ import annotations
 
 from collections import defaultdict
+from collections.abc import Sequence
 from random import Random
 
 import trio
 
-from gossipgroups.testing import SimulatedNetwork
+from gossipgroups.testing import Line, SimulatedNetwork
 from gossipgroups.testing.process import current_process
-from tests.jobs.rules.fleet_clock import with_clock
+from sims.jobs.fleet.clock import with_clock
 
 true_time = with_clock(trio.current_time, of_machine=False)
 
@@ -17,25 +18,26 @@ true_time = with_clock(trio.current_time, of_machine=False)
 class CachingNetwork(SimulatedNetwork):
     """Each lookup asks one of two name servers, so a later answer can be older than an earlier one."""
 
-    def __init__(self, seed, line, lag):
+    def __init__(self, seed: int, line: Line, lag: float) -> None:
         super().__init__(seed, line=line)
-        self.records = defaultdict(list)
+        self.records: defaultdict[str | None, list[str]] = defaultdict(list)
         """The current addresses of each name."""
-        self.offline = None
+        self.offline: str | None = None
         """The address that reaches nothing."""
-        self._lag, self._caches, self._rng = lag, ({}, {}), Random(f"dns {seed}")
+        self._caches: list[dict[str, tuple[float, Sequence[str]]]] = [{}, {}]
+        self._lag, self._rng = lag, Random(f"dns {seed}")
 
-    def disconnect(self, address):
+    def disconnect(self, address: str) -> None:
         self.offline = address
         self.partition([address])
 
-    def reconnect(self):
+    def reconnect(self) -> None:
         self.offline = None
         self.heal()
 
-    async def look_up(self, name):
+    async def look_up(self, name: str) -> Sequence[str]:
         await trio.lowlevel.checkpoint()
-        if current_process.get().host == self.offline:
+        if (process := current_process.get()) and process.host == self.offline:
             raise OSError("no name server is reachable")
         cache = self._rng.choice(self._caches)
         if name not in cache or true_time() >= cache[name][0]:

@@ -7,7 +7,9 @@ from __future__ import annotations
 
 from math import ceil
 
-from tests.jobs.rules.availability_bounds import MAX_HOLD, handover, promise, reunion
+from sims.jobs.fleet.cases import FleetCase
+from sims.jobs.plain.bounds import MAX_HOLD, handover, promise, reunion
+from sims.jobs.plain.cases import Work
 
 REFRESH = 30.0
 """The interval between lookups of the seed names while a seed is alive."""
@@ -16,34 +18,34 @@ TAKEOVER_PERIODS = 20
 """Probe periods for which a member waits after it has lost most of its group to silence."""
 
 
-def ghost(case):
+def ghost(case: FleetCase) -> float:
     """How long after its end a process may still be reported as joining."""
     return GHOST_DEADLINES * case.config.convergence_deadline
 
 
-def lookup(case):
+def lookup(case: FleetCase) -> float:
     """The longest interval between lookups while no seed is alive, in a cluster of up to ten nodes."""
     return 2 * 1.25 * min(4 * case.config.join_retry, case.config.seed_interval)
 
 
-def suspicion(case):
+def suspicion(case: FleetCase) -> float:
     """How long a node that has healthy peers takes to suspect a lost machine."""
     return 3 * case.config.probe_period
 
 
-def lone_suspicion(case):
+def lone_suspicion(case: FleetCase) -> float:
     """How long a node that reaches nobody takes to suspect all its peers, at its worst health score."""
     return len(case.slots) * case.config.probe_period * (1 + case.config.awareness_limit)
 
 
-def detection(case, lost):
+def detection(case: FleetCase, lost: int) -> float:
     """How long lost machines stay members. With several, too few may be left to confirm a suspicion."""
     config = case.config
     factor = config.suspicion_max_factor if lost > 1 else 1
     return suspicion(case) + config.probe_period * config.suspicion_multiplier * factor
 
 
-def split(case, notice):
+def split(case: FleetCase, notice: float) -> float:
     """How long nodes may stay apart once a seed name resolves to a running node.
 
     They `notice` that their seeds are gone, outwait the DNS cache, look the names up, and contact a seed.
@@ -51,17 +53,17 @@ def split(case, notice):
     return notice + case.dns_lag + lookup(case) + 1.25 * case.config.seed_interval
 
 
-def idle(case, changes, lost):
+def idle(case: FleetCase, changes: int, lost: int) -> float:
     """How long a shard may have no run: one handover, and a wasted one for each change of the workers."""
     waiting = lost * detection(case, lost) + (lost > 1) * TAKEOVER_PERIODS * case.config.probe_period
     return handover(case) + case.cleanup + changes * (handover(case) + promise(case.work)) + waiting
 
 
-def balance(case, work):
+def balance(case: FleetCase, work: Work) -> float:
     """How long the workers may take to divide the job, once they are one cluster."""
     return reunion(case) + MAX_HOLD + idle(case, 1, 0)
 
 
-def starts(case, rounds):
+def starts(case: FleetCase, rounds: int) -> int:
     """How often shards may start. Each replacement or absence moves a share away and back."""
     return 2 * rounds * ceil(case.work.count / (len(case.hosts) - 1))

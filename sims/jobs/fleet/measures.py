@@ -2,49 +2,50 @@
 
 from __future__ import annotations
 
-from itertools import combinations, pairwise
+from collections.abc import Collection, Iterator, Sequence
+from itertools import pairwise
 from math import inf
 
 import gossipgroups as gg
-from tests.jobs.rules import fleet_bounds as bounds
-from tests.jobs.rules.availability_bounds import handover, promise
-from tests.jobs.rules.availability_cases import GROUP
-from tests.jobs.rules.availability_measures import Reading, _without
-from tests.jobs.rules.fleet_cases import JOIN_TIMEOUT, SEEDS
+from sims.harness.runs import overlapping
+from sims.jobs.fleet import bounds
+from sims.jobs.fleet.cases import JOIN_TIMEOUT, SEEDS
+from sims.jobs.fleet.cluster import Fleet, Pod
+from sims.jobs.plain.bounds import handover, promise
+from sims.jobs.plain.cases import GROUP
+from sims.jobs.plain.cluster import Episode, JobRun, Member
+from sims.jobs.plain.measures import check_tokens
+from sims.jobs.readings import Interval, Reading, longest, total, without
 
 
-def measure(fleet):
-    """Return the worst reading of each measure."""
-    readings = [Reading("errors", len(fleet.errors), 0, fleet.errors[:1])]
+def measure(fleet: Fleet) -> Iterator[Reading]:
+    """Yield the readings of every measure."""
     for check in _ghosts, _splits, _false_leaves, _failed_starts, _starts, _balance:
-        readings += check(fleet)
+        yield from check(fleet)
     for shard in range(fleet.case.work.count):
-        runs = [run for run in fleet.runs if run.shard == shard and run.began < fleet.ended]
-        readings += [*_overlaps(fleet, runs), *_idle(fleet, shard, runs), *_tokens(fleet, runs)]
-    return {reading.measure: reading for reading in sorted(readings, key=lambda reading: reading.ratio)}
+        runs = fleet.runs_of(fleet.case.work, shard)
+        yield from (*_overlaps(fleet, runs), *_idle(fleet, shard, runs))
+        if fleet.case.work.majority:
+            yield check_tokens(runs)
 
 
-def _away(*pods, kinds=("sleep", "suspend", "offline")):
+def _away(*pods: Member, kinds: Collection[str] = ("sleep", "suspend", "offline")) -> list[Interval]:
     return [(one.began, one.ended) for pod in pods for one in pod.absences if one.kind in kinds]
 
 
-def _frozen(pod):
+def _frozen(pod: Member) -> list[Interval]:
     return _away(pod, kinds=("sleep", "suspend"))
 
 
-def _total(intervals):
-    return sum(end - start for start, end in intervals)
-
-
-def _workers(fleet):
+def _workers(fleet: Fleet) -> list[Pod]:
     return [pod for pod in fleet.pods.values() if pod.host not in SEEDS]
 
 
-def _has_been_absent(pod, time):
+def _has_been_absent(pod: Pod, time: float) -> bool:
     return any(absence.began <= time for absence in pod.absences)
 
 
-def _ghosts(fleet):
+def _ghosts(fleet: Fleet) -> Iterator[Reading]:
     """An observer's sleep does not age a ghost, because it reads on waking what arrived in the meantime."""
     seen = [
         (time, pod, event.name if isinstance(event, gg.NodeJoined) else event.member_id, "got a join of")
@@ -57,21 +58,20 @@ def _ghosts(fleet):
             (time, pod, name, "shared a job with") for name in members if not _has_been_absent(pod, time)
         ]
     for time, pod, name, verb in seen:
-        age = _total(_without(fleet.pods[name].ended, time, _frozen(pod)))
+        age = total(without(fleet.pods[name].ended, time, _frozen(pod)))
         yield Reading("ghosts", age, bounds.ghost(fleet.case), f"{pod} {verb} {name} at {time:.2f}")
 
 
-def _seeded(fleet, began, ended):
+def _seeded(fleet: Fleet, began: float, ended: float) -> float:
     """Return the longest part of an interval in which one seed was present, running and published."""
     seeds = [pod for pod in fleet.pods.values() if fleet.case.name_of(pod.host)]
     parts = (
-        _without(max(began, pod.published, pod.started), min(ended, pod.stopping), _away(pod))
-        for pod in seeds
+        without(max(began, pod.published, pod.started), min(ended, pod.stopping), _away(pod)) for pod in seeds
     )
-    return max((end - start for part in parts for start, end in part), default=0)
+    return max(map(longest, parts), default=0)
 
 
-def _finds_seed_on_waking(fleet, absence):
+def _finds_seed_on_waking(fleet: Fleet, absence: Episode) -> bool:
     """After a long sleep, a node looks the names up at once. That helps if the caches are current."""
     case = fleet.case
     began, ended = absence.ended - case.dns_lag, absence.ended + bounds.lookup(case)
@@ -79,7 +79,7 @@ def _finds_seed_on_waking(fleet, absence):
     return absence.kind != "offline" and is_long and _seeded(fleet, began, ended) == ended - began
 
 
-def _notice(fleet, split):
+def _notice(fleet: Fleet, split: Episode) -> float:
     """Return how long the nodes of a split may take to find that their seeds are gone."""
     case, pods = fleet.case, fleet.pods.values()
     times = [bounds.suspicion(case) for pod in pods if pod.end == "vanish" and pod.stopping <= split.ended]
@@ -91,7 +91,7 @@ def _notice(fleet, split):
     return min(max([0, *times]), bounds.REFRESH)
 
 
-def _splits(fleet):
+def _splits(fleet: Fleet) -> Iterator[Reading]:
     yield Reading("split", 0, 0)
     for one in fleet.splits:
         if one.began < fleet.ended:
@@ -100,7 +100,7 @@ def _splits(fleet):
             yield Reading("split", seconds, bound, f"{one.host} from {one.began:.2f}")
 
 
-def _false_leaves(fleet):
+def _false_leaves(fleet: Fleet) -> Iterator[Reading]:
     """No process is reported as gone while it runs, unless it or the observer has been absent."""
     false = []
     for time, pod, event in fleet.events:
@@ -117,7 +117,7 @@ def _false_leaves(fleet):
     yield Reading("false leaves", len(false), 0, false[:1])
 
 
-def _failed_starts(fleet):
+def _failed_starts(fleet: Fleet) -> Iterator[Reading]:
     """A start may time out if the pod was absent, or no seed stayed for long enough to outlast the caches."""
     enough = fleet.case.dns_lag + bounds.lookup(fleet.case)
     failed = [
@@ -131,39 +131,32 @@ def _failed_starts(fleet):
     yield Reading("failed starts", len(failed), 0, failed)
 
 
-def _overlaps(fleet, runs):
+def _overlaps(fleet: Fleet, runs: Sequence[JobRun]) -> Iterator[Reading]:
     case = fleet.case
     yield Reading("overlap", 0, 0)
-    for old, new in combinations(runs, 2):
-        ended = min(old.ended, new.ended)
-        if new.began >= ended:
-            continue
+    for old, new in overlapping(runs):
         if not _may_overlap(fleet, old, new):
             yield Reading("overlap", 1, 0, (old, new))
         # Once the two sides have met, one of the runs must end.
-        apart = [*_away(old.member, new.member), *((one.began, one.ended) for one in fleet.splits)]
-        lasted = max((end - start for start, end in _without(new.began, ended, apart)), default=0)
+        apart = _away(old.member, new.member) + [(one.began, one.ended) for one in fleet.splits]
+        lasted = longest(without(new.started, min(old.ended, new.ended), apart))
         yield Reading("stale", lasted, handover(case) + case.cleanup, (old, new))
 
 
-def _may_overlap(fleet, old, new):
+def _may_overlap(fleet: Fleet, old: JobRun, new: JobRun) -> bool:
     case = fleet.case
     if case.work.majority:  # a frozen owner cannot notice that its lease has ended
-        return any(old.began < end and start < new.began for start, end in _frozen(old.member))
+        return any(old.started < end and start < new.started for start, end in _frozen(old.member))
     have_met = old.member.name in new.alive and new.member.name in old.alive
-    if new.began < fleet.began and case.layout == "dedicated" and case.dns_lag:
+    if new.started < fleet.began and case.layout == "dedicated" and case.dns_lag:
         return not have_met  # in the first start, a cache may still hold that the other seed does not exist
-    is_excused = not case.keeps_a_seed or any(_has_been_absent(pod, new.began) for pod in fleet.pods.values())
+    is_excused = not case.keeps_a_seed or any(
+        _has_been_absent(pod, new.started) for pod in fleet.pods.values()
+    )
     return is_excused and not have_met
 
 
-def _tokens(fleet, runs):
-    if fleet.case.work.majority:
-        wrong = [(old, old.token, new, new.token) for old, new in pairwise(runs) if new.token <= old.token]
-        yield Reading("tokens", len(wrong), 0, wrong[:1])
-
-
-def _outages(fleet):
+def _outages(fleet: Fleet) -> list[Interval]:
     """Return the intervals in which too few voters were present, or too new to vote."""
     work = fleet.case.work
     if work.majority is None:
@@ -171,7 +164,7 @@ def _outages(fleet):
     voting = [
         part
         for pod in _workers(fleet)
-        for part in _without(pod.started + promise(work), pod.stopping, _away(pod))
+        for part in without(pod.started + promise(work), pod.stopping, _away(pod))
     ]
     times = sorted({0, *(time for part in voting for time in part)})
     return [
@@ -181,31 +174,31 @@ def _outages(fleet):
     ]
 
 
-def _idle(fleet, shard, runs):
+def _idle(fleet: Fleet, shard: int, runs: Sequence[JobRun]) -> Iterator[Reading]:
     """A run counts only while its machine is present."""
     case, pods = fleet.case, fleet.pods.values()
-    covered = [part for run in runs for part in _without(run.began, run.ended, _away(run.member))]
+    covered = [part for run in runs for part in without(run.started, run.ended, _away(run.member))]
     changes = [
         time
         for pod in _workers(fleet)
         for time in (pod.started, pod.stopping, *(time for away in _away(pod) for time in away))
     ]
     losses = [pod.stopping for pod in pods if pod.end == "vanish"] + [start for start, _ in _away(*pods)]
-    for start, end in _without(fleet.began, fleet.ended, covered + _outages(fleet)):
+    for start, end in without(fleet.began, fleet.ended, covered + _outages(fleet)):
         changed = sum(start - handover(case) - promise(case.work) <= time < end for time in changes)
         lost = sum(start - bounds.detection(case, 2) <= time < end for time in losses)
         bound = bounds.idle(case, changed, lost)
         yield Reading("idle", end - start, bound, f"shard {shard} from {start:.2f}")
 
 
-def _starts(fleet):
+def _starts(fleet: Fleet) -> Iterator[Reading]:
     case, workers = fleet.case, _workers(fleet)
     # An offline member takes every shard of a plain job, which moves nothing on the connected side.
     runs = [
         run
         for run in fleet.runs
-        if fleet.began < run.began < fleet.ended
-        and not any(start <= run.began <= end for start, end in _away(run.member))
+        if fleet.began < run.started < fleet.ended
+        and not any(start <= run.started <= end for start, end in _away(run.member))
     ]
     rounds = sum(bool(pod.end) + len(pod.absences) for pod in workers)
     # Each side of a split runs every shard, and so may all again after an outage.
@@ -216,7 +209,7 @@ def _starts(fleet):
     )
 
 
-def _balance(fleet):
+def _balance(fleet: Fleet) -> Iterator[Reading]:
     case = fleet.case
     whole = max([fleet.calm, *(one.ended for one in fleet.splits if one.ended <= fleet.ended)])
     running = [run for run in fleet.runs if run.ended >= fleet.ended]

@@ -6,9 +6,9 @@ from dataclasses import dataclass
 from random import Random
 from string import ascii_letters
 
-from gossipgroups import Majority
+from gossipgroups import Config, Majority
 from gossipgroups.config import PRESETS
-from tests.jobs.rules.availability_cases import Case, Work, _Replayable
+from sims.jobs.plain.cases import Case, Replayable, Work
 
 SEEDS = "st"
 """The slots of dedicated seeds. The workers' slots are `Case.hosts`."""
@@ -32,7 +32,7 @@ WORKERS = ascii_letters.replace(SEEDS, "")
 
 
 @dataclass(frozen=True, repr=False)
-class Replace(_Replayable):
+class Replace(Replayable):
     """A rollout of these slots, or of all. Seeds and workers roll concurrently. Absent machines stay."""
 
     slots: str = ""
@@ -41,7 +41,7 @@ class Replace(_Replayable):
 
 
 @dataclass(frozen=True, repr=False)
-class Restart(_Replayable):
+class Restart(Replayable):
     """Both fixed seeds end together, and start again at their addresses after `downtime` seconds."""
 
     downtime: float = 0.3
@@ -49,7 +49,7 @@ class Restart(_Replayable):
 
 
 @dataclass(frozen=True, repr=False)
-class Leave(_Replayable):
+class Leave(Replayable):
     """A machine is absent until `Return`. One is absent at a time, and only one slot is ever suspended."""
 
     kind: str
@@ -57,13 +57,16 @@ class Leave(_Replayable):
 
 
 @dataclass(frozen=True, repr=False)
-class Return(_Replayable):
+class Return(Replayable):
     pass
 
 
 @dataclass(frozen=True, repr=False)
-class Wait(_Replayable):
+class Wait(Replayable):
     seconds: float
+
+
+Step = Replace | Restart | Leave | Return | Wait
 
 
 @dataclass(frozen=True, repr=False)
@@ -71,7 +74,7 @@ class FleetCase(Case):
     """One schedule. Each letter of `hosts` is a slot, which a succession of machines fills."""
 
     layout: str = "shared"
-    steps: tuple[Replace | Restart | Leave | Return | Wait, ...] = ()
+    steps: tuple[Step, ...] = ()
     dns_lag: float = 0.0
     """Seconds for which each of two name servers caches an answer, even an empty one."""
     probes_seeds: bool = True
@@ -79,35 +82,35 @@ class FleetCase(Case):
     forget_after: float = 86_400.0
 
     @property
-    def config(self):
+    def config(self) -> Config:
         return PRESETS[self.preset]().but(forget_after=self.forget_after)
 
     @property
-    def work(self):
+    def work(self) -> Work:
         (work,) = self.jobs
         return work
 
     @property
-    def slots(self):
+    def slots(self) -> str:
         return self.hosts + (SEEDS if self.layout == "dedicated" else "")
 
     @property
-    def keeps_a_seed(self):
+    def keeps_a_seed(self) -> bool:
         """Whether a seed that has started is left whenever another ends."""
         is_abrupt = any(isinstance(step, Replace) and step.at_once for step in self.steps)
         return self.layout == "shared" or (self.probes_seeds and not is_abrupt)
 
-    def name_of(self, slot):
+    def name_of(self, slot: str) -> str | None:
         """Return the seed name that resolves to the machines of a slot, if any."""
         seeds = FIXED_SEEDS if self.layout == "fixed" else SEEDS
         return "workers" if self.layout == "shared" else f"seed-{slot}" if slot in seeds else None
 
 
-def scenario_of(seed):
+def scenario_of(seed: int) -> str:
     return SCENARIOS[seed % len(SCENARIOS)]
 
 
-def draw(seed, *, has_majority=False):
+def draw(seed: int, *, has_majority: bool = False) -> FleetCase:
     """Draw a case: one or two generations, which one machine may miss, or a restart of the seeds."""
     rng, (layout, kind) = Random(f"fleet {seed} {has_majority}"), scenario_of(seed).split()
     preset = rng.choice(["lan", "lan", "lan", "wan"])
@@ -119,18 +122,18 @@ def draw(seed, *, has_majority=False):
 
     if kind == "restarts":
         restart = Restart(rng.choice([0.2, 0.3, 1.5, 4.0]), rng.choice(["stop", "crash"]))
-        steps = (Wait(round(rng.uniform(0, 5), 2)), restart)
-        return FleetCase(hosts, (work,), preset=preset, seed=seed, layout=layout, steps=steps)
+        delay = Wait(round(rng.uniform(0, 5), 2))
+        return FleetCase(hosts, (work,), preset=preset, seed=seed, layout=layout, steps=(delay, restart))
 
-    def wait(*choices):
+    def wait(*choices: float) -> Wait:
         return Wait(round(rng.choice(choices) * rng.uniform(1, 1.2), 2))
 
-    def rollout(*choices):
+    def rollout(*choices: str) -> Replace:
         return Replace(rng.choice(choices), rng.choice(["stop", "stop", *ENDS]), at_once=rng.random() < 0.3)
 
     # Replacing only the seeds leaves the workers without any address that still answers.
     parts = ("", "", SEEDS, hosts) if layout == "dedicated" else ("",)
-    steps = [rollout(*parts)]
+    steps: list[Step] = [rollout(*parts)]
     if rng.random() < 0.3:
         steps += [wait(0, 3, 30), rollout(*parts)]
     if kind != "rollouts":

@@ -1,0 +1,46 @@
+"""Plays one case of the searches for job bugs. After `from sims.jobs import *`, a printed case replays."""
+
+from __future__ import annotations
+
+from gossipgroups import Majority
+from sims.jobs.fleet import measures as fleet_measures
+from sims.jobs.fleet.cases import FleetCase, Leave, Replace, Restart, Return, Wait
+from sims.jobs.fleet.cluster import Fleet
+from sims.jobs.plain import measures as plain_measures
+from sims.jobs.plain.cases import Case, Fault, Work
+from sims.jobs.plain.cluster import Cluster
+from sims.jobs.readings import Reading
+from sims.jobs.share import measures as share_measures
+from sims.jobs.share.cases import Drain, Reweigh, ShareCase
+from sims.jobs.share.cluster import ShareCluster
+
+__all__ = ["Case", "Fault", "Majority", "Work", "breaks", "check", "play"]
+__all__ += ["FleetCase", "Leave", "Replace", "Restart", "Return", "Wait"]
+__all__ += ["Drain", "Reweigh", "ShareCase"]
+
+
+def play(case: Case) -> tuple[Cluster, dict[str, Reading]]:
+    """Play a case of any kind, and return its history and the worst reading of each measure."""
+    cluster: Cluster
+    if isinstance(case, FleetCase):
+        readings = fleet_measures.measure(cluster := Fleet(case).play())
+    elif isinstance(case, ShareCase):
+        readings = share_measures.measure(cluster := ShareCluster(case).play())
+    else:
+        readings = plain_measures.measure(cluster := Cluster(case).play())
+    errors = Reading("errors", len(cluster.errors), 0, cluster.errors[:1])
+    return cluster, {one.measure: one for one in sorted([errors, *readings], key=lambda one: one.ratio)}
+
+
+def check(case: Case) -> Cluster:
+    """Play a case, and return its history. Each broken measure starts a line of the `AssertionError`."""
+    cluster, readings = play(case)
+    if broken := [str(reading) for reading in readings.values() if reading.ratio > 1]:
+        raise AssertionError("\n".join([*broken, f"check({case})"]))
+    return cluster
+
+
+def breaks(case: Case, measure: str) -> bool:
+    """Return whether a case exceeds the bound of this measure."""
+    reading = play(case)[1].get(measure)
+    return reading is not None and reading.ratio > 1

@@ -1,0 +1,1 @@
+"""The search for jobs in fleets that keep replacing their machines."""

@@ -1,0 +1,1 @@
+"""The search for jobs among a fixed set of hosts, under one or two faults."""

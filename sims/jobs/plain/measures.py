@@ -1,0 +1,149 @@
+"""Computes the measures of the availability search from the history of a played case."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from itertools import pairwise
+from math import inf
+
+from sims.harness.runs import overlapping
+from sims.jobs.plain import bounds
+from sims.jobs.plain.cases import SILENT, Case, Work
+from sims.jobs.plain.cluster import Cluster, JobRun
+from sims.jobs.readings import Interval, Reading, longest, without
+
+FROZEN = {"pause", "busy", "block"}
+
+
+def measure(cluster: Cluster) -> Iterator[Reading]:
+    """Yield the readings of every measure."""
+    case = cluster.case
+    yield from _starts(cluster)
+    for work in case.jobs:
+        yield from check_balance(cluster, work, bounds.formation(case, work), bounds.balance(case, work))
+        yield from _poison(cluster, work)
+        yield from check_shards(cluster, work, bounds.idle(case, work))
+    for host, work, seconds in cluster.regained:
+        yield Reading("balance", seconds, bounds.balance(case, work), f"the share of {host} in {work}")
+
+
+def check_balance(cluster: Cluster, work: Work, formation: float, balance: float) -> Iterator[Reading]:
+    """A job is divided within these bounds, after the start and after the faults."""
+    yield Reading("formation", cluster.formed.get(work, inf), formation, work)
+    running = [run for run in cluster.runs if run.work == work and run.ended >= cluster.ended]
+    yield Reading("balance", cluster.balanced.get(work, inf) - cluster.calm, balance, f"{work}: {running}")
+
+
+def check_shards(cluster: Cluster, work: Work, idle: float) -> Iterator[Reading]:
+    """Each shard runs once at a time, with growing tokens, and is never idle for longer than `idle`."""
+    for shard in range(work.count):
+        runs = cluster.runs_of(work, shard)
+        yield from _overlaps(cluster, runs)
+        yield check_tokens([run for run in runs if work.majority or not _is_disputed(cluster, run)])
+        if not _is_poisoned(cluster.case, work, shard):
+            start, end = _longest_gap(cluster, work, runs)
+            yield Reading("idle", end - start, idle, f"{work.key!r}/{shard} from {start:.2f}")
+
+
+def check_tokens(runs: Sequence[JobRun]) -> Reading:
+    wrong = [(old, old.token, new, new.token) for old, new in pairwise(runs) if new.token <= old.token]
+    return Reading("tokens", len(wrong), 0, wrong[:1])
+
+
+def _is_poisoned(case: Case, work: Work, shard: int) -> bool:
+    return "poison" in case.kinds and (work, shard) == (case.jobs[0], 0)
+
+
+def outages(cluster: Cluster, work: Work) -> list[Interval]:
+    """Return the intervals in which too few members were healthy to run every shard."""
+    times = sorted({time for one in cluster.episodes for time in (one.began, one.ended)})
+    return [
+        (start, end)
+        for start, end in pairwise(times)
+        if not cluster.can_run(work, {one.host for one in cluster.episodes if one.began <= start < one.ended})
+    ]
+
+
+def _longest_gap(cluster: Cluster, work: Work, runs: Sequence[JobRun]) -> Interval:
+    """A run on a frozen or isolated member counts only until the others must have noticed the fault."""
+    case, covered = cluster.case, outages(cluster, work)
+    for run in runs:
+        episodes = cluster.episodes_of(run.host, SILENT | FROZEN)
+        overdue = [(one.began + bounds.unnoticed(case, one.kind), one.ended) for one in episodes]
+        covered += [] if run.is_doomed else without(run.started, run.ended, overdue)
+    # A member that becomes busy in the middle of a handover may hold the claim, which nobody can take.
+    gaps = without(cluster.began, cluster.ended, covered)
+    for one in cluster.episodes:
+        if one.kind == "busy" and any(start <= one.began < end for start, end in gaps):
+            covered.append((one.began, min(one.ended, one.began + bounds.unnoticed(case, "busy"))))
+    gaps = without(cluster.began, cluster.ended, covered)
+    return max(gaps, key=lambda gap: gap[1] - gap[0], default=(0, 0))
+
+
+def _overlaps(cluster: Cluster, runs: Sequence[JobRun]) -> Iterator[Reading]:
+    yield Reading("overlap", 0, 0)
+    for old, new in overlapping(runs):
+        if not _may_overlap(cluster, old, new):
+            yield Reading("overlap", 1, 0, (old, new))
+        # A successor with a fault of its own may be unknown to the older run, or be cut off itself.
+        if all(fault.host != new.host for fault in cluster.case.faults):
+            away = [(one.began, one.ended) for one in cluster.episodes_of(old.host, SILENT | FROZEN)]
+            lasted = longest(without(new.started, old.ended, away))
+            survived = old.ended >= cluster.ended
+            yield Reading("stale", inf if survived else lasted, bounds.reunion(cluster.case), (old, new))
+
+
+def _may_overlap(cluster: Cluster, old: JobRun, new: JobRun) -> bool:
+    case = cluster.case
+    if majority := old.work.majority:
+        episodes = cluster.episodes_of(old.host, FROZEN)
+        paused = sum(max(0, min(one.ended, old.ended) - max(one.began, old.started)) for one in episodes)
+        return case.cleanup + paused > majority.cleanup
+    if any(
+        one.began <= new.started and old.started <= one.ended
+        for one in cluster.episodes_of(old.host, {"lease"})
+    ):
+        return True
+    missed_old = old.member.name not in new.alive
+    missed_new = new.member.born <= old.started and new.member.name not in old.alive
+    return bool(case.kinds & SILENT) and (missed_old or missed_new)
+
+
+def _is_disputed(cluster: Cluster, run: JobRun) -> bool:
+    """Return whether a run began while members may have suspected each other."""
+    silent = (one for one in cluster.episodes if one.kind in SILENT)
+    return any(one.began <= run.started <= one.ended + bounds.reunion(cluster.case) for one in silent)
+
+
+def _starts(cluster: Cluster) -> Iterator[Reading]:
+    case = cluster.case
+    # An isolated member takes every shard of a plain job, which moves nothing on the connected side.
+    runs = [
+        run
+        for run in cluster.runs
+        if cluster.began < run.started < cluster.ended
+        and not _is_poisoned(case, run.work, run.shard)
+        and not any(
+            one.began <= run.started <= one.ended for one in cluster.episodes_of(run.host, {"isolate"})
+        )
+    ]
+    most = sum(bounds.starts(case, work, len(outages(cluster, work))) for work in case.jobs)
+    yield Reading("starts", len(runs), most, runs[-1:])
+    # Balance is final unless a suspicion is still under way, or a member passes on one of several jobs.
+    is_final = len(case.jobs) == 1 and not case.kinds & (SILENT | {"lease", "block"})
+    deadline = cluster.calm + max(bounds.balance(case, work) for work in case.jobs)
+    settled = min(deadline, cluster.first_balanced if is_final else inf)
+    late = [run for run in cluster.runs if settled < run.started < cluster.ended]
+    yield Reading("late starts", len(late), 0, late[:1])
+
+
+def _poison(cluster: Cluster, work: Work) -> Iterator[Reading]:
+    case = cluster.case
+    if case.kinds != {"poison"}:
+        return
+    runs = [run for run in cluster.runs if run.work == work]
+    poisoned = [run for run in runs if _is_poisoned(case, work, run.shard)]
+    cancelled = [run for run in runs if cluster.began < run.cancelled < cluster.ended and run not in poisoned]
+    yield Reading("collateral", len(cancelled), bounds.collateral(case), cancelled[:3])
+    most = sum(bounds.retries(case, fault) for fault in case.faults)
+    yield Reading("retries", sum(run.started > cluster.began for run in poisoned), most, poisoned[-1:])

@@ -1,0 +1,1 @@
+"""The search for jobs with a `Share`."""
