@@ -31,6 +31,7 @@ SCRIPTS = {
             "search for protocol bugs", 20 * MINUTE, 30, "--seeds 30 --large-share 0 --no-coverage"
         ),
         "sims.replay": Script("trace and check one schedule", 3),
+        "sims.jobs": Script("search for bugs in jobs", 60),
         "sims.scorecard": Script("compare with earlier releases", 3 * MINUTE, 20, "--max-nodes 6"),
         "sims.endurance": Script("days under one fault", 10 * MINUTE, 20, "--hours 2"),
         "sims.leases": Script("whether majority leases hold", 30),
