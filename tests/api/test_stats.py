@@ -18,18 +18,13 @@ from tests.support.waiting import eventually
 HOSTS = ("alpha", "beta", "gamma")
 
 
-@pytest.fixture
-def clock(autojump_clock: MockClock) -> MockClock:
-    return autojump_clock
-
-
 async def join(cluster: Coordinators, host: str, **settings: Any) -> gg.Coordinator:
     process = cluster.launch(host, seeds=["alpha"], **settings)
     await eventually(process.opened.is_set, f"{host} has joined")
     return process.coordinator
 
 
-async def test_crash_is_counted(clock: MockClock) -> None:
+async def test_crash_is_counted(autojump_clock: MockClock) -> None:
     async with open_coordinators(1, HOSTS) as cluster:
         alpha, *_ = [await join(cluster, host) for host in HOSTS]
         await alpha.join_group("workers", create=True)
@@ -44,7 +39,7 @@ async def test_crash_is_counted(clock: MockClock) -> None:
         assert stats["reachable"] is True
 
 
-async def test_convergence_times_are_recorded(clock: MockClock) -> None:
+async def test_convergence_times_are_recorded(autojump_clock: MockClock) -> None:
     async with open_coordinators(1, HOSTS, Line(latency=Constant(0.06))) as cluster:
         config = gg.Config.lan().but(convergence_deadline=1.0)
         alpha = await join(cluster, "alpha", config=config)
@@ -70,7 +65,7 @@ async def test_convergence_times_are_recorded(clock: MockClock) -> None:
         assert late["within"] == after["within"]
 
 
-async def test_node_that_delays_convergence_is_named(clock: MockClock, caplog) -> None:
+async def test_node_that_delays_convergence_is_named(autojump_clock: MockClock, caplog) -> None:
     async with open_coordinators(1, HOSTS) as cluster:
         config = gg.Config.lan().but(convergence_deadline=0.25)
         alpha, *_ = [await join(cluster, host, config=config) for host in HOSTS]
@@ -99,7 +94,7 @@ def test_awaited_nodes_of_the_past_are_neither_kept_nor_blamed() -> None:
     assert times.delayed_by == ()
 
 
-async def test_reachable_tracks_nat_port_publishing(clock: MockClock) -> None:
+async def test_reachable_tracks_nat_port_publishing(autojump_clock: MockClock) -> None:
     async with open_coordinators(1, HOSTS) as cluster:
         await join(cluster, "alpha")
         cluster.network.translate("beta", "192.0.2.1")
@@ -124,7 +119,7 @@ def test_blocking_coordinator_phases() -> None:
         assert coordinator.phase == "stopped"
 
 
-async def test_phase_passes_through_starting_and_stopping(clock: MockClock) -> None:
+async def test_phase_passes_through_starting_and_stopping(autojump_clock: MockClock) -> None:
     async def program() -> None:
         coordinator = gg.get_coordinator("gossip://alpha:7946?bind=beta:7946", "beta")
         phases = [coordinator.phase]
