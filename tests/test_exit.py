@@ -5,13 +5,14 @@ import os
 import signal
 import subprocess
 import sys
-from contextlib import suppress
+from contextlib import ExitStack
 from select import select
 from textwrap import dedent
 
 import pytest
 
 import gossipgroups as gg
+from tests.support.process import CAPTURED, spawned
 from tests.support.waiting import LIMIT, address_of, wait_until
 
 PRELUDE = """
@@ -77,12 +78,12 @@ needs_fork = pytest.mark.skipif(not hasattr(os, "fork"), reason="requires os.for
 pytestmark = pytest.mark.skipif(sys.platform == "win32", reason="uses signals and process groups")
 
 
-class Peer:
+class Peer(ExitStack):
     """A member that starts programs, and records why they left its group."""
 
     def __init__(self, coordinator, directory):
-        self.coordinator, self.directory = coordinator, directory
-        self.reasons, self.processes = {}, []
+        super().__init__()
+        self.coordinator, self.directory, self.reasons = coordinator, directory, {}
         coordinator.join_group("g", create=True).get(LIMIT)
         coordinator.watch_leave_group("g", lambda event: self.reasons.update({event.member_id: event.reason}))
 
@@ -90,17 +91,10 @@ class Peer:
         script = self.directory / "program.py"
         script.write_text(PRELUDE + dedent(program))
         url = url or f"gossip://{address_of(self.coordinator)}/exit?preset=local&leave_timeout={LIMIT:g}"
-        process = subprocess.Popen(
-            [sys.executable, "-W", "ignore:This process:DeprecationWarning", script],
-            env={**os.environ, "URL": url, "PYTHONPATH": os.pathsep.join(sys.path)},
-            stdin=subprocess.PIPE,
-            stdout=subprocess.PIPE,
-            stderr=subprocess.PIPE,
-            text=True,
-            start_new_session=True,
-        )
-        self.processes.append(process)
-        return process
+        command = [sys.executable, "-W", "ignore:This process:DeprecationWarning", script]
+        environment = {**os.environ, "URL": url, "PYTHONPATH": os.pathsep.join(sys.path)}
+        options = {"env": environment, "stdin": subprocess.PIPE, "start_new_session": True}
+        return self.enter_context(spawned(*command, **options, **CAPTURED))
 
     def run(self, program, *, warning="", url=None):
         """Return the output lines of a program, whose error output must be `warning` alone."""
@@ -118,12 +112,9 @@ class Peer:
 
 @pytest.fixture
 def peer(tmp_path):
-    with gg.get_coordinator("gossip:///exit?preset=local", "peer", seeds=()) as coordinator:
-        peer = Peer(coordinator, tmp_path)
+    coordinator = gg.get_coordinator("gossip:///exit?preset=local", "peer", seeds=())
+    with coordinator, Peer(coordinator, tmp_path) as peer:
         yield peer
-        for process in peer.processes:
-            with process, suppress(ProcessLookupError, PermissionError):  # macOS refuses to signal zombies
-                os.killpg(process.pid, signal.SIGKILL)
 
 
 def test_coordinator_without_jobs_leaves(peer):

@@ -15,7 +15,6 @@ import time
 from array import array
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
-from pathlib import Path
 from termios import FIONREAD
 from typing import IO, Any
 
@@ -37,7 +36,7 @@ from gossipgroups.formatting.rows import MAX_DEPTH, plain
 from gossipgroups.formatting.text import printable
 from gossipgroups.protocol.ids import Address
 from gossipgroups.protocol.registers import decode_capabilities
-from tests.support.process import Process
+from tests.support.process import CAPTURED, Process, is_running, spawned
 from tests.support.waiting import free_port, wait_until
 
 SECONDS = 60.0
@@ -69,17 +68,6 @@ def running(*arguments: str, command: tuple[str, ...] = RUN, **environment: str)
 
 def invoke(*arguments: str, **environment: str) -> Result:
     return CliRunner().invoke(commands, list(arguments), env=environment)
-
-
-def runs(pid: int) -> bool:
-    """Return whether the process exists and is not a zombie."""
-    if sys.platform != "linux":
-        listed = subprocess.run(["ps", "-o", "stat=", "-p", str(pid)], capture_output=True, check=False)
-        return listed.stdout.strip()[:1] not in (b"", b"Z")
-    try:
-        return Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()[0] != "Z"
-    except OSError:
-        return False
 
 
 # Startup, help and missing dependencies.
@@ -546,21 +534,16 @@ def test_node_runs_stdin_operations_and_exits_at_eof() -> None:
 @pytest.mark.long
 def test_node_exits_on_broken_stdout_pipe() -> None:
     arguments = [*RUN, "node", "--alone", "--stdin", "--json"]
-    with subprocess.Popen(
-        arguments, stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True
-    ) as node:
-        try:
-            assert node.stdin is not None
-            assert node.stdout is not None
-            assert node.stderr is not None
-            assert "Started" in node.stdout.readline()
-            node.stdout.close()
-            node.stdin.write("create g\n")
-            node.stdin.flush()
-            assert node.wait(SECONDS) == 1
-            assert node.stderr.read() == ""
-        finally:
-            node.kill()
+    with spawned(*arguments, stdin=subprocess.PIPE, **CAPTURED) as node:
+        assert node.stdin is not None
+        assert node.stdout is not None
+        assert node.stderr is not None
+        assert "Started" in node.stdout.readline()
+        node.stdout.close()
+        node.stdin.write("create g\n")
+        node.stdin.flush()
+        assert node.wait(SECONDS) == 1
+        assert node.stderr.read() == ""
 
 
 @contextmanager
@@ -573,19 +556,16 @@ def node_with_full_stdout(*, blocking: bool) -> Iterator[tuple[subprocess.Popen[
     arguments = [*RUN, "node", "--alone", "--stdin", "--json", "--cluster", "unread"]
     with (
         os.fdopen(reader) as lines,
-        subprocess.Popen(arguments, stdin=subprocess.PIPE, stdout=writer, text=True) as node,
+        spawned(*arguments, stdin=subprocess.PIPE, stdout=writer, text=True) as node,
     ):
-        try:
-            os.close(writer)
-            assert node.stdin is not None
-            commands = node.stdin
-            commands.writelines(f"create g{number}\n" for number in range(60))
-            commands.flush()
-            pending = array("i", [1])
-            wait_until(lambda: not fcntl.ioctl(commands, FIONREAD, pending) and not pending[0], "commands")
-            yield node, lines
-        finally:
-            node.kill()
+        os.close(writer)
+        assert node.stdin is not None
+        commands = node.stdin
+        commands.writelines(f"create g{number}\n" for number in range(60))
+        commands.flush()
+        pending = array("i", [1])
+        wait_until(lambda: not fcntl.ioctl(commands, FIONREAD, pending) and not pending[0], "commands")
+        yield node, lines
 
 
 @pytest.mark.long
@@ -650,7 +630,7 @@ def test_demo_delivers_all_events_in_order() -> None:
         ]
     pids = [int(pid) for pid in re.findall(r"started: process (\d+)", output)]
     assert len(set(pids)) == 6
-    assert not any(runs(pid) for pid in pids)
+    assert not any(is_running(pid) for pid in pids)
 
 
 @pytest.mark.long
@@ -690,7 +670,7 @@ def test_ctrl_c_stops_demo_and_its_children() -> None:
     assert "interrupted" in rest
     pids = {int(found) for found in re.findall(r"node-\d +(\d+) +127", ESCAPES.sub("", output))}
     assert len(pids) == 3
-    assert not any(runs(pid) for pid in pids)
+    assert not any(is_running(pid) for pid in pids)
 
 
 def test_killed_demo_leaves_no_orphans() -> None:
@@ -699,4 +679,4 @@ def test_killed_demo_leaves_no_orphans() -> None:
         pids = [int(found) for found in re.findall(r"process (\d+)", "\n".join(demo.seen))]
         assert len(pids) == 3
         demo.stop(signal.SIGKILL)
-        wait_until(lambda: not any(runs(pid) for pid in pids), "the processes to exit")
+        wait_until(lambda: not any(is_running(pid) for pid in pids), "the processes to exit")

@@ -8,14 +8,15 @@ import shlex
 import signal
 import subprocess
 import sys
-from contextlib import contextmanager, suppress
+from contextlib import suppress
 from pathlib import Path
 
 import pytest
 
 from gossipgroups import get_coordinator
 from gossipgroups.cli.node import streams
-from tests.cli.test_commands import RUN, SECONDS, running, runs, taken_port
+from tests.cli.test_commands import RUN, SECONDS, running, taken_port
+from tests.support.process import is_running, spawned
 from tests.support.waiting import wait_until
 
 NODE = "node", "--alone", "--json", "--member-id", "daemon", "--group", "g"
@@ -30,15 +31,6 @@ def after(setup):
 
 def on_change(script):
     return "--on-change", shlex.join(["sh", "-c", script])
-
-
-@contextmanager
-def spawned(*command, **options):
-    with subprocess.Popen(command, **options) as process:
-        try:
-            yield process
-        finally:
-            process.kill()
 
 
 @pytest.fixture
@@ -236,4 +228,4 @@ def test_node_works_at_the_thread_limit_and_retries_its_command(tmp_path):
         status, rest, errors = node.stop()
     assert (status, errors, json.loads(rest.splitlines()[-1])["event"]) == (0, "", "Stopped")
     assert events_in(views)[-1]["capabilities"] == {"daemon": "new"}
-    assert not runs(int(pid.read_text()))
+    assert not is_running(int(pid.read_text()))

@@ -22,7 +22,8 @@ from gossipgroups.cli.node.reaper import Reaper
 from gossipgroups.cli.options import Connection
 from gossipgroups.protocol.ids import decode_name
 from sims.harness.coordinators import open_coordinators
-from tests.cli.test_commands import SECONDS, invoke, running, runs
+from tests.cli.test_commands import SECONDS, invoke, running
+from tests.support.process import is_running
 from tests.support.waiting import free_port, wait_until
 
 LARGER_THAN_A_PIPE = b"x" * 2_000_000
@@ -265,7 +266,7 @@ async def test_hung_command_and_its_children_are_killed_despite_ignoring_sigterm
         process, error = await on_change._run(Command(["sh", "-c", script], 60), LARGER_THAN_A_PIPE, Reaper())
     assert error == "still running after 60 s (--on-change-timeout)"
     assert await process.wait() == -signal.SIGKILL
-    wait_until(lambda: not any(map(runs, pids.read_text().split())), "the children to exit")
+    wait_until(lambda: not any(map(is_running, pids.read_text().split())), "the children to exit")
 
 
 def test_key_variables_are_withheld(monkeypatch):
@@ -291,7 +292,7 @@ def test_node_passes_views_and_stops_the_command_at_exit(tmp_path, number):
         wait_until(lambda: pids.exists() and pids.read_text(), "the command")
         status, rest, errors = node.stop(number)
     assert status == 0
-    assert not any(map(runs, pids.read_text().split()))
+    assert not any(map(is_running, pids.read_text().split()))
     assert all("event" in json.loads(line) for line in [*node.seen, *rest.splitlines()])
     views = [json.loads(line) for line in errors.splitlines()]
     assert (views[0]["capabilities"], views[-1]["capabilities"]) == ({name: None}, {name: "hang"})

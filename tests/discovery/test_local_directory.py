@@ -12,6 +12,7 @@ import tempfile
 import threading
 import time
 from collections.abc import Callable, Iterator
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -33,6 +34,7 @@ from gossipgroups.discovery.local_directory import (
 from gossipgroups.discovery.per_user import is_gone, per_user_directory
 from gossipgroups.errors import InvalidValue, LimitExceeded
 from gossipgroups.protocol.ids import Address
+from tests.support.process import CAPTURED, spawned
 
 ADDRESS_A = Address("127.0.0.1", 40001)
 ADDRESS_B = Address("127.0.0.1", 40002)
@@ -575,33 +577,21 @@ trio.run(main, int(sys.argv[1]))
 
 @posix
 async def test_processes_discover_peers_and_clean_up_after_kill(home: Path) -> None:
-    processes = [
-        subprocess.Popen(
-            [sys.executable, "-c", PROCESS, str(number)],
-            stdin=subprocess.PIPE,
-            stdout=subprocess.PIPE,
-            text=True,
-        )
-        for number in range(3)
-    ]
-    try:
-        for process in processes:
+    start = partial(spawned, sys.executable, "-c", PROCESS, stdin=subprocess.PIPE, **CAPTURED)
+    with start("0") as killed, start("1") as stopped, start("2") as survivor:
+        for process in killed, stopped, survivor:
             assert process.stdout is not None
             assert await trio.to_thread.run_sync(process.stdout.readline) == "announced\n"
         directory = LocalDirectory("default")
         assert set(await directory.addresses()) == {entry(number).address for number in range(3)}
-        processes[0].kill()
-        await trio.to_thread.run_sync(processes[0].communicate)
-        await trio.to_thread.run_sync(processes[1].communicate, "stop\n")
+        killed.kill()
+        await trio.to_thread.run_sync(killed.communicate)
+        await trio.to_thread.run_sync(stopped.communicate, "stop\n")
         assert set(await directory.addresses()) == {entry(0).address, entry(2).address}
         for path in home.iterdir():
             os.utime(path, (time.time() - STALE_SECONDS - 10,) * 2)
         await directory.addresses()
         assert await directory.addresses() == (entry(2).address,)
-    finally:
-        for process in processes:
-            process.kill()
-            process.communicate()
 
 
 async def test_withdraw_works_while_cancelled(home: Path) -> None:

@@ -6,7 +6,6 @@ import asyncio
 import os
 import signal
 import socket
-import subprocess
 import sys
 import threading
 from concurrent.futures import ThreadPoolExecutor
@@ -19,6 +18,7 @@ import httpx
 import gossipgroups as gg
 from examples.chat import rooms
 from examples.chat.store import Store
+from tests.support.process import CAPTURED, spawned
 from tests.support.waiting import LIMIT, wait_until
 
 ROOT = Path(__file__).parents[2]
@@ -29,23 +29,17 @@ ROOMS = [f"room-{number}" for number in range(12)]
 @contextmanager
 def uvicorn(database):
     with socket.create_server(("127.0.0.1", 0)) as listener:
-        server = subprocess.Popen(
-            [
-                *(sys.executable, "-m", "uvicorn", "examples.chat.service:app", "--workers=3"),
-                *(f"--fd={listener.fileno()}", "--log-level=warning", "--timeout-worker-healthcheck=60"),
-            ],
+        starting = spawned(
+            *(sys.executable, "-m", "uvicorn", "examples.chat.service:app", "--workers=3"),
+            *(f"--fd={listener.fileno()}", "--log-level=warning", "--timeout-worker-healthcheck=60"),
             cwd=ROOT,
             env={**os.environ, "GOSSIP_URL": URL, "CHAT_DATABASE": str(database)},
             pass_fds=[listener.fileno()],
             start_new_session=True,
         )
         url = f"http://127.0.0.1:{listener.getsockname()[1]}/rooms/"
-        try:
-            with httpx.Client(base_url=url, timeout=5 * LIMIT, trust_env=False) as client:
-                yield server, client
-        finally:
-            os.killpg(server.pid, signal.SIGKILL)
-            server.wait()
+        with starting as server, httpx.Client(base_url=url, timeout=5 * LIMIT, trust_env=False) as client:
+            yield server, client
 
 
 def post_until(stopped, client):
@@ -146,19 +140,15 @@ uvicorn.run(app, fd=int(sys.argv[1]))
 def test_worker_exits_if_its_job_fails():
     with (
         socket.create_server(("127.0.0.1", 0)) as listener,
-        subprocess.Popen(
-            [sys.executable, "-c", FAILING_WORKER, str(listener.fileno())],
+        spawned(
+            *(sys.executable, "-c", FAILING_WORKER, str(listener.fileno())),
             cwd=ROOT,
             env={**os.environ, "GOSSIP_URL": f"{URL}-failing"},
             pass_fds=[listener.fileno()],
-            stderr=subprocess.PIPE,
-            text=True,
+            **CAPTURED,
         ) as worker,
     ):
-        try:
-            httpx.post(f"http://127.0.0.1:{listener.getsockname()[1]}/fail", timeout=LIMIT, trust_env=False)
-            _, log = worker.communicate(timeout=LIMIT)
-        finally:
-            worker.kill()
+        httpx.post(f"http://127.0.0.1:{listener.getsockname()[1]}/fail", timeout=LIMIT, trust_env=False)
+        _, log = worker.communicate(timeout=LIMIT)
     assert worker.returncode == -signal.SIGTERM
     assert "RuntimeError: injected failure" in log

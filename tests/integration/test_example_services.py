@@ -7,16 +7,14 @@ import asyncio
 import os
 import re
 import shlex
-import signal
-import subprocess
 import sys
-from contextlib import suppress
 from pathlib import Path
 
 import httpx
 import pytest
 
 from gossipgroups import get_coordinator
+from tests.support.process import CAPTURED, spawned
 from tests.support.waiting import LIMIT, wait_until
 
 ROOT = Path(__file__).parents[2]
@@ -40,20 +38,10 @@ def run(folder: str) -> list[str]:
     install, command = re.findall(r"^    python (.+)$", docstring, re.MULTILINE)
     assert install == "-m pip install '.[examples]'"
 
-    with subprocess.Popen(
-        [sys.executable, *shlex.split(command)],
-        cwd=ROOT,
-        stdout=subprocess.PIPE,
-        stderr=subprocess.PIPE,
-        text=True,
-        start_new_session=True,
-    ) as process:
-        try:
-            output, errors = process.communicate(timeout=5 * LIMIT)
-            wait_until(lambda: not is_running(process.pid), "all of the example's processes exit")
-        finally:
-            with suppress(ProcessLookupError, PermissionError):
-                os.killpg(process.pid, signal.SIGKILL)
+    arguments = shlex.split(command)
+    with spawned(sys.executable, *arguments, cwd=ROOT, start_new_session=True, **CAPTURED) as process:
+        output, errors = process.communicate(timeout=5 * LIMIT)
+        wait_until(lambda: not is_running(process.pid), "all of the example's processes exit")
     assert (process.returncode, errors) == (0, "")
     return output.splitlines()
 

@@ -14,6 +14,7 @@ import pytest
 
 import gossipgroups.testing
 from examples import property_test
+from tests.support.process import CAPTURED, spawned
 from tests.support.waiting import LIMIT, address_of
 
 EXAMPLES = Path(__file__).parents[2] / "examples"
@@ -89,20 +90,17 @@ def test_first_group_in_existing_cluster() -> None:
 def test_asyncio_watch() -> None:
     url = f"gossip:///asyncio-watch-{os.getpid()}"
     command = [sys.executable, str(EXAMPLES / "asyncio_watch.py"), url, "--seconds", str(2 * LIMIT)]
-    with subprocess.Popen(command, stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True) as first:
-        try:
-            assert first.stdout is not None
-            assert first.stdout.readline() == f"members: host-{first.pid}\n"
-            # Views coalesce, so each change must be printed before the next is made.
-            with gossipgroups.get_coordinator(url, "other") as other:
-                other.join_group("workers").get(LIMIT)
-                assert first.stdout.readline() == "joined: other\n"
-            assert first.stdout.readline() == "left: other\n"
-            members = run("asyncio_watch.py", url, "--seconds", "0.1")[0].split()[1:]
-            assert len(members) == 2
-            assert f"host-{first.pid}" in members
-        finally:
-            first.kill()
+    with spawned(*command, **CAPTURED) as first:
+        assert first.stdout is not None
+        assert first.stdout.readline() == f"members: host-{first.pid}\n"
+        # Views coalesce, so each change must be printed before the next is made.
+        with gossipgroups.get_coordinator(url, "other") as other:
+            other.join_group("workers").get(LIMIT)
+            assert first.stdout.readline() == "joined: other\n"
+        assert first.stdout.readline() == "left: other\n"
+        members = run("asyncio_watch.py", url, "--seconds", "0.1")[0].split()[1:]
+        assert len(members) == 2
+        assert f"host-{first.pid}" in members
 
 
 def test_blocking() -> None:
@@ -141,16 +139,13 @@ def test_fleet_serves_a_tenant_that_the_command_line_adds_and_stops_on_sigterm()
     url = f"gossip:///fleet-{os.getpid()}"
     command = [sys.executable, str(EXAMPLES / "fleet.py"), "ada", "summarise", "--url", url]
     add = [sys.executable, "-m", "gossipgroups.cli", "ask", "agents", "add-tenant", '"acme"', "--to", "ada"]
-    with subprocess.Popen(command, stdout=subprocess.PIPE, text=True) as agent:
-        try:
-            with gossipgroups.get_coordinator(url) as observer:
-                next(observer.views("agents", min_members=1))
-            subprocess.run([*add, url, "--timeout", str(LIMIT)], capture_output=True, check=True)
-            assert any(re.fullmatch(r"acme: [1-9]\d* done\n", line) for line in agent.stdout)
-            agent.terminate()
-            assert agent.wait(LIMIT) == 0
-        finally:
-            agent.kill()
+    with spawned(*command, stdout=subprocess.PIPE, text=True) as agent:
+        with gossipgroups.get_coordinator(url) as observer:
+            next(observer.views("agents", min_members=1))
+        subprocess.run([*add, url, "--timeout", str(LIMIT)], capture_output=True, check=True)
+        assert any(re.fullmatch(r"acme: [1-9]\d* done\n", line) for line in agent.stdout)
+        agent.terminate()
+        assert agent.wait(LIMIT) == 0
 
 
 def test_sharded_search_survives_a_killed_worker() -> None:
@@ -158,9 +153,7 @@ def test_sharded_search_survives_a_killed_worker() -> None:
 
     def start(word):
         command = [sys.executable, str(EXAMPLES / "sharded_search.py"), word, url]
-        process = stack.enter_context(subprocess.Popen(command, stdout=subprocess.PIPE, text=True))
-        stack.callback(process.kill)
-        return process
+        return stack.enter_context(spawned(*command, stdout=subprocess.PIPE, text=True))
 
     def result(process, workers):
         """Return the next result that the process prints for exactly these workers."""
@@ -199,14 +192,11 @@ def test_tooz_watch_alone() -> None:
 def test_tooz_watch_sees_tooz_group_join_and_leave() -> None:
     url = f"gossip:///tooz-both-{os.getpid()}"
     command = [sys.executable, str(EXAMPLES / "tooz_watch.py"), url, "--seconds", str(2 * LIMIT)]
-    with subprocess.Popen(command, stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True) as watch:
-        try:
-            assert watch.stdout is not None
-            assert watch.stdout.readline() == "watching workers\n"
-            found, member = run("tooz_group.py", url)
-            output, errors = watch.communicate(timeout=4 * LIMIT)
-        finally:
-            watch.kill()
+    with spawned(*command, **CAPTURED) as watch:
+        assert watch.stdout is not None
+        assert watch.stdout.readline() == "watching workers\n"
+        found, member = run("tooz_group.py", url)
+        output, errors = watch.communicate(timeout=4 * LIMIT)
     name = member.removeprefix("member: ")
     assert found == "the group already exists"
     assert output.splitlines() == [f"joined: {name}", f"left: {name}"]

@@ -16,7 +16,7 @@ from pathlib import Path
 import pytest
 
 from tests.support.hosts import Host, Lab, members
-from tests.support.process import Process
+from tests.support.process import Process, spawned
 from tests.support.waiting import wait_until
 
 pytestmark = pytest.mark.long
@@ -262,11 +262,8 @@ def test_crash_of_remote_process_with_many_coordinators_is_detected(lab: Lab) ->
     watcher = lab.start(other, "--member-id", "m", "--bind", "10.1.0.2:7946", "--alone")
     watcher.wait_for("Started")
     command = [*one.within, sys.executable, "-c", MANY_COORDINATORS, str(count)]
-    with subprocess.Popen(command) as crowd:
-        try:
-            wait_until(lambda: len(watcher.events("NodeJoined")) == count, watcher)
-        finally:
-            crowd.kill()
+    with spawned(*command):
+        wait_until(lambda: len(watcher.events("NodeJoined")) == count, watcher)
     # This normally takes two seconds; waiting for one ICMP error per port would take a minute.
     wait_until(lambda: len(watcher.events("NodeFailed")) == count, watcher)
 

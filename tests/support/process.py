@@ -1,19 +1,46 @@
-"""A child process whose output is read in the background."""
+"""Child processes that end with their test, and whose output can be read in the background."""
 
 from __future__ import annotations
 
 import json
 import os
 import signal
+import sys
 import threading
-from collections.abc import Callable
-from contextlib import suppress
-from subprocess import PIPE, Popen
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager, suppress
+from pathlib import Path
+from subprocess import PIPE, Popen, run
 from typing import IO, Any, TypeVar
 
 from tests.support.waiting import LIMIT, wait_until
 
 T = TypeVar("T")
+CAPTURED = {"stdout": PIPE, "stderr": PIPE, "encoding": "utf-8"}
+
+
+@contextmanager
+def spawned(*command: Any, **options: Any) -> Iterator[Popen]:
+    """Yield a `Popen`, and kill it on exit, with its whole process group if it has its own."""
+    with Popen(command, **options) as popen:
+        try:
+            yield popen
+        finally:
+            if options.get("start_new_session"):
+                with suppress(ProcessLookupError, PermissionError):  # macOS refuses to signal zombies
+                    os.killpg(popen.pid, signal.SIGKILL)
+            popen.kill()
+
+
+def is_running(pid: int) -> bool:
+    """Return whether the process exists and is not a zombie."""
+    if sys.platform != "linux":
+        listed = run(["ps", "-o", "stat=", "-p", str(pid)], capture_output=True, check=False)
+        return listed.stdout.strip()[:1] not in (b"", b"Z")
+    try:
+        return Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()[0] != "Z"
+    except OSError:
+        return False
 
 
 class Output:
@@ -54,8 +81,7 @@ class Process(Output):
     """Reads standard output, and collects standard error in `errors`. `options` are passed to `Popen`."""
 
     def __init__(self, *command: str, **options: Any) -> None:
-        options = {"stdin": PIPE, "encoding": "utf-8"} | options
-        self.popen = Popen(command, stdout=PIPE, stderr=PIPE, **options)
+        self.popen = Popen(command, **{"stdin": PIPE} | CAPTURED | options)
         self._kill = os.killpg if options.get("start_new_session") else os.kill
         super().__init__(self.popen.stdout)
         self._stderr = Output(self.popen.stderr)

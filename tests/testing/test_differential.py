@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import os
 import signal
-import subprocess
 import sys
 import time
 from dataclasses import dataclass, field
@@ -18,6 +17,7 @@ import pytest
 
 from gossipgroups import get_coordinator
 from gossipgroups.testing import Busy, Crash, Resume, Schedule, Step, Stop, Wait
+from tests.support.process import spawned
 from tests.support.waiting import LIMIT, address_of, free_port, wait_until
 from tests.testing.programs import GROUP, LIBRARIES, Asyncio, blocking_member, member
 
@@ -100,29 +100,26 @@ def run_for_real(backend, name, fault, log):
         peer.create_group(GROUP).get(LIMIT)
         outcome.watch(peer)
         command = [sys.executable, "-m", "tests.testing.programs", backend, name, str(address_of(peer)), log]
-        with subprocess.Popen(command, cwd=Path(__file__).parents[2]) as process:
-            try:
-                wait_until(lambda: "ready" in records(), records)
-                expect_events(1)
-                if fault is Busy:
-                    process.send_signal(signal.SIGSTOP)
-                    os.waitpid(process.pid, os.WUNTRACED)
-                    before = len(records())
-                    expect_events(2)
-                    during = len(records())
-                    process.send_signal(signal.SIGCONT)
-                    expect_events(3)
-                    if name == "busy":
-                        wait_until(lambda: len(records()) > during, records)
-                    outcome.worked_while_paused = during > before
-                    outcome.worked_after_resume = len(records()) > during
-                count = len(outcome.events)
-                stop = signal.SIGTERM if name == "handler" else signal.SIGINT
-                process.send_signal(signal.SIGKILL if fault is Crash else stop)
-                assert process.wait(LIMIT) == (-signal.SIGKILL if fault is Crash else 0)
-                expect_events(count + 1)
-            finally:
-                process.kill()
+        with spawned(*command, cwd=Path(__file__).parents[2]) as process:
+            wait_until(lambda: "ready" in records(), records)
+            expect_events(1)
+            if fault is Busy:
+                process.send_signal(signal.SIGSTOP)
+                os.waitpid(process.pid, os.WUNTRACED)
+                before = len(records())
+                expect_events(2)
+                during = len(records())
+                process.send_signal(signal.SIGCONT)
+                expect_events(3)
+                if name == "busy":
+                    wait_until(lambda: len(records()) > during, records)
+                outcome.worked_while_paused = during > before
+                outcome.worked_after_resume = len(records()) > during
+            count = len(outcome.events)
+            stop = signal.SIGTERM if name == "handler" else signal.SIGINT
+            process.send_signal(signal.SIGKILL if fault is Crash else stop)
+            assert process.wait(LIMIT) == (-signal.SIGKILL if fault is Crash else 0)
+            expect_events(count + 1)
     outcome.effects = without_ticks(records())
     return outcome
 

@@ -23,6 +23,7 @@ from gossipgroups.testing import sweep as sweeping
 from gossipgroups.testing.search import search
 from gossipgroups.testing.sweep import CaseFailed, Where, options, sweep, sweep_on
 from sims.experiments.experiment import Row, Scale
+from tests.support.process import CAPTURED, is_running, spawned
 from tests.support.tiny_experiment import EXPERIMENT, Case, ScriptedCase, run, run_scripted
 from tests.support.waiting import LIMIT, wait_until
 from tests.testing.test_search import BREAKS, HEADER
@@ -162,14 +163,8 @@ def test_worker_death_is_reported() -> None:
 
 @pytest.mark.long
 def test_sigint_aborts_the_sweep(tmp_path: Path) -> None:
-    process = subprocess.Popen(
-        [sys.executable, "-m", "tests.support.tiny_experiment", str(tmp_path)],
-        cwd=ROOT,
-        stderr=subprocess.PIPE,
-        text=True,
-        start_new_session=True,
-    )
-    try:
+    command = [sys.executable, "-m", "tests.support.tiny_experiment", str(tmp_path)]
+    with spawned(*command, cwd=ROOT, start_new_session=True, **CAPTURED) as process:
         wait_until(lambda: len(list(tmp_path.iterdir())) == 3, "all cases to begin")
         workers = [int(path.name) for path in tmp_path.iterdir()]
         # Signal the entire process group, as a terminal does.
@@ -178,9 +173,6 @@ def test_sigint_aborts_the_sweep(tmp_path: Path) -> None:
         assert process.returncode in (-signal.SIGINT, 130), stderr
         assert stderr.count("Traceback") == 1, stderr
         wait_until(lambda: not any(map(is_running, workers)), f"workers {workers} to exit")
-    finally:
-        process.kill()
-        process.wait(LIMIT)
 
 
 @pytest.mark.long
@@ -191,14 +183,6 @@ def test_workers_ignore_sigint() -> None:
     assert list(sweep(run_scripted, [ScriptedCase("check sigint", 0)])) == [0], (
         "the parent must still handle SIGINT"
     )
-
-
-def is_running(pid: int) -> bool:
-    try:
-        os.kill(pid, 0)
-    except ProcessLookupError:
-        return False
-    return True
 
 
 def test_jobs_and_dask_options() -> None:
