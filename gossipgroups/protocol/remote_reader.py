@@ -126,7 +126,7 @@ class Observer:
                 self._changes = changes
                 self._download.on_ack(self.node.node_id)
                 if not self._download.unserved:
-                    self._download.count_reply()
+                    self._download.count_reply(self.node.node_id)
             has_all = self._has_all() or (self._asks_gone and self._idle > MAX_IDLE_REPLIES)
             self.is_complete = has_all and self._asks_gone == self._with_gone
             if has_all and not self.is_complete:

@@ -72,7 +72,8 @@ async def test_start_survives_the_loss_of_an_optional_source(options, autojump_c
     assert "incomplete membership" in caplog.text
 
 
-async def test_node_that_runs_with_part_of_the_state_completes_no_join(autojump_clock):
+@pytest.mark.parametrize("source_survives", [True, False])
+async def test_partial_state_completes_a_join_only_without_its_source(autojump_clock, source_survives):
     async def serve(name, records=0, **options):
         async with open_coordinator(name, bind="0.0.0.0:7946", config=SLOW, **options) as coordinator:
             for number in range(records):
@@ -89,10 +90,14 @@ async def test_node_that_runs_with_part_of_the_state_completes_no_join(autojump_
             early = partial(serve, "early", seeds=["seed"], start_alone=True, join_timeout=1)
             nursery.start_soon(network.run, "early", early)
             await trio.sleep(1.1)
+            if not source_survives:
+                network.crash("seed")
+                await trio.sleep(10)
             nursery.start_soon(network.run, "new", partial(serve, "new", seeds=["seed", "early"]))
-            await trio.sleep(15)
+            await trio.sleep(15 if source_survives else 1)
             nursery.cancel_scope.cancel()
-    assert sizes["early"] < sizes["new"] == 120
+    assert sizes["early"] < 120
+    assert sizes["new"] == (120 if source_survives else 0)
 
 
 async def test_peer_completes_the_transfer_of_a_seed_that_has_died(autojump_clock):

@@ -62,7 +62,7 @@ def test_unknown_hashes_are_a_backlog_unless_their_registers_arrive(is_churn):
         for group in groups if is_churn else ():
             download.on_reply(an_id(1))
             replica.merge(group)
-        download.count_reply()
+        download.count_reply(an_id(1))
     assert download.has_state is is_churn
     assert not download.is_complete
 
