@@ -38,11 +38,12 @@ class Membership:
         self._join = replace(join, token=self._ended)
         self._key = join.group, join.member
         self._handlers = {
-            topic: handler._replace(has_ended=self._ended.done) for topic, handler in handlers.items()
+            topic: handler._replace(has_ended=self._have_handlers_ended)
+            for topic, handler in handlers.items()
         }
         self._wait = wait
         self._block = block
-        self._was_entered = False
+        self._was_entered = self._has_joined = self._has_exited = False
 
     @property
     def reason(self) -> EndReason | None:
@@ -86,12 +87,12 @@ class Membership:
         return self
 
     def __exit__(self, *exc_info: object) -> None:
-        handle = self._handle
+        handle, self._has_exited = self._handle, True
         handle.stopped.remove_callback(self._on_stop)
         leave = Operation(Leave(*self._key, own=True, token=self._ended))
-        if handle.leaving.setdefault(self._key, leave.converged) is leave.converged:
-            leave.converged.call_when_done(partial(handle.leaving.pop, self._key))
-        leave.converged.call_when_done(self._remove_handlers)
+        if self._has_joined and not self._ended.done():  # otherwise the leave may end nothing
+            handle.leaving[self._key] = leave.converged
+        leave.converged.call_when_done(partial(self._forget_leave, leave.converged))
         with suppress(CoordinatorClosed):  # in a forked child, whose parent keeps the member
             handle.send(leave)
         self._ended.set_result("left")
@@ -109,7 +110,6 @@ class Membership:
         self._was_entered = True
         undo.callback(self.__exit__)
         self._handle.stopped.call_when_done(self._on_stop)
-        self._ended.call_when_done(self._on_end)
         join = Operation(self._join)
         join.applied.call_when_done(partial(self._add_handlers, join))
         return self._handle.send(join).converged
@@ -117,11 +117,19 @@ class Membership:
     def _add_handlers(self, join: Operation) -> None:
         """Called in the gossip loop, before any request can arrive."""
         if join.applied.error is None:
+            self._has_joined = True
             self._handle.block_handlers.update(self._handlers)
 
-    def _on_end(self) -> None:
-        if self._ended.result() != "left":  # otherwise they reply "gone" until the peers have the leave
-            self._remove_handlers()
+    def _have_handlers_ended(self) -> bool:
+        if not self._ended.done():
+            return False
+        may_return = self._ended.result() == "expired" and self._join.member == self._handle.settings.name
+        return self._has_exited or not may_return  # a renewal restores the coordinator's own member
+
+    def _forget_leave(self, leave: Future[bool]) -> None:
+        if self._handle.leaving.get(self._key) is leave:
+            self._handle.leaving.pop(self._key, None)
+        self._remove_handlers()  # until now, they replied "gone" to peers that lacked the leave
 
     def _remove_handlers(self) -> None:
         for topic, registration in self._handlers.items():

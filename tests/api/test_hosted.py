@@ -9,6 +9,7 @@ import trio
 
 import gossipgroups as gg
 from gossipgroups.protocol.wire.messages import MAX_MESSAGE
+from gossipgroups.testing import Constant, Line
 from sims.harness.coordinators import open_coordinators
 
 
@@ -47,6 +48,8 @@ async def test_restarted_block_is_a_leave_and_a_join(autojump_clock):
         for url in ("old", "new", "new"):
             async with a.membership("g", url, member_id="x"):
                 await trio.sleep(1)
+                with pytest.raises(gg.MemberAlreadyJoined):
+                    await a.membership("g", member_id="x").__aenter__()
         await trio.sleep(1)
         assert list(logs.values()) == [["old", "left", "new", "left", "new", "left"]] * 3
 
@@ -61,6 +64,27 @@ async def test_request_that_crosses_the_exit_of_a_block_is_gone(autojump_clock):
             await trio.sleep(0.01)
         assert (await b.ask("g", "t", to="x")).failed == {"x": "gone"}
         nursery.cancel_scope.cancel()
+
+
+async def test_request_that_crosses_the_removal_of_a_member_is_gone(autojump_clock):
+    async with cluster("ab") as (network, _, a, b):
+        await a.create_group("g")
+        async with a.membership("g", member_id="x", handlers={"t": lambda sender, value: 1}):
+            await b.settle()
+            network.line = Line(latency=Constant(0.01))
+            await a.leave_group("g", "x", wait=False)
+            assert (await b.ask("g", "t", to="x")).failed == {"x": "gone"}
+
+
+async def test_member_that_a_renewal_restores_keeps_its_handlers(autojump_clock):
+    async with cluster("ab", lease=3) as (_, nursery, a, b):
+        await a.create_group("g")
+        async with a.membership("g", handlers={"t": lambda sender, value: 1}) as block:
+            nursery.start_soon(gg.run_in_one, a, "g", trio.sleep_forever)
+            assert await block.wait_gone() == "expired"
+            a.renew_lease()
+            await trio.sleep(1)
+            assert (await b.ask("g", "t")).values == {"a": 1}
 
 
 async def test_handlers_of_a_block_end_with_its_member_and_replace_no_other(autojump_clock):
