@@ -147,6 +147,8 @@ def make_command(name: str, invocation: str, simulate: Simulate) -> click.Comman
             click.echo(f"Warning: {warning}.", err=True)
         if html is not None:
             _write(html, run_page(scenario, result, seeds, program))
+            if sys.stderr.isatty():
+                click.echo(f"Wrote the timeline to {html}; open it in a browser.", err=True)
         if result.exception_count:
             sys.exit(1)
 

@@ -168,7 +168,7 @@ def _explain_leaves(phase: Phase, sides: dict[str, Figures]) -> Iterator[str]:
     if total.false_leaves:
         text += f", {total.false_leaves:,} of them false, because no fault explains them"
     elif total.leave_callbacks:
-        text += ", all caused by this fault"
+        text += ", none of them false"
     if total.late_leaves:
         text += f"; {total.late_leaves:,} arrived after the fault had ended"
     yield text if total.evicted else f"{text}; no live member was dropped"
@@ -282,6 +282,9 @@ def _job_lines(scenario: Scenario, rows: list[list[str]]) -> Iterator[str]:
     for title, cells in zip(["", "", *titles], [*headings, *rows], strict=True):
         start = title.ljust(width) if len(title) <= width else f"{title}\n{'':{width}}"
         yield (start + line(cells)).rstrip()
+        _, _, _, doubled, longest, *_ = cells
+        if title and doubled != "0":
+            yield f"  {doubled} shard(s) ran on several members at once, for up to {longest} s"
 
 
 def _headings(columns: Iterable[tuple[str, ...]]) -> Iterator[str]:

@@ -428,13 +428,13 @@ def test_json_phases_give_their_measurement_windows() -> None:
 
 def test_summary_says_when_no_node_was_evicted() -> None:
     text = invoke("run", "--nodes", "3", "--kill", "1", "--duration", "12s").stdout
-    assert "  2 leave callbacks, all caused by this fault; no live member was dropped" in text.splitlines()
+    assert "  2 leave callbacks, none of them false; no live member was dropped" in text.splitlines()
 
 
 def test_summary_of_a_cut_says_which_side_dropped_whom() -> None:
     text = invoke("run", "--nodes", "5", "--cut", "node2,node4-5", "--duration", "20s").stdout
     assert (
-        "  12 leave callbacks, all caused by this fault\n"
+        "  12 leave callbacks, none of them false\n"
         "  the affected side dropped 2 live members (node1, node3)\n"
         "  the other side dropped 3 live members (node2, node4-5)\n"
     ) in text
