@@ -190,7 +190,7 @@ def plot(rows: Sequence[Row], figure: Figure) -> str:
         f"{shown(quantile(numbers(subset, 'last_s'), 0.5))} s for a {crash} with {preset}"
         for (preset, crash), subset in grouped(rows, "preset", "crash").items()
     )
-    return f"All nodes report a crash after a median of {', '.join(results)}"
+    return f"The last node reports a crash after a median of {', '.join(results)}"
 
 
 EXPERIMENT = Experiment(

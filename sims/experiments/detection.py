@@ -267,7 +267,7 @@ def plot(rows: Sequence[Row], figure: Figure) -> str:
         ).items()
     )
     return (
-        f"At up to {max(numbers(rows, 'loss')):.0%} loss, all nodes report a lost machine after a median of "
+        f"At up to {max(numbers(rows, 'loss')):.0%} loss, reporting a lost machine takes a median of "
         f"{', '.join(medians_by_preset)}"
     )
 

@@ -196,7 +196,14 @@ def tables(rows: Sequence[Row]) -> list[Table]:
     ours, plain = "gossipgroups", "SWIM, with suspicion"
     load = Table(
         "Messages sent per member per period",
-        ("n", "gossipgroups", "plain SWIM", "paper", f"with {LOSS:.0%} loss", "plain SWIM"),
+        (
+            "n",
+            "gossipgroups",
+            "plain SWIM",
+            "paper",
+            f"gossipgroups, {LOSS:.0%} loss",
+            f"plain SWIM, {LOSS:.0%} loss",
+        ),
         tuple(
             (
                 n,
@@ -248,6 +255,7 @@ def tables(rows: Sequence[Row]) -> list[Table]:
                 mean(_values(rows, kind=kind, measure="suspicions per member and hour")),
             )
             for kind in KINDS
+            if _values(rows, kind=kind, measure="size")  # --max-nodes may exclude these runs
         ),
         "In the paper, a member that is declared dead stays out; here it refutes and rejoins. Removals and "
         "suspicions are averages per observer.",
@@ -266,7 +274,8 @@ PANELS = {
         "whole periods from a crash to its first ping",
         e / (e - 1),
     ),
-    "spread to the last": ("dissemination", "periods from the first verdict to the last", None),
+    "first death": ("declaration of death", "periods from a crash to the first declaration", None),
+    "spread to the last": ("dissemination", "periods from the first declaration to the last", None),
 }
 """The title, the unit and the paper's prediction of each plotted measure."""
 
@@ -287,10 +296,11 @@ def plot(rows: Sequence[Row], figure: Figure) -> str:
         shown(mean(_values(rows, kind="SWIM, with suspicion", measure=measure)))
         for measure in list(PANELS)[:2]
     )
-    ours = shown(mean(_values(rows, kind="gossipgroups", measure="first ping, in whole periods")))
+    theirs, ours = (shown(mean(_values(rows, kind=kind, measure="first death"))) for kind in PLOTTED)
     return (
-        f"Plain SWIM sends {load} messages a period (paper: 2), and pings a crashed member after {plain} "
-        f"periods (paper: {e / (e - 1):.2f}); gossipgroups pings it after {ours}"
+        f"Plain SWIM sends {load} messages per probe period (paper: 2), and pings a crashed member after "
+        f"{plain} periods (paper: {e / (e - 1):.2f}). It declares the death after {theirs} periods, "
+        f"and gossipgroups after {ours}"
     )
 
 
