@@ -158,9 +158,8 @@ def main(
     announce("sims.explore", counted(seeds, "schedule"))
 
     def advise() -> str:
-        return resume_advice(
-            "sims.explore", first_seed=first_seed + campaign.seeds, seeds=seeds - campaign.seeds
-        )
+        resume_at = min(broken, default=first_seed + campaign.seeds)  # a violation must still be shrunk
+        return resume_advice("sims.explore", first_seed=resume_at, seeds=first_seed + seeds - resume_at)
 
     with (
         on_interrupt(advise),

@@ -19,6 +19,7 @@ from sims.experiments.experiment import (
     describe_files,
     resumable,
 )
+from sims.experiments.journal import CASES
 from sims.scripts.catalogue import announce
 from sims.scripts.extras import require
 
@@ -47,10 +48,15 @@ def main(
     scale = Scale(quick, seed, repetitions=repetitions, max_nodes=max_nodes)
     require("matplotlib")
     announce("sims.experiments", counted(len(names or NAMES), "experiment"))
+    is_past_interruption = False
     for name in names or NAMES:
+        # The interrupted run never reached the later folders, so their results are from an older one.
+        was_interrupted = (out / name / CASES).exists()
+        resumes = resume and (was_interrupted or not is_past_interruption)
+        is_past_interruption |= was_interrupted
         try:
             with resumable("sims.experiments"):
-                load(name).carry_out(scale, where, out / name, resume=resume, label=name)
+                load(name).carry_out(scale, where, out / name, resume=resumes, label=name)
         except Unsupported as error:
             if names:
                 raise

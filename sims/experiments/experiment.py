@@ -30,7 +30,14 @@ from gossipgroups.formatting.text import counted
 from gossipgroups.protocol import node
 from gossipgroups.simulator.tables import Cell, Table
 from gossipgroups.testing.sweep import Where, options, sweep
-from sims.experiments.journal import CASES, Journal, check_same, read_metadata, why_unverifiable
+from sims.experiments.journal import (
+    CASES,
+    Journal,
+    check_same,
+    read_metadata,
+    switch_journal,
+    why_unverifiable,
+)
 from sims.experiments.plotting import finish
 from sims.processes.progress import Progress, open_progress
 from sims.scripts.catalogue import announce
@@ -131,6 +138,7 @@ class Experiment:
         metadata = self._metadata(scale, len(cases))
         if label:
             announce(f"sims.experiments.{self.name}", f"{counted(len(cases), 'case')} of {label}")
+        switch_journal(folder, metadata["command"], resume=resume)
         if resume and (folder / RUN).is_file() and not (folder / CASES).exists():
             check_same(folder / RUN, read_metadata(folder / RUN), metadata)
             return read_rows(folder / ROWS)

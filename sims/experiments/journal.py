@@ -12,6 +12,7 @@ import time
 from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import Any
+from zlib import crc32
 
 import click
 
@@ -68,6 +69,22 @@ class Journal:
     def end(self) -> None:
         """Delete the journal: the run is complete, and its rows are in `rows.csv`."""
         self._path.unlink()
+
+
+def switch_journal(folder: Path, command: str, *, resume: bool) -> None:
+    """Set aside another command's journal for a new run, and bring this command's back for a resumed one.
+
+    A quick run in the same folder would otherwise discard hours of an interrupted full run.
+    """
+
+    def aside(owner: str) -> Path:
+        return folder / f"cases-{crc32(owner.encode()):08x}.jsonl"
+
+    other = read_header(folder / CASES).get("command", command)
+    if other != command and (not resume or aside(command).exists()):
+        (folder / CASES).replace(aside(str(other)))
+    if aside(command).exists():
+        aside(command).replace(folder / CASES)
 
 
 def read_metadata(path: Path) -> dict[str, Any]:

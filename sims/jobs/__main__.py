@@ -40,7 +40,8 @@ def main(first_seed: int, count: int | None, majority: bool, where: Where, **mod
     cost = CPU_SECONDS[mode] * (1 + majority)
     seeds = range(first_seed, first_seed + (count or int(DEFAULT_CPU_SECONDS / cost)))
     size = f"{counted(len(seeds), 'schedule')}, about {len(seeds) * cost / 60:,.1f} CPU-minutes"
-    click.echo(f"Running {size}." + " Omit COUNT for a run of about a minute." * bool(count), err=True)
+    is_long = len(seeds) * cost > DEFAULT_CPU_SECONDS
+    click.echo(f"Running {size}." + " Omit COUNT for a run of about a minute." * is_long, err=True)
     search = partial(try_seed, mode=mode, has_majority=majority)
     findings: list[Finding] = []
 
@@ -74,7 +75,8 @@ def _summarise(findings: list[Finding]) -> int:
     broken = Counter(reading.measure for reading, _ in readings if reading.ratio > 1)
     failed = {finding.seed for reading, finding in readings if reading.ratio > 1}
     mean = sum(finding.cpu_seconds for finding in findings) / (len(findings) or 1)
-    print(f"{len(failed)} of {len(findings)} schedules failed {dict(broken)}; {mean:.2f} s of CPU each")
+    causes = f" {dict(broken)}" if broken else ""
+    print(f"{len(failed)} of {len(findings)} schedules failed{causes}; {mean:.2f} s of CPU each")
     return len(failed)
 
 

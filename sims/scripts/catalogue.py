@@ -30,7 +30,7 @@ SCRIPTS = {
         "sims.explore": Script(
             "search for protocol bugs", 20 * MINUTE, 30, "--seeds 30 --large-share 0 --no-coverage"
         ),
-        "sims.replay": Script("trace and check one schedule", 3),
+        "sims.replay": Script("trace and check a schedule file", 3),
         "sims.jobs": Script("search for bugs in jobs", 60),
         "sims.scorecard": Script("compare with earlier releases", 3 * MINUTE, 20, "--max-nodes 6"),
         "sims.endurance": Script("days under one fault", 10 * MINUTE, 20, "--hours 2"),
@@ -141,7 +141,7 @@ def listing() -> Iterator[str]:
 def announce(name: str, size: str) -> None:
     """Print the first line of a long script, to stderr: the size of this run, and the quick form."""
     line = f"Running {size}."
-    if script := BY_NAME.get(name):
+    if (script := BY_NAME.get(name)) and "--quick" not in sys.argv:
         line += (
             f" The default run takes {_duration(script.seconds, 'about ')}, and "
             f"`python -m {name} {script.quick_form}` about {_duration(script.quick_seconds)}."

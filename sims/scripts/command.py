@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import shlex
+import shutil
+import sys
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from typing import Any
@@ -49,14 +51,18 @@ def resume_advice(script: str, **changes: Any) -> str:
         if context.get_parameter_source(name) is ParameterSource.COMMANDLINE
     } | changes
     words = [word for each in context.command.params for word in as_typed(each, given.get(each.name or ""))]
-    return f"To resume: python -m {script} {shlex.join(words)}"
+    python = "python" if shutil.which("python") == sys.executable else shlex.quote(sys.executable)
+    return f"To resume: {python} -m {script} {shlex.join(words)}"
 
 
 @contextmanager
 def on_interrupt(advise: Callable[[], str]) -> Iterator[None]:
     """Print advice to stderr if Ctrl-C ends the block."""
+    is_interrupted = False
     try:
         yield
-    except KeyboardInterrupt:
+    except* KeyboardInterrupt:  # trio wraps it, if a run is in this process
         click.echo(f"\nInterrupted. {advise()}", err=True, nl=False)  # click ends the line
-        raise
+        is_interrupted = True
+    if is_interrupted:
+        raise KeyboardInterrupt

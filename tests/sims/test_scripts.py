@@ -100,7 +100,7 @@ def test_endurance_resumes_with_its_remaining_conditions(monkeypatch: pytest.Mon
 
     def endure(plan):
         if plan.condition != first:
-            raise KeyboardInterrupt
+            raise BaseExceptionGroup("from trio", [KeyboardInterrupt()])
         return SimpleNamespace(failures=list)
 
     monkeypatch.setattr(endurance, "endure", endure)

@@ -149,6 +149,14 @@ def test_resume_skips_completed_cases(tmp_path: Path) -> None:
 
 
 @pytest.mark.usefixtures("commit")
+def test_interrupted_run_can_resume_after_another_command(tmp_path: Path) -> None:
+    interrupt_run(tmp_path)
+    EXPERIMENT.carry_out(Scale(True, 40), Where(), tmp_path)
+    assert len(resumed(tmp_path)[1]) == 5
+    assert not list(tmp_path.glob("*.jsonl"))
+
+
+@pytest.mark.usefixtures("commit")
 def test_resuming_a_complete_run_executes_nothing(tmp_path: Path) -> None:
     EXPERIMENT.carry_out(QUICK, Where(), tmp_path)
     assert resumed(tmp_path) == (read_rows(tmp_path / ROWS), [])
