@@ -36,7 +36,7 @@ class PrioritisedRumours(RumourQueue):
 
     def __init__(self, state: State) -> None:
         super().__init__()
-        self._nodes = state.replica.nodes
+        self._replica = state.replica
         self.backlogs: Counter[Scope] = Counter()
         """The rumours of hosted members since each group last converged."""
         self.changed_groups: list[str] = []
@@ -50,7 +50,7 @@ class PrioritisedRumours(RumourQueue):
 
     def add(self, register: Register, transmits: int = 0) -> None:  # noqa: D102
         if isinstance(register, MembershipRegister) and register.group not in CLAIM_GROUPS:
-            node = self._nodes.get(register.node_id)
+            node = self._replica.nodes.get(register.node_id)
             if node is not None and node.name != register.member:
                 self.changed_groups.append(register.group)
                 self.backlogs[register.group] += 1
