@@ -89,4 +89,4 @@ def test_tables_and_plot(monkeypatch: pytest.MonkeyPatch) -> None:
     assert [row[0] for row in detection.rows] == list(swim.UNTIL)
     assert {row[0]: row[3] for row in lossy.rows}["basic"] == 2
     figure = checked_plot(swim.EXPERIMENT, rows)
-    assert len(figure.axes) == 3
+    assert len(figure.axes) == len(swim.PANELS)
