@@ -12,6 +12,7 @@ from textwrap import indent
 import pytest
 
 from tests.docs.test_pages import ROOT, blocks_of
+from tests.support.process import spawned
 from tests.support.waiting import LIMIT, wait_until
 
 pytestmark = pytest.mark.usefixtures("own_runtime_directory")
@@ -34,16 +35,9 @@ def sessions_of(blocks):
 def terminal(command, folder):
     """Run a `python` command, and yield its process and a function that returns its lines so far."""
     log = folder / f"{command[-1]}.log"
-    with (
-        log.open("w") as output,
-        subprocess.Popen(
-            [sys.executable, "-u", *command[1:]], cwd=folder, stdout=output, stderr=output
-        ) as process,
-    ):
-        try:
-            yield process, lambda: log.read_text().splitlines()
-        finally:
-            process.kill()
+    arguments = sys.executable, "-u", *command[1:]
+    with log.open("w") as output, spawned(*arguments, cwd=folder, stdout=output, stderr=output) as process:
+        yield process, lambda: log.read_text().splitlines()
 
 
 def wait_for_lines(lines, expected):

@@ -3,7 +3,6 @@
 import os
 import re
 import socket
-import subprocess
 import sys
 from contextlib import contextmanager
 
@@ -11,6 +10,7 @@ import httpx
 import pytest
 
 from tests.kubernetes.verdict import SHARDS, History, PodRecord
+from tests.support.process import spawned
 from tests.support.waiting import LIMIT, wait_until
 
 pytestmark = pytest.mark.long
@@ -29,17 +29,12 @@ def run_worker(log, pytestconfig):
         command = [sys.executable, "-m", "uvicorn", "examples.kubernetes.worker:app", "--port=0"]
         with (
             log.open("w") as output,
-            subprocess.Popen(
-                command, cwd=pytestconfig.rootpath, env=os.environ | variables, stderr=output
-            ) as worker,
+            spawned(*command, cwd=pytestconfig.rootpath, env=os.environ | variables, stderr=output) as worker,
             httpx.Client(timeout=LIMIT, trust_env=False) as client,
         ):
-            try:
-                wait_until(lambda: "Uvicorn running" in log.read_text(), log.read_text)
-                url = re.search(r"http://\S+", log.read_text())[0]
-                yield worker, lambda path: client.get(url + path).status_code
-            finally:
-                worker.kill()
+            wait_until(lambda: "Uvicorn running" in log.read_text(), log.read_text)
+            url = re.search(r"http://\S+", log.read_text())[0]
+            yield worker, lambda path: client.get(url + path).status_code
 
     return run
 

@@ -11,6 +11,8 @@ from importlib.util import find_spec
 
 import pytest
 
+from tests.support.process import spawned
+
 pytestmark = pytest.mark.long
 
 PLAYS = """
@@ -240,22 +242,19 @@ class Editor:
 def test_variables_can_be_inspected_in_debugpy_while_virtual_time_stands_still(tmp_path):
     (path := tmp_path / "debugged.py").write_text(DEBUGGED)
     lines = [{"line": n} for n, line in enumerate(DEBUGGED.splitlines(), 1) if line.endswith("# breakpoint")]
-    with subprocess.Popen([sys.executable, path], stdout=subprocess.PIPE, text=True) as child:
-        try:
-            address = "127.0.0.1", int(child.stdout.readline())
-            with socket.create_connection(address, 120) as link, link.makefile("rwb") as stream:
-                editor = Editor(stream)
-                editor.call("initialize", adapterID="python")
-                editor.send("attach", justMyCode=True)
-                editor.receive("initialized")
-                editor.call("setBreakpoints", source={"path": str(path)}, breakpoints=lines)
-                editor.call("configurationDone")
-                for variable, value, now in ("host", "'a'", 3), ("len(up)", "1", 6):
-                    thread = editor.receive("stopped")["threadId"]
-                    frame = editor.call("stackTrace", threadId=thread)["stackFrames"][0]["id"]
-                    assert editor.call("evaluate", expression=variable, frameId=frame)["result"] == value
-                    editor.call("continue", threadId=thread)
-                    assert float(child.stdout.readline()) == now
-                assert child.stdout.readline() == "passed\n"
-        finally:
-            child.kill()
+    with spawned(sys.executable, path, stdout=subprocess.PIPE, text=True) as child:
+        address = "127.0.0.1", int(child.stdout.readline())
+        with socket.create_connection(address, 120) as link, link.makefile("rwb") as stream:
+            editor = Editor(stream)
+            editor.call("initialize", adapterID="python")
+            editor.send("attach", justMyCode=True)
+            editor.receive("initialized")
+            editor.call("setBreakpoints", source={"path": str(path)}, breakpoints=lines)
+            editor.call("configurationDone")
+            for variable, value, now in ("host", "'a'", 3), ("len(up)", "1", 6):
+                thread = editor.receive("stopped")["threadId"]
+                frame = editor.call("stackTrace", threadId=thread)["stackFrames"][0]["id"]
+                assert editor.call("evaluate", expression=variable, frameId=frame)["result"] == value
+                editor.call("continue", threadId=thread)
+                assert float(child.stdout.readline()) == now
+            assert child.stdout.readline() == "passed\n"

@@ -7,11 +7,11 @@ import multiprocessing
 import os
 import signal
 import socket
-import subprocess
 import sys
 import threading
 from collections.abc import Callable, Iterator
 from concurrent.futures import Executor, Future, ThreadPoolExecutor
+from contextlib import ExitStack
 from pathlib import Path
 from typing import Any
 
@@ -209,43 +209,24 @@ def dask_address(tmp_path_factory: pytest.TempPathFactory) -> Iterator[str]:
     pytest.importorskip("distributed", reason="the extra 'dask' is not installed")
     folder = tmp_path_factory.mktemp("dask")
     contact = folder / "scheduler.json"
-    processes: list[subprocess.Popen[bytes]] = []
 
-    def start(program: str, *arguments: str) -> None:
-        with (folder / f"{len(processes)}.log").open("wb") as log:
-            processes.append(
-                subprocess.Popen(
-                    [sys.executable, "-m", f"distributed.cli.dask_{program}", *arguments],
-                    cwd=folder,
-                    env=os.environ | {"PYTHONPATH": str(ROOT)},
-                    stdout=log,
-                    stderr=log,
-                )
-            )
+    def start(name: str, program: str, *arguments: str) -> None:
+        command = sys.executable, "-m", f"distributed.cli.dask_{program}", *arguments
+        log = stack.enter_context((folder / f"{name}.log").open("wb"))
+        env = os.environ | {"PYTHONPATH": str(ROOT)}
+        stack.enter_context(spawned(*command, cwd=folder, env=env, stdout=log, stderr=log))
 
     def logs() -> str:
         return "".join(path.read_text() for path in sorted(folder.glob("*.log")))
 
-    try:
-        start("scheduler", "--host=127.0.0.1", "--port=0", "--no-dashboard", f"--scheduler-file={contact}")
+    with ExitStack() as stack:
+        common = "--host=127.0.0.1", "--no-dashboard", f"--scheduler-file={contact}"
+        start("scheduler", "scheduler", "--port=0", *common)
         wait_until(lambda: contact.exists() and contact.read_text().strip(), logs)
-        for _ in range(2):
-            start(
-                "worker",
-                f"--scheduler-file={contact}",
-                "--host=127.0.0.1",
-                "--nthreads=1",
-                "--no-dashboard",
-                "--no-nanny",
-                f"--local-directory={folder}",
-            )
+        for name in ("first", "second"):
+            start(name, "worker", "--nthreads=1", "--no-nanny", f"--local-directory={folder}", *common)
         wait_until(lambda: logs().count("Starting established connection") >= 4, logs)
         yield json.loads(contact.read_text())["address"]
-    finally:
-        for process in reversed(processes):
-            process.kill()
-        for process in processes:
-            process.wait(LIMIT)
 
 
 @pytest.mark.long
