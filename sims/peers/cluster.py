@@ -110,21 +110,28 @@ class Cluster:
         self.members.append(member)
         return latency
 
-    async def restart_cold(self, start: str) -> float:
-        """Replace the newest member, and return the latency from its successor's `EXEC` or `FORK`."""
+    async def restart_cold(self, start: str) -> tuple[float, float]:
+        """Replace the newest member, by `EXEC` or `FORK`.
+
+        Returns the seconds until the successor's call to join returned, and until the last callback.
+        """
         await self._remove(lambda member: member.timed("leave"), len(self.members) - 1)
         await self.agree()
         seeds, spawned_at = [random.choice(self.members).address], time.monotonic()
-        member = await self._spawn(start)
+        member, call_seconds = await self._spawn(start), 0.0
 
         async def join() -> float:
+            nonlocal call_seconds
             await member.call("join", seeds=seeds)
-            return float(await member.call("forked_at")) if start == FORK else spawned_at
+            returned_at = time.monotonic()
+            began_at = float(await member.call("forked_at")) if start == FORK else spawned_at
+            call_seconds = returned_at - began_at
+            return began_at
 
         latency = await self.latency(JOINED, member.name, join)
         self.members.append(member)
         await self.agree()
-        return latency
+        return call_seconds, latency
 
     async def visit(self) -> float:
         """Return the latency of a join by a gossipgroups node that already runs alone, and remove it."""

@@ -98,7 +98,9 @@ class Bench:
         """Time new processes from their start. `EXEC` comes last, so that no forked worker remains."""
         for cluster in self._clusters:
             for start in (FORK, EXEC):
-                self._add(start, cluster, await cluster.restart_cold(start))
+                call_seconds, latency = await cluster.restart_cold(start)
+                self._add(f"{start}_call", cluster, call_seconds)
+                self._add(start, cluster, latency)
 
     async def hold(self, seconds: int) -> None:
         """Hold the GIL in one application of each cluster."""

@@ -32,8 +32,10 @@ class Metric:
 METRICS = (
     Metric("join_ms", "join, median of {count}, ms", "join", median, 1e3),
     Metric("join_running_ms", "join of a running node, median of {count}, ms", "join_running", median, 1e3),
-    Metric("exec_ms", "exec to join, median of {count}, ms", "exec", median, 1e3),
-    Metric("fork_ms", "fork after imports to join, median of {count}, ms", "fork", median, 1e3),
+    Metric("exec_call_ms", "exec to the join's return, median of {count}, ms", "exec_call", median, 1e3),
+    Metric("exec_ms", "exec to the last callback, median of {count}, ms", "exec", median, 1e3),
+    Metric("fork_call_ms", "fork to the join's return, median of {count}, ms", "fork_call", median, 1e3),
+    Metric("fork_ms", "fork to the last callback, median of {count}, ms", "fork", median, 1e3),
     Metric("leave_ms", "graceful stop, median of {count}, ms", "leave", median, 1e3),
     Metric("kill_ms", "killed process, median of {count}, ms", "kill", median, 1e3),
     Metric("lost_ms", "lost machine, median of {count}, ms", "lost", median, 1e3),

@@ -164,7 +164,7 @@ async def test_imports_count_after_exec_but_not_after_a_fork(tmp_path) -> None:
         file.write(f"import time\nopen({str(tmp_path / 'imported')!r}, 'w').write(str(time.monotonic()))\n")
     async with open_cluster(System("copy", "", folder=str(tmp_path)), 2, 60.0, isolated=False) as cluster:
         for start in (FORK, EXEC):
-            latency = await cluster.restart_cold(start)
+            _, latency = await cluster.restart_cold(start)
             newest = cluster.members[-1].name
             joined_at = max(r.at for r in cluster._ledger.records if r.subject == newest != r.observer)
             assert (joined_at - latency < float((tmp_path / "imported").read_text())) == (start == EXEC)
@@ -179,7 +179,9 @@ def test_every_phase_produces_a_row() -> None:
     expected = {
         "join_ms",
         "join_running_ms",
+        "exec_call_ms",
         "exec_ms",
+        "fork_call_ms",
         "fork_ms",
         "leave_ms",
         "kill_ms",
