@@ -236,6 +236,14 @@ def test_gunicorn(site, worker_class):
     site.shut_down_and_check()
 
 
+def test_gunicorn_master_may_import_the_library(site, monkeypatch):
+    needs("gunicorn")
+    recipe = f"from gossipgroups import get_coordinator\n{RECIPES['gunicorn.conf.py']}"
+    monkeypatch.setitem(RECIPES, "gunicorn.conf.py", recipe)
+    site.start(gunicorn(site, "reminders:application"), ["background.py", "gunicorn.conf.py"], workers=2)
+    site.shut_down_and_check()
+
+
 def test_gunicorn_with_uvicorn_worker(site):
     needs("gunicorn", "uvicorn_worker")
     command = gunicorn(site, "--worker-class uvicorn_worker.UvicornWorker reminders:asgi_application")
