@@ -38,8 +38,8 @@ class Registration(NamedTuple):
     needs_state: bool = False
     hosted: tuple[str, str] | None = None
     """The topic and the member, if the handler's `Topic.name` is their digest."""
-    has_ended: Callable[[], bool] = lambda: False
-    """Whether the member of its `membership` block is gone."""
+    has_ended: Callable[[], bool] | None = None
+    """For the handler of a `membership` block, whether its member is gone."""
 
     def waits_for_state(self, accepted: InboundRequest) -> bool:
         """Return whether a request must stay in the queue until its run has shared its state."""
