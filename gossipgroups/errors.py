@@ -24,7 +24,7 @@ _BEFORE_SECRET = re.compile(
     """,
     re.IGNORECASE | re.VERBOSE,
 )
-_KEY_FILE = re.compile(r"\?([^:@]*&)?keys=/[^&:]*")
+_KEY_FILE = re.compile(r"\?([^?@]*&)?keys=/[^&:]*")
 """An absolute path, in which an at sign marks no login. systemd's template units have one."""
 
 

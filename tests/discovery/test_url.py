@@ -341,9 +341,10 @@ def test_values_other_than_keys_are_not_redacted() -> None:
 
 
 @pytest.mark.parametrize(("option", "cause"), [("preset=lna", "'lna'"), ("lease=5", "get_coordinator")])
-def test_at_sign_in_the_path_of_a_key_file_hides_no_error(option, cause) -> None:
+@pytest.mark.parametrize("first", ["", "bind=0.0.0.0:7946&"])
+def test_at_sign_in_the_path_of_a_key_file_hides_no_error(first, option, cause) -> None:
     with pytest.raises(InvalidValue, match=cause):
-        parse_url(f"gossip://a/c?keys=/run/credentials/app@1.service/keys&{option}").check_options()
+        parse_url(f"gossip://a/c?{first}keys=/run/credentials/app@1.service/keys&{option}").check_options()
 
 
 def test_keys_option_accepts_path_or_environment_variable() -> None:
