@@ -1,6 +1,8 @@
 """Hosted members together with faults, leases, requests and jobs, in virtual time."""
 
+import asyncio
 import os
+import time
 from contextlib import asynccontextmanager, suppress
 from functools import partial
 
@@ -9,7 +11,7 @@ import trio
 
 import gossipgroups as gg
 from gossipgroups.protocol.wire.messages import MAX_MESSAGE
-from gossipgroups.testing import Constant, Line
+from gossipgroups.testing import Constant, Line, Schedule
 from sims.harness.coordinators import open_coordinators
 
 
@@ -52,6 +54,33 @@ async def test_restarted_block_is_a_leave_and_a_join(autojump_clock):
                     await a.membership("g", member_id="x").__aenter__()
         await trio.sleep(1)
         assert list(logs.values()) == [["old", "left", "new", "left", "new", "left"]] * 3
+
+
+@pytest.mark.parametrize("backend", ["asyncio", "threads"])
+def test_restarted_block_is_a_leave_and_a_join_without_trio(backend):
+    def watched(host):
+        coordinator = gg.get_coordinator("gossip://", host)
+        coordinator.watch_join_group("g", lambda event: logs[host].append(event.capabilities))
+        coordinator.watch_leave_group("g", lambda event: logs[host].append(event.reason))
+        return coordinator
+
+    async def in_asyncio(host):
+        async with watched(host) as coordinator:
+            for url in urls[host]:
+                async with coordinator.membership("g", url, member_id="x"):
+                    await asyncio.sleep(3)
+            await coordinator.wait_stopped()
+
+    def in_threads(host):
+        with watched(host) as coordinator:
+            for url in urls[host]:
+                with coordinator.membership("g", url, member_id="x"):
+                    time.sleep(3)
+            time.sleep(1000)
+
+    logs, urls = {"a": [], "b": []}, {"a": ["old", "new"], "b": []}
+    Schedule(("a", "b")).play(in_asyncio if backend == "asyncio" else in_threads, backend=backend, within=5)
+    assert logs["a"] == logs["b"] == ["old", "left", "new", "left"]
 
 
 async def test_request_that_crosses_the_exit_of_a_block_is_gone(autojump_clock):
