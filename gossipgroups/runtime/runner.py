@@ -227,9 +227,8 @@ class NodeRunner:
     async def _look_up(self, name: str) -> Sequence[str]:
         """Resolve a host name, returning no addresses if the startup deadline passes."""
         if name in self._own_names:
-            if (
-                self._handle.start_may_return.done()
-            ):  # the wait for a seed's name may have outdated the answer
+            # The wait for a seed's name may have outdated the answer.
+            if self._handle.start_may_return.done():
                 return await wait_for_name(self._settings, name, self._network.look_up)
             return self._own_names[name]
         with trio.move_on_at(self._join_by):

@@ -50,9 +50,10 @@ def resume_advice(script: str, **changes: Any) -> str:
         for name, value in context.params.items()
         if context.get_parameter_source(name) is ParameterSource.COMMANDLINE
     } | changes
-    words = [word for each in context.command.params for word in as_typed(each, given.get(each.name or ""))]
+    parameters = context.command.params
+    arguments = [argument for each in parameters for argument in as_typed(each, given.get(each.name or ""))]
     python = "python" if shutil.which("python") == sys.executable else shlex.quote(sys.executable)
-    return f"To resume: {python} -m {script} {shlex.join(words)}"
+    return f"To resume: {python} -m {script} {shlex.join(arguments)}"
 
 
 @contextmanager

@@ -64,7 +64,7 @@ ACTIONS = {
     Purpose.CONFIRM:      Actions(Do.NOTHING,    Do.ACCUSE,           Do.ACCUSE),
     Purpose.CONNECT:      Actions(Do.NOTHING,    Do.ACCUSE,           Do.ACCUSE),
     Purpose.AWAITED:      Actions(Do.NOTHING,    Do.ACCUSE,           Do.ACCUSE),
-    Purpose.MASS_PROBE:        Actions(Do.NOTHING,    Do.ACCUSE_IF_NACKED, Do.ACCUSE),
+    Purpose.MASS_PROBE:   Actions(Do.NOTHING,    Do.ACCUSE_IF_NACKED, Do.ACCUSE),
     Purpose.CHALLENGE:    Actions(Do.ANSWER,     Do.ACCUSE,           Do.ACCUSE_AND_END),
     Purpose.DEFEND:       Actions(Do.ANSWER,     Do.ACCUSE,           Do.ACCUSE),
     Purpose.MOVE:         Actions(Do.ANSWER,     Do.NOTHING,          Do.TIME_OUT),  # it is alive elsewhere
