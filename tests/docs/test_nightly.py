@@ -91,6 +91,14 @@ def test_each_night_runs_once(load, case):
     assert all(started >= hour for (_, started), hour in zip(runs, hours, strict=True))
 
 
+def test_clock_that_is_days_ahead_runs_those_nights_early_and_once(load):
+    runs = []
+    nightly = load(lambda database, day: runs.append(day))
+    steps = SetClocks(86_400), Wait(25), SetClocks(-60), Wait(12), SetClocks(0), Wait(12)
+    Schedule(HOSTS, steps).play(lambda host: nightly.main(), backend="asyncio", within=1)
+    assert runs == ["2023-11-15", "2023-11-16"]
+
+
 def test_two_owners_in_a_partition_run_a_night_once(load):
     runs, pollers = [], set()
     nightly = load(lambda database, day: runs.append(day))
