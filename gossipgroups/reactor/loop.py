@@ -13,6 +13,7 @@ import time
 from collections import deque
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
+from contextvars import copy_context
 from errno import EBADF
 from functools import partial
 from heapq import heapify, heappop, heappush, heapreplace
@@ -411,5 +412,8 @@ def call_soon(enter: Enter, function: Callable[[], object]) -> None:
 
 def threadsafe_scheduler() -> Callable[[Callable[[], object]], None]:
     """Return a thread-safe function that schedules calls in the current trio run."""
-    loop = current_loop.get()
-    return trio.lowlevel.current_trio_token().run_sync_soon if loop is None else loop.call
+    if (loop := current_loop.get()) is not None:
+        return loop.call
+    # Without the caller's context, a thread that such a call starts would escape from a simulated program.
+    token, context = trio.lowlevel.current_trio_token(), copy_context()
+    return lambda function: token.run_sync_soon(partial(context.run, function))

@@ -28,6 +28,7 @@ import pytest
 import trio
 
 from gossipgroups import InvalidValue, Key, get_coordinator, start_in_one, start_shards
+from gossipgroups.runtime.ask.inbound import InboundRequest
 from gossipgroups.testing import (
     BadLines,
     Busy,
@@ -478,6 +479,30 @@ def test_tooz_program_with_a_heartbeat_tracks_the_members():
             coordinator.stop()
 
     play(program, Crash("beta"), hosts=HOSTS, within=10, after_calm=lambda up: left == [b"beta"])
+
+
+def test_crash_starts_no_real_thread_for_queued_requests(monkeypatch):
+    """Such a thread would race the virtual clock, so the same seed could give different runs."""
+
+    def program(host):
+        with get_coordinator(URL, host) as coordinator:
+            coordinator.answer("g", "t", lambda sender, value: time.sleep(100))
+            coordinator.join_group("g", create=True).get()
+            for timeout in (1, 60):  # the crash abandons the expired calls, which frees their slots
+                time.sleep(3)
+                for _ in range(30 * (host == "alpha")):
+                    coordinator.ask("g", "t", to="beta", timeout=timeout)
+            forever()
+
+    def start(request, original=InboundRequest.start):
+        threads.append(turns.here.thread)
+        return original(request)
+
+    threads = []
+    monkeypatch.setattr(InboundRequest, "start", start)
+    play(program, Wait(9), Crash("beta"), hosts=HOSTS, within=1)
+    assert threads
+    assert None not in threads
 
 
 async def test_run_threads_returns_the_result_and_uses_the_hosts_clock(autojump_clock):
