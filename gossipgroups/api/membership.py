@@ -38,8 +38,7 @@ class Membership:
         self._join = replace(join, token=self._ended)
         self._key = join.group, join.member
         self._handlers = {
-            topic: handler._replace(has_ended=self._have_handlers_ended)
-            for topic, handler in handlers.items()
+            topic: handler._replace(has_ended=self._has_ended_for_good) for topic, handler in handlers.items()
         }
         self._wait = wait
         self._block = block
@@ -87,10 +86,12 @@ class Membership:
         return self
 
     def __exit__(self, *exc_info: object) -> None:
-        handle, self._has_exited = self._handle, True
+        handle, may_be_member = self._handle, self._has_joined and not self._has_ended_for_good()
+        self._has_exited = True
         handle.stopped.remove_callback(self._on_stop)
         leave = Operation(Leave(*self._key, own=True, token=self._ended))
-        if self._has_joined and not self._ended.done():  # otherwise the leave may end nothing
+        # A leave that may end nothing must not replace the leave of a successor.
+        if may_be_member and not (self._ended.done() and self._key in handle.leaving):
             handle.leaving[self._key] = leave.converged
         leave.converged.call_when_done(partial(self._forget_leave, leave.converged))
         with suppress(CoordinatorClosed):  # in a forked child, whose parent keeps the member
@@ -120,7 +121,7 @@ class Membership:
             self._has_joined = True
             self._handle.block_handlers.update(self._handlers)
 
-    def _have_handlers_ended(self) -> bool:
+    def _has_ended_for_good(self) -> bool:
         if not self._ended.done():
             return False
         may_return = self._ended.result() == "expired" and self._join.member == self._handle.settings.name

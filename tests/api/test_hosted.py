@@ -116,6 +116,21 @@ async def test_member_that_a_renewal_restores_keeps_its_handlers(autojump_clock)
             assert (await b.ask("g", "t")).values == {"a": 1}
 
 
+async def test_restart_of_a_restored_block_is_a_leave_and_a_join(autojump_clock):
+    async with cluster("ab", lease=3) as (_, nursery, a, b):
+        await a.create_group("g")
+        async with a.membership("g", "old") as block:
+            nursery.start_soon(gg.run_in_one, a, "g", trio.sleep_forever)
+            await block.wait_gone()
+            a.renew_lease()
+            await trio.sleep(1)
+            b.watch_group("g", (events := []).append)
+            await trio.sleep(1)
+        async with a.membership("g", "new"):
+            await trio.sleep(1)
+            assert list(map(type, events)) == [gg.MemberJoinedGroup, gg.MemberLeftGroup, gg.MemberJoinedGroup]
+
+
 async def test_handlers_of_a_block_end_with_its_member_and_replace_no_other(autojump_clock):
     async with cluster("ab") as (_, _, a, b):
         a.answer("g", "t", lambda sender, value: "permanent", member_id="x")
