@@ -12,14 +12,23 @@ import trio
 
 
 class Lease:
-    """Calls `on_expiry` in the gossip loop after `seconds` without renewal. `None` disables expiry."""
+    """Calls `on_expiry` in the gossip loop after `seconds` without renewal. `None` disables expiry.
 
-    def __init__(self, seconds: float | None, on_expiry: Callable[[], None]) -> None:
+    If the lease runs out, `extension` returns the seconds to add, once per renewal.
+    """
+
+    def __init__(
+        self,
+        seconds: float | None,
+        on_expiry: Callable[[], None],
+        extension: Callable[[], float] = lambda: 0.0,
+    ) -> None:
         self._seconds = seconds
         self._on_expiry = on_expiry
+        self._extension = extension
         self._until = float("inf")
         self._renewed = trio.Event()
-        self.is_expired = False
+        self.is_expired = self._may_extend = False
 
     def renew(self) -> None:
         """Restart the lease."""
@@ -27,7 +36,7 @@ class Lease:
             # After a process pause, this may run before `keep` notices the expiry.
             self._expire_if_due()
             self._until = trio.current_time() + self._seconds
-            self.is_expired = False
+            self.is_expired, self._may_extend = False, True
             self._renewed.set()
 
     def ensure_expiry(self) -> None:
@@ -46,6 +55,9 @@ class Lease:
             self._expire_if_due()
 
     def _expire_if_due(self) -> None:
+        if self._may_extend and trio.current_time() >= self._until:
+            self._until += self._extension()
+            self._may_extend = False
         if trio.current_time() >= self._until:
             self._until, self.is_expired = float("inf"), True
             self._on_expiry()

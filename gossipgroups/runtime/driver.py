@@ -71,7 +71,7 @@ class NodeDriver:
         settings = handle.settings
         self._node = node
         self.datagrams = datagrams
-        self.lease: Lease = Lease(settings.lease, self._leave_all_groups)
+        self.lease: Lease = Lease(settings.lease, self._leave_all_groups, self._lease_extension)
         self.loop_watchdog: LoopWatchdog | None = None
         self._rejoiner = Rejoiner(handle, node.state.memberships, self._flush_operations)
         self.turn_ended: trio.lowlevel.ParkingLot = trio.lowlevel.ParkingLot()
@@ -259,6 +259,12 @@ class NodeDriver:
         if not self._is_stopping:
             for operation in self._rejoiner.resume(self._has_job_calls):
                 self._enqueue(operation)
+
+    def _lease_extension(self) -> float:
+        """Allow for a shutdown: renewals often end first, and an expiry would start successors too early."""
+        is_cleaning_up = self._jobs is not None and self._jobs.is_cleaning_up()
+        is_ending = self._is_draining or self._is_stopping or is_cleaning_up
+        return self._settings.config.drain_timeout if is_ending else 0.0
 
     def _has_job_calls(self, group: str) -> bool:
         return self._jobs is not None and self._jobs.has_calls(group)

@@ -481,6 +481,30 @@ def test_tooz_program_with_a_heartbeat_tracks_the_members():
     play(program, Crash("beta"), hosts=HOSTS, within=10, after_calm=lambda up: left == [b"beta"])
 
 
+def test_lease_outlasts_the_cleanup_at_a_stop(caplog):
+    def job(stop):
+        steps.append("start")
+        stop.wait()
+        time.sleep(8)
+        steps.append("end")
+
+    def program(host):
+        time.sleep(3 * (host == "beta"))
+        with get_coordinator(URL, host, lease=3) as coordinator:
+            coordinator.join_group("g", create=True).get()
+            start_in_one(coordinator, "g", job)
+            while host == "beta" or time.monotonic() < 6:
+                coordinator.renew_lease()
+                time.sleep(1)
+        forever()
+
+    steps = []
+    play(
+        program, Wait(20), hosts=HOSTS, within=1, after_calm=lambda up: steps[:3] == ["start", "end", "start"]
+    )
+    assert "was not renewed" not in caplog.text
+
+
 def test_crash_starts_no_real_thread_for_queued_requests(monkeypatch):
     """Such a thread would race the virtual clock, so the same seed could give different runs."""
 

@@ -257,6 +257,37 @@ async def test_expired_lease_releases_a_job_that_does_not_end(cluster, autojump_
     assert cluster.starts == ["a", "b"]
 
 
+async def test_lease_outlasts_the_cleanup_of_a_cancelled_call(cluster, autojump_clock, caplog):
+    async def renew(coordinator):
+        while True:
+            coordinator.renew_lease()
+            await cluster.sleep(1)
+
+    async def body(coordinator):
+        await cluster.gather([partial(renew, coordinator), partial(cluster.one, coordinator, cleanup=8)])
+
+    await cluster.start("a", body, lease=3)
+    await cluster.start("b", cluster.one)
+    cluster.processes.stop("a")
+    await trio.sleep(12)
+    assert (cluster.starts, cluster.overlaps, warnings_in(caplog)) == (["a", "b"], 0, [])
+
+
+async def test_cancelled_calls_extend_a_lease_only_once(cluster, autojump_clock):
+    async def body(coordinator):
+        if cluster.backend == "trio":
+            with trio.move_on_after(4):
+                await cluster.one(coordinator, cleanup=100)
+        else:
+            await asyncio.wait_for(cluster.one(coordinator, cleanup=100), 4)
+
+    await cluster.start("a", body, lease=6, wait=3)
+    await cluster.start("b", cluster.one, wait=12)
+    assert cluster.starts == ["a"]
+    await trio.sleep(2)
+    assert cluster.starts == ["a", "b"]
+
+
 @pytest.mark.long
 async def test_restarted_only_seed_does_not_start_a_running_job(cluster, autojump_clock):
     await cluster.start("a", idle, seeds=["a"])
