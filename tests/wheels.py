@@ -62,7 +62,7 @@ def follow_readme(python: str, wheel: Path, folder: Path) -> None:
     shutil.copy(ROOT / "examples/property_test.py", folder / "examples")
     (folder / "worker.py").write_text(re.findall(r"```python\n(.*?)```", readme, re.DOTALL)[0], "utf-8")
     uses = readme.partition("## Three ways to use it")[2].partition("\n## ")[0]
-    simulation, property_test = re.findall(r"```sh\n(.*?)```", uses, re.DOTALL)
+    simulation, _scripts_of_the_checkout, property_test = re.findall(r"```sh\n(.*?)```", uses, re.DOTALL)
     run(python, "-m", "venv", folder / ".venv")
     # The worker runs until it is stopped, so timeout's own status is expected.
     embedded = (
