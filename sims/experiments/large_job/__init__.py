@@ -62,8 +62,8 @@ def tables(rows: Sequence[Row]) -> list[Table]:
     omitted = ("seconds", "kills", "lost_machines", "loss", "seed")
     columns = tuple(column for column in rows[0] if column not in omitted)
     note = (
-        "The job is balanced when every shard runs once, and shares differ by at most one. That is timed "
-        "from the first start, and from the end of the changes. The other times are those for which a shard "
+        "The job is balanced when every shard runs once, and shares differ by at most one. Balance is timed "
+        "from the first start, and from the end of the changes. The other times say how long a shard "
         "was idle after a move (a stop or a rebalancing), a kill or the loss of its machine. CPU time is the "
         "mean per node during the changes, including the simulated network, and does not delay the nodes."
     )

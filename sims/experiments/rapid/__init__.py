@@ -127,8 +127,8 @@ def tables(rows: Sequence[Row]) -> list[Table]:
                 )
                 for (name, nodes), metrics in faults.items()
             ),
-            "The table shows how healthy nodes see the ten faulty ones; false suspicions and removals "
-            "concern other healthy nodes. Converged views include the one before the fault. In the ingress "
+            "The table shows how healthy nodes see the ten faulty nodes; false suspicions and removals "
+            "concern other healthy nodes. Converged views include the view before the fault. In the ingress "
             "flips scenario, inbound traffic is dropped for 20 s in every 40 s. The loss scenarios drop 80 "
             "% of datagrams.",
         ),
