@@ -39,6 +39,12 @@ async def load(shard: int) -> dict[str, str]:
     return {}
 
 
+async def clean_up(shard: int) -> None:
+    logger.info("stopping shard %d", shard)
+    await asyncio.sleep(0.5)  # save its offset here; the next owner starts afterwards
+    logger.info("stopped shard %d", shard)
+
+
 async def consume(shard: int) -> None:
     logger.info("started shard %d", shard)
     try:
@@ -49,9 +55,12 @@ async def consume(shard: int) -> None:
         logger.info("loaded shard %d", shard)
         await asyncio.Event().wait()  # read the shard's queue here
     finally:
-        logger.info("stopping shard %d", shard)
-        await asyncio.sleep(0.5)  # save its offset here; the next owner starts afterwards
-        logger.info("stopped shard %d", shard)
+        # After an exception, the shard's one cancellation may still arrive, and must not cut this short.
+        cleanup = asyncio.create_task(clean_up(shard))
+        try:
+            await asyncio.shield(cleanup)
+        finally:
+            await cleanup
 
 
 def log_leave(event: MemberLeftGroup) -> None:

@@ -60,6 +60,14 @@ def test_load_that_hangs_is_ended(run_worker, log):
         wait_until(lambda: "raised TimeoutError" in log.read_text(), log.read_text)
 
 
+def test_drain_does_not_interrupt_the_cleanup_of_a_failed_load(run_worker, log):
+    with run_worker(LOAD_SECONDS="inf", LOAD_TIMEOUT="0.1", DRAIN_DEADLINE="0") as (worker, _):
+        wait_until(lambda: "stopping shard" in log.read_text(), log.read_text)
+        worker.terminate()
+        worker.wait(LIMIT)
+    assert log.read_text().count("stopped shard") == log.read_text().count("started shard")
+
+
 def test_worker_without_a_seed_is_live_and_stops_without_a_drain(run_worker):
     with socket.socket(type=socket.SOCK_DGRAM) as silent:
         silent.bind(("127.0.0.1", 0))
