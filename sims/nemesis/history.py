@@ -133,6 +133,10 @@ class Process:
             start <= line.time <= until for line in doubts
         )
 
+    def met(self, other: Process) -> float:
+        """Return when it first learnt of another process's node."""
+        return self._node_events.get(other.node, Lines([])).first("event")
+
     def writes(self, group: str, member: str) -> list[Operation]:
         """Return the joins, updates and leaves that may have applied to one of its members."""
         own = (

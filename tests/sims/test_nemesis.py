@@ -15,7 +15,7 @@ from click.testing import CliRunner
 
 from sims.nemesis.__main__ import main
 from sims.nemesis.bugs import BUGS, OutdatedBug
-from sims.nemesis.checks import CHECKS
+from sims.nemesis.checks import CHECKS, membership
 from sims.nemesis.checks.membership import DELETED, JOINED, LEFT
 from sims.nemesis.cluster import Libraries, missing_requirement
 from sims.nemesis.faults import FAULTS
@@ -260,6 +260,17 @@ def host(script):
 )
 def test_hosted_member_is_checked_apart_from_its_host(edit, failed):
     assert [check.__name__ for check in judge(host, edit).violations] == failed
+
+
+@pytest.mark.parametrize(("met", "holds"), [(8.5, True), (3, False), (10, False)])
+def test_predecessor_may_be_read_only_just_after_a_merge(met, holds):
+    def edit(script):
+        script.operate(0, "c", 0, "join", False, member="a")
+        script.event(met, "a", "NodeJoined", group=None, member=None, node="c")
+        script.edit(9, "a", "read", groups={WORK: {"a": ["c", 0]}})
+
+    violations = judge(edit).violations.get(membership.own_writes, [])
+    assert any(violation.text.startswith("a ") for violation in violations) != holds
 
 
 def test_fault_alone_excuses_no_overlap():
