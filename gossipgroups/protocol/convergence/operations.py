@@ -166,6 +166,8 @@ class Operations:
                 continue
             if is_held and number > self._urgent and not isinstance(command, Update | Settle):
                 break
+            if isinstance(command, Update) and self.keeper.is_undecided(command.group, command.member):
+                break  # the keeper is probing a rival for the id, which is usually a dead predecessor
             holder = self._rules.holder(command)
             is_alive = False if holder is None else self._challenges.check(holder, now)
             if is_alive is None:

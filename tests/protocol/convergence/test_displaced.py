@@ -98,6 +98,14 @@ def test_restarted_member_of_many_groups_never_appears_to_leave() -> None:
     assert not [event for event in wire.events[node] if isinstance(event, MemberLeftGroup)]
 
 
+def test_update_waits_while_the_predecessor_is_probed() -> None:
+    wire, (node,) = restart_apart(0, count=1, ending="moved", is_recreated=False)
+    assert wire.run_until(lambda: node.state.views["g"]["m0"].node_id != node.node_id, 1)
+    wire.submit(node, Update("g", "m0", b"\x02"))
+    wire.run(4)
+    assert {peer.state.views["g"]["m0"].capabilities for peer in wire.running} == {b"\x02"}
+
+
 def displaced(*registers) -> Reporter:
     """Return a node that has reported member "a" of node 1, and has then merged `registers`."""
     reporter = Reporter(*NODES, GROUP, a_record("g", "a", 1))
