@@ -1,7 +1,7 @@
 """Smoke test of the installed package: `python -m tests.installed compiled` (or `pure`).
 
-Run it in a directory that has `tests/` and `pyproject.toml` but not the package. In a checkout, the source
-would shadow the installed wheel.
+Run it in a directory that has `tests/`, `sims/` and `pyproject.toml` but not the package. In a checkout, the
+source would shadow the installed wheel.
 """
 
 from __future__ import annotations
@@ -13,7 +13,6 @@ import sys
 import sysconfig
 import tempfile
 import tomllib
-from importlib.util import find_spec
 from pathlib import Path
 
 import gossipgroups
@@ -28,7 +27,7 @@ def check(kind: str) -> None:
     location = Path(gossipgroups.__file__).parent
     if location.parent not in {Path(sysconfig.get_path(key)) for key in ("purelib", "platlib")}:
         sys.exit(f"{location} is not the installed package")
-    if find_spec("sims") is not None:
+    if (location.parent / "sims").exists():
         sys.exit("the top-level package sims must not be installed")
     targets = tomllib.loads(Path("pyproject.toml").read_text())["tool"]["hatch"]["build"]["targets"]
     source_only = targets["wheel"]["hooks"]["mypyc"]["exclude"]

@@ -103,7 +103,8 @@ def main(versions: list[str]) -> None:
 
         # Copy the tests away from the source, so that they import the installed package.
         test_root = scratch / "beside"
-        shutil.copytree(ROOT / "tests", test_root / "tests", ignore=shutil.ignore_patterns("__pycache__"))
+        for folder in ("tests", "sims"):
+            shutil.copytree(ROOT / folder, test_root / folder, ignore=shutil.ignore_patterns("__pycache__"))
         shutil.copy(ROOT / "pyproject.toml", test_root)
         for version, wheel in compiled.items():
             commands = install(pythons[version], wheel, scratch / version)
