@@ -166,8 +166,6 @@ class Operations:
                 continue
             if is_held and number > self._urgent and not isinstance(command, Update | Settle):
                 break
-            if isinstance(command, Update) and self.keeper.is_undecided(command.group, command.member):
-                break  # the keeper is probing a rival for the id, which is usually a dead predecessor
             holder = self._rules.holder(command)
             is_alive = False if holder is None else self._challenges.check(holder, now)
             if is_alive is None:
@@ -226,8 +224,10 @@ class Operations:
         ):
             self.outcomes += [Applied(number), Done(number, converged=True)]
             return
+        # The keeper is probing a rival for the id, which is usually a dead predecessor.
+        must_wait = isinstance(command, Update) and self.keeper.is_undecided(command.group, command.member)
         try:
-            registers = self._rules.registers(command, took_over)
+            registers = [] if must_wait else self._rules.registers(command, took_over)
         except GossipError as error:
             self.outcomes.append(Refused(number, error))
             return
@@ -240,7 +240,7 @@ class Operations:
             case Create(group):
                 operation.created = group
                 self.keeper.being_created[group] = None
-            case Update(group, member, capabilities, max_deferral) if self._delayed.delays(now):
+            case Update(group, member, capabilities, max_deferral) if must_wait or self._delayed.delays(now):
                 if self._memberships.update(group, member, capabilities):
                     self._delayed.add(group, member, number, now, max_deferral)
                     self._state.changed_groups.add(group)

@@ -102,6 +102,8 @@ def test_update_waits_while_the_predecessor_is_probed() -> None:
     wire, (node,) = restart_apart(0, count=1, ending="moved", is_recreated=False)
     assert wire.run_until(lambda: node.state.views["g"]["m0"].node_id != node.node_id, 1)
     wire.submit(node, Update("g", "m0", b"\x02"))
+    wire.submit(node, Create("later"))
+    assert "later" in node.state.replica.groups  # or the probe would delay the renewals of majority leases
     wire.run(4)
     assert {peer.state.views["g"]["m0"].capabilities for peer in wire.running} == {b"\x02"}
 
