@@ -262,7 +262,7 @@ class NodeDriver:
 
     def _lease_extension(self) -> float:
         """Allow for a shutdown: renewals often end first, and an expiry would start successors too early."""
-        is_cleaning_up = self._jobs is not None and self._jobs.is_cleaning_up()
+        is_cleaning_up = self._jobs is not None and self._jobs.is_cleaning_up(trio.current_time())
         is_ending = self._is_draining or self._is_stopping or is_cleaning_up
         return self._settings.config.drain_timeout if is_ending else 0.0
 

@@ -7,6 +7,7 @@ import pytest
 
 import gossipgroups as gg
 from tests.conformance.hosts import CONFIG, Asyncio, Threads, on
+from tests.conformance.virtual import simulated
 from tests.support.waiting import LIMIT, free_port
 
 QUICK = CONFIG.but(join_retry=0.01, seed_interval=0.05)
@@ -164,3 +165,19 @@ async def test_stop_during_the_wait_removes_the_watches_unless_polled(host):
         w.coordinator.watch_join_group("g", print)
     with nullcontext() if getattr(host, "polled", False) else pytest.raises(gg.WatchCallbackNotFound):
         w.coordinator.unwatch_join_group("g", print)
+
+
+@simulated("asyncio")
+async def test_lease_outlasts_the_cleanup_of_on_ready(host):
+    async def work(coordinator):
+        async with coordinator.membership("g") as membership:
+            try:
+                await host.sleep(100)
+            finally:
+                await host.sleep(8)
+                reasons.append(membership.reason)
+
+    reasons = []
+    async with gg.get_coordinator("gossip://", "a", lease=3, on_ready=work):
+        await host.sleep(1)
+    assert reasons == [None]

@@ -273,7 +273,8 @@ async def test_lease_outlasts_the_cleanup_of_a_cancelled_call(cluster, autojump_
     assert (cluster.starts, cluster.overlaps, warnings_in(caplog)) == (["a", "b"], 0, [])
 
 
-async def test_cancelled_calls_extend_a_lease_only_once(cluster, autojump_clock):
+@pytest.mark.parametrize(("lease", "expiry"), [(6, 16), (20, 20)])
+async def test_recent_cancellation_extends_a_lease_once(cluster, autojump_clock, lease, expiry):
     async def body(coordinator):
         if cluster.backend == "trio":
             with trio.move_on_after(4):
@@ -281,8 +282,8 @@ async def test_cancelled_calls_extend_a_lease_only_once(cluster, autojump_clock)
         else:
             await asyncio.wait_for(cluster.one(coordinator, cleanup=100), 4)
 
-    await cluster.start("a", body, lease=6, wait=3)
-    await cluster.start("b", cluster.one, wait=12)
+    await cluster.start("a", body, lease=lease, wait=3)
+    await cluster.start("b", cluster.one, wait=expiry - 4)
     assert cluster.starts == ["a"]
     await trio.sleep(2)
     assert cluster.starts == ["a", "b"]
