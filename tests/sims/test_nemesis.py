@@ -273,6 +273,12 @@ def test_predecessor_may_be_read_only_just_after_a_merge(met, holds):
     assert any(violation.text.startswith("a ") for violation in violations) != holds
 
 
+@pytest.mark.parametrize(("time", "holds"), [(3, True), (15, False)])
+def test_unknown_reason_is_allowed_only_after_a_start(time, holds):
+    verdict = judge(lambda s: s.event(time, "b", LEFT, kind="callback", reason="unknown"))
+    assert (membership.own_member not in verdict.violations) == holds
+
+
 def test_fault_alone_excuses_no_overlap():
     assert judge(BREACHES["single_owner"], lambda s: s.fault(20, 35, "loss")).outcome is Outcome.VIOLATED
 

@@ -129,7 +129,9 @@ def own_member(history: History) -> Iterator[Violation]:
             ):
                 yield Violation(f"a valid {operation.action} raises {operation.outcome}", *operation.lines)
         for event in process.lines["callback"]:
-            if event.reason in ("replaced", "unknown"):
+            # A watch that begins during a restart may get "unknown" from its group's first report.
+            is_first = process.awake(process.lines.first("started"), event.time) < CONVERGENCE_DEADLINE
+            if event.reason == "replaced" or (event.reason == "unknown" and not is_first):
                 yield Violation(f"{event.member} leaves with the reason {event.reason!r}", event)
         for block in process.lines["block"]:
             is_evicted = (block.group, block.reason) == (TEMPORARY, "removed")
