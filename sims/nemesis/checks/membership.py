@@ -128,10 +128,12 @@ def own_member(history: History) -> Iterator[Violation]:
                 and operation.returned < process.stopping
             ):
                 yield Violation(f"a valid {operation.action} raises {operation.outcome}", *operation.lines)
-        for event in process.lines["callback"]:
+        first_leaves: dict[tuple[str, str], Line] = {}
+        for event in (event for event in process.lines["callback"] if event.reason):
             # A watch that begins during a restart may get "unknown" from its group's first report.
-            is_first = process.awake(process.lines.first("started"), event.time) < CONVERGENCE_DEADLINE
-            if event.reason == "replaced" or (event.reason == "unknown" and not is_first):
+            is_first = first_leaves.setdefault((event.group, event.member), event) is event
+            is_early = process.awake(process.lines.first("started"), event.time) < CONVERGENCE_DEADLINE
+            if event.reason == "replaced" or (event.reason == "unknown" and not (is_first and is_early)):
                 yield Violation(f"{event.member} leaves with the reason {event.reason!r}", event)
         for block in process.lines["block"]:
             is_evicted = (block.group, block.reason) == (TEMPORARY, "removed")
@@ -217,7 +219,7 @@ def _shows_new_rival(
     if rival is None or rival is writer:
         return False
     # The first join has probed any rival that was known by then.
-    joined = min(each.began for each in (write, *writer.writes(write.group, write.member)))
+    joined = min(operation.began for operation in (write, *writer.writes(write.group, write.member)))
     met = reader.met(rival)
     return joined < met < read.time + THREAD_DELAY and reader.awake(met, read.began) < SLACK
 
