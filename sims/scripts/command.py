@@ -50,8 +50,9 @@ def resume_advice(script: str, **changes: Any) -> str:
         for name, value in context.params.items()
         if context.get_parameter_source(name) is ParameterSource.COMMANDLINE
     } | changes
-    parameters = context.command.params
-    arguments = [argument for each in parameters for argument in as_typed(each, given.get(each.name or ""))]
+    arguments: list[str] = []
+    for parameter in context.command.params:
+        arguments += as_typed(parameter, given.get(parameter.name or ""))
     python = "python" if shutil.which("python") == sys.executable else shlex.quote(sys.executable)
     return f"To resume: {python} -m {script} {shlex.join(arguments)}"
 
