@@ -120,14 +120,12 @@ class Workload(ABC):
         for group in GROUPS:
             self.coordinator.watch_join_group(group, partial(self.record_event, kind="callback"))
             self.coordinator.watch_leave_group(group, partial(self.record_event, kind="callback"))
-            if not self.role.is_old:  # until 0.6.0
-                self._keep_directories(group)
+            self._keep_directories(group)
         self.coordinator.answer(WORK, "ask", handler)
-        if WORK in self._hosting_groups():
-            name = self.role.hosted_name
-            self.coordinator.answer(
-                WORK, "ask", self.as_callback(partial(self.serve, member=name)), member_id=name
-            )
+        name = self.role.hosted_name
+        self.coordinator.answer(
+            WORK, "ask", self.as_callback(partial(self.serve, member=name)), member_id=name
+        )
         self.coordinator.answer_owner(WORK, "route", handler, needs_state=True)
 
     def tasks(self) -> list[Task]:
@@ -140,7 +138,7 @@ class Workload(ABC):
             self._poll,
             self._ask,
             *(partial(self._change, group) for group in GROUPS),
-            *(partial(self._host, group) for group in self._hosting_groups()),
+            *(partial(self._host, group) for group in GROUPS),
             *(partial(task, job) for task in (self._take_part, self._route) for job in SHARDS),
         ]
 
@@ -233,12 +231,6 @@ class Workload(ABC):
 
     async def _rest(self, slowdown: float = 1) -> None:
         await self.sleep(slowdown * self.settings.pace * self._random.choice([0, 0.02, 1, 2, 4]))
-
-    def _hosting_groups(self) -> tuple[str, ...]:
-        if self.role.is_old:  # until 0.6.0
-            return ()
-        # Askers and job callers must be upgraded before their group gets hosted members.
-        return (CHURN, TEMPORARY) if self.settings.is_mixed else GROUPS
 
     async def _host(self, group: str) -> None:
         """Host a member in one block after another. A block that is open at the calm stays open."""

@@ -1,6 +1,6 @@
 """Histories and scores that a release saved must still open.
 
-`history-0.6.0.tar.xz` holds the journals of a short mixed history, which 0.6.0 recorded and judged to hold.
+Each `history-VERSION.tar.xz` holds the journals of a short history, which that release judged to hold.
 """
 
 import tarfile
@@ -14,11 +14,12 @@ from sims.scorecard.scores import load_scores
 from tests.support.releases import SINCE_0_6, Release
 
 
-def test_saved_history_keeps_its_verdict(tmp_path):
-    with tarfile.open(Path(__file__).with_name("history-0.6.0.tar.xz")) as archive:
+@pytest.mark.parametrize(("version", "seconds"), [("0.6.0", 31), ("0.7.0", 29)])
+def test_saved_history_keeps_its_verdict(version, seconds, tmp_path):
+    with tarfile.open(Path(__file__).with_name(f"history-{version}.tar.xz")) as archive:
         for journal in archive:
             (tmp_path / journal.name).write_bytes(archive.extractfile(journal).read())
-    assert str(Verdict(History.load(tmp_path))) == "holds (5 faults, 31 s)"
+    assert str(Verdict(History.load(tmp_path))) == f"holds (5 faults, {seconds} s)"
 
 
 @pytest.mark.parametrize("commit", SINCE_0_6)

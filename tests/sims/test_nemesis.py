@@ -184,7 +184,10 @@ EXCUSES = [
     ("timeouts", lambda s: s.pause(51, 55, "b")),
     ("no_errors", lambda s: s.edit(9, "a", "log", is_planned=True)),
     ("no_errors", lambda s: s.edit(0, NEMESIS, "start", is_old=True)),
-    ("final_directories", lambda s: s.edit(0, NEMESIS, "start", is_old=True)),
+    (
+        "final_directories",
+        lambda s: (s.edit(0, NEMESIS, "start", is_old=True), s.lines[0].settings.update(version=3)),
+    ),
     ("final_directories", lambda s: s.lines[0].settings.pop("version")),
 ]
 

@@ -46,7 +46,7 @@ def final_events(history: History) -> Iterator[Violation]:
 def final_directories(history: History) -> Iterator[Violation]:
     """In the end, each directory that slow callbacks keep equals the group, capabilities included."""
     for process, group, kind in product(_survivors(history), GROUPS, (DIRECTORY, PAIRED)):
-        if process.is_old or history.settings.version == 1:
+        if history.settings.version < (4 if process.is_old else 2):
             continue
         # Every worker ends in WORK, so a directory without any callback fails.
         last = [line for line in process.lines[kind] if line.group == group][-1:]
