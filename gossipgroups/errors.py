@@ -7,8 +7,13 @@ an incoming datagram can cause, and the node handles it internally.
 from __future__ import annotations
 
 import re
+from enum import Enum
+from numbers import Number
 from reprlib import Repr
+from types import NoneType
 from typing import Any, Literal, cast
+
+from gossipgroups.introspection import name_of
 
 MAX_NAMES_SHOWN = 8
 """Maximum number of names listed in a message."""
@@ -16,6 +21,8 @@ MAX_REPR_LENGTH = 200
 """Maximum length of a value that is quoted in a message."""
 MAX_SCANNED = 65_536
 """Longer texts are cut off before they are searched for a password."""
+_SHOWN_PACKAGES = {"datetime", "decimal", "fractions", "gossipgroups", "ipaddress", "pathlib", "uuid"}
+"""Packages whose objects a message may quote. The `repr` of any other object could hold a password."""
 
 _BEFORE_SECRET = re.compile(
     r"""(pass(word|wd)?|pwd|secret)(=|%3D)(?!<hidden>)
@@ -54,6 +61,15 @@ class _BoundedRepr(Repr):
             return self.repr_tuple(x, level)
         return super().repr1(x, level)
 
+    def repr_instance(self, x: Any, level: int) -> str:
+        kind = type(x)
+        is_plain = issubclass(
+            kind, str | bytes | bytearray | Number | NoneType | Enum | range | BaseException
+        )
+        if is_plain or kind.__module__.partition(".")[0] in _SHOWN_PACKAGES:
+            return super().repr_instance(x, level)
+        return f"<{name_of(x)}>" if callable(x) else f"<{kind.__qualname__} object>"
+
 
 def name_list(names: tuple[str, ...]) -> str:
     """Format a truncated list of names, quoted to prevent log injection."""
@@ -74,7 +90,7 @@ def without_password(text: str, *, is_address: bool = False) -> str:
 
 
 def shortened(value: object) -> str:
-    """Return a `repr` of bounded length and depth, for use in messages."""
+    """Return a `repr` of bounded length and depth for a message. The application's objects are only named."""
     text = _BoundedRepr().repr(value)
     return text if len(text) <= MAX_REPR_LENGTH else text[: MAX_REPR_LENGTH - 3] + "..."
 
@@ -166,10 +182,9 @@ class WatchCallbackNotFound(GossipError):
     """The callback is not registered for this group."""
 
     def __init__(self, group_id: str, callback: object) -> None:
-        name = getattr(callback, "__qualname__", None) or shortened(callback)
         super().__init__(
-            f"callback {name} is not watching group {group_id!r}; pass the object given to watch_* to the "
-            "matching unwatch_*, before a stop removes the watch"
+            f"callback {name_of(callback)} is not watching group {group_id!r}; pass the object given to "
+            "watch_* to the matching unwatch_*, before a stop removes the watch"
         )
         self.group_id = group_id
         self.callback = callback

@@ -32,7 +32,7 @@ def owner(members: Iterable[str] | Mapping[str, float], key: OwnedKey) -> str | 
     Raises `InvalidValue` for invalid arguments, including negative or non-numeric weights.
     """
     if isinstance(members, str | bytes) or not isinstance(members, Iterable):
-        raise InvalidValue(f"'members' must be the result of get_members, got {members!r}")
+        raise InvalidValue(f"'members' must be the result of get_members, got {shortened(members)}")
     weights = members if isinstance(members, Mapping) else dict.fromkeys(members, 1.0)
     hashed = _hash_key(key)
     best: tuple[float, str] | None = None
@@ -41,7 +41,7 @@ def owner(members: Iterable[str] | Mapping[str, float], key: OwnedKey) -> str | 
         is_number = isinstance(weight, int | float) and not isinstance(weight, bool)
         if not is_number or not 0 <= weight <= MAX_WEIGHT:
             raise InvalidValue(
-                f"weight of member {member!r} must be between 0 and {MAX_WEIGHT:g}, got {weight!r}"
+                f"weight of member {member!r} must be between 0 and {MAX_WEIGHT:g}, got {shortened(weight)}"
             )
         if weight:
             score = (_exponential(hashed, member) / weight, member)

@@ -1,13 +1,12 @@
-"""Inspects the application's callbacks, handlers and jobs, and what they return or raise."""
+"""Checks the application's callbacks, handlers and jobs, and what they return or raise."""
 
 from __future__ import annotations
 
-import inspect
 from collections.abc import Callable, Coroutine
-from functools import partial
 from typing import Any, TypeGuard
 
 from gossipgroups.errors import InvalidValue, shortened
+from gossipgroups.introspection import inspect_callable
 from gossipgroups.logs import logger
 
 
@@ -18,34 +17,27 @@ def check_signature(function: Callable[..., object], what: str, *arguments: str)
         raise InvalidValue(
             f"{what} {shortened(function)} is not callable; pass a function that takes {expected}"
         )
-    try:
-        # A decorator may supply some arguments of the function that it wraps.
-        signature = inspect.signature(function, follow_wrapped=False)
-    except (TypeError, ValueError):  # many extension functions have no signature
-        return
-    try:
-        signature.bind(*arguments)
-    except TypeError as error:
+    info = inspect_callable(function)
+    if mismatch := info.mismatch(*arguments):
         raise InvalidValue(
-            f"{what} {shortened(function)} has the wrong parameters ({error}); it must take {expected}"
-        ) from None
+            f"{what} {info.name} has the wrong parameters ({mismatch}); it must take {expected}"
+        )
+
+
+def require_sync(function: Callable[..., object], what: str, advice: str) -> None:
+    """Raise `InvalidValue` if a function is async."""
+    if (info := inspect_callable(function)).is_async:
+        raise InvalidValue(f"{what} {info.name} is async; {advice}")
 
 
 def warn_of_wrong_parameters(callback: Callable[..., object]) -> None:
     """Warn unless a callback takes an event. An error would keep released programs from starting."""
-    if inspect.isgeneratorfunction(callback) or inspect.isasyncgenfunction(callback):
-        logger.warning("callback %(callback)s will never run; remove its 'yield'", callback=name_of(callback))
+    if (info := inspect_callable(callback)).is_generator:
+        logger.warning("callback %(callback)s will never run; remove its 'yield'", callback=info.name)
     try:
         check_signature(callback, "callback", "the event")
     except InvalidValue as error:
-        logger.warning("%(error)s", error=error, callback=name_of(callback))
-
-
-def name_of(function: object) -> str:
-    """Return a function's name for log messages, without calling the application's `__repr__`."""
-    if isinstance(function, partial):
-        return name_of(function.func)
-    return str(getattr(function, "__qualname__", type(function).__qualname__))
+        logger.warning("%(error)s", error=error, callback=info.name)
 
 
 def needs_event_loop(result: object) -> TypeGuard[Coroutine[Any, Any, Any]]:

@@ -10,6 +10,7 @@ from contextlib import contextmanager
 from gossipgroups.api.callables import needs_event_loop
 from gossipgroups.api.exit import draining
 from gossipgroups.errors import CoordinatorClosed, InvalidValue
+from gossipgroups.introspection import name_of
 from gossipgroups.logs import logger, report_error
 from gossipgroups.runtime.handle import NodeHandle
 
@@ -20,7 +21,9 @@ def run_in_thread(handle: NodeHandle, call: Callable[[], object]) -> None:
         handle.ready.result()
         if needs_event_loop(result := call()):
             result.close()
-            raise InvalidValue(f"on_ready {result!r} is async; enter the coordinator with 'async with'")
+            raise InvalidValue(
+                f"on_ready {name_of(result)} is async; enter the coordinator with 'async with'"
+            )
 
 
 async def run_in_asyncio(handle: NodeHandle, call: Callable[[], object]) -> None:

@@ -11,10 +11,11 @@ import inspect
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from contextvars import copy_context
-from functools import partial, wraps
+from functools import partial
 
 import trio
 
+from gossipgroups.api.callables import require_sync
 from gossipgroups.discovery.seeds import FindSeeds, check_seeds
 from gossipgroups.discovery.threads import MAX_HUNG_CALLS_PER_KEY, TooManyHungCalls, run_in_thread
 from gossipgroups.discovery.url import SeedList
@@ -44,7 +45,6 @@ def in_this_run(find: Find) -> FindSeeds:
         finally:
             running -= 1
 
-    @wraps(find)
     async def wrapper() -> SeedList:
         future: Future[SeedList] = Future()
         scope = trio.CancelScope()
@@ -67,11 +67,7 @@ def in_a_thread(find: Callable[[], SeedList]) -> FindSeeds:
 
     Raises `InvalidValue` if `find` is async.
     """
-    if inspect.iscoroutinefunction(find):
-        raise InvalidValue(
-            f"seed function {find!r} is async; pass a synchronous function, which will run in a thread"
-        )
-
+    require_sync(find, "seed function", "pass a synchronous function, which will run in a thread")
     return partial(_find_in_thread, find)  # can be pickled if `find` can
 
 

@@ -12,6 +12,7 @@ import trio
 
 from gossipgroups.errors import shortened
 from gossipgroups.green_threads import new_signal
+from gossipgroups.introspection import name_of
 from gossipgroups.logs import logger, report_error
 from gossipgroups.reactor.loop import call_in
 
@@ -98,7 +99,7 @@ class Future(Generic[T]):
                 callback()
             except Exception as error:
                 report_error(error)
-                logger.exception("completion callback %(callback)s failed", callback=callback)
+                logger.exception("completion callback %(callback)s failed", callback=name_of(callback))
 
 
 async def wait_for(future: Future[T]) -> T:

@@ -5,7 +5,8 @@ from __future__ import annotations
 import inspect
 from contextlib import suppress
 from functools import partial
-from typing import Literal
+from types import FunctionType, MethodType
+from typing import Any, Literal
 
 _TRIO_NAMES = {"trio", "open_coordinator", "run_asyncio", "run_threads"}
 _LOOP_NAMES = {
@@ -22,7 +23,7 @@ _LOOP_NAMES = {
 """Uses of asyncio that need its event loop. A trio program may use others, such as `iscoroutine`."""
 
 
-def infer_backend(program: object) -> Literal["trio", "asyncio", "threads"]:
+def infer_backend(program: Any) -> Literal["trio", "asyncio", "threads"]:
     """Read the names that a program and the functions that it calls use.
 
     When in doubt, this is "trio", which was the default of released versions. Imports alone prove nothing,
@@ -32,11 +33,12 @@ def infer_backend(program: object) -> Literal["trio", "asyncio", "threads"]:
     pending, seen, uses_loop = [program], set(), False
     while pending:
         function = pending.pop()
-        if isinstance(function, partial):
+        kind = type(function)  # `isinstance` would evaluate a lazy proxy, and mistake a mock for its spec
+        if issubclass(kind, partial):
             pending.append(function.func)
-        elif inspect.ismethod(function):
+        elif kind is MethodType:
             pending.append(function.__func__)
-        elif inspect.isfunction(function) and function not in seen and not _is_ours(function):
+        elif kind is FunctionType and function not in seen and not _is_ours(function):
             seen.add(function)
             names.update(used := function.__code__.co_names)
             uses_loop |= "asyncio" in used and not _LOOP_NAMES.isdisjoint(used)

@@ -12,6 +12,7 @@ from typing import Literal, Protocol
 import trio
 
 from gossipgroups.errors import InvalidValue, SeedsUnreachable, first_exception
+from gossipgroups.introspection import name_of
 from gossipgroups.logs import error_hook, warning_hook
 from gossipgroups.runtime.tracing import current_tracer
 from gossipgroups.testing.history import Fault, Note
@@ -409,4 +410,4 @@ def _reached_no_seed(error: Exception) -> bool:
 
 
 def _name(check: Check) -> str:
-    return getattr(check, "__name__", repr(check))
+    return name_of(check).rpartition(".")[2]

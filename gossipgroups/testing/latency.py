@@ -9,7 +9,7 @@ from dataclasses import dataclass
 from math import exp
 from typing import Protocol
 
-from gossipgroups.errors import InvalidValue
+from gossipgroups.errors import InvalidValue, shortened
 
 MAX_SIGMA = 10.0
 """Upper limit on `LogNormal.sigma`. At this value, the 99th percentile is 10^10 times the median."""
@@ -127,4 +127,4 @@ class Recorded:
 
 def _check(name: str, value: float) -> None:
     if isinstance(value, bool) or not isinstance(value, int | float) or not 0 <= value < 1e9:
-        raise InvalidValue(f"latency {name} must be a non-negative number of seconds, got {value!r}")
+        raise InvalidValue(f"latency {name} must be a non-negative number of seconds, got {shortened(value)}")

@@ -12,7 +12,7 @@ from collections.abc import Iterable
 from dataclasses import dataclass, fields, replace
 from typing import Any, Self
 
-from gossipgroups.errors import InvalidValue
+from gossipgroups.errors import InvalidValue, shortened
 from gossipgroups.protocol.ids import Address
 from gossipgroups.testing.latency import Constant, Latency, Rng, Uniform
 
@@ -58,7 +58,7 @@ class Line:
     def __post_init__(self) -> None:
         if not callable(getattr(self.latency, "draw", None)):
             raise InvalidValue(
-                f"Line.latency must be a distribution, such as Constant(0.05), got {self.latency!r}"
+                f"Line.latency must be a distribution, such as Constant(0.05), got {shortened(self.latency)}"
             )
         for name in ("loss", "duplication", "reordering"):
             probability = getattr(self, name)
@@ -67,11 +67,11 @@ class Line:
                 or not isinstance(probability, int | float)
                 or not 0 <= probability <= 1
             ):
-                raise InvalidValue(f"Line.{name} must be between 0 and 1, got {probability!r}")
+                raise InvalidValue(f"Line.{name} must be between 0 and 1, got {shortened(probability)}")
         for name in ("held_back", "bandwidth", "queue", "mtu"):
             value = getattr(self, name)
             if isinstance(value, bool) or not isinstance(value, int | float) or not value > 0:
-                raise InvalidValue(f"Line.{name} must be a positive number, got {value!r}")
+                raise InvalidValue(f"Line.{name} must be a positive number, got {shortened(value)}")
 
     def but(self, **changes: Any) -> Self:
         """Return a modified copy. Raises `InvalidValue` for an unknown field or an invalid value."""

@@ -31,7 +31,7 @@ import trio
 from gossipgroups.config import Config
 from gossipgroups.discovery.names import numeric_host
 from gossipgroups.discovery.url import is_service, parse_endpoint
-from gossipgroups.errors import InvalidValue
+from gossipgroups.errors import InvalidValue, shortened
 from gossipgroups.logs import error_hook
 from gossipgroups.protocol.ids import Address, Random, check_name
 from gossipgroups.protocol.keys import Entropy
@@ -71,7 +71,9 @@ class SimulatedNetwork:
 
     def __init__(self, seed: int = 0, *, hosts: Iterable[str] = (), line: Line = Line()) -> None:
         if isinstance(hosts, str):
-            raise InvalidValue(f"'hosts' must be an iterable of names, got {hosts!r}; put it in a list")
+            raise InvalidValue(
+                f"'hosts' must be an iterable of names, got {shortened(hosts)}; put it in a list"
+            )
         check_simulation_support()
         self.seed = seed
         self._udp = SimulatedUdp(seed, _validate_line(line))
@@ -258,7 +260,7 @@ class SimulatedNetwork:
     def partition(self, *sides: Iterable[str]) -> None:
         """Drop all datagrams between these sets of hosts. All other hosts form one more set."""
         if any(isinstance(side, str) for side in sides):
-            raise InvalidValue(f"'sides' must be sets of hosts, got {sides!r}; put each in {{}}")
+            raise InvalidValue(f"'sides' must be sets of hosts, got {shortened(sides)}; put each in {{}}")
         numeric = [[address for host in side for address in self._addresses(host)] for side in sides]
         for address, count in Counter(ip for side in numeric for ip in set(side)).items():
             if count > 1:
@@ -329,7 +331,7 @@ class SimulatedNetwork:
     def set_clock_offset(self, host: str, seconds: float) -> None:
         """Set a host's wall clock ahead of the correct time, or behind it. Jobs and programs read it."""
         if isinstance(seconds, bool) or not isinstance(seconds, int | float) or not abs(seconds) <= 1e9:
-            raise InvalidValue(f"a clock offset must be from -1e9 to 1e9 seconds, got {seconds!r}")
+            raise InvalidValue(f"a clock offset must be from -1e9 to 1e9 seconds, got {shortened(seconds)}")
         self._clock_offsets.update(dict.fromkeys(self._addresses(host), seconds))
 
     def _freeze_kernel(self, host: str, *, is_frozen: bool) -> None:

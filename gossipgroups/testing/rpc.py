@@ -14,7 +14,7 @@ from typing import Any, TypeVar, overload
 
 import trio
 
-from gossipgroups.errors import InvalidValue
+from gossipgroups.errors import InvalidValue, shortened
 from gossipgroups.logs import error_hook
 from gossipgroups.protocol.ids import Address
 from gossipgroups.reactor.futures import Future
@@ -76,7 +76,9 @@ def _check_call(host: str, function: object) -> SimulatedNetwork:
     if not callable(function):
         if inspect.iscoroutine(function):
             function.close()
-        raise InvalidValue(f"cannot call {function!r} on host {host!r}; pass a function and its arguments")
+        raise InvalidValue(
+            f"cannot call {shortened(function)} on host {host!r}; pass a function and its arguments"
+        )
     return network
 
 

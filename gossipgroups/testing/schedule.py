@@ -23,7 +23,7 @@ from typing import Any, Literal
 import trio
 
 from gossipgroups.config import Config
-from gossipgroups.errors import InvalidValue, first_exception
+from gossipgroups.errors import InvalidValue, first_exception, shortened
 from gossipgroups.plan.bounds import rest_seconds
 from gossipgroups.testing.backends import infer_backend
 from gossipgroups.testing.cluster import READY_TIMEOUT, Check, Cluster, Program
@@ -81,7 +81,9 @@ class Schedule:
         unretrieved exceptions of asyncio tasks. In an async test, this call blocks the test's event loop.
         """
         if not isinstance(ready_within, int | float) or not 0 <= ready_within < inf:
-            raise InvalidValue(f"'ready_within' must be a finite number of seconds, got {ready_within!r}")
+            raise InvalidValue(
+                f"'ready_within' must be a finite number of seconds, got {shortened(ready_within)}"
+            )
         page = None if html is None else Path(html)
         if within is None:
             within = rest_seconds(Config.lan(), len(self.hosts))
@@ -187,7 +189,7 @@ played = PlayStats()
 def runner_of(network: SimulatedNetwork, backend: str) -> Callable[..., Awaitable[object]]:
     """Return the network's method that runs a program of this back end."""
     if backend not in ("trio", "asyncio", "threads"):
-        raise InvalidValue(f"'backend' must be 'trio', 'asyncio' or 'threads', got {backend!r}")
+        raise InvalidValue(f"'backend' must be 'trio', 'asyncio' or 'threads', got {shortened(backend)}")
     run: Callable[..., Awaitable[object]] = getattr(network, "run" if backend == "trio" else f"run_{backend}")
     return run
 

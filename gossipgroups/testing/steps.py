@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Iterable
 from dataclasses import MISSING, dataclass, fields, replace
 
-from gossipgroups.errors import InvalidValue
+from gossipgroups.errors import InvalidValue, shortened
 from gossipgroups.testing.cluster import Cluster
 from gossipgroups.testing.latency import Exponential
 from gossipgroups.testing.medium import Line
@@ -118,7 +118,7 @@ class Partition(Step):
 
     def __init__(self, hosts: Iterable[str]) -> None:
         if isinstance(hosts, str):
-            raise InvalidValue(f"'hosts' must be a set of hosts, got {hosts!r}; put it in {{}}")
+            raise InvalidValue(f"'hosts' must be a set of hosts, got {shortened(hosts)}; put it in {{}}")
         object.__setattr__(self, "hosts", frozenset(hosts))
 
     def take(self, cluster: Cluster) -> bool:  # noqa: D102

@@ -19,7 +19,7 @@ from itertools import product
 from hypothesis import Phase, settings
 from hypothesis import strategies as st
 
-from gossipgroups.errors import InvalidValue
+from gossipgroups.errors import InvalidValue, shortened
 from gossipgroups.testing.schedule import Schedule
 from gossipgroups.testing.steps import (
     BadLines,
@@ -128,16 +128,16 @@ def _schedules(
 
 def _validate(hosts: object, faults: object, spare: Collection[str], also: object) -> None:
     if isinstance(hosts, str) or not isinstance(hosts, Sequence):
-        raise InvalidValue(f"'hosts' must be a list of names, got {hosts!r}")
+        raise InvalidValue(f"'hosts' must be a list of names, got {shortened(hosts)}")
     if unknown := [host for host in spare if host not in hosts]:
         raise InvalidValue(f"spare host {unknown[0]!r} is not one of the hosts {', '.join(hosts)}")
     if set(hosts) <= set(spare):
         raise InvalidValue(f"all hosts in {list(hosts)!r} are spare; include at least one that may fail")
     names = ", ".join(fault.__name__ for fault in ALL_FAULTS)
     if not isinstance(faults, Collection) or any(fault not in ALL_FAULTS for fault in faults):
-        raise InvalidValue(f"'faults' must be a list of fault classes ({names}), got {faults!r}")
+        raise InvalidValue(f"'faults' must be a list of fault classes ({names}), got {shortened(faults)}")
     if also is not None and not isinstance(also, st.SearchStrategy):
-        raise InvalidValue(f"'also' must be a hypothesis strategy for steps, got {also!r}")
+        raise InvalidValue(f"'also' must be a hypothesis strategy for steps, got {shortened(also)}")
     if not faults and also is None:
         raise InvalidValue(
             f"schedules without faults require custom steps; pass `also`, or choose faults from {names}"

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import inspect
 from collections.abc import Callable
 from contextvars import copy_context
 from functools import partial
@@ -11,6 +10,7 @@ from typing import ParamSpec, TypeVar
 import trio
 
 from gossipgroups.errors import InvalidValue
+from gossipgroups.introspection import inspect_callable
 from gossipgroups.transport.network import in_asyncio
 
 P = ParamSpec("P")
@@ -27,14 +27,14 @@ async def to_thread_and_wait(function: Callable[P, T], /, *args: P.args, **kwarg
 
     from gossipgroups.api.asyncio_tasks import Shield  # noqa: PLC0415
 
-    if inspect.iscoroutinefunction(function):
-        raise InvalidValue(f"cannot run {function!r} in a thread: it is async; await it instead")
+    if (info := inspect_callable(function)).is_async:
+        raise InvalidValue(f"cannot run {info.name} in a thread: it is async; await it instead")
 
     def call() -> T:
         try:
             return function(*args, **kwargs)
         except StopIteration as error:  # a future cannot hold one, and would never complete
-            raise RuntimeError(f"{function!r} raised StopIteration") from error
+            raise RuntimeError(f"{info.name} raised StopIteration") from error
 
     try:
         task = asyncio.current_task()
