@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import inspect
 from collections.abc import Callable, Coroutine
 from typing import Any, TypeGuard
 
@@ -40,9 +41,14 @@ def warn_of_wrong_parameters(callback: Callable[..., object]) -> None:
         logger.warning("%(error)s", error=error, callback=info.name)
 
 
+def is_unstarted(result: object) -> bool:
+    """Return whether a result may do nothing until it is awaited, unlike a task or a `Request`."""
+    return inspect.isawaitable(result) and not hasattr(result, "done")
+
+
 def needs_event_loop(result: object) -> TypeGuard[Coroutine[Any, Any, Any]]:
-    """Return whether a result does nothing until it is awaited, unlike a task or a `Request`."""
-    return isinstance(result, Coroutine) and not hasattr(result, "done")
+    """Return whether a result is certainly useless in a thread. Other awaitables may run by themselves."""
+    return isinstance(result, Coroutine) and is_unstarted(result)
 
 
 def is_exception(error: BaseException) -> bool:

@@ -51,7 +51,7 @@ def in_this_run(find: Find) -> FindSeeds:
 
         def spawn() -> None:
             with suppress(RuntimeError):  # this run is ending, and the coordinator with it
-                trio.lowlevel.spawn_system_task(call, future, scope, context=context)
+                trio.lowlevel.spawn_system_task(call, future, scope, context=context.copy())
 
         call_in(token, spawn)
         try:

@@ -4,6 +4,7 @@ import asyncio
 import sys
 import threading
 from collections.abc import Coroutine
+from contextvars import ContextVar
 
 import pytest
 
@@ -351,8 +352,19 @@ class WrappedCoroutine(Coroutine):
         return self._coroutine.__await__()
 
 
+class Query:
+    """An awaitable that is no coroutine, and does nothing until it is awaited, as in asynchronous ORMs."""
+
+    def __init__(self, coroutine):
+        self._coroutine = coroutine
+
+    def __await__(self):
+        return self._coroutine.__await__()
+
+
+@pytest.mark.parametrize("wrap", [WrappedCoroutine, Query])
 @on(EventLoop)
-async def test_callback_handler_and_job_may_return_a_coroutine_that_is_not_native(host):
+async def test_callback_handler_and_job_may_return_any_awaitable(host, wrap):
     async def note(value):
         await host.sleep(0)
         notes.append(value)
@@ -360,12 +372,35 @@ async def test_callback_handler_and_job_may_return_a_coroutine_that_is_not_nativ
 
     (a,) = await host.start("a")
     notes = []
-    a.watch_join_group("g", lambda event: WrappedCoroutine(note("callback")))
-    a.answer("g", "t", lambda sender, value: WrappedCoroutine(note("handler")))
+    a.watch_join_group("g", lambda event: wrap(note("callback")))
+    a.answer("g", "t", lambda sender, value: wrap(note("handler")))
     await a.join_group("g", create=True)
     await host.until(lambda: notes == ["callback"])
     assert (await a.ask("g", "t", timeout="1m")).values == {"a": "handler"}
-    assert await host.run_in_one(a, "g", lambda: WrappedCoroutine(note("job"))) == "job"
+    assert await host.run_in_one(a, "g", lambda: wrap(note("job"))) == "job"
+
+
+@on(Host)
+async def test_context_variables_of_one_call_reach_no_other(host):
+    def note(*arguments):
+        seen.append(variable.get())
+        variable.set("leaked")
+
+    async def note_later(event):
+        await host.sleep(0.01)  # so that the next calls are queued or held
+        note()
+
+    variable, seen = ContextVar("variable", default=None), []
+    (a,) = await host.start("a")
+    watch(a, note)
+    watch(a, host.native(note_later))
+    a.answer("g", "t", note)
+    for _ in range(2):
+        await a.join_group("g", create=True)
+        assert (await a.ask("g", "t", timeout="1m")).values == {"a": None}
+        await a.leave_group("g")
+    await host.until(lambda: len(seen) == 10)
+    assert {*seen, variable.get()} == {None}
 
 
 @on(Asyncio)

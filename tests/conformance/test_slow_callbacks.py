@@ -2,6 +2,7 @@
 
 import asyncio
 import threading
+from contextlib import suppress
 
 import pytest
 import trio
@@ -56,21 +57,47 @@ async def test_call_that_many_leaves_overtake_is_reported_once(host, caplog):
     assert caplog.text.count("out of order") == 1
 
 
+@pytest.mark.parametrize("method", ["watch_group", "watch_join_group"])
 @simulated("asyncio")
-async def test_cancelled_callback_that_drops_queued_events_is_reported(host, caplog):
-    async def hang(event):
+async def test_cancelling_the_task_of_a_call_affects_no_other_call(host, method, caplog):
+    async def connect(event):
         tasks.append(asyncio.current_task())
-        await asyncio.Event().wait()
+        await asyncio.sleep(2)
+        connected.append(event.member_id)
 
-    tasks = []
+    tasks, connected = [], []
     async with host.open("a") as a:
-        a.watch_join_group("g", hang)
+        getattr(a, method)("g", connect)
         for member in "xyz":
             await a.join_group("g", create=True, member_id=member)
+        for _ in range(5):
+            await host.sleep(1)
+            tasks[0].cancel()
         await host.sleep(1)
-        tasks[0].cancel()
-        await host.sleep(1)
-    assert ["dropped its 2 queued" in message for message in caplog.messages] == [True]
+    assert (connected, caplog.messages) == (["y", "z"], [])
+
+
+@simulated("asyncio")
+async def test_cancellation_that_a_call_has_handled_does_not_reach_the_next(host, monkeypatch):
+    async def connect(event):
+        log.append(event.member_id)
+        if event.member_id == "x":  # as a task group does before Python 3.13, if a child fails
+            asyncio.current_task().cancel()
+            with suppress(asyncio.CancelledError):
+                await asyncio.sleep(1)
+            await asyncio.sleep(1)
+        else:
+            (previous := asyncio.Future()).cancel()
+            await previous
+
+    monkeypatch.setattr("gossipgroups.api.callbacks.dispatcher.report_error", (errors := []).append)
+    log = []
+    async with host.open("a") as a:
+        a.watch_join_group("g", connect)
+        for member in "xyz":
+            await a.join_group("g", create=True, member_id=member)
+        await host.sleep(2)
+    assert (log, kinds(errors)) == (["x", "y", "z"], [asyncio.CancelledError] * 2)
 
 
 @pytest.mark.parametrize(("seconds", "order"), [(30, [JOIN, LEAVE]), (70, [LEAVE, JOIN])])
