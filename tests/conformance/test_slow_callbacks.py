@@ -45,6 +45,32 @@ async def test_long_queue_that_makes_progress_keeps_its_order(host, caplog):
 
 
 @simulated(*LOOPS)
+async def test_leave_does_not_wait_for_the_joins_of_other_members(host):
+    async with host.open("a") as a:
+        a.watch_join_group("g", slowly(host, 2, log := []))
+        a.watch_leave_group("g", log.append)
+        for member in "stuvwxyz":
+            await a.join_group("g", create=True, member_id=member)
+        await a.leave_group("g", "z")
+        await a.leave_group("g", "y")
+        await host.sleep(17)
+        assert "".join(event.member_id for event in log) == "szztyyuvwx"
+    assert kinds(log[1:3]) == [JOIN, LEAVE]
+
+
+@simulated(*LOOPS)
+async def test_flapping_member_does_not_starve_the_joins_of_others(host):
+    async with host.open("a") as a:
+        a.watch_join_group("g", slowly(host, 1, log := []))
+        a.watch_leave_group("g", repr)
+        for member in "xyz":
+            await a.join_group("g", create=True, member_id=member)
+        await join_and_leave(a, 20)
+        await host.sleep(5.5)
+        assert "".join(event.member_id for event in log) == "xayaz"
+
+
+@simulated(*LOOPS)
 async def test_call_that_many_leaves_overtake_is_reported_once(host, caplog):
     async with host.open("a") as a:
         a.watch_join_group("g", slowly(host, 1000, []))
