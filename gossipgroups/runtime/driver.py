@@ -167,8 +167,7 @@ class NodeDriver:
                     case Operation():
                         self._submit(call)
                     case Query():
-                        self._publisher.queries.append(call)
-                        self._publisher.publish(self._node)
+                        self._publisher.read(self._node, call)
                     case FollowGroup():
                         self._publisher.follow(self._node, call)
                     case GetSightings():

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections import deque
 from itertools import repeat
 from typing import Any
 
@@ -28,8 +29,8 @@ class Publisher:
     def __init__(self, handle: NodeHandle) -> None:
         self.operations: dict[int, Operation] = {}
         """Operations awaiting convergence, by operation number."""
-        self.queries: list[Query[Any]] = []
-        """Queries waiting for earlier operations to be applied."""
+        self._queries: deque[tuple[int, Query[Any]]] = deque()
+        """Queries that wait for earlier operations, each with the number of the first later one."""
         self._handle = handle
         self._events: list[Event] = []
         """Events not yet delivered to the application."""
@@ -40,6 +41,11 @@ class Publisher:
         self.tracer = current_tracer.get()
         if self.tracer is not None:
             self.tracer.opened(handle.settings.name)
+
+    def read(self, node: Node, query: Query[Any]) -> None:
+        """Answer a query once the operations before it have been accepted or refused."""
+        self._queries.append((node.queued.stop, query))
+        self.publish(node)
 
     def follow(self, node: Node, call: FollowGroup) -> None:
         """Add a reader of a group's views."""
@@ -108,10 +114,8 @@ class Publisher:
                     self.operations.pop(number).converged.set_result(converged)
                 case Refused(number, error):
                     self.operations.pop(number).fail(error)
-        if self.queries and node.idle:
-            queries, self.queries = self.queries, []
-            for query in queries:
-                query.answer(handle.snapshot)
+        while self._queries and self._queries[0][0] <= node.queued.start:
+            self._queries.popleft()[1].answer(handle.snapshot)
 
     def _record_history(self, events: list[Event]) -> None:
         """Append events to the history, except capability updates, which can be very frequent."""
@@ -130,5 +134,5 @@ class Publisher:
         self._handle.is_closed = True  # first, so that a caller that sees a failure cannot go on to read
         if self.tracer is not None:
             self.tracer.closed(self._handle.settings.name)
-        for call in (*self.operations.values(), *self.queries):
+        for call in (*self.operations.values(), *(query for _, query in self._queries)):
             call.fail(CoordinatorClosed("the coordinator stopped before this operation converged"))

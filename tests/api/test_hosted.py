@@ -11,6 +11,7 @@ import trio
 
 import gossipgroups as gg
 from gossipgroups.protocol.wire.messages import MAX_MESSAGE
+from gossipgroups.runtime.calls import Query
 from gossipgroups.testing import Constant, Line, Schedule
 from sims.harness.coordinators import open_coordinators
 
@@ -312,3 +313,22 @@ async def test_leaves_of_a_lost_node_reach_every_kind_of_reader(autojump_clock, 
             gg.MemberLeftGroup
         ] * count
     assert [record.why for record in caplog.records if "callback" in record.message] == ["is still held back"]
+
+
+async def test_joins_that_keep_probing_other_nodes_hold_up_no_read(autojump_clock):
+    async def try_to_join(member):
+        with pytest.raises(gg.MemberAlreadyJoined):
+            await standby.join_group("g", member_id=member)
+        refused.append(member)
+
+    async with cluster("abcd") as (network, nursery, standby, *holders):
+        for holder in holders:
+            await holder.join_group("g", create=True)
+        network.line, refused, reads = Line(latency=Constant(0.04)), [], []
+        for number in range(100):  # the queue of operations is never empty
+            nursery.start_soon(try_to_join, "bcd"[number % 3])
+            await trio.sleep(0.01)
+            reads.append(standby._handle.send(Query(lambda snapshot: None)).result)
+            assert all(read.done() for read in reads[:-10])
+        await trio.sleep(0.1)
+        assert len(refused) == 100

@@ -1,6 +1,7 @@
 """Queues a coordinator's operations and tracks them to completion.
 
-Operations execute in submission order, except that job claims overtake a batch. Each is accepted or refused
+Operations execute in submission order, except that job claims overtake a batch. A join waits for a probe of
+its member id's owner, and all queued joins probe at the same time. Each operation is accepted or refused
 exactly once. An accepted operation completes when every scope that it changed or awaits has been reported.
 Its outcome states whether they all converged before their deadlines.
 
@@ -118,12 +119,20 @@ class Operations:
         """The latest operation that no longer waits for flooded groups."""
         self._urgent = 0
         """The latest update that a lease depends on. The operations before it are not held."""
+        self._probed = 0
+        """The latest operation whose probe was started before it reached the head of the queue."""
         self.outcomes: list[Outcome] = []
 
     @property
     def idle(self) -> bool:
         """Whether every operation has been accepted or refused."""
         return not (self._queue or self.batch)
+
+    @property
+    def queued(self) -> range:
+        """The numbers from the oldest operation that has not been accepted or refused, to the newest."""
+        firsts = [queue[0][0] for queue in (self._queue, self.batch) if queue]
+        return range(min(firsts, default=self._last + 1), self._last + 1)
 
     @property
     def waiting(self) -> bool:
@@ -167,12 +176,22 @@ class Operations:
             if is_held and number > self._urgent and not isinstance(command, Update | Settle):
                 break
             holder = self._rules.holder(command)
-            is_alive = False if holder is None else self._challenges.check(holder, now)
+            is_alive = False if holder is None else self._challenges.check(holder, now, number)
             if is_alive is None:
-                break  # the probe is under way, and later operations must not overtake this one
+                self._probe_ahead(now)
+                break  # later operations must not overtake this one
             self._queue.popleft()
             self._execute(number, command, now, took_over=holder is not None and not is_alive)
-        self._challenges.turn_ended()
+        self._challenges.turn_ended(self.queued)
+
+    def _probe_ahead(self, now: float) -> None:
+        """Start the probes of the newly queued joins. One at a time, they could fall behind for ever."""
+        for number, command in reversed(self._queue):
+            if number <= self._probed:
+                break
+            if (holder := self._rules.holder(command)) is not None:
+                self._challenges.check(holder, now, number)
+        self._probed = self._last
 
     def _joins_batch(self, command: Command, flooded: Collection[str]) -> bool:
         if self.batch:

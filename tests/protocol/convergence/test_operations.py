@@ -243,6 +243,24 @@ def test_owner_change_triggers_a_new_probe() -> None:
     assert queue.run() == [Applied(1)]
 
 
+def test_queued_joins_probe_at_once_and_use_only_later_results():
+    queue = Queue(EXISTS, a_record("g", "a", OTHER), a_record("g", "b", THIRD))
+    for member in "ab":
+        queue.operations.submit(Join("g", member, NOTHING))
+        assert queue.run() == []
+    assert queue.challenges == [an_id(OTHER), an_id(THIRD)]
+    queue.holders.answered(an_id(THIRD), True)
+    assert queue.run() == []
+    successor = queue.operations.submit(Join("g", "b", NOTHING))  # THIRD may have died since its ack
+    assert queue.run() == []
+    queue.holders.answered(an_id(OTHER), True)
+    assert [type(outcome) for outcome in queue.run()] == [Refused, Refused]
+    assert queue.operations.queued == range(successor, successor + 1)
+    assert queue.challenges[2:] == [an_id(THIRD)]
+    queue.holders.answered(an_id(THIRD), False)
+    assert queue.run() == [Applied(successor)]
+
+
 def test_refuse_all_fails_every_queued_operation() -> None:
     queue = Queue(EXISTS, a_record("g", "a", OTHER))
     applied = queue.operations.submit(Create("i"))
