@@ -160,6 +160,8 @@ class Snapshot:
     """The nodes that were declared dead without a sign that they had exited."""
     change_count: int = 0
     """The number of preceding changes for watches."""
+    version: int = 0
+    """The value of `State.version`."""
 
     def groups(self) -> frozenset[str]:
         """Return the groups that exist."""
@@ -237,7 +239,9 @@ class Snapshot:
         if state.nodes_changed:
             registers, lost = state.replica.nodes.copy(), frozenset(state.live.lost)
             state.nodes_changed = False
-        return Snapshot(views, registers, sequence, claims, state.live.busy, lost, change_count)
+        return Snapshot(
+            views, registers, sequence, claims, state.live.busy, lost, change_count, state.version
+        )
 
     def _record(self, group: str, member: str) -> MembershipRegister:
         record = self.view(group).get(member)

@@ -54,6 +54,8 @@ class State:
         self.displaced: dict[str, dict[str, MembershipRegister]] = {}
         """The last records of members that their nodes are about to restore, by group. See `displaced.py`."""
         self.events: list[Event] = []
+        self.version: int = 0
+        """Grows whenever a view has changed. Snapshots are ahead of reports, and this tells by how much."""
         self.changed_groups: set[str] = set()
         """Groups whose register or view changed. Cleared by the next `Snapshot`."""
         self.unreported_groups: dict[str, None] = {}

@@ -7,9 +7,10 @@ from gossipgroups.api.callbacks.dispatcher import Dispatcher
 from gossipgroups.events import GroupEvent, MemberCapabilitiesUpdated, MemberJoinedGroup, MemberLeftGroup
 from gossipgroups.protocol.registers import GroupRegister, encode_capabilities
 from gossipgroups.protocol.snapshot import Snapshot
+from gossipgroups.protocol.status import Status
 from gossipgroups.protocol.wire.messages import ROOT
 from tests.protocol.convergence.test_reports import GROUP, NODES, Reporter
-from tests.support.nodes import a_record
+from tests.support.nodes import a_node, a_record
 
 
 class Observer:
@@ -79,3 +80,33 @@ def test_restart_before_the_watch_is_not_repeated():
 def test_stream_reports_the_leave_of_a_visible_predecessor_that_is_believed_alive():
     events = Observer().play((1, 0), (2, 0), "report").events
     assert [getattr(event, "capabilities", "left") for event in events] == [[1, 0], "left", [2, 0]]
+
+
+@settings(max_examples=300)
+@given(st.lists(st.sampled_from(["watch", "report", "move", "restart", "leave"]), max_size=12))
+@example(["move", "leave", "watch"])
+@example(["move", "leave", "move", "watch", "leave", "move"])
+@example(["move", "leave", "watch", "move", "leave"])
+def test_watch_never_goes_back_and_knows_every_reason(steps):
+    observer, run, is_member, first_runs = Observer(), 0, False, []
+    for step in steps:
+        if step in ("move", "leave") and is_member:
+            is_member = False
+            observer.play((run, None))
+        if step in ("move", "restart"):
+            run, is_member = run + 1, True
+            observer.reporter.merge(a_node(run))
+            observer.play((run, run))
+            if step == "restart" and run > 1:  # the successor's record may arrive before the death
+                observer.reporter.merge(a_node(run - 1, 0, Status.DEAD))
+        elif step in ("watch", "report"):
+            first_runs += [run + (not is_member)] if step == "watch" else []
+            observer.play(step)
+    for first_run, log in zip(first_runs, observer.play("report").logs, strict=True):
+        assert all(event.capabilities[1] >= first_run for event in log if hasattr(event, "capabilities")), log
+        assert all(getattr(event, "reason", None) != "unknown" for event in log), log
+
+
+def test_watch_reports_a_member_that_came_and_went_after_an_earlier_holder():
+    (log,) = Observer().play((1, 0), (1, None), "watch", (2, 1), (2, None), "report").logs
+    assert [getattr(event, "capabilities", "left") for event in log] == [[2, 1], "left"]

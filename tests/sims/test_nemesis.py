@@ -276,10 +276,9 @@ def test_predecessor_may_be_read_only_just_after_a_merge(met, holds):
     assert any(violation.text.startswith("a ") for violation in violations) != holds
 
 
-@pytest.mark.parametrize(("times", "holds"), [([3], True), ([3, 4], False), ([15], False)])
-def test_unknown_reason_is_allowed_only_once_after_a_start(times, holds):
-    verdict = judge(lambda s: [s.event(time, "b", LEFT, kind="callback", reason="unknown") for time in times])
-    assert (membership.own_member not in verdict.violations) == holds
+def test_unknown_reason_is_a_violation():
+    verdict = judge(lambda s: s.event(3, "b", LEFT, kind="callback", reason="unknown"))
+    assert membership.own_member in verdict.violations
 
 
 def test_fault_alone_excuses_no_overlap():

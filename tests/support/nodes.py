@@ -300,5 +300,5 @@ def change_of(event, node=1):
     """Return the change from which a watch derives a join or a leave."""
     group, member = event.group_id, event.member_id
     if hasattr(event, "reason"):
-        return MemberChange(group, member, None, None, event.converged, event.reason)
+        return MemberChange(group, member, None, None, event.converged, {an_id(node): event.reason})
     return MemberChange(group, member, a_record(group, member, node), None, event.converged)

@@ -12,6 +12,7 @@ from heapq import heappop, heappush
 from itertools import count, groupby
 from math import inf
 from operator import itemgetter
+from typing import NamedTuple
 
 from gossipgroups.config import Config
 from gossipgroups.events import (
@@ -27,7 +28,7 @@ from gossipgroups.protocol.convergence.scopes import epoch_scope, group_of_epoch
 from gossipgroups.protocol.convergence.view_reports import Report, ViewReports
 from gossipgroups.protocol.groups.epochs import epoch_of, exists
 from gossipgroups.protocol.groups.view import MemberChange, capabilities_of, joined
-from gossipgroups.protocol.ids import CLAIM_GROUPS
+from gossipgroups.protocol.ids import CLAIM_GROUPS, NodeId
 from gossipgroups.protocol.registers import MAX_COUNTER, MembershipRegister
 from gossipgroups.protocol.state import State
 from gossipgroups.protocol.stats import ConvergenceTimes
@@ -35,10 +36,18 @@ from gossipgroups.protocol.status import Status
 from gossipgroups.protocol.wire.messages import ROOT, Scope
 
 
+class _Losses(NamedTuple):
+    """A member's last record on each node that it has vanished from, and `State.version` after the latest."""
+
+    records: dict[NodeId, MembershipRegister]
+    version: int
+
+
 class Reports:
     """Tracks the group state that has been reported to the application."""
 
     def __init__(self, state: State, config: Config) -> None:
+        self._state = state
         self._me = state.me
         self._replica = state.replica
         self._views = state.views
@@ -65,6 +74,8 @@ class Reports:
         """Members that the application may have seen before they were reported."""
         self._hidden: dict[str, dict[str, Reason]] = {}
         """Reported members that were absent from a snapshot, with the reason."""
+        self._lost: dict[str, dict[str, _Losses]] = {}
+        """Members that have vanished from a node since the last report."""
         self.events: list[Event] = []
         self.changes: list[MemberChange] | None = None
         """The same reports for watches, once the caller has set a list. Cleared by the caller.
@@ -90,15 +101,25 @@ class Reports:
         view, reported = self._views[group], self.reported(group)
         touched = self._touched.setdefault(group, {})
         displaced = self._displaced.update(group, members, self._has_stayed)
+        self._state.version += 1
         for member, old in members.items():
             has_stayed = old is not None and member in view and old.node_id == view[member].node_id
             touched[member] = has_stayed and touched.get(member, True)
+            if old is not None and not has_stayed:
+                self._note_loss(old, view.get(member))
             if member in view and member not in reported:
                 shown = self._shown.setdefault(group, {})
                 if member not in shown or not self._has_restarted(shown[member], view[member]):
                     shown[member] = view[member]
             elif member in reported and member not in view and member not in displaced:
                 self._hidden.setdefault(group, {}).setdefault(member, self._reason(reported[member]))
+
+    def _note_loss(self, old: MembershipRegister, new: MembershipRegister | None) -> None:
+        lost, shown = self._lost.setdefault(old.group, {}), self._shown.get(old.group, {})
+        earlier = lost[old.member].records if old.member in lost else {}
+        lost[old.member] = _Losses(earlier | {old.node_id: old}, self._state.version)
+        if old.member in shown and (new is None or self._has_restarted(old, new)):
+            shown[old.member] = old  # a watch may have begun after the earlier holders had gone
 
     @property
     def pending(self) -> Collection[Scope]:
@@ -203,6 +224,7 @@ class Reports:
             if scope in self.views.followed:
                 self.views.add(scope, self.reported(scope), Report(self._views.copy(scope), converged), now)
             self._emit_members(scope, self._views[scope], converged)
+            self._lost.pop(scope, None)
         elif scope == ROOT:
             self._emit_groups(converged)
         return True
@@ -234,6 +256,7 @@ class Reports:
         self._touched.pop(group, None)
         self._shown.pop(group, None)
         self._hidden.pop(group, None)
+        self._lost.pop(group, None)
         self._displaced.clear(group)
 
     def _has_stayed(self, group: str) -> bool:
@@ -302,11 +325,13 @@ class Reports:
     def _emit_join(self, record: MembershipRegister, converged: bool) -> None:
         node = self._replica.nodes.get(record.node_id)
         self.events.append(joined(record, node, converged=converged))
-        self._add_change(MemberChange(record.group, record.member, record, node, converged), record)
+        self._add_change(MemberChange(record.group, record.member, record, node, converged))
 
     def _emit_leave(self, record: MembershipRegister, converged: bool, reason: Reason) -> None:
         self.events.append(MemberLeftGroup(record.group, converged, record.member, reason))
-        self._add_change(MemberChange(record.group, record.member, None, None, converged, reason), record)
+        self._add_change(
+            MemberChange(record.group, record.member, None, None, converged, {record.node_id: reason})
+        )
 
     def _emit_update(
         self, old: MembershipRegister, new: MembershipRegister, converged: bool, *, has_stayed: bool
@@ -314,14 +339,17 @@ class Reports:
         group, member, node = new.group, new.member, self._replica.nodes.get(new.node_id)
         if old.capabilities != new.capabilities:
             self.events.append(MemberCapabilitiesUpdated(group, converged, member, capabilities_of(new)))
-        self._add_change(MemberChange(group, member, new, node, converged, is_update=has_stayed), new)
+        self._add_change(MemberChange(group, member, new, node, converged, is_update=has_stayed))
 
-    def _add_change(self, change: MemberChange, about: MembershipRegister | None) -> None:
+    def _add_change(self, change: MemberChange) -> None:
         if self.changes is None or change.group in CLAIM_GROUPS:
             return
-        current = self._views[change.group].get(change.member)
-        if current is not None and (about is None or about.node_id != current.node_id):
-            change = change._replace(successor=current.node_id)
+        if (losses := self._lost.get(change.group, {}).get(change.member)) is not None:
+            reasons = {node_id: self._reason(record) for node_id, record in losses.records.items()}
+            is_current = change.record is self._views[change.group].get(change.member)
+            change = change._replace(
+                reasons={**reasons, **change.reasons}, outdated_at=inf if is_current else losses.version
+            )
         self.changes.append(change)
 
     def _emit_members(self, group: str, view: Mapping[str, MembershipRegister], converged: bool) -> None:
@@ -340,7 +368,7 @@ class Reports:
         for member in sorted({*differing, *touched, *hidden}):
             old, new = before.get(member), view.get(member)
             if old is None and new is None:
-                self._add_change(MemberChange(group, member, None), None)
+                self._add_change(MemberChange(group, member, None))
             elif old is not None and new is not None and member in hidden:
                 self._emit_leave(old, False, hidden[member])
                 self._emit_join(new, converged)

@@ -11,6 +11,8 @@ reappear unchanged if the node refutes its death.
 from __future__ import annotations
 
 from collections.abc import Mapping
+from math import inf
+from types import MappingProxyType
 from typing import Any, NamedTuple
 
 from gossipgroups.events import MemberJoinedGroup, Reason
@@ -31,12 +33,13 @@ class MemberChange(NamedTuple):
     group: str
     member: str
     record: MembershipRegister | None
-    """`None` if the member is absent, for `reason`."""
+    """`None` if the member is absent."""
     node: NodeRegister | None = None
     converged: bool = False
-    reason: Reason = "unknown"
-    successor: NodeId | None = None
-    """The node that has the member id by now, if this change is about another node."""
+    reasons: Mapping[NodeId, Reason] = MappingProxyType({})
+    """Why each node has lost the member since the previous report. A watch may have begun with any."""
+    outdated_at: float = inf
+    """The first `Snapshot.version` that shows a later state of the member than this change."""
     is_update: bool = False
     """Whether only the capabilities can differ from any snapshot since the previous report."""
 

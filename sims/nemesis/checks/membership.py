@@ -128,12 +128,10 @@ def own_member(history: History) -> Iterator[Violation]:
                 and operation.returned < process.stopping
             ):
                 yield Violation(f"a valid {operation.action} raises {operation.outcome}", *operation.lines)
-        first_leaves: dict[tuple[str, str], Line] = {}
-        for event in (event for event in process.lines["callback"] if event.reason):
-            # A watch that begins during a restart may get "unknown" from its group's first report.
-            is_first = first_leaves.setdefault((event.group, event.member), event) is event
-            is_early = process.awake(process.lines.first("started"), event.time) < CONVERGENCE_DEADLINE
-            if event.reason == "replaced" or (event.reason == "unknown" and not (is_first and is_early)):
+        for event in process.lines["callback"]:
+            if event.reason == "replaced" or (
+                event.reason == "unknown" and not process.is_old
+            ):  # until 0.7.0
                 yield Violation(f"{event.member} leaves with the reason {event.reason!r}", event)
         for block in process.lines["block"]:
             is_evicted = (block.group, block.reason) == (TEMPORARY, "removed")
