@@ -71,13 +71,19 @@ class State:
         """This node's own register."""
         return self.replica.nodes[self.me]
 
+    def with_displaced(self, group: str) -> dict[str, MembershipRegister]:
+        """Return a copy of a view with its displaced members. A local one hides a rival until it loses."""
+        view = self.views.copy(group)
+        for member, record in self.displaced.get(group, {}).items():
+            if member not in view or (record.node_id == self.me and (group, member) in self.memberships):
+                view[member] = record
+        return view
+
     def shown(self, group: str) -> dict[str, MembershipRegister]:
         """Return a group's view as the application sees it, with displaced members and unwritten updates."""
-        view = self.views.copy(group)
-        for member, displaced in self.displaced.get(group, {}).items():
-            view.setdefault(member, displaced)
+        view = self.with_displaced(group)
         for member in self.memberships.updated.get(group, ()):
-            wanted, record = self.memberships.get(group, member), self.views[group].get(member)
+            wanted, record = self.memberships.get(group, member), view.get(member)
             if wanted is not None and record is not None and record.node_id == self.me:
                 shown = wanted.shown
                 if shown is None or shown.clock != record.clock or shown.capabilities != wanted.capabilities:

@@ -265,15 +265,22 @@ def test_hosted_member_is_checked_apart_from_its_host(edit, failed):
     assert [check.__name__ for check in judge(host, edit).violations] == failed
 
 
-@pytest.mark.parametrize(("met", "holds"), [(8.5, True), (3, False), (10, False)])
-def test_predecessor_may_be_read_only_just_after_a_merge(met, holds):
+@pytest.mark.parametrize(
+    ("reader", "met", "holds"), [("b", 8.5, True), ("b", 3, False), ("b", 10, False), ("a", 8.5, False)]
+)
+def test_only_peers_may_read_a_predecessor_and_only_just_after_a_merge(reader, met, holds):
     def edit(script):
         script.operate(0, "c", 0, "join", False, member="a")
-        script.event(met, "a", "NodeJoined", group=None, member=None, node="c")
-        script.edit(9, "a", "read", groups={WORK: {"a": ["c", 0]}})
+        script.operate(7, "a", 2, "update", True)
+        for time in range(8, END):
+            script.edit(time, reader, "read", groups={WORK: {"a": ["a", 2]}})
+        script.event(met, reader, "NodeJoined", group=None, member=None, node="c")
+        script.edit(9, reader, "read", groups={WORK: {"a": ["c", 0]}})
 
-    violations = judge(edit).violations.get(membership.own_writes, [])
-    assert any(violation.text.startswith("a ") for violation in violations) != holds
+    violations = judge(edit).violations.get(
+        membership.own_writes if reader == "a" else membership.convergence, []
+    )
+    assert any(violation.text.startswith(f"{reader} ") for violation in violations) != holds
 
 
 def test_unknown_reason_is_a_violation():

@@ -46,10 +46,6 @@ class DisplacedMembers:
             state.displaced[group] = displaced
         return displaced
 
-    def add_to_view(self, group: str) -> dict[str, MembershipRegister]:
-        """Return a copy of a group's view that includes its displaced members."""
-        return self._state.displaced.get(group, {}) | self._state.views.copy(group)
-
     def is_held_by_suspect(self, scope: Scope) -> bool:
         """Return whether a suspect holds the id of a healthy node's member. That node is probing it."""
         views, displaced, suspects = self._state.views, self._state.displaced, self._state.live.suspects

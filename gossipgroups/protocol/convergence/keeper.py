@@ -43,6 +43,7 @@ class MembershipKeeper:
         self._replica = state.replica
         self._views = state.views
         self._memberships = state.memberships
+        self._changed_groups = state.changed_groups
         self._rules = rules
         self._holders = holders
         self._merge = merge
@@ -131,6 +132,7 @@ class MembershipKeeper:
         if membership is None or self._memberships.has_ended(group, member, self._replica):
             del self._unchecked[group, member]
             self._memberships.discard(group, member)
+            self._changed_groups.add(group)  # the snapshot may show it as displaced
             # An update superseded the leave, or a long-partitioned node resurrected the record.
             return Leave(group, member) if is_shown else None
         holder = None if is_shown else self._views[group].get(member)
@@ -140,6 +142,7 @@ class MembershipKeeper:
         del self._unchecked[group, member]
         if is_alive:
             self._memberships.replaced(group, member)
+            self._changed_groups.add(group)
         if is_shown or is_alive:
             return None
         return Join(group, member, membership.capabilities, create=True)

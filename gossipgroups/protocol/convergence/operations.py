@@ -322,6 +322,7 @@ class Operations:
         """Record that the application removed members from groups, whichever node owns their ids."""
         for group, member in keys:
             self._memberships.discard(group, member, reason)
+            self._state.changed_groups.add(group)  # a leave writes nothing while a rival has the id
             for number in self._delayed.remove(group, member):
                 self._await(number, {group})  # completes together with the leave
             join = self._joins.pop((MembershipRegister.KIND, group, member), None)

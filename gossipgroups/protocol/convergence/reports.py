@@ -235,7 +235,7 @@ class Reports:
 
     def current(self, group: str) -> Report:
         """Return a group's view, which may not have been reported yet."""
-        records = self._displaced.add_to_view(group)
+        records = self._state.with_displaced(group)
         return Report(records, group not in self._since and group not in self._timed_out)
 
     def forget(self, group: str) -> None:

@@ -114,7 +114,7 @@ def own_writes(history: History) -> Iterator[Violation]:
             ):
                 expected = None if write.action == "leave" else write.number
                 is_wrong = _number_read(read, write, process) != expected
-                if is_wrong and not _shows_new_rival(history, read, process, process, write):
+                if is_wrong and not _may_show_rival(history, read, process, process, write):
                     yield Violation(f"{process.id} does not read its {write.action}", *write.lines, read)
 
 
@@ -172,7 +172,7 @@ def convergence(history: History) -> Iterator[Violation]:
                     _is_stale(read, peer, writer, write)
                     and peer.awake(claim.time, read.began) > THREAD_DELAY
                     and process.trusted(peer, write.began, claim.time)
-                    and not _shows_new_rival(history, read, peer, writer, write)
+                    and not _may_show_rival(history, read, peer, writer, write)
                 ):
                     yield Violation(
                         f"{peer.id} lacks a converged {write.action}", write.lines[0], claim, read
@@ -209,10 +209,10 @@ def _number_read(read: Line, write: Operation, writer: Process) -> int | None:
     return int(number) if process == writer.id else None
 
 
-def _shows_new_rival(
-    history: History, read: Line, reader: Process, writer: Process, write: Operation
-) -> bool:
-    """Return whether a reading shows a rival for the member's id, whose probe after a merge is pending."""
+def _may_show_rival(history: History, read: Line, reader: Process, writer: Process, write: Operation) -> bool:
+    """Return whether a peer's reading shows a rival for the id, whose probe after a merge is pending."""
+    if reader is writer and not reader.is_old:  # until 0.7.0
+        return False
     rival = history.by_id.get(read.groups.get(write.group, {}).get(write.member, [None])[0])
     if rival is None or rival is writer:
         return False

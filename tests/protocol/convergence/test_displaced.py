@@ -108,6 +108,18 @@ def test_update_waits_while_the_predecessor_is_probed() -> None:
     assert {peer.state.views["g"]["m0"].capabilities for peer in wire.running} == {b"\x02"}
 
 
+@pytest.mark.parametrize("command", [Create("h"), Update("g", "m0", b"\x02"), Leave("g", "m0", own=True)])
+def test_node_reads_its_own_member_while_the_predecessor_is_probed(command):
+    wire, (node,) = restart_apart(0, count=1, ending="moved", is_recreated=False)
+    assert wire.run_until(lambda: node.state.views["g"]["m0"].node_id != node.node_id, 1)
+    snapshot = Snapshot().next(node.state, 0)
+    assert snapshot.view("g")["m0"].node_id == node.reports.current("g").records["m0"].node_id == node.node_id
+    node.submit(command, wire.now)
+    record = snapshot.next(node.state, 0).view("g")["m0"]
+    assert (record.node_id == node.node_id) != isinstance(command, Leave)
+    assert (record.capabilities == b"\x02") == isinstance(command, Update)
+
+
 def displaced(*registers) -> Reporter:
     """Return a node that has reported member "a" of node 1, and has then merged `registers`."""
     reporter = Reporter(*NODES, GROUP, a_record("g", "a", 1))
