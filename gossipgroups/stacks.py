@@ -5,6 +5,7 @@ from __future__ import annotations
 import gc
 import sys
 from collections.abc import Callable, Iterable, Iterator
+from itertools import groupby
 from traceback import walk_stack
 from types import AsyncGeneratorType, CoroutineType, FrameType, GeneratorType
 
@@ -49,7 +50,11 @@ def describe_frames(frames: Iterable[FrameType]) -> str:
     """Return the application's frames on one line. Unlike a traceback, this reads no files."""
     frames = list(frames)
     shown = [frame for frame in frames if package_of(frame) not in HIDDEN_PACKAGES] or frames
-    places = [f"{one.f_code.co_filename}:{one.f_lineno} in {one.f_code.co_name}" for one in shown]
-    if len(places) > MAX_FRAMES:
-        places[MAX_FRAMES // 2 : -MAX_FRAMES // 2] = ["..."]
-    return " > ".join(places) or "a place without Python source"
+    # In a long stack, the application lies somewhere between a server's frames and a client's.
+    innermost = {package_of(frame): frame for frame in shown}
+    kept = shown if len(shown) <= MAX_FRAMES else {*innermost.values(), *shown[-MAX_FRAMES // 2 :]}
+    places = (
+        f"{one.f_code.co_filename}:{one.f_lineno} in {one.f_code.co_name}" if one in kept else "..."
+        for one in shown
+    )
+    return " > ".join(place for place, _ in groupby(places)) or "a place without Python source"

@@ -2,13 +2,14 @@
 
 import subprocess
 import sys
-from types import SimpleNamespace
+from types import FunctionType, SimpleNamespace
 
 import pytest
 
 import gossipgroups as gg
 from gossipgroups.runtime.handle import EventLoop
 from gossipgroups.runtime.loop_watchdog import LoopWatchdog
+from gossipgroups.stacks import describe_frames, stack_reader
 from tests.conformance.hosts import Asyncio, Trio
 from tests.support.waiting import LIMIT, wait_until
 
@@ -29,6 +30,17 @@ def test_each_hang_is_reported_once_and_a_pause_never(caplog, busy_timeout):
             watchdog.step(now := now + 1)
         assert (len(caplog.records), len(scheduled)) == (count + 1, 1)
         assert handle.blocked_seconds >= 600
+
+
+def test_stack_shows_the_application_between_a_server_and_a_client():
+    def function_in(package):
+        code = compile("lambda first, *rest: first(*rest)", package, "eval")
+        return FunctionType(code, {"__name__": f"{package}.module"})()
+
+    first, *rest = map(function_in, ["server"] * 9 + ["shop"] * 2 + ["client"] * 9 + ["pool"] * 2)
+    frames = first(*rest, stack_reader())
+    places = [place.partition(":")[0] for place in describe_frames(frames).split(" > ")]
+    assert places[-7:] == ["...", "server", "...", "shop", "...", "client", "pool"]
 
 
 @pytest.mark.long
