@@ -255,6 +255,7 @@ class NodeDriver:
         if self.lease.is_expired and self._jobs is not None:
             self._turns.request(trio.current_time())  # to restore the claims
         self.lease.renew()
+        self._handle.is_lease_expired = False
         if not self._is_stopping:
             for operation in self._rejoiner.resume(self._has_job_calls):
                 self._enqueue(operation)
@@ -275,6 +276,7 @@ class NodeDriver:
             coordinator=name,
             seconds=self._settings.lease,
         )
+        self._handle.is_lease_expired = True
         self._rejoiner.suspend()
         self._submit(Operation(LeaveAll(None)))
 

@@ -1,4 +1,4 @@
-"""A blocked event loop is reported, and a paused process is not."""
+"""A blocked event loop or an expired lease is reported, and a paused process is not."""
 
 import subprocess
 import sys
@@ -10,6 +10,7 @@ import gossipgroups as gg
 from gossipgroups.runtime.handle import EventLoop
 from gossipgroups.runtime.loop_watchdog import LoopWatchdog
 from gossipgroups.stacks import describe_frames, stack_reader
+from tests.cli.test_commands import invoke
 from tests.conformance.hosts import Asyncio, Trio
 from tests.support.waiting import LIMIT, wait_until
 
@@ -61,3 +62,14 @@ def test_blocked_loop_shows_in_the_log_the_stats_and_check(kind, caplog, own_run
     (host := kind()).run(main)
     assert "in hang" in caplog.text
     assert "set lease=" in caplog.text
+
+
+@pytest.mark.long
+def test_check_reports_an_expired_lease_until_it_is_renewed(own_runtime_directory):
+    with gg.get_coordinator("gossip://", "a", lease=3) as coordinator:
+        coordinator.join_group("g", create=True).get(LIMIT)
+        wait_until(lambda: not coordinator.get_members("g").get(LIMIT))
+        check = invoke("check")
+        assert (check.exit_code, "its lease expired" in check.output) == (1, True)
+        coordinator.renew_lease()
+        wait_until(lambda: not coordinator._handle.is_lease_expired)

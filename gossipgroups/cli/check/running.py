@@ -128,6 +128,12 @@ def diagnose_running(node: NodeReport) -> Iterator[Finding]:
             f"the event loop of {node.name} has been blocked for {seconds:.0f} s, and its log shows where. "
             "Without a lease, it keeps its members and jobs: restart it, and set lease=",
         )
+    if state.get("lease_expired"):
+        yield error(
+            Cause.HANGS,
+            f"{node.name} has left all groups, because its lease expired: the application hangs, or does "
+            "not call renew_lease() often enough. Restart it, or raise lease=",
+        )
     if not state.get("reachable", True) or is_unanswered:
         yield unreachable(node)
     yield from _diagnose_dropped(node)
