@@ -6,6 +6,7 @@ import threading
 from collections import OrderedDict, deque
 from collections.abc import Callable
 from functools import partial
+from types import TracebackType
 from typing import Any, Generic, TypeVar
 
 import trio
@@ -29,7 +30,7 @@ class Future(Generic[T]):
     __slots__ = ("_callbacks", "_outcomes")
 
     def __init__(self) -> None:
-        self._outcomes: deque[tuple[Any, BaseException | None]] = deque()
+        self._outcomes: deque[tuple[Any, BaseException | None, TracebackType | None]] = deque()
         """Results or errors. The first one appended wins."""
         self._callbacks: OrderedDict[Callable[[], object], None] = OrderedDict()
 
@@ -54,7 +55,7 @@ class Future(Generic[T]):
         """Return the state, for the `repr` of a public object."""
         if not self._outcomes:
             return "pending"
-        value, error = self._outcomes[0]
+        value, error, _ = self._outcomes[0]
         return f"result={shortened(value)}" if error is None else f"error={shortened(error)}"
 
     def call_when_done(self, callback: Callable[[], object]) -> None:
@@ -78,15 +79,15 @@ class Future(Generic[T]):
                 self.remove_callback(wake)
             if not self._outcomes:
                 raise TimeoutError
-        value, error = self._outcomes[0]
+        value, error, traceback = self._outcomes[0]
         if error is not None:
-            raise error
+            raise error.with_traceback(traceback)  # or each waiter would add its frames for the next
         result: T = value
         return result
 
     def _complete(self, value: Any, error: BaseException | None) -> None:
         if not self._outcomes:  # a future that signals changes may be set again and again
-            self._outcomes.append((value, error))
+            self._outcomes.append((value, error, None if error is None else error.__traceback__))
         self._run_callbacks()
 
     def _run_callbacks(self) -> None:

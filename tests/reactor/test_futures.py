@@ -45,3 +45,14 @@ def test_timed_out_wait_leaves_no_callback(poll):
     with pytest.raises((TimeoutError, trio.TooSlowError)):
         poll(future)
     assert not future._callbacks
+
+
+def test_traceback_of_a_shared_error_does_not_grow_with_each_waiter():
+    futures, error, lengths = [Future(), Future()], LookupError(), set()
+    for future in futures:
+        future.set_exception(error)
+    for future in futures * 2:
+        with pytest.raises(LookupError) as raised:
+            future.result()
+        lengths.add(len(raised.traceback))
+    assert lengths == {2}
