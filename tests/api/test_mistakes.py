@@ -39,6 +39,17 @@ def test_request_that_is_used_as_its_result_names_await(coordinator):
     assert request.get("5s") == {"load": 3}
 
 
+def test_request_that_is_compared_with_a_result_is_reported_once(coordinator, caplog):
+    request, other = coordinator.get_members("g"), coordinator.get_groups()
+    assert request in {other, request}
+    assert request not in [None, other]
+    assert caplog.messages == []
+    assert all(request != members for members in ({"a"}, set()))
+    (record,) = caplog.records
+    assert "await the request" in record.message
+    assert record.stack.startswith(__file__)
+
+
 def test_blocking_get_in_the_event_loop_is_reported_once(caplog):
     async def main():
         async with gg.get_coordinator("gossip://", "a", seeds=()) as coordinator:
