@@ -24,6 +24,8 @@ STEP = 0.5
 """Seconds between a program's actions."""
 ACTIONS = 20
 """Steps in which a program may add watches and change its capabilities."""
+MOVING = "moving"
+"""An id that the hosts hand over. Each counts its own steps, so after a restart two may compete for it."""
 
 
 class PlannedError(Exception):
@@ -83,7 +85,7 @@ class Directory:
             is_right = known not in (None, event.capabilities) and known["run"] == event.capabilities["run"]
         else:
             is_right = (known is None) == isinstance(event, gg.MemberJoinedGroup)
-        if not is_right:
+        if not is_right or getattr(event, "reason", None) == "unknown":
             self.mistakes.append(f"{event} after {known}")
         if not isinstance(event, gg.MemberLeftGroup):
             self.entries[event.member_id] = event.capabilities
@@ -121,7 +123,7 @@ async def publish(member, wanted, run):
                 await member.update_capabilities("g", wanted[name], **options)
 
 
-def check_directories(host, schedule, keepers, loads):
+def check_directories(host, schedule, keepers, loads, moves):
     directories, groups, published, runs = {}, {}, {}, count()
 
     async def program(name):
@@ -133,13 +135,15 @@ def check_directories(host, schedule, keepers, loads):
         mine = directories[name] = [Directory(host, keeper) for keeper in keepers]
         groups[name] = None
         capabilities = {"run": next(runs), "load": 0}
-        published[name] = {name: capabilities}
+        published[name], holder = {name: capabilities}, None
         async with host.open(name, watch, seeds=["a", "c"]) as member:
             for step in count():
                 watch(member.coordinator, step)
                 capabilities["load"] = loads.get(step, capabilities["load"])
                 # The load is also the number of hosted members.
                 hosted = [f"{name}-{number}" for number in range(capabilities["load"])]
+                holder = moves.get(step, holder)
+                hosted += [MOVING] * (holder == name)
                 published[name] = dict.fromkeys([name, *hosted], capabilities)
                 await publish(member, published[name], capabilities["run"])
                 with suppress(PlannedError):
@@ -160,7 +164,12 @@ def check_directories(host, schedule, keepers, loads):
     # The callbacks of threads add up.
     slowness = sum((keeper.join_seconds or 0) + (keeper.leave_seconds or 0) for keeper in keepers)
     with patch("gossipgroups.api.callbacks.dispatcher.report_error", report_unplanned):
-        host.play(schedule, program, after_calm=are_correct, within=30 + (15 + 6 * len(loads)) * slowness)
+        host.play(
+            schedule,
+            program,
+            after_calm=are_correct,
+            within=30 + (15 + 6 * (len(loads) + len(moves))) * slowness,
+        )
 
 
 @st.composite
@@ -187,6 +196,7 @@ def keepers(*is_pair):
 
 
 LOADS = st.dictionaries(st.integers(1, ACTIONS), st.integers(0, 2), max_size=6)
+MOVES = st.dictionaries(st.integers(0, ACTIONS), st.sampled_from([*NAMES, None]), min_size=2, max_size=8)
 OVERLAPPING_RESTARTS = Schedule(
     NAMES, (Crash("a"), Wait(1), Crash("b", silent=True), Wait(0.1), Start("a"), Wait(0.3), Start("b"))
 )
@@ -194,16 +204,16 @@ OVERLAPPING_RESTARTS = Schedule(
 
 @hosts()
 @settings(PATIENT, max_examples=2)
-@given(faults_and_restarts(), keepers(True, False), LOADS)
-@example(OVERLAPPING_RESTARTS, (Keeper(is_pair=True, leave_seconds=0.5),), {})
-def test_directories_equal_the_group(host, schedule, keepers, loads):
-    check_directories(host, schedule, keepers, loads)
+@given(faults_and_restarts(), keepers(True, False), LOADS, MOVES)
+@example(OVERLAPPING_RESTARTS, (Keeper(is_pair=True, leave_seconds=0.5),), {}, {1: "a", 2: "b", 3: "c"})
+def test_directories_equal_the_group(host, schedule, keepers, loads, moves):
+    check_directories(host, schedule, keepers, loads, moves)
 
 
 @pytest.mark.long
 @pytest.mark.timeout(1800)
 @hosts()
 @settings(PATIENT, max_examples=int(os.environ.get("GOSSIPGROUPS_DIRECTORIES", "6")))
-@given(faults_and_restarts(), keepers(True, False, True, False), LOADS)
-def test_many_directories_equal_the_group(host, schedule, keepers, loads):
-    check_directories(host, schedule, keepers, loads)
+@given(faults_and_restarts(), keepers(True, False, True, False), LOADS, MOVES)
+def test_many_directories_equal_the_group(host, schedule, keepers, loads, moves):
+    check_directories(host, schedule, keepers, loads, moves)
