@@ -99,8 +99,39 @@ async def test_cancelling_the_task_of_a_call_affects_no_other_call(host, method,
         for _ in range(5):
             await host.sleep(1)
             tasks[0].cancel()
-        await host.sleep(1)
+        await host.sleep(2)
     assert (connected, caplog.messages) == (["y", "z"], [])
+
+
+@simulated("asyncio")
+async def test_backlog_of_calls_that_never_suspend_takes_few_iterations_of_the_loop(host):
+    async def note(event):
+        await release.wait()
+        tasks.add(asyncio.current_task())
+
+    release, tasks = asyncio.Event(), set()
+    async with host.open("a") as a:
+        a.watch_join_group("g", note)
+        await asyncio.gather(*(a.join_group("g", create=True, member_id=str(n)) for n in range(100)))
+        await host.sleep(1)
+        release.set()
+        for _ in range(10):
+            await asyncio.sleep(0)
+        assert len(tasks) == 100
+
+
+@simulated("asyncio")
+async def test_no_call_starts_after_the_program_has_cancelled_all_tasks(host):
+    async with host.open("a") as a:
+        before = asyncio.all_tasks()
+        a.watch_join_group("g", slowly(host, 100, []))
+        for member in "xyz":
+            await a.join_group("g", create=True, member_id=member)
+        await host.sleep(1)
+        for task in asyncio.all_tasks() - before:
+            task.cancel()
+        await host.sleep(1)
+        assert asyncio.all_tasks() == before
 
 
 @simulated("asyncio")

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import inspect
-from collections.abc import Awaitable, Callable
 from functools import partial
 
 import trio
@@ -22,11 +21,7 @@ async def serve_in_trio(dispatcher: Dispatcher, nursery: trio.Nursery, cleanup_t
     trio cannot abandon a task, so a callback that outlasts `cleanup_timeout` is reported, and still awaited.
     """
     token = trio.lowlevel.current_trio_token()
-
-    def start(function: Callable[[], Awaitable[None]], end: Callable[[], None]) -> None:
-        nursery.start_soon(_run, function, end)
-
-    queues = AwaitQueues(dispatcher, start, trio.sleep, inspect.isawaitable, is_exception)
+    queues = AwaitQueues(dispatcher, nursery.start_soon, trio.sleep, inspect.isawaitable, is_exception)
     try:
         while True:
             ready = trio.Event()
@@ -45,10 +40,3 @@ async def serve_in_trio(dispatcher: Dispatcher, nursery: trio.Nursery, cleanup_t
         for watch, call in queues.running.items():
             warn_of_unfinished_callback(watch, awaiting_frames(call.result))
         raise
-
-
-async def _run(function: Callable[[], Awaitable[None]], end: Callable[[], None]) -> None:
-    try:
-        await function()
-    finally:
-        end()
