@@ -237,7 +237,8 @@ class State:
         if was_live and not is_live:
             self.live.remove(node_id)
             for group, displaced in self.displaced.items():  # it may have been about to restore a member
-                self.views.touched[group] = dict.fromkeys(displaced) | self.views.touched.get(group, {})
+                previous = {member: self.views[group].get(member) for member in displaced}
+                self.views.touched[group] = previous | self.views.touched.get(group, {})
             self._emit(NodeLeft if new is Status.LEFT else NodeFailed, register)
 
     def emit_local_event(self, event: type[AddressUnreachable | Isolated | Reconnected]) -> None:

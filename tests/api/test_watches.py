@@ -68,6 +68,7 @@ def test_events_lead_from_any_snapshot_to_the_view(steps, is_pair):
             assert isinstance(event, MemberJoinedGroup) == (not known), log
             if isinstance(event, MemberCapabilitiesUpdated):
                 assert event.capabilities == [known[0], 1 - known[1]], log
+            assert getattr(event, "reason", None) != "unknown", log
             known = getattr(event, "capabilities", [])
         assert known[:1] == expected[:1] if is_pair else known == expected
 
@@ -110,3 +111,23 @@ def test_watch_never_goes_back_and_knows_every_reason(steps):
 def test_watch_reports_a_member_that_came_and_went_after_an_earlier_holder():
     (log,) = Observer().play((1, 0), (1, None), "watch", (2, 1), (2, None), "report").logs
     assert [getattr(event, "capabilities", "left") for event in log] == [[2, 1], "left"]
+
+
+def test_watch_gets_no_leave_from_the_end_of_an_earlier_epoch():
+    (log,) = Observer().play("report", "recreate", (1, 1), "watch", "report").logs
+    assert [type(event) for event in log] == [MemberJoinedGroup]
+
+
+def test_watch_that_began_with_a_rival_knows_why_it_left():
+    observer = Observer().play((1, 0), "report", (2, 0), "watch")
+    observer.reporter.merge(a_node(2, 0, Status.DEAD))
+    (log,) = observer.play((1, 1), "report").logs
+    assert [getattr(event, "reason", None) for event in log] == [None, "failed", None]
+
+
+def test_watch_gets_no_earlier_holder_if_its_first_loses_to_a_rival():
+    observer = Observer()
+    observer.reporter.merge(a_node(3))
+    observer.play((1, 0), (1, None), (2, 0), "watch").clock -= 1  # so that the joins are concurrent
+    (log,) = observer.play((3, 0), "report").logs
+    assert [getattr(event, "capabilities", "left") for event in log] == [[2, 0], "left", [3, 0]]

@@ -36,10 +36,10 @@ from gossipgroups.protocol.status import Status
 from gossipgroups.protocol.wire.messages import ROOT, Scope
 
 
-class _Losses(NamedTuple):
-    """A member's last record on each node that it has vanished from, and `State.version` after the latest."""
+class _Loss(NamedTuple):
+    """A member's last record on a node, and the first `State.version` without it."""
 
-    records: dict[NodeId, MembershipRegister]
+    record: MembershipRegister
     version: int
 
 
@@ -74,8 +74,8 @@ class Reports:
         """Members that the application may have seen before they were reported."""
         self._hidden: dict[str, dict[str, Reason]] = {}
         """Reported members that were absent from a snapshot, with the reason."""
-        self._lost: dict[str, dict[str, _Losses]] = {}
-        """Members that have vanished from a node since the last report."""
+        self._lost: dict[str, dict[str, dict[NodeId, _Loss]]] = {}
+        """The nodes from which each member has vanished since the last report."""
         self.events: list[Event] = []
         self.changes: list[MemberChange] | None = None
         """The same reports for watches, once the caller has set a list. Cleared by the caller.
@@ -116,8 +116,7 @@ class Reports:
 
     def _note_loss(self, old: MembershipRegister, new: MembershipRegister | None) -> None:
         lost, shown = self._lost.setdefault(old.group, {}), self._shown.get(old.group, {})
-        earlier = lost[old.member].records if old.member in lost else {}
-        lost[old.member] = _Losses(earlier | {old.node_id: old}, self._state.version)
+        lost.setdefault(old.member, {})[old.node_id] = _Loss(old, self._state.version)
         if old.member in shown and (new is None or self._has_restarted(old, new)):
             shown[old.member] = old  # a watch may have begun after the earlier holders had gone
 
@@ -325,12 +324,12 @@ class Reports:
     def _emit_join(self, record: MembershipRegister, converged: bool) -> None:
         node = self._replica.nodes.get(record.node_id)
         self.events.append(joined(record, node, converged=converged))
-        self._add_change(MemberChange(record.group, record.member, record, node, converged))
+        self._add_change(MemberChange(record.group, record.member, record, node, converged), record)
 
     def _emit_leave(self, record: MembershipRegister, converged: bool, reason: Reason) -> None:
         self.events.append(MemberLeftGroup(record.group, converged, record.member, reason))
         self._add_change(
-            MemberChange(record.group, record.member, None, None, converged, {record.node_id: reason})
+            MemberChange(record.group, record.member, None, None, converged, {record.node_id: reason}), record
         )
 
     def _emit_update(
@@ -341,15 +340,17 @@ class Reports:
             self.events.append(MemberCapabilitiesUpdated(group, converged, member, capabilities_of(new)))
         self._add_change(MemberChange(group, member, new, node, converged, is_update=has_stayed))
 
-    def _add_change(self, change: MemberChange) -> None:
+    def _add_change(self, change: MemberChange, about: MembershipRegister | None = None) -> None:
         if self.changes is None or change.group in CLAIM_GROUPS:
             return
-        if (losses := self._lost.get(change.group, {}).get(change.member)) is not None:
-            reasons = {node_id: self._reason(record) for node_id, record in losses.records.items()}
+        if change.record is about is None and change.member in self._views[change.group]:
+            return  # it belongs to the group's next epoch
+        if losses := self._lost.get(change.group, {}).get(change.member):
+            reasons = {node_id: self._reason(loss.record) for node_id, loss in losses.items()}
+            change = change._replace(reasons={**reasons, **change.reasons})
             is_current = change.record is self._views[change.group].get(change.member)
-            change = change._replace(
-                reasons={**reasons, **change.reasons}, outdated_at=inf if is_current else losses.version
-            )
+            if not is_current and about is not None and about.node_id in losses:
+                change = change._replace(outdated_at=losses[about.node_id].version)
         self.changes.append(change)
 
     def _emit_members(self, group: str, view: Mapping[str, MembershipRegister], converged: bool) -> None:
