@@ -39,6 +39,7 @@ class Rejoiner:
         self._local = local
         self._flush = flush
         self._suspended: dict[str, _Membership] = {}
+        handle.expired_groups = self._suspended.keys()
         self._restored: set[str] = set()
         """Groups that were rejoined, and that the application has not joined or left since."""
 

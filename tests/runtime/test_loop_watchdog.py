@@ -65,11 +65,17 @@ def test_blocked_loop_shows_in_the_log_the_stats_and_check(kind, caplog, own_run
 
 
 @pytest.mark.long
-def test_check_reports_an_expired_lease_until_it_is_renewed(own_runtime_directory):
-    with gg.get_coordinator("gossip://", "a", lease=3) as coordinator:
+def test_check_reports_an_expired_lease_until_the_member_is_back(own_runtime_directory):
+    with (
+        gg.get_coordinator("gossip://", "older"),
+        gg.get_coordinator("gossip://", "a", lease=5) as coordinator,
+    ):
         coordinator.join_group("g", create=True).get(LIMIT)
         wait_until(lambda: not coordinator.get_members("g").get(LIMIT))
         check = invoke("check")
         assert (check.exit_code, "its lease expired" in check.output) == (1, True)
         coordinator.renew_lease()
-        wait_until(lambda: not coordinator._handle.is_lease_expired)
+        coordinator.get_groups().get(LIMIT)  # it follows the renewal
+        assert "has not joined again" in invoke("check").output
+        coordinator.join_group("g").get(LIMIT)
+        assert "its lease" not in invoke("check").output

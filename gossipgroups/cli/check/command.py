@@ -11,6 +11,7 @@ from collections.abc import Iterable
 from contextlib import suppress
 from dataclasses import asdict, replace
 from functools import partial
+from itertools import chain, starmap
 
 import trio
 
@@ -31,6 +32,7 @@ from gossipgroups.cli.check.reading import Clocks, read_machine
 from gossipgroups.cli.check.running import (
     NodeReport,
     diagnose_advertised,
+    diagnose_application,
     diagnose_running,
     diagnose_silent,
     read_address,
@@ -84,9 +86,13 @@ async def diagnose(connection: Connection, selector: str | None) -> list[Finding
     running, silent = await trio.to_thread.run_sync(find_nodes)
     if connection.seeds is None:
         connection = with_local_cluster(connection, running, selector)
-    node = await _find_node(running, connection, selector)
+    states = await _read_states(running, connection, selector)
+    node = await _choose_node(states, connection)
     silent = [pid for pid in silent if network_id(pid) in (None, network_id())]
-    findings = [*diagnose_silent(silent, REPLY_TIMEOUT)]
+    findings = [
+        *diagnose_silent(silent, REPLY_TIMEOUT),
+        *chain.from_iterable(starmap(diagnose_application, states)),
+    ]
     if node is not None:
         findings += diagnose_running(node)
         # Unset options default to those of the running node.
@@ -156,10 +162,10 @@ async def diagnose(connection: Connection, selector: str | None) -> list[Finding
     ]
 
 
-async def _find_node(
+async def _read_states(
     running: list[LocalNode], connection: Connection, selector: str | None
-) -> NodeReport | None:
-    """Return the status report of a local node, preferring one with the same `bind`, then the oldest."""
+) -> list[tuple[LocalNode, Fields]]:
+    """Return the selected local nodes, each with its status."""
     found: list[tuple[LocalNode, Fields]] = []
     for candidate in running:
         if candidate.cluster == connection.cluster and candidate.matches(selector):
@@ -167,9 +173,14 @@ async def _find_node(
                 [state] = await trio.to_thread.run_sync(candidate.read, "check")
                 if state["network"] == network_id():
                     found.append((candidate, state))
+    if not found and selector is not None:
+        raise GossipError(f"--ask {selector}: no such local node in cluster {connection.cluster!r}")
+    return found
+
+
+async def _choose_node(found: list[tuple[LocalNode, Fields]], connection: Connection) -> NodeReport | None:
+    """Return the status report of a local node, preferring one with the same `bind`, then the oldest."""
     if not found:
-        if selector is not None:
-            raise GossipError(f"--ask {selector}: no such local node in cluster {connection.cluster!r}")
         return None
     node, state = max(
         found, key=lambda candidate: (candidate[1]["bind"] == connection.bind, candidate[0].seconds)

@@ -15,6 +15,7 @@ from typing import Any
 from gossipgroups.cli.check.contacts import Contact, DeliveryError
 from gossipgroups.cli.check.findings import Cause, Finding, error, good, note
 from gossipgroups.cli.check.questions import ProbeKind
+from gossipgroups.errors import name_list
 from gossipgroups.protocol.ids import Address
 from gossipgroups.protocol.keys import PLAIN
 
@@ -122,18 +123,6 @@ def diagnose_running(node: NodeReport) -> Iterator[Finding]:
     established = [row for row in peers if (row.get("status_seconds") or 0.0) > FIRST_ACK_TIMEOUT]
     is_unanswered = bool(established) and all(row.get("round_trip_seconds") is None for row in established)
     yield good(Cause.NODE, f"{node.name} is running locally and responding")
-    if seconds := state.get("blocked_seconds"):
-        yield error(
-            Cause.HANGS,
-            f"the event loop of {node.name} has been blocked for {seconds:.0f} s, and its log shows where. "
-            "Without a lease, it keeps its members and jobs: restart it, and set lease=",
-        )
-    if state.get("lease_expired"):
-        yield error(
-            Cause.HANGS,
-            f"{node.name} has left all groups, because its lease expired: the application hangs, or does "
-            "not call renew_lease() often enough. Restart it, or raise lease=",
-        )
     if not state.get("reachable", True) or is_unanswered:
         yield unreachable(node)
     yield from _diagnose_dropped(node)
@@ -161,6 +150,28 @@ def diagnose_running(node: NodeReport) -> Iterator[Finding]:
             Cause.SLOW,
             f"{node.name} emitted events for {state['late']} changes before they had converged. Check for "
             "packet loss and slow nodes" + (names and f", above all {names}, for which it last waited"),
+        )
+
+
+def diagnose_application(name: object, state: Mapping[str, Any]) -> Iterator[Finding]:
+    """Yield the signs that a local node's application hangs, or did."""
+    if seconds := state.get("blocked_seconds"):
+        yield error(
+            Cause.HANGS,
+            f"the event loop of {name} has been blocked for {seconds:.0f} s, and its log shows where. "
+            "Without a lease, it keeps its members and jobs: restart it, and set lease=",
+        )
+    if state.get("lease_expired"):
+        yield error(
+            Cause.HANGS,
+            f"{name} has left all groups, because its lease expired: the application hangs, or does not call "
+            "renew_lease() often enough. Restart it, or raise lease=",
+        )
+    elif groups := tuple(state.get("expired_groups", ())):
+        yield note(
+            Cause.HANGS,
+            f"{name} left {name_list(groups)} when its lease expired, and has not joined again. A renewal "
+            "rejoins only the groups with jobs, so the application must join the others",
         )
 
 
