@@ -182,8 +182,9 @@ class WatchCallbackNotFound(GossipError):
     """The callback is not registered for this group."""
 
     def __init__(self, group_id: str, callback: object) -> None:
+        name = name_of(callback) if callable(callback) else shortened(callback)
         super().__init__(
-            f"callback {name_of(callback)} is not watching group {group_id!r}; pass the object given to "
+            f"callback {name} is not watching group {group_id!r}; pass the object given to "
             "watch_* to the matching unwatch_*, before a stop removes the watch"
         )
         self.group_id = group_id

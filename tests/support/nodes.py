@@ -6,6 +6,7 @@ import random
 from collections.abc import Callable, Iterable
 from hashlib import blake2b
 from itertools import count
+from unittest.mock import Mock
 
 from hypothesis import strategies as st
 
@@ -300,5 +301,7 @@ def change_of(event, node=1):
     """Return the change from which a watch derives a join or a leave."""
     group, member = event.group_id, event.member_id
     if hasattr(event, "reason"):
-        return MemberChange(group, member, None, None, event.converged, {an_id(node): event.reason})
+        return MemberChange(
+            group, member, None, None, event.converged, Mock(get=lambda node_id, default: event.reason)
+        )
     return MemberChange(group, member, a_record(group, member, node), None, event.converged)
