@@ -43,7 +43,7 @@ from gossipgroups.runtime.rejoin import Rejoiner
 from gossipgroups.runtime.view_feed import FollowGroup
 from gossipgroups.transport.tcp.interface import TcpTransport
 from gossipgroups.transport.turns import SLACK, turns_of
-from gossipgroups.transport.udp.advertise import AddressFinder
+from gossipgroups.transport.udp.advertise import AddressFinder, is_loopback
 from gossipgroups.transport.udp.interface import MAX_BATCH, Datagrams
 
 ROUTE_SAMPLE_SIZE = 8
@@ -405,7 +405,8 @@ class NodeDriver:
     def _check_own_address(self, finder: AddressFinder, now: float) -> None:
         """Advertise a new address if this machine lost the current one or gained a better one."""
         node = self._node
-        others = (peer.address for peer in islice(node.state.replica.nodes.values(), ROUTE_SAMPLE_SIZE))
+        count = None if is_loopback(node.state.own.address.host) else ROUTE_SAMPLE_SIZE  # few may be remote
+        others = (peer.address for peer in islice(node.state.replica.nodes.values(), count))
         address = finder.check(
             chain((other for other in others if other != node.state.own.address), node.seeds),
             is_unreachable=node.is_unreachable,

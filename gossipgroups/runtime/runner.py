@@ -38,7 +38,7 @@ from gossipgroups.runtime.loop_watchdog import LoopWatchdog
 from gossipgroups.runtime.publisher import Publisher
 from gossipgroups.transport.network import Network
 from gossipgroups.transport.tcp.interface import TcpTransport
-from gossipgroups.transport.udp.advertise import first_address
+from gossipgroups.transport.udp.advertise import first_address, is_own_name
 from gossipgroups.transport.udp.binding import wildcard_for
 
 DEFAULT_CLUSTER = "default"
@@ -202,6 +202,14 @@ class NodeRunner:
                 "port can join and forge messages. Set keys, or restrict the port to a trusted network"
                 + (DEFAULT_CLUSTER_HINT if settings.cluster == DEFAULT_CLUSTER else ""),
                 coordinator=settings.name,
+                bound=bound,
+            )
+        if is_own_name(settings.bind, bound):
+            logger.warning(
+                "coordinator %(coordinator)r cannot be reached from other machines: the hosts file resolves "
+                "its bind address %(address)r to %(bound)s; bind to 0.0.0.0 instead",
+                coordinator=settings.name,
+                address=settings.bind,
                 bound=bound,
             )
         if seeds.is_directory:

@@ -6,6 +6,7 @@ Without network namespaces, the tests are skipped, or fail when GOSSIPGROUPS_NET
 from __future__ import annotations
 
 import json
+import re
 import subprocess
 import sys
 import time
@@ -21,6 +22,7 @@ from tests.support.waiting import wait_until
 
 pytestmark = pytest.mark.long
 
+MANUAL = Path(__file__).parents[2] / "docs" / "tooz.md"
 OBSERVATION_PERIOD = 6.0
 """Seconds to watch for false failures: twice the time needed to declare an unreachable node dead."""
 
@@ -178,6 +180,35 @@ def test_no_default_route(lab: Lab) -> None:
     second = start(lab, other, "m2", "--bind", "0.0.0.0:7946", "--seeds", "10.7.0.1:7946")
     wait_for_convergence([first, second])
     assert_no_failures([first, second])
+
+
+@pytest.mark.parametrize("has_default_route", [True, False])
+def test_documented_seeds_work_with_the_hosts_file_of_debian(lab, has_default_route):
+    """It resolves a host's own name to 127.0.1.1. The second seed starts last."""
+    (command,) = re.findall(
+        r"^gossipgroups node (.*--seeds seed-1,seed-2.*)", MANUAL.read_text("utf-8"), re.MULTILINE
+    )
+    hosts = lab.hosts(2, "10.8.0.{}/24")
+    for host, (own, other) in zip(hosts, ((1, 2), (2, 1)), strict=True):
+        host.name_hosts(f"127.0.0.1 localhost\n127.0.1.1 seed-{own}\n10.8.0.{other} seed-{other}\n")
+        if has_default_route:
+            host.ip("route add default via 10.8.0.254")
+    worker = ("--seeds", "seed-1", "--cluster", "shop")
+    processes = []
+    for number, options in enumerate([command.split(), worker, worker, command.split()]):
+        processes.append(start(lab, hosts[number // 2], f"m{number}", *options))
+        processes[-1].wait_for("OperationDone")
+        assert processes[-1].events("Started")[0]["address"].startswith(f"10.8.0.{1 + number // 2}:")
+    wait_for_convergence(processes)
+    assert not any(process.events("NodeSuspected") for process in processes)
+
+
+def test_bind_to_the_own_name_on_debian_is_reported(lab):
+    (host,) = lab.hosts(1, "10.8.0.{}/24")
+    host.name_hosts("127.0.1.1 head\n")
+    process = start(lab, host, "m", "--bind", "head:7946", "--seeds", "head")
+    process.wait_for("OperationDone")
+    wait_until(lambda: any("bind to 0.0.0.0 instead" in line for line in process.errors))
 
 
 def test_service_starts_before_network_is_up(lab: Lab) -> None:

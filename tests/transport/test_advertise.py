@@ -39,9 +39,36 @@ def test_loopback_is_kept_until_remote_peer_appears(monkeypatch: pytest.MonkeyPa
     host = Host(monkeypatch, "127.0.0.1")
     host.routes = {"default": "10.0.0.9"}
     host.address.on_datagram(LOOPBACK)
-    assert host.check(*PEERS) is None
+    assert host.check(LOOPBACK) is None
     host.address.on_datagram(PEERS[0])
     assert host.check() == "10.0.0.9"
+
+
+def test_loopback_is_given_up_for_a_remote_peer_that_cannot_send_to_it(monkeypatch):
+    host = Host(monkeypatch, "127.0.0.1")
+    host.routes = {"default": "10.0.0.9"}
+    assert host.check(LOOPBACK, *PEERS) == "10.0.0.9"
+
+
+@pytest.mark.parametrize("advertise", [None, "own-name"])
+@pytest.mark.parametrize(
+    ("routes", "interfaces", "expected"),
+    [
+        ({"default": "10.0.0.9"}, ["172.17.0.1", "10.0.0.9"], "10.0.0.9"),
+        ({}, ["10.0.0.9"], "10.0.0.9"),
+        ({}, ["172.17.0.1", "10.0.0.9"], "127.0.0.1"),
+    ],
+)
+async def test_own_name_on_debian_does_not_select_loopback(
+    monkeypatch, advertise, routes, interfaces, expected
+):
+    async def look_up(name):
+        return ["127.0.1.1"]
+
+    Host(monkeypatch, "127.0.0.1").routes = routes | {"127.0.1": "127.0.0.1"}
+    monkeypatch.setattr("gossipgroups.transport.udp.advertise._interface_hosts", lambda: interfaces)
+    seeds = [] if advertise else [Address("127.0.1.1", PORT)]
+    assert await first_address(Address("0.0.0.0", PORT), advertise, seeds, look_up) == (expected, PORT)
 
 
 def test_address_is_kept_while_host_has_it(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -298,7 +298,7 @@ async def _advertised_address(
             return address
         bound = bound._replace(port=own.port or address.port)
     look_up = partial(_look_up, connection.join_timeout)
-    return await first_address(bound, connection.advertise, seeds, look_up) if bound.port else None
+    return await first_address(bound, connection.advertise, [*seeds], look_up) if bound.port else None
 
 
 def _is_peer(contact: Contact, node: NodeReport | None = None) -> bool:

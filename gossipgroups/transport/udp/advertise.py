@@ -7,8 +7,10 @@ that address while the machine has it, so adding a network changes nothing. Rout
 from __future__ import annotations
 
 import socket
+import sys
 from collections import Counter
-from collections.abc import Iterable
+from collections.abc import Collection, Iterable
+from contextlib import suppress
 from functools import lru_cache
 from ipaddress import ip_address
 from typing import Protocol
@@ -25,28 +27,41 @@ from gossipgroups.transport.udp.interface import family
 DEFAULT_ROUTE_TARGETS = (Address("2001:db8::1", DEFAULT_PORT), Address("192.0.2.1", DEFAULT_PORT))
 """Addresses reserved for documentation. They are unassigned, so they select the default route."""
 
+OWN_NAME_HOST = "127.0.1.1"
+"""What a host's own name resolves to on Debian and Ubuntu. Other hosts resolve it to a real address."""
+SIOCGIFADDR = 0x8915
+
 CHECK_INTERVAL = 0.25
 """Minimum seconds between checks. Checks piggyback on turns and cause no extra wakeups."""
 
 
 async def first_address(
-    bound: Address, advertise: str | None, seeds: Iterable[Address], look_up: LookUp
+    bound: Address, advertise: str | None, seeds: Collection[Address], look_up: LookUp
 ) -> Address:
     """Return the initial advertised address: `advertise` if given, otherwise the bound address.
 
     A wildcard is replaced with the source address of the route to a seed, falling back to the default route
     and then, with a warning, to loopback. Raises `InvalidValue` if `advertise` is unusable.
     """
+    is_wildcard = ip_address(bound.host).is_unspecified
     if advertise is not None:
-        return await _named_address(bound, advertise, look_up)
-    if not ip_address(bound.host).is_unspecified:
+        named = await _named_address(bound, advertise, look_up)
+        if not (is_wildcard and is_own_name(advertise, named)):
+            return named
+        bound, seeds = bound._replace(port=named.port), (*seeds, named)
+    if not is_wildcard:
         return bound
     # Try loopback seeds last, because they reveal nothing about routes to remote peers.
-    for target in (*sorted(seeds, key=lambda seed: is_loopback(seed.host)), *DEFAULT_ROUTE_TARGETS):
+    others = sorted(
+        (seed for seed in seeds if seed.host != OWN_NAME_HOST), key=lambda seed: is_loopback(seed.host)
+    )
+    for target in (*others, *DEFAULT_ROUTE_TARGETS):
         if family(target) == family(bound):
             host = local_host(target.host)
             if host is not None and (is_routable(host) or is_loopback(target.host)):
                 return Address(host, bound.port)
+    if len(others) < len(seeds) and ":" not in bound.host and len(hosts := _interface_hosts()) == 1:
+        return Address(hosts[0], bound.port)
     loopback = Address("::1" if ":" in bound.host else "127.0.0.1", bound.port)
     logger.warning(
         "bound to %(bound)s, but there is no route to a seed and no default route: advertising %(address)s "
@@ -111,6 +126,9 @@ class OwnAddress:
             return None
         self._check_at = now + CHECK_INTERVAL
         # A node with only local peers stays on loopback, so that it does not depend on a network.
+        # A remote peer that knows it by that address cannot send to it, so knowing of one must be enough.
+        if is_loopback(self.advertised.host) and self._last_remote is None:
+            self._last_remote = next((other for other in others if not is_loopback(other.host)), None)
         is_valid = (
             self._last_remote is None
             if is_loopback(self.advertised.host)
@@ -159,6 +177,26 @@ def local_host(target: str) -> str | None:
             return str(sock.getsockname()[0]).partition("%")[0]
     except OSError:
         return None
+
+
+def is_own_name(endpoint: str, address: Address) -> bool:
+    """Return whether an endpoint is a name that gave an address which only this host uses for it."""
+    return address.host == OWN_NAME_HOST and not endpoint.startswith(OWN_NAME_HOST)
+
+
+def _interface_hosts() -> list[str]:
+    """Return the routable IPv4 address of each interface, on Linux. See netdevice(7)."""
+    hosts = []
+    if sys.platform == "linux":
+        from fcntl import ioctl  # noqa: PLC0415 - Windows lacks it
+
+        with suppress(OSError), native_socket(socket.AF_INET, socket.SOCK_DGRAM) as sock:
+            for _, name in socket.if_nameindex():
+                with suppress(OSError):  # it has no address
+                    hosts.append(
+                        socket.inet_ntoa(ioctl(sock, SIOCGIFADDR, name.encode().ljust(40, b"\0"))[20:24])
+                    )
+    return list(filter(is_routable, hosts))
 
 
 def has_address(host: str) -> bool:
