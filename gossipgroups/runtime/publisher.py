@@ -6,6 +6,8 @@ from collections import deque
 from itertools import repeat
 from typing import Any
 
+import trio
+
 from gossipgroups.clocks import wall_time
 from gossipgroups.errors import CoordinatorClosed
 from gossipgroups.events import Event, GroupEvent, MemberCapabilitiesUpdated
@@ -44,7 +46,7 @@ class Publisher:
 
     def read(self, node: Node, query: Query[Any]) -> None:
         """Answer a query once the operations before it have been accepted or refused."""
-        self._queries.append((node.queued.stop, query))
+        self._queries.append((node.begin_read(), query))
         self.publish(node)
 
     def follow(self, node: Node, call: FollowGroup) -> None:
@@ -83,6 +85,13 @@ class Publisher:
 
         This order ensures that getters already reflect any event or result that the application receives.
         """
+        self._publish_changes(node)
+        while self._queries and self._queries[0][0] <= node.queued.start:
+            self._queries.popleft()[1].answer(self._handle.snapshot)
+            if node.end_read(trio.current_time()):
+                self._publish_changes(node)
+
+    def _publish_changes(self, node: Node) -> None:
         handle = self._handle
         self.update_snapshot(node)
         if node.findings.found:
@@ -114,8 +123,6 @@ class Publisher:
                     self.operations.pop(number).converged.set_result(converged)
                 case Refused(number, error):
                     self.operations.pop(number).fail(error)
-        while self._queries and self._queries[0][0] <= node.queued.start:
-            self._queries.popleft()[1].answer(handle.snapshot)
 
     def _record_history(self, events: list[Event]) -> None:
         """Append events to the history, except capability updates, which can be very frequent."""

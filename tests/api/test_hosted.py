@@ -10,8 +10,9 @@ import pytest
 import trio
 
 import gossipgroups as gg
+from gossipgroups.protocol.groups.rules import Join
 from gossipgroups.protocol.wire.messages import MAX_MESSAGE
-from gossipgroups.runtime.calls import Query
+from gossipgroups.runtime.calls import Operation, Query
 from gossipgroups.testing import Constant, Line, Schedule
 from sims.harness.coordinators import open_coordinators
 
@@ -332,3 +333,15 @@ async def test_joins_that_keep_probing_other_nodes_hold_up_no_read(autojump_cloc
             assert all(read.done() for read in reads[:-10])
         await trio.sleep(0.1)
         assert len(refused) == 100
+
+
+async def test_read_behind_a_waiting_join_sees_no_later_operation(autojump_clock):
+    async with cluster("ab") as (_, _, a, b):
+        await b.join_group("g", create=True)
+        send, reads = a._handle.send, []
+        send(Operation(Join("g", "b", b"\xc0")))  # it waits for a probe
+        for member in "xyz":
+            reads.append(send(Query(lambda snapshot: "".join(sorted(snapshot.view("g"))))).result)
+            last = send(Operation(Join("g", member, b"\xc0")))
+        assert await last.wait()
+        assert [read.result(0) for read in reads] == ["b", "bx", "bxy"]

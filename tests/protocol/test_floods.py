@@ -1,14 +1,10 @@
-"""Floods of hosted members converge in batches, and delay nothing else."""
+"""A group whose round keeps restarting converges in batches, and delays nothing else."""
 
 import pytest
 
-from gossipgroups.protocol.batching.floods import (
-    CLAIM_RETRANSMIT_FACTOR,
-    FLOOD_BURST,
-    FLOOD_RATE,
-    MAX_BACKLOG,
-)
-from gossipgroups.protocol.batching.gate import MAX_HOLD
+from gossipgroups.protocol.batching.floods import CLAIM_RETRANSMIT_FACTOR
+from gossipgroups.protocol.batching.gate import MAX_HOLD_ROUND_TRIPS
+from gossipgroups.protocol.convergence.tracker import RESTARTS_TO_STARVE
 from gossipgroups.protocol.groups.rules import Create, Join, Leave, LeaveAll, Update
 from gossipgroups.protocol.ids import CLAIM_GROUPS
 from gossipgroups.protocol.registers import encode_capabilities
@@ -29,6 +25,8 @@ class Cluster(Simulation):
         self.node, self.views = self.host.node, self.host.node.state.views
         self.call(Create(CLAIMS), Create("quiet"))
         make_whole(self)
+        for process in (self.host, *self.peers):
+            process.node._prober.round_trips.mean = 2 * latency
 
     def call(self, *commands):
         for command in commands:
@@ -38,13 +36,17 @@ class Cluster(Simulation):
         return self.advance_until(lambda: member in self.node.reports.reported(group), within, every=0.005)
 
 
+def restart_round(cluster, times):
+    """Open the group's round, and restart it after the time that a burst may take."""
+    cluster.call(Join(GROUP, "first", NOTHING))
+    cluster.advance(cluster.config.settle_retry + 0.001)
+    cluster.call(*(Join(GROUP, str(number), NOTHING) for number in range(times)))
+    return cluster
+
+
 @pytest.fixture
 def flooded():
-    """A cluster whose window has just closed."""
-    cluster = Cluster(latency=0.04, nodes=3)
-    cluster.call(*(Join(GROUP, str(number), NOTHING) for number in range(FLOOD_BURST + 1)))
-    cluster.advance(cluster.config.settle_retry + 0.001)
-    return cluster
+    return restart_round(Cluster(latency=0.04, nodes=3), RESTARTS_TO_STARVE)
 
 
 @pytest.fixture
@@ -64,18 +66,57 @@ def test_groups_converge_during_a_flood(groups):
     assert sum(len(cluster.node.reports.reported(group)) for group in groups) > 300
 
 
-def test_nothing_is_held_up_to_the_rate():
+def toggle(process, number):
+    name = process.node.state.own.name
+    return Join(GROUP, name, NOTHING) if number % 2 else Leave(GROUP, name, own=True)
+
+
+@pytest.mark.parametrize("round_trip", [0.03, 0.15])
+@pytest.mark.parametrize(
+    "change",
+    [
+        lambda process, number: Join(GROUP, f"{process.name}-{number}", NOTHING),
+        lambda process, number: Update(GROUP, process.node.state.own.name, encode_capabilities(number)),
+        toggle,
+    ],
+    ids=["hosted members", "updates", "own members"],
+)
+@pytest.mark.parametrize("writers", [1, 3])
+def test_join_converges_beside_a_steady_stream(round_trip, change, writers):
+    cluster = Cluster(latency=round_trip / 2, nodes=4)
+    for number in range(60 + round(15 * round_trip * 60)):
+        if number == 60:
+            cluster.call(Join(GROUP, "newcomer", NOTHING))
+        writer = cluster.peers[number % writers]
+        cluster.submit(writer, change(writer, number // writers))
+        cluster.advance(1 / 60)
+        if all("newcomer" in one.node.reports.reported(GROUP) for one in (cluster.host, *cluster.peers)):
+            return
+    pytest.fail("the join took more than 15 round trips")
+
+
+def test_one_burst_and_a_few_restarts_are_not_held():
     cluster = Cluster(latency=0.04, nodes=3)
-    for number in range(FLOOD_BURST + 5 * MAX_BACKLOG):
-        if number >= FLOOD_BURST:
-            cluster.advance(1 / FLOOD_RATE)
-        cluster.call(Join(GROUP, str(number), NOTHING))
-        assert cluster.node.idle
+    cluster.call(*(Join(GROUP, f"burst-{number}", NOTHING) for number in range(100)))
+    restart_round(cluster, RESTARTS_TO_STARVE)
+    assert cluster.node.idle
 
 
 def test_quiet_group_is_not_held(flooded):
-    flooded.call(*(Join("quiet", str(number), NOTHING) for number in range(MAX_BACKLOG)))
+    flooded.call(*(Join("quiet", str(number), NOTHING) for number in range(10)))
     assert flooded.node.idle
+
+
+def test_held_update_is_visible_at_once_and_delays_nothing(flooded):
+    flooded.call(Update(GROUP, "first", LARGE), Join("quiet", "later", NOTHING))
+    assert flooded.node.idle
+    assert (
+        flooded.node.state.shown(GROUP)["first"].capabilities
+        == LARGE
+        != flooded.views[GROUP]["first"].capabilities
+    )
+    flooded.advance(0.6)
+    assert flooded.peers[0].node.reports.reported(GROUP)["first"].capabilities == LARGE
 
 
 def test_only_claims_overtake_a_batch(holding):
@@ -88,7 +129,7 @@ def test_only_claims_overtake_a_batch(holding):
     assert holding.views[GROUP]["held"].capabilities == LARGE
 
 
-@pytest.mark.parametrize(("members", "factor"), [(0, 1), (FLOOD_BURST, CLAIM_RETRANSMIT_FACTOR)])
+@pytest.mark.parametrize(("members", "factor"), [(0, 1), (200, CLAIM_RETRANSMIT_FACTOR)])
 def test_claim_gets_more_transmissions_beside_a_flood(members, factor):
     cluster = Cluster(latency=0.001)
     cluster.call(*(Join(GROUP, str(number), NOTHING) for number in range(members)))
@@ -96,12 +137,6 @@ def test_claim_gets_more_transmissions_beside_a_flood(members, factor):
     gossip = cluster.node._gossip
     assert sum(b"urgent" in b"".join(gossip.fill(1000)) for _ in range(100)) == factor * gossip.limit
     assert not cluster.node._rumours
-
-
-def test_own_member_releases_a_batch(holding):
-    holding.call(Leave(GROUP, holding.node.state.own.name, own=True))
-    assert holding.node.idle
-    assert "held" in holding.views[GROUP]
 
 
 def test_lease_expiry_removes_held_members_at_once(holding):
@@ -116,12 +151,18 @@ def test_stop_releases_a_batch(holding):
     assert holding.node.idle
 
 
-def test_batch_is_released_without_convergence(holding):
-    for number in range(round(MAX_HOLD * holding.config.leave_timeout / 0.02)):
-        assert not holding.node.idle
-        holding.submit(holding.peers[0], Update(GROUP, holding.peers[0].node.state.own.name, bytes([number])))
+@pytest.mark.parametrize(("is_restarted", "fraction"), [(False, 1), (True, 0.5)])
+def test_batch_is_released_without_convergence(holding, is_restarted, fraction, monkeypatch):
+    """A node that misses the end of a round follows when its peers release their changes."""
+    monkeypatch.setattr(holding.node._convergence, "_is_complete", lambda scope: False)
+    peer, longest = holding.peers[0], MAX_HOLD_ROUND_TRIPS * 0.08
+    peer.node._gate.holds = lambda *_: False  # like an older release
+    began = holding.now
+    while not holding.node.idle and holding.now < began + 2 * longest:
+        if is_restarted:
+            holding.submit(peer, Join(GROUP, str(holding.now), NOTHING))
         holding.advance(0.02)
-    assert holding.node.idle
+    assert holding.now - began == pytest.approx(fraction * longest, abs=0.05)
 
 
 @pytest.mark.parametrize(("group", "rooms"), [(CLAIMS, 1), (CLAIMS, 30), ("quiet", 1)])

@@ -1,4 +1,4 @@
-"""Local capability updates that are waiting for the next batch.
+"""Local capability updates that are waiting for the next batch, or for the gate.
 
 The application reads its own updates immediately, through `Memberships`. Successive updates of one member are
 coalesced, so that only the last is written.
@@ -16,6 +16,13 @@ MAX_DEFERRED_BATCHES = 5
 
 Member = tuple[str, str]
 """A group and a member id."""
+IsHeld = Callable[[str], bool]
+"""Tells whether the gate holds the changes to a group."""
+
+
+def holds_nothing(group: str) -> bool:
+    """The `IsHeld` of an open gate."""
+    return False
 
 
 class DelayedUpdates:
@@ -27,6 +34,8 @@ class DelayedUpdates:
         self._numbers: dict[Member, list[int]] = {}
         self._defer_until: dict[str, float] = {}
         """When each group's queued updates stop waiting for it to converge."""
+        self._held: set[str] = set()
+        """The groups whose updates wait for the gate."""
         self.deadline: float = inf
         """The time of the next batch, or infinity if no update is queued."""
         self.made: int = 0
@@ -57,15 +66,23 @@ class DelayedUpdates:
             for (queued_group, _), numbers in self._numbers.items()
         )
 
-    def take(self, now: float) -> dict[Member, list[int]]:
+    def take(self, now: float, is_held: IsHeld = holds_nothing) -> dict[Member, list[int]]:
         """Remove and return the updates that are due.
 
-        Updates to a group that has not converged are deferred for a limited number of batches.
+        Updates to a group that has not converged are deferred for a limited number of batches. Those that the
+        gate has released go with the next batch, even if it has closed again.
         """
+        held = {group for group, until in self._defer_until.items() if until > -inf and is_held(group)}
+        if released := self._held.intersection(self._defer_until) - held:
+            self._defer_until |= dict.fromkeys(released, -inf)
+            self.deadline = self.deadline if self.delays(now) else now
+        self._held = held
         if self.deadline > now:
             return {}
         due = {
-            group for group, until in self._defer_until.items() if until <= now or self._has_converged(group)
+            group
+            for group, until in self._defer_until.items()
+            if group not in held and (until <= now or self._has_converged(group))
         }
         taken = {member: numbers for member, numbers in self._numbers.items() if member[0] in due}
         self._numbers = {member: numbers for member, numbers in self._numbers.items() if member not in taken}

@@ -1,62 +1,64 @@
-"""Decides when joins, leaves, starts and stops wait, so that they spread in batches.
+"""Holds a node's changes to a scope whose round keeps restarting, until that scope has converged.
 
-Every change of the live set restarts every round of convergence, so a steady stream of them would let none
-finish. The first change opens a short *window*, in which others may follow. After that, nodes hold their own
-changes until those of the window have converged, and then release them together, which opens the next window.
-A batch thus lasts as long as a round, whatever the size and latency of the cluster.
+Every change restarts its group's round of convergence, and every start or stop restarts all rounds. A steady
+stream would thus let none finish. A scope that this happens to is *starved* (`tracker.py`). All nodes notice
+that at about the same time, and hold their changes. They release them together when the round has converged,
+so a batch lasts as long as a round, whatever the rate, the size of the cluster and its latency.
 
-The gate affects only timing. Failures, and nodes of older releases, ignore it and merely restart the round.
-A node's first download does not count as changes.
+Starved scopes are released together, because operations execute in order. The gate affects only timing.
+Failures, claims and nodes of older releases ignore it, and merely restart the round.
 """
 
 from __future__ import annotations
 
+from collections.abc import Collection
 from math import inf
 
 from gossipgroups.config import Config
-from gossipgroups.protocol.swim.live import LiveSet
-from gossipgroups.protocol.token_bucket import TokenBucket
+from gossipgroups.protocol.ids import CLAIM_GROUPS
+from gossipgroups.protocol.swim.round_trips import RoundTrips
+from gossipgroups.protocol.wire.messages import ROOT, Scope
 
-UNGATED_RATE, UNGATED_BURST = 10.0, 20
-"""Cluster-wide rate (per second) and burst of changes to the live set at which nothing is held."""
-COOLDOWN_CHANGES = 20
-"""Changes beyond the burst that are remembered, so that the gate stays in use between two batches."""
 MAX_HOLD = 0.4
-"""The longest hold, as a fraction of `leave_timeout`. A stop may get only half of that timeout."""
+"""The longest hold of a stop, as a fraction of `leave_timeout`. A stop may get only half of that timeout."""
+MAX_HOLD_ROUND_TRIPS = 12
+"""Other changes are held for this many round trips, if that is longer. A round takes up to six."""
 GRACE = 2
-"""Delay before a release, as a multiple of `settle_pace`, in which all nodes learn of the convergence."""
+"""Multiple of `settle_pace` that a release waits beyond one round trip, until all know of the convergence."""
 
 
 class ChangeGate:
-    """Tracks the windows. Times are in seconds on the node's clock."""
+    """Tracks the starved scopes. Times are in seconds on the node's clock."""
 
-    def __init__(self, live: LiveSet, config: Config) -> None:
-        self._live = live
+    def __init__(self, round_trips: RoundTrips, config: Config) -> None:
+        self._round_trips = round_trips
         self._config = config
-        self._free = TokenBucket(UNGATED_RATE, UNGATED_BURST + COOLDOWN_CHANGES)
-        self._version = live.version
+        self._starved: set[Scope] = set()
         self._closes_at = self._opens_at = -inf
-        self.max_hold: float = MAX_HOLD * config.leave_timeout
+        self.max_stop_hold: float = MAX_HOLD * config.leave_timeout
 
-    def holds(self, now: float) -> bool:
-        """Return whether a change must wait."""
-        return self._closes_at <= now < self._opens_at and not self._free.has(COOLDOWN_CHANGES, now)
+    def holds(self, now: float, scope: Scope = ROOT) -> bool:
+        """Return whether a change must wait. The root stands for starts and stops, and holds every group."""
+        is_starved = ROOT in self._starved or scope in self._starved
+        return is_starved and self._closes_at <= now < self._opens_at and scope not in CLAIM_GROUPS
 
-    @property
-    def opens_at(self) -> float:
-        """When the changes that are being held are due at the latest."""
-        return self._opens_at
+    def deadline(self, now: float) -> float:
+        """Return when the changes that are being held are due, or infinity."""
+        return self._opens_at if now < self._opens_at else inf
 
-    def turn_ended(self, unreported_since: float, now: float, *, is_fetching: bool) -> None:
-        """Start or end a batch. `unreported_since` is the time of the oldest unreported change."""
-        config = self._config
-        changes, self._version = self._live.version - self._version, self._live.version
-        if is_fetching:
-            return
-        for _ in range(min(changes, UNGATED_BURST + COOLDOWN_CHANGES)):
-            self._free.spend(1, now)
-        if changes and now >= self._opens_at:
-            self._closes_at = now + config.settle_retry
-            self._opens_at = self._closes_at + self.max_hold
-        if unreported_since > self._closes_at:
-            self._opens_at = min(self._opens_at, now + GRACE * config.settle_pace)
+    def turn_ended(self, starved: Collection[Scope], unconverged: Collection[Scope], now: float) -> None:
+        """Start or end a hold. `starved` has the starved scopes that were restarted in this turn."""
+        config, round_trip = self._config, self._round_trips.mean or 0.0
+        if starved:
+            longest = max(
+                self.max_stop_hold, min(MAX_HOLD_ROUND_TRIPS * round_trip, config.convergence_deadline / 4)
+            )
+            if now >= self._opens_at:
+                self._starved, self._closes_at = set(), max(now, self._opens_at + config.settle_retry)
+                self._opens_at = self._closes_at + longest
+            elif now > self._closes_at + longest / 2:
+                # Peers have released their changes. Joining them costs nothing, and aligns the next hold.
+                self._opens_at = now
+            self._starved.update(starved)
+        if now < self._opens_at and not any(scope in unconverged for scope in self._starved):
+            self._opens_at = min(self._opens_at, now + GRACE * config.settle_pace + round_trip)

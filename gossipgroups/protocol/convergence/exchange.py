@@ -6,9 +6,10 @@ reported as converged only if that is true at the time of the report, which also
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable, Iterator
+from collections.abc import Iterable, Iterator
 
 from gossipgroups.config import Config
+from gossipgroups.protocol.batching.delayed_updates import IsHeld
 from gossipgroups.protocol.convergence.operations import Operations
 from gossipgroups.protocol.convergence.reports import Reports
 from gossipgroups.protocol.convergence.scopes import epoch_scope, group_of_epoch
@@ -56,9 +57,9 @@ class ConvergenceExchange:
         self._leavers: dict[Peer, None] = {}
         """Leaving nodes that are waiting for the root scope to converge."""
 
-    def end_turn(self, now: float, *, is_held: bool = False, flooded: Collection[str] = ()) -> None:
+    def end_turn(self, now: float, is_held: IsHeld) -> None:
         """Execute operations unless held, and report the scopes that have converged or are overdue."""
-        self._operations.run(now, is_held=is_held, flooded=flooded)
+        self._operations.run(now, is_held)
         self.compare_views(now)
         if self._convergence.is_separated:
             self._separate_epochs(now)

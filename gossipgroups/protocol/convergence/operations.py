@@ -16,7 +16,7 @@ from dataclasses import dataclass
 from typing import Any
 
 from gossipgroups.errors import GossipError, MemberNotJoined
-from gossipgroups.protocol.batching.delayed_updates import DelayedUpdates
+from gossipgroups.protocol.batching.delayed_updates import DelayedUpdates, IsHeld, holds_nothing
 from gossipgroups.protocol.convergence.keeper import MembershipKeeper, Merge
 from gossipgroups.protocol.convergence.scopes import epoch_scope, group_of_epoch
 from gossipgroups.protocol.groups.memberships import EndReason
@@ -101,7 +101,7 @@ class Operations:
         self.keeper: MembershipKeeper = MembershipKeeper(state, self._rules, defences, merge)
         self._queue: deque[tuple[int, Command]] = deque()
         self.batch: list[tuple[int, Command]] = []
-        """Joins and leaves that wait for a flooded group, and the operations behind them."""
+        """The operations that the gate holds, and those behind them."""
         self._in_flight: dict[int, _InFlight] = {}
         self._by_scope: dict[Scope, list[int]] = {}
         """The operations waiting for each scope's report."""
@@ -116,11 +116,11 @@ class Operations:
         """Accepted `Settle` operations whose scopes have not been determined yet."""
         self._last = 0
         self._released = 0
-        """The latest operation that no longer waits for flooded groups."""
-        self._urgent = 0
-        """The latest update that a lease depends on. The operations before it are not held."""
+        """The latest operation that the gate has released."""
         self._probed = 0
         """The latest operation whose probe was started before it reached the head of the queue."""
+        self.barriers: deque[int] = deque()
+        """Operations that wait until the caller has read the state before them, and removes the barrier."""
         self.outcomes: list[Outcome] = []
 
     @property
@@ -148,10 +148,7 @@ class Operations:
         """Queue an operation, and return the number that identifies its outcomes."""
         self._last += 1
         self._queue.append((self._last, command))
-        if isinstance(command, Update) and command.max_deferral is not None:
-            self._urgent = self._last
-        is_own = isinstance(command, Join | Leave) and command.member == self._state.own.name
-        if is_own or isinstance(command, LeaveAll):  # these move jobs to or from this node
+        if isinstance(command, LeaveAll):  # an expired lease is a failure
             self._release_batch()
         return self._last
 
@@ -159,21 +156,21 @@ class Operations:
         self._queue.extendleft(reversed(self.batch))
         self.batch, self._released = [], self._last
 
-    def run(self, now: float, *, is_held: bool = False, flooded: Collection[str] = ()) -> None:
-        """Execute queued operations until one blocks. `is_held` blocks changes of members and groups."""
+    def run(self, now: float, is_held: IsHeld = holds_nothing) -> None:
+        """Execute queued operations until one blocks."""
         self.keeper.run(now)
-        self._write_delayed(now)
+        self._write_delayed(now, is_held)
         undecided, self._undecided = self._undecided, []
         for number in undecided:
             self._finish(number)
-        if self.batch and not flooded:
+        if self.batch and not _must_wait(self.batch[0][1], is_held):
             self._release_batch()
         while self._queue:
             number, command = self._queue[0]
-            if number > self._released and self._joins_batch(command, flooded):
+            if number > self._released and self._joins_batch(command, is_held):
                 self.batch.append(self._queue.popleft())
                 continue
-            if is_held and number > self._urgent and not isinstance(command, Update | Settle):
+            if self.barriers and number >= self.barriers[0] and not _is_claim(command):
                 break
             holder = self._rules.holder(command)
             is_alive = False if holder is None else self._challenges.check(holder, now, number)
@@ -181,7 +178,7 @@ class Operations:
                 self._probe_ahead(now)
                 break  # later operations must not overtake this one
             self._queue.popleft()
-            self._execute(number, command, now, took_over=holder is not None and not is_alive)
+            self._execute(number, command, now, is_held, took_over=holder is not None and not is_alive)
         self._challenges.turn_ended(self.queued)
 
     def _probe_ahead(self, now: float) -> None:
@@ -193,10 +190,10 @@ class Operations:
                 self._challenges.check(holder, now, number)
         self._probed = self._last
 
-    def _joins_batch(self, command: Command, flooded: Collection[str]) -> bool:
+    def _joins_batch(self, command: Command, is_held: IsHeld) -> bool:
         if self.batch:
-            return isinstance(command, LeaveAll) or command.group not in CLAIM_GROUPS
-        return isinstance(command, Join | Leave) and command.group in flooded
+            return not _is_claim(command)
+        return _must_wait(command, is_held)
 
     def refuse_all(self, error: GossipError) -> None:
         """Refuse all queued operations and abandon all memberships when the node leaves."""
@@ -237,7 +234,9 @@ class Operations:
             if not operation.waits:
                 self._finish(number)
 
-    def _execute(self, number: int, command: Command, now: float, *, took_over: bool) -> None:
+    def _execute(
+        self, number: int, command: Command, now: float, is_held: IsHeld, *, took_over: bool
+    ) -> None:
         if isinstance(command, Leave) and not command.ends(
             self._memberships.token_of(command.group, command.member)
         ):
@@ -259,7 +258,9 @@ class Operations:
             case Create(group):
                 operation.created = group
                 self.keeper.being_created[group] = None
-            case Update(group, member, capabilities, max_deferral) if must_wait or self._delayed.delays(now):
+            case Update(group, member, capabilities, max_deferral) if (
+                must_wait or is_held(group) or self._delayed.delays(now)
+            ):
                 if self._memberships.update(group, member, capabilities):
                     self._delayed.add(group, member, number, now, max_deferral)
                     self._state.changed_groups.add(group)
@@ -280,9 +281,9 @@ class Operations:
             self._on_root += [(number, one.group) for one in registers if isinstance(one, GroupRegister)]
             self._await(number, {_scope(register) for register in registers})
 
-    def _write_delayed(self, now: float) -> None:
+    def _write_delayed(self, now: float, is_held: IsHeld) -> None:
         """Write the updates that are due in this batch."""
-        for (group, member), numbers in self._delayed.take(now).items():
+        for (group, member), numbers in self._delayed.take(now, is_held).items():
             if self.keeper.is_undecided(group, member):
                 for number in numbers:
                     self._delayed.add(group, member, number, now)
@@ -357,6 +358,15 @@ class Operations:
                 self.outcomes.append(Refused(number, error))
                 return
         self.outcomes.append(Done(number, operation.converged))
+
+
+def _is_claim(command: Command) -> bool:
+    return not isinstance(command, LeaveAll) and command.group in CLAIM_GROUPS
+
+
+def _must_wait(command: Command, is_held: IsHeld) -> bool:
+    """Return whether the gate holds a command. An update waits elsewhere, so that it delays no other."""
+    return isinstance(command, Create | Delete | Join | Leave) and is_held(command.group)
 
 
 def _scope(register: Register) -> Scope:

@@ -48,6 +48,8 @@ class ScopeProgress:
     losses_until: float = -inf
     """If the loss of a node began this round, the time by which the other confirmed suspects will be dead."""
     opened_at: float = 0.0
+    restarts: int = 0
+    """How often the round was restarted since the scope opened, apart from the burst that opened it."""
 
 
 class Rounds:

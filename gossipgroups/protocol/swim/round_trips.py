@@ -21,19 +21,19 @@ class RoundTrips:
 
     def __init__(self, config: Config) -> None:
         self._shortest, self._longest = config.probe_timeout_min, config.probe_timeout
-        self._mean: float | None = None
+        self.mean: float | None = None
         self._deviation = 0.0
         self.timeout: float = self._longest
         """How long to wait for an ack."""
 
     def note(self, seconds: float) -> None:
         """Add an RTT sample."""
-        if self._mean is None:
-            self._mean, self._deviation = seconds, seconds / 2
+        if self.mean is None:
+            self.mean, self._deviation = seconds, seconds / 2
         else:
-            error = seconds - self._mean
-            self._mean += MEAN_GAIN * error
+            error = seconds - self.mean
+            self.mean += MEAN_GAIN * error
             excess = abs(error) - self._deviation
             self._deviation += (RISING_GAIN if excess > 0 else FALLING_GAIN) * excess
-        wait = self._mean + DEVIATIONS * self._deviation
+        wait = self.mean + DEVIATIONS * self._deviation
         self.timeout = min(max(wait, self._shortest), self._longest)

@@ -256,8 +256,8 @@ MECHANISMS = {
         cost="median callback, s",
     ),
     "flood-gate": Mechanism(
-        target="protocol.batching.floods.FloodGate.held_groups",
-        stub=returning(()),
+        target="protocol.batching.gate.ChangeGate.holds",
+        stub=returning(False),
         scenario=hosted.delay_in_flood,
         nodes=5,
         situation="1,000 hosted members join or leave per second, for 3 s",
