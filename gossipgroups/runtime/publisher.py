@@ -16,6 +16,7 @@ from gossipgroups.protocol.groups.view import MemberChange
 from gossipgroups.protocol.ids import CLAIM_GROUPS
 from gossipgroups.protocol.node import Node
 from gossipgroups.runtime.calls import Operation, Query
+from gossipgroups.runtime.flapping import FlapLog
 from gossipgroups.runtime.handle import NodeHandle
 from gossipgroups.runtime.node_log import log_busy, log_events, log_findings
 from gossipgroups.runtime.tracing import current_tracer
@@ -40,6 +41,8 @@ class Publisher:
         """Changes not yet delivered to the watches. The node's reports append to this list."""
         self._delivered_changes = 0
         self._feeds: ViewFeeds | None = None
+        self._flaps = FlapLog(handle.settings.name)
+        handle.flapping = self._flaps.flapping.values()
         self.tracer = current_tracer.get()
         if self.tracer is not None:
             self.tracer.opened(handle.settings.name)
@@ -96,6 +99,7 @@ class Publisher:
         self.update_snapshot(node)
         if node.findings.found:
             log_findings(node.findings.take(), handle.settings.name)
+        self._flaps.report(self._events, trio.current_time())
         if self._events:
             events, self._events = self._events, []
             log_events(events, handle.settings.name)

@@ -18,6 +18,7 @@ from gossipgroups.cli.check.questions import ProbeKind
 from gossipgroups.errors import name_list
 from gossipgroups.protocol.ids import Address
 from gossipgroups.protocol.keys import PLAIN
+from gossipgroups.runtime.flapping import ADVICE as FLAPPING_ADVICE
 
 MAX_DROP_AGE = 600.0
 """Dropped datagrams older than this many seconds are ignored."""
@@ -85,6 +86,7 @@ class NodeReport:
             (row["status_seconds"], row)
             for row in self.nodes
             if row["status"] == "dead" and row["address"] not in live and row["status_seconds"] is not None
+            if row["name"] not in self.state.get("flapping", ())  # a probe would only blame a firewall
         ]
         busy = {
             read_address(row["address"]): f"node {row['name']!r} ({row['address']}, busy)"
@@ -144,6 +146,8 @@ def diagnose_running(node: NodeReport) -> Iterator[Finding]:
             f"{node.name} stalled {state['stalls']} times since startup: the process or machine "
             "was overloaded or paused",
         )
+    for name in state.get("flapping", ()):
+        yield error(Cause.SLOW, f"node {name!r} keeps being declared dead while it runs. {FLAPPING_ADVICE}")
     if state.get("late"):
         names = ", ".join(map(repr, state.get("delayed_by", ())))
         yield note(
