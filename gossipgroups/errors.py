@@ -201,9 +201,10 @@ class SeedsUnreachable(GossipError):
     def __init__(
         self, seeds: tuple[str, ...], seconds: float, bound: str = "", *, received: int = 0, hint: str = ""
     ) -> None:
+        advice = hint or "raise join_timeout, or check the seed's load and the link's packet loss"
         super().__init__(
             f"cannot fetch the cluster's whole state from {', '.join(seeds)} within {seconds:g} s: got "
-            f"{received:,} record(s); raise join_timeout, or check the seed's load and the link's packet loss"
+            f"{received:,} record(s); {advice}"
             if received
             else f"no answer within {seconds:g} s from any seed ({', '.join(seeds)}){hint}; check that a "
             "seed is running with the same cluster name and keys and that UDP is not blocked, or set "

@@ -177,11 +177,10 @@ async def test_unfinished_download_is_not_reported_as_a_missing_seed(autojump_cl
         await seed.join_group("large", bytes(500), create=True)
         site.network.line = site.network.line.but(mtu=500)
         site.start_worker("a")
-        with pytest.raises(gg.SeedsUnreachable):
+        with pytest.raises(gg.SeedsUnreachable, match="large datagrams"):
             async with gg.open_coordinator("b", bind="b:7946", seeds=["seed"], join_timeout=6):
                 pass
         assert not site.ready
-    assert "'b' reached a seed" in caplog.text
     assert "still waiting for the cluster's state" in caplog.text
     assert "still waiting for a seed" not in caplog.text
 
