@@ -1,0 +1,130 @@
+"""A node behind a thin, distant or congested link, in virtual time."""
+
+from contextlib import asynccontextmanager
+from functools import partial
+from statistics import median
+
+import pytest
+import trio
+
+import gossipgroups as gg
+from gossipgroups.cli.check.running import diagnose_running
+from gossipgroups.runtime.flapping import MAX_GAP
+from gossipgroups.testing import Constant, Line, Uniform
+from sims.harness.coordinators import open_coordinators
+from tests.cli.test_check_findings import running
+
+CORE = ("a", "b", "c")
+KBIT = 125
+
+
+@asynccontextmanager
+async def data_centre(members=0, size=0):
+    """Yield three seeds that host these members, and their hosts, among which "edge" is free."""
+    async with open_coordinators(1, (*CORE, "edge")) as hosts:
+        seeds = [await hosts.start(name, seeds=CORE) for name in CORE]
+        async with trio.open_nursery() as nursery:
+            for number in range(members):
+                nursery.start_soon(
+                    partial(seeds[0].join_group, "g", "x" * size, member_id=str(number), create=True)
+                )
+        await trio.sleep(3)
+        yield hosts, seeds
+
+
+def connect(hosts, round_trip, kbit=1e9, queue=256_000):
+    line = Line(latency=Constant(round_trip / 2), bandwidth=kbit * KBIT, queue=queue)
+    hosts.network.ingress["edge"] = hosts.network.egress["edge"] = line
+
+
+@pytest.mark.parametrize(
+    ("members", "size", "round_trip", "kbit", "queue"),
+    [
+        (300, 400, 0.08, 1000, 256_000),
+        (300, 400, 0.4, 1e9, 256_000),
+        (300, 400, 0.08, 256, 256_000),
+        (200, 400, 0.08, 1000, 16_000),
+        pytest.param(3000, 10, 0.08, 256, 256_000, marks=pytest.mark.long),
+    ],
+)
+async def test_start_fetches_the_whole_state_about_once(
+    members, size, round_trip, kbit, queue, autojump_clock, caplog
+):
+    async with data_centre(members, size) as (hosts, _):
+        connect(hosts, round_trip, kbit, queue)
+        edge = await hosts.start("edge", seeds=CORE)
+        assert len(edge.get_members("g")) == members
+        await trio.sleep(5)
+        state = sum(len(record.packed) for record in edge._handle.snapshot.view("g").values())
+        assert edge.stats()["received_bytes"] < 2.5 * state
+        assert not any(process.coordinator._handle.stats.deaths for process in hosts.up.values())
+    assert not caplog.messages
+
+
+@pytest.mark.parametrize("kbit", [48, 96])  # at the lower rate, not even the first ack arrives in time
+async def test_error_says_that_the_link_is_too_slow(kbit, autojump_clock):
+    async def start():
+        with pytest.raises(
+            gg.SeedsUnreachable,
+            match=f"arriving at ({kbit // 8}|{kbit // 8 - 1}) kB/s, so the link .* too slow",
+        ):
+            async with gg.open_coordinator("edge", bind="0.0.0.0:7946", seeds=CORE):
+                pass
+
+    async with data_centre(400, 400) as (hosts, _):
+        connect(hosts, 0.08, kbit)
+        await hosts.network.run("edge", start)
+
+
+async def test_new_process_joins_in_four_round_trips(autojump_clock):
+    """One each for the cookie and the state, and two for the join to spread and converge."""
+    old, new, round_trips = [f"old-{n}" for n in range(8)], [f"new-{n}" for n in range(7)], []
+    async with open_coordinators(1, (*old, *new)) as hosts:
+        hosts.network.line = Line(latency=Uniform(0.039, 0.041))
+        for name in old + new:
+            await trio.sleep(2 * (name in new))
+            began = trio.current_time()
+            await (await hosts.start(name, seeds=old[:1])).join_group("g", create=True)
+            round_trips.append((trio.current_time() - began) / 0.08)
+    assert median(round_trips[len(old) :]) < 4.2
+
+
+@asynccontextmanager
+async def congested(way, delay, seconds):
+    """Yield the hosts and the times of the edge's leaves, after its datagrams were delayed for a while."""
+    async with data_centre() as (hosts, seeds):
+        leaves = []
+        seeds[0].watch_leave_group("g", lambda event: leaves.append(trio.current_time()))
+        await (await hosts.start("edge", seeds=CORE)).join_group("g", create=True)
+        getattr(hosts.network, way)["edge"] = Line(latency=Constant(delay))
+        await trio.sleep(seconds)
+        del getattr(hosts.network, way)["edge"]
+        yield hosts, leaves
+
+
+@pytest.mark.long
+@pytest.mark.parametrize(("way", "calm", "detection"), [("egress", 5, 7), ("ingress", 70, 3.5)])
+async def test_congested_member_stays_and_its_loss_is_still_found(way, calm, detection, autojump_clock):
+    async with congested(way, 2, 90) as (hosts, leaves):
+        await trio.sleep(calm)
+        assert (evictions := len(leaves)) <= 2
+        hosts.network.crash(hosts.up.pop("edge").host, silent=True)
+        await trio.sleep(detection)
+        assert len(leaves) == evictions + 1
+
+
+@pytest.mark.long
+async def test_node_that_keeps_flapping_is_named(autojump_clock, caplog):
+    async with congested("egress", 6, 60) as (hosts, _):
+        warnings = [record for record in caplog.records if "keeps leaving" in record.message]
+        assert sorted((one.coordinator, one.node) for one in warnings) == [
+            (name, "edge") for name in hosts.up
+        ]
+        handle = hosts.up["a"].coordinator._handle
+        (finding,) = (
+            one for one in diagnose_running(running(flapping=list(handle.flapping))) if one.level != "ok"
+        )
+        assert "'edge'" in finding.text
+        assert "silent_timeout" in finding.text
+        await trio.sleep(MAX_GAP + 20)
+        assert not handle.flapping
