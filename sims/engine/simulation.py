@@ -130,6 +130,7 @@ class Simulation(Scheduler):
         self.tcp = Tcp(self.medium, self.silent, lambda: self.now, lambda time, _, act: self.at(time, act))
         self.tally: Counter[str] = Counter()
         """Counts of injected faults, other actions, and effects such as buffer overflows."""
+        self.join_timeout = JOIN_TIMEOUT
         self.jumped = 0.0
         """The total of all forward clock jumps, in seconds."""
         self.sent = 0
@@ -186,7 +187,7 @@ class Simulation(Scheduler):
         process = self.adopt(node, address, clock, buffer_bytes=buffer_bytes)
         self.did("start", process)
         node.seek(tuple(seeds), clock.read(self.now))
-        self.after(JOIN_TIMEOUT, node.finish_startup)
+        self.after(self.join_timeout, node.finish_startup)
         self._called(process)
         return process
 

@@ -88,6 +88,8 @@ HOSTING_FRACTION = 0.3
 """Fraction of small schedules in which nodes host several members."""
 FLOODING_FRACTION = 0.3
 """Fraction of those with a flood of joins and leaves."""
+SLOW_LINK_FRACTION = 0.15
+"""Fraction of small schedules that begin with a steady stream, or with a start on a thin link."""
 ASK_TIMEOUTS = (0.003, 0.05, 0.25, 2.0, 8.0)
 
 Steps = tuple[Step, ...]
@@ -234,6 +236,30 @@ class StepGenerator:
         stream = choose((replace(burst, what="leave"), replace(burst, place=self.slot)))
         end = choose(((), (Expire(burst.place),)))
         return (burst, replace(stream, interval=choose((0.001, 0.004))), Wait(choose((0.05, 0.5))), *end)
+
+    def steady_stream(self) -> Steps:
+        """Keep a group changing for longer than the convergence deadline, over distant links."""
+        rng, group, seconds = self.rng, self.group, 1.5 * CONFIG.convergence_deadline
+        writers = rng.sample(range(self.nodes), rng.randint(1, min(3, self.nodes)))
+        count = round(rng.choice((20, 35)) * seconds / len(writers))
+        joins = [Host("join", slot, group, count) for slot in writers]
+        stream = (
+            replace(join, what=rng.choice(("update", "leave")), interval=seconds / count) for join in joins
+        )
+        distance = Weather(Line(latency=Constant(rng.choice((0.015, 0.04, 0.075)))))
+        return (*joins, distance, Wait(2.0), *stream, Wait(seconds + 1), Weather(Line()))
+
+    def slow_start(self, slot: int) -> Steps:
+        """Start a process behind a thin link with a deep queue. The state takes seconds to arrive."""
+        rng = self.rng
+        line = Line(
+            latency=Constant(rng.choice((0.001, 0.04, 0.1))),
+            bandwidth=rng.choice((16_000.0, 32_000.0, 125_000.0)),
+            queue=rng.choice((64_000, 256_000)),
+        )
+        state = Host("join", 0, self.group, rng.choice((60, 150, MAX_HOSTED)), size=450)
+        link = (Condition("ingress", slot, line), Condition("egress", slot, line))
+        return (state, Wait(1.0), *link, self._fault("start", slot), Wait(rng.choice((3.0, 30.0))), Calm())
 
     def ask(self) -> Ask:
         """Make one call, a burst or a series. A few bursts exceed the limit on open requests to one node."""
@@ -389,13 +415,26 @@ def draw(seed: int, large_share: float = LARGE_SHARE) -> Schedule:
         threads=rng.random() < 0.5,
         connections=rng.random() < 0.7,
     )
-    for add_steps in (_add_busy_processes, _add_asks, _add_deployment, _add_hosted_members):
+    for add_steps in (_add_busy_processes, _add_asks, _add_deployment, _add_hosted_members, _add_slow_links):
         schedule = add_steps(schedule, generator)
     return schedule
 
 
+def _add_slow_links(schedule: Schedule, generator: StepGenerator) -> Schedule:
+    """Put a situation first, where no fault excuses a failure. It is drawn after all other steps."""
+    rng, last = generator.rng, schedule.nodes - 1
+    if schedule.nodes > MAX_NODES or rng.random() >= SLOW_LINK_FRACTION:
+        return schedule
+    if rng.random() < 0.5:
+        return replace(
+            schedule, up=schedule.nodes, steps=(Wait(2.0), *generator.steady_stream(), *schedule.steps)
+        )
+    steps = (Wait(2.0), *generator.slow_start(last), *schedule.steps)
+    return replace(schedule, up=min(schedule.up, last), join_timeout=30.0, steps=steps)
+
+
 def _add_hosted_members(schedule: Schedule, generator: StepGenerator) -> Schedule:
-    """Insert changes of hosted members. They are drawn last, so the other schedules are unchanged."""
+    """Insert changes of hosted members. They are drawn late, so the other schedules are unchanged."""
     rng, steps = generator.rng, list(schedule.steps)
     if schedule.nodes > MAX_NODES or rng.random() >= HOSTING_FRACTION:
         return schedule

@@ -24,7 +24,7 @@ MUST_OCCUR: dict[str, tuple[str, ...]] = {
         *(name for name in FAULTS if name not in ("skew", "jump", *INSIDERS)),
         *("quick", "stopped, told", "stopped, not told", "stalls", "port refused", "overflow"),
     ),
-    "deployment": ("stop in download", "crash in download", "turn with held changes"),
+    "deployment": ("stop in download", "crash in download", "turn with held changes", "start checked"),
     "clock": ("skew", "jump forward", "jump back"),
     "network": (
         *("latency constant", "latency uniform", "latency exponential", "latency lognormal"),

@@ -10,6 +10,7 @@ from gossipgroups.config import Config
 from gossipgroups.errors import InvalidValue
 from gossipgroups.protocol.ids import check_name
 from sims.engine import Watcher
+from sims.engine.simulation import JOIN_TIMEOUT
 from sims.schedules.fleet import FleetWorld
 from sims.schedules.steps import Step
 from sims.schedules.world import CONFIG, World
@@ -55,6 +56,8 @@ class Schedule:
     """If not 0, the world is a fleet (`fleet.py`), whose seed name resolves to this many slots."""
     dns_lag: float = 0.0
     """Seconds by which a fleet's name server may be out of date."""
+    join_timeout: float = JOIN_TIMEOUT
+    """Seconds after which a process opens without the whole state."""
 
     @property
     def node_config(self) -> Config:
@@ -81,6 +84,8 @@ class Schedule:
             raise InvalidValue(f"'seeds' must be between 0 and 'up' ({self.up}), got {self.seeds}")
         if not 0 <= self.dns_lag <= 3600:
             raise InvalidValue(f"'dns_lag' must be between 0 and 3600 seconds, got {self.dns_lag}")
+        if not 0 <= self.join_timeout <= 3600:
+            raise InvalidValue(f"'join_timeout' must be between 0 and 3600 seconds, got {self.join_timeout}")
         if not 1 <= self.together <= MAX_TOGETHER:
             raise InvalidValue(f"'together' must be between 1 and {MAX_TOGETHER}, got {self.together}")
         if not 0 <= self.recorded <= 1:
@@ -124,6 +129,7 @@ def begin(schedule: Schedule, watchers: Sequence[Watcher] = (), *, checked: bool
         watchers=watchers,
         checked=checked,
     )
+    world.simulation.join_timeout = schedule.join_timeout
     for slot in range(schedule.up):
         world.start(slot)
     world.simulation.advance(schedule.head_start)

@@ -93,6 +93,7 @@ class Operate(Step):
 
 HostAction = Literal["join", "update", "leave"]
 HOST_ACTIONS: tuple[HostAction, ...] = get_args(HostAction)
+MAX_PADDING = 500
 MAX_HOSTED = 220
 """The most members in one step. With over 256 on a node, the final `ask` would rightly find some busy."""
 
@@ -108,8 +109,12 @@ class Host(Step):
     interval: float = 0.0
     shared: bool = False
     """Whether to use the member ids that are common to all slots."""
+    size: int = 0
+    """Extra bytes in each member's capabilities."""
 
     def __post_init__(self) -> None:
+        if not 0 <= self.size <= MAX_PADDING:
+            raise InvalidValue(f"'size' must be between 0 and {MAX_PADDING} bytes, got {self.size}")
         if not 1 <= self.count <= MAX_HOSTED:
             raise InvalidValue(
                 f"'count' of hosted members must be between 1 and {MAX_HOSTED}, got {self.count}"
@@ -127,7 +132,8 @@ class Host(Step):
             if not process.is_up or process.paused or world.calms != calms:
                 return
             member = f"hosted-{SHARED_MEMBER_ID if self.shared else slot}.{number}"
-            value = encode_capabilities(len(process.operations))
+            serial = len(process.operations)
+            value = encode_capabilities([serial, "x" * self.size] if self.size else serial)
             commands: dict[HostAction, Command] = {
                 "join": Join(self.group, member, value, create=True),
                 "update": Update(self.group, member, value),

@@ -22,6 +22,7 @@ from gossipgroups.transport.udp.advertise import CHECK_INTERVAL
 from sims.engine import Cost, Process, Simulation, Watcher, address_of, host_of
 from sims.engine.clock import Clock
 from sims.invariants import Broken, Checks
+from sims.invariants.faultless import FaultlessCheck
 from sims.schedules.applications import Applications
 from sims.schedules.attacker import Attacker
 
@@ -81,6 +82,7 @@ class World:
         self.checks = Checks()
         self.attacker = Attacker(seed, recorded, self.checks.outsiders)
         self.applications = Applications(seed, self.checks)
+        checkers = self.attacker, self.checks, FaultlessCheck(self.checks.tally)
         self.simulation = Simulation(
             seed,
             config,
@@ -88,7 +90,7 @@ class World:
             cost=COST,
             keys=KEYS if sealed else None,
             slack=SLACK * config.probe_period if threads else 0.0,
-            watchers=(*watchers, self.applications, *((self.attacker, self.checks) if checked else ())),
+            watchers=(*watchers, self.applications, *(checkers if checked else ())),
         )
         self.cuts: set[str] = set()
         """The partitions that have occurred, each formatted as a list of its sides."""
