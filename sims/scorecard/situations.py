@@ -7,6 +7,7 @@ from functools import partial
 import trio
 
 from gossipgroups import AskFailed, MemberJoinedGroup, MemberLeftGroup
+from gossipgroups.testing import Constant, Line
 from sims.scorecard.world import GROUP, SHARDS, TOPIC, World
 
 
@@ -52,6 +53,39 @@ async def add_one_under_updates(world: World) -> None:
     async with trio.open_nursery() as nursery:
         nursery.start_soon(publish)
         await world.start(world.add_host(), joins=False)
+        nursery.cancel_scope.cancel()
+
+
+async def add_one_on_thin_link(world: World) -> None:
+    """A node starts behind 1 Mbit/s, with a queue that holds two seconds."""
+    name = world.add_host()
+    world.network.ingress[name] = world.network.egress[name] = Line(bandwidth=125_000, queue=256_000)
+    await world.start(name)
+
+
+async def congest_one(world: World) -> None:
+    """For 20 s, an upload delays all that one node sends by 2 s."""
+    (name,) = world.pick()
+    world.network.egress[name] = Line(latency=Constant(2.0))
+    await trio.sleep(20)
+    del world.network.egress[name]
+    await trio.sleep(5)
+
+
+async def join_beside_load_reports(world: World) -> None:
+    """Every member reports its load eight times a second, while one of them leaves and joins again."""
+
+    async def report(name: str) -> None:
+        while True:
+            await world.nodes[name].update_capabilities(GROUP, world.random.random(), wait=False)
+            await trio.sleep(0.125)
+
+    (name,) = world.pick()
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(world.together, report, sorted(world.nodes.keys() - {name}), 0.125)
+        await trio.sleep(1)
+        await world.leave(name, GROUP)
+        await world.join(name, GROUP)
         nursery.cancel_scope.cancel()
 
 
