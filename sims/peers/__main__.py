@@ -8,15 +8,18 @@ import shutil
 import signal
 import subprocess
 import sys
+from collections.abc import Callable
 from typing import Any
 
 import click
 import trio
 
-from gossipgroups.errors import first_exception
+from gossipgroups.errors import InvalidValue, first_exception
 from gossipgroups.formatting.text import counted
+from gossipgroups.parsing import parse_duration
+from gossipgroups.simulator.values import fraction
 from sims.peers.phases import PHASES, Options, Samples, measure, steps
-from sims.peers.report import Report
+from sims.peers.report import Report, pool
 from sims.peers.systems import PEERS, System, find
 from sims.peers.versions import UnusableVersion, open_versions
 from sims.processes.cluster import WorkerFailed
@@ -38,6 +41,16 @@ def _interpreter(_context: click.Context, _option: click.Parameter, value: str |
     if path is None:
         raise click.BadParameter(f"{value!r} is not an executable; name one such as VENV/bin/python")
     return os.path.abspath(path)  # resolving symbolic links would leave the virtual environment
+
+
+def _parsed(parse: Callable[[str], float]) -> Callable[[click.Context, click.Parameter, str], float]:
+    def callback(_context: click.Context, _option: click.Parameter, value: str) -> float:
+        try:
+            return parse(value)
+        except InvalidValue as error:
+            raise click.BadParameter(str(error)) from None
+
+    return callback
 
 
 @click.command(cls=LongCommand, script="sims.peers", help=HELP, context_settings={"show_default": True})
@@ -78,6 +91,22 @@ def _interpreter(_context: click.Context, _option: click.Parameter, value: str |
     help="Seconds for which an application holds the GIL; repeatable.",
 )
 @click.option("--limit", type=SECONDS, default=30.0, help="Seconds after which a change counts as missed.")
+@click.option(
+    "--round-trip",
+    default="0",
+    metavar="TIME",
+    callback=_parsed(lambda text: parse_duration(text, "the round trip")),
+    help="Latency between any two hosts, such as 80ms. The phase congested needs this or --loss.",
+)
+@click.option(
+    "--loss",
+    default="0",
+    metavar="FRACTION",
+    callback=_parsed(lambda text: fraction(text, "the loss")),
+    help="Packets that are lost in each direction, such as 2%.",
+)
+@click.option("--upload", type=SECONDS, default=150.0, help="Seconds for which the congested member uploads.")
+@click.option("--runs", type=click.IntRange(1, 100), default=1, help="Repetitions with new clusters.")
 @click.option("--loopback", is_flag=True, help="Do not use network namespaces.")
 @click.option("--json", "as_json", is_flag=True, help="Print JSON, with every sample.")
 @click.option("--markdown", is_flag=True, help="Print the table as Markdown.")
@@ -98,6 +127,13 @@ def main(
         raise click.ClickException("this benchmark requires Linux, because it reads /proc")
     systems, skipped = find(tuple(peer for peer in PEERS if peer not in skip), kinship_python)
     reason = "--loopback was given" if loopback else unavailable_reason()
+    if extent["round_trip"] or extent["loss"]:
+        if reason is not None:
+            raise click.ClickException(f"cannot add latency or loss without network namespaces: {reason}")
+    elif extent["phases"] == ("congested",):
+        raise click.UsageError("--phase congested needs slow links; add --round-trip 80ms")
+    else:
+        extent["phases"] = tuple(phase for phase in extent["phases"] if phase != "congested")
     if reason is not None:
         skipped["lost machines and traffic"] = reason
         extent["phases"] = tuple(phase for phase in extent["phases"] if phase != "lost")
@@ -113,10 +149,10 @@ def main(
         with open_versions(compare) as versions:
             systems[1:1] = versions
             load = os.getloadavg()[0]
-            samples = _run(systems, options)
+            runs = [_run(systems, options) for _ in range(options.runs)]
     except UnusableVersion as error:
         raise click.BadParameter(str(error), param_hint="--compare") from None
-    report = Report(systems, skipped, options, samples, (load, os.getloadavg()[0]))
+    report = Report(systems, skipped, options, pool(runs), (load, os.getloadavg()[0]), runs)
     if as_json:
         click.echo(json.dumps(report.as_object()))
     elif markdown:

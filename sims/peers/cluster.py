@@ -11,6 +11,7 @@ import signal
 import subprocess
 import tempfile
 import time
+from collections import Counter
 from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import asynccontextmanager, suppress
 from dataclasses import dataclass
@@ -22,13 +23,15 @@ from typing import Any
 import trio
 
 from sims.peers.adapters import DELIVERED, JOINED, LEFT
-from sims.peers.hosts import Host, open_hosts
+from sims.peers.hosts import Host, Links, open_hosts
 from sims.peers.systems import SUBJECT, System
 from sims.peers.worker import BATCHING, EXEC, FORK
 from sims.processes.cluster import ROOT, WORKER_TIMEOUT, WorkerFailed, WorkerProcess
 from sims.processes.ledger import Ledger, Record
 
 POLL_INTERVAL = 0.25
+UPLINK = 32_000
+"""The rate of a congested member's uplink in bytes a second, which is 256 kbit/s."""
 AGREEMENT_TIMEOUT = 150.0
 """Seconds allowed for views to agree. The peers repair a missed rumour only in a periodic full exchange."""
 
@@ -203,6 +206,28 @@ class Cluster:
         await self.agree()
         return self.false_leaves > before
 
+    async def round_trip(self) -> float:
+        """Return the median round trip between two hosts, as a program on them sees it."""
+        near, far = (member.host for member in self.members[:2])
+        async with far.run_traffic("serve", far.ip) as ready:
+            await ready.receive_some()
+            async with near.run_traffic("ping", far.ip) as result:
+                return float(await result.receive_some())
+
+    async def congest(self, seconds: float) -> int:
+        """Fill a member's thin uplink with an upload. Return its most evictions in any member's view."""
+        member, sink, first = self.members[-1], self.members[0].host, len(self._ledger.unexpected)
+        assert member.host.limit is not None
+        await member.host.limit(UPLINK)
+        async with sink.run_traffic("serve", sink.ip) as ready:
+            await ready.receive_some()
+            async with member.host.run_traffic("upload", sink.ip):
+                await trio.sleep(seconds)
+        await member.host.limit(inf)
+        await self.agree()
+        leaves = (record for record in self._ledger.unexpected[first:] if record.kind == LEFT)
+        return max(Counter(one.observer for one in leaves if one.subject == member.name).values(), default=0)
+
     @property
     def false_leaves(self) -> int:
         """The number of times that a running member reported another running member as gone."""
@@ -269,12 +294,12 @@ class Cluster:
 
 
 @asynccontextmanager
-async def open_cluster(system: System, size: int, limit: float, *, isolated: bool) -> AsyncIterator[Cluster]:
+async def open_cluster(system: System, size: int, limit: float, links: Links) -> AsyncIterator[Cluster]:
     """Start a cluster. On exit, remove its processes, files and namespaces."""
     with tempfile.TemporaryDirectory(prefix="peers-") as folder:
         # The suffix is unique, whereas a version's name may be long or contain slashes.
         name = f"{system.adapter}-{os.path.basename(folder).removeprefix('peers-')}"
-        async with open_hosts(name, size, isolated=isolated) as hosts, trio.open_nursery() as nursery:
+        async with open_hosts(name, size, links) as hosts, trio.open_nursery() as nursery:
             cluster = Cluster(system, hosts, limit, folder, nursery)
             try:
                 await cluster.start()

@@ -3,15 +3,21 @@
 from __future__ import annotations
 
 import os
-from collections.abc import AsyncIterator
+import subprocess
+import sys
+from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import asynccontextmanager
 from dataclasses import dataclass
+from functools import partial
 from itertools import count
+from math import inf
 
 import trio
 
 from sims.peers.ports import free_port
+from sims.processes.cluster import ROOT
 from sims.processes.namespaces import PORT, Network
+from sims.processes.relay import ip_of, open_relay
 
 _ports = count(PORT)
 
@@ -24,6 +30,8 @@ class Host:
     namespace: str | None = None
     cable: tuple[str, ...] = ()
     """The command prefix that configures the bridge's end of this host's link."""
+    limit: Callable[[float], Awaitable[None]] | None = None
+    """Behind a relay, sets the rate of its uplink in bytes a second."""
 
     @property
     def prefix(self) -> tuple[str, ...]:
@@ -36,14 +44,54 @@ class Host:
 
     async def set_link(self, state: str) -> None:
         """Plug the host in ("up") or unplug it ("down")."""
-        await trio.run_process([*self.cable, state])
+        if self.limit is None:
+            await trio.run_process([*self.cable, state])
+        else:
+            await self.limit(inf if state == "up" else 0)
+
+    @asynccontextmanager
+    async def run_traffic(self, action: str, ip: str) -> AsyncIterator[trio.abc.ReceiveStream]:
+        """Run a program of `traffic.py` during the block, and yield its output."""
+        command = [*self.prefix, sys.executable, "-m", "sims.peers.traffic", action, ip]
+        process = await trio.lowlevel.open_process(command, stdout=subprocess.PIPE, cwd=ROOT)
+        assert process.stdout is not None
+        try:
+            yield process.stdout
+        finally:
+            process.kill()
+            with trio.CancelScope(shield=True):
+                await process.wait()
+                await process.stdout.aclose()
+
+
+@dataclass(frozen=True, slots=True)
+class Links:
+    """The network between the hosts."""
+
+    isolated: bool
+    """Whether each node has its own network namespace."""
+    round_trip: float = 0.0
+    loss: float = 0.0
+
+    @property
+    def has_relay(self) -> bool:
+        """Whether packets pass through `sims.processes.relay`."""
+        return bool(self.round_trip or self.loss)
 
 
 @asynccontextmanager
-async def open_hosts(name: str, size: int, *, isolated: bool) -> AsyncIterator[list[Host]]:
+async def open_hosts(name: str, size: int, links: Links) -> AsyncIterator[list[Host]]:
     """Create the hosts of one cluster, and remove them on exit."""
-    if not isolated:
+    if not links.isolated:
         yield [Host()] * size
+        return
+    if links.has_relay:
+        async with open_relay(f"gg{os.getpid()}-{name}", size, links.round_trip, links.loss) as relay:
+            places = enumerate(relay.namespaces)
+            yield [
+                Host(ip_of(index), namespace, limit=partial(relay.limit, index))
+                for index, namespace in places
+            ]
         return
     network = Network(f"gg{os.getpid()}-{name}", (size, 0))
     try:

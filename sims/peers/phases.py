@@ -18,6 +18,7 @@ import trio
 
 from sims.peers import usage
 from sims.peers.cluster import Cluster, open_cluster
+from sims.peers.hosts import Links
 from sims.peers.systems import SUBJECT, System
 from sims.peers.worker import EXEC, FORK
 from sims.processes.progress import Progress
@@ -44,6 +45,15 @@ class Options:
     phases: tuple[str, ...]
     isolated: bool
     """Whether each node has its own network namespace."""
+    round_trip: float = 0.0
+    loss: float = 0.0
+    upload: float = 0.0
+    runs: int = 1
+
+    @property
+    def links(self) -> Links:
+        """The network between the hosts."""
+        return Links(self.isolated, self.round_trip, self.loss)
 
 
 class Bench:
@@ -106,6 +116,17 @@ class Bench:
         """Hold the GIL in one application of each cluster."""
         await self._staggered("holds", lambda cluster: cluster.hold(seconds), self._clusters)
 
+    async def measure_round_trip(self) -> None:
+        """Check the delay of each cluster's relay."""
+        for cluster in self._clusters:
+            self._add("round_trip", cluster, await cluster.round_trip())
+
+    async def congest(self) -> None:
+        """Count the evictions of a member that uploads over a thin link, in each cluster."""
+        await self._staggered(
+            "congested", lambda cluster: cluster.congest(self._options.upload), self._clusters
+        )
+
     async def _join(self, cluster: Cluster) -> None:
         """Time a replacement's join. The peers' nodes already run, so theirs count for both rows."""
         is_peer = cluster.system.adapter != SUBJECT
@@ -140,15 +161,17 @@ REMOVALS = {
     "query": Cluster.kill_and_query,
     "lost": Cluster.unplug,
 }
-PHASES = ("idle", "broadcast", *REMOVALS, "start", "holds")
+PHASES = ("idle", "broadcast", *REMOVALS, "start", "holds", "congested")
 
 Step = tuple[str, Callable[[Bench], Awaitable[None]]]
 """A description for the progress bar, and the work."""
 
 
 def steps(options: Options) -> list[Step]:
-    """Return the steps of a run. Holds come last, because they raise the detectors' timeouts for a while."""
+    """Return the steps of a run. The last two kinds raise the detectors' timeouts for a while."""
     planned: list[Step] = [("drain", Bench.drain)] if {"idle", "broadcast"} & set(options.phases) else []
+    if options.links.has_relay:
+        planned.append(("round trip", Bench.measure_round_trip))
     if "idle" in options.phases:
         planned.append(("idle", Bench.idle))
     if "broadcast" in options.phases:
@@ -163,6 +186,8 @@ def steps(options: Options) -> list[Step]:
         planned += [(f"start, round {number + 1}", Bench.start_cold) for number in range(options.rounds)]
     if "holds" in options.phases:
         planned += [(f"hold of {hold} s", partial(Bench.hold, seconds=hold)) for hold in options.holds]
+    if "congested" in options.phases:
+        planned.append(("congested member", Bench.congest))
     return planned
 
 
@@ -172,7 +197,7 @@ async def measure(systems: list[System], options: Options, progress: Progress) -
         clusters = []
         for system in systems:
             progress.doing(f"starting {system.name}")
-            opening = open_cluster(system, options.nodes, options.limit, isolated=options.isolated)
+            opening = open_cluster(system, options.nodes, options.limit, options.links)
             clusters.append(await stack.enter_async_context(opening))
         bench = Bench(clusters, options)
         for description, step in steps(options):

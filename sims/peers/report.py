@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
-from dataclasses import asdict, dataclass
+from collections.abc import Callable, Sequence
+from dataclasses import asdict, dataclass, replace
 from math import inf, isfinite
 from statistics import fmean, median
 from typing import Any
@@ -30,6 +30,7 @@ class Metric:
 
 
 METRICS = (
+    Metric("round_trip_ms", "measured round trip, ms", "round_trip", fmean, 1e3, has_ratio=False),
     Metric("join_ms", "join, median of {count}, ms", "join", median, 1e3),
     Metric("join_running_ms", "join of a running node, median of {count}, ms", "join_running", median, 1e3),
     Metric("exec_call_ms", "exec to the join's return, median of {count}, ms", "exec_call", median, 1e3),
@@ -43,6 +44,13 @@ METRICS = (
     Metric("query_ms", "query after a kill, median of {count}, ms", "query", median, 1e3),
     Metric(
         "holds_with_false_leave", "GIL holds with a false leave, of {count}", "holds", sum, has_ratio=False
+    ),
+    Metric(
+        "evictions",
+        "evictions of a congested member, in {count} upload(s)",
+        "congested",
+        sum,
+        has_ratio=False,
     ),
     Metric("idle_cpu_ms", "idle CPU time, ms/s", "idle_cpu", fmean, 1e3),
     Metric("idle_bytes", "idle traffic, bytes/s", "idle_bytes", fmean),
@@ -63,6 +71,7 @@ class Goal:
 
 
 RATIOS = "A ratio below 1 means that gossipgroups is worse. None is given where the ranges overlap."
+RATIOS_OF_RUNS = "A ratio below 1 means that gossipgroups is worse. Its brackets have the range of {} runs."
 GOALS = (
     Goal("a broadcast is at least 20 times faster than Serf's", "broadcast", 1 / 20, ("broadcast", "serf")),
     Goal("a query after a kill takes at most twice the kill latency", "query", 2, ("kill", SUBJECT)),
@@ -80,25 +89,25 @@ class Report:
     samples: Samples
     load: tuple[float, float]
     """The load average before and after the run."""
+    runs: Sequence[Samples] = ()
+    """The samples of each repetition, which `samples` pools."""
 
     def table(self) -> Table:
         """Return one row per metric, with a column for each system and for each peer's ratio."""
         peers = [system.name for system in self.systems if system.name != SUBJECT]
         rows: list[tuple[Cell, ...]] = []
         for metric in self._metrics():
-            ratios = self._ratios(metric)
             label = metric.label.format(count=len(self.samples[metric.samples][SUBJECT]))
             cells = [self._cell(metric, system.name) for system in self.systems]
-            overlapping = self._overlapping(metric)
-            rows.append(
-                (label, *cells, *(None if peer in overlapping else ratios.get(peer) for peer in peers))
-            )
+            rows.append((label, *cells, *(self._ratio_cell(metric, peer) for peer in peers)))
         columns = (
             "metric",
             *(system.name for system in self.systems),
             *(f"{peer} ÷ ours" for peer in peers),
         )
         network = "in network namespaces" if self.options.isolated else "on loopback"
+        if self.options.links.has_relay:
+            network += f", {1e3 * self.options.round_trip:g} ms apart with {self.options.loss:.0%} loss"
         versions = ", ".join(f"{system.name} {system.version}" for system in self.systems)
         title = f"{versions}: {self.options.nodes} processes each, {network}"
         return Table(title, columns, tuple(rows), " ".join(self._notes(bool(peers))))
@@ -142,6 +151,17 @@ class Report:
         highest = "missed" if inf in samples else shown(max(samples))
         return f"{shown(value)} ({shown(min(samples))} to {highest})"
 
+    def _ratio_cell(self, metric: Metric, peer: str) -> Cell:
+        """Return a peer's ratio. With several runs, the range of their ratios shows whether it is chance."""
+        ratio = self._ratios(metric).get(peer)
+        if len(self.runs) < 2:
+            return None if peer in self._overlapping(metric) else ratio
+        each = [replace(self, samples=run)._ratios(metric).get(peer) for run in self.runs]
+        known = [one for one in each if one is not None]
+        if ratio is None or len(known) < len(each):
+            return ratio
+        return f"{shown(ratio)} ({shown(min(known))} to {shown(max(known))})"
+
     def _overlapping(self, metric: Metric) -> set[str]:
         """Return the systems whose range overlaps ours, so that a ratio of medians could be chance."""
         samples = self.samples[metric.samples] if metric.summarise is median else {}
@@ -171,7 +191,7 @@ class Report:
         return {peer: _finite(value / ours) if has_ratio else None for peer, value in values.items()}
 
     def _notes(self, has_peers: bool) -> list[str]:
-        notes = [RATIOS] if has_peers else []
+        notes = [RATIOS if len(self.runs) < 2 else RATIOS_OF_RUNS.format(len(self.runs))] if has_peers else []
         notes += [
             f"Goal {'met' if is_met else 'missed'}: {goal.description}."
             for goal, is_met in self._goals().items()
@@ -185,6 +205,14 @@ class Report:
         ]
         notes += [f"Skipped {what}: {reason}." for what, reason in self.skipped.items()]
         return [*notes, f"Load average: {shown(self.load[0])} before, {shown(self.load[1])} after."]
+
+
+def pool(runs: Sequence[Samples]) -> Samples:
+    """Combine the samples of several runs."""
+    return {
+        key: {name: [sample for run in runs for sample in run[key][name]] for name in by_system}
+        for key, by_system in runs[0].items()
+    }
 
 
 def _finite(value: float) -> float | None:

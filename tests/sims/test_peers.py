@@ -10,6 +10,7 @@ import subprocess
 import sys
 import time
 from contextlib import suppress
+from dataclasses import replace
 from importlib.util import find_spec
 from math import inf
 from pathlib import Path
@@ -20,8 +21,9 @@ from click.testing import CliRunner
 from sims.peers import usage
 from sims.peers.__main__ import main
 from sims.peers.cluster import open_cluster
+from sims.peers.hosts import Links
 from sims.peers.phases import Options
-from sims.peers.report import Report
+from sims.peers.report import Report, pool
 from sims.peers.systems import PEERS, SUBJECT, System, find
 from sims.peers.versions import UnusableVersion, open_versions
 from sims.peers.worker import EXEC, FORK
@@ -54,6 +56,28 @@ def test_table_shows_wins_and_losses_as_ratios() -> None:
     assert "| memory, RSS, MiB | 30 | 15 | 0.5 |" in text
     assert "| GIL holds with a false leave, of 3 | 2 | 0 | – |" in text
     assert "Skipped kinship: not installed." in text
+
+
+def test_runs_are_pooled_and_give_the_range_of_their_ratios():
+    runs = [{"kill": {SUBJECT: [ours], "serf": [8.0]}} for ours in (0.1, 0.2, 0.8)]
+    text = replace(_report(**pool(runs)), runs=runs).table().markdown()
+    assert (
+        "| killed process, median of 3, ms | 200 (100 to 800) | 8,000 (8,000 to 8,000) | 40 (10 to 80) |"
+        in text
+    )
+
+
+@pytest.mark.long
+@pytest.mark.skipif(unavailable_reason() is not None, reason="needs network namespaces")
+def test_relay_delays_every_change_and_leaves_nothing_behind():
+    options = ["--round-trip=40ms", "--phase=leave", "--phase=congested", "--upload=1", "--json"]
+    with subprocess.Popen([*COMMAND, *ALONE, *options], cwd=ROOT, stdout=subprocess.PIPE) as run:
+        metrics = json.load(run.stdout)["metrics"]
+    values = {name: metric["values"][SUBJECT] for name, metric in metrics.items()}
+    assert values["round_trip_ms"] >= 38
+    assert values["join_ms"] >= 2 * 38
+    assert values["evictions"] <= 2
+    assert not list(Path("/run/netns").glob(f"gg{run.pid}-*"))
 
 
 def test_overlapping_ranges_have_no_ratio() -> None:
@@ -146,7 +170,7 @@ def test_cpu_time_agrees_with_the_process_clock() -> None:
 
 @pytest.mark.long
 async def test_leave_of_a_member_that_should_be_running_is_false() -> None:
-    async with open_cluster(System(SUBJECT, ""), 3, 60.0, isolated=False) as cluster:
+    async with open_cluster(System(SUBJECT, ""), 3, 60.0, Links(isolated=False)) as cluster:
         assert await cluster.kill() < inf
         assert cluster.false_leaves == 0
         member = cluster.members.pop()
@@ -162,7 +186,9 @@ async def test_imports_count_after_exec_but_not_after_a_fork(tmp_path) -> None:
     shutil.copytree(ROOT / SUBJECT, tmp_path / SUBJECT)
     with (tmp_path / SUBJECT / "__init__.py").open("a") as file:
         file.write(f"import time\nopen({str(tmp_path / 'imported')!r}, 'w').write(str(time.monotonic()))\n")
-    async with open_cluster(System("copy", "", folder=str(tmp_path)), 2, 60.0, isolated=False) as cluster:
+    async with open_cluster(
+        System("copy", "", folder=str(tmp_path)), 2, 60.0, Links(isolated=False)
+    ) as cluster:
         for start in (FORK, EXEC):
             _, latency = await cluster.restart_cold(start)
             newest = cluster.members[-1].name
@@ -200,7 +226,7 @@ def test_every_phase_produces_a_row() -> None:
 async def test_peer_reports_broadcasts_leaves_and_joins(peer) -> None:
     if not (shutil.which(peer) if peer == "serf" else find_spec(peer)):
         pytest.skip(f"{peer} is not installed")
-    async with open_cluster(System(peer, ""), 2, 60.0, isolated=False) as cluster:
+    async with open_cluster(System(peer, ""), 2, 60.0, Links(isolated=False)) as cluster:
         assert await cluster.broadcast() < inf
         assert await cluster.stop() < inf
         assert await cluster.replace() < inf
