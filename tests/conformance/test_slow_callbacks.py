@@ -99,7 +99,7 @@ async def test_cancelling_the_task_of_a_call_affects_no_other_call(host, method,
         for _ in range(5):
             await host.sleep(1)
             tasks[0].cancel()
-        await host.sleep(2)
+        await host.sleep(0.1)
     assert (connected, caplog.messages) == (["y", "z"], [])
 
 
