@@ -61,6 +61,20 @@ async def test_start_fetches_the_whole_state_about_once(
     assert not caplog.messages
 
 
+async def test_seed_on_a_thin_link_waits_for_the_state_until_its_join_timeout(autojump_clock):
+    async with data_centre(500, 400) as (hosts, _):
+        connect(hosts, 0.08, 256)
+        edge = await hosts.start("edge", seeds=(*CORE, "edge"), join_timeout=60)
+        assert len(edge.get_members("g")) == 500
+
+
+async def test_start_gets_past_two_near_seeds_whose_large_datagrams_are_lost(autojump_clock):
+    async with data_centre(150, 400) as (hosts, _):
+        hosts.network.egress.update(a=Line(mtu=500), b=Line(mtu=500), c=Line(latency=Constant(0.01)))
+        edge = await hosts.start("edge", seeds=CORE)
+        assert len(edge.get_members("g")) == 150
+
+
 @pytest.mark.parametrize("kbit", [48, 96])  # at the lower rate, not even the first ack arrives in time
 async def test_error_says_that_the_link_is_too_slow(kbit, autojump_clock):
     async def start():
