@@ -339,11 +339,9 @@ class NodeDriver:
                 self._connections.maintain(node.connections)
             except Exception as error:
                 node.tcp.disable(error)
-        self._stall_log.report(node.stats, now)
-        self._late_log.report(node.stats.convergence, now)
-        if node.stats.over_limit:
-            self._limit_log.report(node.state.replica, now)
-        self._publisher.publish(node)
+        self._log_problems(now)
+        if self._publisher.publish(node):
+            self._turns.request(now)  # to send their datagrams
         self._handle.on_turn(now - node.stats.stalled_seconds)
         has_messages = self._messages is not None or node.messenger.answerer.incoming
         messages_due = self._message_table().step(now) if has_messages else inf
@@ -355,6 +353,13 @@ class NodeDriver:
         jobs_due = self._step_jobs() if (self._jobs or self._drain) and not self._is_stopping else inf
         check_due = inf if self.loop_watchdog is None else self.loop_watchdog.step(now)
         return min(node.next_deadline(self._turns.slack), end_at, jobs_due, messages_due, check_due)
+
+    def _log_problems(self, now: float) -> None:
+        stats = self._node.stats
+        self._stall_log.report(stats, now)
+        self._late_log.report(stats.convergence, now)
+        if stats.over_limit:
+            self._limit_log.report(self._node.state.replica, now)
 
     def _end_time(self) -> float:
         """Return when a node that is leaving may close its socket."""

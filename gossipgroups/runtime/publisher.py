@@ -83,16 +83,19 @@ class Publisher:
                 state, handle.snapshot.sequence + len(events), change_count
             )
 
-    def publish(self, node: Node) -> None:
-        """Publish the snapshot, then pending events and results.
+    def publish(self, node: Node) -> bool:
+        """Publish the snapshot, then pending events and results. Return whether that released operations.
 
         This order ensures that getters already reflect any event or result that the application receives.
         """
         self._publish_changes(node)
+        has_released = False
         while self._queries and self._queries[0][0] <= node.queued.start:
             self._queries.popleft()[1].answer(self._handle.snapshot)
             if node.end_read(trio.current_time()):
+                has_released = True
                 self._publish_changes(node)
+        return has_released
 
     def _publish_changes(self, node: Node) -> None:
         handle = self._handle

@@ -58,7 +58,7 @@ class ChangeGate:
                 self._opens_at = self._closes_at + longest
             elif now > self._closes_at + longest / 2:
                 # Peers have released their changes. Joining them costs nothing, and aligns the next hold.
-                self._opens_at = now
+                self._opens_at = min(self._opens_at, now + config.settle_pace)
             self._starved.update(starved)
         if now < self._opens_at and not any(scope in unconverged for scope in self._starved):
             self._opens_at = min(self._opens_at, now + GRACE * config.settle_pace + round_trip)
