@@ -184,7 +184,7 @@ class Config:
 
     @classmethod
     def lan(cls) -> Self:
-        """Return the config for one data centre: round trips of a few milliseconds."""
+        """Return the config for one data centre or several regions: round trips of up to 200 ms."""
         return cls()
 
     @classmethod
@@ -207,7 +207,7 @@ class Config:
 
     @classmethod
     def wan(cls) -> Self:
-        """Return the config for several data centres: round trips of up to half a second, and more loss."""
+        """Return the config for round trips of up to half a second, heavy loss, or congested links."""
         return cls(
             probe_period=5.0,
             probe_timeout=3.0,

@@ -137,7 +137,7 @@ def _flags(*, observes: bool, joins: bool) -> tuple[Command, ...]:
             "--preset",
             type=click.Choice(sorted(PRESETS), case_sensitive=False),
             hidden=not joins,
-            help="Timing preset: local (one machine), lan (one data centre) or wan (several). Default: lan.",
+            help="Timing preset: local (one machine), lan (round trips under 200 ms) or wan. Default: lan.",
         ),
         *((set_option,) if joins else ()),
         click.option(
