@@ -165,6 +165,16 @@ def test_batch_is_released_without_convergence(holding, is_restarted, fraction, 
     assert holding.now - began == pytest.approx(fraction * longest, abs=0.05)
 
 
+def test_late_news_of_a_lossy_round_releases_nothing(holding, monkeypatch):
+    monkeypatch.setattr(holding.node._convergence, "_is_complete", lambda scope: False)
+    holding.peers[0].node._gate.holds = lambda *_: False
+    holding.advance(8 * 0.08)
+    holding.submit(holding.peers[0], Join(GROUP, "late", NOTHING))
+    holding.advance(2 * 0.08)
+    assert "late" in holding.views[GROUP]
+    assert "held" not in holding.views[GROUP]
+
+
 @pytest.mark.parametrize(("group", "rooms"), [(CLAIMS, 1), (CLAIMS, 30), ("quiet", 1)])
 def test_other_changes_overtake_the_rumours_of_a_flood(group, rooms):
     cluster = Cluster(latency=0.001, nodes=3)

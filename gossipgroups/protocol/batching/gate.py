@@ -21,8 +21,12 @@ from gossipgroups.protocol.wire.messages import ROOT, Scope
 
 MAX_HOLD = 0.4
 """The longest hold of a stop, as a fraction of `leave_timeout`. A stop may get only half of that timeout."""
-MAX_HOLD_ROUND_TRIPS = 12
-"""Other changes are held for this many round trips, if that is longer. A round takes up to six."""
+MAX_HOLD_ROUND_TRIPS = 24
+"""Other changes are held for this many round trips, if that is longer.
+
+Half of it must outlast a round with loss. Otherwise nodes take late news for their peers' release, and then
+keep each other releasing too early.
+"""
 GRACE = 2
 """Multiple of `settle_pace` that a release waits beyond one round trip, until all know of the convergence."""
 
