@@ -173,6 +173,8 @@ class Report:
 
     def _goals(self) -> dict[Goal, bool]:
         """Return whether each goal is met, omitting those whose samples or baseline are missing."""
+        if self.options.round_trip or self.options.loss:
+            return {}  # the goals are for a local network
         medians = {
             (key, name): median(samples)
             for key, by_system in self.samples.items()
