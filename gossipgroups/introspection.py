@@ -50,7 +50,9 @@ def inspect_callable(function: Callable[..., object], *, follow_wrapped: bool = 
             info.is_async = inspect.iscoroutinefunction(function)
             info.is_generator = inspect.isgeneratorfunction(function) or inspect.isasyncgenfunction(function)
     with suppress(Exception):  # many extension functions have no signature
-        info.signature = inspect.signature(function, follow_wrapped=follow_wrapped, **_SIGNATURE_OPTIONS)
+        # Python 3.12 and 3.13 call this attribute, which a proxy may resolve to the function itself.
+        if not callable(getattr(_without_partials(function), "__signature__", None)):
+            info.signature = inspect.signature(function, follow_wrapped=follow_wrapped, **_SIGNATURE_OPTIONS)
     return info
 
 
