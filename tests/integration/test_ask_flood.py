@@ -12,6 +12,7 @@ import trio
 
 from sims.peers import usage
 from sims.peers.cluster import open_cluster
+from sims.peers.hosts import Links
 from sims.peers.systems import SUBJECT, System
 from sims.peers.worker import BATCHING
 from sims.processes.cluster import WORKER_TIMEOUT
@@ -45,7 +46,7 @@ def footprints(cluster):
 
 async def exercise(processes, warm_up, seconds):
     """Flood a cluster, print a report, and assert that the cluster was unharmed."""
-    async with open_cluster(System(SUBJECT, ""), processes, WORKER_TIMEOUT, isolated=False) as cluster:
+    async with open_cluster(System(SUBJECT, ""), processes, WORKER_TIMEOUT, Links(isolated=False)) as cluster:
         await flood(cluster, warm_up)
         before, started_at = footprints(cluster), trio.current_time()
         outcomes = await flood(cluster, seconds)

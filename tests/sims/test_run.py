@@ -466,7 +466,9 @@ def test_every_script_is_listed() -> None:
         "sims.loopback.flooder",
         "sims.nemesis.worker",
         "sims.partitioner.worker",
+        "sims.peers.traffic",
         "sims.peers.worker",
+        "sims.processes.relay",
     }
     listed = [script for section in SCRIPTS.values() for script in section]
     assert scripts - subprocesses == {script.split()[0] for script in listed}
