@@ -200,7 +200,7 @@ def test_documented_seeds_work_with_the_hosts_file_of_debian(lab, has_default_ro
         processes[-1].wait_for("OperationDone")
         assert processes[-1].events("Started")[0]["address"].startswith(f"10.8.0.{1 + number // 2}:")
     wait_for_convergence(processes)
-    assert not any(process.events("NodeFailed") for process in processes)
+    assert not any(process.events("NodeSuspected") for process in processes)
 
 
 def test_bind_to_the_own_name_on_debian_is_reported(lab):
