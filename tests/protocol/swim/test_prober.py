@@ -39,6 +39,24 @@ def test_ack_with_wrong_sender_or_number_is_ignored(sender: int, offset: int) ->
     assert len(rig.relays(TIMEOUT)) == 3
 
 
+@pytest.mark.parametrize(
+    ("purpose", "begun", "is_settled"),
+    [
+        (Purpose.CONNECT, 0.0, True),
+        (Purpose.ROUND, 0.01, True),  # in one datagram, for which a cookie repeats only the first ping
+        (Purpose.CONNECT, 0.02, False),
+        (Purpose.LAST_CALL, 0.0, False),  # its ack has an effect of its own
+    ],
+)
+def test_ack_completes_older_probes_of_its_sender(purpose: Purpose, begun: float, is_settled: bool) -> None:
+    rig = Rig(5)
+    rig.detector.probe(an_id(TARGET), Purpose.AWAITED, 0.01)
+    ((_, ping),) = rig.sent()
+    rig.detector.probe(an_id(TARGET), purpose, begun)
+    rig.detector.on_ack(an_id(TARGET), Ack(ping.number, 0), 0.03)
+    assert (not rig.prober.probes_of(an_id(TARGET))) is is_settled
+
+
 def test_periodic_probes_cycle_through_all_peers() -> None:
     rig = Rig(4, rounds=True)
     targets = []
