@@ -218,7 +218,8 @@ class Cluster:
         await self.run(script)
         if final is not None:
             try:
-                self._check(final, frozenset(survivors))
+                if failure := self._check(final, frozenset(survivors)):
+                    raise failure
             except BaseException as error:
                 self.recorder.failure(None, error)
                 raise
@@ -352,7 +353,9 @@ class Cluster:
         deadline = trio.current_time() + seconds
         while True:
             try:
-                return self._check(ready)
+                if failure := self._check(ready):
+                    raise failure
+                return
             except AssertionError as error:
                 if trio.current_time() >= deadline:
                     error.add_note(
@@ -370,7 +373,11 @@ class Cluster:
             return
         while trio.current_time() < deadline:
             await trio.sleep(min(CHECK_INTERVAL, deadline - trio.current_time()))
-            self._check(always)
+            self._check_always(always)
+
+    def _check_always(self, always: Check) -> None:
+        if failure := self._check(always):
+            raise failure
 
     async def _recover(self, after_calm: Check | None, within: float, always: Check | None) -> None:
         # A program that is cleaning up may still be a member, and its successor has yet to start.
@@ -379,17 +386,19 @@ class Cluster:
                 with trio.move_on_after(inf if always is None else CHECK_INTERVAL):
                     await ended.wait()
                 if always is not None and not ended.is_set():
-                    self._check(always)
+                    self._check_always(always)
         # Ending as soon as the check passes would miss whatever the last fault has yet to cause.
         await self._wait(within, always)
         if after_calm is not None:
             try:
-                self._check(after_calm)
+                if failure := self._check(after_calm):
+                    raise failure
             except AssertionError as error:
                 error.add_note(f"the check still failed {within:g} s after the faults were cleared")
                 raise
 
-    def _check(self, check: Check, up: frozenset[str] | None = None) -> None:
+    def _check(self, check: Check, up: frozenset[str] | None = None) -> AssertionError | None:
+        """Return the error of a false check. Callers raise it, because Hypothesis groups failures by line."""
         up = self.up if up is None else up
         result = check(up)
         if inspect.iscoroutine(result):
@@ -401,7 +410,8 @@ class Cluster:
             )
         if result is not None and not result:
             hosts = ", ".join(sorted(up)) or "none"
-            raise AssertionError(f"{_name(check)} does not hold; running: {hosts}")
+            return AssertionError(f"{_name(check)} does not hold; running: {hosts}")
+        return None
 
 
 def _reached_no_seed(error: Exception) -> bool:

@@ -31,7 +31,7 @@ class Fault:
 
 @dataclass(frozen=True, slots=True)
 class Note:
-    """A remark by the test or, with `host`, a warning that the library logged there."""
+    """A remark by the test or, with `host`, a warning or a failed connection there."""
 
     time: float
     text: str

@@ -4,6 +4,7 @@ A thread keeps the network of its creator for life, so that one which outlives i
 cluster afterwards. A pool's thread serves many callers, so each function runs on its submitter's network.
 
 The wrappers stay until the last such thread or function has ended, because it may start other threads.
+So do the guards of real sockets.
 
 The threads of an async program also get its clock, and the simulation waits for them.
 """
@@ -21,6 +22,7 @@ from typing import Any
 
 from gossipgroups.green_threads import replace_run
 from gossipgroups.testing.patches import Patches
+from gossipgroups.testing.real_sockets import GUARDS
 from gossipgroups.testing.scheduler import START_WORKER
 from gossipgroups.testing.threads.python_internals import threads_of
 from gossipgroups.testing.threads.turns import VirtualTime, clock_offset, here, outside
@@ -145,4 +147,5 @@ inheritance = Patches(
     {(owner, "start"): _wrap_start for owner in (threading.Thread, threading.Timer)}
     | {(owner, name): partial(_wrap_submitter, keyword=keyword) for owner, name, keyword in _SUBMITTERS}
     | {START_WORKER: _wrap_start_worker}
+    | GUARDS
 )

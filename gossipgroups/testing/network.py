@@ -38,10 +38,14 @@ from gossipgroups.protocol.keys import Entropy
 from gossipgroups.testing.clocks import WALL_TIME_AT_ZERO, use_virtual_clocks
 from gossipgroups.testing.connections import SimulatedConnections
 from gossipgroups.testing.directory import SharedDirectory
+from gossipgroups.testing.hosts import LOOPBACK, Hosts
 from gossipgroups.testing.inheritance import inheritance
 from gossipgroups.testing.medium import Line
 from gossipgroups.testing.process import Process, current_process
+from gossipgroups.testing.program_logs import program_logs
+from gossipgroups.testing.real_sockets import grpc_guards, warn
 from gossipgroups.testing.scheduler import seeded_scheduler
+from gossipgroups.testing.signals import own_signals
 from gossipgroups.testing.sockets import SimulatedDatagrams, SimulatedUdp
 from gossipgroups.testing.threads.patching import simulate_threads
 from gossipgroups.testing.threads.program import ThreadedProgram
@@ -56,8 +60,6 @@ from gossipgroups.trio_internals import check_simulation_support
 __tracebackhide__ = True  # pytest shows the program's and the check's frames
 
 T = TypeVar("T")
-LOOPBACK = "127.0.0.1"
-"""The host of code that is not started by `SimulatedNetwork.run`."""
 
 
 class SimulatedNetwork:
@@ -77,7 +79,9 @@ class SimulatedNetwork:
         check_simulation_support()
         self.seed = seed
         self._udp = SimulatedUdp(seed, _validate_line(line))
-        self._names: dict[str, tuple[str, ...]] = {"localhost": (LOOPBACK,)}
+        self.has_sockets = False
+        self._hosts = Hosts()
+        self._names = self._hosts.names
         self._processes: list[Process] = []
         self._starts: Counter[str] = Counter()
         self._services: dict[str, tuple[tuple[str, int], ...]] = {}
@@ -155,6 +159,7 @@ class SimulatedNetwork:
         if new in taken or any(existing.host == new for existing in self._udp.sockets):
             raise InvalidValue(f"address {new} is in use; choose another one for host {host!r}")
         self._udp.move(old, new)
+        self._hosts.used |= {old, new}
         self._clock_offsets[new] = self._clock_offsets.pop(old, 0.0)
         for name, addresses in self._names.items():
             self._names[name] = tuple(new if existing == old else existing for existing in addresses)
@@ -194,7 +199,8 @@ class SimulatedNetwork:
         `asyncio.run`: it cancels the main task, and the other tasks once that has finished.
         """
         simulation = here.run or VirtualTime(watch)
-        with closing(VirtualLoop(simulation.real_threads if simulation.skips_waits else None)) as loop:
+        threads = simulation.real_threads if simulation.skips_waits else None
+        with closing(VirtualLoop(threads, warn)) as loop:
             return await self._run(host, loop, lambda: loop.run(program(*args, **kwargs)))
 
     async def run_threads(self, host: str, program: Callable[..., T], *args: Any, **kwargs: Any) -> T | None:
@@ -215,6 +221,7 @@ class SimulatedNetwork:
     ) -> T | None:
         address = self.address(host)
         self._starts[host] += 1
+        self._hosts.used.add(address)
         process = Process(self, address, loop, f"{host}-{self._starts[host]}", self._clock_offsets)
         simulation, kill = here.run or VirtualTime(watch), partial(process.crash, silent=False)
         if simulation.has_mock_clock or here.simulation is not None:
@@ -228,7 +235,12 @@ class SimulatedNetwork:
         if process.host in self._udp.paused:
             process.pause()
         try:
-            with inheritance.applied():  # a program can run outside the network's block
+            with ExitStack() as patches:
+                # A program can run outside the network's block.
+                for each in (inheritance, grpc_guards(), program_logs):
+                    patches.enter_context(each.applied())
+                if not isinstance(loop, ThreadedProgram):
+                    patches.enter_context(own_signals.applied())
                 return await process.run(main, on_cancel=lambda: self.resume(process.host))
         finally:
             self._processes.remove(process)
@@ -294,16 +306,19 @@ class SimulatedNetwork:
         ]
         if not sockets and not processes:
             raise InvalidValue(f"nothing to crash at {where}: {self._describe_running()}")
+        self._kill(processes, sockets, silent=silent)
+        if port is None:
+            self._udp.paused.difference_update(hosts)
+        if silent:
+            self._udp.silent.update(hosts)
+
+    def _kill(self, processes: list[Process], sockets: Sequence[object] = (), *, silent: bool) -> None:
         # A process takes all of its coordinators with it.
         for socket in list(self._udp.sockets.values()):
             if socket in sockets or socket.owner in processes:
                 socket.crash(silent=silent)
         for process in processes:
             process.crash(silent=silent)
-        if port is None:
-            self._udp.paused.difference_update(hosts)
-        if silent:
-            self._udp.silent.update(hosts)
 
     def pause(self, host: str, *, busy: bool = False) -> None:
         """Suspend the programs and coordinators on a host until `resume`, as if the machine were frozen.

@@ -2,21 +2,26 @@
 
 from __future__ import annotations
 
+import signal
 from collections.abc import Awaitable, Callable, Coroutine, Mapping
 from contextlib import suppress
 from contextvars import ContextVar, copy_context
 from functools import partial
-from typing import Any, TypeVar
+from typing import TYPE_CHECKING, Any, TypeVar
 
 import trio
 
 from gossipgroups.discovery.environment import simulated_member_id
-from gossipgroups.logs import error_hook
+from gossipgroups.logs import error_hook, warning_hook
 from gossipgroups.testing.scheduler import ForcedCancellation, Suspension
 from gossipgroups.testing.threads.program import ThreadedProgram, is_clean_exit
+from gossipgroups.testing.threads.python_internals import current_frame
 from gossipgroups.testing.threads.turns import clock_offset, here
-from gossipgroups.testing.virtual_loop import VirtualLoop
-from gossipgroups.transport.network import Network, current_network, in_asyncio
+from gossipgroups.testing.virtual_loop import STOP_GRACE, Killed, VirtualLoop
+from gossipgroups.transport.network import current_network, in_asyncio
+
+if TYPE_CHECKING:
+    from gossipgroups.testing.network import SimulatedNetwork
 
 __tracebackhide__ = True  # pytest shows the program's and the check's frames
 
@@ -28,7 +33,7 @@ class Process:
 
     def __init__(
         self,
-        network: Network,
+        network: SimulatedNetwork,
         host: str,
         loop: VirtualLoop | ThreadedProgram | None,
         member_id: str,
@@ -42,6 +47,14 @@ class Process:
         """Whether its machine went down too, so that peers are not notified of the exit."""
         self.at_exit: dict[Callable[[], None], None] = {}
         """Functions to call when it has exited or crashed, as an ordered set."""
+        self.signal_handlers: dict[int, Any] = {
+            signal.SIGINT: signal.default_int_handler,
+            signal.SIGTERM: int(signal.SIG_DFL),
+        }
+        """What an async program has passed to `signal.signal`."""
+        self._main = trio.CancelScope()
+        """A shield while a stop goes to one of those handlers, instead of cancelling the program."""
+        self._handler_error: BaseException | None = None
         self._member_id, self._offsets = member_id, offsets
         self._has_exited = self._was_stopped = False
         self._nursery: trio.Nursery
@@ -73,7 +86,10 @@ class Process:
             try:
                 if self._suspension is not None:
                     await trio.lowlevel.checkpoint()
-                result = await main()
+                with self._main:
+                    result = await main()
+                if self._handler_error is not None:
+                    raise self._handler_error
             except BaseException as raised:  # re-raised outside the nursery, to avoid an exception group
                 error = self._without_clean_exit(raised)
             for token in tokens:
@@ -127,6 +143,40 @@ class Process:
         self._kill = ForcedCancellation(self._nursery)
         self.resume()
 
+    def note(self, text: str) -> None:
+        """From anywhere, add a warning to this process's history, if that is recorded."""
+        if (record := self._context.get(warning_hook)) is not None:
+            record(text)
+
+    def set_signal_handler(self, number: int, handler: Any) -> Any:
+        """Act as `signal.signal`."""
+        previous, self.signal_handlers[number] = self.signal_handlers[number], handler
+        # Released tests without the option rely on the cancellation.
+        if self.network.has_sockets and not self._was_stopped:
+            self._main.shield = any(map(_is_custom, self.signal_handlers.values()))
+        return previous
+
+    def raise_signal(self, number: int) -> None:
+        """Act as `signal.raise_signal`. Without a handler, the process dies."""
+        if not self._call_handlers(number) and self.signal_handlers[number] != signal.SIG_IGN:
+            self.network._kill([self], silent=False)
+            raise Killed
+
+    def _call_handlers(self, number: int) -> bool:
+        # A real loop also learns of a signal whose handler was replaced, through its wake-up descriptor.
+        is_handled = isinstance(self.loop, VirtualLoop) and self.loop.on_signal(number)
+        if _is_custom(handler := self.signal_handlers[number]):
+            handler(number, current_frame())
+        return is_handled or _is_custom(handler)
+
+    async def _signal_stop(self) -> None:
+        try:
+            if self._call_handlers(signal.SIGTERM) or self._call_handlers(signal.SIGINT):
+                return
+        except BaseException as error:  # it would interrupt the main thread of a real process
+            self._handler_error = None if isinstance(error, KeyboardInterrupt) else error
+        self._main.cancel()
+
     def _without_clean_exit(self, error: BaseException) -> BaseException | None:
         if isinstance(error, BaseExceptionGroup):  # the program called `sys.exit` inside a nursery
             exits, rest = error.split(lambda inner: is_clean_exit(inner, was_stopped=self._was_stopped))
@@ -156,6 +206,9 @@ class Process:
             await trio.lowlevel.wait_task_rescheduled(abort)
         if self.is_alive and was_paused:
             on_cancel()
+        if self.is_alive and self._main.shield:
+            self._main.deadline = trio.current_time() + STOP_GRACE
+            self.start_task(self._signal_stop)
 
     async def _run_daemon(self, function: Callable[[], Awaitable[None]]) -> None:
         with trio.CancelScope(shield=True) as scope:
@@ -173,6 +226,10 @@ class Process:
             self._outer_hook(error)
         elif not here.thread.group.is_killed:
             here.thread.group.simulation.call_in_trio(partial(self._outer_hook, error))
+
+
+def _is_custom(handler: object) -> bool:
+    return callable(handler) and handler is not signal.default_int_handler
 
 
 current_process: ContextVar[Process | None] = ContextVar("gossipgroups.testing.process", default=None)

@@ -18,8 +18,10 @@ from gossipgroups.errors import InvalidValue, shortened
 from gossipgroups.logs import error_hook
 from gossipgroups.protocol.ids import Address
 from gossipgroups.reactor.futures import Future
-from gossipgroups.testing.network import LOOPBACK, SimulatedNetwork
+from gossipgroups.testing.hosts import LOOPBACK
+from gossipgroups.testing.network import SimulatedNetwork
 from gossipgroups.testing.process import Process
+from gossipgroups.testing.recorder import describe_error
 from gossipgroups.testing.threads.program import ThreadedProgram
 from gossipgroups.testing.threads.turns import here
 from gossipgroups.transport.network import current_network, in_asyncio
@@ -50,7 +52,10 @@ async def call(host: str, function: Callable[..., Any], /, *args: Any, **kwargs:
     if isinstance(done, trio.Event):
         await trio.lowlevel.checkpoint_if_cancelled()
     exchange.send_request()
-    await done.wait()
+    try:
+        await done.wait()
+    finally:
+        exchange.note_failure()
     if isinstance(done, trio.Event):
         await trio.lowlevel.checkpoint_if_cancelled()  # the caller may have been killed while it was paused
     return exchange.outcome.result()
@@ -63,7 +68,10 @@ def call_blocking(host: str, function: Callable[..., T], /, *args: Any, **kwargs
         raise InvalidValue(f"cannot block on a call to host {host!r} outside a blocking program; use `call`")
     exchange = Exchange(network, host, partial(function, *args, **kwargs))
     thread.group.simulation.call_in_trio(exchange.send_request)
-    result: T = exchange.outcome.result()
+    try:
+        result: T = exchange.outcome.result()
+    finally:
+        exchange.note_failure()
     return result
 
 
@@ -100,6 +108,13 @@ class Exchange:
         """Send the request, unless the caller is being killed."""
         if self._caller is None or self._caller.is_alive:
             self._send(self._source, self._target, self._on_request)
+
+    def note_failure(self) -> None:
+        """Add the call to the history, unless it has returned."""
+        if self._caller is not None and not self.outcome.done():
+            self._caller.note(f"the call to {self._host} was cancelled without a reply")
+        elif self._caller is not None and (error := self.outcome.error) is not None:
+            self._caller.note(f"the call to {self._host} raised {describe_error(error)}")
 
     def _on_request(self) -> None:
         if self._caller is not None and self._caller.is_silent:

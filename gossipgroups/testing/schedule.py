@@ -31,6 +31,7 @@ from gossipgroups.testing.history import History
 from gossipgroups.testing.network import SimulatedNetwork
 from gossipgroups.testing.scheduler import seeded_scheduler
 from gossipgroups.testing.steps import Step, Wait
+from gossipgroups.testing.threads.python_internals import share_hypothesis_example
 from gossipgroups.testing.timeline import timeline
 
 __tracebackhide__ = True  # pytest shows the program's and the check's frames
@@ -106,6 +107,7 @@ class Schedule:
                 _explain(error, cluster.recorder.history(), page)
                 if cluster.recorder.warning:
                     error.add_note(f"warning: {cluster.recorder.warning}")
+                error.add_note("a program that iterates over a set repeats only with the same PYTHONHASHSEED")
                 error.add_note(f"to keep this case, paste it above the test:\n@example({self!r})")
                 raise error from error.__cause__
             finally:
@@ -202,6 +204,7 @@ def run_in_virtual_time(seed: int, main: Callable[[], Awaitable[None]]) -> None:
     with seeded_scheduler(seed), ExitStack() as cleanup:
         cleanup.callback(random.setstate, random.getstate())
         random.seed(seed)
+        share_hypothesis_example(cleanup)
         # Created lazily, because in trio 0.29 a new clock reconfigures the caller's run.
         _outside_event_loop(lambda: trio.run(main, clock=MockClock(autojump_threshold=0)))
 

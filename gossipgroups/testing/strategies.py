@@ -48,13 +48,17 @@ ALL_FAULTS: tuple[type[Step], ...] = (*FAULTS, Busy)
 MOST = 10
 """Default limit on the number of faults in a schedule."""
 
-PATIENT: settings = settings(
-    deadline=None, phases=tuple(phase for phase in Phase if phase is not Phase.explain)
-)
+PATIENT: settings
 """Settings for tests that play schedules: `@settings(PATIENT, max_examples=200)`.
 
 They disable the deadline, which a schedule would exceed, and the explain phase, whose line tracing makes runs
 five times slower."""
+
+
+def __getattr__(name: str) -> settings:
+    if name != "PATIENT":  # created on use, because a profile may be loaded after this module
+        raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
+    return settings(deadline=None, phases=tuple(phase for phase in Phase if phase is not Phase.explain))
 
 
 @dataclass(slots=True)
@@ -177,3 +181,6 @@ def _recovery_for(step: Step) -> Step | None:
 
 def _wait(seconds: float) -> list[Step]:
     return [Wait(seconds)] if seconds else []
+
+
+__all__ = [*(name for name in globals() if not name.startswith("_")), "PATIENT"]  # noqa: PLE0604

@@ -1,7 +1,7 @@
 """A virtual-time asyncio event loop that runs as a trio task.
 
 Tasks, futures, timers, locks, queues and timeouts work as usual. I/O methods raise `NotImplementedError`,
-because the operating system runs in real time.
+because the operating system runs in real time. `streams.internals.SocketLoop` adds simulated TCP.
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ from heapq import heappop, heappush
 from itertools import chain, count
 from math import inf
 from operator import is_
-from typing import Any, TypeVar, TypeVarTuple
+from typing import Any, NoReturn, TypeVar, TypeVarTuple
 from weakref import WeakKeyDictionary
 
 import sniffio  # a dependency of trio
@@ -36,12 +36,16 @@ STOP_GRACE = 660.0
 """Seconds after which the other tasks of a cancelled program are cancelled too, so that a test cannot hang.
 It exceeds the time after which a `Stop` step fails.
 """
+SOCKET_METHODS = (
+    *("getaddrinfo", "create_connection", "create_server", "start_tls", "sendfile"),
+    *("sock_connect", "sock_accept", "sock_recv", "sock_recv_into", "sock_sendall", "sock_sendfile"),
+)
+"""Event loop methods that work with simulated sockets."""
 NEED_REAL_TIME = (
-    *("getaddrinfo", "getnameinfo", "add_reader", "add_writer"),
-    *("create_connection", "create_server", "create_datagram_endpoint", "create_unix_connection"),
-    *("create_unix_server", "connect_read_pipe", "connect_write_pipe", "subprocess_exec", "subprocess_shell"),
-    *("sock_connect", "sock_accept", "sock_recv", "sock_recv_into", "sock_recvfrom", "sock_sendall"),
-    *("sock_sendto", "sock_sendfile", "sendfile", "start_tls"),
+    *SOCKET_METHODS,
+    *("getnameinfo", "add_reader", "add_writer", "create_datagram_endpoint", "sock_recvfrom", "sock_sendto"),
+    *("create_unix_connection", "create_unix_server", "connect_read_pipe", "connect_write_pipe"),
+    *("subprocess_exec", "subprocess_shell"),
 )
 """Event loop methods that wait on the operating system or on other threads."""
 MAX_KILL_ATTEMPTS = 100
@@ -80,11 +84,15 @@ class Repeat(asyncio.Handle):
 class VirtualLoop(asyncio.BaseEventLoop):
     """The event loop of one program. It makes progress only during a call to `run`.
 
-    It waits for `threads` after each callback.
+    It waits for `threads` after each callback. `on_refusal` gets the reason for each refused call, because
+    the program may catch the exception.
     """
 
-    def __init__(self, threads: RealThreads | None = None) -> None:
+    def __init__(
+        self, threads: RealThreads | None = None, on_refusal: Callable[[str], object] | None = None
+    ) -> None:
         super().__init__()
+        self._on_refusal = on_refusal
         self._threads = threads
         self._trio = trio.lowlevel.current_trio_token()
         self._clock = trio.lowlevel.current_clock()
@@ -119,9 +127,7 @@ class VirtualLoop(asyncio.BaseEventLoop):
             try:
                 await self._drive([task])
             except trio.Cancelled:
-                if signal.SIGTERM in self._signal_handlers:
-                    self._add(self._signal_handlers[signal.SIGTERM])
-                else:
+                if not self.on_signal(signal.SIGTERM):
                     task.cancel()
                 with trio.CancelScope(shield=True, deadline=trio.current_time() + STOP_GRACE) as grace:
                     await self._drive([task])
@@ -148,6 +154,20 @@ class VirtualLoop(asyncio.BaseEventLoop):
         """Call a function in a real thread, for which the simulation waits."""
         with nullcontext(executor) if executor else _one_thread() as pool:
             return asyncio.wrap_future(pool.submit(func, *args), loop=self)
+
+    def on_signal(self, number: int) -> bool:
+        """Schedule the loop's handler of a signal, and return whether it has one."""
+        if (handler := self._signal_handlers.get(number)) is not None:
+            self._add(handler)
+        return handler is not None
+
+    def refuse(self, action: str) -> NoReturn:
+        """Report and raise that an action needs the operating system."""
+        fix = "pass sockets=True, or mock it" if action in SOCKET_METHODS else "mock it in the test"
+        message = f"{action} requires real time, but this program runs in virtual time; {fix}"
+        if self._on_refusal is not None and not self._is_killed:
+            self._on_refusal(message)
+        raise NotImplementedError(message)
 
     def kill(self) -> None:
         """Run no further callbacks. `run` unwinds the tasks when it is cancelled."""
@@ -328,7 +348,7 @@ class VirtualLoop(asyncio.BaseEventLoop):
         return handle
 
     def add_signal_handler(self, sig: int, callback: Callable[[*Ts], object], *args: *Ts) -> None:
-        """Register a handler. The only signal that a simulated program receives is SIGTERM."""
+        """Register a handler, which `on_signal` schedules."""
         self._signal_handlers[sig] = asyncio.Handle(callback, args, self, None)
 
     def remove_signal_handler(self, sig: int) -> bool:
@@ -382,12 +402,7 @@ def _one_thread() -> Iterator[ThreadPoolExecutor]:
 
 
 def _refuse(name: str) -> Callable[..., Any]:
-    def refuse(self: VirtualLoop, *args: Any, **kwargs: Any) -> Any:
-        raise NotImplementedError(
-            f"{name} requires real time, but this program runs in virtual time; mock it in the test"
-        )
-
-    return refuse
+    return lambda self, *args, **kwargs: self.refuse(name)
 
 
 for _name in NEED_REAL_TIME:

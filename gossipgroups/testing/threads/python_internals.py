@@ -1,10 +1,12 @@
-"""All of this package's uses of CPython's private names. Any release may change them, or how they are used.
+"""This package's uses of private names of CPython and Hypothesis, which any release may change.
 
 Nothing is looked up on import, so that the other back ends work on every Python.
 """
 
 from __future__ import annotations
 
+import _signal  # type: ignore[import-not-found]
+import _socket
 import _thread
 import gc
 import queue
@@ -14,7 +16,7 @@ import threading
 import traceback
 from collections.abc import Callable, Iterator
 from concurrent.futures import thread as executors
-from contextlib import contextmanager, suppress
+from contextlib import ExitStack, contextmanager, suppress
 from functools import cache
 from importlib import import_module
 from importlib.util import find_spec
@@ -34,6 +36,9 @@ STATIC_BUILTIN = 1 << 1
 new_lock, RLock, start_new_thread = _thread.allocate_lock, _thread.RLock, _thread.start_new_thread
 LockType = _thread.LockType
 current_frame = sys._getframe
+SET_SIGNAL, GET_SIGNAL = (_signal, "signal"), (_signal, "getsignal")
+GETADDRINFO = (_socket, "getaddrinfo")
+"""The owners and names of the functions that the public ones call, however those were imported."""
 
 
 def check_python() -> None:
@@ -141,6 +146,18 @@ def load_time_machine() -> None:
     """Load time-machine's extension if it is installed. It would crash on finding a clock replaced."""
     with suppress(ImportError):
         import_module("_time_machine")
+
+
+def share_hypothesis_example(cleanup: ExitStack) -> None:
+    """Let `note`, `event` and `draw` find the calling thread's example from any thread, until `cleanup`.
+
+    If these names change, those functions raise again that they were called outside a test.
+    """
+    for module, name in (("control", "_current_build_context"), ("reporting", "reporter")):
+        variable: Any = getattr(sys.modules.get(f"hypothesis.{module}"), name, None)
+        if hasattr(variable, "default") and hasattr(variable, "value"):
+            cleanup.callback(setattr, variable, "default", variable.default)
+            variable.default = variable.value
 
 
 def is_import(frame: FrameType) -> bool:

@@ -120,6 +120,8 @@ class VirtualTime(trio.abc.Instrument):
         self.pids = count(FIRST_PID)
         self.is_aborted = False
         self.error: NotSimulated | None = None
+        self.warnings: dict[str, None] = {}
+        """To issue when the next async program ends, as an ordered set."""
         self._error_hook = error_hook.get()
         self._token = trio.lowlevel.current_trio_token()
         self.running: VirtualThread | None = None
@@ -178,9 +180,13 @@ class VirtualTime(trio.abc.Instrument):
         del self.async_programs[kill]
         if self.error is not None:
             raise self.error
-        warning, self.real_threads.warning = self.real_threads.warning, None
-        if warning is not None:
-            warnings.warn(warning, RuntimeWarning, stacklevel=1)
+        messages, self.real_threads.warning, self.warnings = (
+            [self.real_threads.warning, *self.warnings],
+            None,
+            {},
+        )
+        for message in filter(None, messages):
+            warnings.warn(message, RuntimeWarning, stacklevel=1)
 
     def on_clock_read(self) -> None:
         """Advance the clock if a program keeps reading it without a wait."""

@@ -1,0 +1,145 @@
+"""Keeps real sockets away from simulated hosts, and reports a program's use of them.
+
+Faults do not affect such a socket, and a program that retries its calls hides every exception. Its test would
+pass without having tested anything, so the reports bypass the program.
+"""
+
+from __future__ import annotations
+
+import errno
+import os
+import re
+import socket
+import sys
+import warnings
+from collections.abc import Callable
+from functools import cache, partial, wraps
+from typing import Any, NoReturn
+
+from gossipgroups.testing.hosts import ANY, LOOPBACK, Hosts
+from gossipgroups.testing.patches import Patches
+from gossipgroups.testing.threads.python_internals import GETADDRINFO
+from gossipgroups.testing.threads.turns import NotSimulated, clock_offset, here
+from gossipgroups.transport.network import current_network
+
+
+def current_hosts() -> Hosts | None:
+    """Return the hosts of the caller's network, if it is simulated."""
+    return getattr(current_network.get(), "_hosts", None)
+
+
+def has_simulated_sockets() -> bool:
+    """Return whether the caller is part of a program that runs with `sockets=True`."""
+    return clock_offset.get() is not None and getattr(current_network.get(), "has_sockets", False)
+
+
+def refuse(reason: str) -> NoReturn:
+    """Abort the simulation, whatever the program does with the exception."""
+    if here.run is not None:
+        here.run.abort(reason)
+    raise getattr(here.run, "error", None) or NotSimulated(reason)
+
+
+def warn(message: str) -> None:
+    """Issue a warning when the calling program has exited, so that it cannot catch one that is an error."""
+    if here.run is None or here.run.is_closed or clock_offset.get() is None:
+        warnings.warn(message, RuntimeWarning, stacklevel=2)
+    else:
+        here.run.warnings[message] = None
+
+
+def _check(action: str, targets: list[str]) -> None:
+    """Report a real socket, and raise if it would reach the machine that has a simulated host's address."""
+    if (hosts := current_hosts()) is None:
+        return
+    if has_simulated_sockets():
+        refuse(f"cannot simulate {action}; only Python's non-blocking TCP over IPv4 is supported, so mock it")
+    problem = f"the program uses a real socket for {action}"
+    if target := next(filter(hosts.is_simulated, targets), None):
+        message = f"{problem}, which cannot reach the simulated host {target}; pass sockets=True, or mock it"
+        warn(message)
+        raise OSError(errno.EHOSTUNREACH, message)
+    if clock_offset.get() is not None:
+        warn(f"{problem}, which faults do not affect; pass sockets=True, mock it, or filter this warning")
+
+
+def _wrap_method(real: Callable[..., Any]) -> Any:
+    @wraps(real)
+    def checked(self: socket.socket, /, *args: Any) -> Any:
+        kind = "UDP" if self.type == socket.SOCK_DGRAM else "TCP"
+        if self.family not in (socket.AF_INET, socket.AF_INET6):
+            kind = getattr(self.family, "name", "a socket")
+        hosts = [os.fsdecode(address[0]) for address in args[-1:] if _is_address(address)]
+        if hosts or real.__name__ != "sendmsg":  # its connection was checked
+            version = "IPv6 " * (self.family == socket.AF_INET6)
+            _check(f"{version}{kind} {real.__name__}({', '.join(hosts)})", hosts)
+        return real(self, *args)
+
+    return checked
+
+
+def _is_address(value: object) -> bool:
+    return (
+        isinstance(value, tuple)
+        and len(value) > 1
+        and isinstance(value[0], str | bytes)
+        and isinstance(value[1], int)
+    )
+
+
+def _wrap_getaddrinfo(real: Callable[..., Any]) -> Any:
+    """Resolve the names of simulated hosts, and with simulated sockets no others."""
+
+    def getaddrinfo(
+        host: Any, port: Any, family: int = 0, kind: int = 0, proto: int = 0, flags: int = 0
+    ) -> Any:
+        name = os.fsdecode(host or (ANY if flags & socket.AI_PASSIVE else LOOPBACK))
+        hosts = current_hosts()
+        if hosts is None or not (has_simulated_sockets() or hosts.is_simulated(name)):
+            return real(host, port, family, kind, proto, flags)
+        # Names resolve despite AI_NUMERICHOST, with which trio decides whether it needs a thread.
+        try:
+            return [
+                found
+                for address in hosts.resolve(name) or [name]
+                for found in real(address, port, family, kind, proto, socket.AI_NUMERICHOST)
+            ]
+        except socket.gaierror:
+            if not flags & socket.AI_NUMERICHOST:
+                hosts.on_unknown_name(name)
+            raise
+
+    return getaddrinfo
+
+
+GUARDS = {
+    **{
+        (socket.socket, name): _wrap_method
+        for name in ("connect", "connect_ex", "listen", "sendmsg", "sendto")
+        if hasattr(socket.socket, name)
+    },
+    GETADDRINFO: _wrap_getaddrinfo,
+}
+"""For `Patches`."""
+
+
+def _wrap_grpc(real: Callable[..., Any], name: str) -> Any:
+    @wraps(real)
+    def checked(*args: Any, **kwargs: Any) -> Any:
+        target = "" if name == "server" else str(args[0] if args else kwargs.get("target"))
+        _check(f"grpcio's {name}({target})", re.findall(r"(?<=\[)[^]]+|[\w.-]+", target))
+        return real(*args, **kwargs)
+
+    return checked
+
+
+@cache
+def _grpc_guards(*modules: object) -> Patches:
+    names = ("insecure_channel", "secure_channel", "server")
+    return Patches({(module, name): partial(_wrap_grpc, name=name) for module in modules for name in names})
+
+
+def grpc_guards() -> Patches:
+    """Return the guards for grpcio, if it is imported. It opens its sockets in C."""
+    modules = (sys.modules.get(name) for name in ("grpc", "grpc.aio"))
+    return _grpc_guards(*(module for module in modules if hasattr(module, "insecure_channel")))

@@ -1,0 +1,70 @@
+"""Gives each async program its own SIGINT and SIGTERM, because the real ones belong to the test."""
+
+from __future__ import annotations
+
+import os
+import signal
+from collections.abc import Callable
+from functools import partial, wraps
+from typing import Any
+
+import trio
+
+from gossipgroups.testing.patches import Patches
+from gossipgroups.testing.process import Process, current_process
+from gossipgroups.testing.real_sockets import refuse
+from gossipgroups.testing.threads.python_internals import GET_SIGNAL, SET_SIGNAL
+from gossipgroups.testing.threads.turns import clock_offset, here
+
+SIMULATED = (signal.SIGINT, signal.SIGTERM)
+
+
+def _process() -> Process | None:
+    """Return the calling async program, unless the caller is one of its threads."""
+    return current_process.get() if trio.lowlevel.in_trio_run() else None
+
+
+def _wrap_set(real: Callable[[int, Any], Any]) -> Any:
+    def set_handler(number: int, handler: Any, /) -> Any:
+        if (process := _process()) is None:
+            return real(number, handler)
+        if number in SIMULATED:
+            return process.set_signal_handler(number, handler)
+        previous = real(number, handler)
+        if here.run is not None and previous is not None:  # `None` is a handler that was set in C
+            here.run.on_close.callback(real, number, previous)
+        return previous
+
+    return set_handler
+
+
+def _wrap_get(real: Callable[[int], Any]) -> Any:
+    def get_handler(number: int, /) -> Any:
+        process = _process()
+        return real(number) if process is None or number not in SIMULATED else process.signal_handlers[number]
+
+    return get_handler
+
+
+def _wrap_send(real: Callable[..., None], *, takes_pid: bool) -> Any:
+    @wraps(real)
+    def send(*args: int) -> None:
+        is_own = not takes_pid or args[:1] == (os.getpid(),)
+        if not (is_own and args and args[-1] in SIMULATED and clock_offset.get()) or here.thread is not None:
+            real(*args)
+        elif (process := _process()) is None:
+            refuse(f"a thread of an async program cannot call {real.__name__}; mock it in the test")
+        else:
+            process.raise_signal(args[-1])
+
+    return send
+
+
+own_signals = Patches(
+    {
+        SET_SIGNAL: _wrap_set,
+        GET_SIGNAL: _wrap_get,
+        (signal, "raise_signal"): partial(_wrap_send, takes_pid=False),
+        (os, "kill"): partial(_wrap_send, takes_pid=True),
+    }
+)
