@@ -55,7 +55,8 @@ async def shop(name: str, post: Callable[[str, str], Awaitable[None]], unconfirm
             with suppress(GroupNotCreated, MemberNotJoined, ConnectionError, TimeoutError):
                 if unconfirmed:
                     ledger = await coordinator.get_member_info("ledgers", "ledger")
-                    await asyncio.wait_for(post(ledger.address.host, unconfirmed[0]), timeout=2)
+                    async with asyncio.timeout(2):
+                        await post(ledger.address.host, unconfirmed[0])
                     del unconfirmed[0]
             await asyncio.sleep(1)
 
